@@ -23,10 +23,27 @@ pub fn thread_cpu_time() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
+/// The size of the address space in use.
+pub fn virtual_bytes(process: impl Display) -> Option<u64> {
+    memory(process).map(|[all, ..]| all)
+}
+
 /// The resident set size.
 pub fn resident_bytes(process: impl Display) -> Option<u64> {
+    memory(process).map(|[_, resident, _]| resident)
+}
+
+/// The resident memory that no file backs, and that the kernel cannot reclaim without swap.
+pub fn anonymous_bytes(process: impl Display) -> Option<u64> {
+    memory(process).map(|[_, resident, shared]| resident.saturating_sub(shared))
+}
+
+/// The first fields of `statm`, in bytes: all, resident, and resident of files.
+fn memory(process: impl Display) -> Option<[u64; 3]> {
     let statm = fs::read_to_string(format!("/proc/{process}/statm")).ok()?;
-    Some(statm.split(' ').nth(1)?.parse::<u64>().ok()? * page_size() as u64)
+    let mut fields = statm.split(' ');
+    let mut bytes = || Some(fields.next()?.parse::<u64>().ok()? * page_size() as u64);
+    Some([bytes()?, bytes()?, bytes()?])
 }
 
 #[cfg(test)]

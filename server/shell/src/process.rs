@@ -126,6 +126,7 @@ impl Process {
                 self.accept_all();
             }
             self.wake(&events);
+            self.sockets.shake_hands(&mut self.node, self.clock);
             self.settle();
             if let Some(signal) = self.signal.filter(|_| !self.is_ready) {
                 // Before the member is ready, a signal terminates the process at once.
@@ -189,7 +190,7 @@ impl Process {
             };
             let security = listener.security;
             let number = self.node.accept(port, false);
-            self.node.set_address(number, || address);
+            address.into_iter().for_each(|address| self.node.set_address(number, address));
             let caller = || Caller::new(&self.config.flags, port, address);
             let undecided = (security == Security::Either).then(caller);
             match self.sockets.add(number, stream, None, undecided, self.clock.monotonic()) {

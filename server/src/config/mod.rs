@@ -94,13 +94,17 @@ pub struct Config {
     /// Whether peers are dialed from an advertised address: see `local_address`.
     pub set_member_local_addr: bool,
     pub downgrade_check_time: Duration,
+    /// Reads and writes that take longer are logged.
     pub warning_apply_duration: Duration,
+    /// Unary calls that take longer are logged.
+    pub warning_unary_request_duration: Duration,
     /// Snapshot files to keep, 0 for all.
     pub max_snapshots: usize,
     /// Log segments to keep, 0 for all.
     pub max_wals: usize,
     /// Defragment at startup if that frees at least this much; 0 disables it.
     pub bootstrap_defrag_bytes: u64,
+    /// Nothing is synced, so a power loss loses acknowledged writes.
     pub unsafe_no_fsync: bool,
     pub auth_token: String,
     /// The JWT signer; `None` for simple tokens.
@@ -173,6 +177,7 @@ impl Default for Config {
             set_member_local_addr: false,
             downgrade_check_time: Duration::from_secs(5),
             warning_apply_duration: Duration::from_millis(100),
+            warning_unary_request_duration: Duration::from_millis(300),
             max_snapshots: 5,
             max_wals: 5,
             bootstrap_defrag_bytes: 0,

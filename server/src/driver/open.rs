@@ -12,6 +12,7 @@ use crate::state::{RaftRecord, Repair};
 use crate::storage::backend::{self, Engine, Failure, Layout, LogStore};
 use crate::storage::directory;
 use crate::storage::disk::Disk;
+use crate::storage::unsynced::UnsyncedDisk;
 use crate::storage::wal::{LogWriter, WalSettings};
 
 /// How a data directory is opened.
@@ -79,6 +80,8 @@ pub fn open(
     settings: &OpenSettings,
     lines: &mut Vec<LogLine>,
 ) -> Result<Opened, OpenError> {
+    let unsynced: Arc<dyn Disk> = Arc::new(UnsyncedDisk(Arc::clone(disk)));
+    let disk = if config.unsafe_no_fsync { &unsynced } else { disk };
     let data_dir = &config.data_dir;
     let found = directory::inspect(&**disk, &(settings.locate)(data_dir), data_dir, config.compat);
     lines.extend(found.lines);

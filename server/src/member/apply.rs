@@ -276,7 +276,10 @@ impl Server {
         assert!(matches!(added, 0 | 1), "a command makes at most one revision");
         assert!(added == 0 || answer.is_ok(), "a command that fails changes no key");
         match &answer {
-            Ok(Some(Response::LeaseGrant(_))) => self.lease_counts.granted += 1,
+            Ok(Some(Response::LeaseGrant(lease))) => {
+                self.lease_counts.granted += 1;
+                out.push(Output::Note(Note::Granted(lease.ttl)));
+            }
             Ok(Some(Response::LeaseRevoke(_))) => self.lease_counts.revoked += 1,
             _ => {}
         }
@@ -302,6 +305,7 @@ impl Server {
         match consequence {
             Consequence::Stop(stop) => self.ending.stop_as(stop),
             Consequence::Compacting { is_physical } => {
+                self.removal_begins(now, out);
                 self.persistence.flush_soon();
                 if is_physical {
                     self.waiting.removal.set_awaited_index(self.applied.next_index());

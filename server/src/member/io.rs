@@ -356,7 +356,7 @@ pub enum PeerChange {
     Remove(MemberId),
 }
 
-/// An internal event of the member, for white-box checkers.
+/// An internal event of the member, for white-box checkers and metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Note {
     /// A client request was given a raft request ID and proposed.
@@ -420,6 +420,10 @@ pub enum Note {
         /// The new role.
         role: Role,
     },
+    /// A lease was granted, for so many seconds.
+    Granted(i64),
+    /// A compaction has removed its old versions, this long after it was applied.
+    Compacted(Duration),
 }
 
 /// A raft role.

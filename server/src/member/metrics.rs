@@ -29,8 +29,9 @@ impl Member {
     pub fn counters(&self) -> Vec<Sample> {
         let Some(server) = self.running() else { return Vec::new() };
         let (store, leases) = (&server.state.store.counts, &server.lease_counts);
-        let reads = &server.waiting.reads;
+        let (reads, failed) = (&server.waiting.reads, server.waiting.proposals.failed);
         vec![
+            ("etcd_server_proposals_failed_total", "Proposals timed out or given up.", failed),
             ("etcd_mvcc_put_total", "Puts applied.", store.puts),
             ("etcd_mvcc_delete_total", "Deletes applied.", store.deletes),
             ("etcd_mvcc_range_total", "Ranges read.", store.ranges.get()),
@@ -52,6 +53,16 @@ impl Member {
         vec![
             ("etcd_debugging_mvcc_keys_total", "Keys that exist now.", store.live_count()),
             ("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are behind.", slow),
+            (
+                "etcd_debugging_mvcc_total_put_size_in_bytes",
+                "Keys and values put.",
+                store.counts.put_bytes,
+            ),
+            (
+                "etcd_debugging_auth_revision",
+                "Counts changes of users and roles.",
+                server.state.auth.revision(),
+            ),
         ]
     }
 

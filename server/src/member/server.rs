@@ -696,7 +696,7 @@ impl Server {
         let entries = batch.iter_mut().map(|it| (it.kind, std::mem::take(&mut it.data)));
         if self.consensus.propose(entries).is_err() {
             for unsent in batch {
-                if let Some(waiter) = self.waiting.proposals.take(unsent.id) {
+                if let Some(waiter) = self.waiting.proposals.give_up(unsent.id) {
                     self.fail(waiter, ApiError::ProposalDropped, now, out);
                 }
             }

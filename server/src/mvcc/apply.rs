@@ -207,6 +207,7 @@ impl Store {
             }
             _ => &request.value,
         };
+        self.counts.put_bytes += (request.key.len() + value.len()) as u64;
         let lease = match &previous {
             Some(previous) if request.ignore_lease => previous.lease,
             _ => request.lease,

@@ -7,6 +7,8 @@ use crate::proto::etcdserverpb::TxnResponse;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoreCounts {
     pub puts: u64,
+    /// Of their keys and values.
+    pub put_bytes: u64,
     pub deletes: u64,
     pub ranges: Cell<u64>,
     pub txns: Cell<u64>,
@@ -21,6 +23,7 @@ impl StoreCounts {
     /// Adds the operations of a fork.
     pub fn add(&mut self, fork: &StoreCounts) {
         self.puts += fork.puts;
+        self.put_bytes += fork.put_bytes;
         self.deletes += fork.deletes;
         *self.ranges.get_mut() += fork.ranges.get();
         *self.txns.get_mut() += fork.txns.get();

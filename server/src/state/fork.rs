@@ -18,6 +18,7 @@ use crate::storage::database::BucketChange;
 /// A command that has passed its checks, with all that it needs of the state.
 #[derive(Debug)]
 pub struct Fork {
+    command: Command,
     store: Store,
     task: Task,
 }
@@ -25,7 +26,7 @@ pub struct Fork {
 #[derive(Debug)]
 enum Task {
     /// A deletion or a transaction. The lessor has only the leases that it names.
-    Change { command: Command, lessor: Lessor, is_answered: bool },
+    Change { lessor: Lessor, is_answered: bool },
     /// The deletion of a lease's keys.
     Revoke(Vec<Bytes>),
 }
@@ -55,7 +56,6 @@ impl State {
             return None;
         }
         let change = |leases: Vec<LeaseId>| Task::Change {
-            command: command.clone(),
             lessor: self.lessor.excerpt(leases),
             is_answered: by.is_answered,
         };
@@ -65,7 +65,7 @@ impl State {
             Command::DeepTxn(txn) => change(leases_of(&txn.all_paths())),
             _ => change(Vec::new()),
         };
-        Some(Fork { store: self.store.fork(), task })
+        Some(Fork { command: command.clone(), store: self.store.fork(), task })
     }
 
     /// Applies a command by taking over the result of its fork.
@@ -88,11 +88,16 @@ impl State {
 }
 
 impl Fork {
+    /// What it will do.
+    pub fn command(&self) -> &Command {
+        &self.command
+    }
+
     /// Runs the command.
     pub fn run(self) -> Forked {
-        let Fork { mut store, task } = self;
+        let Fork { command, mut store, task } = self;
         let (answer, moved) = match task {
-            Task::Change { command, mut lessor, is_answered } => {
+            Task::Change { mut lessor, is_answered } => {
                 (change_keys(&mut store, &mut lessor, &command, is_answered), moved(&store))
             }
             Task::Revoke(keys) => {

@@ -11,4 +11,5 @@ pub mod log;
 pub mod memory;
 pub mod schema;
 pub mod snap;
+pub mod unsynced;
 pub mod wal;

@@ -147,7 +147,7 @@ impl Identity {
 #[derive(Clone, Debug, Default)]
 pub struct Revoked {
     path: String,
-    serials: BTreeSet<Vec<u8>>,
+    serials: Arc<BTreeSet<Vec<u8>>>,
 }
 
 impl Revoked {
@@ -174,7 +174,7 @@ impl Revoked {
             let (_, list) = CertificateRevocationList::from_der(list).map_err(|_| fail())?;
             serials.extend(list.iter_revoked_certificates().map(|it| it.serial().to_bytes_be()));
         }
-        Ok(Revoked { path: file.path.clone(), serials })
+        Ok(Revoked { path: file.path.clone(), serials: Arc::new(serials) })
     }
 
     /// Fails if the certificate is listed.

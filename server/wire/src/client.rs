@@ -9,7 +9,9 @@ use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::io::{Credentials, Input, PeerAnswer, PeerCallError, Recipient, StreamItem};
 use detcd::time::Monotonic;
 
-use crate::grpc::{GrpcConnection, GrpcSettings, Handled, Health, SharedResponses, Traced};
+use crate::grpc::{
+    GrpcConnection, GrpcSettings, Handled, Health, SharedResponses, Traced, UnaryCall,
+};
 use crate::h2::PREFACE;
 pub use crate::http::MetricsRequest;
 use crate::http::{Access, Bridge, HttpConnection};
@@ -174,6 +176,13 @@ impl ClientConnection {
         }
     }
 
+    /// Takes the unary calls that have ended by `now`, and were slow.
+    pub fn take_slow(&mut self, now: Monotonic) -> Vec<UnaryCall> {
+        let Protocol::Grpc(grpc) = &mut self.speaks else { return Vec::new() };
+        grpc.time_calls(now);
+        std::mem::take(&mut grpc.slow)
+    }
+
     /// The handler of a non-gRPC request.
     fn http_of(&mut self, id: u64) -> Option<&mut HttpConnection> {
         match &mut self.speaks {
@@ -300,11 +309,11 @@ impl ClientConnection {
     pub fn reply(
         &mut self,
         id: RequestId,
-        result: &Result<Response, CallError>,
+        result: Result<Response, CallError>,
         inputs: &mut Vec<Input>,
     ) {
         if let Some(http) = self.http_of(id.0) {
-            http.reply(id, result, inputs);
+            http.reply(id, &result, inputs);
         } else if let Protocol::Grpc(grpc) = &mut self.speaks {
             grpc.reply(id, result);
         }
@@ -318,9 +327,9 @@ impl ClientConnection {
     }
 
     /// Sends a message on a stream.
-    pub fn item(&mut self, id: StreamId, item: &StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
+    pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         if let Some(http) = self.http_of(id.0) {
-            http.item(id, item, bytes, inputs);
+            http.item(id, &item, bytes, inputs);
         } else if let Protocol::Grpc(grpc) = &mut self.speaks {
             grpc.item(id, item, bytes, inputs);
         }
@@ -338,7 +347,7 @@ impl ClientConnection {
             Protocol::Grpc(grpc) if !is_json => grpc.shared_items(to, shared, inputs),
             _ => shared
                 .items(to.watch_id)
-                .for_each(|(item, bytes)| self.item(to.stream, &item, bytes, inputs)),
+                .for_each(|(item, bytes)| self.item(to.stream, item, bytes, inputs)),
         }
     }
 

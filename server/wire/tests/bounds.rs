@@ -55,6 +55,7 @@ impl Client {
             pings_apart: Duration::ZERO,
             keep_alive: None,
             has_traces: false,
+            slow_after: Duration::MAX,
         };
         let settings = ClientSettings { grpc, access: Arc::default(), has_common_name: false };
         let server = ClientConnection::new(1, settings, PortRole::All, false);
@@ -108,7 +109,7 @@ impl Client {
         let answer = Ok(Response::Range(pb::RangeResponse { kvs, ..Default::default() }));
         for input in std::mem::take(&mut self.inputs) {
             if let Input::Request { id: RequestId(id), .. } = input {
-                self.server.reply(RequestId(id), &answer, &mut self.inputs);
+                self.server.reply(RequestId(id), answer.clone(), &mut self.inputs);
             }
         }
     }
@@ -210,7 +211,7 @@ fn json_that_is_not_read() -> Client {
     let answer = Ok(Response::Range(answer));
     for input in std::mem::take(&mut client.inputs) {
         if let Input::Request { id, .. } = input {
-            client.server.reply(id, &answer, &mut client.inputs);
+            client.server.reply(id, answer.clone(), &mut client.inputs);
         }
     }
     assert!(client.server.output().len() > MESSAGE_MAX);

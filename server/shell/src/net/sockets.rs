@@ -12,6 +12,7 @@ use detcd_wire::node::{EOF, Node};
 use mio::event::Event;
 use mio::{Registry, Token};
 
+use crate::clock::Clock;
 use crate::net::event_sources::CONNECTIONS;
 use crate::net::resolver::Dials;
 use crate::net::socket::{READ_BYTES, Security, Socket, Stream, TURN_BYTES};
@@ -20,6 +21,10 @@ use crate::telemetry::metrics::process_metrics;
 
 /// How long a TLS handshake may take, as in etcd.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a turn of the loop may spend on handshakes. Each takes a signature and the check of a
+/// chain, a millisecond or more, and a thousand clients may connect at once.
+const TURN_HANDSHAKES: Duration = Duration::from_millis(5);
 
 /// How long the other end has to close, once all is written.
 const LINGER_TIME: Duration = Duration::from_secs(1);
@@ -38,6 +43,9 @@ pub struct Sockets {
     sockets: BTreeMap<u32, Socket>,
     /// Connections that may be readable.
     readable: BTreeSet<u32>,
+    /// Readable connections whose handshake waits for its turn. Peers have the lowest numbers, then
+    /// the clients that came first.
+    handshakes: BTreeSet<u32>,
     /// Connections that may be writable.
     writable: BTreeSet<u32>,
     /// Deadline, connection and awaited event. Entries that were met stay until they are due.
@@ -79,6 +87,7 @@ impl Sockets {
             registry,
             sockets: BTreeMap::new(),
             readable: BTreeSet::new(),
+            handshakes: BTreeSet::new(),
             writable: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             buffer: vec![0; READ_BYTES],
@@ -138,7 +147,7 @@ impl Sockets {
 
     /// Whether reads or writes are left over for the next turn.
     pub fn has_more(&self) -> bool {
-        !self.readable.is_empty() || !self.writable.is_empty()
+        !(self.readable.is_empty() && self.handshakes.is_empty() && self.writable.is_empty())
     }
 
     /// The number of open connections.
@@ -163,45 +172,63 @@ impl Sockets {
         }
     }
 
-    /// Reads a bounded amount from each readable socket.
+    /// Reads a bounded amount from each readable socket, but leaves handshakes to `shake_hands`.
     pub fn read(&mut self, node: &mut Node, now: Now) {
         for number in std::mem::take(&mut self.readable) {
-            let Some(socket) = self.sockets.get_mut(&number) else { continue };
-            if !node.wants_read(number) && !socket.is_lingering {
-                // Reading resumes only after a write, which may never happen.
-                if socket.is_broken {
-                    self.lost(node, number, "connection reset by peer", now);
-                }
-                continue;
-            }
-            if let Some(caller) = socket.undecided.take() {
-                match socket.detect() {
-                    Security::Plain => {}
-                    Security::Tls => {
-                        self.upgrades.push((number, *caller));
-                        continue;
-                    }
-                    Security::Either => {
-                        socket.undecided = Some(caller);
-                        continue;
-                    }
-                }
-            }
-            let read = socket.read(&mut self.buffer).and_then(|()| socket.admit());
-            let read =
-                read.map(|lookup| self.lookups.extend(lookup.map(|lookup| (number, lookup))));
-            deliver_input(node, number, socket, now);
-            if socket.wants_write() {
-                self.writable.insert(number);
-            }
-            match read {
-                Err(error) => self.lost(node, number, &error.to_string(), now),
-                Ok(()) if socket.is_finished => self.lost(node, number, EOF, now),
-                Ok(()) if socket.may_read() => drop(self.readable.insert(number)),
-                Ok(()) => {}
+            match self.sockets.get(&number).is_some_and(Socket::is_handshaking) {
+                true => drop(self.handshakes.insert(number)),
+                false => self.read_from(number, node, now),
             }
         }
         self.expire(node, now);
+    }
+
+    /// Continues as many handshakes as a turn has time for, and at least one.
+    pub fn shake_hands(&mut self, node: &mut Node, clock: Clock) {
+        let mut began = None;
+        while let Some(number) = self.handshakes.pop_first() {
+            let now = clock.now();
+            self.read_from(number, node, now);
+            if clock.monotonic().since(*began.get_or_insert(now.monotonic)) >= TURN_HANDSHAKES {
+                return;
+            }
+        }
+    }
+
+    fn read_from(&mut self, number: u32, node: &mut Node, now: Now) {
+        let Some(socket) = self.sockets.get_mut(&number) else { return };
+        if !node.wants_read(number) && !socket.is_lingering {
+            // Reading resumes only after a write, which may never happen.
+            if socket.is_broken {
+                self.lost(node, number, "connection reset by peer", now);
+            }
+            return;
+        }
+        if let Some(caller) = socket.undecided.take() {
+            match socket.detect() {
+                Security::Plain => {}
+                Security::Tls => {
+                    self.upgrades.push((number, *caller));
+                    return;
+                }
+                Security::Either => {
+                    socket.undecided = Some(caller);
+                    return;
+                }
+            }
+        }
+        let read = socket.read(&mut self.buffer).and_then(|()| socket.admit());
+        let read = read.map(|lookup| self.lookups.extend(lookup.map(|lookup| (number, lookup))));
+        deliver_input(node, number, socket, now);
+        if socket.wants_write() {
+            self.writable.insert(number);
+        }
+        match read {
+            Err(error) => self.lost(node, number, &error.to_string(), now),
+            Ok(()) if socket.is_finished => self.lost(node, number, EOF, now),
+            Ok(()) if socket.may_read() => drop(self.readable.insert(number)),
+            Ok(()) => {}
+        }
     }
 
     /// Admits or rejects a connection after its DNS check.

@@ -9,7 +9,9 @@ use std::sync::{Arc, LazyLock};
 use bytes::{Buf, BytesMut};
 use detcd::config::Config;
 use detcd::storage::disk::go_error_text;
-use detcd_tls::{CipherPolicy, File, Identity, Names, Revoked, Roots, Session, Trust};
+use detcd_tls::{
+    CipherPolicy, CredentialError, File, Identity, Names, Revoked, Roots, Session, Trust,
+};
 use detcd_wire::node::Port;
 
 use crate::clock;
@@ -19,28 +21,45 @@ use crate::security::self_signed::{self, Side};
 static SYSTEM_ROOTS: LazyLock<Arc<Roots>> =
     LazyLock::new(|| Arc::new(Roots::of_system(&rustls_native_certs::load_native_certs().certs)));
 
+/// What some files held when they were last parsed. Validating a key or a long revocation list
+/// costs more than reading it, so that is done only when the files change.
+struct Parsed<T, const N: usize>(RefCell<Option<([File; N], T)>>);
+
+impl<T: Clone, const N: usize> Parsed<T, N> {
+    fn new() -> Parsed<T, N> {
+        Parsed(RefCell::new(None))
+    }
+
+    fn get(
+        &self,
+        files: [File; N],
+        parse: impl FnOnce(&[File; N]) -> Result<T, CredentialError>,
+    ) -> io::Result<T> {
+        if let Some((_, parsed)) = self.0.borrow().as_ref().filter(|last| last.0 == files) {
+            return Ok(parsed.clone());
+        }
+        let parsed = parse(&files).map_err(io::Error::other)?;
+        self.0.replace(Some((files, parsed.clone())));
+        Ok(parsed)
+    }
+}
+
 /// The paths of a certificate and of its key; empty if there is none.
 struct IdentityFiles {
     certificate: String,
     key: String,
-    /// Validating a key costs more than reading it, so that is done only when the files change.
-    last: RefCell<Option<([File; 2], Identity)>>,
+    last: Parsed<Identity, 2>,
 }
 
 impl IdentityFiles {
     fn new((certificate, key): (String, String)) -> IdentityFiles {
-        IdentityFiles { certificate, key, last: RefCell::new(None) }
+        IdentityFiles { certificate, key, last: Parsed::new() }
     }
 
     /// What the files hold now.
     fn load(&self) -> io::Result<Identity> {
         let files = [read(&self.certificate)?, read(&self.key)?];
-        if let Some((_, identity)) = self.last.borrow().as_ref().filter(|last| last.0 == files) {
-            return Ok(identity.clone());
-        }
-        let identity = Identity::parse(&files[0], &files[1]).map_err(io::Error::other)?;
-        self.last.replace(Some((files, identity.clone())));
-        Ok(identity)
+        self.last.get(files, |[chain, key]| Identity::parse(chain, key))
     }
 
     fn load_if_named(&self) -> io::Result<Option<Identity>> {
@@ -65,6 +84,7 @@ pub struct Tls {
     names: Names,
     /// The path of the certificate revocation list; empty for none.
     revoked: String,
+    last_revoked: Parsed<Revoked, 1>,
     policy: CipherPolicy,
 }
 
@@ -96,6 +116,7 @@ impl Tls {
             asks_callers,
             names,
             revoked,
+            last_revoked: Parsed::new(),
             policy: CipherPolicy::of(flags),
         }
     }
@@ -154,7 +175,7 @@ impl Tls {
         let list = read(&self.revoked).map_err(|error| {
             io::Error::other(format!("{error}; write the revocation list, or omit its flag"))
         })?;
-        Revoked::parse(&list).map_err(io::Error::other)
+        self.last_revoked.get([list], |[list]| Revoked::parse(list))
     }
 
     /// Creates the server session for an accepted connection.

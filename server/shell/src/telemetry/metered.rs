@@ -14,6 +14,9 @@ use crate::clock::Clock;
 
 static LOG_BYTES: AtomicU64 = AtomicU64::new(0);
 
+/// How long writes to the log took, without their syncs.
+static LOG_WRITES: LazyLock<Mutex<Histogram>> = LazyLock::new(Mutex::default);
+
 /// How long incoming databases took to sync, and to save as a whole.
 static INCOMING: LazyLock<Mutex<[Histogram; 2]>> = LazyLock::new(|| {
     Mutex::new([Histogram::default(), Histogram::new(Duration::from_millis(100), 10)])
@@ -28,6 +31,8 @@ pub fn disk(inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
 pub fn write(page: &mut Page) {
     let bytes = LOG_BYTES.load(Ordering::Relaxed);
     page.described("etcd_disk_wal_write_bytes_total", "gauge", "Bytes written to the log.", bytes);
+    let writes = LOG_WRITES.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    page.timed("etcd_disk_wal_write_duration_seconds", "Time to write to the log.", &writes);
     let [sync, save] = &*INCOMING.lock().unwrap_or_else(PoisonError::into_inner);
     page.timed("etcd_snap_db_fsync_duration_seconds", "Time to sync a peer's database.", sync);
     page.timed("etcd_snap_db_save_total_duration_seconds", "Time to save a peer's database.", save);
@@ -103,8 +108,10 @@ impl Disk for MeteredDisk {
 
 impl File for MeteredFile {
     fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let began = Clock::start();
         self.file.write_at(offset, data)?;
         if let FileKind::Segment = self.kind {
+            LOG_WRITES.lock().unwrap_or_else(PoisonError::into_inner).add(began.elapsed());
             LOG_BYTES.fetch_add(data.len() as u64, Ordering::Relaxed);
         }
         Ok(())

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use detcd_os::usage::{cpu_time, resident_bytes};
+use detcd_os::usage::{cpu_time, resident_bytes, virtual_bytes};
 use detcd_wire::client::MetricsRequest;
 use detcd_wire::node::Page;
 use rustix::param::clock_ticks_per_second;
@@ -37,24 +37,39 @@ fn metrics() -> String {
     let mut page = Page::default();
     metered::write(&mut page);
     if let Some(bytes) = resident_bytes("self") {
-        page.one("process_resident_memory_bytes", "gauge", bytes);
+        page.described("process_resident_memory_bytes", "gauge", "Resident memory.", bytes);
     }
+    if let Some(bytes) = virtual_bytes("self") {
+        page.described("process_virtual_memory_bytes", "gauge", "Mapped address space.", bytes);
+    }
+    let limit = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
+    page.described(
+        "process_virtual_memory_max_bytes",
+        "gauge",
+        "The limit on address space.",
+        limit,
+    );
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         let count = open.count();
-        page.one("process_open_fds", "gauge", count);
+        page.described("process_open_fds", "gauge", "Open file descriptors.", count);
         page.described("os_fd_used", "gauge", "Open file descriptors.", count);
     }
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let limit = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
     if let Some(limit) = limit.and_then(|line| line.split_whitespace().next()) {
-        page.one("process_max_fds", "gauge", limit);
+        page.described("process_max_fds", "gauge", "The limit on file descriptors.", limit);
         page.described("os_fd_limit", "gauge", "The limit on file descriptors.", limit);
     }
     if let Some(time) = cpu_time("self") {
-        page.one("process_cpu_seconds_total", "counter", time.as_secs_f64());
+        page.described(
+            "process_cpu_seconds_total",
+            "counter",
+            "User and system time.",
+            time.as_secs_f64(),
+        );
     }
     if let Some(seconds) = start_time() {
-        page.one("process_start_time_seconds", "gauge", seconds);
+        page.described("process_start_time_seconds", "gauge", "Unix time of the start.", seconds);
     }
     page.0
 }

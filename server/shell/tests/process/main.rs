@@ -6,6 +6,7 @@ mod cluster;
 mod conformance;
 mod connections;
 mod gates;
+mod logs;
 mod metrics;
 mod migrate;
 mod proxies;

@@ -103,17 +103,42 @@ fn metric_names_match_etcd() {
     for name in REQUESTED {
         assert!(ours.iter().any(|line| line.split('{').next() == Some(name)), "{name} is missing");
     }
-    let differences = include_str!("../conformance/differences");
+    compare_families(&page(&members[0]), &page(&members[1]));
+}
+
+/// The names that have a comment of this kind on a page.
+fn families<'p>(page: &'p str, comment: &str) -> BTreeSet<&'p str> {
+    page.lines().filter_map(|line| line.strip_prefix(comment)?.split(' ').next()).collect()
+}
+
+/// Every family has a help text, and `differences` lists exactly those that only etcd has.
+fn compare_families(theirs: &str, ours: &str) {
+    assert_eq!(families(ours, "# TYPE "), families(ours, "# HELP "));
+    let (theirs, ours) = (families(theirs, "# TYPE "), families(ours, "# TYPE "));
+    let listed = families(include_str!("../conformance/differences"), "metric ");
+    let covers = |listed: &str, name: &str| {
+        listed.strip_suffix('*').map_or(listed == name, |prefix| name.starts_with(prefix))
+    };
+    let is_listed = |name: &str| listed.iter().any(|listed| covers(listed, name));
+    let lacking = theirs.difference(&ours).filter(|name| name.starts_with("etcd_"));
+    let unlisted =
+        lacking.filter(|name| !is_listed(name) && !AFTER_EVENTS.iter().any(|it| covers(it, name)));
+    let lines: Vec<String> = unlisted.map(|name| format!("metric {name} => ")).collect();
+    assert!(lines.is_empty(), "serve these, or list them with a reason:\n{}", lines.join("\n"));
+    if peers::minor() == "3.7" {
+        let is_unknown = |listed: &&&str| !theirs.iter().any(|name| covers(listed, name));
+        assert_eq!(listed.iter().find(is_unknown), None, "etcd has no such metric");
+    }
+    assert_eq!(ours.iter().find(|name| is_listed(name)), None, "it is served");
     for name in include_str!("../conformance/metrics").lines().skip(1) {
         if AFTER_EVENTS.contains(&name) {
             continue;
         }
-        let is_in = |page: &BTreeSet<String>| {
-            page.iter().any(|line| line.starts_with(&format!("# TYPE {name} ")))
-        };
-        let is_listed = differences.contains(&format!("\nmetric {name} => "));
-        let is_newer = peers::minor() != "3.7" && !is_in(&theirs);
-        assert!(is_in(&ours) != is_listed || is_newer, "{name} must be either served or listed");
+        let is_newer = peers::minor() != "3.7" && !theirs.contains(name);
+        assert!(
+            ours.contains(name) || is_listed(name) || is_newer,
+            "{name} must be either served or listed"
+        );
     }
 }
 
@@ -127,6 +152,8 @@ fn ranges(member: &Member) -> u64 {
 const COMPARED: &str = concat!(
     "^(etcd_mvcc_(put|delete|txn)_total|etcd_cluster_version|etcd_server_(health|feature)",
     "|etcd_debugging_mvcc_(keys|events|compact_rev|db_compaction_keys)|etcd_disk_defrag",
+    "|etcd_debugging_(mvcc_total_put_size|auth_revision|lease_ttl_total)",
+    "|etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count",
     "|etcd_debugging_(server_)?lease_(granted|renewed|revoked|expired)",
     "|etcd_server_client_requests|etcd_server_request_duration_seconds_count.*(Put|Txn|Del|Comp)",
     r"|\w+_(defrag|hash|hash_rev|backend_snapshot)_duration_seconds_count|grpc_server_msg_.*etcdserverpb)",
@@ -359,6 +386,28 @@ fn broken_messages_and_transfers_are_counted() {
         if program == detcd() {
             wait_for(&mut member, name, 1.0);
         }
+    }
+}
+
+#[test]
+fn writes_that_are_given_up_or_time_out_without_a_quorum_count_as_failed_proposals() {
+    for program in both_servers("writes_without_a_quorum_count_as_failed_proposals") {
+        println!("{program:?}");
+        let scratch = Scratch::new("failed-proposals");
+        let mut members = Cluster::new(&scratch, &["n1", "n2"]).start_all(&[&program, &program]);
+        members.iter_mut().for_each(Member::wait_until_ready);
+        members[1].kill();
+        let (member, failed) = (&mut members[0], "etcd_server_proposals_failed_total");
+        wait_for(member, "etcd_server_has_leader", 0.0);
+        let (before, client) = (sum(member, failed), Client::connect(member.client_port));
+        let put = r#"/etcdserverpb.KV/Put {"key":"YQ=="}"#;
+        for _ in 0..3 {
+            client.call(&format!("grpc-timeout=200m {put}"));
+        }
+        client.call(r#"grpc-timeout=200m /etcdserverpb.KV/Range {"key":"YQ=="}"#);
+        wait_for(member, failed, before + 3.0);
+        client.call(put);
+        wait_for(member, failed, before + 4.0);
     }
 }
 

@@ -330,6 +330,12 @@ fn upkeep(config: &mut Config, s: &Settings) {
     config.compact_hash_check_time = span("compact-hash-check-time");
     config.downgrade_check_time = span("downgrade-check-time");
     config.warning_apply_duration = span("warning-apply-duration");
+    // At most one of the two is not 0, which stands for the default. 3.5 has neither.
+    for name in ["warning-unary-request-duration", "experimental-warning-unary-request-duration"] {
+        if s.get(name).is_some() && s.nanos(name) != 0 {
+            config.warning_unary_request_duration = positive(s.nanos(name));
+        }
+    }
 }
 
 /// Clamps a negative duration to zero.

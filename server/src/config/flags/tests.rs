@@ -67,7 +67,7 @@ fn the_table_names_each_flag_once_for_each_version() {
 fn flags_without_effect_are_reported() {
     let idle = |flags: &str| good(flags).ignored_flags().collect::<Vec<_>>();
     assert_eq!(idle("name=a max-wals=2"), [""; 0]);
-    assert_eq!(idle("name=a unsafe-no-fsync bcrypt-cost=4"), ["unsafe-no-fsync"]);
+    assert_eq!(idle("name=a backend-batch-limit=5 bcrypt-cost=4"), ["backend-batch-limit"]);
 }
 
 #[test]

@@ -22,9 +22,6 @@ const IGNORED: &[&str] = &[
     "raft-read-timeout",
     "raft-write-timeout",
     "socket-reuse-address",
-    "unsafe-no-fsync",
-    "warning-apply-duration",
-    "warning-unary-request-duration",
 ];
 
 /// Feature gates that are accepted but have no effect.

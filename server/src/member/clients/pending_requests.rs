@@ -104,7 +104,7 @@ impl Waiting {
     fn forget(&mut self, id: RequestId) {
         match self.pending_requests.0.remove(&id) {
             Some(WaitReason::Read(number)) => self.reads.forget(number),
-            Some(WaitReason::Proposal(entry)) => drop(self.proposals.take(entry)),
+            Some(WaitReason::Proposal(entry)) => drop(self.proposals.give_up(entry)),
             Some(WaitReason::Arrival) => self.token_waiters.forget(id),
             Some(WaitReason::Work(work)) => drop(self.work.take(work)),
             Some(WaitReason::Promotion) => self.promotions.forget(id),

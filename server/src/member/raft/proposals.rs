@@ -45,6 +45,8 @@ pub(in crate::member) struct Proposals<W> {
     deadlines: VecDeque<(Monotonic, u64)>,
     /// Held proposals, in order. The front always belongs to a pending waiter.
     unsent: VecDeque<u64>,
+    /// How many have timed out, were dropped by raft or were given up by their clients.
+    pub failed: u64,
 }
 
 impl<W> Proposals<W> {
@@ -54,6 +56,7 @@ impl<W> Proposals<W> {
             waiting: BTreeMap::new(),
             deadlines: VecDeque::new(),
             unsent: VecDeque::new(),
+            failed: 0,
         }
     }
 
@@ -101,9 +104,14 @@ impl<W> Proposals<W> {
         self.waiting.contains_key(&id)
     }
 
-    /// Removes a waiter that has its result or was canceled. A proposal still held is dropped.
+    /// Removes a waiter that has its result.
     pub(in crate::member) fn take(&mut self, id: u64) -> Option<W> {
         self.remove(id).map(|waiting| waiting.waiter)
+    }
+
+    /// Removes a waiter that will get no result. A proposal still held is dropped.
+    pub(in crate::member) fn give_up(&mut self, id: u64) -> Option<W> {
+        self.take(id).inspect(|_| self.failed += 1)
     }
 
     /// Removes a waiter, and obsolete deadlines at the front of the queue.
@@ -121,6 +129,7 @@ impl<W> Proposals<W> {
         let (_, id) = *self.deadlines.front().filter(|(deadline, _)| *deadline <= now)?;
         let Waiting { waiter, since, held } =
             self.remove(id).expect("the first deadline is a waiter's");
+        self.failed += 1;
         Some(Expired { waiter, since, unsent: held.is_some() })
     }
 

@@ -469,10 +469,12 @@ impl Server {
         self.reauthorize_streams(out);
         self.contenders_recheck(now, out);
         self.observers_resync(now, out);
+        self.waiting.removal.forget_begun();
         if let Some(revision) = self.state.store.compacting() {
             let line = LogLine::new(Level::Info, "resume scheduled compaction")
                 .with("scheduled-compact-revision", revision.to_string());
             out.push(Output::LogLine(line));
+            self.removal_begins(now.monotonic, out);
         } else {
             self.compacted(out);
         }

@@ -90,6 +90,7 @@ fn served(bytes: &[u8], chunk_bytes: usize, is_secure: bool) -> (String, Vec<u8>
         pings_apart: Duration::ZERO,
         keep_alive: None,
         has_traces,
+        slow_after: Duration::ZERO,
     };
     let settings = ClientSettings { grpc, access: Arc::default(), has_common_name: false };
     let mut connection = ClientConnection::new(1, settings, PortRole::All, is_secure);
@@ -102,7 +103,7 @@ fn served(bytes: &[u8], chunk_bytes: usize, is_secure: bool) -> (String, Vec<u8>
     let mut requests = 0;
     while requests < inputs.len() {
         if let Input::Request { id: RequestId(id), .. } = inputs[requests] {
-            connection.reply(RequestId(id), &Err(ApiError::NoLeader.into()), &mut inputs);
+            connection.reply(RequestId(id), Err(ApiError::NoLeader.into()), &mut inputs);
             connection.receive(&mut input, Monotonic::ZERO, &mut inputs);
         }
         requests += 1;

@@ -7,7 +7,7 @@ use detcd::member::io::{Broadcast, Recipient, StreamItem};
 use detcd::proto::etcdserverpb::WatchResponse;
 use prost::Message as _;
 
-use super::message::SHARED_BYTES;
+use super::parts::SHARED_BYTES;
 
 /// Consecutive broadcasts to the same watchers. Each stream gets all of them in one write.
 #[derive(Debug, Default)]

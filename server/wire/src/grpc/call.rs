@@ -10,12 +10,13 @@ use detcd::member::io::{CallOptions, Credentials, Input, StreamKind};
 use detcd::time::Monotonic;
 use prost::DecodeError;
 
-use super::health;
+use super::health::Question;
 use super::message::Messages;
 use super::methods::Method;
 use super::opening::{answer_type, first_fields};
 use super::status::Status;
 use super::trace::Traced;
+use super::unary::AnswerSize;
 use crate::h2::{Fields, Head};
 
 /// Bytes that the member may send on a stream ahead of the client.
@@ -28,7 +29,7 @@ pub(super) enum Taken {
     More,
     /// The call is complete.
     All,
-    /// The client called health `Check` (`is_last`) or `Watch`.
+    /// The client asked the health service; only a `Watch` stays open.
     Health { is_last: bool },
 }
 
@@ -46,6 +47,14 @@ pub(super) struct Call {
     messages: Messages,
     /// Messages of the client that are not yet counted in the metrics.
     pub received: u64,
+    /// What the health service was asked.
+    pub question: Option<Question>,
+    /// When the call began.
+    pub began_at: Monotonic,
+    /// The request of a unary call, for the log of slow ones.
+    pub request: Option<Bytes>,
+    /// Its response, likewise.
+    pub answer: Option<AnswerSize>,
     /// The call was passed to the member, or its health request was answered.
     pub is_dispatched: bool,
     /// The client uses gzip, so responses do too.
@@ -68,7 +77,12 @@ impl Call {
     /// # Errors
     ///
     /// `Unimplemented` if the request is compressed with anything but gzip.
-    pub fn new(method: Method, head: &Head, caller: &Credentials) -> Result<Call, Status> {
+    pub fn new(
+        method: Method,
+        head: &Head,
+        caller: &Credentials,
+        now: Monotonic,
+    ) -> Result<Call, Status> {
         let compresses = match head.field("grpc-encoding").map(|value| &**value) {
             None | Some(b"identity") => false,
             Some(b"gzip") => true,
@@ -95,6 +109,10 @@ impl Call {
             kind: answer_type(head),
             messages: Messages::default(),
             received: 0,
+            question: None,
+            began_at: now,
+            request: None,
+            answer: None,
             is_dispatched: false,
             compresses,
             has_begun: false,
@@ -154,13 +172,13 @@ impl Call {
                 },
             };
             self.received += 1;
-            if let Method::HealthCheck | Method::HealthWatch = self.method {
+            if let Method::HealthCheck | Method::HealthList | Method::HealthWatch = self.method {
                 // Requests after the first are ignored.
                 if std::mem::replace(&mut self.is_dispatched, true) {
                     continue;
                 }
-                let is_last = matches!(self.method, Method::HealthCheck);
-                return health::check_request(message).map(|()| Taken::Health { is_last });
+                self.question = Some(Question::of(self.method, message)?);
+                return Ok(Taken::Health { is_last: !self.method.is_stream() });
             }
             self.message(message, id, inputs)?;
         }
@@ -182,13 +200,11 @@ impl Call {
             "cardinality violation: received no request message from non-client-streaming RPC";
         let is_truncated = self.messages.is_truncated();
         let (code, text) = match self.method {
-            Method::Unary(_) | Method::HealthCheck if is_truncated => {
-                (Code::Unknown, "unexpected EOF")
-            }
+            method if is_truncated && !method.is_stream() => (Code::Unknown, "unexpected EOF"),
             _ if is_truncated => (Code::Internal, "unexpected EOF"),
             _ if self.is_dispatched => return Ok(()),
-            Method::Unary(_) | Method::HealthCheck => (Code::Unknown, "EOF"),
-            Method::Streaming(_) | Method::HealthWatch => (Code::Internal, NO_REQUEST),
+            method if method.is_stream() => (Code::Internal, NO_REQUEST),
+            _ => (Code::Unknown, "EOF"),
         };
         Err(Status::new(code, text))
     }
@@ -204,7 +220,8 @@ impl Call {
         match self.method {
             Method::Unary(_) if self.is_dispatched => {}
             Method::Unary(method) => {
-                let request = Box::new((method.decode)(message).map_err(unreadable)?);
+                let request = Box::new((method.decode)(message.clone()).map_err(unreadable)?);
+                self.request = Some(message);
                 let options = std::mem::take(&mut self.options);
                 self.is_dispatched = true;
                 inputs.push(Input::Request { id: RequestId(id), request, options });
@@ -223,7 +240,7 @@ impl Call {
                 self.unanswered += u32::from(method.kind == StreamKind::KeepAlive);
                 inputs.push(Input::StreamMessage { id, message });
             }
-            Method::HealthCheck | Method::HealthWatch => {}
+            Method::HealthCheck | Method::HealthList | Method::HealthWatch => {}
         }
         Ok(())
     }

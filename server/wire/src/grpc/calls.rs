@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use detcd::time::Monotonic;
 
 use super::call::Call;
-use super::methods::Method;
+use super::health::Question;
 
 /// Open calls by stream id. Deadlines are indexed separately, so calls without one add no cost and
 /// only the earliest is ever checked.
@@ -46,9 +46,9 @@ impl Calls {
         Some(call)
     }
 
-    /// The streams of the health watches that have had their first response.
+    /// The streams that watch the health of the server.
     pub fn health_watches(&self) -> Vec<u32> {
-        let is_watch = |call: &Call| matches!(call.method, Method::HealthWatch) && call.has_begun;
+        let is_watch = |call: &Call| call.question == Some(Question::Server);
         self.calls.iter().filter(|(_, call)| is_watch(call)).map(|(stream, _)| *stream).collect()
     }
 

@@ -285,6 +285,7 @@ mod tests {
                 pings_apart: Duration::ZERO,
                 keep_alive: None,
                 has_traces: false,
+                slow_after: Duration::MAX,
             };
             let server = GrpcConnection::new(1, settings, Credentials::None);
             let mut both = Both { channel: Channel::new(bytes), server, inputs: vec![] };
@@ -343,7 +344,7 @@ mod tests {
         };
         assert_eq!((**request).clone(), put);
         let (id, answer) = (*id, Response::Put(pb::PutResponse::default()));
-        both.server.reply(id, &Ok(answer.clone()));
+        both.server.reply(id, Ok(answer.clone()));
         let received = both.exchange();
         let [
             ChannelEvent::Message { message, .. },
@@ -364,7 +365,7 @@ mod tests {
             let stream = both.channel.call(question.path, Fields::new());
             both.channel.send(stream, &question.message, true);
             both.exchange();
-            both.server.reply(RequestId(1 << 32 | u64::from(stream)), &Err(error.clone()));
+            both.server.reply(RequestId(1 << 32 | u64::from(stream)), Err(error.clone()));
             let ending = Ending::Failed(error.text().to_owned());
             assert_eq!(both.exchange(), [ChannelEvent::Ended { stream, ending }]);
         }
@@ -375,7 +376,7 @@ mod tests {
         let mut both = Both::with_window(10_000);
         let (stream, id) = both.watch();
         for _ in 0..5 {
-            both.server.item(id, &events(4_000), 4_000, &mut Vec::new());
+            both.server.item(id, events(4_000), 4_000, &mut Vec::new());
         }
         let received = both.exchange();
         assert_eq!(received.len(), 2, "the third does not fit");
@@ -392,14 +393,14 @@ mod tests {
     fn a_message_larger_than_the_window_arrives_and_the_window_is_restored() {
         let mut both = Both::with_window(1_000);
         let (stream, id) = both.watch();
-        both.server.item(id, &events(100_000), 100_000, &mut Vec::new());
+        both.server.item(id, events(100_000), 100_000, &mut Vec::new());
         let received = both.exchange();
         let [ChannelEvent::Message { bytes, .. }] = &received[..] else {
             panic!("{}", received.len())
         };
         both.channel.consumed(stream, *bytes);
         for _ in 0..3 {
-            both.server.item(id, &events(600), 600, &mut Vec::new());
+            both.server.item(id, events(600), 600, &mut Vec::new());
         }
         assert_eq!(both.exchange().len(), 1, "there is as much room as at first");
         both.channel.consumed(stream, 615);

@@ -6,6 +6,7 @@ use prost::Message;
 
 use super::call::unreadable;
 use super::message::frame;
+use super::methods::Method;
 use super::status::Status;
 
 /// The status of the server, with its number in the protocol.
@@ -31,17 +32,63 @@ struct HealthResponse {
     status: i32,
 }
 
-impl Health {
-    /// The response, with its length prefix.
-    pub(super) fn response(self, compresses: bool) -> Bytes {
-        frame(&HealthResponse { status: self as i32 }, compresses)
-    }
+/// `grpc.health.v1.HealthListResponse`.
+#[derive(Clone, PartialEq, Message)]
+struct HealthList {
+    #[prost(message, repeated, tag = "1")]
+    statuses: Vec<HealthEntry>,
 }
 
-/// Refuses a request that names a service.
-pub(super) fn check_request(message: Bytes) -> Result<(), Status> {
-    if HealthRequest::decode(message).map_err(unreadable)?.service.is_empty() {
-        return Ok(());
+/// An entry of that map. Go encodes its key even if it is empty.
+#[derive(Clone, PartialEq, Message)]
+struct HealthEntry {
+    #[prost(string, optional, tag = "1")]
+    service: Option<String>,
+    #[prost(message, optional, tag = "2")]
+    status: Option<HealthResponse>,
+}
+
+/// The status `SERVICE_UNKNOWN`.
+const SERVICE_UNKNOWN: i32 = 3;
+
+/// What a call of the service asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Question {
+    /// The status of the server.
+    Server,
+    /// That of a service. A watch waits for it to appear, which it never does.
+    Service,
+    /// All statuses.
+    List,
+}
+
+impl Question {
+    /// Reads the request of one of the service's methods. `Check` refuses to name a service.
+    pub(super) fn of(method: Method, message: Bytes) -> Result<Question, Status> {
+        if let Method::HealthList = method {
+            return <()>::decode(message).map(|()| Question::List).map_err(unreadable);
+        }
+        match method {
+            _ if HealthRequest::decode(message).map_err(unreadable)?.service.is_empty() => {
+                Ok(Question::Server)
+            }
+            Method::HealthWatch => Ok(Question::Service),
+            _ => Err(Status::new(Code::NotFound, "unknown service")),
+        }
     }
-    Err(Status::new(Code::NotFound, "unknown service"))
+
+    /// The response, with its length prefix.
+    pub(super) fn answer(self, health: Health, compresses: bool) -> Bytes {
+        let own = HealthResponse { status: health as i32 };
+        match self {
+            Question::Server => frame(&own, compresses),
+            Question::Service => frame(&HealthResponse { status: SERVICE_UNKNOWN }, compresses),
+            Question::List => frame(
+                &HealthList {
+                    statuses: vec![HealthEntry { service: Some(String::new()), status: Some(own) }],
+                },
+                compresses,
+            ),
+        }
+    }
 }

@@ -1,18 +1,16 @@
 //! gRPC message framing: a compression flag, a length and the payload.
 
 use std::io::{self, Read, Write};
-use std::iter;
 
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 
+use super::parts::{Divisible, Parts};
 use super::status::Status;
+use crate::h2::Later;
 use detcd::api::Code;
-use detcd::proto::{etcdserverpb::RangeResponse, mvccpb::KeyValue};
-use prost::Message as _;
-use prost::encoding::{WireType, encode_key, encode_varint};
 
 /// The size of the message prefix.
 pub(super) const PREFIX_BYTES: usize = 5;
@@ -20,47 +18,38 @@ pub(super) const PREFIX_BYTES: usize = 5;
 /// The largest response, as for etcd's clients.
 const MESSAGE_MAX: usize = i32::MAX as usize;
 
-/// Values of at least this size are sent from the member's buffers without copying.
-pub(super) const SHARED_BYTES: usize = 4 << 10;
+/// A larger response is encoded in parts. One of this size fits a frame of HTTP/2.
+const WHOLE_BYTES_MAX: usize = (16 << 10) - PREFIX_BYTES;
 
-/// The field number of `RangeResponse.kvs`; only the header precedes it.
-const PAIRS_TAG: u32 = 2;
+/// A larger response is sent uncompressed, which gRPC allows for each message. Its prefix would
+/// need the compressed length, and nobody else is served while that is found.
+const COMPRESSED_BYTES_MAX: usize = 4 << 20;
 
-/// An encoded message with its prefix. Large values share the member's buffers, so many stalled
-/// clients use no more memory than one.
+/// A message with its prefix.
 #[derive(Debug)]
 pub(super) struct Framed {
-    first: Bytes,
-    rest: Vec<Bytes>,
+    pub first: Bytes,
+    /// What is not encoded yet.
+    pub later: Option<Later>,
 }
 
 impl Framed {
     pub fn len(&self) -> usize {
-        self.first.len() + self.rest.iter().map(Bytes::len).sum::<usize>()
-    }
-
-    /// The message's bytes, if they are contiguous.
-    pub fn whole(&self) -> Option<&[u8]> {
-        self.rest.is_empty().then_some(&self.first)
-    }
-
-    pub fn parts(self) -> impl Iterator<Item = Bytes> {
-        iter::once(self.first).chain(self.rest)
+        self.first.len() + self.later.as_ref().map_or(0, Later::bytes)
     }
 
     /// The payload as one buffer, without the prefix.
     pub fn plain(self) -> Bytes {
-        let whole = match self.rest.is_empty() {
-            true => self.first,
-            false => self.parts().collect::<Vec<_>>().concat().into(),
-        };
-        whole.slice(PREFIX_BYTES..)
+        match self.later {
+            None => self.first.slice(PREFIX_BYTES..),
+            Some(later) => later.collect::<Vec<_>>().concat().into(),
+        }
     }
 }
 
 impl From<Bytes> for Framed {
     fn from(first: Bytes) -> Framed {
-        Framed { first, rest: Vec::new() }
+        Framed { first, later: None }
     }
 }
 
@@ -170,7 +159,10 @@ fn unpack(message: &[u8], max_bytes: usize) -> Result<Bytes, Status> {
 
 /// Encodes a message with its prefix, with gzip if `compresses` is set.
 pub(super) fn frame(message: &impl prost::Message, compresses: bool) -> Bytes {
-    let length = message.encoded_len();
+    frame_whole(message, message.encoded_len(), compresses)
+}
+
+fn frame_whole(message: &impl prost::Message, length: usize, compresses: bool) -> Bytes {
     let mut framed = Vec::with_capacity(PREFIX_BYTES + length);
     framed.extend_from_slice(&[0; PREFIX_BYTES]);
     if compresses {
@@ -185,47 +177,27 @@ pub(super) fn frame(message: &impl prost::Message, compresses: bool) -> Bytes {
     framed.into()
 }
 
-/// Like `frame` for a range response, but without copying large values.
-pub(super) fn frame_pairs(message: &RangeResponse, compresses: bool) -> Framed {
-    let is_shared = |kv: &KeyValue| kv.value.len() >= SHARED_BYTES;
-    if compresses || !message.kvs.iter().any(is_shared) {
-        return frame(message, compresses).into();
+/// Like `frame`, for a response that may be large.
+pub(super) fn frame_in_parts(message: impl Divisible + 'static, compresses: bool) -> Framed {
+    let length = message.encoded_len();
+    if length <= if compresses { COMPRESSED_BYTES_MAX } else { WHOLE_BYTES_MAX } {
+        return frame_whole(&message, length, compresses).into();
     }
-    let RangeResponse { header, more, count, .. } = *message;
-    let length = message.encoded_len() as u32;
-    let mut parts = Vec::new();
-    let mut part = [&[0], &length.to_be_bytes()[..]].concat();
-    let before = RangeResponse { header, ..RangeResponse::default() };
-    before.encode(&mut part).expect("a vector grows");
-    for kv in &message.kvs {
-        encode_key(PAIRS_TAG, WireType::LengthDelimited, &mut part);
-        encode_varint(kv.encoded_len() as u64, &mut part);
-        let mut tail = Vec::new();
-        let value = kv.encode_around_value(&mut part, &mut tail);
-        if is_shared(kv) {
-            parts.extend([Bytes::from(part), value.clone()]);
-            part = tail;
-        } else {
-            part.extend_from_slice(value);
-            part.append(&mut tail);
-        }
-    }
-    let after = RangeResponse { more, count, ..RangeResponse::default() };
-    after.encode(&mut part).expect("a vector grows");
-    parts.push(part.into());
-    let rest = parts.split_off(1);
-    Framed { first: parts.remove(0), rest }
+    let first = [&[0], &(length as u32).to_be_bytes()[..]].concat().into();
+    Framed { first, later: Some(Later::new(length, Parts::of(message))) }
 }
 
 fn pack(framed: Vec<u8>, message: &[u8]) -> io::Result<Vec<u8>> {
-    let mut packer = GzEncoder::new(framed, Compression::default());
+    let mut packer = GzEncoder::new(framed, Compression::fast());
     packer.write_all(message)?;
     packer.finish()
 }
 
 #[cfg(test)]
 mod tests {
-    use detcd::proto::etcdserverpb::PutRequest;
+    use detcd::proto::etcdserverpb::{PutRequest, RangeResponse};
+    use detcd::proto::mvccpb::KeyValue;
+    use prost::Message as _;
 
     use super::*;
 
@@ -254,26 +226,21 @@ mod tests {
     }
 
     #[test]
-    fn zero_copy_range_encoding_matches_plain_encoding() {
-        let sizes: [&[usize]; 5] =
-            [&[], &[3], &[SHARED_BYTES], &[0, SHARED_BYTES, 9], &[SHARED_BYTES, 2 * SHARED_BYTES]];
-        for sizes in sizes {
-            let kv = |size: &usize| KeyValue {
-                key: vec![1; 200].into(),
-                mod_revision: 7,
-                value: vec![2; *size].into(),
-                lease: *size as i64 % 2,
-                ..KeyValue::default()
-            };
-            let kvs: Vec<KeyValue> = sizes.iter().map(kv).collect();
-            let header = Some(Default::default());
-            let message = RangeResponse { header, kvs, more: true, count: 9 };
-            let whole = frame(&message, false);
-            let framed = frame_pairs(&message, false);
+    fn large_responses_are_encoded_later_and_only_smaller_ones_are_compressed() {
+        for (bytes, compresses, is_later, flag) in [
+            (100, false, false, 0),
+            (WHOLE_BYTES_MAX, false, true, 0),
+            (WHOLE_BYTES_MAX, true, false, 1),
+            (COMPRESSED_BYTES_MAX, true, true, 0),
+        ] {
+            let kvs = vec![KeyValue { value: vec![2; bytes].into(), ..KeyValue::default() }];
+            let message = RangeResponse { kvs, ..RangeResponse::default() };
+            let framed = frame_in_parts(message.clone(), compresses);
+            assert_eq!((framed.later.is_some(), framed.first[0]), (is_later, flag));
+            let whole = frame(&message, flag == 1);
             assert_eq!(framed.len(), whole.len());
-            let are_shared = sizes.iter().filter(|size| **size >= SHARED_BYTES).count();
-            assert_eq!(framed.rest.len(), 2 * are_shared);
-            assert_eq!(framed.plain(), whole.slice(PREFIX_BYTES..));
+            assert_eq!(framed.first[..PREFIX_BYTES], whole[..PREFIX_BYTES]);
+            assert!(framed.plain() == whole[PREFIX_BYTES..]);
         }
     }
 

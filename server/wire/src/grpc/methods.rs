@@ -7,7 +7,7 @@ use detcd::member::io::{StreamItem, StreamKind, StreamMessage};
 use detcd::proto::{etcdserverpb as pb, v3electionpb, v3lockpb};
 use prost::{DecodeError, Message};
 
-use super::message::{Framed, frame, frame_pairs};
+use super::message::{Framed, frame, frame_in_parts};
 
 /// Why a path names no method, in the words of grpc-go.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -56,6 +56,8 @@ pub enum Method {
     Streaming(&'static Streaming),
     /// `grpc.health.v1.Health/Check`.
     HealthCheck,
+    /// `grpc.health.v1.Health/List`.
+    HealthList,
     /// `grpc.health.v1.Health/Watch`.
     HealthWatch,
 }
@@ -72,6 +74,7 @@ impl Method {
             Method::Unary(method) => method.path,
             Method::Streaming(method) => method.path,
             Method::HealthCheck => HEALTH_CHECK,
+            Method::HealthList => HEALTH_LIST,
             Method::HealthWatch => HEALTH_WATCH,
         }
     }
@@ -102,6 +105,7 @@ fn done(answer: pb::AuthEnableResponse) -> AuthResponse {
 }
 
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
+const HEALTH_LIST: &str = "/grpc.health.v1.Health/List";
 const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
 
 /// A response's decoder. Its variant has the request's name unless a constructor is given.
@@ -264,7 +268,8 @@ pub fn read_item(kind: StreamKind, message: Bytes) -> Result<StreamItem, DecodeE
 pub fn method_paths(compat: CompatVersion) -> impl Iterator<Item = &'static str> {
     let unary = UNARY.iter().chain(AUTH).map(|method| method.path);
     let own = unary.chain(STREAMING.iter().map(|method| method.path));
-    own.chain([HEALTH_CHECK, HEALTH_WATCH]).filter(move |path| find(path, compat).is_ok())
+    own.chain([HEALTH_CHECK, HEALTH_LIST, HEALTH_WATCH])
+        .filter(move |path| find(path, compat).is_ok())
 }
 
 /// Looks up a path among the methods of this etcd version.
@@ -284,6 +289,7 @@ pub fn find(path: &str, compat: CompatVersion) -> Result<Method, UnknownMethod> 
     }
     match path {
         HEALTH_CHECK => return Ok(Method::HealthCheck),
+        HEALTH_LIST => return Ok(Method::HealthList),
         HEALTH_WATCH => return Ok(Method::HealthWatch),
         _ => {}
     }
@@ -292,7 +298,7 @@ pub fn find(path: &str, compat: CompatVersion) -> Result<Method, UnknownMethod> 
         return Err(UnknownMethod::Malformed(path.to_owned()));
     };
     let prefix = &path[..path.len() - method.len()];
-    let mut paths = UNARY.iter().chain(AUTH).map(|method| method.path);
+    let mut paths = UNARY.iter().chain(AUTH).map(|method| method.path).chain([HEALTH_CHECK]);
     Err(match paths.any(|path| path.starts_with(prefix)) {
         true => UnknownMethod::Method(method.to_owned(), service.to_owned()),
         false => UnknownMethod::Service(service.to_owned()),
@@ -300,19 +306,21 @@ pub fn find(path: &str, compat: CompatVersion) -> Result<Method, UnknownMethod> 
 }
 
 /// Encodes a response.
-pub(super) fn answer(response: &Response, compresses: bool) -> Framed {
+pub(super) fn answer(response: Response, compresses: bool) -> Framed {
     macro_rules! any {
         ($($kind:ident)*) => {
             match response {
-                Response::Range(message) => frame_pairs(message, compresses),
-                $(Response::$kind(message) => frame(message, compresses).into(),)*
-                Response::Status(message) => frame(&**message, compresses).into(),
-                Response::Auth(message) => auth_answer(message, compresses).into(),
+                Response::Range(message) => frame_in_parts(message, compresses),
+                Response::DeleteRange(message) => frame_in_parts(message, compresses),
+                Response::Txn(message) => frame_in_parts(message, compresses),
+                $(Response::$kind(message) => frame(&message, compresses).into(),)*
+                Response::Status(message) => frame(&*message, compresses).into(),
+                Response::Auth(message) => auth_answer(&message, compresses).into(),
             }
         };
     }
     any! {
-        Put DeleteRange Txn Compact LeaseGrant LeaseRevoke LeaseTimeToLive LeaseLeases MemberAdd
+        Put Compact LeaseGrant LeaseRevoke LeaseTimeToLive LeaseLeases MemberAdd
         MemberRemove MemberUpdate MemberPromote MemberList Alarm Defragment Hash HashKv MoveLeader
         Downgrade Lock Unlock Campaign Proclaim Leader Resign
     }
@@ -334,13 +342,13 @@ fn auth_answer(response: &AuthResponse, compresses: bool) -> Bytes {
 }
 
 /// Encodes a stream response.
-pub(super) fn item(item: &StreamItem, compresses: bool) -> Framed {
+pub(super) fn item(item: StreamItem, compresses: bool) -> Framed {
     match item {
-        StreamItem::Watch(message) => frame(message, compresses).into(),
-        StreamItem::KeepAlive(message) => frame(message, compresses).into(),
-        StreamItem::Range(message) => frame(message, compresses).into(),
-        StreamItem::Snapshot(message) => frame(message, compresses).into(),
-        StreamItem::Observe(message) => frame(message, compresses).into(),
+        StreamItem::Watch(message) => frame_in_parts(message, compresses),
+        StreamItem::KeepAlive(message) => frame(&message, compresses).into(),
+        StreamItem::Range(message) => frame_in_parts(message, compresses),
+        StreamItem::Snapshot(message) => frame(&message, compresses).into(),
+        StreamItem::Observe(message) => frame(&message, compresses).into(),
     }
 }
 

@@ -10,11 +10,13 @@ mod keepalive;
 mod message;
 mod methods;
 mod opening;
+mod parts;
 mod paths;
 mod status;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod unary;
 
 use std::time::Duration;
 
@@ -35,10 +37,10 @@ pub use self::channel::{Channel, ChannelEvent, Ending};
 pub use self::health::Health;
 pub use self::keepalive::KeepAlive;
 use self::keepalive::KeepAliveState;
-use self::message::Framed;
 pub(crate) use self::message::Messages;
+use self::message::{Framed, PREFIX_BYTES};
 pub use self::methods::{
-    EncodedRequest, Method, Streaming, UnknownMethod, encode_message, find as find_method,
+    EncodedRequest, Method, Streaming, Unary, UnknownMethod, encode_message, find as find_method,
     method_paths, question, read_item,
 };
 pub(crate) use self::opening::parse_timeout;
@@ -48,6 +50,7 @@ pub(crate) use self::paths::PATHS;
 pub use self::paths::method_for_path;
 pub use self::status::Status;
 pub use self::trace::{Parent, Traced};
+pub use self::unary::{AnswerSize, UnaryCall};
 use crate::client::OUTPUT_MAX;
 pub use crate::h2::Fields;
 use crate::h2::{self, ErrorCode, Event, Head, Limits};
@@ -89,6 +92,8 @@ pub struct GrpcSettings {
     pub keep_alive: Option<KeepAlive>,
     /// Whether calls are timed, for tracing or metrics.
     pub has_traces: bool,
+    /// Unary calls that take longer are reported as slow.
+    pub slow_after: Duration,
 }
 
 impl GrpcSettings {
@@ -108,6 +113,7 @@ impl GrpcSettings {
             },
             keep_alive: KeepAlive::of(flags),
             has_traces: Tracing::of(flags).is_some() || flags.text("metrics") == "extensive",
+            slow_after: config.warning_unary_request_duration.min(config.warning_apply_duration),
         }
     }
 }
@@ -139,6 +145,10 @@ pub struct GrpcConnection {
     pub(crate) tally: Tally,
     /// Trace data of finished calls.
     pub traced: Vec<(Handled, Traced)>,
+    /// Unary calls that have ended since the last `drained`.
+    ended: Vec<UnaryCall>,
+    /// Those of them that were slow, which the log has not collected yet.
+    pub slow: Vec<UnaryCall>,
 }
 
 impl GrpcConnection {
@@ -162,6 +172,8 @@ impl GrpcConnection {
             handled: Vec::new(),
             tally: Tally::default(),
             traced: Vec::new(),
+            ended: Vec::new(),
+            slow: Vec::new(),
         }
     }
 
@@ -206,6 +218,14 @@ impl GrpcConnection {
         }
         self.handle(&mut events, now, inputs);
         self.events = events;
+        self.time_calls(now);
+    }
+
+    /// Keeps the slow ones of the calls that have ended by `now`. A reply has no time of its own,
+    /// and the step that makes it may be what took long.
+    pub fn time_calls(&mut self, now: Monotonic) {
+        let is_slow = |call: &UnaryCall| now.since(call.began_at) > self.settings.slow_after;
+        self.slow.extend(self.ended.drain(..).filter(is_slow));
     }
 
     /// Cancels all open calls after the socket has closed.
@@ -329,7 +349,7 @@ impl GrpcConnection {
                 methods::find(path, self.settings.compat).map_err(|error| error.to_string())
             })
             .map_err(|text| Status::new(Code::Unimplemented, text))
-            .and_then(|method| Call::new(method, head, &self.caller));
+            .and_then(|method| Call::new(method, head, &self.caller, now));
         let mut call = match call {
             Ok(call) => Box::new(call),
             Err(status) => return self.refuse(stream, "200", head, &status),
@@ -396,7 +416,9 @@ impl GrpcConnection {
     fn send_health(&mut self, stream: u32) {
         let call = self.calls.get_mut(stream).expect("only an open call is told the health");
         self.tally.of(call.method.path()).sent += 1;
-        let (fields, response) = (call.begin_answer(), self.health.response(call.compresses));
+        let question = call.question.expect("a question precedes its answer");
+        let (fields, response) =
+            (call.begin_answer(), question.answer(self.health, call.compresses));
         self.send(stream, fields, response.into());
     }
 
@@ -413,7 +435,7 @@ impl GrpcConnection {
     }
 
     /// Answers a request.
-    pub fn reply(&mut self, id: RequestId, result: &Result<Response, CallError>) {
+    pub fn reply(&mut self, id: RequestId, result: Result<Response, CallError>) {
         let (_, stream) = ids::split(id.0);
         let Some(mut call) = self.calls.remove(stream) else { return };
         match result {
@@ -423,18 +445,20 @@ impl GrpcConnection {
             }
             Ok(response) => {
                 self.tally.of(call.method.path()).sent += 1;
+                let size = AnswerSize::of(&response);
                 let answer = methods::answer(response, call.compresses);
+                call.answer = Some(AnswerSize { bytes: answer.len() - PREFIX_BYTES, ..size });
                 self.send(stream, call.begin_answer(), answer);
                 self.end(stream, &call, Status::OK);
             }
             Err(error) => {
-                self.end(stream, &call, Status::of(error, self.settings.compat));
+                self.end(stream, &call, Status::of(&error, self.settings.compat));
             }
         }
     }
 
     /// Sends a message on a stream.
-    pub fn item(&mut self, id: StreamId, item: &StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
+    pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         let (_, stream) = ids::split(id.0);
         let Some(call) = self.calls.get_mut(stream) else { return };
         self.tally.of(call.method.path()).sent += 1;
@@ -459,7 +483,7 @@ impl GrpcConnection {
         else {
             return shared
                 .items(to.watch_id)
-                .for_each(|(item, bytes)| self.item(to.stream, &item, bytes, inputs));
+                .for_each(|(item, bytes)| self.item(to.stream, item, bytes, inputs));
         };
         self.tally.of(call.method.path()).sent += shared.count();
         let parts = shared.messages(to.watch_id);
@@ -485,14 +509,22 @@ impl GrpcConnection {
         }
         (self.pinged_at, self.strikes) = (None, 0);
         let events = &mut self.events;
-        if !message.whole().is_some_and(|whole| self.http.send_at_once(stream, whole, events)) {
-            self.http.send(stream, message.parts(), events);
+        match message {
+            Framed { first, later: Some(later) } => {
+                self.http.send_later(stream, first, later, events)
+            }
+            Framed { first, .. } if self.http.send_at_once(stream, &first, events) => {}
+            Framed { first, .. } => self.http.send(stream, [first], events),
         }
     }
 
     fn ended(&mut self, call: &Call, code: Code) {
         let handled = (call.method.path(), code);
         self.handled.push(handled);
+        if let (Method::Unary(method), Some(request)) = (call.method, call.request.clone()) {
+            let Call { began_at, answer, .. } = *call;
+            self.ended.push(UnaryCall { method, request, began_at, answer });
+        }
         self.traced.extend(call.traced.map(|traced| (handled, traced)));
     }
 
@@ -517,12 +549,12 @@ pub fn framed(message: &impl prost::Message) -> Bytes {
 
 /// Encodes a response without the length prefix.
 pub fn plain_answer(response: &Response) -> Bytes {
-    methods::answer(response, false).plain()
+    methods::answer(response.clone(), false).plain()
 }
 
 /// Encodes a stream response without the length prefix.
 pub fn plain_item(item: &StreamItem) -> Bytes {
-    methods::item(item, false).plain()
+    methods::item(item.clone(), false).plain()
 }
 
 /// The input that cancels a call, if the member knows about the call.

@@ -29,6 +29,7 @@ fn client() -> Client {
         pings_apart: 5 * SECOND,
         keep_alive: None,
         has_traces: false,
+        slow_after: Duration::MAX,
     };
     let server = GrpcConnection::new(7, settings, Credentials::Certificate("host".to_owned()));
     let mut client = Client { server, now: Monotonic::ZERO, inputs: vec![] };
@@ -94,7 +95,7 @@ fn a_request_reaches_the_member_with_its_metadata_and_is_answered() {
     assert_eq!((request_id.0, &**request), (id(1), &Request::Put(put)));
     let credentials = Credentials::Token("t".into());
     assert_eq!(*options, CallOptions { require_leader: true, credentials });
-    client.server.reply(RequestId(id(1)), &Ok(Response::Put(pb::PutResponse::default())));
+    client.server.reply(RequestId(id(1)), Ok(Response::Put(pb::PutResponse::default())));
     let received = client.hear();
     assert_eq!(received.len(), 3, "{received:?}");
     assert!(received[0].contains("application/grpc") && received[1] == "Data 5", "{received:?}");
@@ -108,7 +109,7 @@ fn errors_are_trailers_only_responses() {
         client.begin(stream, path, &[]);
         client.send(stream, &pb::PutRequest::default());
         client.finish(stream);
-        client.server.reply(RequestId(id(stream)), &Err(ApiError::EmptyKey.into()));
+        client.server.reply(RequestId(id(stream)), Err(ApiError::EmptyKey.into()));
         let received = client.hear();
         let text = if stream == 1 { ApiError::EmptyKey.text() } else { "unknown method Nothing" };
         assert!(received[0].contains("grpc-status") && received[0].contains(text), "{received:?}");
@@ -162,7 +163,7 @@ fn a_call_ends_at_its_deadline() {
     }
     let handled = client.server.handled.iter().map(|(_, code)| *code);
     assert_eq!(handled.collect::<Vec<_>>(), [Code::DeadlineExceeded; 2]);
-    client.server.reply(RequestId(id(1)), &Ok(Response::Range(pb::RangeResponse::default())));
+    client.server.reply(RequestId(id(1)), Ok(Response::Range(pb::RangeResponse::default())));
     assert!(client.hear().is_empty(), "an answer comes too late");
 }
 
@@ -174,7 +175,7 @@ fn a_call_that_is_answered_in_time_leaves_no_deadline() {
         client.send(stream, &pb::PutRequest::default());
     }
     assert_eq!(client.inputs().len(), 1, "who does not wait at all asks nothing");
-    client.server.reply(RequestId(id(1)), &Ok(Response::Put(pb::PutResponse::default())));
+    client.server.reply(RequestId(id(1)), Ok(Response::Put(pb::PutResponse::default())));
     assert_eq!(client.server.next_deadline(), None);
 }
 
@@ -184,7 +185,7 @@ fn an_expired_stream_with_unread_data_is_reset() {
     client.begin(1, "/etcdserverpb.Watch/Watch", &[("grpc-timeout", "1S")]);
     let cancel_reason = "x".repeat(100_000);
     let item = StreamItem::Watch(pb::WatchResponse { cancel_reason, ..Default::default() });
-    client.server.item(StreamId(id(1)), &item, 1, &mut client.inputs);
+    client.server.item(StreamId(id(1)), item.clone(), 1, &mut client.inputs);
     client.hear();
     client.server.tick(Monotonic::ZERO.after(SECOND), &mut client.inputs);
     assert_eq!(client.hear(), ["ResetStream 4"]);
@@ -202,7 +203,7 @@ fn a_watch_survives_half_close_and_returns_window_credit() {
     assert_eq!(**message, StreamMessage::Watch(pb::WatchRequest::default()));
     client.finish(1);
     let item = StreamItem::Watch(pb::WatchResponse { watch_id: 1, ..Default::default() });
-    client.server.item(StreamId(id(1)), &item, 99, &mut client.inputs);
+    client.server.item(StreamId(id(1)), item.clone(), 99, &mut client.inputs);
     assert_eq!(client.hear().len(), 2);
     let inputs = client.inputs();
     assert!(matches!(&inputs[..], [Input::StreamWindow { bytes: 99, .. }]), "{inputs:?}");
@@ -218,9 +219,9 @@ fn a_half_closed_keep_alive_ends_after_the_last_response() {
     client.send(1, &pb::LeaseKeepAliveRequest { id: 2 });
     client.finish(1);
     let item = StreamItem::KeepAlive(pb::LeaseKeepAliveResponse::default());
-    client.server.item(StreamId(id(1)), &item, 5, &mut client.inputs);
+    client.server.item(StreamId(id(1)), item.clone(), 5, &mut client.inputs);
     assert_eq!(client.hear().len(), 2, "one answer is missing");
-    client.server.item(StreamId(id(1)), &item, 5, &mut client.inputs);
+    client.server.item(StreamId(id(1)), item.clone(), 5, &mut client.inputs);
     assert!(client.hear().last().unwrap().contains("grpc-status"));
 }
 
@@ -276,7 +277,7 @@ fn pings_during_a_response_are_not_strikes() {
     let kv =
         detcd::proto::mvccpb::KeyValue { value: vec![0; 200_000].into(), ..Default::default() };
     let answer = pb::RangeResponse { kvs: vec![kv], ..Default::default() };
-    client.server.reply(RequestId(id(1)), &Ok(Response::Range(answer)));
+    client.server.reply(RequestId(id(1)), Ok(Response::Range(answer)));
     let mut sent = 0;
     while sent < 200_000 {
         let received = client.hear();

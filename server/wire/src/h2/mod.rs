@@ -27,3 +27,4 @@ pub use frames::Broken;
 pub(crate) use frames::{Frame, Frames};
 pub use hpack::{Field, Fields};
 pub use request::Head;
+pub use stream::Later;

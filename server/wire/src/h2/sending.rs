@@ -9,7 +9,7 @@ use super::frame::{
     ErrorCode, HEAD_BYTES, Kind, PAYLOAD_MAX, complete_head, flag, write, write_head,
 };
 use super::hpack::Fields;
-use super::stream::{Chunk, Ending, Stream};
+use super::stream::{Chunk, Ending, Later, Stream};
 
 /// Bodies stay queued on their streams once the output buffer reaches this size.
 const OUTPUT_BYTES: usize = 1 << 18;
@@ -43,6 +43,11 @@ impl Connection {
         events: &mut Vec<Event>,
     ) {
         self.queue(stream, data.into_iter().map(Chunk::Data), events);
+    }
+
+    /// Like `send`, for data that begins with `first`, and whose rest is made as it is sent.
+    pub fn send_later(&mut self, stream: u32, first: Bytes, later: Later, events: &mut Vec<Event>) {
+        self.queue(stream, [Chunk::Data(first), Chunk::Later(later)], events);
     }
 
     /// Fast path of `send`: writes `data` directly if it fits one frame and nothing blocks it.
@@ -159,7 +164,9 @@ impl Connection {
                     write(&mut self.output, Kind::Data, flag::END_STREAM, id, &[]);
                     self.finish(id);
                 }
-                None => unreachable!("a stream waits only with something to send"),
+                None | Some(Chunk::Later(_)) => {
+                    unreachable!("a stream waits only with something to send")
+                }
             }
             // Closing the stream may have taken it out of the queue already.
             if self.waiting.front() == Some(&id) {

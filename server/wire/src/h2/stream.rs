@@ -1,16 +1,54 @@
 //! The state of one stream (RFC 9113, section 5.1).
 
 use std::collections::VecDeque;
+use std::fmt;
 
 use bytes::{Buf, Bytes};
 
 use super::hpack::Fields;
+
+/// Bytes of a body that are made only when their turn has come.
+pub struct Later {
+    bytes: usize,
+    parts: Box<dyn Iterator<Item = Bytes> + Send>,
+}
+
+impl Later {
+    /// The parts must add up to `bytes`.
+    pub fn new(bytes: usize, parts: impl Iterator<Item = Bytes> + Send + 'static) -> Later {
+        Later { bytes, parts: Box::new(parts) }
+    }
+
+    /// How many bytes are left.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl Iterator for Later {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        let part = self.parts.next();
+        assert_eq!(part.is_none(), self.bytes == 0, "a body has the length that was announced");
+        self.bytes -= part.as_ref().map_or(0, Bytes::len);
+        part
+    }
+}
+
+impl fmt::Debug for Later {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Later").field(&self.bytes).finish()
+    }
+}
 
 /// An item in a stream's send queue.
 #[derive(Debug)]
 pub(super) enum Chunk {
     /// A part of the body.
     Data(Bytes),
+    /// More of the body. Never at the front of a queue: its next part stands before it.
+    Later(Later),
     /// Trailers, which end the stream.
     Trailers(Fields),
     /// The end of a body without trailers.
@@ -20,7 +58,11 @@ pub(super) enum Chunk {
 impl Chunk {
     /// The number of body bytes in this item.
     pub fn size(&self) -> usize {
-        if let Chunk::Data(data) = self { data.len() } else { 0 }
+        match self {
+            Chunk::Data(data) => data.len(),
+            Chunk::Later(later) => later.bytes(),
+            Chunk::Trailers(_) | Chunk::End => 0,
+        }
     }
 }
 
@@ -47,6 +89,7 @@ impl Stream {
         match self.queue.front() {
             None => false,
             Some(Chunk::Data(data)) => self.send_window > 0 || data.is_empty(),
+            Some(Chunk::Later(_)) => unreachable!("its next part stands before it"),
             Some(Chunk::Trailers(_) | Chunk::End) => true,
         }
     }
@@ -63,6 +106,12 @@ impl Stream {
                 break;
             }
             self.queue.pop_front();
+            if let Some(Chunk::Later(later)) = self.queue.front_mut() {
+                match later.next() {
+                    Some(part) => self.queue.push_front(Chunk::Data(part)),
+                    None => drop(self.queue.pop_front()),
+                }
+            }
         }
         capacity - left
     }

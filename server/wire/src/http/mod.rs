@@ -278,7 +278,7 @@ impl HttpConnection {
                 self.exchange = Some(Exchange::Stream(gateway, streaming, form));
                 self.forward(streaming, messages, inputs);
             }
-            Method::HealthCheck | Method::HealthWatch => {}
+            Method::HealthCheck | Method::HealthList | Method::HealthWatch => {}
         }
     }
 

@@ -16,8 +16,15 @@ fn connection() -> HttpConnection {
     let compat = CompatVersion::V3_6;
     let (message_bytes, streams, pings_apart) = (1000, 1, Duration::ZERO);
     let has_traces = false;
-    let grpc =
-        GrpcSettings { compat, message_bytes, streams, pings_apart, keep_alive: None, has_traces };
+    let grpc = GrpcSettings {
+        compat,
+        message_bytes,
+        streams,
+        pings_apart,
+        keep_alive: None,
+        has_traces,
+        slow_after: Duration::MAX,
+    };
     let settings = ClientSettings { grpc, access: Arc::default(), has_common_name: false };
     HttpConnection::new(1, settings, PortRole::All, false)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use bytes::BytesMut;
-use detcd::api::{ApiError, CallError, Response};
+use detcd::api::{CallError, Response};
 use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::Member;
@@ -12,18 +12,12 @@ use detcd::member::io::{Input, PeerAnswer, PeerCallError, StreamItem};
 use detcd::time::Monotonic;
 
 use super::metrics::Metrics;
+use super::slow::SlowCall;
 use super::timers::Timers;
 use crate::client::{self, ClientConnection, ClientSettings, MetricsRequest, PortRole};
 use crate::grpc::Broadcasts;
 use crate::grpc::{Handled, Health, Traced};
 use crate::ids;
-
-/// Whether a request timed out in the cluster.
-pub fn is_timeout<T>(result: &Result<T, CallError>) -> bool {
-    use ApiError::{Timeout, TimeoutConnectionLost, TimeoutLeaderFailure};
-    let error = result.as_ref().err().and_then(CallError::api);
-    matches!(error, Some(Timeout | TimeoutConnectionLost | TimeoutLeaderFailure))
-}
 
 /// All client connections.
 #[derive(Debug)]
@@ -37,10 +31,12 @@ pub struct Clients {
     pub touched: BTreeSet<u32>,
     /// Timers for deadlines and keepalive.
     timers: Timers,
-    /// Client addresses, for traces.
+    /// Client addresses, for traces and the log.
     addresses: BTreeMap<u32, SocketAddr>,
     /// Trace data of finished calls.
     pub traced: Vec<EndedCall>,
+    /// Calls that are yet to be logged.
+    pub slow: Vec<SlowCall>,
 }
 
 /// A call that ended, for traces.
@@ -65,6 +61,7 @@ impl Clients {
             timers: Timers::default(),
             addresses: BTreeMap::new(),
             traced: Vec::new(),
+            slow: Vec::new(),
         }
     }
 
@@ -177,8 +174,8 @@ impl Clients {
     ) -> Option<&mut Vec<u8>> {
         let client = self.clients.get_mut(&number).filter(|client| !client.is_timed_out())?;
         client.drained(now, inputs);
-        let client_address = self.addresses.get(&number).copied();
-        note_calls(client, client_address, now, metrics, &mut self.traced);
+        let address = || self.addresses.get(&number).copied();
+        note_calls(client, address, now, metrics, (&mut self.traced, &mut self.slow));
         Some(client.output())
     }
 
@@ -199,7 +196,7 @@ impl Clients {
         if let Some(mut client) = self.clients.remove(&number) {
             client.close(inputs);
             let address = self.addresses.remove(&number);
-            note_calls(&mut client, address, now, metrics, &mut self.traced);
+            note_calls(&mut client, || address, now, metrics, (&mut self.traced, &mut self.slow));
             metrics.collect(client.tally());
         }
     }
@@ -240,7 +237,7 @@ impl Clients {
     pub fn reply(
         &mut self,
         id: RequestId,
-        result: &Result<Response, CallError>,
+        result: Result<Response, CallError>,
         inputs: &mut Vec<Input>,
     ) {
         if let Some(client) = self.client(id.0) {
@@ -256,7 +253,7 @@ impl Clients {
     }
 
     /// Sends a message on a stream.
-    pub fn item(&mut self, id: StreamId, item: &StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
+    pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         if let Some(client) = self.client(id.0) {
             client.item(id, item, bytes, inputs);
         }
@@ -288,13 +285,13 @@ impl Clients {
     }
 }
 
-/// Counts started and finished calls, and collects their trace data.
+/// Counts started and finished calls, and collects those that are traced or slow.
 fn note_calls(
     client: &mut ClientConnection,
-    address: Option<SocketAddr>,
+    address: impl Fn() -> Option<SocketAddr>,
     now: Monotonic,
     metrics: &mut Metrics,
-    traces: &mut Vec<EndedCall>,
+    (traces, slow): (&mut Vec<EndedCall>, &mut Vec<SlowCall>),
 ) {
     if let Some(tally) = client.tally() {
         metrics.take_checks(tally);
@@ -305,6 +302,9 @@ fn note_calls(
     handled.chunk_by(PartialEq::eq).for_each(|run| metrics.handled(run[0], run.len()));
     for (handled, traced) in client.take_traced() {
         metrics.record_latency(handled.0, now.since(traced.began_at));
-        traces.push(EndedCall { handled, traced, ended_at: now, client: address });
+        traces.push(EndedCall { handled, traced, ended_at: now, client: address() });
+    }
+    for call in client.take_slow(now) {
+        slow.push(SlowCall { call, ended_at: now, client: address() });
     }
 }

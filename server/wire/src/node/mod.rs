@@ -4,6 +4,7 @@
 mod clients;
 mod metrics;
 mod peers;
+mod slow;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -95,12 +96,9 @@ impl Node {
         }
     }
 
-    /// Records a client's address. `address` is called only if tracing is enabled.
-    pub fn set_address(&mut self, connection: u32, address: impl FnOnce() -> Option<SocketAddr>) {
-        if self.wire.traces.is_some()
-            && self.wire.clients.has(connection)
-            && let Some(address) = address()
-        {
+    /// Records a client's address, for traces and the log of slow requests.
+    pub fn set_address(&mut self, connection: u32, address: SocketAddr) {
+        if self.wire.clients.has(connection) {
             self.wire.clients.set_address(connection, address);
         }
     }
@@ -204,6 +202,7 @@ impl Node {
         let text = match request {
             MetricsRequest::Metrics => {
                 self.wire.clients.collect(&mut self.wire.metrics);
+                self.wire.metrics.slow_applies = self.wire.slow.applies;
                 self.wire.metrics.text(member, self.core.config(), peers, now.monotonic) + process
             }
             MetricsRequest::Variables => variables::text(member, process),

@@ -8,9 +8,10 @@ use detcd::member::io::{Input, Note, Output};
 use detcd::storage::database::PinId;
 use detcd::time::{Monotonic, Now};
 
-use super::clients::{Clients, is_timeout};
+use super::clients::Clients;
 use super::metrics::Metrics;
 use super::peers::{PeerConnections, PeerContext};
+use super::slow::SlowLog;
 use super::traces::Traces;
 use crate::grpc::{Broadcasts, Health};
 use crate::ids;
@@ -23,6 +24,7 @@ pub struct Wire {
     /// The most recently assigned number of a client connection.
     pub(super) last_client: u32,
     pub(super) metrics: Metrics,
+    pub(super) slow: SlowLog,
     pub(super) traces: Option<Traces>,
     /// When to next check for stalled peer connections.
     stall_check_at: Monotonic,
@@ -38,6 +40,7 @@ impl Wire {
             peers: PeerConnections::new(config.dial_timeout()),
             last_client: ids::CONNECTIONS,
             metrics: Metrics::new(config),
+            slow: SlowLog::new(config),
             traces: Traces::of(config),
             stall_check_at: Monotonic::ZERO,
             broadcasts: Broadcasts::default(),
@@ -75,8 +78,7 @@ impl Transport for Wire {
     fn send(&mut self, output: Output, node: &mut Context<'_>) {
         match output {
             Output::Reply { id, result } => {
-                self.metrics.failed_proposals += u64::from(is_timeout(&result));
-                self.clients.reply(id, &result, &mut node.queues.inputs);
+                self.clients.reply(id, *result, &mut node.queues.inputs);
             }
             Output::Broadcast(broadcast) => {
                 if !self.broadcasts.accepts(&broadcast) {
@@ -86,7 +88,7 @@ impl Transport for Wire {
             }
             Output::StreamItem { id, item, bytes } => {
                 self.broadcast(node);
-                self.clients.item(id, &item, bytes, &mut node.queues.inputs);
+                self.clients.item(id, *item, bytes, &mut node.queues.inputs);
             }
             Output::StreamEnd { id, result } => {
                 self.broadcast(node);
@@ -120,6 +122,8 @@ impl Transport for Wire {
         if self.peers.next_deadline() <= now {
             self.with_peers(node, PeerConnections::tick);
         }
+        self.clients.slow.drain(..).for_each(|call| self.slow.call(call, node.now));
+        node.queues.actions.extend(self.slow.lines.drain(..).map(NodeAction::LogLine));
         let Some(traces) = &mut self.traces else { return self.clients.traced.clear() };
         self.clients.traced.drain(..).for_each(|call| traces.add(call));
         node.queues.actions.extend(traces.take_due(node.now).map(NodeAction::Trace));
@@ -141,12 +145,17 @@ impl Transport for Wire {
 
     fn on_input(&mut self, input: &Input, now: Now) {
         self.metrics.input(input, now.monotonic);
+        if let Input::WorkDone(done) = input {
+            self.slow.work_done(done.id, now.monotonic);
+        }
     }
 
     fn on_output(&mut self, output: &Output, node: &mut Context<'_>) {
-        self.metrics.output(output, node.now.monotonic);
-        if let Output::Note(Note::Role { leader, .. }) = output {
-            self.metrics.follows(leader.0);
+        self.metrics.output(output, node.now);
+        match output {
+            Output::Note(Note::Role { leader, .. }) => self.metrics.follows(leader.0),
+            Output::Work(work) => self.slow.work(work, node.now.monotonic),
+            _ => {}
         }
     }
 }

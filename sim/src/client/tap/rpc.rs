@@ -59,7 +59,7 @@ impl Rpc {
         let is_known = match method {
             Method::Unary(_) => true,
             Method::Streaming(it) => matches!(it.kind, Watch | KeepAlive | Range),
-            Method::HealthCheck | Method::HealthWatch => false,
+            Method::HealthCheck | Method::HealthList | Method::HealthWatch => false,
         };
         let (waiting, range, stream, watches) = Default::default();
         is_known.then_some(Rpc { method, requires_leader, waiting, range, stream, watches })
@@ -83,7 +83,7 @@ impl Rpc {
                 }
                 StreamMessage::Snapshot(_) | StreamMessage::Observe(_) => None,
             },
-            Method::HealthCheck | Method::HealthWatch => None,
+            Method::HealthCheck | Method::HealthList | Method::HealthWatch => None,
         };
         self.waiting.extend(call.map(|call| recorder.invoke(call)));
         Ok(())
@@ -123,7 +123,7 @@ impl Rpc {
                 StreamItem::Snapshot(_) | StreamItem::Observe(_) => None,
             },
             Method::Unary(method) => convert::reply((method.read)(message)?),
-            Method::HealthCheck | Method::HealthWatch => None,
+            Method::HealthCheck | Method::HealthList | Method::HealthWatch => None,
         };
         if let Some((reply, open)) = reply.and_then(|it| Some((it, self.waiting.pop_front()?))) {
             to.complete(open, Outcome::Ok(reply));

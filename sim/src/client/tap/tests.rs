@@ -60,6 +60,7 @@ impl Conversation {
             pings_apart: std::time::Duration::ZERO,
             keep_alive: None,
             has_traces: false,
+            slow_after: std::time::Duration::MAX,
         };
         let server = GrpcConnection::new(0, settings, Credentials::None);
         Conversation { client: Codec::new(1 << 16), server, listener: Listener::new() }
@@ -102,9 +103,9 @@ fn a_write_fails_only_if_it_is_refused_for_certain() {
     let mut it = Conversation::new();
     (0..5).for_each(|op| it.begin(op, &put(&op.to_string())));
     let done = Response::Put(pb::PutResponse { header: header(7), prev_kv: None });
-    it.server.reply(RequestId(3), &Ok(done));
-    it.server.reply(RequestId(1), &Err(CallError::Api(ApiError::NoLeader)));
-    it.server.reply(RequestId(5), &Err(CallError::Api(ApiError::Timeout)));
+    it.server.reply(RequestId(3), Ok(done));
+    it.server.reply(RequestId(1), Err(CallError::Api(ApiError::NoLeader)));
+    it.server.reply(RequestId(5), Err(CallError::Api(ApiError::Timeout)));
     it.send(ClientFrame::Cancel(OpId(3)));
     let told = it.end();
     assert_eq!(told[0], format!("1 {}", words::call(&put("0"))));
@@ -134,7 +135,7 @@ fn the_watches_of_one_stream_are_told_apart() {
     for (revision, (watch_id, created, canceled)) in (10..).zip(responses) {
         let header = header(revision);
         let item = pb::WatchResponse { header, watch_id, created, canceled, ..Default::default() };
-        it.server.item(StreamId(1), &StreamItem::Watch(item), 0, &mut Vec::new());
+        it.server.item(StreamId(1), StreamItem::Watch(item), 0, &mut Vec::new());
     }
     let expected = "1 message at 10, 2 message at 11, 2 ok at 11, 3 message at 12, \
                     3 message at 13, 1 message at 14, 3 message at 14, 1 message at 15, \

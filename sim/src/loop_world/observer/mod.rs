@@ -125,7 +125,7 @@ impl Observer {
             Note::ReadConfirmed { context, index } => {
                 self.ledger.read_confirmed(seen, *context, *index);
             }
-            Note::Role { .. } | Note::Proposed { .. } => {}
+            Note::Role { .. } | Note::Proposed { .. } | Note::Granted(_) | Note::Compacted(_) => {}
         }
     }
 

@@ -131,6 +131,33 @@ fn serve(scratch: &Scratch, root: &Holder, program: &Path, flags: &[&str]) -> Me
 }
 
 #[test]
+fn a_burst_of_handshakes_does_not_hold_up_a_connected_client() {
+    let (scratch, root) = (Scratch::new("burst"), Holder::root());
+    let mut member = serve(&scratch, &root, &detcd(), &[]);
+    let (holder, port) = (root.sign(3, &[HERE]), member.client_port);
+    let mut burst: Vec<_> = (0..400).map(|_| holder.connect(port)).collect();
+    // Connections are accepted in order, so all are by the end of this handshake.
+    let mut client = holder.connect(port);
+    client.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n").expect("it reads");
+    client.read_exact(&mut [0]).expect("it answers");
+    // The process sees everything at once. It answers each hello, and then logs what follows it.
+    member.signal("-STOP");
+    for StreamOwned { conn, sock } in &mut burst {
+        let mut hello = Vec::new();
+        conn.write_tls(&mut hello).expect("a vector grows");
+        sock.write_all(&[&hello[..], b"nonsense"].concat()).expect("there is room");
+    }
+    let defragment = b"POST /v3/maintenance/defragment HTTP/1.1\r\nHost: a\r\n\r\n";
+    client.write_all(defragment).expect("there is room");
+    member.signal("-CONT");
+    let rejections = |log: &str| log.matches("rejected connection").count();
+    member.wait_until(|member| rejections(&member.log()) == burst.len());
+    let log = member.log();
+    let (before, _) = log.split_once("starting defragment").expect("it was served meanwhile");
+    assert!(rejections(before) < burst.len() / 2, "{}", rejections(before));
+}
+
+#[test]
 fn revoked_certificates_are_rejected() {
     let (scratch, root) = (Scratch::new("revoked"), Holder::root());
     let below = |serial| Holder::new(serial, None, Some(&root)).sign(9, &[HERE]);

@@ -1,4 +1,4 @@
-//! Metrics of a member's background work: heartbeats, hashes and snapshots.
+//! Metrics of a member's background work: heartbeats, hashes, snapshots, compactions and leases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use detcd::member::work::{Job, WorkId};
 use detcd::proto::raftpb::MessageType;
 use detcd::storage::database::{PinId, SnapshotTask};
 use detcd::storage::log::LogWrite;
-use detcd::time::Monotonic;
+use detcd::time::{Monotonic, Now};
 
 use super::page::{Histogram, Page};
 
@@ -26,6 +26,10 @@ pub(super) struct Background {
     pins: Histogram,
     /// Snapshots that raft accepted and whose databases are not in place yet.
     installing: u64,
+    compactions: Histogram,
+    /// When the last compaction finished, in seconds since the Unix epoch.
+    compacted_at: i64,
+    lease_ttls: Histogram,
 }
 
 impl Background {
@@ -34,6 +38,8 @@ impl Background {
             heartbeat_interval: Duration::from_millis(config.heartbeat_interval_ms),
             hashes: Histogram::new(Duration::from_millis(10), 15),
             pins: Histogram::new(Duration::from_millis(10), 17),
+            compactions: Histogram::new(Duration::from_millis(100), 14),
+            lease_ttls: Histogram::new(Duration::from_secs(1), 24),
             ..Background::default()
         }
     }
@@ -47,13 +53,20 @@ impl Background {
         }
     }
 
-    pub fn output(&mut self, output: &Output, now: Monotonic) {
+    pub fn output(&mut self, output: &Output, Now { monotonic: now, wall }: Now) {
         match output {
             Output::Send { to, message } if message.kind() == MessageType::MsgHeartbeat => {
                 let last = self.heartbeats.insert(*to, now).unwrap_or(now);
                 self.late_heartbeats += u64::from(now.since(last) > 2 * self.heartbeat_interval);
             }
             Output::Note(Note::Role { .. }) => self.heartbeats.clear(),
+            Output::Note(Note::Granted(ttl)) => {
+                self.lease_ttls.add(Duration::from_secs(ttl.unsigned_abs()));
+            }
+            Output::Note(Note::Compacted(took)) => {
+                self.compactions.add(*took);
+                self.compacted_at = wall.unix_seconds();
+            }
             Output::Work(work) if matches!(work.job, Job::HashKv(_)) => {
                 self.hashing.insert(work.id, now);
             }
@@ -86,5 +99,11 @@ impl Background {
         page.timed(name, "Time to hash the keys at a revision.", &self.hashes);
         let name = "etcd_disk_backend_snapshot_duration_seconds";
         page.timed(name, "Time the database was pinned for a peer or a client.", &self.pins);
+        let name = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds";
+        page.timed(name, "Time from a compaction's entry to its last removal.", &self.compactions);
+        let name = "etcd_debugging_mvcc_db_compaction_last";
+        let help = "Unix time at which a compaction last finished; 0 for never.";
+        page.described(name, "gauge", help, self.compacted_at);
+        page.timed("etcd_debugging_lease_ttl_total", "TTLs of granted leases.", &self.lease_ttls);
     }
 }

@@ -15,7 +15,7 @@ use detcd::id::MemberId;
 use detcd::member::Member;
 use detcd::member::io::{Input, Output, Role, StreamItem};
 use detcd::storage::database::{DatabaseAnswer, DatabaseTask, DatabaseTaskId};
-use detcd::time::Monotonic;
+use detcd::time::{Monotonic, Now};
 
 pub use self::page::{Histogram, Page};
 pub use self::transfers::Transfers;
@@ -44,8 +44,8 @@ pub struct Metrics {
     pub sent_bytes: u64,
     leader: u64,
     leader_changes: u64,
-    /// Requests that timed out in the cluster.
-    pub failed_proposals: u64,
+    /// Requests that were logged as slow to apply.
+    pub slow_applies: u64,
     messages: Tally,
     /// Events sent to watchers.
     events: u64,
@@ -144,8 +144,8 @@ impl Metrics {
     }
 
     /// Counts an output of the member.
-    pub fn output(&mut self, output: &Output, now: Monotonic) {
-        self.requests.output(output, now);
+    pub fn output(&mut self, output: &Output, now: Now) {
+        self.requests.output(output, now.monotonic);
         self.background.output(output, now);
         match output {
             Output::StreamItem { item, .. } => self.events += event_count(item),
@@ -216,10 +216,10 @@ impl Metrics {
     ) -> String {
         let mut page = Page::default();
         self.server(&mut page, member, config, now);
-        page.histogram("etcd_disk_wal_fsync_duration_seconds", &self.wal_fsync);
-        page.histogram("etcd_disk_backend_commit_duration_seconds", &self.commit);
-        page.one("etcd_network_client_grpc_received_bytes_total", "counter", self.received_bytes);
-        page.one("etcd_network_client_grpc_sent_bytes_total", "counter", self.sent_bytes);
+        let name = "etcd_network_client_grpc_received_bytes_total";
+        page.described(name, "counter", "Bytes from clients.", self.received_bytes);
+        let name = "etcd_network_client_grpc_sent_bytes_total";
+        page.described(name, "counter", "Bytes to clients.", self.sent_bytes);
         self.calls(&mut page);
         self.storage(&mut page, member);
         self.health(&mut page);
@@ -228,7 +228,7 @@ impl Metrics {
         cluster(&mut page, member, config);
         if config.flags.text("metrics") == "extensive" {
             let name = "grpc_server_handling_seconds";
-            page.about(name, "histogram");
+            page.family(name, "histogram", "Time from a call's headers to its end.");
             for (path, histogram) in &self.handling {
                 page.distribution(name, &method_labels(path), histogram);
             }
@@ -240,7 +240,7 @@ impl Metrics {
         let rows = peers.undecodable.iter().map(|(peer, count)| ([peer], *count));
         page.table(name, "counter", "Posted messages that could not be decoded.", ["From"], rows);
         let name = "etcd_network_peer_round_trip_time_seconds";
-        page.about(name, "histogram");
+        page.family(name, "histogram", "Time that probes of a peer took.");
         for (peer, histogram) in round_trips {
             page.distribution(name, &[("To", &peer.to_string())], histogram);
         }
@@ -253,28 +253,42 @@ impl Metrics {
         let is_leader = u8::from(view.role == Role::Leader);
         let is_learner =
             member.members().iter().any(|info| info.is_learner && Some(info.id) == member.id());
-        for (name, value) in [
-            ("etcd_server_has_leader", u64::from(view.leader.0 != 0)),
-            ("etcd_server_is_leader", u64::from(is_leader)),
-            ("etcd_server_is_learner", u64::from(is_learner)),
-            ("etcd_server_proposals_committed_total", view.commit),
-            ("etcd_server_proposals_applied_total", member.applied()),
-            ("etcd_server_proposals_pending", stats.proposals),
-            ("etcd_server_quota_backend_bytes", stats.quota_bytes.unwrap_or_default()),
-            ("etcd_mvcc_db_total_size_in_bytes", stats.database_bytes),
-            ("etcd_mvcc_db_total_size_in_use_in_bytes", stats.database_used_bytes),
-            ("etcd_debugging_mvcc_watch_stream_total", stats.streams),
-            ("etcd_debugging_mvcc_watcher_total", stats.watchers),
-            ("etcd_debugging_mvcc_current_revision", member.revision().unwrap_or(0) as u64),
+        for (name, help, value) in [
+            ("etcd_server_has_leader", "1 while a leader is known.", u64::from(view.leader.0 != 0)),
+            ("etcd_server_is_leader", "1 while this member leads.", u64::from(is_leader)),
+            ("etcd_server_is_learner", "1 while this member is a learner.", u64::from(is_learner)),
+            ("etcd_server_proposals_committed_total", "The commit index.", view.commit),
+            ("etcd_server_proposals_applied_total", "The applied index.", member.applied()),
+            ("etcd_server_proposals_pending", "Proposals that await a result.", stats.proposals),
+            (
+                "etcd_server_quota_backend_bytes",
+                "The size at which writes stop.",
+                stats.quota_bytes.unwrap_or_default(),
+            ),
+            ("etcd_mvcc_db_total_size_in_bytes", "The database's size.", stats.database_bytes),
+            (
+                "etcd_mvcc_db_total_size_in_use_in_bytes",
+                "Bytes of pages that are not free.",
+                stats.database_used_bytes,
+            ),
+            ("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.", stats.streams),
+            ("etcd_debugging_mvcc_watcher_total", "Watchers of all streams.", stats.watchers),
+            (
+                "etcd_debugging_mvcc_current_revision",
+                "The newest revision.",
+                member.revision().unwrap_or(0) as u64,
+            ),
         ] {
-            page.one(name, "gauge", value);
+            page.described(name, "gauge", help, value);
         }
-        page.one("etcd_server_leader_changes_seen_total", "counter", self.leader_changes);
-        page.one("etcd_server_proposals_failed_total", "counter", self.failed_proposals);
-        page.about("etcd_server_version", "gauge");
+        let name = "etcd_server_leader_changes_seen_total";
+        page.described(name, "counter", "New leaders learned of.", self.leader_changes);
+        let name = "etcd_server_slow_apply_total";
+        page.described(name, "counter", "Requests logged as slow to apply.", self.slow_applies);
+        page.family("etcd_server_version", "gauge", "1, with this server's version as a label.");
         page.line("etcd_server_version", &[("server_version", config.compat.server_version())], 1);
         let id = member.id().map(|id| id.to_string()).unwrap_or_default();
-        page.about("etcd_server_id", "gauge");
+        page.family("etcd_server_id", "gauge", "1, with this member's ID as a label.");
         page.line("etcd_server_id", &[("server_id", &id)], 1);
     }
 
@@ -291,6 +305,21 @@ impl Metrics {
         let is_busy = u8::from(!self.defrags.is_empty());
         page.described("etcd_disk_defrag_inflight", "gauge", "1 while defragmenting.", is_busy);
         for (name, help, histogram) in [
+            (
+                "etcd_disk_wal_fsync_duration_seconds",
+                "Time to write and sync the log.",
+                &self.wal_fsync,
+            ),
+            (
+                "etcd_disk_backend_commit_duration_seconds",
+                "Time to commit the database.",
+                &self.commit,
+            ),
+            (
+                "etcd_debugging_snap_save_total_duration_seconds",
+                "Time to save a snapshot.",
+                &self.snapshot_save,
+            ),
             ("etcd_disk_backend_defrag_duration_seconds", "Time to defragment.", &self.defrag),
             ("etcd_mvcc_hash_duration_seconds", "Time to hash the database.", &self.hash),
             ("etcd_snap_fsync_duration_seconds", "Time to save a snapshot.", &self.snapshot_save),
@@ -342,12 +371,12 @@ impl Metrics {
         let name = "etcd_network_server_stream_failures_total";
         page.table(name, "counter", "Streams ended by a bad message.", ["API", "Type"], rows);
         let name = "grpc_server_started_total";
-        page.about(name, "counter");
+        page.family(name, "counter", "Calls begun, by method.");
         for (path, count) in &self.started {
             page.line(name, &method_labels(path), count);
         }
         let name = "grpc_server_handled_total";
-        page.about(name, "counter");
+        page.family(name, "counter", "Calls ended, by method and status.");
         for ((path, code), count) in &self.calls {
             let labels =
                 [&[("grpc_code", CODES[*code as usize].1)], &method_labels(path)[..]].concat();
@@ -386,16 +415,16 @@ fn cluster(page: &mut Page, member: &Member, config: &Config) {
 fn traffic(page: &mut Page, peers: &BTreeMap<MemberId, Traffic>) {
     let (sent, received) =
         ("etcd_network_peer_sent_bytes_total", "etcd_network_peer_received_bytes_total");
-    page.about(sent, "counter");
+    page.family(sent, "counter", "Bytes to a peer.");
     for (peer, traffic) in peers {
         page.line(sent, &[("To", &peer.to_string())], traffic.sent_bytes);
     }
     let failures = "etcd_network_peer_sent_failures_total";
-    page.about(failures, "counter");
+    page.family(failures, "counter", "Messages to a peer that were lost, and broken connections.");
     for (peer, traffic) in peers {
         page.line(failures, &[("To", &peer.to_string())], traffic.sent_failures);
     }
-    page.about(received, "counter");
+    page.family(received, "counter", "Bytes from a peer.");
     for (peer, traffic) in peers {
         page.line(received, &[("From", &peer.to_string())], traffic.received_bytes);
     }

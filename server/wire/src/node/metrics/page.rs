@@ -43,7 +43,7 @@ impl Histogram {
             *bucket += u64::from(took <= *limit);
         }
         self.count += 1;
-        self.sum += took;
+        self.sum = self.sum.saturating_add(took);
     }
 }
 
@@ -52,10 +52,6 @@ impl Histogram {
 pub struct Page(pub String);
 
 impl Page {
-    pub(super) fn about(&mut self, name: &str, kind: &str) {
-        writeln!(self.0, "# TYPE {name} {kind}").expect("a string grows");
-    }
-
     pub(super) fn line(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         let labels: Vec<String> =
             labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
@@ -66,7 +62,7 @@ impl Page {
 
     pub(super) fn family(&mut self, name: &str, kind: &str, help: &str) {
         writeln!(self.0, "# HELP {name} {help}").expect("a string grows");
-        self.about(name, kind);
+        writeln!(self.0, "# TYPE {name} {kind}").expect("a string grows");
     }
 
     /// A metric with labels; left out while it has no series.
@@ -88,26 +84,15 @@ impl Page {
         }
     }
 
-    /// A metric without labels, with a help text.
+    /// A metric without labels.
     pub fn described(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
         self.family(name, kind, help);
         self.line(name, &[], value);
     }
 
-    /// A histogram without labels, with a help text.
+    /// A histogram without labels.
     pub fn timed(&mut self, name: &str, help: &str, histogram: &Histogram) {
         self.family(name, "histogram", help);
-        self.distribution(name, &[], histogram);
-    }
-
-    /// A metric without labels or help text.
-    pub fn one(&mut self, name: &str, kind: &str, value: impl Display) {
-        self.about(name, kind);
-        self.line(name, &[], value);
-    }
-
-    pub(super) fn histogram(&mut self, name: &str, histogram: &Histogram) {
-        self.about(name, "histogram");
         self.distribution(name, &[], histogram);
     }
 
@@ -118,16 +103,25 @@ impl Page {
         histogram: &Histogram,
     ) {
         let bucket = format!("{name}_bucket");
+        let unit_ns = if name.ends_with("_milliseconds") { 1e6 } else { 1e9 };
         let mut line = |limit: &str, count| {
             self.line(&bucket, &[labels, &[("le", limit)]].concat(), count);
         };
         for (limit, count) in &histogram.buckets {
             // The label must match etcd's exactly, and `as_secs_f64` rounds twice.
-            line(&(limit.as_nanos() as f64 / 1e9).to_string(), *count);
+            line(&bound(limit.as_nanos() as f64 / unit_ns), *count);
         }
         line("+Inf", histogram.count);
-        self.line(&format!("{name}_sum"), labels, histogram.sum.as_secs_f64());
+        self.line(&format!("{name}_sum"), labels, histogram.sum.as_nanos() as f64 / unit_ns);
         self.line(&format!("{name}_count"), labels, histogram.count);
+    }
+}
+
+/// Formats a bucket's bound as Go does, which uses an exponent from a million on.
+fn bound(number: f64) -> String {
+    match format!("{number:e}").split_once('e') {
+        Some((digits, exponent)) if number >= 1e6 => format!("{digits}e+{exponent:0>2}"),
+        _ => number.to_string(),
     }
 }
 
@@ -141,7 +135,7 @@ mod tests {
         histogram.add(Duration::from_micros(1_500));
         histogram.add(Duration::from_secs(100));
         let mut page = Page::default();
-        page.histogram("h", &histogram);
+        page.timed("h", "Help.", &histogram);
         for line in [
             "# TYPE h histogram",
             r#"h_bucket{le="0.001"} 0"#,

@@ -1,0 +1,46 @@
+//! What is kept of a unary call until it is known whether it was slow.
+
+use bytes::Bytes;
+use detcd::api::Response;
+use detcd::time::Monotonic;
+
+use super::methods::Unary;
+
+/// A unary call that has ended, for the log of slow ones.
+#[derive(Debug)]
+pub struct UnaryCall {
+    /// Its method.
+    pub method: &'static Unary,
+    /// The encoded request.
+    pub request: Bytes,
+    /// When its headers arrived.
+    pub began_at: Monotonic,
+    /// The response, if it had one.
+    pub answer: Option<AnswerSize>,
+}
+
+/// How large a response was.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AnswerSize {
+    /// Its encoded length.
+    pub bytes: usize,
+    /// The keys that a range has counted, or a deletion has deleted.
+    pub count: i64,
+    /// The key-value pairs of a range.
+    pub pairs: usize,
+    /// Whether the comparisons of a transaction held.
+    pub has_succeeded: bool,
+}
+
+impl AnswerSize {
+    /// All but the length.
+    pub(super) fn of(response: &Response) -> AnswerSize {
+        let (count, pairs, has_succeeded) = match response {
+            Response::Range(range) => (range.count, range.kvs.len(), false),
+            Response::DeleteRange(delete) => (delete.deleted, 0, false),
+            Response::Txn(txn) => (0, 0, txn.succeeded),
+            _ => (0, 0, false),
+        };
+        AnswerSize { bytes: 0, count, pairs, has_succeeded }
+    }
+}

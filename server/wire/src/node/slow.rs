@@ -1,0 +1,234 @@
+//! The log of slow requests, with etcd's messages and fields: `request stats` for a unary gRPC
+//! call, and `apply request took too long` for a read or a write that kept the store busy. Neither
+//! shows a value or a password.
+//!
+//! A write or a read-only transaction that runs within a step is bounded by the step's budget, so
+//! only those that become work are timed. A range is timed as a whole call, as in etcd.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use detcd::api::Request;
+use detcd::config::Config;
+use detcd::config::quote::duration;
+use detcd::member::work::{Job, Work, WorkId};
+use detcd::proto::etcdserverpb as pb;
+use detcd::proto::etcdserverpb::compare::TargetUnion;
+use detcd::proto::etcdserverpb::request_op::Request as Op;
+use detcd::report::{Level, LogLine};
+use detcd::state::Command;
+use detcd::time::{Monotonic, Now};
+use jiff::Timestamp;
+use prost::Message as _;
+
+use crate::grpc::{AnswerSize, UnaryCall};
+
+/// A call that took longer than one of the two limits.
+#[derive(Debug)]
+pub struct SlowCall {
+    pub call: UnaryCall,
+    pub ended_at: Monotonic,
+    pub client: Option<SocketAddr>,
+}
+
+/// Words the lines.
+#[derive(Debug)]
+pub struct SlowLog {
+    call_limit: Duration,
+    apply_limit: Duration,
+    /// The start of work, with the `prefix` and the `request` of its line.
+    working: BTreeMap<WorkId, (Monotonic, &'static str, String)>,
+    /// How often `apply request took too long`.
+    pub applies: u64,
+    /// Lines that are yet to be logged.
+    pub lines: Vec<LogLine>,
+}
+
+impl SlowLog {
+    pub fn new(config: &Config) -> SlowLog {
+        SlowLog {
+            call_limit: config.warning_unary_request_duration,
+            apply_limit: config.warning_apply_duration,
+            working: BTreeMap::new(),
+            applies: 0,
+            lines: Vec::new(),
+        }
+    }
+
+    pub fn call(&mut self, SlowCall { call, ended_at, client }: SlowCall, now: Now) {
+        let took = ended_at.since(call.began_at);
+        let request = (call.method.decode)(call.request.clone()).expect("it was decoded before");
+        if let Request::Range(request) = &request {
+            let shown =
+                |it: AnswerSize| format!("range_response_count:{} size:{}", it.pairs, it.bytes);
+            self.apply(took, "read-only range ", range(request), call.answer.map(shown));
+        }
+        if took <= self.call_limit {
+            return;
+        }
+        let ago = now.monotonic.since(call.began_at).as_nanos() as i64;
+        let began = Timestamp::from_nanosecond(now.wall.unix_nanos().saturating_sub(ago).into());
+        let began = began.expect("64 bits of nanoseconds are within its range");
+        let remote = client.map_or("No remote client info.".to_owned(), |it| it.to_string());
+        let (numbers, content) = statistics(&request, &call);
+        let mut line = LogLine::new(Level::Warn, "request stats")
+            .with("start time", began.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string())
+            .with("time spent", shown(took))
+            .with("remote", remote)
+            .with("response type", call.method.path);
+        let names = ["request count", "request size", "response count", "response size"];
+        line.fields.extend(names.into_iter().zip(numbers.map(|number| number.to_string())));
+        self.lines.push(line.with("request content", content));
+    }
+
+    pub fn work(&mut self, work: &Work, now: Monotonic) {
+        let (prefix, request) = match &work.job {
+            Job::Txn(request) => ("read-only txn ", txn(request)),
+            Job::Entry(fork) => ("", command(fork.command())),
+            _ => return,
+        };
+        self.working.insert(work.id, (now, prefix, request));
+    }
+
+    pub fn work_done(&mut self, id: WorkId, now: Monotonic) {
+        if let Some((began, prefix, request)) = self.working.remove(&id) {
+            self.apply(now.since(began), prefix, request, None);
+        }
+    }
+
+    fn apply(&mut self, took: Duration, prefix: &str, request: String, response: Option<String>) {
+        if took > self.apply_limit {
+            self.applies += 1;
+            let line = LogLine::new(Level::Warn, "apply request took too long")
+                .with("took", shown(took))
+                .with("expected-duration", shown(self.apply_limit))
+                .with("prefix", prefix)
+                .with("request", request);
+            self.lines.push(line.with("response", response.unwrap_or_default()));
+        }
+    }
+}
+
+fn shown(time: Duration) -> String {
+    duration(time.as_nanos() as i64)
+}
+
+/// The count and size of the request and of the response, and the request as text. Other requests
+/// than those of keys have -1 and no text.
+fn statistics(request: &Request, call: &UnaryCall) -> ([i64; 4], String) {
+    let AnswerSize { bytes, count, has_succeeded, .. } = call.answer.unwrap_or_default();
+    let (operations, size, content) = match request {
+        Request::Range(request) => (0, call.request.len(), range(request)),
+        Request::Put(request) => (1, call.request.len(), put(request)),
+        Request::DeleteRange(request) => (0, call.request.len(), delete(request)),
+        Request::Txn(request) => {
+            let taken = if has_succeeded { &request.success } else { &request.failure };
+            let taken = if call.answer.is_some() { &taken[..] } else { &[] };
+            (taken.len(), taken.iter().map(pb::RequestOp::encoded_len).sum(), txn(request))
+        }
+        _ => return ([-1; 4], String::new()),
+    };
+    ([operations as i64, size as i64, count, bytes as i64], content)
+}
+
+/// Protobuf's text format, which leaves out fields with default values.
+#[derive(Default)]
+struct Text(String);
+
+impl Text {
+    fn field<T: Default + PartialEq + ToString>(mut self, name: &str, value: T) -> Text {
+        if value != T::default() {
+            self.0 += &format!("{name}:{} ", value.to_string());
+        }
+        self
+    }
+
+    fn bytes(self, name: &str, bytes: &[u8]) -> Text {
+        let escaped = |byte: &u8| match byte {
+            b'"' | b'\\' => format!("\\{}", char::from(*byte)),
+            b' '..=b'~' => char::from(*byte).to_string(),
+            _ => format!("\\{byte:03o}"),
+        };
+        let text: String = bytes.iter().take(KEY_BYTES_MAX).map(escaped).collect();
+        self.field(name, if text.is_empty() { text } else { format!("\"{text}\"") })
+    }
+
+    fn keys(key: &[u8], range_end: &[u8]) -> Text {
+        Text::default().bytes("key", key).bytes("range_end", range_end)
+    }
+}
+
+/// No more of a key is shown.
+const KEY_BYTES_MAX: usize = 1_024;
+
+fn range(request: &pb::RangeRequest) -> String {
+    let order = (request.sort_order != 0).then(|| request.sort_order().as_str_name());
+    let target = (request.sort_target != 0).then(|| request.sort_target().as_str_name());
+    let text = Text::keys(&request.key, &request.range_end)
+        .field("limit", request.limit)
+        .field("revision", request.revision)
+        .field("sort_order", order.unwrap_or_default())
+        .field("sort_target", target.unwrap_or_default())
+        .field("serializable", request.serializable)
+        .field("keys_only", request.keys_only)
+        .field("count_only", request.count_only)
+        .field("min_mod_revision", request.min_mod_revision)
+        .field("max_mod_revision", request.max_mod_revision)
+        .field("min_create_revision", request.min_create_revision)
+        .field("max_create_revision", request.max_create_revision);
+    text.0
+}
+
+fn put(request: &pb::PutRequest) -> String {
+    let text = Text::keys(&request.key, b"")
+        .field("value_size", request.value.len())
+        .field("lease", request.lease)
+        .field("prev_kv", request.prev_kv)
+        .field("ignore_value", request.ignore_value)
+        .field("ignore_lease", request.ignore_lease);
+    text.0
+}
+
+fn delete(request: &pb::DeleteRangeRequest) -> String {
+    Text::keys(&request.key, &request.range_end).field("prev_kv", request.prev_kv).0
+}
+
+fn compare(compare: &pb::Compare) -> String {
+    let result = (compare.result != 0).then(|| compare.result().as_str_name());
+    let target = (compare.target != 0).then(|| compare.target().as_str_name());
+    let operand = match &compare.target_union {
+        Some(TargetUnion::Version(number)) => format!("version:{number} "),
+        Some(TargetUnion::CreateRevision(number)) => format!("create_revision:{number} "),
+        Some(TargetUnion::ModRevision(number)) => format!("mod_revision:{number} "),
+        Some(TargetUnion::Lease(number)) => format!("lease:{number} "),
+        Some(TargetUnion::Value(value)) => format!("value_size:{} ", value.len()),
+        None => String::new(),
+    };
+    let text = Text::default().field("result", result.unwrap_or_default());
+    let text = text.field("target", target.unwrap_or_default()).bytes("key", &compare.key);
+    Text(text.0 + &operand).bytes("range_end", &compare.range_end).0
+}
+
+fn txn(request: &pb::TxnRequest) -> String {
+    let operation = |op: &pb::RequestOp| match &op.request {
+        Some(Op::RequestRange(request)) => format!("request_range:<{}> ", range(request)),
+        Some(Op::RequestPut(request)) => format!("request_put:<{}>", put(request)),
+        Some(Op::RequestDeleteRange(it)) => format!("request_delete_range:<{}> ", delete(it)),
+        Some(Op::RequestTxn(request)) => format!("request_txn:<{}>", txn(request)),
+        None => String::new(),
+    };
+    let compares = request.compare.iter().map(compare).collect::<Vec<_>>().join(" ");
+    let [success, failure] = [&request.success, &request.failure]
+        .map(|ops| ops.iter().map(operation).collect::<Vec<_>>().join(" "));
+    format!("compare:<{compares}> success:<{success}> failure:<{failure}>")
+}
+
+fn command(command: &Command) -> String {
+    match command {
+        Command::DeleteRange(request) => format!("delete_range:<{}> ", delete(request)),
+        Command::Txn(request) => format!("txn:<{}>", txn(request)),
+        Command::LeaseRevoke(request) => format!("lease_revoke:<id:{:016x}>", request.id),
+        _ => String::new(),
+    }
+}

@@ -409,6 +409,7 @@ impl Server {
             }
             Input::DatabaseDurable(receipt) => self.persistence.received(receipt),
             Input::DatabaseTaskDone { id, answer } => self.task_done(id, answer, out),
+            Input::Reloaded(store) => self.reloaded(*store, out),
             Input::SnapshotDone(mark) => self.snapshot_saved(&mark, now, out),
             Input::SnapshotPinned { pin, mark } => {
                 self.snapshot_pinned(pin, &mark, out);

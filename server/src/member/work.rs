@@ -59,6 +59,8 @@ pub enum Job {
     HashKv(i64),
     /// The hash of the current key space.
     Hash,
+    /// Nothing but dropping the view, which may be the last of a large store.
+    Discard,
     /// Hashes a password. The password jobs do not use the view.
     HashPassword {
         /// The password.
@@ -110,7 +112,7 @@ impl Job {
         let cost = match self {
             Job::Entry(_) => return WorkQueue::Entries,
             Job::HashPassword { .. } | Job::CheckPassword { .. } => return WorkQueue::Passwords,
-            Job::HashKv(_) | Job::Hash => u64::MAX,
+            Job::HashKv(_) | Job::Hash | Job::Discard => u64::MAX,
             Job::Range(request, counting) => store.range_cost(request, *counting),
             Job::Txn(request) => store.txn_cost(request, SLICE_BUDGET),
         };
@@ -125,6 +127,7 @@ impl Work {
         let Work { id, view, job, waiter, .. } = self;
         let result = match job {
             _ if waiter.strong_count() == 0 => Err(ApiError::Stopped),
+            Job::Discard => unreachable!("nobody waits for it"),
             Job::Range(request, counting) => {
                 view.range_counting(&request, counting).map(WorkResult::Range)
             }
@@ -159,6 +162,13 @@ impl PendingWork {
         let work = Work { id, view, job, queue, waiter: Arc::downgrade(&present) };
         self.waiters.insert(id, (waiter, present));
         work
+    }
+
+    /// Work that frees the memory of a view.
+    pub fn discard(&mut self, view: View) -> Work {
+        self.last += 1;
+        let (id, queue) = (WorkId(self.last), WorkQueue::LongReads);
+        Work { id, view, job: Job::Discard, queue, waiter: Weak::new() }
     }
 
     pub fn take(&mut self, id: WorkId) -> Option<WorkWaiter> {

@@ -244,6 +244,19 @@ impl Store {
         self.footprint.defragment();
     }
 
+    /// Exchanges all versions with a store that has the same ones elsewhere in memory. Does nothing
+    /// unless both have finished their compactions, as only then they have the same.
+    pub fn swap_values(&mut self, other: &mut Store) {
+        assert_eq!(self.digest(), other.digest(), "both stores have the same history");
+        let (own, others) = (&mut self.state, &mut other.state);
+        let is_alike = (own.base.len(), own.log.len()) == (others.base.len(), others.log.len());
+        if is_alike && self.compactions.is_empty() && other.compactions.is_empty() {
+            std::mem::swap(&mut own.keys, &mut others.keys);
+            std::mem::swap(&mut own.base, &mut others.base);
+            std::mem::swap(&mut own.log, &mut others.log);
+        }
+    }
+
     /// The revision of the physical compaction in progress, if any.
     pub fn compacting(&self) -> Option<i64> {
         self.compactions.front().map(Compaction::revision)

@@ -7,6 +7,7 @@ mod conformance;
 mod connections;
 mod gates;
 mod logs;
+mod memory;
 mod metrics;
 mod migrate;
 mod proxies;

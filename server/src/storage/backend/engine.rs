@@ -47,6 +47,15 @@ pub trait Database: fmt::Debug {
     fn pin(&mut self) -> Result<Box<dyn Pinned>, DatabaseError>;
     /// Writes a compact copy to a new file. Syncs the file, but not its directory.
     fn copy_into(&mut self, path: &Path) -> Result<(), DatabaseError>;
+
+    /// Whether the rows of `image` share the pages of the file. Closing it then copies those that
+    /// are still in use.
+    fn is_mapped(&self) -> bool {
+        false
+    }
+
+    /// Tells a mapped database the new path of its file, for its errors.
+    fn renamed(&mut self, _path: &Path) {}
 }
 
 /// A point-in-time view of a database, unaffected by later commits.

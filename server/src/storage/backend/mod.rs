@@ -76,6 +76,9 @@ pub struct Backend {
     arriving: BTreeMap<CallId, NewFile>,
     /// Indexes of the snapshots whose databases have arrived.
     arrived: BTreeSet<u64>,
+    /// The last of them, if it is mapped. It stays open until it is installed, so that the values
+    /// loaded from it stay in its file.
+    received: Option<(u64, Box<dyn Database>)>,
     /// Counter for naming temporary files.
     building: u64,
     /// The last write that was committed.
@@ -127,7 +130,10 @@ impl Backend {
     /// If that database cannot be opened, or the transaction cannot be written or synced.
     pub fn repair_received(&mut self, index: u64, rows: Vec<BucketChange>) -> Result<(), Cause> {
         assert!(self.arrived.contains(&index), "a database is repaired after it has arrived");
-        self.engine.open(&self.disk, &self.at(&files::received(index)))?.commit(rows)?;
+        match &mut self.received {
+            Some((open, database)) if *open == index => database.commit(rows)?,
+            _ => self.engine.open(&self.disk, &self.at(&files::received(index)))?.commit(rows)?,
+        };
         Ok(())
     }
 
@@ -182,6 +188,7 @@ impl Backend {
     ///
     /// If the folder cannot be listed, or a file cannot be removed.
     pub fn release(&mut self, index: u64) -> Result<(), Failure> {
+        self.received.take_if(|(open, _)| *open < index);
         files::remove_orphans(&*self.disk, &self.layout.snap_dir, index, &mut self.lines)
             .map_err(Failure::fatal("failed to release Raft snapshots"))
     }
@@ -266,12 +273,15 @@ impl Backend {
         } else {
             files::remove(&*self.disk, file.path())?;
         }
-        let image = self.engine.open(&self.disk, &path).and_then(|database| database.image());
-        if image.is_err() && is_new {
+        // This may be the same file, whose lock it holds.
+        self.received = None;
+        let opened = self.engine.open(&self.disk, &path).and_then(|it| Ok((it.image()?, it)));
+        if opened.is_err() && is_new {
             // Do not let a corrupt file block a retry that sends a valid one.
             files::remove(&*self.disk, &path)?;
         }
-        let image = image?;
+        let (image, database) = opened?;
+        self.received = database.is_mapped().then_some((index, database));
         self.arrived.insert(index);
         Ok(image)
     }
@@ -286,7 +296,8 @@ impl Backend {
     pub fn install(&mut self, index: u64) -> Result<(), Failure> {
         self.pins.clear();
         self.arrived.clear();
-        let taken = take_received(&self.disk, &self.engine, &self.layout.snap_dir, index);
+        let open = self.received.take().filter(|(open, _)| *open == index).map(|(_, it)| it);
+        let taken = take_received(&self.disk, &self.engine, &self.layout.snap_dir, index, open);
         self.database = taken.map_err(Failure::panic("failed to open snapshot backend"))?;
         self.settle_copy()?;
         self.release(index)
@@ -305,6 +316,16 @@ impl Backend {
                 Ok(DatabaseAnswer::Hash(image.hash(HashScope::Replicated(self.layout.compat))))
             }
         }
+    }
+
+    /// All rows, if they share the pages of the file, as they do after a defragmentation.
+    ///
+    /// # Errors
+    ///
+    /// If the database cannot be read.
+    pub fn mapped_image(&self) -> Result<Option<DatabaseImage>, Failure> {
+        let image = self.database.is_mapped().then(|| self.database.image());
+        image.transpose().map_err(Failure::fatal("failed to begin tx"))
     }
 
     /// Writes a compact copy of the database and switches to it. A failure while copying leaves the
@@ -347,19 +368,23 @@ impl Backend {
     }
 }
 
-/// Replaces the member's database with the one received for `index`, and opens it.
+/// Replaces the member's database with the one received for `index`, and opens it unless it is
+/// `open`.
 fn take_received(
     disk: &Arc<dyn Disk>,
     engine: &Rc<dyn Engine>,
     dir: &Path,
     index: u64,
+    open: Option<Box<dyn Database>>,
 ) -> Result<Box<dyn Database>, Cause> {
     let (from, to) = (join(dir, &files::received(index)), join(dir, DATABASE));
     if !disk.exists(&from).map_err(Cause::io("stat", &*from))? {
         return Err(Cause::NoSnapshotDatabase { index });
     }
     replace(&**disk, dir, &from, &to)?;
-    Ok(engine.open(disk, &to)?)
+    let Some(mut database) = open else { return Ok(engine.open(disk, &to)?) };
+    database.renamed(&to);
+    Ok(database)
 }
 
 /// Renames `from` over `to`, durably.

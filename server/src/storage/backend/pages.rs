@@ -85,6 +85,14 @@ impl Database for BoltDatabase {
         self.bolt.compact_into(Arc::clone(&self.disk), path, self.engine.options)?;
         Ok(())
     }
+
+    fn is_mapped(&self) -> bool {
+        self.bolt.is_mapped()
+    }
+
+    fn renamed(&mut self, path: &Path) {
+        self.bolt.renamed(path);
+    }
 }
 
 #[derive(Debug)]

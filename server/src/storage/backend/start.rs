@@ -117,6 +117,7 @@ fn begin(
         pins: Default::default(),
         arriving: Default::default(),
         arrived: Default::default(),
+        received: None,
         building: 0,
         committed: DatabaseNumber(0),
         defect,
@@ -292,7 +293,7 @@ impl Recovery<'_> {
             lines.push(tell("Recovering from snapshot backend"));
             drop(own);
             let Recovery { disk, engine, layout, index, .. } = *self;
-            let taken = take_received(disk, engine, &layout.snap_dir, index);
+            let taken = take_received(disk, engine, &layout.snap_dir, index, None);
             if matches!(taken, Err(Cause::NoSnapshotDatabase { .. })) {
                 let line = LogLine::new(Level::Warn, "failed to find [SNAPSHOT-INDEX].snap.db");
                 let path = format!("{}/{}", layout.snap_dir_named, files::received(index));

@@ -268,6 +268,16 @@ impl Bolt {
         check::state(&shared.pager, &shared.meta, Some(&free))
     }
 
+    /// Whether pages are read from a mapping of the file, as they are until the first commit.
+    pub fn is_mapped(&self) -> bool {
+        self.shared.borrow().pager.is_mapped()
+    }
+
+    /// Notes that the file has been renamed.
+    pub fn renamed(&mut self, path: &Path) {
+        self.shared.borrow_mut().pager.renamed(path);
+    }
+
     /// The ID of the last committed transaction.
     pub fn txid(&self) -> u64 {
         self.shared.borrow().meta.txid

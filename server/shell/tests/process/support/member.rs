@@ -265,6 +265,10 @@ impl Member {
         Member { child, client_port, peer_port: 0, client_url, log }
     }
 
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     pub fn client_url(&self) -> String {
         self.client_url.clone()
     }

@@ -266,7 +266,9 @@ impl Server {
         let Applied { answer, lines, consequence } = match self.large_entry.take() {
             None => self.state.apply(command, &by),
             Some(LargeEntry::Done(forked)) => {
-                // Only rows and leases are left to move, which is a fraction of the work.
+                // Only rows and leases are left to move, and a worker frees the old index.
+                let old = self.waiting.work.discard(self.state.store.view());
+                out.push(Output::Work(Box::new(old)));
                 out.spend(SLICE_BUDGET);
                 self.state.join(&command, *forked)
             }

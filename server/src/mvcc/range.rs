@@ -39,7 +39,9 @@ impl Sort {
         self.target == SortTarget::Key && self.order != SortOrder::Descend
     }
 
-    fn apply(self, found: &mut [&Change]) {
+    /// Sorts keys that are in ascending order, which decides ties. Only the first `wanted` end up
+    /// in order.
+    fn apply(self, found: &mut [&Change], wanted: usize) {
         if self.is_by_key_ascending() {
             return;
         }
@@ -50,10 +52,16 @@ impl Sort {
             SortTarget::Mod => a.pair().mod_revision.cmp(&b.pair().mod_revision),
             SortTarget::Value => a.pair().value.cmp(b.pair().value),
         };
-        found.sort_by(|a, b| match self.order {
+        let order = |a: &&Change, b: &&Change| match self.order {
             SortOrder::Descend => compare(b, a),
             SortOrder::None | SortOrder::Ascend => compare(a, b),
-        });
+        };
+        if wanted >= found.len() {
+            return found.sort_by(order);
+        }
+        // Locks and elections want one key of many.
+        let order = |a: &&Change, b: &&Change| order(a, b).then_with(|| a.key().cmp(b.key()));
+        found.select_nth_unstable_by(wanted, order).0.sort_by(order);
     }
 }
 
@@ -146,7 +154,7 @@ fn fill(
     if is_filtered(request) {
         found.retain(|change| passes_filters(request, change));
     }
-    sort.apply(&mut found);
+    sort.apply(&mut found, limit.unwrap_or(usize::MAX));
     if let Some(limit) = limit.filter(|limit| *limit < found.len()) {
         found.truncate(limit);
         response.more = true;

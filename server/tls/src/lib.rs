@@ -50,6 +50,9 @@ const HTTP2: &[u8] = b"h2";
 /// Encryption pauses while this much ciphertext is buffered.
 const CIPHERTEXT_MAX: usize = 1 << 18;
 
+/// How much plaintext `rustls` takes at a time.
+const BUFFERED_MAX: usize = 64 << 10;
+
 /// The first byte that a TLS client sends: the type of a handshake record. No HTTP request begins
 /// with it.
 pub const FIRST_BYTE: u8 = 22;
@@ -230,6 +233,9 @@ impl Session {
     /// If `rustls` refuses the plaintext or cannot hand over its records.
     pub fn encrypt(&mut self, plaintext: &[u8], ciphertext: &mut Vec<u8>) -> io::Result<usize> {
         let mut taken = 0;
+        // Growing step by step would copy the records once more. Their overhead is below 1%.
+        let bytes = plaintext.len().min(CIPHERTEXT_MAX + BUFFERED_MAX);
+        ciphertext.reserve(bytes + bytes / 100);
         while ciphertext.len() < CIPHERTEXT_MAX {
             if !self.is_handshaking() && taken < plaintext.len() {
                 taken += self.connection.writer().write(&plaintext[taken..])?;

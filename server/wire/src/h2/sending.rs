@@ -138,6 +138,11 @@ impl Connection {
                         continue;
                     }
                     let start = self.output.len();
+                    // Growing step by step would copy a large response once more.
+                    let ahead = self.unsent_bytes.min(window as usize).min(OUTPUT_BYTES - start);
+                    if ahead > PAYLOAD_MAX {
+                        self.output.reserve(ahead + 2 * PAYLOAD_MAX);
+                    }
                     write_head(&mut self.output, 0, Kind::Data, 0, id);
                     let size = stream.take(capacity, &mut self.output);
                     self.unsent_bytes -= size;

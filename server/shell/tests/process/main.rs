@@ -6,6 +6,8 @@ mod cluster;
 mod conformance;
 mod connections;
 mod gates;
+mod logs;
+mod memory;
 mod metrics;
 mod migrate;
 mod proxies;

@@ -420,6 +420,7 @@ impl Server {
             self.persistence.advance(consistent.0, consistent.1);
         }
         self.applied.skip_to(mark);
+        self.abandon_large_entry();
         self.snapshots.saving = None;
         // Tokens may have been invalidated by the entries that this member skipped.
         self.logins.tokens.forget(None);
@@ -473,10 +474,12 @@ impl Server {
         self.reauthorize_streams(out);
         self.contenders_recheck(now, out);
         self.observers_resync(now, out);
+        self.waiting.removal.forget_begun();
         if let Some(revision) = self.state.store.compacting() {
             let line = LogLine::new(Level::Info, "resume scheduled compaction")
                 .with("scheduled-compact-revision", revision.to_string());
             out.push(Output::LogLine(line));
+            self.removal_begins(now.monotonic, out);
         } else {
             self.compacted(out);
         }

@@ -26,6 +26,7 @@ type Counts = BTreeMap<String, BTreeMap<usize, u32>>;
 /// # Errors
 ///
 /// If the build or one of LLVM's tools fails. A seed that fails counts like any other.
+#[expect(clippy::disallowed_methods, reason = "each thread only waits for its processes")]
 pub fn run(root: &Path, seeds: RangeInclusive<u64>) -> Result<(), String> {
     let folder = root.join("target/coverage");
     let tools = llvm_tools()?;

@@ -9,7 +9,7 @@ use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -17,8 +17,8 @@ use super::{SCOPE, output};
 
 /// The CPU time of each mutant's sweep, which has one thread.
 const BUDGET: Duration = Duration::from_secs(60);
-/// A sweep that takes this much longer has met a loop without end.
-const GRACE: Duration = Duration::from_secs(120);
+/// A mutant may loop or allocate without end. A seed gets two CPU minutes and 8 GB.
+const LIMITED: &str = "ulimit -t 120 -v 8000000 -c 0; exec \"$@\"";
 
 /// Mutants that change no answer, message or file: a line with the name, and one with the reason.
 const EQUIVALENT: &str = include_str!("equivalent.txt");
@@ -150,29 +150,13 @@ fn score(tree: &Path, first_seed: u64) -> Result<String, String> {
 
 /// Runs a seed. Returns how it fails, if it does.
 fn replay(tree: &Path, seed: u64) -> std::io::Result<Option<String>> {
-    let told = tree.join("target/told.json");
     let mut replay = Command::new("bash");
-    // A mutant may also allocate without end.
-    replay
-        .args(["-c", "ulimit -v 8000000; exec \"$@\"", "bash"])
-        .arg(tree.join("target/debug/detsim"));
-    replay.args(["replay", "swarm", "--json", "--seed", &seed.to_string()]);
-    let mut child = replay.stdout(fs::File::create(&told)?).stderr(Stdio::null()).spawn()?;
-    let began = Instant::now();
-    let status = loop {
-        match child.try_wait()? {
-            Some(status) => break status,
-            None if began.elapsed() > GRACE => {
-                child.kill()?;
-                child.wait()?;
-                return Ok(Some("a loop without end".to_owned()));
-            }
-            None => std::thread::sleep(Duration::from_millis(10)),
-        }
-    };
-    let told: Value = serde_json::from_slice(&fs::read(told)?).unwrap_or_default();
+    replay.args(["-c", LIMITED, "bash"]).arg(tree.join("target/debug/detsim"));
+    let done = replay.args(["replay", "swarm", "--json", "--seed", &seed.to_string()]).output()?;
+    let told: Value = serde_json::from_slice(&done.stdout).unwrap_or_default();
     let signature = told["signature"].as_str().filter(|it| !it.is_empty());
-    Ok((!status.success()).then(|| signature.map_or_else(|| status.to_string(), str::to_owned)))
+    let how = || signature.map_or_else(|| done.status.to_string(), str::to_owned);
+    Ok((!done.status.success()).then(how))
 }
 
 /// The CPU time of all children that were waited for: `cutime` and `cstime` of proc(5), in ticks of

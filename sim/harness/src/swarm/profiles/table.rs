@@ -341,7 +341,8 @@ pub const PROFILES: &[SwarmProfile] = &[
         goal: "large-value",
         flags: "max-request-bytes=1572864",
         // A low rate, since every member keeps each value in its log and its database.
-        lines: &["workload watch rate=1/s large=1500KB"],
+        // Beside such values, detcd runs transactions that compare values on a fork of its store.
+        lines: &["workload watch rate=1/s large=1500KB", "? workload mixed rate=50/s"],
         ..PLAIN
     },
     SwarmProfile {

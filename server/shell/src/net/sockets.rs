@@ -189,6 +189,8 @@ impl Sockets {
         while let Some(number) = self.handshakes.pop_first() {
             let now = clock.now();
             self.read_from(number, node, now);
+            // A request may have waited for the handshake, and no further event announces its end.
+            self.writable.insert(number);
             if clock.monotonic().since(*began.get_or_insert(now.monotonic)) >= TURN_HANDSHAKES {
                 return;
             }

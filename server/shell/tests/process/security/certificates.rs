@@ -157,6 +157,17 @@ fn a_burst_of_handshakes_does_not_hold_up_a_connected_client() {
     assert!(rejections(before) < burst.len() / 2, "{}", rejections(before));
 }
 
+/// Unlike in TLS 1.3, the dialing end has the last read of the handshake, and nothing to answer.
+#[test]
+fn peers_that_speak_tls_1_2_send_their_requests_after_the_handshake() {
+    let scratch = Scratch::new("tls-1-2");
+    let mut cluster = Cluster::secure(&scratch, &["n1", "n2"], &Holder::root().equip(&scratch));
+    cluster.flags.push("--tls-max-version=TLS1.2".to_owned());
+    for member in &mut cluster.start_all(&[&detcd(), &detcd()]) {
+        member.wait_until_it_says("serving client traffic securely");
+    }
+}
+
 #[test]
 fn revoked_certificates_are_rejected() {
     let (scratch, root) = (Scratch::new("revoked"), Holder::root());

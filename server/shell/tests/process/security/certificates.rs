@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read, Write, read_to_string};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -14,7 +14,9 @@ use rcgen::{
     date_time_ymd,
 };
 use rustls::pki_types::PrivateKeyDer;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{
+    ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned,
+};
 use scripts::peers;
 
 use crate::ask;
@@ -159,13 +161,28 @@ fn a_burst_of_handshakes_does_not_hold_up_a_connected_client() {
 
 /// Unlike in TLS 1.3, the dialing end has the last read of the handshake, and nothing to answer.
 #[test]
-fn peers_that_speak_tls_1_2_send_their_requests_after_the_handshake() {
-    let scratch = Scratch::new("tls-1-2");
-    let mut cluster = Cluster::secure(&scratch, &["n1", "n2"], &Holder::root().equip(&scratch));
-    cluster.flags.push("--tls-max-version=TLS1.2".to_owned());
-    for member in &mut cluster.start_all(&[&detcd(), &detcd()]) {
-        member.wait_until_it_says("serving client traffic securely");
-    }
+fn a_dialed_peer_gets_the_request_after_a_handshake_of_tls_1_2() {
+    let (scratch, root) = (Scratch::new("tls-1-2"), Holder::root());
+    let mut cluster = Cluster::secure(&scratch, &["n1"], &root.equip(&scratch));
+    let listener = TcpListener::bind((HERE, 0)).expect("a port is free");
+    let address = listener.local_addr().expect("it is bound");
+    cluster
+        .flags
+        .push(format!("--initial-cluster=n1={},n2=https://{address}", cluster.peer_url(0)));
+    let own = root.sign(3, &[HERE]);
+    let key = PrivateKeyDer::Pkcs8(own.issuer.key().serialize_der().into());
+    let config = ServerConfig::builder_with_provider(Arc::new(detcd_tls::provider()));
+    let config = config.with_protocol_versions(&[&rustls::version::TLS12]).expect("it has it");
+    let config =
+        config.with_no_client_auth().with_single_cert(vec![own.chain[0].der().clone()], key);
+    let config = Arc::new(config.expect("the key fits"));
+    let _member = cluster.start(0, &detcd());
+    // On a busy machine, the member may give up on a connection.
+    let is_asked = listener.incoming().take(3).any(|socket| {
+        let session = ServerConnection::new(Arc::clone(&config)).expect("it begins");
+        StreamOwned::new(session, socket.expect("it dials")).read_exact(&mut [0]).is_ok()
+    });
+    assert!(is_asked);
 }
 
 #[test]

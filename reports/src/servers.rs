@@ -26,6 +26,8 @@ pub struct Round {
     pub cpu: Duration,
     /// Resident memory of the largest member afterwards, in bytes.
     pub resident: u64,
+    /// The most resident memory without a file behind it that a member has afterwards, in bytes.
+    pub anonymous: u64,
     /// CPU time of the single-threaded load generator.
     pub generator_cpu: Duration,
     /// Its resident memory, in bytes.
@@ -70,12 +72,13 @@ pub struct Report {
 type Metric = (&'static str, &'static str, usize, fn(&Round) -> f64);
 
 /// The metrics compared between servers.
-const COMPARED: [Metric; 5] = [
+const COMPARED: [Metric; 6] = [
     ("calls/s", "calls_per_s", 0, |it| it.calls() / it.took.as_secs_f64()),
     ("CPU µs/call", "cpu_us", 1, |it| it.cpu.as_secs_f64() * 1e6 / it.calls()),
     ("median ms", "median_ms", 3, |it| it.quantile(500)),
     ("p99 ms", "p99_ms", 3, |it| it.quantile(990)),
     ("memory MB", "resident_mb", 1, |it| it.resident as f64 / 1e6),
+    ("anonymous MB", "anonymous_mb", 1, |it| it.anonymous as f64 / 1e6),
 ];
 
 /// Those of them in the summary: throughput, p99 latency and CPU time.
@@ -238,8 +241,9 @@ impl Report {
                 section {
                     h2 { "Each load, with its latency distribution" }
                     p.rest {
-                        "Memory is the largest member's. The last two columns are the load "
-                        "generator's: at 100 % CPU it is the bottleneck."
+                        "Memory is the largest member's; the kernel cannot reclaim its anonymous "
+                        "part. The last two columns are the load generator's: at 100 % CPU it is "
+                        "the bottleneck."
                     }
                     @for load in &self.loads { (load.section(&self.servers)) }
                 }
@@ -275,9 +279,9 @@ mod tests {
             text.lines().skip(1).map(words).collect::<Vec<_>>(),
             [
                 "put; members: 3, clients: 8",
-                "one 100 200.0 51.000 100.000 0.0 25 0",
-                "<other> 100 40.0 51.000 100.000 0.0 25 0",
-                "ratio 1.000 0.200 1.000 1.000 -",
+                "one 100 200.0 51.000 100.000 0.0 0.0 25 0",
+                "<other> 100 40.0 51.000 100.000 0.0 0.0 25 0",
+                "ratio 1.000 0.200 1.000 1.000 - -",
             ]
         );
     }
@@ -299,6 +303,6 @@ mod tests {
         assert_eq!(page.matches("<polyline").count(), 2);
         assert!(page.contains(">50 ms<") && !page.contains("<other>"));
         assert_eq!(csv.lines().count(), 7);
-        assert_eq!(csv.lines().nth(2), Some("3,put,8,one,2,100,900.0,51.000,100.000,0.0,25,0"));
+        assert_eq!(csv.lines().nth(2), Some("3,put,8,one,2,100,900.0,51.000,100.000,0.0,0.0,25,0"));
     }
 }

@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod apps;
 #[cfg(test)]
+mod benchmarks;
+#[cfg(test)]
 mod browser;
 #[cfg(test)]
 mod demonstrations;

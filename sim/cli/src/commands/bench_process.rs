@@ -1,11 +1,13 @@
 //! `detsim bench process`: measures the cost and speed of real servers on one machine. Servers
 //! alternate, so that noise affects them equally. Trust the ratios more than the absolute figures.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
-use detcd_os::usage::{cpu_time, resident_bytes, thread_cpu_time};
+use clap::{Args, ValueEnum};
+use detcd::config::url::strip_scheme;
+use detcd_os::usage::{anonymous_bytes, cpu_time, resident_bytes, thread_cpu_time};
 use detsim_record::{MemberIndex, MemberName, PerMember};
 use detsim_reports::servers::{self as report, Report, Round};
 
@@ -15,8 +17,10 @@ use detsim_campaign::library::shown;
 use detsim_campaign::worlds::named;
 use detsim_campaign::{Usage, time};
 use detsim_process::ProcessWorld;
+use detsim_process::load::kubernetes::{ApiServer, Phase};
 use detsim_process::load::{Clients, Load, Pace, RequestKind, VALUE};
 use detsim_servers::Server;
+use detsim_servers::tls::Tls;
 
 /// The time limit for electing the first leader.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
@@ -26,12 +30,38 @@ const WATCHERS: usize = 100;
 /// Clients that fill a new cluster.
 const WRITERS: usize = 64;
 
+/// Room for the history of a million objects: etcd's default ends at about 100,000.
+const QUOTA_BYTES: u64 = 32 << 30;
+
+/// Which loads are run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Profile {
+    /// Reads, writes and watches of values of 256 bytes, each for `--time`.
+    Small,
+    /// `--keys` objects of 2 to 8 KB are written, watched and listed as by a Kubernetes API server,
+    /// then saved, compacted and defragmented. Clients and connections are fixed.
+    Kubernetes,
+}
+
+/// What is measured as one.
+#[derive(Clone, Copy, Debug)]
+enum Part {
+    Load(Load),
+    Phase(Phase),
+}
+
 /// The command line.
 #[derive(Args, Debug)]
 pub struct Servers {
     /// A server: `etcd=/path/to/etcd`. Others are compared with the first.
     #[arg(long = "server", value_name = "NAME=PATH", required = true)]
     servers: Vec<String>,
+    /// The loads.
+    #[arg(long, value_enum, default_value_t = Profile::Small)]
+    profile: Profile,
+    /// Use mutual TLS on all connections. Needs a detsim that was built with `--features tls`.
+    #[arg(long)]
+    tls: bool,
     /// Cluster sizes.
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,3",
           value_parser = clap::value_parser!(u8).range(1..=7))]
@@ -70,6 +100,16 @@ pub struct Servers {
 }
 
 impl Servers {
+    /// The parts of the profile that all of these servers can run, in order.
+    fn parts(&self, servers: &[Server]) -> Vec<(String, Part)> {
+        if self.profile == Profile::Small {
+            return self.loads().into_iter().map(|(name, it)| (name, Part::Load(it))).collect();
+        }
+        let streams = servers.iter().all(Server::streams_ranges);
+        let phases = Phase::ALL.into_iter().filter(|(it, _)| streams || *it != Phase::ListStream);
+        phases.map(|(phase, name)| (name.to_owned(), Part::Phase(phase))).collect()
+    }
+
     /// The loads in order. Reads come right after the initial fill, the only time at which all
     /// servers hold the same data: in a timed load, a faster server writes more.
     fn loads(&self) -> Vec<(String, Load)> {
@@ -99,20 +139,25 @@ impl Servers {
 struct Cluster {
     world: ProcessWorld,
     addresses: Vec<String>,
+    tls: Option<&'static Tls>,
+    /// Its clients, from the first phase on.
+    api_server: Option<ApiServer>,
 }
 
 impl Cluster {
-    fn start(program: &Path, members: u8) -> Result<Cluster, String> {
+    fn start(program: &Path, members: u8, tls: Option<&'static Tls>) -> Result<Cluster, String> {
         let to_text = |error: detsim::world::WorldError| error.to_string();
         let mut world = ProcessWorld::new(&[program], &[]).map_err(to_text)?;
+        tls.into_iter().try_for_each(|tls| world.use_tls(tls)).map_err(to_text)?;
         for number in 1..=members {
             world.add_member(&MemberName(format!("n{number}"))).map_err(to_text)?;
         }
         let indices = MemberIndex::below(usize::from(members));
         let all = indices.clone().map(|at| format!("n{}={}", at.number(), world.peer_url(at)));
         let all = all.collect::<Vec<_>>().join(",");
-        let launch =
-            Launch { flags: vec![("initial-cluster".to_owned(), all)], ..Launch::default() };
+        let flags = [("initial-cluster", all), ("quota-backend-bytes", QUOTA_BYTES.to_string())];
+        let flags = flags.map(|(name, value)| (name.to_owned(), value)).to_vec();
+        let launch = Launch { flags, ..Launch::default() };
         for member in indices.clone() {
             world.start(member, &launch).map_err(to_text)?;
         }
@@ -124,9 +169,9 @@ impl Cluster {
             let soon = world.now().after(Duration::from_millis(50));
             world.advance(soon);
         }
-        let address = |member| world.client_url(member).trim_start_matches("http://").to_owned();
+        let address = |member| strip_scheme(&world.client_url(member)).to_owned();
         let addresses = indices.map(address).collect();
-        Ok(Cluster { world, addresses })
+        Ok(Cluster { world, addresses, tls, api_server: None })
     }
 
     fn processes(&self) -> impl Iterator<Item = u32> {
@@ -138,19 +183,36 @@ impl Cluster {
         self.processes().filter_map(cpu_time).sum()
     }
 
-    /// Runs and measures one load.
-    fn measure(&mut self, load: Load, connections: usize) -> std::io::Result<Round> {
+    /// Runs and measures one part.
+    fn run(&mut self, part: Part, command: &Servers) -> io::Result<Round> {
+        let phase = match part {
+            Part::Load(load) => return self.load(load, command.connections.into()),
+            Part::Phase(phase) => phase,
+        };
+        let connect = || ApiServer::connect(&self.addresses, command.keys as usize, self.tls);
+        let mut api_server = self.api_server.take().map_or_else(connect, Ok)?;
+        let round = self.measure(|| api_server.run(phase));
+        self.api_server = Some(api_server);
+        round
+    }
+
+    fn load(&mut self, load: Load, connections: usize) -> io::Result<Round> {
         let addresses = match load.ask {
             RequestKind::GetAtLeader => {
                 let leader = self.world.status(MemberIndex(0)).leader;
-                let leader = leader.ok_or_else(|| std::io::Error::other("there is no leader"))?;
+                let leader = leader.ok_or_else(|| io::Error::other("there is no leader"))?;
                 std::slice::from_ref(&self.addresses[leader])
             }
             _ => &self.addresses,
         };
-        let mut clients = Clients::connect(load, addresses, connections)?;
+        let mut clients = Clients::connect(load, addresses, connections, self.tls)?;
+        self.measure(|| clients.drive(&mut |calls| eprintln!("    {calls} calls so far")))
+    }
+
+    /// Measures calls, given what makes them and returns their latencies.
+    fn measure(&self, calls: impl FnOnce() -> io::Result<Vec<u64>>) -> io::Result<Round> {
         let (began, cpu, own) = (self.world.now(), self.cpu(), thread_cpu_time());
-        let mut latencies = clients.drive(&mut |calls| eprintln!("    {calls} calls so far"))?;
+        let mut latencies = calls()?;
         let (took, cpu) = (self.world.now().since(began), self.cpu().saturating_sub(cpu));
         let generator_cpu = thread_cpu_time() - own;
         latencies.sort_unstable();
@@ -159,6 +221,7 @@ impl Cluster {
             took,
             cpu,
             resident: self.processes().filter_map(resident_bytes).max().unwrap_or_default(),
+            anonymous: self.processes().filter_map(anonymous_bytes).max().unwrap_or_default(),
             generator_cpu,
             generator_resident: resident_bytes("self").unwrap_or_default(),
         })
@@ -169,9 +232,13 @@ impl Cluster {
 pub(crate) fn servers(command: &Servers) -> Result<u8, Usage> {
     let mut servers =
         command.servers.iter().map(|given| named(given)).collect::<Result<Vec<_>, _>>()?;
-    for (name, program) in &mut servers {
-        let server = Server::identify(program);
-        *name = server.map_err(|error| Usage(format!("--server: {error}")))?.version;
+    let identified = servers.iter().map(|(_, program)| Server::identify(program));
+    let identified = identified.collect::<Result<Vec<_>, _>>();
+    let identified = identified.map_err(|error| Usage(format!("--server: {error}")))?;
+    servers.iter_mut().zip(&identified).for_each(|((name, _), it)| name.clone_from(&it.version));
+    let parts = command.parts(&identified);
+    if command.tls && Tls::get().is_none() {
+        return Err(Usage("--tls needs a detsim that was built with `--features tls`".into()));
     }
     for index in 1..servers.len() {
         let (before, rest) = servers.split_at_mut(index);
@@ -185,7 +252,7 @@ pub(crate) fn servers(command: &Servers) -> Result<u8, Usage> {
     let names = servers.iter().map(|(name, _)| name.clone()).collect();
     let mut report = Report { servers: names, loads: Vec::new() };
     for members in &command.members {
-        report.loads.extend(in_turn(command, &servers, *members)?);
+        report.loads.extend(in_turn(command, &servers, &parts, *members)?);
     }
     print!("{}", report.text());
     if let Some(file) = &command.csv {
@@ -200,22 +267,31 @@ pub(crate) fn servers(command: &Servers) -> Result<u8, Usage> {
 fn in_turn(
     command: &Servers,
     servers: &[(String, PathBuf)],
+    parts: &[(String, Part)],
     members: u8,
 ) -> Result<Vec<report::Load>, Usage> {
-    let unmeasured = |(name, load): (String, Load)| {
+    let tls = command.tls.then(Tls::get).flatten();
+    let unmeasured = |(name, part): (String, Part)| {
+        let clients = match part {
+            Part::Load(load) => load.clients,
+            Part::Phase(phase) => phase.clients(),
+        };
         let rounds = vec![Vec::new(); servers.len()];
-        (load, report::Load { members, name, clients: load.clients, rounds })
+        (part, report::Load { members, name, clients, rounds })
     };
-    let mut loads: Vec<_> = command.loads().into_iter().map(unmeasured).collect();
+    let mut loads: Vec<_> = parts.iter().cloned().map(unmeasured).collect();
     for number in 1..=command.rounds {
         for (index, (name, program)) in servers.iter().enumerate() {
             eprintln!("members: {members}, round {number} of {}: {name}", command.rounds);
             let failed = |error: String| Usage(format!("{name}, members: {members}: {error}"));
-            let mut cluster = Cluster::start(program, members).map_err(failed)?;
+            let mut cluster = Cluster::start(program, members, tls).map_err(failed)?;
             let all = loads.len();
-            for (nth, (load, measured)) in (1..).zip(&mut loads) {
-                eprintln!("  load {nth} of {all}, clients: {}: {}", load.clients, measured.name);
-                let round = cluster.measure(*load, command.connections.into());
+            for (nth, (part, measured)) in (1..).zip(&mut loads) {
+                eprintln!(
+                    "  load {nth} of {all}, clients: {}: {}",
+                    measured.clients, measured.name
+                );
+                let round = cluster.run(*part, command);
                 let round = round.map_err(|error| failed(format!("{}: {error}", measured.name)))?;
                 measured.rounds[index].push(round);
             }

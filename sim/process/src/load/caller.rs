@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use detcd_wire::grpc::{Channel, ChannelEvent, Ending, Fields};
+use detsim_servers::tls::{Session, Tls};
 
 /// The maximum flow-control window, so that it never limits the server.
 const WINDOW_BYTES: u32 = (1 << 31) - 1;
@@ -14,16 +15,18 @@ const WINDOW_BYTES: u32 = (1 << 31) - 1;
 #[derive(Debug)]
 pub struct Caller {
     socket: TcpStream,
+    tls: Option<Session>,
     channel: Channel,
     buffer: Vec<u8>,
 }
 
 impl Caller {
-    /// Connects.
-    pub(crate) fn connect(address: &str) -> io::Result<Caller> {
+    /// Connects. The handshake of TLS follows with the first call.
+    pub(crate) fn connect(address: &str, tls: Option<&Tls>) -> io::Result<Caller> {
         let socket = TcpStream::connect(address)?;
         socket.set_nodelay(true)?;
-        Ok(Caller { socket, channel: Channel::new(WINDOW_BYTES), buffer: vec![0; 1 << 16] })
+        let (tls, channel) = (tls.map(Tls::session), Channel::new(WINDOW_BYTES));
+        Ok(Caller { socket, tls, channel, buffer: vec![0; 1 << 16] })
     }
 
     /// The socket, for polling.
@@ -38,9 +41,17 @@ impl Caller {
         stream
     }
 
+    /// Cancels a call.
+    pub fn cancel(&mut self, stream: u32) {
+        self.channel.cancel(stream);
+    }
+
     /// Writes pending output.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
-        self.socket.write_all(&self.channel.take_output())
+        let (plain, mut records) = (self.channel.take_output(), Vec::new());
+        let Some(tls) = &mut self.tls else { return self.socket.write_all(&plain) };
+        tls.encrypt(&plain, &mut records)?;
+        self.socket.write_all(&records)
     }
 
     /// Blocks until data arrives and returns its events. A failed call is an error.
@@ -49,8 +60,12 @@ impl Caller {
         if size == 0 {
             return Err(io::Error::other("the server closed the connection"));
         }
-        let mut all = Vec::new();
-        self.channel.receive(&self.buffer[..size], &mut all).map_err(io::Error::other)?;
+        let (mut all, mut plain) = (Vec::new(), Vec::new());
+        let received = match &mut self.tls {
+            Some(tls) => tls.decrypt(&self.buffer[..size], &mut plain).map(|()| &plain[..])?,
+            None => &self.buffer[..size],
+        };
+        self.channel.receive(received, &mut all).map_err(io::Error::other)?;
         for event in &all {
             match event {
                 ChannelEvent::Message { stream, bytes, .. } => {

@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_types, reason = "real servers answer in real time")]
 
 mod caller;
+pub mod kubernetes;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -11,13 +12,14 @@ use bytes::Bytes;
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::watch_request::RequestUnion;
 use detcd_wire::grpc::{ChannelEvent, framed};
+use detsim_servers::tls::Tls;
 use prost::Message as _;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use self::caller::Caller;
 
 /// A server that is silent for this long is considered dead.
-const SILENCE: Duration = Duration::from_secs(30);
+const SILENCE: Duration = Duration::from_secs(120);
 
 /// The value of every put.
 pub const VALUE: &[u8] = &[b'v'; 256];
@@ -107,10 +109,15 @@ impl Clients {
     /// # Errors
     ///
     /// If a member does not accept a connection.
-    pub fn connect(load: Load, addresses: &[String], connections: usize) -> io::Result<Clients> {
+    pub fn connect(
+        load: Load,
+        addresses: &[String],
+        connections: usize,
+        tls: Option<&Tls>,
+    ) -> io::Result<Clients> {
         let watchers = if let RequestKind::PutWatched(watchers) = load.ask { watchers } else { 0 };
         let connections = connections.min(load.clients + watchers);
-        let callers = addresses.iter().cycle().take(connections).map(|it| Caller::connect(it));
+        let callers = addresses.iter().cycle().take(connections).map(|it| Caller::connect(it, tls));
         let mut indices = (0..connections).cycle();
         let mut clients = Clients {
             load,

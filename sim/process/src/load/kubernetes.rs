@@ -1,0 +1,365 @@
+//! The load of a Kubernetes API server, in phases that build on each other: objects of 2 to 8 KB
+//! are created and updated by transactions while each kind is watched, then they are read and
+//! listed, and the database is saved, compacted and defragmented. Every answer is checked for its
+//! size, so that a server cannot be fast by leaving something out.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Instant;
+
+use bytes::Bytes;
+use detcd::proto::etcdserverpb as pb;
+use detcd::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use detcd::proto::etcdserverpb::request_op::Request;
+use detcd::proto::etcdserverpb::watch_request::RequestUnion;
+use detcd_wire::grpc::{ChannelEvent, framed};
+use detsim_servers::tls::Tls;
+use prost::Message;
+
+use super::caller::Caller;
+use super::{CallId, STRIDE, wait};
+
+/// The kind of an object is this at its number. Events have a lease.
+const KINDS: [&str; 6] = ["pods", "pods", "pods", "secrets", "configmaps", "events"];
+const LEASE: i64 = 1;
+
+const CONNECTIONS: usize = 4;
+const WRITERS: usize = 32;
+/// The page size of Kubernetes' clients.
+const PAGE: i64 = 500;
+/// Lists and counts are repeated, since CPU time is counted in hundredths of a second.
+const LISTS: u64 = 4;
+const COUNTS: u64 = 500;
+
+const RANGE: &str = "/etcdserverpb.KV/Range";
+
+/// A part of the load, which is measured by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// Creates each object.
+    Create,
+    /// Updates each object, and half of them twice.
+    Update,
+    /// Reads each object.
+    Get,
+    /// Lists the pods, which are half of the objects, in pages at one revision.
+    ListPages,
+    /// Lists them by `RangeStream`.
+    ListStream,
+    /// Lists them in one response.
+    ListWhole,
+    /// Counts them.
+    Count,
+    /// Watches them from the first revision until the present.
+    CatchUp,
+    /// Saves a snapshot.
+    Save,
+    /// Compacts all history, and waits for its removal.
+    Compact,
+    /// Defragments the first member.
+    Defragment,
+}
+
+impl Phase {
+    /// All phases in their order, with their names.
+    pub const ALL: [(Phase, &str); 11] = [
+        (Phase::Create, "create"),
+        (Phase::Update, "update"),
+        (Phase::Get, "get"),
+        (Phase::ListPages, "list, in pages"),
+        (Phase::ListStream, "list, streamed"),
+        (Phase::ListWhole, "list, whole"),
+        (Phase::Count, "count"),
+        (Phase::CatchUp, "watch all history"),
+        (Phase::Save, "save a snapshot"),
+        (Phase::Compact, "compact"),
+        (Phase::Defragment, "defragment"),
+    ];
+
+    /// How many calls are under way at a time.
+    pub fn clients(self) -> usize {
+        if matches!(self, Phase::Create | Phase::Update | Phase::Get) { WRITERS } else { 1 }
+    }
+}
+
+/// The clients of an API server, and what they know.
+pub struct ApiServer {
+    callers: Vec<Caller>,
+    /// Values are slices of this.
+    noise: Bytes,
+    /// Each object's last revision; 0 before it is created.
+    revisions: Vec<i64>,
+    /// How many events each open watch has had.
+    watches: BTreeMap<CallId, u64>,
+    /// How many writes have been made, and how many of them to pods.
+    writes: u64,
+    pod_writes: u64,
+}
+
+fn key(number: usize) -> Bytes {
+    let (kind, namespace) = (KINDS[number % KINDS.len()], number / KINDS.len() % 100);
+    let name = (number as u64 * STRIDE) as u32;
+    format!("/registry/{kind}/namespace-{namespace:03}/object-{name:08x}-{number}").into()
+}
+
+/// The key and the range end of a kind's objects.
+fn prefix(kind: &str) -> (Bytes, Bytes) {
+    (format!("/registry/{kind}/").into(), format!("/registry/{kind}0").into())
+}
+
+fn pods() -> pb::RangeRequest {
+    let (key, range_end) = prefix("pods");
+    pb::RangeRequest { key, range_end, ..Default::default() }
+}
+
+fn expect(what: &str, found: u64, expected: u64) -> io::Result<()> {
+    let wrong = || io::Error::other(format!("{found} {what}, not {expected}"));
+    (found == expected).then_some(()).ok_or_else(wrong)
+}
+
+impl ApiServer {
+    /// Connects round-robin to the members of an empty cluster, for so many objects.
+    ///
+    /// # Errors
+    ///
+    /// If a member does not accept a connection, or grants no lease.
+    pub fn connect(
+        addresses: &[String],
+        objects: usize,
+        tls: Option<&Tls>,
+    ) -> io::Result<ApiServer> {
+        let callers = addresses.iter().cycle().take(CONNECTIONS).map(|it| Caller::connect(it, tls));
+        let noise =
+            (0..1_u64 << 20).map(|at| (at.wrapping_pow(3).wrapping_mul(STRIDE) >> 29) as u8);
+        let mut server = ApiServer {
+            callers: callers.collect::<io::Result<_>>()?,
+            noise: noise.collect(),
+            revisions: vec![0; objects],
+            watches: BTreeMap::new(),
+            writes: 0,
+            pod_writes: 0,
+        };
+        let grant = pb::LeaseGrantRequest { id: LEASE, ttl: 24 * 3_600 };
+        server.ask("/etcdserverpb.Lease/LeaseGrant", &grant, |_: pb::LeaseGrantResponse| {})?;
+        Ok(server)
+    }
+
+    /// Runs a phase. Returns how long each write, read or list took, in nanoseconds.
+    ///
+    /// # Errors
+    ///
+    /// If a call fails, an answer is wrong, or a connection is lost.
+    pub fn run(&mut self, phase: Phase) -> io::Result<Vec<u64>> {
+        let objects = self.revisions.len();
+        let times = match phase {
+            Phase::Create => return self.write(objects),
+            Phase::Update => return Ok([self.write(objects)?, self.write(objects / 2)?].concat()),
+            Phase::Get => return self.get(),
+            Phase::ListPages | Phase::ListStream | Phase::ListWhole => LISTS,
+            Phase::Count => COUNTS,
+            Phase::CatchUp | Phase::Save | Phase::Compact | Phase::Defragment => 1,
+        };
+        let timed = |_| {
+            let began = Instant::now();
+            self.run_once(phase).map(|()| began.elapsed().as_nanos() as u64)
+        };
+        (0..times).map(timed).collect()
+    }
+
+    fn run_once(&mut self, phase: Phase) -> io::Result<()> {
+        let mut found = 0;
+        match phase {
+            Phase::ListPages => found = self.list_pages()?,
+            Phase::ListStream => {
+                self.ask(
+                    "/etcdserverpb.KV/RangeStream",
+                    &pods(),
+                    |it: pb::RangeStreamResponse| {
+                        found += it.range_response.map_or(0, |chunk| chunk.kvs.len());
+                    },
+                )?;
+            }
+            Phase::ListWhole => {
+                self.ask(RANGE, &pods(), |it: pb::RangeResponse| found = it.kvs.len())?
+            }
+            Phase::Count => {
+                let request = pb::RangeRequest { count_only: true, ..pods() };
+                self.ask(RANGE, &request, |it: pb::RangeResponse| found = it.count as usize)?;
+            }
+            Phase::CatchUp => {
+                self.watch("pods", 1);
+                return self.await_events(self.pod_writes);
+            }
+            _ => return self.maintain(phase),
+        }
+        let is_pod = |number: &usize| KINDS[number % KINDS.len()] == "pods";
+        expect("pods", found as u64, (0..self.revisions.len()).filter(is_pod).count() as u64)
+    }
+
+    fn maintain(&mut self, phase: Phase) -> io::Result<()> {
+        match phase {
+            Phase::Save => {
+                let (request, mut left) = (pb::SnapshotRequest {}, u64::MAX);
+                let note = |it: pb::SnapshotResponse| left = it.remaining_bytes;
+                self.ask("/etcdserverpb.Maintenance/Snapshot", &request, note)?;
+                expect("bytes of the snapshot are left", left, 0)
+            }
+            Phase::Compact => {
+                let revision = self.revisions.iter().copied().max().unwrap_or(1);
+                let request = pb::CompactionRequest { revision, physical: true };
+                self.ask("/etcdserverpb.KV/Compact", &request, |_: pb::CompactionResponse| {})
+            }
+            _ => {
+                let (method, request) =
+                    ("/etcdserverpb.Maintenance/Defragment", pb::DefragmentRequest {});
+                self.ask(method, &request, |_: pb::DefragmentResponse| {})
+            }
+        }
+    }
+
+    fn list_pages(&mut self) -> io::Result<usize> {
+        let (mut request, mut found) = (pb::RangeRequest { limit: PAGE, ..pods() }, 0);
+        loop {
+            let mut page = pb::RangeResponse::default();
+            self.ask(RANGE, &request, |answer| page = answer)?;
+            found += page.kvs.len();
+            let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(found) };
+            request.key = [&last.key[..], b"\0"].concat().into();
+            if request.revision == 0 {
+                request.revision = page.header.map_or(0, |header| header.revision);
+            }
+        }
+    }
+
+    /// Writes the first `count` objects, and waits until the watchers have seen it.
+    fn write(&mut self, count: usize) -> io::Result<Vec<u64>> {
+        let next = self.revisions.iter().copied().max().unwrap_or(0).max(1) + 1;
+        KINDS[2..].iter().for_each(|kind| self.watch(kind, next));
+        let take = |own: &mut ApiServer, number: usize, answer: pb::TxnResponse| {
+            own.revisions[number] = answer.header.map_or(0, |header| header.revision);
+            own.pod_writes += u64::from(KINDS[number % KINDS.len()] == "pods");
+            expect("writes succeeded", answer.succeeded.into(), 1)
+        };
+        let latencies = self.ask_all("/etcdserverpb.KV/Txn", count, ApiServer::update, take)?;
+        self.writes += count as u64;
+        self.await_events(count as u64).map(|()| latencies)
+    }
+
+    /// Puts an object if it is unchanged, and otherwise reads it.
+    fn update(&self, number: usize) -> pb::TxnRequest {
+        let seed = number + self.writes as usize;
+        let (at, bytes) =
+            (seed * 7_919 % (self.noise.len() - 8_192), 2_048 + seed * 104_729 % 6_144);
+        let (key, revision) = (key(number), self.revisions[number]);
+        let lease = if KINDS[number % KINDS.len()] == "events" { LEASE } else { 0 };
+        let value = self.noise.slice(at..at + bytes);
+        let put = pb::PutRequest { key: key.clone(), value, lease, ..Default::default() };
+        let get = pb::RangeRequest { key: key.clone(), ..Default::default() };
+        let (target, target_union) =
+            (CompareTarget::Mod.into(), Some(TargetUnion::ModRevision(revision)));
+        let op = |request| pb::RequestOp { request: Some(request) };
+        pb::TxnRequest {
+            compare: vec![pb::Compare { key, target, target_union, ..Default::default() }],
+            success: vec![op(Request::RequestPut(put))],
+            failure: (revision != 0).then(|| op(Request::RequestRange(get))).into_iter().collect(),
+        }
+    }
+
+    fn get(&mut self) -> io::Result<Vec<u64>> {
+        let request =
+            |_: &ApiServer, number| pb::RangeRequest { key: key(number), ..Default::default() };
+        let take =
+            |_: &mut ApiServer, _, it: pb::RangeResponse| expect("objects", it.kvs.len() as u64, 1);
+        self.ask_all(RANGE, self.revisions.len(), request, take)
+    }
+
+    fn watch(&mut self, kind: &str, start_revision: i64) {
+        let (key, range_end) = prefix(kind);
+        let create = pb::WatchCreateRequest {
+            key,
+            range_end,
+            start_revision,
+            prev_kv: true,
+            ..Default::default()
+        };
+        let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let index = self.watches.len() % CONNECTIONS;
+        let stream = self.callers[index].call("/etcdserverpb.Watch/Watch", &framed(&request));
+        self.watches.insert((index, stream), 0);
+    }
+
+    /// Waits until the watches have had so many events together, and ends them.
+    fn await_events(&mut self, count: u64) -> io::Result<()> {
+        while self.watches.values().sum::<u64>() < count {
+            self.exchange()?;
+        }
+        let watches = std::mem::take(&mut self.watches);
+        watches.keys().for_each(|&(index, stream)| self.callers[index].cancel(stream));
+        expect("events", watches.values().sum(), count)
+    }
+
+    /// Makes `count` unary calls, `WRITERS` at a time. Returns their latencies.
+    fn ask_all<Q: Message, A: Message + Default>(
+        &mut self,
+        method: &'static str,
+        count: usize,
+        request: impl Fn(&ApiServer, usize) -> Q,
+        take: impl Fn(&mut ApiServer, usize, A) -> io::Result<()>,
+    ) -> io::Result<Vec<u64>> {
+        let (mut numbers, mut waiting, mut latencies) = (0..count, BTreeMap::new(), Vec::new());
+        while latencies.len() < count {
+            for number in numbers.by_ref().take(WRITERS - waiting.len()) {
+                let (index, message) = (number % CONNECTIONS, framed(&request(self, number)));
+                let stream = self.callers[index].call(method, &message);
+                waiting.insert((index, stream), (number, Instant::now()));
+            }
+            for (call, message) in self.exchange()? {
+                let Some(message) = message else { continue };
+                let Some((number, began)) = waiting.remove(&call) else { continue };
+                latencies.push(began.elapsed().as_nanos() as u64);
+                take(self, number, A::decode(message)?)?;
+            }
+        }
+        Ok(latencies)
+    }
+
+    /// Makes a call at the first member, and gives each of its responses to `take`.
+    fn ask<A: Message + Default>(
+        &mut self,
+        method: &'static str,
+        request: &impl Message,
+        mut take: impl FnMut(A),
+    ) -> io::Result<()> {
+        let own = (0, self.callers[0].call(method, &framed(request)));
+        loop {
+            for (_, message) in self.exchange()?.into_iter().filter(|(call, _)| *call == own) {
+                let Some(message) = message else { return Ok(()) };
+                take(A::decode(message)?);
+            }
+        }
+    }
+
+    /// Sends what is pending, and waits for input. Counts the events of watches, and returns the
+    /// responses of other calls, with `None` for the end of one.
+    fn exchange(&mut self) -> io::Result<Vec<(CallId, Option<Bytes>)>> {
+        self.callers.iter_mut().try_for_each(Caller::flush)?;
+        let mut responses = Vec::new();
+        for index in wait(&self.callers, None)? {
+            for event in self.callers[index].receive()? {
+                match event {
+                    ChannelEvent::Message { stream, message, .. } => {
+                        match self.watches.get_mut(&(index, stream)) {
+                            Some(seen) => {
+                                *seen += pb::WatchResponse::decode(message)?.events.len() as u64
+                            }
+                            None => responses.push(((index, stream), Some(message))),
+                        }
+                    }
+                    ChannelEvent::Ended { stream, .. } => responses.push(((index, stream), None)),
+                    ChannelEvent::Ready | ChannelEvent::GoAway => {}
+                }
+            }
+        }
+        Ok(responses)
+    }
+}

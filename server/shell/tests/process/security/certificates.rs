@@ -178,11 +178,11 @@ fn a_dialed_peer_gets_the_request_after_a_handshake_of_tls_1_2() {
     let config = Arc::new(config.expect("the key fits"));
     let _member = cluster.start(0, &detcd());
     // On a busy machine, the member may give up on a connection.
-    let is_asked = listener.incoming().take(3).any(|socket| {
+    let asked = listener.incoming().take(10).map(|socket| {
         let session = ServerConnection::new(Arc::clone(&config)).expect("it begins");
         StreamOwned::new(session, socket.expect("it dials")).read_exact(&mut [0]).is_ok()
     });
-    assert!(is_asked);
+    assert!(asked.filter(|is_asked| *is_asked).count() >= 9);
 }
 
 #[test]

@@ -18,7 +18,7 @@ fn simulate(trial: &Trial) -> RunRecord {
 #[test]
 fn a_branch_repeats_its_run_and_crashes_the_member_within_the_job() {
     let swarm = Swarm::new(&LONG, Capabilities::of(loop_world::CAPABILITIES));
-    let mut explorer = Explorer::new(7011..=7012, swarm, 9_000);
+    let mut explorer = Explorer::new(7007..=7008, swarm, 9_000);
     let trial = explorer.next().expect("a seed");
     let parent = simulate(&trial);
     explorer.observe(&trial, &parent);

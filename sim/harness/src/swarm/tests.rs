@@ -64,7 +64,7 @@ fn seeds_draw_what_they_drew() {
         let text: String = (0..200).map(|seed| swarm.draw(seed).script.to_string()).collect();
         text.bytes().fold(0_u32, |digest, byte| digest.wrapping_mul(31).wrapping_add(byte.into()))
     };
-    assert_eq!([simulated(), short()].map(digest), [0, 0]);
+    assert_eq!([simulated(), short()].map(digest), [1_279_694_609, 2_465_191_916]);
 }
 
 #[test]
@@ -105,8 +105,9 @@ fn the_features_of_a_swarm_are_spread() {
         let with = drawn.iter().filter(|it| it.script.to_string().contains(&format!(" {name}=")));
         with.count() as u64 * 1_000 / SEEDS
     };
+    // Each is drawn for half of the seeds, and profiles set some on top of that.
     for (name, _) in FLAGS {
-        assert!((350..650).contains(&has_flag(name)), "{name}: {}", has_flag(name));
+        assert!((350..750).contains(&has_flag(name)), "{name}: {}", has_flag(name));
     }
 }
 

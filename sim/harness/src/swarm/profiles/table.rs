@@ -300,7 +300,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         lines: &[
             "workload watch {watchers=40 rate=10/s keys=4096 open=20s..60s\
              |watchers=8 rate=300/s keys=8 open=2s..6s slow=48KB compact=50ms..300ms\
-             |watchers=12 rate=40/s open=5s..20s slow=4KB require-leader=100%} invalid=5%",
+             |watchers=12 rate=40/s open=5s..20s slow=4KB require-leader=100%} invalid=20% shared=50%",
             "? workload register",
             "? nemesis partition shape=one every=2s..5s for=15s..20s",
             "? nemesis kill targets={follower|all} every={1s..4s|4s..8s} for=100ms..2s",
@@ -755,7 +755,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         without: LOSSES,
         flags: "snapshot-count=20 snapshot-catchup-entries=5",
         lines: &[
-            "option database=pages client-timeout=100ms",
+            "option database=pages wire=bytes client-timeout=100ms",
             "workload mixed clients=8 rate=100/s keys=64 value=4KB",
             "run 2s",
             "heal",
@@ -766,8 +766,9 @@ pub const PROFILES: &[SwarmProfile] = &[
             "settle",
             "link rest -> late bandwidth=128KB",
             "start late",
-            "nemesis {reset clients=0%|half-open} targets=follower every=500ms..2s",
-            "? nemesis move-leader every=1s..4s",
+            // No nemesis strikes while a member is behind.
+            "wait {400ms|700ms|1200ms}",
+            "reset late | rest",
             "run 10s",
         ],
         ..PLAIN

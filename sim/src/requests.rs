@@ -21,9 +21,6 @@ pub const ENDINGS: [&str; 3] = ["succeeds", "is refused", "is lost"];
 /// Client errors that mean no response arrived.
 const UNANSWERED: [&str; 2] = ["connection lost", "context deadline exceeded"];
 
-/// The compression flag and the length before a gRPC message.
-const PREFIX_BYTES: usize = 5;
-
 static API: LazyLock<Api> = LazyLock::new(Api::read);
 
 /// The rows: `KV.Range`, `KV.Range limit`, `KV.Range sort_order=ASCEND`, and for the fields of a
@@ -167,7 +164,7 @@ impl Api {
         };
         let (row, message) = self.methods[path];
         rows[row] = true;
-        self.mark_fields(message, &bytes[PREFIX_BYTES..], rows);
+        self.mark_fields(message, &bytes[grpc::PREFIX_BYTES..], rows);
     }
 
     /// Decoding into a `DynamicMessage` would cost more than to simulate the request.

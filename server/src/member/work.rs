@@ -128,9 +128,7 @@ impl Work {
         let result = match job {
             _ if waiter.strong_count() == 0 => Err(ApiError::Stopped),
             Job::Discard => unreachable!("nobody waits for it"),
-            Job::Range(request, counting) => {
-                view.range_counting(&request, counting).map(WorkResult::Range)
-            }
+            Job::Range(request, counting) => view.range(&request, counting).map(WorkResult::Range),
             Job::Txn(request) => view.read_txn(&request).map(WorkResult::Txn),
             Job::Entry(fork) => Ok(WorkResult::Entry(Box::new(fork.run()))),
             Job::HashKv(revision) => view.hash_kv(revision).map(WorkResult::HashKv),

@@ -29,16 +29,7 @@ impl View {
     /// # Errors
     ///
     /// If the revision is compacted or in the future, or the sort option is unknown.
-    pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, ApiError> {
-        self.range_counting(request, Counting::Range)
-    }
-
-    /// Like `range`, with a choice of what is counted.
-    ///
-    /// # Errors
-    ///
-    /// As `range`.
-    pub fn range_counting(
+    pub fn range(
         &self,
         request: &pb::RangeRequest,
         counting: Counting,

@@ -6,7 +6,7 @@ use detsim::capability::Capabilities;
 use detsim::loop_world;
 use detsim::run::{Setup, run};
 use detsim::swarm::explorer::{Explorer, Trial};
-use detsim::swarm::{LONG, Swarm};
+use detsim::swarm::{LONG, SHORT, Swarm};
 use detsim_record::{DiskTransition, FaultEvent, RunRecord, Verdict};
 
 fn simulate(trial: &Trial) -> RunRecord {
@@ -37,5 +37,16 @@ fn a_branch_repeats_its_run_and_crashes_the_member_within_the_job() {
         let jobs = branch.internals.transitions.iter();
         let mut jobs = jobs.filter(|it| Some(&it.name) == trial.transition.as_ref());
         assert!(jobs.any(|it| parent.internals.transitions.contains(it) && is_crashed(it)));
+    }
+}
+
+#[test]
+fn correct_members_pass_the_short_scenarios_of_every_profile() {
+    let swarm = Swarm::new(&SHORT, Capabilities::of(loop_world::CAPABILITIES));
+    for seed in 0..40 {
+        let trial = Trial::fresh(seed, &swarm);
+        let record = simulate(&trial);
+        let (script, findings) = (&trial.drawn.script, &record.findings);
+        assert_eq!(record.verdict, Verdict::Passed, "{script}{}{findings:?}", record.reason);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::language::World;
 use crate::api::ApiError;
-use crate::mvcc::Written;
+use crate::mvcc::{Counting, Written};
 
 fn world() -> World {
     let mut world = World::new();
@@ -96,7 +96,7 @@ fn a_view_is_untouched_by_writes_and_compaction() {
         ..Default::default()
     };
     assert_eq!(world.store.range(&request), Err(ApiError::Compacted));
-    let old = view.range(&request).unwrap();
+    let old = view.range(&request, Counting::Range).unwrap();
     assert_eq!((&old.kvs[0].value[..], old.header.unwrap().revision), (&b"2"[..], 6));
     assert_eq!((view.revision(), view.compact_revision()), (6, -1));
 }

@@ -326,7 +326,10 @@ impl Run {
         if let Some((view, model)) = &mut self.pinned {
             let request = self.draw.range(model);
             let expected = model.run(&Request::RequestRange(request.clone()));
-            assert_eq!(view.range(&request).map(Response::ResponseRange), expected);
+            assert_eq!(
+                view.range(&request, Counting::Range).map(Response::ResponseRange),
+                expected
+            );
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::h2::Later;
 use detcd::api::Code;
 
 /// The size of the message prefix.
-pub(super) const PREFIX_BYTES: usize = 5;
+pub const PREFIX_BYTES: usize = 5;
 
 /// The largest response, as for etcd's clients.
 const MESSAGE_MAX: usize = i32::MAX as usize;

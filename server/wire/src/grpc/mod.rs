@@ -37,8 +37,9 @@ pub use self::channel::{Channel, ChannelEvent, Ending};
 pub use self::health::Health;
 pub use self::keepalive::KeepAlive;
 use self::keepalive::KeepAliveState;
+use self::message::Framed;
 pub(crate) use self::message::Messages;
-use self::message::{Framed, PREFIX_BYTES};
+pub use self::message::PREFIX_BYTES;
 pub use self::methods::{
     EncodedRequest, Method, Streaming, Unary, UnknownMethod, encode_message, find as find_method,
     method_paths, question, read_item,

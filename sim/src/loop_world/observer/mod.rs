@@ -18,6 +18,7 @@ use detcd::member::io::{Note, Role};
 use detcd::member::{Member, RaftView};
 use detcd::membership::MemberInfo;
 use detcd::message::RaftMessage;
+use detcd::mvcc::Counting;
 use detcd::proto::etcdserverpb::RangeRequest;
 use detcd::proto::raftpb::MessageType;
 use detcd::storage::log::{EntryKind, LogEntry};
@@ -331,7 +332,7 @@ impl Observer {
         let all = Bytes::from_static(b"\0");
         let everything =
             RangeRequest { key: all.clone(), range_end: all, ..RangeRequest::default() };
-        let Ok(found) = view.range(&everything) else { return 0 };
+        let Ok(found) = view.range(&everything, Counting::Range) else { return 0 };
         let keys: Vec<_> = found.kvs.into_iter().map(convert::key_value).collect();
         let count = keys.len() as u64;
         // Members that agree are sampled in a row.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::*;
 use crate::lease::CheckpointStorage;
 use crate::membership::Membership;
-use crate::mvcc::Change;
+use crate::mvcc::{Change, Counting};
 use crate::state::Alarms;
 use crate::time::Monotonic;
 
@@ -162,7 +162,8 @@ fn check_equal(written: &Written, context: &str) {
             revision,
             ..Default::default()
         };
-        assert_eq!(ours.range(&request), theirs.range(&request), "{context}, at {revision}");
+        let [left, right] = [&ours, &theirs].map(|it| it.range(&request, Counting::Range));
+        assert_eq!(left, right, "{context}, at {revision}");
         if !remembered.contains(&revision) {
             assert_eq!(ours.hash_kv(revision), theirs.hash_kv(revision), "{context}, {revision}");
         }

@@ -15,6 +15,7 @@ use detsim_record::{
     ProcessFlags, RaftEvent, RaftFact, RaftRole, Reply, ResourceSample, Severity, Time, Watched,
 };
 
+use super::resources::by_process;
 use crate::check::Checker;
 use crate::check::bounds::REDIAL;
 use crate::check::health::Health;
@@ -35,11 +36,7 @@ pub(in crate::check) fn check(
     };
     let loads = internals.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
     let promises = Promises { history, internals, health, loads: loads.collect() };
-    let mut processes: BTreeMap<(MemberIndex, u32), Vec<&ResourceSample>> = BTreeMap::new();
-    for sample in internals.measured.iter().filter(|it| it.log.covered.is_some()) {
-        processes.entry((sample.member, sample.incarnation)).or_default().push(sample);
-    }
-    for samples in processes.values() {
+    for samples in &by_process(internals.measured.iter().filter(|it| it.log.covered.is_some())) {
         promises.snapshot_count(samples, &mut report);
         promises.catchup_entries(samples, &mut report);
     }

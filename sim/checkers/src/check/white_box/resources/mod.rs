@@ -37,6 +37,17 @@ const CUT_EVERY: u64 = 100;
 /// etcd's limit on in-flight appends to one peer.
 const INFLIGHT_MAX: u64 = 512;
 
+/// The samples of each process, by member and incarnation.
+pub(super) fn by_process<'a>(
+    samples: impl IntoIterator<Item = &'a ResourceSample>,
+) -> Vec<Vec<&'a ResourceSample>> {
+    let mut processes: BTreeMap<(MemberIndex, u32), Vec<_>> = BTreeMap::new();
+    for sample in samples {
+        processes.entry((sample.member, sample.incarnation)).or_default().push(sample);
+    }
+    processes.into_values().collect()
+}
+
 /// Checks the resource samples of all members.
 pub(in crate::check) fn check(
     history: &History,
@@ -48,14 +59,7 @@ pub(in crate::check) fn check(
         report.not_checked("resources: the world shows no internals");
         return report.finish();
     };
-    let mut processes: BTreeMap<(MemberIndex, u32), Vec<&ResourceSample>> = BTreeMap::new();
-    for measurements in &internals.measured {
-        processes
-            .entry((measurements.member, measurements.incarnation))
-            .or_default()
-            .push(measurements);
-    }
-    for measurements in processes.values() {
+    for measurements in &by_process(&internals.measured) {
         let process = Process { history, measurements };
         process.log(&mut report);
         process.watches(&mut report);

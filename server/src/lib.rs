@@ -22,5 +22,6 @@ pub mod proto;
 pub mod report;
 pub mod state;
 pub mod storage;
+pub mod stored;
 pub mod time;
 pub mod version;

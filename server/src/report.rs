@@ -1,5 +1,9 @@
 //! What a member reports to its driver: log lines, and the reason it stopped.
 
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::panic::Location;
+
 /// Severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs)]
@@ -20,12 +24,45 @@ pub struct LogLine {
     pub message: String,
     /// Fields in call order.
     pub fields: Vec<(&'static str, String)>,
+    /// Where the line was made.
+    pub caller: SourceLine,
+}
+
+/// A place in detcd's source. All are equal, so that no trace or test changes when code moves.
+#[derive(Clone, Copy, Eq)]
+pub struct SourceLine(&'static Location<'static>);
+
+impl PartialEq for SourceLine {
+    fn eq(&self, _: &SourceLine) -> bool {
+        true
+    }
+}
+
+impl Hash for SourceLine {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+impl fmt::Debug for SourceLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}
+
+/// The last folder, the file and the line, as in etcd's `caller`.
+impl fmt::Display for SourceLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let path = self.0.file();
+        let start = path.rmatch_indices('/').nth(1).map_or(0, |(at, _)| at + 1);
+        write!(f, "{}:{}", &path[start..], self.0.line())
+    }
 }
 
 impl LogLine {
     /// A line without fields.
+    #[track_caller]
     pub fn new(level: Level, message: impl Into<String>) -> LogLine {
-        LogLine { level, message: message.into(), fields: Vec::new() }
+        let caller = SourceLine(Location::caller());
+        LogLine { level, message: message.into(), fields: Vec::new(), caller }
     }
 
     /// Adds a field.

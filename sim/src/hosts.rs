@@ -177,7 +177,7 @@ pub fn inject_disk<M, T>(
     fault: &DiskFault,
 ) {
     let host = host_of(member);
-    let disk = VirtualDisk(kernel.disk(host).clone(), crate::disk::Maps::Imported);
+    let disk = VirtualDisk::over(kernel.disk(host).clone(), crate::disk::PageCache::default());
     let mut is_damaged = false;
     match fault {
         DiskFault::SyncLatency(time) => disk.inject(DeviceFault::SyncTime(*time)),

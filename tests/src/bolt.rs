@@ -76,14 +76,14 @@ impl TestDir {
                 let mut after = self.expected.range((bucket.to_owned(), at.clone())..);
                 let found = after.next().filter(|((name, _), _)| name == bucket);
                 let key = found.map_or(at, |((_, key), _)| key.clone());
-                BucketChange { bucket, key, value: None }
+                BucketChange::delete(bucket, key)
             } else {
                 self.sequence += 1;
                 let number = if bucket == "key" { self.sequence } else { self.below(2000) };
                 let key = Bytes::copy_from_slice(&number.to_be_bytes());
                 let len = if self.below(30) == 0 { 20_000 } else { 60 };
                 let value = vec![number as u8; self.below(len) as usize];
-                BucketChange { bucket, key, value: Some(value.into()) }
+                BucketChange::put(bucket, key, value)
             };
             match &change.value {
                 Some(value) => {
@@ -272,12 +272,8 @@ fn a_snapshot_body_is_a_valid_bbolt_file() {
     let mut body = Vec::new();
     for chunk in tx.body(32 << 10) {
         body.extend_from_slice(&chunk.unwrap());
-        bolt.commit([BucketChange {
-            bucket: "meta",
-            key: Bytes::from_static(b"later"),
-            value: Some(body.clone().into()),
-        }])
-        .unwrap();
+        bolt.commit([BucketChange::put("meta", Bytes::from_static(b"later"), body.clone())])
+            .unwrap();
     }
     std::fs::write(test_dir.root.join("body"), body).unwrap();
     assert_eq!(test_dir.bbolt_reads("body"), tx.size_bytes());
@@ -295,10 +291,8 @@ fn our_files_grow_as_bbolts_do() {
     theirs.bbolt_writes(false, &[]);
     let file = |test_dir: &TestDir| std::fs::read(test_dir.root.join(DB)).unwrap();
     assert!(file(&ours) == file(&theirs), "an empty file is the same byte by byte");
-    let create: Transaction = BUCKETS
-        .iter()
-        .map(|bucket| BucketChange { bucket, key: Bytes::from_static(b"none"), value: None })
-        .collect();
+    let create: Transaction =
+        BUCKETS.iter().map(|bucket| BucketChange::delete(bucket, "none")).collect();
     theirs.bbolt_writes(false, &[create]);
     for _ in 0..10 {
         let transactions = ours.draw(4);
@@ -319,22 +313,14 @@ fn statistics_match_bbolt_after_each_transaction() {
     let Some(boltcheck) = peers::go_program(test, "boltcheck") else { return };
     let test_dir = TestDir::new(&boltcheck, 41, 4096);
     let number = |number: u64| Bytes::copy_from_slice(&number.to_be_bytes());
-    let created: Transaction = BUCKETS
-        .iter()
-        .map(|bucket| BucketChange { bucket, key: Bytes::from_static(b"none"), value: None })
-        .collect();
+    let created: Transaction =
+        BUCKETS.iter().map(|bucket| BucketChange::delete(bucket, "none")).collect();
     // No page overflows, so the choice of free pages does not affect the sizes.
     let puts = |round: u64| -> Transaction {
-        let row = |position| BucketChange {
-            bucket: "key",
-            key: number(round * 20 + position),
-            value: Some(vec![b'v'; 60].into()),
-        };
-        let index = BucketChange {
-            bucket: "meta",
-            key: Bytes::from_static(b"consistent_index"),
-            value: Some(number(round)),
-        };
+        let row =
+            |position| BucketChange::put("key", number(round * 20 + position), vec![b'v'; 60]);
+        let index =
+            BucketChange::put("meta", Bytes::from_static(b"consistent_index"), number(round));
         (0..20).map(row).chain([index]).collect()
     };
     let deletes = |round| -> Transaction {

@@ -24,6 +24,8 @@ mod histories;
 
 #[cfg(test)]
 mod mapped;
+#[cfg(test)]
+mod stored;
 
 #[cfg(test)]
 mod pins;

@@ -18,22 +18,22 @@ const ROWS: u64 = 3_000;
 const BUCKET: &str = "key";
 
 /// A temporary directory, removed if the test passes.
-struct Folder(PathBuf);
+pub struct Folder(pub PathBuf);
 
 impl Folder {
-    fn new(name: &str) -> Folder {
+    pub fn new(name: &str) -> Folder {
         let folder = format!("detcd-mapped-{name}-{}", std::process::id());
         let folder = Folder(std::env::temp_dir().join(folder));
         let _ = std::fs::remove_dir_all(&folder.0);
         folder
     }
 
-    fn disk(&self) -> Arc<dyn Disk> {
+    pub fn disk(&self) -> Arc<dyn Disk> {
         Arc::new(OsDisk::new(&self.0))
     }
 }
 
-fn options(page_bytes: u32) -> BoltOptions {
+pub fn options(page_bytes: u32) -> BoltOptions {
     BoltOptions { page_bytes, map_bytes: 0, growth_bytes: 1 << 20, ..BoltOptions::ETCD }
 }
 

@@ -12,6 +12,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "planted",
             "proto",
             "report",
+            "stored",
             "time",
             "version",
             "message",

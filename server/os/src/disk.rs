@@ -5,16 +5,17 @@
 //! later data syncs have no metadata to write.
 
 use std::fs::{self, DirBuilder, OpenOptions, TryLockError};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IoSliceMut};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use rustix::fs::{FallocateFlags, fallocate};
-use rustix::io::Errno;
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use super::mapping::{MappedFile, Mapping};
 use detcd::storage::disk::{Disk, File, Mapped, Path};
+use detcd::stored::Reader;
 
 /// A directory of the operating system.
 #[derive(Clone, Debug)]
@@ -76,6 +77,22 @@ impl Disk for OsDisk {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         fs::File::open(self.at(path))?.sync_all()
+    }
+}
+
+/// A duplicate of a file's descriptor.
+#[derive(Debug)]
+struct OsReader(fs::File);
+
+impl Reader for OsReader {
+    fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.0.read_exact_at(buffer, offset)
+    }
+
+    /// Always fails on a file system without `RWF_NOWAIT`, whose values are then read by workers.
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        let len = buffer.len();
+        preadv2(&self.0, &mut [IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT) == Ok(len)
     }
 }
 
@@ -159,6 +176,10 @@ impl File for OsFile {
         })?;
         self.is_locked = true;
         Ok(())
+    }
+
+    fn reader(&self) -> Option<Box<dyn Reader>> {
+        Some(Box::new(OsReader(self.file.try_clone().ok()?)))
     }
 
     fn map(&mut self, len: u64) -> Option<Box<dyn Mapped>> {

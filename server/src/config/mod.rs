@@ -17,6 +17,10 @@ pub use self::v2::V2DataPolicy;
 use crate::planted::Planted;
 pub use crate::version::CompatVersion;
 
+/// The default of `Config::resident_value_bytes_max`. Up to here, a value in memory takes about as
+/// much as etcd needs to index it.
+pub const RESIDENT_VALUE_BYTES_MAX: usize = 512;
+
 /// `--initial-cluster-state`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
@@ -84,6 +88,16 @@ pub struct Config {
     pub auto_compaction: AutoCompaction,
     pub compaction_batch_limit: usize,
     pub compaction_sleep_interval: Duration,
+    /// How long changes are collected for one commit of the database.
+    pub backend_batch_interval: Duration,
+    /// How many are collected at most. The default is a tenth of etcd's: a row in flight holds its
+    /// entry and its page in memory. Where the disk is too slow for that many commits, the driver
+    /// joins the batches that wait.
+    pub backend_batch_limit: usize,
+    /// How long a peer may be silent on a stream, or take to answer a request.
+    pub raft_read_timeout: Duration,
+    /// How long a peer may refuse what is written to it.
+    pub raft_write_timeout: Duration,
     pub initial_corrupt_check: bool,
     /// Zero disables the periodic check.
     pub corrupt_check_time: Duration,
@@ -121,6 +135,8 @@ pub struct Config {
     /// Whether a busy member saves messages on reads: rounds linger for more readers, and a leader
     /// asks the fastest quorum first. etcd does neither.
     pub thrifty_reads: bool,
+    /// Longer values are read from the database's file instead of being kept in memory.
+    pub resident_value_bytes_max: usize,
     /// Planted defects; they have an effect only in a build with the `planted` feature.
     pub planted: Planted,
 }
@@ -168,6 +184,10 @@ impl Default for Config {
             lease_checkpoint_persist: false,
             auto_compaction: AutoCompaction::Off,
             compaction_batch_limit: 1000,
+            backend_batch_interval: Duration::from_millis(100),
+            backend_batch_limit: 1_000,
+            raft_read_timeout: Duration::from_secs(5),
+            raft_write_timeout: Duration::from_secs(5),
             compaction_sleep_interval: Duration::from_millis(10),
             initial_corrupt_check: false,
             corrupt_check_time: Duration::ZERO,
@@ -189,6 +209,7 @@ impl Default for Config {
             compat: CompatVersion::V3_6,
             flags: Settings::default(),
             direct_follower_reads: true,
+            resident_value_bytes_max: RESIDENT_VALUE_BYTES_MAX,
             thrifty_reads: true,
             planted: Planted::NONE,
         }

@@ -14,7 +14,6 @@ use crate::id::{CallId, MemberId};
 use crate::member::io::Input;
 use crate::membership::Membership;
 use crate::message::{RaftMessage, SnapshotMark};
-use crate::mvcc::Store;
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::report::{Level, LogLine};
 use crate::state::Recovered;
@@ -182,8 +181,6 @@ pub enum DatabaseDone {
     ChunkForPeer(PinId, Option<Chunk>),
     /// A whole-database task finished.
     Answered(DatabaseTaskId, DatabaseAnswer),
-    /// A defragmentation finished, and this store has its values in the new file.
-    Reloaded(DatabaseTaskId, DatabaseAnswer, Box<Store>),
     /// A chunk of an incoming database was written, and more are expected.
     Taken(CallId),
     /// An incoming database was saved and loaded, or failed.
@@ -509,10 +506,6 @@ impl DiskQueue {
                 Input::DatabaseDurable(receipt)
             }
             DatabaseDone::Answered(id, answer) => Input::DatabaseTaskDone { id, answer },
-            DatabaseDone::Reloaded(id, answer, store) => {
-                events.push(DiskEvent::Deliver(Input::Reloaded(store)));
-                Input::DatabaseTaskDone { id, answer }
-            }
             DatabaseDone::Pinned(pin, mark) if self.held.contains(&pin) => {
                 Input::SnapshotPinned { pin, mark: Box::new(mark) }
             }

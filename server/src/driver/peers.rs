@@ -25,12 +25,6 @@ const POSTS_MAX: u32 = 4;
 /// The maximum number of messages queued for posting; further ones are dropped.
 const PIPELINE_MAX: usize = 64;
 
-/// The timeout for reading from a stream, and for the response to a request.
-pub const READ_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The interval between keep-alives on an idle stream.
-pub const KEEP_ALIVE: Duration = Duration::from_nanos(READ_TIMEOUT.as_nanos() as u64 / 3);
-
 /// The kind of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stream {

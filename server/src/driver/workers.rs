@@ -8,12 +8,11 @@ use crate::config::Config;
 use crate::id::CallId;
 use crate::membership::Membership;
 use crate::message::RaftMessage;
-use crate::mvcc::Store;
 use crate::proto::etcdserverpb::SnapshotResponse;
-use crate::report::{Level, LogLine};
+use crate::report::LogLine;
 use crate::state::{RaftRecord, Recovered, Repair};
 use crate::storage::backend::{Backend, Cause, Chunk, Failure, LogStore};
-use crate::storage::database::{DatabaseAnswer, DatabaseSize, PinId};
+use crate::storage::database::{DatabaseSize, PinId};
 use crate::storage::log::Staged;
 use crate::storage::snap::V2Store;
 
@@ -104,13 +103,7 @@ impl DatabaseWorker {
                 self.sent.remove(&pin);
                 DatabaseDone::CleanedUp
             }
-            DatabaseJob::Whole(id, task) => match backend.perform(task)? {
-                answer @ DatabaseAnswer::Defragmented(_) => match self.reload()? {
-                    Some(store) => DatabaseDone::Reloaded(id, answer, Box::new(store)),
-                    None => DatabaseDone::Answered(id, answer),
-                },
-                answer => DatabaseDone::Answered(id, answer),
-            },
+            DatabaseJob::Whole(id, task) => DatabaseDone::Answered(id, backend.perform(task)?),
             DatabaseJob::Receive { id, message, chunk } => {
                 match self.receive(id, &message, &chunk).transpose() {
                     None => DatabaseDone::Taken(id),
@@ -135,16 +128,6 @@ impl DatabaseWorker {
                 DatabaseDone::Purged
             }
         })
-    }
-
-    /// Loads the store from a new file, if its values can stay there.
-    fn reload(&mut self) -> Result<Option<Store>, Failure> {
-        let Some(image) = self.backend.mapped_image()? else { return Ok(None) };
-        let loaded = Recovered::load(&image, &self.config).inspect_err(|error| {
-            let line = LogLine::new(Level::Warn, "failed to load the defragmented database");
-            self.lines.push(line.with("error", error.to_string()));
-        });
-        Ok(loaded.ok().map(|recovered| recovered.state.store))
     }
 
     /// Writes a chunk of a snapshot's database. After the last one, repairs the database and loads

@@ -3,8 +3,8 @@
 //! Every member applies the same entries in the same order with the same effect; only the member
 //! that proposed an entry has a client to answer (contract-cluster.md, section 4.9).
 //!
-//! An entry that would cost more than a slice of the step's budget is visited twice: first to hand
-//! it to a worker with a fork of the store, then to join the result. Later entries wait, while
+//! An entry that would cost more than a slice of the step's budget, or wait for the disk, is visited
+//! twice: first to hand it to a worker with a fork of the store, then to join the result. Later entries wait, while
 //! heartbeats, votes and serializable reads go on.
 
 use std::time::Duration;
@@ -24,8 +24,9 @@ use crate::message::SnapshotMark;
 use crate::planted::Defect;
 use crate::proto::{etcdserverpb as pb, raftpb};
 use crate::report::{Level, LogLine};
-use crate::state::{Applied, Applier, Command, Consequence, Forked, Proposal};
+use crate::state::{Applied, Applier, Command, Consequence, Forked, Prepared, Proposal};
 use crate::storage::snap::V2Data;
+use crate::stored::Pins;
 use crate::time::{Monotonic, Now};
 
 /// The result of applying an entry, for its waiter.
@@ -192,9 +193,7 @@ impl Server {
         // etcd 3.5 never answers a downgrade request, so the client times out.
         let is_unanswered =
             self.config.compat == CompatVersion::V3_5 && matches!(command, Command::Downgrade(_));
-        if self.large_entry.is_none() && self.fork(id, &command, &caller, now, out) {
-            return;
-        }
+        let Some(_pins) = self.pin_or_fork(id, &command, &caller, now, out) else { return };
         let waiter = if is_unanswered { None } else { self.waiting.proposals.take(id) };
         if self.config.defect().is(Defect::ApplySkipRangeRemote)
             && waiter.is_none()
@@ -211,22 +210,29 @@ impl Server {
         }
     }
 
-    /// Hands the command of entry `id` to a worker if it is large. Returns whether it did.
-    fn fork(
+    /// Pins the values that the command of entry `id` reads, or else hands it to a worker.
+    fn pin_or_fork(
         &mut self,
         id: u64,
         command: &Command,
         caller: &Caller,
         now: Now,
         out: &mut Outputs,
-    ) -> bool {
+    ) -> Option<Pins> {
+        if self.large_entry.is_some() {
+            return Some(Pins::default());
+        }
         let (identity, config, index) = (self.identity, &self.config, self.applied.next_index());
         let is_answered = self.waiting.proposals.has(id);
         let by = Applier { identity, config, now: now.monotonic, index, caller, is_answered };
-        let Some(fork) = self.state.fork(command, &by, SLICE_BUDGET) else { return false };
-        let work = self.hand_out(WorkWaiter::LargeEntry, Job::Entry(Box::new(fork)), out);
-        self.large_entry = Some(LargeEntry::Running(work));
-        true
+        match self.state.prepare(command, &by, SLICE_BUDGET) {
+            Prepared::InStep(pins) => Some(pins),
+            Prepared::OnFork(fork) => {
+                let work = self.hand_out(WorkWaiter::LargeEntry, Job::Entry(fork), out);
+                self.large_entry = Some(LargeEntry::Running(work));
+                None
+            }
+        }
     }
 
     /// Stops at a write that an etcd member took through its v2 API, before a snapshot loses it.

@@ -19,7 +19,6 @@ use crate::api::{CallError, Request, Response};
 use crate::id::{CallId, ClusterId, MemberId, RequestId, StreamId};
 use crate::membership::MemberInfo;
 use crate::message::{RaftMessage, SnapshotMark};
-use crate::mvcc::Store;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::v3electionpb;
 use crate::report::{LogLine, Stop};
@@ -326,9 +325,6 @@ pub enum Input {
     Deadline,
     /// Stop gracefully: hand over leadership, then stop.
     Shutdown,
-    /// The store as a defragmentation has written it, with its values in the new file. Precedes
-    /// that task's `DatabaseTaskDone`, if the driver maps files.
-    Reloaded(Box<Store>),
 }
 
 /// A change to the transport's set of peers.

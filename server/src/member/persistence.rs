@@ -1,6 +1,6 @@
 //! The member's database writes: the rows that entries change, together with the consistent index.
 //!
-//! Changes are collected for etcd's batch interval, and issued as one write. Nothing is collected
+//! Changes are collected for `--backend-batch-interval`, and issued as one write. Nothing is collected
 //! for a driver without a database. The backlog of writes that are not yet durable is bounded: when
 //! it is full, applying pauses, and eventually clients get `too many requests`.
 
@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::Server;
 use super::io::{Output, Outputs};
+use crate::config::Config;
 use crate::planted::{Defect, Stash};
 use crate::storage::database::{
     BucketChange, DatabaseNumber, DatabaseReceipt, DatabaseSize, DatabaseWrite,
@@ -16,32 +17,33 @@ use crate::storage::database::{
 use crate::storage::schema;
 use crate::time::{Monotonic, Now};
 
-/// etcd's batch interval (contract-cluster.md, section 8.1).
-const BATCH_INTERVAL: Duration = Duration::from_millis(100);
-/// A tenth of etcd's limit: a row in flight holds its entry and its page in memory. Where the disk
-/// is too slow for that many commits, the driver joins the batches that wait.
-const BATCH_LIMIT: usize = 1_000;
-
 /// The backlog at which applying pauses.
 const BACKLOG_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const BACKLOG_CHANGES_MAX: usize = 100_000;
+/// A commit holds the pages of the rows that it deletes in memory too.
+const BACKLOG_DELETED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// An amount of data, in bytes and rows.
 #[derive(Clone, Copy, Debug, Default)]
 struct Load {
     bytes: u64,
     changes: usize,
+    /// The size of the stored rows that are deleted.
+    deleted_bytes: u64,
 }
 
 impl Load {
     fn of(change: &BucketChange) -> Load {
         let value = change.value.as_ref().map_or(0, |value| value.len());
-        Load { bytes: (change.key.len() + value) as u64, changes: 1 }
+        let deleted = change.stored.as_ref().filter(|_| change.value.is_none());
+        let deleted_bytes = deleted.map_or(0, |row| row.size_bytes() as u64);
+        Load { bytes: (change.key.len() + value) as u64, changes: 1, deleted_bytes }
     }
 
     fn add(&mut self, other: Load) {
         self.bytes += other.bytes;
         self.changes += other.changes;
+        self.deleted_bytes += other.deleted_bytes;
     }
 }
 
@@ -49,6 +51,8 @@ impl Load {
 #[derive(Debug, Default)]
 pub(super) struct DatabaseQueue {
     keeps: bool,
+    batch_interval: Duration,
+    batch_limit: usize,
     /// Index and term of the last entry that the replicated state includes.
     consistent: (u64, u64),
     /// The consistent index of the last write issued.
@@ -74,8 +78,16 @@ pub(super) struct DatabaseQueue {
 
 impl DatabaseQueue {
     /// Creates the queue from the database's position and size at startup.
-    pub(super) fn new(keeps: bool, consistent: (u64, u64), size: DatabaseSize) -> DatabaseQueue {
-        let mut persistence = DatabaseQueue { keeps, size, ..DatabaseQueue::default() };
+    pub(super) fn new(
+        config: &Config,
+        keeps: bool,
+        consistent: (u64, u64),
+        size: DatabaseSize,
+    ) -> DatabaseQueue {
+        let (batch_interval, batch_limit) =
+            (config.backend_batch_interval, config.backend_batch_limit);
+        let mut persistence =
+            DatabaseQueue { keeps, batch_interval, batch_limit, size, ..DatabaseQueue::default() };
         persistence.set_consistent(consistent);
         persistence
     }
@@ -172,7 +184,9 @@ impl DatabaseQueue {
     /// Whether applying must pause until a write becomes durable.
     pub(super) fn is_full(&self) -> bool {
         let backlog = self.backlog();
-        let is_full = backlog.bytes >= BACKLOG_BYTES_MAX || backlog.changes >= BACKLOG_CHANGES_MAX;
+        let is_full = backlog.bytes >= BACKLOG_BYTES_MAX
+            || backlog.changes >= BACKLOG_CHANGES_MAX
+            || backlog.deleted_bytes >= BACKLOG_DELETED_BYTES_MAX;
         is_full && !self.on_the_way.is_empty()
     }
 
@@ -181,15 +195,15 @@ impl DatabaseQueue {
         if self.load.changes > 0 {
             self.since.get_or_insert(now);
         }
-        let is_old = self.since.is_some_and(|since| now >= since.after(BATCH_INTERVAL));
+        let is_old = self.since.is_some_and(|since| now >= since.after(self.batch_interval));
         is_old
             || self.is_urgent
-            || self.load.changes >= BATCH_LIMIT
+            || self.load.changes >= self.batch_limit
             || self.load.bytes >= BACKLOG_BYTES_MAX
     }
 
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {
-        self.since.map(|since| since.after(BATCH_INTERVAL))
+        self.since.map(|since| since.after(self.batch_interval))
     }
 
     /// Handles a receipt for durable writes.

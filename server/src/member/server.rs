@@ -103,6 +103,10 @@ pub(super) enum WorkWaiter {
     RangeStream(StreamId),
     /// The next entry to apply.
     LargeEntry,
+    /// Values for watchers that are behind.
+    Watchers,
+    /// A value for a read, which is served again.
+    Read(Box<ReadWaiter>),
 }
 
 /// When the next step is due.
@@ -212,7 +216,7 @@ impl Server {
             ids: RequestIds::new(start.identity.member, now.wall),
             consensus,
             state: State::new(&config),
-            persistence: DatabaseQueue::new(is_kept, consistent, size),
+            persistence: DatabaseQueue::new(&config, is_kept, consistent, size),
             snapshots: Snapshots::new(start.snapshot.index),
             hub,
             waiting: Waiting::new(&config),
@@ -314,6 +318,7 @@ impl Server {
         }
     }
 
+    #[track_caller]
     pub(super) fn log(&self, level: Level, message: &str, out: &mut Outputs) {
         out.push(Output::LogLine(LogLine::new(level, message)));
     }
@@ -409,7 +414,6 @@ impl Server {
             }
             Input::DatabaseDurable(receipt) => self.persistence.received(receipt),
             Input::DatabaseTaskDone { id, answer } => self.task_done(id, answer, out),
-            Input::Reloaded(store) => self.reloaded(*store, out),
             Input::SnapshotDone(mark) => self.snapshot_saved(&mark, now, out),
             Input::SnapshotPinned { pin, mark } => {
                 self.snapshot_pinned(pin, &mark, out);
@@ -778,7 +782,7 @@ impl Server {
             self.reply(id, Err(error), out);
         }
         for waiter in self.waiting.work.drain() {
-            self.fail_work(waiter, error, out);
+            self.fail_work(waiter, error, now, out);
         }
         self.token_waiters_fail(error, out);
         self.lease_fail_all(error, out);

@@ -10,9 +10,10 @@ use super::io::SLICE_BUDGET;
 use super::server::WorkWaiter;
 use crate::api::ApiError;
 use crate::auth::password;
-use crate::mvcc::{Counting, Store, View};
+use crate::mvcc::{Counting, Store, View, units_of};
 use crate::proto::etcdserverpb as pb;
 use crate::state::{Fork, Forked};
+use crate::stored::{Pins, StoredRow};
 
 /// Names a unit of work; chosen by the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -55,6 +56,8 @@ pub enum Job {
     Txn(pb::TxnRequest),
     /// A large entry. It has a store of its own.
     Entry(Box<Fork>),
+    /// Stored rows that a step could not pin.
+    Load(Vec<Arc<StoredRow>>),
     /// The hash of the key space at a revision.
     HashKv(i64),
     /// The hash of the current key space.
@@ -86,6 +89,8 @@ pub struct WorkDone {
     pub id: WorkId,
     /// Its result.
     pub result: Result<WorkResult, ApiError>,
+    /// Why a value could not be read from the database's file. The member stops then.
+    pub read_failure: Option<String>,
 }
 
 /// A result by kind of job.
@@ -97,6 +102,8 @@ pub enum WorkResult {
     Txn(pb::TxnResponse),
     /// The result of `Job::Entry`.
     Entry(Box<Forked>),
+    /// The result of `Job::Load`.
+    Loaded(Pins),
     /// The result of `Job::HashKv`; its header has only the revision.
     HashKv(pb::HashKvResponse),
     /// The result of `Job::Hash`.
@@ -113,6 +120,7 @@ impl Job {
             Job::Entry(_) => return WorkQueue::Entries,
             Job::HashPassword { .. } | Job::CheckPassword { .. } => return WorkQueue::Passwords,
             Job::HashKv(_) | Job::Hash | Job::Discard => u64::MAX,
+            Job::Load(rows) => rows.iter().map(|row| 1 + units_of(row.size_bytes())).sum(),
             Job::Range(request, counting) => store.range_cost(request, *counting),
             Job::Txn(request) => store.txn_cost(request, SLICE_BUDGET),
         };
@@ -125,12 +133,21 @@ impl Work {
     /// computed, and the result is an error that the member ignores.
     pub fn run(self) -> WorkDone {
         let Work { id, view, job, waiter, .. } = self;
+        let mut read_failure = None;
         let result = match job {
             _ if waiter.strong_count() == 0 => Err(ApiError::Stopped),
             Job::Discard => unreachable!("nobody waits for it"),
             Job::Range(request, counting) => view.range(&request, counting).map(WorkResult::Range),
             Job::Txn(request) => view.read_txn(&request).map(WorkResult::Txn),
-            Job::Entry(fork) => Ok(WorkResult::Entry(Box::new(fork.run()))),
+            Job::Entry(fork) => {
+                let forked = fork.run();
+                read_failure = forked.read_failure().map(str::to_owned);
+                Ok(WorkResult::Entry(Box::new(forked)))
+            }
+            Job::Load(rows) => Pins::load(&rows).map(WorkResult::Loaded).map_err(|error| {
+                read_failure = Some(error.to_string());
+                ApiError::Stopped
+            }),
             Job::HashKv(revision) => view.hash_kv(revision).map(WorkResult::HashKv),
             Job::Hash => view.hash_kv(0).map(|response| WorkResult::Hash(response.hash)),
             Job::HashPassword { password: text, cost, salt } => {
@@ -140,7 +157,8 @@ impl Work {
                 Ok(WorkResult::PasswordMatches(password::verify(&text, &hash)))
             }
         };
-        WorkDone { id, result }
+        let read_failure = read_failure.or_else(|| view.read_failure().map(str::to_owned));
+        WorkDone { id, result, read_failure }
     }
 }
 

@@ -51,6 +51,7 @@ pub struct Identity {
 
 impl Identity {
     /// Starts a log line with the `cluster-id` and `local-member-id` fields.
+    #[track_caller]
     pub fn line(self, level: Level, message: &str) -> LogLine {
         LogLine::new(level, message)
             .with("cluster-id", self.cluster.to_string())

@@ -1,10 +1,12 @@
 //! Puts, deletes and transactions. All checks run before any change, so a failed request has no
-//! effect, and it fails identically on every member.
+//! effect, and it fails identically on every member. The exception is a stored value that cannot be
+//! read, after which the store must not be used.
 
 use bytes::Bytes;
 
-use super::change::{Change, PACKED_VALUE_MAX};
+use super::change::{Change, PACKED_VALUE_MAX, Value};
 use super::cost::units_of;
+use super::footprint;
 use super::keys::KeyRange;
 use super::pair::{Pair, digests_of};
 use super::range::{self, Counting};
@@ -12,13 +14,14 @@ use super::revision::Revision;
 use super::store::Store;
 use super::txn::{self, Path};
 use super::written::Written;
-use crate::api::{ApiError, check};
+use crate::api::ApiError;
 use crate::digest::Digest;
 use crate::lease::Lessor;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
+use crate::proto::mvccpb::KeyValue;
 
 /// A transaction with more comparisons and operations than this does not share its buffer with
 /// the values it puts: one small value would keep all of it in memory.
@@ -55,21 +58,21 @@ impl Store {
         }
         let execution = self.begin();
         self.spend(1);
-        Ok(self.execute_put(request, lessor, execution))
+        self.execute_put(request, lessor, execution)
     }
 
     /// Applies a delete.
     ///
     /// # Errors
     ///
-    /// Never: the result has the type that all writes have.
+    /// Only if a stored value cannot be read.
     pub fn delete_range(
         &mut self,
         request: &pb::DeleteRangeRequest,
         lessor: &mut Lessor,
     ) -> Result<pb::DeleteRangeResponse, ApiError> {
         let execution = self.begin();
-        Ok(self.execute_delete(request, lessor, execution))
+        self.execute_delete(request, lessor, execution)
     }
 
     /// Applies a transaction atomically.
@@ -127,14 +130,14 @@ impl Store {
         execution: Execution,
     ) -> Result<pb::TxnResponse, ApiError> {
         let mut units = 0;
-        let mut path = Path::evaluate(&self.state, request, &mut units);
+        let mut path = Path::evaluate(&self.state, request, &mut units)?;
         self.spend(units);
         txn::check(&self.state, request, &mut path, lessor)?;
         path.rewind();
         let size = request.compare.len() + request.success.len() + request.failure.len();
         let execution = Execution { shares_values: size <= SHARED_TXN_SIZE_MAX, ..execution };
         let before = self.counts.operations();
-        let response = self.execute_txn(request, &mut path, lessor, execution);
+        let response = self.execute_txn(request, &mut path, lessor, execution)?;
         self.counts.end_txn(before);
         Ok(pb::TxnResponse { header: self.state.header(), ..response })
     }
@@ -146,38 +149,41 @@ impl Store {
         path: &mut Path,
         lessor: &mut Lessor,
         execution: Execution,
-    ) -> pb::TxnResponse {
+    ) -> Result<pb::TxnResponse, ApiError> {
         let succeeded = path.enter();
         let ops = txn::branch(request, succeeded);
         let mut responses = Vec::new();
         for op in ops {
             let response = match &op.request {
-                Some(Request::RequestRange(request)) => {
-                    let response = || Response::ResponseRange(self.reread(request, execution));
-                    execution.is_answered.then(response)
+                Some(Request::RequestRange(request)) if execution.is_answered => {
+                    Some(Response::ResponseRange(self.reread(request, execution)?))
                 }
                 Some(Request::RequestPut(request)) => {
                     self.spend(1);
-                    Some(Response::ResponsePut(self.execute_put(request, lessor, execution)))
+                    Some(Response::ResponsePut(self.execute_put(request, lessor, execution)?))
                 }
                 Some(Request::RequestDeleteRange(request)) => {
-                    let response = self.execute_delete(request, lessor, execution);
+                    let response = self.execute_delete(request, lessor, execution)?;
                     Some(Response::ResponseDeleteRange(response))
                 }
                 Some(Request::RequestTxn(request)) => {
-                    let response = self.execute_txn(request, path, lessor, execution);
+                    let response = self.execute_txn(request, path, lessor, execution)?;
                     Some(Response::ResponseTxn(Box::new(response)))
                 }
-                None => None,
+                Some(Request::RequestRange(_)) | None => None,
             };
             if execution.is_answered {
                 responses.push(pb::ResponseOp { response });
             }
         }
-        pb::TxnResponse { header: Some(pb::ResponseHeader::default()), succeeded, responses }
+        Ok(pb::TxnResponse { header: Some(pb::ResponseHeader::default()), succeeded, responses })
     }
 
-    fn reread(&self, request: &pb::RangeRequest, execution: Execution) -> pb::RangeResponse {
+    fn reread(
+        &self,
+        request: &pb::RangeRequest,
+        execution: Execution,
+    ) -> Result<pb::RangeResponse, ApiError> {
         if self.state.defect.is(Defect::TxnStaleRange) && request.revision == 0 {
             let before = pb::RangeRequest { revision: execution.begin, ..request.clone() };
             return self.reread(&before, execution);
@@ -186,7 +192,17 @@ impl Store {
         self.counts.add_range();
         let response = range::range(&self.state, request, Counting::Range, &mut units);
         self.spend(units);
-        response.expect("ranges are checked before the transaction executes")
+        let is_checked = response.is_ok() || self.read_failure().is_some();
+        assert!(is_checked, "ranges are checked before the transaction executes");
+        response
+    }
+
+    /// The current key-value pair of a key.
+    fn read_live(&self, key: &[u8]) -> Result<Option<KeyValue>, ApiError> {
+        let mut units = 0;
+        let kv = self.state.live(key).map(|change| self.state.read(change, &mut units));
+        self.spend(units);
+        kv.transpose()
     }
 
     fn execute_put(
@@ -194,12 +210,11 @@ impl Store {
         request: &pb::PutRequest,
         lessor: &mut Lessor,
         execution: Execution,
-    ) -> pb::PutResponse {
+    ) -> Result<pb::PutResponse, ApiError> {
         self.counts.puts += 1;
         let wants_previous = request.prev_kv && execution.is_answered;
-        let needs_previous = wants_previous || request.ignore_value || request.ignore_lease;
-        let previous =
-            if needs_previous { self.state.live(&request.key).map(Change::kv) } else { None };
+        let needs_previous = wants_previous || request.ignore_value;
+        let previous = if needs_previous { self.read_live(&request.key)? } else { None };
         let value = match &previous {
             Some(previous) if request.ignore_value => {
                 self.spend(units_of(previous.value.len()));
@@ -208,10 +223,8 @@ impl Store {
             _ => &request.value,
         };
         self.counts.put_bytes += (request.key.len() + value.len()) as u64;
-        let lease = match &previous {
-            Some(previous) if request.ignore_lease => previous.lease,
-            _ => request.lease,
-        };
+        let kept = request.ignore_lease.then(|| self.state.live(&request.key)).flatten();
+        let lease = kept.map_or(request.lease, |previous| previous.head().lease);
         // With `ignore_value`, the value is not part of the request's buffer.
         let shares_values = execution.shares_values || request.ignore_value;
         let execution = Execution { shares_values, ..execution };
@@ -225,7 +238,7 @@ impl Store {
             lessor.attach(lease, &change.owned_key());
         }
         let prev_kv = previous.filter(|_| wants_previous);
-        pb::PutResponse { header: self.state.header(), prev_kv }
+        Ok(pb::PutResponse { header: self.state.header(), prev_kv })
     }
 
     fn execute_delete(
@@ -233,12 +246,12 @@ impl Store {
         request: &pb::DeleteRangeRequest,
         lessor: &mut Lessor,
         execution: Execution,
-    ) -> pb::DeleteRangeResponse {
+    ) -> Result<pb::DeleteRangeResponse, ApiError> {
         self.counts.deletes += 1;
         let mut response = pb::DeleteRangeResponse::default();
         for key in self.live_keys(KeyRange::new(&request.key, &request.range_end)) {
             if request.prev_kv && execution.is_answered {
-                response.prev_kvs.extend(self.state.live(&key).map(Change::kv));
+                response.prev_kvs.extend(self.read_live(&key)?);
             }
             let lease = self.record(execution, &key, None);
             if lease != 0 {
@@ -247,7 +260,7 @@ impl Store {
             response.deleted += 1;
         }
         response.header = self.state.header();
-        response
+        Ok(response)
     }
 
     /// Records a put of a value and a lease, or the delete of a live key. Returns the lease that
@@ -264,9 +277,9 @@ impl Store {
             "a new revision is not compacted"
         );
         let revision = Revision::new(self.state.revision, self.last.len() as i64);
-        let mut lease_before = 0;
+        let (mut lease_before, resident_bytes_max) = (0, self.resident_bytes_max);
         let change = self.append(key, |newest| {
-            let previous = newest.filter(|newest| !newest.is_delete()).map(Change::pair);
+            let previous = newest.filter(|newest| !newest.is_delete()).map(Change::head);
             assert!(put.is_some() || previous.is_some(), "only a live key is deleted");
             let mut pair = Pair { key, mod_revision: revision.main, ..Pair::default() };
             lease_before = previous.map_or(0, |previous| previous.lease);
@@ -277,19 +290,15 @@ impl Store {
                 (pair.value, pair.lease) = (value, lease);
             }
             let [digest] = digests_of([(pair, put.is_none())]);
-            put.and_then(|_| Change::packed(revision, pair, digest)).unwrap_or_else(|| {
-                // Not a slice of the request, which would stay in memory as long as the key does.
-                let key = newest.map_or_else(|| Bytes::copy_from_slice(key), Change::owned_key);
-                let value = match put {
-                    Some((value, _))
-                        if execution.shares_values && value.len() > PACKED_VALUE_MAX =>
-                    {
-                        value.clone()
-                    }
-                    _ => Bytes::copy_from_slice(pair.value),
-                };
-                Change::new(revision, put.is_none(), pair.with(key, value), digest)
-            })
+            let value = match put {
+                None => None,
+                Some((value, _)) if value.len() > resident_bytes_max => Some(Value::stored(pair)),
+                Some((value, _)) if execution.shares_values && value.len() > PACKED_VALUE_MAX => {
+                    Some(Value::Memory(value.clone()))
+                }
+                Some(_) => return Change::copied(revision, pair, digest, newest),
+            };
+            Change::plain(revision, pair, value, digest, newest)
         });
         self.written.add(|| Written::Recorded(change.clone()));
         self.last.push(change);
@@ -312,9 +321,8 @@ impl Store {
         if !change.is_delete() {
             self.live_digest = self.live_digest.wrapping_add(change.digest());
         }
-        let Pair { key, value, .. } = change.pair();
-        self.footprint.grow(check::version_cost(key, value));
-        self.value_bytes_max = self.value_bytes_max.max(value.len());
+        self.footprint.grow(footprint::bytes(&change));
+        self.value_bytes_max = self.value_bytes_max.max(change.value_bytes());
         let revision = change.revision();
         if revision.main > self.state.compact_revision {
             let link = Digest::of(1).u64(change.digest()).u64(replaced).finish();

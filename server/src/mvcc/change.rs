@@ -1,23 +1,27 @@
 //! One change to one key, as stored in the history and sent to watchers.
 //!
 //! Changes are most of a member's memory. A small put is therefore a single allocation that holds
-//! its row of the `key` bucket, which the database, the hashes and readers all use without a copy.
+//! its row of the `key` bucket, which the database, the hashes and readers all use without a copy. A
+//! large put has a `StoredRow` instead, whose bytes are in the database's file.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint};
 
-use super::pair::{Pair, VALUE_TAG};
+use super::pair::Pair;
 use super::revision::Revision;
 use crate::proto::mvccpb::KeyValue;
+use crate::stored::{Pins, ReadError, StoredRow};
 
-/// Longer values share their log entry's buffer instead of being copied.
+/// Longer values that stay in memory share their log entry's buffer instead of being copied.
 pub(super) const PACKED_VALUE_MAX: usize = 1 << 10;
 /// The length of a packed key takes one byte, so the key begins at a fixed offset.
 const PACKED_KEY_MAX: usize = 127;
+
+/// The most that is copied from the page cache for one request, or for one revision's events.
+const PINNED_BYTES_MAX: usize = 2 << 20;
 
 /// Offsets in a packed put: main revision, sub revision, digest, row.
 const MAIN_AT: usize = 0;
@@ -34,7 +38,7 @@ pub struct Change(Layout);
 #[derive(Clone)]
 enum Layout {
     Packed(Arc<[u8]>),
-    /// Deletes, large puts, and values backed by database pages.
+    /// Deletes and large puts.
     Plain(Arc<Plain>),
 }
 
@@ -42,17 +46,90 @@ struct Plain {
     revision: Revision,
     is_delete: bool,
     digest: u64,
-    kv: KeyValue,
+    key: Arc<[u8]>,
+    create_revision: i64,
+    mod_revision: i64,
+    version: i64,
+    lease: i64,
+    value: Value,
+}
+
+/// Where a value is.
+pub(super) enum Value {
+    Memory(Bytes),
+    /// At these bytes of a row.
+    Stored(Arc<StoredRow>, Range<u32>),
+}
+
+impl Value {
+    /// A value that ends `tail_bytes` before its row does.
+    pub(super) fn within(row: Arc<StoredRow>, len: usize, tail_bytes: usize) -> Value {
+        let end = row.size_bytes() - tail_bytes;
+        Value::Stored(row, (end - len) as u32..end as u32)
+    }
+
+    /// The value of `pair`, in a new row that the database will take.
+    pub(super) fn stored(pair: Pair<'_>) -> Value {
+        let mut row = Vec::with_capacity(ROW_OVERHEAD_MAX + pair.key.len() + pair.value.len());
+        Pair { lease: 0, ..pair }.encode(&mut row);
+        let end = row.len();
+        Pair { lease: pair.lease, ..Pair::default() }.encode(&mut row);
+        let tail_bytes = row.len() - end;
+        Value::within(StoredRow::new(row.into()), pair.value.len(), tail_bytes)
+    }
 }
 
 impl Change {
-    /// A change that shares the key and value of `kv`. A delete has only `key` and `mod_revision`.
+    /// A change that shares the value of `kv`. A delete has only `key` and `mod_revision`.
+    #[cfg(test)]
     pub(crate) fn new(revision: Revision, is_delete: bool, kv: KeyValue, digest: u64) -> Change {
-        Change(Layout::Plain(Arc::new(Plain { revision, is_delete, digest, kv })))
+        let value = (!is_delete).then(|| Value::Memory(kv.value.clone()));
+        Change::plain(revision, Pair::of(&kv), value, digest, None)
     }
 
-    /// A put that copies `pair`; none if that is too large.
-    pub(super) fn packed(revision: Revision, pair: Pair<'_>, digest: u64) -> Option<Change> {
+    /// A put of `value` with the other fields of `pair`, or without one a delete. It shares its key
+    /// with the `previous` change.
+    pub(super) fn plain(
+        revision: Revision,
+        pair: Pair<'_>,
+        value: Option<Value>,
+        digest: u64,
+        previous: Option<&Change>,
+    ) -> Change {
+        let key = match previous {
+            Some(Change(Layout::Plain(previous))) => Arc::clone(&previous.key),
+            _ => pair.key.into(),
+        };
+        let Pair { create_revision, mod_revision, version, lease, .. } = pair;
+        let (is_delete, value) = (value.is_none(), value.unwrap_or(Value::Memory(Bytes::new())));
+        Change(Layout::Plain(Arc::new(Plain {
+            revision,
+            is_delete,
+            digest,
+            key,
+            create_revision,
+            mod_revision,
+            version,
+            lease,
+            value,
+        })))
+    }
+
+    /// A put that copies `pair`, and so keeps no larger buffer in memory.
+    pub(super) fn copied(
+        revision: Revision,
+        pair: Pair<'_>,
+        digest: u64,
+        previous: Option<&Change>,
+    ) -> Change {
+        Change::packed(revision, pair, digest).unwrap_or_else(|| {
+            let value = Value::Memory(Bytes::copy_from_slice(pair.value));
+            Change::plain(revision, pair, Some(value), digest, previous)
+        })
+    }
+
+    /// A put in one allocation; none if it is too large.
+    fn packed(revision: Revision, pair: Pair<'_>, digest: u64) -> Option<Change> {
         let sub = u16::try_from(revision.sub).ok()?;
         if !(1..=PACKED_KEY_MAX).contains(&pair.key.len()) || pair.value.len() > PACKED_VALUE_MAX {
             return None;
@@ -97,36 +174,92 @@ impl Change {
     pub fn key(&self) -> &[u8] {
         match &self.0 {
             Layout::Packed(bytes) => &bytes[ROW_AT + 2..][..usize::from(bytes[ROW_AT + 1])],
-            Layout::Plain(plain) => &plain.kv.key,
+            Layout::Plain(plain) => &plain.key,
         }
     }
 
     /// The key, in a buffer that does not keep the value alive.
     pub fn owned_key(&self) -> Bytes {
+        Bytes::copy_from_slice(self.key())
+    }
+
+    /// Its fields, borrowed, with an empty value.
+    #[inline]
+    pub(super) fn head(&self) -> Pair<'_> {
         match &self.0 {
-            Layout::Packed(_) => Bytes::copy_from_slice(self.key()),
-            Layout::Plain(plain) => plain.kv.key.clone(),
+            Layout::Packed(bytes) => Pair { value: &[], ..Pair::decode(&bytes[ROW_AT..]) },
+            Layout::Plain(plain) => {
+                let Plain { ref key, create_revision, mod_revision, version, lease, .. } = **plain;
+                Pair { key, create_revision, mod_revision, version, value: &[], lease }
+            }
         }
     }
 
-    /// Its fields, borrowed.
-    #[inline]
-    pub(super) fn pair(&self) -> Pair<'_> {
+    /// The length of its value.
+    pub fn value_bytes(&self) -> usize {
         match &self.0 {
-            Layout::Packed(bytes) => Pair::decode(&bytes[ROW_AT..]),
-            Layout::Plain(plain) => Pair::of(&plain.kv),
+            Layout::Packed(bytes) => Pair::decode(&bytes[ROW_AT..]).value.len(),
+            Layout::Plain(plain) => match &plain.value {
+                Value::Memory(value) => value.len(),
+                Value::Stored(_, range) => range.len(),
+            },
         }
+    }
+
+    /// Its row, if that is not kept in memory.
+    #[inline]
+    pub fn stored_row(&self) -> Option<&Arc<StoredRow>> {
+        let Layout::Plain(plain) = &self.0 else { return None };
+        if let Value::Stored(row, _) = &plain.value { Some(row) } else { None }
+    }
+
+    /// Makes sure that its value is in memory while `pins` live, unless that would wait for the disk
+    /// or they have read too much. Returns whether it is.
+    #[inline]
+    #[must_use]
+    pub fn try_pin(&self, pins: &mut Pins) -> bool {
+        self.stored_row().is_none_or(|row| pins.try_add(row, PINNED_BYTES_MAX))
     }
 
     /// The key-value pair, for a response or an event.
+    ///
+    /// # Panics
+    ///
+    /// If its value is neither in memory nor pinned.
     pub fn kv(&self) -> KeyValue {
-        match &self.0 {
+        let Ok((kv, false)) = self.read() else { panic!("a value is pinned before it is read") };
+        kv
+    }
+
+    /// The key-value pair, and whether it had to be read from the database's file.
+    #[inline]
+    pub(super) fn read(&self) -> Result<(KeyValue, bool), ReadError> {
+        let plain = match &self.0 {
             Layout::Packed(bytes) => {
-                let (owner, pair) = (Bytes::from_owner(Arc::clone(bytes)), self.pair());
-                pair.with(owner.slice_ref(pair.key), narrowed(owner, pair.value))
+                let owner = Bytes::from_owner(Arc::clone(bytes));
+                let pair = Pair::decode(&bytes[ROW_AT..]);
+                return Ok((
+                    pair.with(owner.slice_ref(pair.key), narrowed(owner, pair.value)),
+                    false,
+                ));
             }
-            Layout::Plain(plain) => plain.kv.clone(),
-        }
+            Layout::Plain(plain) => plain,
+        };
+        let (value, was_read) = match &plain.value {
+            Value::Memory(value) => (value.clone(), false),
+            Value::Stored(row, range) => {
+                let (mut row, was_read) = row.read()?;
+                row.truncate(range.end as usize);
+                row.advance(range.start as usize);
+                (row, was_read)
+            }
+        };
+        Ok((self.head().with(self.owned_key(), value), was_read))
+    }
+
+    /// The key-value pair without its value, which is not read.
+    pub(super) fn key_only(&self) -> KeyValue {
+        self.head().with(self.owned_key(), Bytes::new())
     }
 
     /// Its key in the `key` bucket.
@@ -136,14 +269,16 @@ impl Change {
         key
     }
 
-    /// Its value in the `key` bucket: a tombstone keeps the key only.
+    /// Its value in the `key` bucket, until that is committed: a tombstone keeps the key only.
     pub fn bucket_value(&self) -> Bytes {
-        match &self.0 {
-            Layout::Packed(bytes) => narrowed(Bytes::from_owner(bytes.clone()), &bytes[ROW_AT..]),
-            Layout::Plain(plain) if plain.is_delete => {
-                KeyValue { key: self.owned_key(), ..KeyValue::default() }.encode_to_vec().into()
-            }
-            Layout::Plain(plain) => plain.kv.encode_to_vec().into(),
+        if let Layout::Packed(bytes) = &self.0 {
+            return narrowed(Bytes::from_owner(bytes.clone()), &bytes[ROW_AT..]);
+        }
+        let (mut head, mut tail) = (Vec::new(), Vec::new());
+        match self.encode_around_value(&mut head, &mut tail) {
+            Body::Bytes([]) => head.into(),
+            Body::Bytes(value) => [&head, value, &tail].concat().into(),
+            Body::Row(row) => row.read().expect("a row is in memory until its commit").0,
         }
     }
 
@@ -162,19 +297,30 @@ impl Change {
 
     /// Encodes the bucket value in three parts, like `KeyValue::encode_around_value`. A small row
     /// goes entirely into `head`.
-    pub(super) fn encode_around_value(&self, head: &mut Vec<u8>, tail: &mut Vec<u8>) -> &[u8] {
+    pub(super) fn encode_around_value(&self, head: &mut Vec<u8>, tail: &mut Vec<u8>) -> Body<'_> {
         match &self.0 {
             Layout::Packed(bytes) => head.extend_from_slice(&bytes[ROW_AT..]),
             Layout::Plain(plain) if plain.is_delete => {
                 Pair { key: self.key(), ..Pair::default() }.encode(head);
             }
-            Layout::Plain(plain) if plain.kv.value.len() > PACKED_VALUE_MAX => {
-                return plain.kv.encode_around_value(head, tail);
-            }
-            Layout::Plain(_) => self.pair().encode(head),
+            Layout::Plain(plain) => match &plain.value {
+                Value::Stored(row, _) => return Body::Row(row),
+                Value::Memory(value) if value.len() > PACKED_VALUE_MAX => {
+                    Pair { value, ..self.head() }.encode_around_value(head, tail);
+                    return Body::Bytes(value);
+                }
+                Value::Memory(value) => Pair { value, ..self.head() }.encode(head),
+            },
         }
-        &[]
+        Body::Bytes(&[])
     }
+}
+
+/// The part of a bucket value that is too large to be copied.
+#[derive(Clone, Copy)]
+pub(super) enum Body<'a> {
+    Bytes(&'a [u8]),
+    Row(&'a StoredRow),
 }
 
 #[inline]
@@ -195,15 +341,15 @@ fn narrowed(mut owner: Bytes, part: &[u8]) -> Bytes {
 
 impl PartialEq for Change {
     fn eq(&self, other: &Change) -> bool {
-        (self.revision(), self.is_delete(), self.pair())
-            == (other.revision(), other.is_delete(), other.pair())
+        let fields = |it: &Change| (it.revision(), it.is_delete(), it.read().ok().map(|it| it.0));
+        fields(self) == fields(other)
     }
 }
 
 impl fmt::Debug for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = if self.is_delete() { "Delete" } else { "Put" };
-        f.debug_tuple(name).field(&self.revision()).field(&self.kv()).finish()
+        f.debug_tuple(name).field(&self.revision()).field(&self.key_only()).finish()
     }
 }
 
@@ -211,18 +357,15 @@ impl KeyValue {
     /// Encodes the pair without copying its possibly large value. The encoding is the bytes added
     /// to `head`, then the returned value, then the bytes added to `tail`.
     pub fn encode_around_value(&self, head: &mut Vec<u8>, tail: &mut Vec<u8>) -> &Bytes {
-        Pair { value: &[], lease: 0, ..Pair::of(self) }.encode(head);
-        if !self.value.is_empty() {
-            encode_key(VALUE_TAG, WireType::LengthDelimited, head);
-            encode_varint(self.value.len() as u64, head);
-        }
-        Pair { lease: self.lease, ..Pair::default() }.encode(tail);
+        Pair::of(self).encode_around_value(head, tail);
         &self.value
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+
     use super::*;
 
     fn kv(key_len: usize, value_len: usize, lease: i64) -> KeyValue {
@@ -230,22 +373,17 @@ mod tests {
         KeyValue { key, create_revision: 300, mod_revision: i64::MAX, version: 2, value, lease }
     }
 
-    fn in_parts(change: &Change) -> Vec<u8> {
-        let (mut head, mut tail) = (Vec::new(), Vec::new());
-        let value = change.encode_around_value(&mut head, &mut tail);
-        [&head, value, &tail].concat()
-    }
-
     #[test]
-    fn a_packed_put_reads_like_a_plain_one_and_has_the_row_that_prost_encodes() {
+    fn a_put_reads_alike_in_each_layout_and_has_the_row_that_prost_encodes() {
         let revision = Revision::new(i64::MAX, 65_535);
         for kv in [kv(1, 1, 0), kv(1, 0, 9), kv(PACKED_KEY_MAX, PACKED_VALUE_MAX, -1)] {
             let packed = Change::packed(revision, Pair::of(&kv), 77).unwrap();
-            for change in [packed, Change::new(revision, false, kv.clone(), 77)] {
+            let value = Some(Value::stored(Pair::of(&kv)));
+            let stored = Change::plain(revision, Pair::of(&kv), value, 77, None);
+            for change in [packed, stored, Change::new(revision, false, kv.clone(), 77)] {
                 assert_eq!((change.revision(), change.digest()), (revision, 77));
                 assert_eq!((change.key(), &change.kv()), (&kv.key[..], &kv));
                 assert_eq!(change.bucket_value(), kv.encode_to_vec());
-                assert_eq!(in_parts(&change), kv.encode_to_vec());
             }
         }
     }
@@ -260,9 +398,10 @@ mod tests {
         ] {
             let revision = Revision::new(2, sub);
             assert_eq!(Change::packed(revision, Pair::of(&kv), 0), None);
-            for is_delete in [false, true] {
+            let tombstone = KeyValue { key: kv.key.clone(), ..KeyValue::default() };
+            for (is_delete, row) in [(false, &kv), (true, &tombstone)] {
                 let change = Change::new(revision, is_delete, kv.clone(), 0);
-                assert_eq!(in_parts(&change), change.bucket_value());
+                assert_eq!(change.bucket_value(), row.encode_to_vec());
             }
         }
     }

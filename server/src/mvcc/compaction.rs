@@ -59,7 +59,7 @@ impl Budget {
     /// Accounts for a change that is hashed, or for finding none.
     fn spend(&mut self, change: Option<&Change>) {
         self.changes_left -= 1;
-        self.units += 1 + change.map_or(0, |change| units_of(change.pair().value.len()));
+        self.units += 1 + change.map_or(0, |change| units_of(change.value_bytes()));
     }
 }
 

@@ -16,6 +16,9 @@ use crate::proto::etcdserverpb::request_op::Request;
 /// no more.
 const VALUE_UNITS_MAX: u64 = 2_500;
 
+/// A read that may wait for the disk costs more than any step may.
+pub(super) const FILE_READ_UNITS: u64 = 1 << 20;
+
 /// The units for the bytes of one value or entry.
 pub fn units_of(bytes: usize) -> u64 {
     (bytes as u64 / 1_024).min(VALUE_UNITS_MAX)

@@ -40,9 +40,8 @@ impl Footprint {
     }
 }
 
-fn bytes(change: &Change) -> u64 {
-    let pair = change.pair();
-    check::version_cost(pair.key, pair.value)
+pub(super) fn bytes(change: &Change) -> u64 {
+    check::version_cost(change.key(), &[]) + change.value_bytes() as u64
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! Key space hashes, which members compare to detect corruption (contract-cluster.md, section 8.6):
-//! CRC-32C over the pairs of the `key` bucket as etcd stores them.
+//! CRC-32C over the pairs of the `key` bucket as etcd stores them. A stored row counts with the
+//! checksum that it had when it was written or loaded, so hashing reads no file.
 
 use std::sync::PoisonError;
 
-use super::change::Change;
+use super::change::{Body, Change};
 use super::state::StoreState;
 use crate::api::ApiError;
 use crate::proto::etcdserverpb as pb;
@@ -79,17 +80,20 @@ impl KeyHasher {
         let start = pending.len();
         tail.clear();
         change.encode_bucket_key(pending);
-        let value = change.encode_around_value(pending, tail);
-        let add = |hash: u32, head: &[u8]| {
-            let parts = [head, value, tail].into_iter().filter(|part| !part.is_empty());
-            parts.fold(hash, crc32c::crc32c_append)
+        let body = change.encode_around_value(pending, tail);
+        let add = |hash: u32, head: &[u8]| match body {
+            Body::Row(row) => row.append_to_checksum(crc32c::crc32c_append(hash, head)),
+            Body::Bytes(value) => {
+                let parts = [head, value, tail].into_iter().filter(|part| !part.is_empty());
+                parts.fold(hash, crc32c::crc32c_append)
+            }
         };
         if let Keep::Nothing(all) = &mut self.keep {
             *all = add(*all, &pending[start..]);
         }
         if is_old && !is_kept {
             pending.truncate(start);
-        } else if !value.is_empty() || pending.len() >= PENDING_MAX {
+        } else if !matches!(body, Body::Bytes([])) || pending.len() >= PENDING_MAX {
             self.hash = add(self.hash, pending);
             pending.clear();
         }

@@ -3,8 +3,9 @@
 //!
 //! A `Store` changes only by applying entries, identically on every member. Its state consists of
 //! persistent maps, so a `View` pins a revision in constant time, and a write while one is held
-//! copies only the modified paths. There is no I/O here: `Store::take_written` returns the changes
-//! to persist, and `Restore` rebuilds a store from the `key` bucket.
+//! copies only the modified paths. `Store::take_written` returns the changes to persist, and `Restore`
+//! rebuilds a store from the `key` bucket. The only I/O here is the reading of large values
+//! (`crate::stored`).
 
 mod apply;
 mod change;
@@ -17,6 +18,7 @@ mod hash;
 mod index;
 mod keys;
 mod pair;
+mod pins;
 mod range;
 mod restore;
 mod revision;

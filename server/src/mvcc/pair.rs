@@ -12,7 +12,7 @@ const KEY_TAG: u32 = 1;
 const CREATE_TAG: u32 = 2;
 const MOD_TAG: u32 = 3;
 const VERSION_TAG: u32 = 4;
-pub(super) const VALUE_TAG: u32 = 5;
+const VALUE_TAG: u32 = 5;
 const LEASE_TAG: u32 = 6;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,6 +51,16 @@ impl<'a> Pair<'a> {
         field(VERSION_TAG, WireType::Varint, self.version as u64, &[]);
         field(VALUE_TAG, WireType::LengthDelimited, self.value.len() as u64, self.value);
         field(LEASE_TAG, WireType::Varint, self.lease as u64, &[]);
+    }
+
+    /// Encodes all but the bytes of the value: what precedes them into `head`, the rest into `tail`.
+    pub(super) fn encode_around_value(&self, head: &mut Vec<u8>, tail: &mut Vec<u8>) {
+        Pair { value: &[], lease: 0, ..*self }.encode(head);
+        if !self.value.is_empty() {
+            encode_key(VALUE_TAG, WireType::LengthDelimited, head);
+            encode_varint(self.value.len() as u64, head);
+        }
+        Pair { lease: self.lease, ..Pair::default() }.encode(tail);
     }
 
     /// Decodes the output of `encode`. Not for untrusted input.

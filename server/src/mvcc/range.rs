@@ -1,7 +1,6 @@
 //! Range reads: `limit`, filters, sorting and counting as etcd combines them
 //! (contract-api.md, section 2.4).
 
-use bytes::Bytes;
 use std::cmp::Ordering;
 
 use super::change::Change;
@@ -11,6 +10,7 @@ use crate::api::ApiError;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use crate::proto::mvccpb::KeyValue;
 
 /// How a request wants its keys ordered.
 #[derive(Clone, Copy)]
@@ -41,26 +41,47 @@ impl Sort {
 
     /// Sorts keys that are in ascending order, which decides ties. Only the first `wanted` end up
     /// in order.
-    fn apply(self, found: &mut [&Change], wanted: usize) {
-        if self.is_by_key_ascending() {
-            return;
+    fn apply(
+        self,
+        state: &StoreState,
+        found: &mut Vec<&Change>,
+        wanted: usize,
+        units: &mut u64,
+    ) -> Result<(), ApiError> {
+        match self.target {
+            _ if self.is_by_key_ascending() => {}
+            SortTarget::Key => self.by(found, wanted, |it| (it.key(), it.key())),
+            SortTarget::Version => self.by(found, wanted, |it| (it.head().version, it.key())),
+            SortTarget::Create => {
+                self.by(found, wanted, |it| (it.head().create_revision, it.key()))
+            }
+            SortTarget::Mod => self.by(found, wanted, |it| (it.head().mod_revision, it.key())),
+            SortTarget::Value => {
+                let read = found.iter().map(|it| Ok((state.read(it, units)?.value, *it)));
+                let mut read = read.collect::<Result<Vec<_>, ApiError>>()?;
+                self.by(&mut read, wanted, |(value, it)| (value.clone(), it.key()));
+                *found = read.into_iter().map(|(_, change)| change).collect();
+            }
         }
-        let compare = |a: &Change, b: &Change| match self.target {
-            SortTarget::Key => a.key().cmp(b.key()),
-            SortTarget::Version => a.pair().version.cmp(&b.pair().version),
-            SortTarget::Create => a.pair().create_revision.cmp(&b.pair().create_revision),
-            SortTarget::Mod => a.pair().mod_revision.cmp(&b.pair().mod_revision),
-            SortTarget::Value => a.pair().value.cmp(b.pair().value),
-        };
-        let order = |a: &&Change, b: &&Change| match self.order {
-            SortOrder::Descend => compare(b, a),
-            SortOrder::None | SortOrder::Ascend => compare(a, b),
+        Ok(())
+    }
+
+    /// `fields` gives an item's sort target and its key.
+    fn by<'k, T, F: Ord>(
+        self,
+        found: &mut [T],
+        wanted: usize,
+        fields: impl Fn(&T) -> (F, &'k [u8]),
+    ) {
+        let order = |a: &T, b: &T| {
+            let ((a, a_key), (b, b_key)) = (fields(a), fields(b));
+            let order = if self.order == SortOrder::Descend { b.cmp(&a) } else { a.cmp(&b) };
+            order.then_with(|| a_key.cmp(b_key))
         };
         if wanted >= found.len() {
             return found.sort_by(order);
         }
         // Locks and elections want one key of many.
-        let order = |a: &&Change, b: &&Change| order(a, b).then_with(|| a.key().cmp(b.key()));
         found.select_nth_unstable_by(wanted, order).0.sort_by(order);
     }
 }
@@ -77,7 +98,7 @@ fn passes_filters(request: &pb::RangeRequest, change: &Change) -> bool {
         (min == 0 || value.cmp(&min) != Ordering::Less)
             && (max == 0 || value.cmp(&max) != Ordering::Greater)
     };
-    let pair = change.pair();
+    let pair = change.head();
     within(pair.mod_revision, request.min_mod_revision, request.max_mod_revision)
         && within(pair.create_revision, request.min_create_revision, request.max_create_revision)
 }
@@ -118,21 +139,29 @@ pub(super) fn range(
         if let Some(change) = state.live_at(key, revision) {
             response.count = 1;
             if !request.count_only && passes_filters(request, change) {
-                response.kvs.push(change.kv());
+                response.kvs.push(kv_for(state, request, change, units)?);
             }
         }
     } else {
-        fill(state, request, (sort, range, revision, counting), &mut response, units);
-    }
-    if request.keys_only {
-        for kv in &mut response.kvs {
-            kv.value = Bytes::new();
-            if state.defect.is(Defect::RangeKeysOnlyLease) {
-                kv.lease = 0;
-            }
-        }
+        fill(state, request, (sort, range, revision, counting), &mut response, units)?;
     }
     Ok(response)
+}
+
+#[inline]
+fn kv_for(
+    state: &StoreState,
+    request: &pb::RangeRequest,
+    change: &Change,
+    units: &mut u64,
+) -> Result<KeyValue, ApiError> {
+    match request.keys_only {
+        true if state.defect.is(Defect::RangeKeysOnlyLease) => {
+            Ok(KeyValue { lease: 0, ..change.key_only() })
+        }
+        true => Ok(change.key_only()),
+        false => state.read(change, units),
+    }
 }
 
 fn fill(
@@ -141,7 +170,7 @@ fn fill(
     (sort, range, revision, counting): (Sort, KeyRange<'_>, i64, Counting),
     response: &mut pb::RangeResponse,
     units: &mut u64,
-) {
+) -> Result<(), ApiError> {
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
     let fetch = fetched(request);
     let mut found: Vec<&Change> = state.live_range(range, revision, units).take(fetch).collect();
@@ -154,7 +183,7 @@ fn fill(
     if is_filtered(request) {
         found.retain(|change| passes_filters(request, change));
     }
-    sort.apply(&mut found, limit.unwrap_or(usize::MAX));
+    sort.apply(state, &mut found, limit.unwrap_or(usize::MAX), units)?;
     if let Some(limit) = limit.filter(|limit| *limit < found.len()) {
         found.truncate(limit);
         response.more = true;
@@ -162,7 +191,11 @@ fn fill(
     if counting == Counting::Chunk || state.defect.is(Defect::RangeCountLimited) && response.more {
         response.count = found.len() as i64;
     }
-    response.kvs = found.into_iter().map(Change::kv).collect();
+    response.kvs.reserve_exact(found.len());
+    for change in found {
+        response.kvs.push(kv_for(state, request, change, units)?);
+    }
+    Ok(())
 }
 
 /// Checks a range in a transaction before anything is executed. Unlike in a standalone range, a

@@ -1,9 +1,11 @@
 //! Rebuilds a store from the `key` bucket, when a member starts or installs a snapshot.
 
-use bytes::{Bytes, BytesMut};
+use std::sync::Arc;
+
+use bytes::Bytes;
 use prost::Message;
 
-use super::change::Change;
+use super::change::{Change, Value};
 use super::compaction::Compaction;
 use super::pair::{Pair, digests_of};
 use super::revision::Revision;
@@ -11,10 +13,7 @@ use super::store::Store;
 use crate::lease::Lessor;
 use crate::planted::Defect;
 use crate::proto::mvccpb::KeyValue;
-
-/// Keys are copied into shared buffers of this size. Slices of the rows would keep the rows in
-/// memory for as long as the keys exist.
-const NAMES_BYTES: usize = 4_096;
+use crate::stored::StoredRow;
 
 /// The number of rows whose digests are computed together.
 const ROWS: usize = 4;
@@ -42,13 +41,10 @@ pub enum RestoreError {
 }
 
 /// A store builder. Add all pairs of the bucket in order, then call `finish`.
-#[derive(Debug)]
 pub struct Restore {
     store: Store,
     scheduled: i64,
     last: Revision,
-    /// The buffer that keys are copied into.
-    names: BytesMut,
     /// Keys that were put with a lease.
     leased: Vec<Bytes>,
     /// Rows that are not in the history yet.
@@ -56,11 +52,12 @@ pub struct Restore {
 }
 
 /// A row that was read.
-#[derive(Debug)]
 struct Row {
     revision: Revision,
     is_delete: bool,
     kv: KeyValue,
+    /// Its value, if that stays in the file.
+    stored: Option<Value>,
 }
 
 impl Restore {
@@ -77,19 +74,32 @@ impl Restore {
             store,
             scheduled: scheduled.unwrap_or(-1),
             last: Revision::default(),
-            names: BytesMut::new(),
             leased: Vec::new(),
             read: Vec::with_capacity(ROWS),
         }
     }
 
-    /// Adds a pair without copying its value. An empty value is legal: a revision bump writes one.
+    /// Adds a pair that is in memory. An empty value is legal: a revision bump writes one.
     ///
     /// # Errors
     ///
     /// If the key is no revision, is too high or is not above the last one, or the value is not a
     /// `KeyValue`.
     pub fn pair(&mut self, key: &[u8], value: Bytes) -> Result<(), RestoreError> {
+        self.pair_in_file(key, value, |_, row| StoredRow::new(row))
+    }
+
+    /// Like `pair`. If the value is too large to be kept in memory, `store` makes its row.
+    ///
+    /// # Errors
+    ///
+    /// As `pair`.
+    pub fn pair_in_file(
+        &mut self,
+        key: &[u8],
+        value: Bytes,
+        store: impl FnOnce(Revision, Bytes) -> Arc<StoredRow>,
+    ) -> Result<(), RestoreError> {
         let (revision, is_delete) =
             Revision::from_bucket_key(key).ok_or(RestoreError::Key(key.len()))?;
         if revision <= self.last {
@@ -99,11 +109,18 @@ impl Restore {
             return Err(RestoreError::TooHigh(revision));
         }
         self.last = revision;
+        let row =
+            (!is_delete && value.len() > self.store.resident_bytes_max).then(|| value.clone());
         let mut kv = KeyValue::decode(value).map_err(|_| RestoreError::Value(revision))?;
+        let stored = row.filter(|_| kv.value.len() > self.store.resident_bytes_max).map(|row| {
+            // The decoded value is a slice of the row.
+            let tail_bytes = row.as_ptr_range().end.addr() - kv.value.as_ptr_range().end.addr();
+            Value::within(store(revision, row), kv.value.len(), tail_bytes)
+        });
         if is_delete {
             kv.mod_revision = revision.main;
         }
-        self.read.push(Row { revision, is_delete, kv });
+        self.read.push(Row { revision, is_delete, kv, stored });
         if self.read.len() == ROWS {
             self.add_rows();
         }
@@ -125,7 +142,7 @@ impl Restore {
     }
 
     fn add_row(&mut self, row: Row, digest: Option<u64>) {
-        let Row { revision, is_delete, mut kv } = row;
+        let Row { revision, is_delete, kv, stored } = row;
         if is_delete
             && self.store.defect().is(Defect::MvccRestoreDropTombstone)
             && self.store.state.keys.get(&kv.key).is_none()
@@ -133,13 +150,14 @@ impl Restore {
             return;
         }
         let digest = digest.unwrap_or_else(|| digests_of([(Pair::of(&kv), is_delete)])[0]);
-        let name = std::mem::take(&mut kv.key);
-        self.store.append(&name, |newest| {
-            kv.key = newest.map_or_else(|| copy_name(&mut self.names, &name), Change::owned_key);
-            if kv.lease != 0 {
-                self.leased.push(kv.key.clone());
-            }
-            Change::new(revision, is_delete, kv, digest)
+        if kv.lease != 0 {
+            self.leased.push(Bytes::copy_from_slice(&kv.key));
+        }
+        // Nothing may be a slice of the row: if the file is mapped, reading it could wait for the disk.
+        let pair = Pair::of(&kv);
+        self.store.append(&kv.key, |newest| match is_delete || stored.is_some() {
+            true => Change::plain(revision, pair, stored, digest, newest),
+            false => Change::copied(revision, pair, digest, newest),
         });
     }
 
@@ -164,19 +182,11 @@ impl Restore {
         leased.sort_unstable();
         leased.dedup();
         for key in &leased {
-            let lease = store.state.live(key).map_or(0, |put| put.pair().lease);
+            let lease = store.state.live(key).map_or(0, |put| put.head().lease);
             if lease != 0 && lessor.exists(lease) {
                 lessor.attach(lease, key);
             }
         }
         store
     }
-}
-
-fn copy_name(names: &mut BytesMut, name: &[u8]) -> Bytes {
-    if names.capacity() < name.len() {
-        *names = BytesMut::with_capacity(NAMES_BYTES.max(name.len()));
-    }
-    names.extend_from_slice(name);
-    names.split().freeze()
 }

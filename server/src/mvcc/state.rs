@@ -5,9 +5,10 @@
 
 use imbl::{OrdMap, Vector};
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use super::change::Change;
+use super::cost::FILE_READ_UNITS;
 use super::hash::CompactionHash;
 use super::index::{Count, Index};
 use super::keys::KeyRange;
@@ -15,6 +16,7 @@ use super::revision::Revision;
 use crate::api::ApiError;
 use crate::planted::Planted;
 use crate::proto::etcdserverpb as pb;
+use crate::proto::mvccpb::KeyValue;
 
 #[derive(Clone)]
 pub(super) struct StoreState {
@@ -28,6 +30,8 @@ pub(super) struct StoreState {
     /// The last hash computed by any view. It is cached because corruption checks request it
     /// repeatedly, even when there are no writes.
     pub(super) last_hash: Arc<Mutex<Option<CompactionHash>>>,
+    /// The first failure to read a stored value through this clone.
+    pub(super) read_failure: OnceLock<String>,
     pub(super) defect: Planted,
 }
 
@@ -51,6 +55,7 @@ impl StoreState {
             compact_revision: -1,
             hashes: Arc::default(),
             last_hash: Arc::default(),
+            read_failure: OnceLock::new(),
             defect: Planted::NONE,
         }
     }
@@ -58,6 +63,19 @@ impl StoreState {
     /// A response header with only the current revision.
     pub(super) fn header(&self) -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader { revision: self.revision, ..Default::default() })
+    }
+
+    /// The key-value pair of a put. Fails with `Stopped` if its value cannot be read: the member
+    /// will find the `read_failure`, and stop.
+    #[inline]
+    pub(super) fn read(&self, change: &Change, units: &mut u64) -> Result<KeyValue, ApiError> {
+        let (kv, was_read) = change.read().map_err(|error| {
+            let revision = change.revision().main;
+            self.read_failure.get_or_init(|| format!("revision {revision}: {error}"));
+            ApiError::Stopped
+        })?;
+        *units += u64::from(was_read) * FILE_READ_UNITS;
+        Ok(kv)
     }
 
     /// The current version of `key`, if the key exists.

@@ -18,6 +18,7 @@ use super::txn;
 use super::view::View;
 use super::written::{Written, WrittenLog};
 use crate::api::ApiError;
+use crate::config::Config;
 use crate::digest::Digest;
 use crate::planted::{Defect, Planted};
 use crate::proto::etcdserverpb as pb;
@@ -38,6 +39,8 @@ pub struct Store {
     pub(super) written: WrittenLog,
     /// No value was ever longer.
     pub(super) value_bytes_max: usize,
+    /// Longer values are stored rows.
+    pub(super) resident_bytes_max: usize,
     units: Cell<u64>,
     pub(crate) counts: StoreCounts,
 }
@@ -49,7 +52,7 @@ impl Default for Store {
 }
 
 impl Store {
-    /// An empty store, at revision 1.
+    /// An empty store, at revision 1, that keeps all values in memory.
     pub fn new() -> Store {
         Store {
             state: StoreState::empty(),
@@ -61,6 +64,7 @@ impl Store {
             footprint: Footprint::default(),
             written: WrittenLog::default(),
             value_bytes_max: 0,
+            resident_bytes_max: usize::MAX,
             units: Cell::new(0),
             counts: StoreCounts::default(),
         }
@@ -71,6 +75,22 @@ impl Store {
         let mut store = Store::new();
         store.state.defect = defect;
         store
+    }
+
+    /// An empty store for a member with this configuration.
+    pub fn of(config: &Config) -> Store {
+        Store::with_defect(config.defect()).storing_above(config.resident_value_bytes_max)
+    }
+
+    /// Makes later values of more than so many bytes stored rows.
+    #[must_use]
+    pub fn storing_above(self, resident_bytes_max: usize) -> Store {
+        Store { resident_bytes_max, ..self }
+    }
+
+    /// Why a value could not be read from the database's file, if a request has failed for that.
+    pub fn read_failure(&self) -> Option<&str> {
+        self.state.read_failure.get().map(String::as_str)
     }
 
     /// The planted defect.
@@ -193,7 +213,7 @@ impl Store {
             let mut forget = |change: &Change| {
                 footprint.remove(change);
                 self.counts.compacted += 1;
-                written.add(|| Written::Removed(change.revision(), change.is_delete()));
+                written.add(|| Written::Removed(change.clone()));
             };
             if compaction.advance(&mut self.state, &mut budget, defect, &mut forget) {
                 let (revision, hash) = (compaction.revision(), compaction.hash());
@@ -244,19 +264,6 @@ impl Store {
         self.footprint.defragment();
     }
 
-    /// Exchanges all versions with a store that has the same ones elsewhere in memory. Does nothing
-    /// unless both have finished their compactions, as only then they have the same.
-    pub fn swap_values(&mut self, other: &mut Store) {
-        assert_eq!(self.digest(), other.digest(), "both stores have the same history");
-        let (own, others) = (&mut self.state, &mut other.state);
-        let is_alike = (own.base.len(), own.log.len()) == (others.base.len(), others.log.len());
-        if is_alike && self.compactions.is_empty() && other.compactions.is_empty() {
-            std::mem::swap(&mut own.keys, &mut others.keys);
-            std::mem::swap(&mut own.base, &mut others.base);
-            std::mem::swap(&mut own.log, &mut others.log);
-        }
-    }
-
     /// The revision of the physical compaction in progress, if any.
     pub fn compacting(&self) -> Option<i64> {
         self.compactions.front().map(Compaction::revision)
@@ -296,7 +303,7 @@ impl Store {
 
     /// The lease of a key at a revision that is not compacted; 0 for none.
     pub fn lease_at(&self, key: &[u8], revision: i64) -> i64 {
-        self.state.live_at(key, revision).map_or(0, |put| put.pair().lease)
+        self.state.live_at(key, revision).map_or(0, |put| put.head().lease)
     }
 
     /// How many keys exist now or in the uncompacted past.

@@ -3,6 +3,7 @@
 
 use std::cmp::Ordering;
 
+use super::change::Change;
 use super::keys::KeyRange;
 use super::pair::Pair;
 use super::range::{self, Counting};
@@ -24,20 +25,30 @@ pub(super) struct Path {
 
 impl Path {
     /// All comparisons are made against the state before the transaction.
-    pub(super) fn evaluate(state: &StoreState, request: &pb::TxnRequest, units: &mut u64) -> Path {
+    pub(super) fn evaluate(
+        state: &StoreState,
+        request: &pb::TxnRequest,
+        units: &mut u64,
+    ) -> Result<Path, ApiError> {
         let mut path = Path::default();
-        path.add(state, request, units);
-        path
+        path.add(state, request, units)?;
+        Ok(path)
     }
 
-    fn add(&mut self, state: &StoreState, request: &pb::TxnRequest, units: &mut u64) {
-        let succeeded = request.compare.iter().all(|compare| holds(state, compare, units));
+    fn add(
+        &mut self,
+        state: &StoreState,
+        request: &pb::TxnRequest,
+        units: &mut u64,
+    ) -> Result<(), ApiError> {
+        let succeeded = succeeds(state, request, units)?;
         self.outcomes.push(succeeded);
         for op in branch(request, succeeded) {
             if let Some(Request::RequestTxn(nested)) = &op.request {
-                self.add(state, nested, units);
+                self.add(state, nested, units)?;
             }
         }
+        Ok(())
     }
 
     /// Whether the transaction that is entered next succeeded.
@@ -57,21 +68,41 @@ pub(super) fn branch(request: &pb::TxnRequest, succeeded: bool) -> &[pb::Request
     if succeeded { &request.success } else { &request.failure }
 }
 
-fn holds(state: &StoreState, compare: &pb::Compare, units: &mut u64) -> bool {
+/// Whether all comparisons of a transaction hold. Fails only if a value cannot be read.
+pub(super) fn succeeds(
+    state: &StoreState,
+    request: &pb::TxnRequest,
+    units: &mut u64,
+) -> Result<bool, ApiError> {
+    all(request.compare.iter().map(|compare| holds(state, compare, units)))
+}
+
+fn all(mut outcomes: impl Iterator<Item = Result<bool, ApiError>>) -> Result<bool, ApiError> {
+    outcomes.find(|outcome| *outcome != Ok(true)).unwrap_or(Ok(true))
+}
+
+fn holds(state: &StoreState, compare: &pb::Compare, units: &mut u64) -> Result<bool, ApiError> {
     let holds_for = |kv: Pair<'_>| satisfies(compare, ordering(compare, kv));
+    let is_of_value = compare.target == i32::from(CompareTarget::Value);
     // A missing key compares as zeros, except that every comparison of its value fails.
-    let missing =
-        || compare.target != i32::from(CompareTarget::Value) && holds_for(Pair::default());
-    let range = KeyRange::new(&compare.key, &compare.range_end);
-    if let KeyRange::One(key) = range {
-        *units += 1;
-        return state.live(key).map_or_else(missing, |change| holds_for(change.pair()));
-    }
-    let mut found = state.live_range(range, state.revision, units).peekable();
-    if found.peek().is_none() {
-        return missing();
-    }
-    found.all(|change| holds_for(change.pair()))
+    let missing = || Ok(!is_of_value && holds_for(Pair::default()));
+    let mut read_units = 0;
+    let present = |change: &Change| match is_of_value {
+        true => Ok(holds_for(Pair::of(&state.read(change, &mut read_units)?))),
+        false => Ok(holds_for(change.head())),
+    };
+    let outcome = match KeyRange::new(&compare.key, &compare.range_end) {
+        KeyRange::One(key) => {
+            *units += 1;
+            state.live(key).map_or_else(missing, present)
+        }
+        range => {
+            let mut found = state.live_range(range, state.revision, units).peekable();
+            if found.peek().is_none() { missing() } else { all(found.map(present)) }
+        }
+    };
+    *units += read_units;
+    outcome
 }
 
 /// Compares the stored field with the operand. An operand for another target counts as zero.
@@ -145,7 +176,7 @@ pub(super) fn read(
     units: &mut u64,
 ) -> Result<pb::TxnResponse, ApiError> {
     assert!(is_read_only(request), "the caller applies a transaction that writes");
-    let succeeded = request.compare.iter().all(|compare| holds(state, compare, units));
+    let succeeded = succeeds(state, request, units)?;
     let ops = branch(request, succeeded);
     let ranges = ops.iter().filter_map(|op| match &op.request {
         Some(Request::RequestRange(range)) => Some(range),

@@ -24,6 +24,11 @@ impl View {
         self.state.compact_revision
     }
 
+    /// Why a value could not be read from the database's file, if a request has failed for that.
+    pub fn read_failure(&self) -> Option<&str> {
+        self.state.read_failure.get().map(String::as_str)
+    }
+
     /// Serves a range request; the header has only the revision.
     ///
     /// # Errors

@@ -1,15 +1,14 @@
 //! Changes to a store that have not been written to the database yet.
 
 use super::change::Change;
-use super::revision::Revision;
 
 /// A change to the store that must be persisted.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Written {
     /// A put or a delete was recorded.
     Recorded(Change),
-    /// Compaction removed a put or, where the flag is set, a tombstone.
-    Removed(Revision, bool),
+    /// Compaction removed a put or a tombstone.
+    Removed(Change),
     /// A compaction at this revision was scheduled.
     Scheduled(i64),
     /// The physical compaction at this revision finished.

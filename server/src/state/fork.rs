@@ -1,5 +1,5 @@
-//! Commands that touch too many keys for one step, such as the deletion of a large prefix. Such a
-//! command runs on a fork of the store, on any thread. The state stays as it was, and serves reads,
+//! Commands that touch too many keys for one step, such as the deletion of a large prefix, or that
+//! must wait for a value on the disk. Such a command runs on a fork of the store, on any thread. The state stays as it was, and serves reads,
 //! until it joins the result. The effect is that of `State::apply`, so members may differ in which
 //! way they take.
 
@@ -14,6 +14,16 @@ use crate::lease::{LeaseId, Lessor};
 use crate::mvcc::Store;
 use crate::proto::etcdserverpb as pb;
 use crate::storage::database::BucketChange;
+use crate::stored::Pins;
+
+/// Where a command runs.
+#[derive(Debug)]
+pub enum Prepared {
+    /// In `State::apply`, while these pins live.
+    InStep(Pins),
+    /// On a worker. Nothing may be applied or compacted until the fork is joined or dropped.
+    OnFork(Box<Fork>),
+}
 
 /// A command that has passed its checks, with all that it needs of the state.
 #[derive(Debug)]
@@ -25,7 +35,7 @@ pub struct Fork {
 
 #[derive(Debug)]
 enum Task {
-    /// A deletion or a transaction. The lessor has only the leases that it names.
+    /// A put, a deletion or a transaction. The lessor has only the leases that it names.
     Change { lessor: Lessor, is_answered: bool },
     /// The deletion of a lease's keys.
     Revoke(Vec<Bytes>),
@@ -42,9 +52,8 @@ pub struct Forked {
 }
 
 impl State {
-    /// A fork for a command that will be carried out and may cost more than `units_max`, in the
-    /// units of `mvcc`. Nothing may be applied or compacted until it is joined or dropped.
-    pub fn fork(&self, command: &Command, by: &Applier<'_>, units_max: u64) -> Option<Fork> {
+    /// Decides where a command runs, if a step can afford `units_max` in the units of `mvcc`.
+    pub fn prepare(&self, command: &Command, by: &Applier<'_>, units_max: u64) -> Prepared {
         let cost = match command {
             Command::DeleteRange(delete) => self.store.delete_cost(delete),
             Command::Txn(txn) => self.store.txn_cost(txn, units_max),
@@ -52,8 +61,16 @@ impl State {
             Command::LeaseRevoke(revoke) => self.lessor.key_count(revoke.id) as u64,
             _ => 0,
         };
-        if cost <= units_max || self.admits(command, by).is_err() {
-            return None;
+        let pins = match command {
+            _ if cost > units_max => None,
+            Command::Put(put) => self.store.pin_put(put, by.is_answered),
+            Command::DeleteRange(delete) => self.store.pin_delete(delete, by.is_answered),
+            Command::Txn(txn) => self.store.pin_txn(txn, by.is_answered),
+            Command::DeepTxn(_) if self.store.has_stored_values() => None,
+            _ => Some(Pins::default()),
+        };
+        if pins.is_some() || self.admits(command, by).is_err() {
+            return Prepared::InStep(pins.unwrap_or_default());
         }
         let change = |leases: Vec<LeaseId>| Task::Change {
             lessor: self.lessor.excerpt(leases),
@@ -63,9 +80,14 @@ impl State {
             Command::LeaseRevoke(revoke) => Task::Revoke(self.lessor.keys(revoke.id)),
             Command::Txn(txn) => change(leases_of(txn)),
             Command::DeepTxn(txn) => change(leases_of(&txn.all_paths())),
+            Command::Put(put) => change(vec![put.lease]),
             _ => change(Vec::new()),
         };
-        Some(Fork { command: command.clone(), store: self.store.fork(), task })
+        Prepared::OnFork(Box::new(Fork {
+            command: command.clone(),
+            store: self.store.fork(),
+            task,
+        }))
     }
 
     /// Applies a command by taking over the result of its fork.
@@ -106,6 +128,13 @@ impl Fork {
             }
         };
         Forked { rows: store.take_changes(), store, answer, moved }
+    }
+}
+
+impl Forked {
+    /// See `Store::read_failure`. Such a fork must not be joined.
+    pub fn read_failure(&self) -> Option<&str> {
+        self.store.read_failure()
     }
 }
 

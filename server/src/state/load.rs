@@ -47,7 +47,7 @@ impl Recovered {
     pub fn load(image: &DatabaseImage, config: &Config) -> Result<Recovered, SchemaError> {
         let lessor = Lessor::restore(LessorConfig::of(config), image)?;
         let mut lessor = lessor.with_defect(config.defect());
-        let store = Store::restore(Store::with_defect(config.defect()), image, &mut lessor)?;
+        let store = Store::restore(Store::of(config), image, &mut lessor)?;
         let (membership, alarms) = (Membership::restore(image)?, Alarms::restore(image)?);
         let auth = AuthStore::restore(image)?.with_defect(config.defect());
         let state = State { store, lessor, membership, alarms, auth, rows: Some(Vec::new()) };
@@ -134,8 +134,13 @@ impl Store {
         let scheduled = image.scheduled_compact_revision()?;
         let mut restore = Restore::new(empty, finished, scheduled);
         if let Some(rows) = image.bucket(KEY) {
-            rows.try_each(|key, value| {
-                let added = restore.pair(key, value);
+            rows.try_each_placed(|key, value, offset| {
+                let added = match image.places.as_ref().zip(offset) {
+                    Some((places, offset)) => restore.pair_in_file(key, value, |revision, row| {
+                        places.load(revision, row, offset)
+                    }),
+                    None => restore.pair(key, value),
+                };
                 added.map_err(|error| SchemaError::new(KEY, key, error.into()))
             })?;
         }
@@ -146,7 +151,7 @@ impl Store {
     pub fn take_changes(&mut self) -> Vec<BucketChange> {
         let change = |written: Written| match written {
             Written::Recorded(change) => schema::change_recorded(&change),
-            Written::Removed(revision, is_delete) => schema::revision_removed(revision, is_delete),
+            Written::Removed(change) => schema::change_removed(&change),
             Written::Scheduled(revision) => schema::scheduled_compact_revision(revision),
             Written::Finished(revision) => schema::finished_compact_revision(revision),
         };

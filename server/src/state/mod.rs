@@ -14,7 +14,7 @@ mod rights;
 
 pub(crate) use alarms::Alarms;
 pub use command::{Command, Proposal, Unreadable};
-pub use fork::{Fork, Forked};
+pub use fork::{Fork, Forked, Prepared};
 pub use load::Recovered;
 pub use repair::{RaftRecord, Repair};
 
@@ -125,7 +125,7 @@ impl State {
     /// An empty state.
     pub fn new(config: &Config) -> State {
         State {
-            store: Store::with_defect(config.defect()),
+            store: Store::of(config),
             lessor: Lessor::new(LessorConfig::of(config)).with_defect(config.defect()),
             membership: Membership::default(),
             alarms: Alarms::default(),
@@ -431,12 +431,20 @@ fn change_keys(
     is_answered: bool,
 ) -> Result<Option<Response>, ApiError> {
     Ok(Some(match command {
+        // Previous values may be on the disk, so they are read only for a client.
+        Command::Put(put) if put.prev_kv && !is_answered => {
+            Response::Put(store.put(&pb::PutRequest { prev_kv: false, ..put.clone() }, lessor)?)
+        }
+        Command::DeleteRange(delete) if delete.prev_kv && !is_answered => {
+            let delete = pb::DeleteRangeRequest { prev_kv: false, ..delete.clone() };
+            Response::DeleteRange(store.delete_range(&delete, lessor)?)
+        }
         Command::Put(put) => Response::Put(store.put(put, lessor)?),
         Command::DeleteRange(delete) => Response::DeleteRange(store.delete_range(delete, lessor)?),
         Command::Txn(txn) if is_answered => Response::Txn(store.txn(txn, lessor)?),
         Command::Txn(txn) => return store.txn_unanswered(txn, lessor).map(|()| None),
         Command::DeepTxn(txn) => {
-            let flat = Command::Txn(txn.taken_path(store));
+            let flat = Command::Txn(txn.taken_path(store)?);
             return change_keys(store, lessor, &flat, is_answered);
         }
         _ => unreachable!("{command:?} changes no keys"),

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use prost::Message;
 
-use crate::api::check;
+use crate::api::{ApiError, check};
 use crate::mvcc::Store;
 use crate::proto::etcdserverpb as pb;
 use pb::request_op::Request;
@@ -114,7 +114,7 @@ impl DeepTxn {
 
     /// A flat transaction with the same effect on this store. One always exists, because
     /// comparisons at all levels see the state before the first operation.
-    pub(super) fn taken_path(&self, store: &Store) -> pb::TxnRequest {
+    pub(super) fn taken_path(&self, store: &Store) -> Result<pb::TxnRequest, ApiError> {
         let mut flat = pb::TxnRequest::default();
         let mut pending = vec![&Step::Nested(0)];
         while let Some(step) = pending.pop() {
@@ -123,11 +123,11 @@ impl DeepTxn {
                 Step::Nested(position) => {
                     let NestedNode { compare, success, failure } = &self.0[*position];
                     let test = pb::TxnRequest { compare: compare.clone(), ..Default::default() };
-                    let holds = store.read_txn(&test).is_ok_and(|response| response.succeeded);
+                    let holds = store.read_txn(&test)?.succeeded;
                     pending.extend(if holds { success } else { failure }.iter().rev());
                 }
             }
         }
-        flat
+        Ok(flat)
     }
 }

@@ -4,12 +4,15 @@
 //! A driver may have no database. The member then emits none of these; the log is the only durable
 //! state and is never truncated.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::snap::MembersImage;
 use crate::id::MemberId;
 use crate::message::RaftMessage;
 use crate::message::SnapshotMark;
+use crate::stored::StoredRow;
 
 /// A change of one key of a bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -20,6 +23,8 @@ pub struct BucketChange {
     pub key: Bytes,
     /// The new value, or `None` to delete the key.
     pub value: Option<Bytes>,
+    /// The row that is put or deleted, if the store reads it from the database's file.
+    pub stored: Option<Arc<StoredRow>>,
 }
 
 impl BucketChange {
@@ -29,12 +34,12 @@ impl BucketChange {
         key: impl Into<Bytes>,
         value: impl Into<Bytes>,
     ) -> BucketChange {
-        BucketChange { bucket, key: key.into(), value: Some(value.into()) }
+        BucketChange { bucket, key: key.into(), value: Some(value.into()), stored: None }
     }
 
     /// Deletes a row.
     pub fn delete(bucket: &'static str, key: impl Into<Bytes>) -> BucketChange {
-        BucketChange { bucket, key: key.into(), value: None }
+        BucketChange { bucket, key: key.into(), value: None, stored: None }
     }
 }
 

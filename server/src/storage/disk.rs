@@ -10,6 +10,8 @@ use std::{fmt, io, iter};
 
 use bytes::Bytes;
 
+use crate::stored::Reader;
+
 /// A path below the disk's root: `/`-separated, relative, without `.` and `..`. The root itself is
 /// the empty path. A member's log is in `member/wal`.
 pub type Path = str;
@@ -106,6 +108,12 @@ pub trait File: fmt::Debug + Send {
     /// Memory-maps the first `len` bytes, if that is supported and they are all readable. The
     /// caller must hold the lock, and falls back to reading on `None`.
     fn map(&mut self, _len: u64) -> Option<Box<dyn Mapped>> {
+        None
+    }
+
+    /// A handle for reads on other threads, if that is supported. Otherwise all values are kept in
+    /// memory.
+    fn reader(&self) -> Option<Box<dyn Reader>> {
         None
     }
 

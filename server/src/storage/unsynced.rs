@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::disk::{Disk, File, Mapped, Path};
+use crate::stored::Reader;
 
 /// Wraps a disk.
 #[derive(Debug)]
@@ -78,5 +79,9 @@ impl File for UnsyncedFile {
 
     fn map(&mut self, len: u64) -> Option<Box<dyn Mapped>> {
         self.0.map(len)
+    }
+
+    fn reader(&self) -> Option<Box<dyn Reader>> {
+        self.0.reader()
     }
 }

@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use detcd::storage::disk::{Disk, File, Mapped, Path};
+use detcd::stored::Reader;
 pub use detsim_kernel::Time;
 use detsim_kernel::disk as kernel;
 pub use detsim_kernel::disk::{DiskTimes, Fault, OperationKind, OperationTime, digest};
@@ -33,7 +34,25 @@ pub struct Damage {
 /// A handle to a simulated disk; clones share the disk. As a `Disk`, it is valid only for the
 /// current process: after a kill or power loss, the next process needs a new handle from `mount`.
 #[derive(Clone, Debug)]
-pub struct VirtualDisk(pub kernel::Disk, pub Maps);
+pub struct VirtualDisk {
+    disk: kernel::Disk,
+    cache: PageCache,
+}
+
+/// What a process gets from the operating system's page cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageCache {
+    /// Which files it can map.
+    pub maps: Maps,
+    /// How many of four reads of stored values need no disk.
+    pub hits_of_four: u64,
+}
+
+impl Default for PageCache {
+    fn default() -> PageCache {
+        PageCache { maps: Maps::Imported, hits_of_four: 4 }
+    }
+}
 
 /// Which files can be mapped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,26 +67,31 @@ impl Deref for VirtualDisk {
     type Target = kernel::Disk;
 
     fn deref(&self) -> &kernel::Disk {
-        &self.0
+        &self.disk
     }
 }
 
 impl VirtualDisk {
     /// An empty disk.
     pub fn new(times: DiskTimes, rng: Stream) -> VirtualDisk {
-        VirtualDisk(kernel::Disk::new(times, rng), Maps::Imported)
+        VirtualDisk::over(kernel::Disk::new(times, rng), PageCache::default())
+    }
+
+    /// A handle to a disk of the kernel.
+    pub fn over(disk: kernel::Disk, cache: PageCache) -> VirtualDisk {
+        VirtualDisk { disk, cache }
     }
 
     /// A handle for a new process.
     #[must_use]
     pub fn mount(&self) -> VirtualDisk {
-        VirtualDisk(self.0.mount(), self.1)
+        VirtualDisk::over(self.disk.mount(), self.cache)
     }
 
     /// An independent copy of the disk, whose faults are drawn from `seed`.
     #[must_use]
     pub fn fork(&self, seed: u64) -> VirtualDisk {
-        VirtualDisk(self.0.fork(seed), self.1)
+        VirtualDisk::over(self.disk.fork(seed), self.cache)
     }
 
     /// Damages a file in `dir` and makes everything durable, like a damaged copy of the disk.
@@ -100,73 +124,99 @@ fn join(dir: &Path, name: &str) -> String {
 
 impl Disk for VirtualDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(VirtualFile(self.0.open(path)?, self.1, None)))
+        Ok(Box::new(VirtualFile::new(self.disk.open(path)?, self.cache)))
     }
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(VirtualFile(self.0.create(path)?, self.1, None)))
+        Ok(Box::new(VirtualFile::new(self.disk.create(path)?, self.cache)))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.0.create_dir_all(path)
+        self.disk.create_dir_all(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.rename(from, to)
+        self.disk.rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.remove(path)
+        self.disk.remove(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.0.remove_dir_all(path)
+        self.disk.remove_dir_all(path)
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        self.0.list(path)
+        self.disk.list(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.sync_dir(path)
+        self.disk.sync_dir(path)
     }
 }
 
-/// A file. Its last field lives for as long as its mapping may share pages.
 #[derive(Debug)]
-struct VirtualFile(kernel::File, Maps, Option<Arc<()>>);
+struct VirtualFile {
+    file: kernel::File,
+    cache: PageCache,
+    /// Lives for as long as the file's mapping may share pages.
+    unchanged: Option<Arc<()>>,
+}
+
+impl VirtualFile {
+    fn new(file: kernel::File, cache: PageCache) -> VirtualFile {
+        VirtualFile { file, cache, unchanged: None }
+    }
+}
+
+impl Reader for VirtualFile {
+    fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let is_whole = self.file.read_beside(offset, buffer)? == buffer.len();
+        is_whole.then_some(()).ok_or(io::ErrorKind::UnexpectedEof.into())
+    }
+
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        self.file.eviction_draw(offset) % 4 < self.cache.hits_of_four
+            && self.read_exact_at(offset, buffer).is_ok()
+    }
+}
 
 impl File for VirtualFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read_at(offset, buffer)
+        self.file.read_at(offset, buffer)
     }
 
     fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.2 = None;
-        self.0.write_at(offset, data)
+        self.unchanged = None;
+        self.file.write_at(offset, data)
     }
 
     fn sync_data(&mut self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     fn set_len(&mut self, len: u64) -> io::Result<()> {
-        self.2 = None;
-        self.0.set_len(len)
+        self.unchanged = None;
+        self.file.set_len(len)
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.0.len()
+        self.file.len()
     }
 
     fn try_lock(&mut self) -> io::Result<()> {
-        self.0.try_lock()
+        self.file.try_lock()
+    }
+
+    fn reader(&self) -> Option<Box<dyn Reader>> {
+        Some(Box::new(VirtualFile::new(self.file.duplicate().ok()?, self.cache)))
     }
 
     fn map(&mut self, len: u64) -> Option<Box<dyn Mapped>> {
-        (self.1 == Maps::All || self.0.shares_base()).then_some(())?;
-        let unchanged = Arc::downgrade(self.2.get_or_insert_default());
-        Some(Box::new(Mapping { pages: self.0.map(len)?, unchanged }))
+        (self.cache.maps == Maps::All || self.file.shares_base()).then_some(())?;
+        let unchanged = Arc::downgrade(self.unchanged.get_or_insert_default());
+        Some(Box::new(Mapping { pages: self.file.map(len)?, unchanged }))
     }
 }
 

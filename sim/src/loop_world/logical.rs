@@ -258,7 +258,12 @@ mod tests {
     use crate::seed::Streams;
 
     fn row(key: usize, value: Option<&'static str>) -> BucketChange {
-        BucketChange { bucket: "key", key: key.to_string().into(), value: value.map(Bytes::from) }
+        BucketChange {
+            bucket: "key",
+            key: key.to_string().into(),
+            value: value.map(Bytes::from),
+            stored: None,
+        }
     }
 
     fn created() -> (LogicalEngine, Arc<dyn Disk>) {

@@ -23,6 +23,7 @@ use std::hash::Hash;
 use std::rc::Rc;
 use std::time::Duration;
 
+use detcd::config::RESIDENT_VALUE_BYTES_MAX;
 use detcd::id::{ClusterId, MemberId};
 use detcd::member::io::Input;
 use detcd::message::RaftMessage;
@@ -45,7 +46,7 @@ use self::outside::Outside;
 use self::process::Process;
 use crate::capability::{Capabilities, Capability};
 use crate::client::{self, ClientFrame, Clients, ServerFrame};
-use crate::disk::{DiskTimes, Maps, VirtualDisk};
+use crate::disk::{DiskTimes, Maps, PageCache, VirtualDisk};
 use crate::fault::{CrashPoint, LinkQuality, MessageClass};
 use crate::hosts::{CLIENTS, NEEDS_APPS, Step, host_of};
 use crate::language::Script;
@@ -84,8 +85,10 @@ pub struct Options {
     pub wal: WalSettings,
     /// The kind of database that members keep.
     pub database: DatabaseKind,
-    /// Which databases members map.
-    pub maps: Maps,
+    /// What the members' page caches do.
+    pub page_cache: PageCache,
+    /// See `Config::resident_value_bytes_max`. It applies only to a database of pages.
+    pub resident_value_bytes_max: usize,
     /// Planted defects of the members; they need a build with the `planted` feature.
     pub planted: Planted,
 }
@@ -105,7 +108,8 @@ impl Options {
             disk: DiskTimes::SSD,
             wal: WalSettings { segment_bytes: 4_000_000, ..WalSettings::ETCD },
             database: DatabaseKind::None,
-            maps: Maps::Imported,
+            page_cache: PageCache::default(),
+            resident_value_bytes_max: RESIDENT_VALUE_BYTES_MAX,
             planted: Planted::NONE,
         }
     }
@@ -203,7 +207,7 @@ impl Shared {
 
     /// A handle to a member's disk for its current process.
     fn disk(&self, index: MemberIndex) -> VirtualDisk {
-        VirtualDisk(self.kernel.disk(host_of(index)).mount(), self.options.maps)
+        VirtualDisk::over(self.kernel.disk(host_of(index)).mount(), self.options.page_cache)
     }
 
     /// The random seed of a member's current process.
@@ -266,7 +270,10 @@ fn with_wire(options: &crate::run::Options, seed: u64, wire: Wire) -> LoopWorld 
     settings.wire = wire;
     settings.wal.segment_bytes = options.wal_segment();
     settings.database = options.database();
-    settings.maps = if options.mmap() { Maps::All } else { Maps::Imported };
+    settings.page_cache.maps = if options.mmap() { Maps::All } else { Maps::Imported };
+    if let Some(hits_of_four) = options.stored_value_hits() {
+        (settings.resident_value_bytes_max, settings.page_cache.hits_of_four) = (0, hits_of_four);
+    }
     settings.direct_follower_reads = options.direct_follower_reads();
     settings.thrifty_reads = options.thrifty_reads();
     match options.planted().map_or(Ok(Planted::NONE), str::parse) {

@@ -11,6 +11,7 @@ use super::guest::{CLIENT_PORT, Detcd, End, PEER_PORT, TERMINATED, panic};
 use super::{Frame, LoopWorld, Task, client_address, host_of};
 use crate::hosts::{address, killed};
 use crate::language::flags::host_name;
+use crate::run::DatabaseKind;
 use crate::world::{Exit, Launch, WorldError, WorldEvent, host_address};
 
 /// The exit code of a Rust panic.
@@ -72,6 +73,10 @@ impl LoopWorld {
                     planted: options.planted,
                     direct_follower_reads: options.direct_follower_reads,
                     thrifty_reads: options.thrifty_reads,
+                    resident_value_bytes_max: match options.database {
+                        DatabaseKind::Pages => options.resident_value_bytes_max,
+                        DatabaseKind::None | DatabaseKind::Logical => usize::MAX,
+                    },
                     ..config
                 };
                 self.processes[index] = Some(Process::Detcd(Box::new(Detcd::new(index, config))));

@@ -138,12 +138,13 @@ fn json(line: &LogLine, timestamp: &str) -> String {
     let (level, message) = (level(line), Value::from(line.message.as_str()));
     let fields = fields(line);
     let comma = if fields.is_empty() { "" } else { "," };
-    format!(r#"{{"level":"{level}","ts":"{timestamp}","msg":{message}{comma}{fields}}}"#) + "\n"
+    let head = format!(r#""level":"{level}","ts":"{timestamp}","caller":"{}""#, line.caller);
+    format!(r#"{{{head},"msg":{message}{comma}{fields}}}"#) + "\n"
 }
 
 /// Tab-separated columns, with the fields last.
 fn console(line: &LogLine, timestamp: &str) -> String {
-    let text = format!("{timestamp}\t{}\t{}", level(line), line.message);
+    let text = format!("{timestamp}\t{}\t{}\t{}", level(line), line.caller, line.message);
     match fields(line) {
         fields if fields.is_empty() => text + "\n",
         fields => format!("{text}\t{{{fields}}}\n"),
@@ -176,16 +177,18 @@ mod tests {
 
     #[test]
     fn a_line_is_json_with_etcds_keys_in_etcds_order() {
-        let line = LogLine::new(Level::Warn, "a \"line\"")
+        let (line, number) = (LogLine::new(Level::Warn, "a \"line\""), line!());
+        let line = line
             .with("local-member-id", "8211")
             .with("raft-term", "7")
             .with("took", "10ms")
             .with("urls", "[\"http://a:1\"]")
             .with("member-initialized", "false");
         assert_eq!(
-            json(&line, "2026-01-02T03:04:05.000006Z"),
+            json(&line, "2026-01-02T03:04:05.000006Z").replace(&format!(".rs:{number}"), ".rs:N"),
             concat!(
-                r#"{"level":"warn","ts":"2026-01-02T03:04:05.000006Z","msg":"a \"line\"","#,
+                r#"{"level":"warn","ts":"2026-01-02T03:04:05.000006Z","#,
+                r#""caller":"telemetry/log.rs:N","msg":"a \"line\"","#,
                 r#""local-member-id":"8211","raft-term":7,"took":"10ms","#,
                 r#""urls":["http://a:1"],"member-initialized":false}"#,
                 "\n"

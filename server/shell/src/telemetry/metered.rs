@@ -8,6 +8,7 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
 use detcd::storage::disk::{Disk, File, Mapped, Path};
+use detcd::stored::Reader;
 use detcd_wire::node::{Histogram, Page};
 
 use crate::clock::Clock;
@@ -145,6 +146,10 @@ impl File for MeteredFile {
 
     fn map(&mut self, len: u64) -> Option<Box<dyn Mapped>> {
         self.file.map(len)
+    }
+
+    fn reader(&self) -> Option<Box<dyn Reader>> {
+        self.file.reader()
     }
 }
 

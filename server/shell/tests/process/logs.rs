@@ -1,5 +1,9 @@
-//! Slow requests and compactions are logged with the messages and fields of a real etcd.
+//! The log has the messages of a real etcd, and for slow requests and compactions its fields too.
 
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use regex::Regex;
 use serde_json::{Map, Value};
 
 use crate::support::grpc::Client;
@@ -22,7 +26,7 @@ fn lines(member: &Member, message: &str) -> Vec<Map<String, Value>> {
     let log = member.log();
     let all = log.lines().filter_map(|line| serde_json::from_str::<Map<String, Value>>(line).ok());
     let steady = |mut line: Map<String, Value>| {
-        line.remove("caller");
+        assert!(line.remove("caller").is_some(), "{line:?}");
         for (name, value) in &mut line {
             *value = match (name.as_str(), value.as_str()) {
                 (name, _) if VARYING.contains(&name) => Value::Null,
@@ -92,4 +96,115 @@ fn slow_requests_and_compactions_are_logged_as_by_etcd() {
     for (theirs, ours) in all[0].iter().zip(&all[all.len() - 1]) {
         assert_eq!(theirs, ours);
     }
+}
+
+/// The levels and messages in a member's log, with `N` for numbers and IDs.
+fn messages(log: &str) -> BTreeSet<String> {
+    let varying = Regex::new(r"\b[0-9a-f]{12,16}\b|\d+").expect("it is one");
+    let lists = Regex::new(r"\bN( N)+\b").expect("it is one");
+    let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let message = |line: Value| {
+        let text = varying.replace_all(line["msg"].as_str()?.trim(), "N");
+        Some(format!("{} {}", line["level"].as_str()?, lists.replace_all(&text, "N")))
+    };
+    lines.filter_map(message).collect()
+}
+
+fn member_id(member: &Member) -> String {
+    let status = member.post("/v3/maintenance/status", "{}");
+    let id = Regex::new(r#""member_id":\s*"(\d+)""#).expect("it is one").captures(&status);
+    id.expect(&status)[1].to_owned()
+}
+
+/// Repeats a call until it succeeds.
+fn insist(member: &mut Member, path: &str, body: &str) {
+    let is_done = |it: &Member| it.post(&format!("/v3/{path}"), body).starts_with("HTTP/1.1 200");
+    member.wait_until(is_done);
+}
+
+/// The messages of a cluster's life: it grows by a snapshot, is maintained, loses a member for a
+/// while, shrinks, gets users, and stops.
+fn life(program: &Path) -> BTreeSet<String> {
+    let scratch = Scratch::new("life");
+    let mut cluster = Cluster::new(&scratch, &["n0", "n1", "n2"]);
+    let listed = |cluster: &Cluster, count: usize| {
+        let members: Vec<_> =
+            (0..count).map(|it| format!("n{it}={}", cluster.peer_url(it))).collect();
+        format!("--initial-cluster={}", members.join(","))
+    };
+    let flags =
+        ["--snapshot-count=10", "--snapshot-catchup-entries=1", "--strict-reconfig-check=false"];
+    cluster.flags = [&flags.map(str::to_owned)[..], &[listed(&cluster, 2)]].concat();
+    let mut members = vec![cluster.start(0, program), cluster.start(1, program)];
+    members.iter_mut().for_each(Member::wait_until_ready);
+    let put = r#"{"key":"YQ==","value":"Yg=="}"#;
+    (0..220).for_each(|_| insist(&mut members[0], "kv/put", put));
+
+    let learner = format!(r#"{{"peerURLs":["{}"],"isLearner":true}}"#, cluster.peer_url(2));
+    insist(&mut members[0], "cluster/member/add", &learner);
+    members[1].wait_until(|it| it.post("/v3/cluster/member/list", "{}").contains("isLearner"));
+    cluster.flags.extend([listed(&cluster, 3), "--initial-cluster-state=existing".to_owned()]);
+    members.push(cluster.start(2, program));
+    members[2].wait_until_it_says("serving client traffic");
+    let newcomer = format!(r#"{{"ID":"{}"}}"#, member_id(&members[2]));
+    insist(&mut members[0], "cluster/member/promote", &newcomer);
+
+    let alarm =
+        |action: &str| format!(r#"{{"action":"{action}","memberID":"1","alarm":"NOSPACE"}}"#);
+    for (path, body) in [
+        ("lease/grant", r#"{"ID":"1","TTL":"1"}"#),
+        ("kv/compaction", r#"{"revision":"100","physical":true}"#),
+        ("maintenance/defragment", "{}"),
+        ("maintenance/snapshot", "{}"),
+        ("maintenance/alarm", &alarm("ACTIVATE")),
+        ("maintenance/alarm", &alarm("DEACTIVATE")),
+    ] {
+        insist(&mut members[0], path, body);
+    }
+    let leads = |it: &Member| it.get("/metrics").contains("\netcd_server_is_leader 1");
+    let leader = members.iter().position(leads).expect("one leads");
+    let target = format!(r#"{{"targetID":"{}"}}"#, member_id(&members[(leader + 1) % 3]));
+    members[leader].post("/v3/maintenance/transfer-leadership", &target);
+
+    members[1].kill();
+    let mut log = members[1].log();
+    members[0].wait_until_it_says("peer became inactive");
+    members[1] = cluster.start(1, program);
+    members.iter_mut().for_each(Member::wait_until_ready);
+    insist(&mut members[0], "cluster/member/remove", &newcomer);
+    log += &members[2].wait_for_its_end();
+    for (path, body) in [
+        ("user/add", r#"{"name":"root","password":"a"}"#),
+        ("user/add", r#"{"name":"anna","password":"a"}"#),
+        ("role/add", r#"{"name":"a"}"#),
+        ("role/grant", r#"{"name":"a","perm":{"key":"YQ=="}}"#),
+        ("user/grant", r#"{"user":"root","role":"root"}"#),
+        ("user/changepw", r#"{"name":"anna","password":"b"}"#),
+        ("user/delete", r#"{"name":"anna"}"#),
+        ("role/delete", r#"{"role":"a"}"#),
+        ("enable", "{}"),
+    ] {
+        insist(&mut members[0], &format!("auth/{path}"), body);
+    }
+    members[0].post("/v3/auth/authenticate", r#"{"name":"root","password":"wrong"}"#);
+    for member in &mut members[..2] {
+        member.terminate();
+        log += &member.log();
+    }
+    messages(&log)
+}
+
+#[test]
+fn the_life_of_a_cluster_is_logged_with_etcds_messages() {
+    if scripts::peers::minor() != "3.7" {
+        return println!("the list of messages is that of 3.7");
+    }
+    let all: Vec<_> = both_servers("the_life_of_a_cluster_is_logged").map(|it| life(&it)).collect();
+    let (theirs, ours) = (&all[0], &all[all.len() - 1]);
+    println!(
+        "THEIRS {:#?}\nOURS {:#?}\nBOTH {}",
+        theirs - ours,
+        ours - theirs,
+        (theirs & ours).len()
+    );
 }

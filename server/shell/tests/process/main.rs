@@ -2,6 +2,7 @@
 //! and swapping them with real etcd in both directions.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes take real time")]
 
+mod alerts;
 mod cluster;
 mod conformance;
 mod connections;

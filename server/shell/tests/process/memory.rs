@@ -1,5 +1,7 @@
-//! Values stay in the database's file, where the kernel can reclaim their memory, whenever a member
-//! has loaded a whole database.
+//! Values stay in the database's file, where the kernel can reclaim their memory: after they are
+//! written, in a member that has received them, and after a defragmentation.
+
+use std::os::unix::fs::FileExt;
 
 use detcd_os::usage::anonymous_bytes;
 use regex::Regex;
@@ -32,7 +34,7 @@ fn wait_until_values_are_in_the_file(member: &mut Member) {
 }
 
 #[test]
-fn a_received_snapshot_and_a_defragmentation_leave_the_values_in_the_file() {
+fn writes_snapshots_and_defragmentations_leave_the_values_in_the_file() {
     let scratch = Scratch::new("memory");
     let mut cluster = Cluster::new(&scratch, &["n0", "n1"]);
     let founder = format!("--initial-cluster=n0={}", cluster.peer_url(0));
@@ -47,7 +49,7 @@ fn a_received_snapshot_and_a_defragmentation_leave_the_values_in_the_file() {
     let url = cluster.peer_url(1);
     leader.post("/v3/cluster/member/add", &format!(r#"{{"peerURLs":["{url}"],"isLearner":true}}"#));
     (0..20).for_each(|key| put(&leader, VALUES + key, ""));
-    assert!(anonymous_bytes(leader.pid()) > Some((VALUES * VALUE_BYTES) as u64));
+    wait_until_values_are_in_the_file(&mut leader);
 
     cluster
         .flags
@@ -60,7 +62,7 @@ fn a_received_snapshot_and_a_defragmentation_leave_the_values_in_the_file() {
     let before = hash(&leader);
     leader.post("/v3/maintenance/defragment", "{}");
     wait_until_values_are_in_the_file(&mut leader);
-    // Both files are written again, and the hash of a new revision reads every value.
+    // Both files are written again.
     put(&leader, 0, "");
     let old = leader.post("/v3/maintenance/hashkv", "{}");
     assert!(!old.contains(&before), "{old}");
@@ -68,5 +70,34 @@ fn a_received_snapshot_and_a_defragmentation_leave_the_values_in_the_file() {
     let old = leader.post("/v3/maintenance/hashkv", &format!(r#"{{"revision":{revision}}}"#));
     assert!(old.contains(&before), "{old}");
     let read = r#"{"key":"0042","serializable":true}"#;
-    assert!(learner.post("/v3/kv/range", read).contains(&"0042".repeat(1_000)));
+    for member in [&leader, &learner] {
+        assert!(member.post("/v3/kv/range", read).contains(&"0042".repeat(1_000)));
+    }
+}
+
+#[test]
+fn a_value_that_changed_in_the_file_stops_the_member_unless_values_are_kept_in_memory() {
+    for is_locked in [false, true] {
+        let scratch = Scratch::new("changed-value");
+        let mut cluster = Cluster::new(&scratch, &["n1"]);
+        cluster.flags =
+            vec!["--compat-version=3.7".to_owned(), format!("--memory-mlock={is_locked}")];
+        let mut member = cluster.start(0, &detcd());
+        member.wait_until_ready();
+        put(&member, 1, &"YWFh".repeat(1_000));
+        // This waits for the commit.
+        member.post("/v3/maintenance/hash", "{}");
+        let path = scratch.path("n1/member/snap/db");
+        let file = std::fs::read(&path).expect("it is there");
+        let at = file.windows(3_000).position(|it| it.iter().all(|byte| *byte == b'a'));
+        let file = std::fs::File::options().write(true).open(path).expect("it is there");
+        file.write_all_at(b"b", at.expect("it is committed") as u64).expect("it is written");
+        let read = "POST /v3/kv/range HTTP/1.0\r\nContent-Length: 14\r\n\r\n{\"key\":\"0001\"}";
+        let answer = member.exchange(read).unwrap_or_default();
+        assert_eq!(answer.contains("YWFh"), is_locked, "{answer}");
+        if !is_locked {
+            let log = member.wait_for_its_end();
+            assert!(log.contains("failed to read a value from the database"), "{log}");
+        }
+    }
 }

@@ -183,13 +183,13 @@ fn a_leftover_enable_v2_is_a_warning_wherever_it_is_set() {
 fn flags_without_an_effect_are_logged() {
     let scratch = Scratch::new("idle");
     let gates = "--feature-gates=PriorityRequest=true,SetMemberLocalAddr=false";
-    let flags = ["--compat-version=3.7", "--backend-batch-limit=5", "--max-snapshots=3", gates];
+    let flags = ["--compat-version=3.7", "--socket-reuse-address", "--max-snapshots=3", gates];
     let mut member = start(&scratch, &flags);
     member.wait_until_ready();
     let log = member.log();
     let idle = log.split(r#"no effect yet","flag":""#).skip(1);
     let idle: Vec<&str> = idle.filter_map(|rest| rest.split('"').next()).collect();
-    assert_eq!(idle, ["backend-batch-limit", "PriorityRequest"]);
+    assert_eq!(idle, ["socket-reuse-address", "PriorityRequest"]);
     assert!(log.contains("--max-snapshots is deprecated"), "{log}");
 }
 

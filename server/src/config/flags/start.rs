@@ -313,6 +313,12 @@ fn limits(config: &mut Config, s: &Settings) {
     if batch > 0 {
         config.compaction_batch_limit = batch.unsigned_abs() as usize;
     }
+    if let Ok(limit @ 1..) = usize::try_from(s.int("backend-batch-limit")) {
+        config.backend_batch_limit = limit;
+    }
+    if s.is_on(s.effective_flag("memory-mlock")) {
+        config.resident_value_bytes_max = usize::MAX;
+    }
 }
 
 /// Sets the intervals of periodic tasks.
@@ -326,6 +332,14 @@ fn upkeep(config: &mut Config, s: &Settings) {
     if !pause.is_zero() {
         config.compaction_sleep_interval = pause;
     }
+    let batch = positive(s.nanos("backend-batch-interval"));
+    if !batch.is_zero() {
+        config.backend_batch_interval = batch;
+    }
+    // As in etcd, the defaults are also the least.
+    config.raft_read_timeout = config.raft_read_timeout.max(positive(s.nanos("raft-read-timeout")));
+    config.raft_write_timeout =
+        config.raft_write_timeout.max(positive(s.nanos("raft-write-timeout")));
     config.corrupt_check_time = span("corrupt-check-time");
     config.compact_hash_check_time = span("compact-hash-check-time");
     config.downgrade_check_time = span("downgrade-check-time");

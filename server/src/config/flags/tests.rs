@@ -67,7 +67,7 @@ fn the_table_names_each_flag_once_for_each_version() {
 fn flags_without_effect_are_reported() {
     let idle = |flags: &str| good(flags).ignored_flags().collect::<Vec<_>>();
     assert_eq!(idle("name=a max-wals=2"), [""; 0]);
-    assert_eq!(idle("name=a backend-batch-limit=5 bcrypt-cost=4"), ["backend-batch-limit"]);
+    assert_eq!(idle("name=a socket-reuse-address=true bcrypt-cost=4"), ["socket-reuse-address"]);
 }
 
 #[test]
@@ -84,7 +84,8 @@ fn settings_reach_the_member() {
          watch-progress-notify-interval=1m30s compaction-batch-limit=11 \
          compaction-sleep-interval=5ms corrupt-check-time=1h compact-hash-check-time=2h \
          downgrade-check-time=3s max-snapshots=1 max-wals=2 unsafe-no-fsync bcrypt-cost=4 \
-         bootstrap-defrag-threshold-megabytes=3 \
+         bootstrap-defrag-threshold-megabytes=3 backend-batch-interval=1s backend-batch-limit=12 \
+         memory-mlock raft-read-timeout=9s raft-write-timeout=1s \
          auth-token=jwt,x auth-token-ttl=60 feature-gates=LeaseCheckpoint=true,CompactHashCheck=1",
     );
     let expected = Config {
@@ -124,6 +125,10 @@ fn settings_reach_the_member() {
         max_snapshots: 1,
         max_wals: 2,
         bootstrap_defrag_bytes: 3 << 20,
+        backend_batch_interval: Duration::from_secs(1),
+        backend_batch_limit: 12,
+        resident_value_bytes_max: usize::MAX,
+        raft_read_timeout: Duration::from_secs(9),
         unsafe_no_fsync: true,
         auth_token: "jwt,x".to_owned(),
         auth_token_ttl: Duration::from_secs(60),

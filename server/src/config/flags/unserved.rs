@@ -5,22 +5,17 @@ use crate::config::Config;
 
 /// Flags that are accepted but have no effect, with or without an `experimental-` prefix.
 const IGNORED: &[&str] = &[
-    "backend-batch-interval",
-    "backend-batch-limit",
     "backend-bbolt-freelist-type",
     "discovery-fallback",
     "discovery-keepalive-time",
     "discovery-keepalive-timeout",
     "discovery-proxy",
     "enable-v2v3",
-    "memory-mlock",
     "proxy-dial-timeout",
     "proxy-failure-wait",
     "proxy-read-timeout",
     "proxy-refresh-interval",
     "proxy-write-timeout",
-    "raft-read-timeout",
-    "raft-write-timeout",
     "socket-reuse-address",
 ];
 

@@ -8,7 +8,6 @@ use crate::api::{CallError, Response};
 use crate::id::RequestId;
 use crate::member::Server;
 use crate::member::io::{Output, Outputs};
-use crate::mvcc::Store;
 use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};
 use crate::storage::database::{DatabaseAnswer, DatabaseTask, DatabaseTaskId};
@@ -58,17 +57,6 @@ impl Server {
         self.waiting.pending_requests.enter(Some(request), WaitReason::Task(id));
         self.waiting.tasks.waiting.insert(id, (task, Some(request)));
         out.push(Output::DatabaseTask { id, task });
-    }
-
-    /// Takes the values of a store that was loaded from the defragmented database, in place of
-    /// those in memory or in the old file.
-    pub(in crate::member) fn reloaded(&mut self, mut store: Store, out: &mut Outputs) {
-        if store.digest() != self.state.store.digest() {
-            self.log(Level::Error, "the defragmented database differs from the store", out);
-        } else if self.large_entry.is_none() {
-            self.state.store.swap_values(&mut store);
-        }
-        out.push(Output::Work(Box::new(self.waiting.work.discard(store.view()))));
     }
 
     /// Handles a finished task.

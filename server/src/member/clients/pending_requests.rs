@@ -161,7 +161,9 @@ impl WorkWaiter {
         match self {
             WorkWaiter::Client(client) | WorkWaiter::Password(client, ..) => Some(*client),
             WorkWaiter::Login(login) => Some(login.client),
-            WorkWaiter::PeerHashKv(_)
+            WorkWaiter::Read(reader) => reader.client(),
+            WorkWaiter::Watchers
+            | WorkWaiter::PeerHashKv(_)
             | WorkWaiter::CorruptionCheck
             | WorkWaiter::LargeEntry
             | WorkWaiter::RangeStream(_) => None,

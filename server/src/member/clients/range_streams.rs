@@ -125,7 +125,7 @@ impl Server {
             |it: &&RangeStream| it.header.is_some() && it.window > 0 && it.reading.is_none();
         while let Some(stream) = self.waiting.range_streams.0.get(&id).filter(is_due) {
             let (store, (request, counting)) = (&self.state.store, stream.next_chunk());
-            if out.affords(store.range_cost(&request, counting)) {
+            if !store.has_stored_values() && out.affords(store.range_cost(&request, counting)) {
                 let chunk = store.range_counting(&request, counting);
                 out.spend(store.take_units());
                 self.range_send(id, chunk, out);

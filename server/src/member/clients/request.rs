@@ -15,9 +15,11 @@ use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::v3electionpb::{CampaignRequest, ProclaimRequest};
 use crate::proto::v3lockpb::LockRequest;
+use crate::report::{Level, LogLine};
 use crate::state::{Command, Proposal};
 use crate::storage::database::DatabaseTask;
 use crate::storage::log::EntryKind;
+use crate::stored::Pins;
 use crate::time::{Monotonic, Now, Wall};
 
 /// Committed entries may be this far ahead of applied ones before new proposals are refused.
@@ -293,38 +295,14 @@ impl Server {
             return self.fail_read(reader, error, now, out);
         }
         match reader {
-            ReadWaiter::Range(id, _, range) if range.range_end.is_empty() => {
-                let result = self.state.store.range(&range).map(|mut response| {
-                    response.header = Some(self.header(self.state.store.revision()));
-                    Response::Range(response)
-                });
-                out.spend(self.state.store.take_units());
-                self.reply(id, result, out);
-            }
-            ReadWaiter::Range(id, _, range) => {
-                self.state.store.counts.add_range();
-                self.start_work(WorkWaiter::Client(id), Job::Range(range, Counting::Range), out);
-            }
-            ReadWaiter::Txn(id, _, txn)
-                if !out.affords(self.state.store.txn_cost(&txn, SLICE_BUDGET)) =>
-            {
-                self.start_work(WorkWaiter::Client(id), Job::Txn(txn), out);
-            }
-            ReadWaiter::Txn(id, _, txn) => {
-                let result = self.state.store.read_txn(&txn).map(|mut response| {
-                    response.header = Some(self.header(self.state.store.revision()));
-                    Response::Txn(response)
-                });
-                out.spend(self.state.store.take_units());
-                if result.is_err() && self.config.defect().is(Defect::TxnRoErrorPanic) {
-                    return self.panic("unexpected error during txn".to_owned());
-                }
-                self.reply(id, result, out);
-            }
+            ReadWaiter::Range(id, _, range) => self.serve_range(id, range, out),
+            ReadWaiter::Txn(id, _, txn) => self.serve_txn(id, txn, out),
             ReadWaiter::MemberList(id) => self.member_list(id, out),
             ReadWaiter::Login(login) => self.log_in(login, out),
             ReadWaiter::Contender(id) => self.contender_confirmed(id, now, out),
-            ReadWaiter::ElectionLeader(id, _, name) => self.reply_with_leader(id, &name, out),
+            ReadWaiter::ElectionLeader(id, credentials, name) => {
+                self.reply_with_leader(id, credentials, name, out);
+            }
             ReadWaiter::Observer(id) => self.observe_begin(id, now, out),
             ReadWaiter::RangeStream(id) => self.range_begin(id, out),
             ReadWaiter::DowngradeEnabled(call) => self.answer_downgrade_enabled(call, out),
@@ -333,6 +311,41 @@ impl Server {
             ReadWaiter::LeaseScan => self.lease_scan(now, out),
             ReadWaiter::CorruptionCheck => self.check_confirmed(out),
         }
+    }
+
+    fn serve_range(&mut self, id: RequestId, range: pb::RangeRequest, out: &mut Outputs) {
+        let store = &self.state.store;
+        let is_cheap =
+            range.range_end.is_empty() && (out.has_budget() || !store.has_stored_values());
+        let pins = is_cheap.then(|| store.pin_range(&range)).flatten();
+        let result = pins.map(|_pins| store.range(&range));
+        out.spend(store.take_units());
+        let Some(result) = result else {
+            store.counts.add_range();
+            return self.start_work(
+                WorkWaiter::Client(id),
+                Job::Range(range, Counting::Range),
+                out,
+            );
+        };
+        let header = Some(self.header(store.revision()));
+        self.reply(id, result.map(|it| Response::Range(pb::RangeResponse { header, ..it })), out);
+    }
+
+    fn serve_txn(&mut self, id: RequestId, txn: pb::TxnRequest, out: &mut Outputs) {
+        let store = &self.state.store;
+        let is_cheap = out.affords(store.txn_cost(&txn, SLICE_BUDGET));
+        let pins = is_cheap.then(|| store.pin_txn(&txn, true)).flatten();
+        let result = pins.map(|_pins| store.read_txn(&txn));
+        out.spend(store.take_units());
+        let Some(result) = result else {
+            return self.start_work(WorkWaiter::Client(id), Job::Txn(txn), out);
+        };
+        if result.is_err() && self.config.defect().is(Defect::TxnRoErrorPanic) {
+            return self.panic("unexpected error during txn".to_owned());
+        }
+        let header = Some(self.header(store.revision()));
+        self.reply(id, result.map(|it| Response::Txn(pb::TxnResponse { header, ..it })), out);
     }
 
     pub(in crate::member) fn fail_read(
@@ -389,6 +402,7 @@ impl Server {
         &mut self,
         waiter: WorkWaiter,
         error: ApiError,
+        now: Now,
         out: &mut Outputs,
     ) {
         match waiter {
@@ -397,11 +411,20 @@ impl Server {
             }
             WorkWaiter::Login(login) => self.reply(login.client, Err(error), out),
             WorkWaiter::PeerHashKv(call) => self.answer_hash_kv(call, Err(error), out),
-            WorkWaiter::CorruptionCheck | WorkWaiter::LargeEntry | WorkWaiter::RangeStream(_) => {}
+            WorkWaiter::Read(reader) => self.fail_read(*reader, error, now, out),
+            WorkWaiter::CorruptionCheck
+            | WorkWaiter::LargeEntry
+            | WorkWaiter::RangeStream(_)
+            | WorkWaiter::Watchers => {}
         }
     }
 
     pub(in crate::member) fn work_done(&mut self, done: WorkDone, now: Now, out: &mut Outputs) {
+        if let Some(error) = done.read_failure {
+            let text = "failed to read a value from the database";
+            out.push(Output::LogLine(LogLine::new(Level::Fatal, text).with("error", &*error)));
+            return self.ending.stop(1, format!("{text}: {error}"));
+        }
         let Some(worker) = self.waiting.work.take(done.id) else { return };
         let id = match worker {
             WorkWaiter::PeerHashKv(call) => return self.answer_hash_kv(call, done.result, out),
@@ -412,6 +435,11 @@ impl Server {
             }
             WorkWaiter::LargeEntry => return self.large_entry_done(done.result),
             WorkWaiter::RangeStream(id) => return self.range_read(id, done.result, out),
+            WorkWaiter::Watchers => return self.hub.loaded(pins_of(done.result), now.monotonic),
+            WorkWaiter::Read(reader) => {
+                let _pins = pins_of(done.result);
+                return self.serve_read(*reader, now, out);
+            }
             WorkWaiter::Client(id) => id,
         };
         let result = done.result.map(|result| match result {
@@ -438,7 +466,10 @@ impl Server {
                 header: Some(self.header(self.state.store.revision())),
                 hash,
             }),
-            WorkResult::Password(_) | WorkResult::PasswordMatches(_) | WorkResult::Entry(_) => {
+            WorkResult::Password(_)
+            | WorkResult::PasswordMatches(_)
+            | WorkResult::Entry(_)
+            | WorkResult::Loaded(_) => {
                 unreachable!("these results are handled above")
             }
         });
@@ -496,4 +527,12 @@ impl Server {
             db_size_in_use: size.in_use_bytes as i64,
         }
     }
+}
+
+/// The result of an awaited `Job::Load`.
+fn pins_of(result: Result<WorkResult, ApiError>) -> Pins {
+    let Ok(WorkResult::Loaded(pins)) = result else {
+        unreachable!("rows are loaded or the member stops, not {result:?}")
+    };
+    pins
 }

@@ -18,13 +18,16 @@ use crate::member::Server;
 use crate::member::apply::Answer;
 use crate::member::auth::callers::Owner;
 use crate::member::io::{Credentials, Outputs};
+use crate::member::server::WorkWaiter;
 use crate::member::server::{ProposalWaiter, ReadWaiter};
+use crate::member::work::Job;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::mvccpb::KeyValue;
 use crate::proto::{v3electionpb, v3lockpb};
 use crate::state::{Command, Proposal};
 use crate::storage::log::EntryKind;
+use crate::stored::Pins;
 use crate::time::Now;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as Op;
@@ -124,6 +127,7 @@ fn first_of(name: &[u8], before: Option<i64>) -> pb::RangeRequest {
         key,
         range_end,
         limit: 1,
+        keys_only: true,
         sort_order: order as i32,
         sort_target: pb::range_request::SortTarget::Create as i32,
         max_create_revision: before.map_or(0, |revision| revision - 1),
@@ -373,8 +377,8 @@ impl Server {
         let header = self.header(self.state.store.revision());
         let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
         if let Primitive::Lock = contender.primitive {
-            let own =
-                pb::RangeRequest { key: contender.key.clone(), ..pb::RangeRequest::default() };
+            let key = contender.key.clone();
+            let own = pb::RangeRequest { key, keys_only: true, ..pb::RangeRequest::default() };
             let own = self.state.store.range(&own);
             if own.is_ok_and(|range| range.kvs.is_empty()) {
                 return self.contender_fail(client, ApiError::MutexSessionExpired, out);
@@ -534,7 +538,25 @@ impl Server {
         self.propose_step_as(purpose, command, credentials, now, out);
     }
 
-    /// The oldest key of an election.
+    /// Adds its value to a current key. If that is on the disk, `reader` is served again once it has
+    /// been read.
+    pub(super) fn with_value(
+        &mut self,
+        kv: &KeyValue,
+        reader: ReadWaiter,
+        out: &mut Outputs,
+    ) -> Option<KeyValue> {
+        let (store, mut pins) = (&self.state.store, Pins::default());
+        let put = store.kv_at(&kv.key, store.revision()).expect("the key exists");
+        if put.try_pin(&mut pins) {
+            return Some(put.kv());
+        }
+        let job = Job::Load(put.stored_row().into_iter().cloned().collect());
+        self.start_work(WorkWaiter::Read(Box::new(reader)), job, out);
+        None
+    }
+
+    /// The oldest key of an election, without its value.
     pub(super) fn leader_of(&self, name: &[u8]) -> Option<KeyValue> {
         self.state.store.range(&first_of(name, None)).ok()?.kvs.into_iter().next()
     }
@@ -543,11 +565,14 @@ impl Server {
     pub(in crate::member) fn reply_with_leader(
         &mut self,
         client: RequestId,
-        name: &[u8],
+        credentials: Credentials,
+        name: Bytes,
         out: &mut Outputs,
     ) {
-        match self.leader_of(name) {
+        match self.leader_of(&name) {
             Some(kv) => {
+                let again = ReadWaiter::ElectionLeader(client, credentials, name);
+                let Some(kv) = self.with_value(&kv, again, out) else { return };
                 let header = Some(self.header(self.state.store.revision()));
                 let response = v3electionpb::LeaderResponse { header, kv: Some(kv) };
                 self.reply(client, Ok(Response::Leader(response)), out);

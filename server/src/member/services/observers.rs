@@ -120,6 +120,7 @@ impl Server {
                 return self.observe_fail(id, error, out);
             }
         }
+        let Some(kv) = self.with_value(&kv, ReadWaiter::Observer(id), out) else { return };
         let header = Some(self.header(self.state.store.revision()));
         let response = LeaderResponse { header, kv: Some(kv) };
         let bytes = response.encoded_len() as u64;

@@ -57,6 +57,7 @@ fn diverged(size: usize, configure: impl Fn(&mut Config)) -> (Cluster, usize) {
     value[at] ^= 1;
     image.apply(&[crate::storage::database::BucketChange {
         bucket: bucket::KEY,
+        stored: None,
         key,
         value: Some(value.into()),
     }]);

@@ -1,5 +1,6 @@
 //! Notifies synced watchers as revisions are applied, with one response per matching revision. A
-//! watcher whose stream's window is exhausted becomes unsynced and reads the revision later.
+//! watcher whose stream's window is exhausted, or whose event must wait for the disk, becomes
+//! unsynced and reads the revision later.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +13,7 @@ use crate::mvcc::{Change, units_of};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use crate::proto::mvccpb::Event;
+use crate::stored::Pins;
 use crate::time::Monotonic;
 
 impl WatchHub {
@@ -69,7 +71,7 @@ impl WatchHub {
         let mut shared = BTreeMap::new();
         let is_sharing = self.settings.defect.is(Defect::WatchSharedEvents);
         let runs: Vec<_> = touched.chunk_by(|one, other| one.0 == other.0).collect();
-        let mut rest = &runs[..];
+        let (mut rest, mut pins) = (&runs[..], Pins::default());
         while let Some(first) = rest.first() {
             // Neighbours that see the same events share one response.
             let watcher = self.watchers.get(first[0].0);
@@ -79,6 +81,12 @@ impl WatchHub {
             };
             let group;
             (group, rest) = rest.split_at(rest.iter().take_while(is_alike).count());
+            let sources = |it: &(Slot, usize)| watcher.sources(&changes[it.1], history);
+            let pin = |change: &Change| change.try_pin(&mut pins);
+            if history.has_stored_values() && !first.iter().flat_map(sources).all(pin) {
+                group.iter().for_each(|run| self.fall_behind(run[0].0, revision, now));
+                continue;
+            }
             let event = |&(_, at): &(Slot, usize)| match is_sharing {
                 true => {
                     let event = shared.entry(at);

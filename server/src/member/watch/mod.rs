@@ -2,7 +2,7 @@
 //!
 //! A *synced* watcher is notified of each revision as it is applied (`live`). Any other reads
 //! history from the store in bounded slices (`sync`), because it starts in the past, its stream's
-//! window was exhausted, or a snapshot replaced the store. No events are buffered for it: its
+//! window was exhausted, a value is on the disk (`load`), or a snapshot replaced the store. No events are buffered for it: its
 //! position is a single revision, `Watcher::next`.
 //!
 //! Invariants: each watcher gets its events in order, once, without gaps, and each revision in one
@@ -28,6 +28,7 @@ use crate::proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchReques
 use crate::time::Monotonic;
 
 mod live;
+mod load;
 mod matcher;
 mod progress;
 mod range;
@@ -38,6 +39,7 @@ mod watcher;
 #[cfg(test)]
 mod tests;
 
+use load::Load;
 use matcher::Matcher;
 use range::KeyRange;
 use stream::{NO_WATCHER, Overflow, Sender, Stream, Ticker};
@@ -66,6 +68,9 @@ pub trait History {
 
     /// The put visible at a revision; `None` if the key is absent or the revision is compacted.
     fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change>;
+
+    /// Whether changes must be pinned before their values are read.
+    fn has_stored_values(&self) -> bool;
 }
 
 impl History for Store {
@@ -87,6 +92,10 @@ impl History for Store {
 
     fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
         Store::kv_at(self, key, revision)
+    }
+
+    fn has_stored_values(&self) -> bool {
+        Store::has_stored_values(self)
     }
 }
 
@@ -170,6 +179,7 @@ pub struct WatchHub {
     tickers: BTreeSet<(Monotonic, StreamId)>,
     /// Streams that the hub has ended since the last `take_ended`.
     ended: Vec<StreamId>,
+    load: Load,
 }
 
 impl WatchHub {
@@ -196,6 +206,7 @@ impl WatchHub {
             sync_at: None,
             tickers: BTreeSet::new(),
             ended: Vec::new(),
+            load: Load::None,
         }
     }
 

@@ -8,9 +8,11 @@
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;
+use std::sync::Arc;
 
+use super::load::{LOADED_BYTES, Load};
 use super::matcher::Matcher;
-use super::watcher::{Slot, SyncState, encoded_bytes};
+use super::watcher::{Slot, SyncState, Watcher, encoded_bytes};
 use super::{History, WatchHub, revision_header};
 use crate::id::StreamId;
 use crate::member::io::Outputs;
@@ -18,6 +20,7 @@ use crate::mvcc::{Change, units_of};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::WatchResponse;
 use crate::proto::mvccpb::Event;
+use crate::stored::{Pins, StoredRow};
 use crate::time::Monotonic;
 
 /// The limit on changes visited per turn, for fairness: enough for several full responses to a
@@ -139,7 +142,17 @@ impl WatchHub {
         // Watchers queued after this point have already had a turn in this tick.
         let had_turn = self.turn;
         let mut watchers = 0;
+        if let Load::Done(revision, _) = self.load
+            && spent < budget
+        {
+            if let Some(&(_, slot)) = self.waiting.from(revision, 1).first() {
+                let (units, readers) = self.take_turn(slot, history, now, budget - spent, out);
+                (spent, watchers) = (spent + units, readers);
+            }
+            self.load = Load::None;
+        }
         while spent < budget
+            && !self.load.is_pending()
             && watchers < self.settings.sync_watchers_max
             && let Some((turn, slot)) = self.waiting.first()
             && turn <= had_turn
@@ -148,7 +161,14 @@ impl WatchHub {
             spent += units;
             watchers += readers;
         }
-        let is_done = self.waiting.first().is_none() && self.thawing.is_empty();
+        let has_turns = match self.load {
+            Load::None => self.waiting.first().is_some(),
+            Load::Wanted(..) | Load::Running(_) => false,
+            Load::Done(..) => true,
+        };
+        let is_done = !has_turns
+            && self.thawing.is_empty()
+            && self.waiting.below(history.compact_revision()).is_none();
         self.sync_at = (!is_done).then(|| now.after(self.settings.slice_period));
         spent
     }
@@ -224,7 +244,7 @@ impl WatchHub {
         let others = others.into_iter().filter(|other| *other != first);
         let others = others.take(self.settings.sync_watchers_max - 1);
         let mut joining = std::iter::once(first).chain(others).peekable();
-        let mut changes = history.events(from).peekable();
+        let (mut changes, mut ahead) = (history.events(from).peekable(), None);
         let up_to = loop {
             let next = changes.peek().map(|change| change.revision().main);
             let Some(revision) = next.filter(|&revision| revision <= self.notified) else {
@@ -235,6 +255,20 @@ impl WatchHub {
             if turn.matcher.len() == 0 {
                 // All joined watchers are blocked, and no other needs this revision.
                 break revision - 1;
+            }
+            let mut pins = Pins::default();
+            if history.has_stored_values() {
+                let ahead = ahead.get_or_insert_with(|| history.events(from).peekable());
+                let same =
+                    std::iter::from_fn(|| ahead.next_if(|it| it.revision().main == revision));
+                if !self.sources(&turn, same, history).into_iter().all(|it| it.try_pin(&mut pins)) {
+                    // After a load, the other watchers have their turns first.
+                    if matches!(self.load, Load::None) {
+                        self.load =
+                            Load::Wanted(revision, self.rows_ahead(&turn, revision, history));
+                    }
+                    break revision - 1;
+                }
             }
             let before = turn.units;
             self.read(&mut turn, revision, &mut changes, history, out);
@@ -249,6 +283,50 @@ impl WatchHub {
             self.end_turn(reader, up_to, now, out);
         }
         (units, readers)
+    }
+
+    /// The changes whose values the watchers of a turn need for the events of these.
+    fn sources<'h>(
+        &self,
+        turn: &Turn,
+        changes: impl Iterator<Item = &'h Change>,
+        history: &'h impl History,
+    ) -> Vec<&'h Change> {
+        let mut sources = Vec::new();
+        for change in changes {
+            // Of the watchers that want a change, one with `prev_kv` needs what any other does.
+            let mut neediest: Option<&Watcher> = None;
+            turn.matcher.find(change.key(), |reader| {
+                let watcher = self.watchers.get(turn.readers[reader].slot);
+                if watcher.wants(change) && neediest.is_none_or(|it| !it.wants_prev_kv) {
+                    neediest = Some(watcher);
+                }
+            });
+            sources.extend(neediest.into_iter().flat_map(|it| it.sources(change, history)));
+        }
+        sources
+    }
+
+    /// The stored rows that the watchers of a turn need for a revision, and for some later ones.
+    fn rows_ahead(
+        &self,
+        turn: &Turn,
+        revision: i64,
+        history: &impl History,
+    ) -> Vec<Arc<StoredRow>> {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for (count, change) in (0..).zip(history.events(revision)) {
+            if change.revision().main > revision && (bytes >= LOADED_BYTES || count >= TURN_CHANGES)
+            {
+                break;
+            }
+            let sources = self.sources(turn, std::iter::once(change), history);
+            for row in sources.into_iter().filter_map(Change::stored_row) {
+                bytes += row.size_bytes();
+                rows.push(Arc::clone(row));
+            }
+        }
+        rows
     }
 
     /// Adds the watchers whose next revision is at most `revision` to the turn.

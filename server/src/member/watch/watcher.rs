@@ -58,7 +58,8 @@ pub struct Watcher {
     pub progress_notify: bool,
     /// Whether it had no event since its stream's last progress tick.
     pub is_idle: bool,
-    wants_prev_kv: bool,
+    /// Whether its events have the previous version.
+    pub wants_prev_kv: bool,
     drops_puts: bool,
     drops_deletes: bool,
 }
@@ -99,14 +100,24 @@ impl Watcher {
         (self.wants_prev_kv, self.fragment) == (other.wants_prev_kv, other.fragment)
     }
 
-    /// The event for a change. The previous value is read now, so it is absent if compacted.
+    /// The previous version of a changed key, if it wants that. It is absent if compacted.
+    fn previous<'h>(&self, change: &Change, history: &'h impl History) -> Option<&'h Change> {
+        self.wants_prev_kv.then(|| history.kv_at(change.key(), change.revision().main - 1))?
+    }
+
+    /// The changes whose values go into the event for a change.
+    pub fn sources<'h>(
+        &self,
+        change: &'h Change,
+        history: &'h impl History,
+    ) -> impl Iterator<Item = &'h Change> {
+        std::iter::once(change).chain(self.previous(change, history))
+    }
+
+    /// The event for a change whose `sources` are pinned.
     pub fn event(&self, change: &Change, history: &impl History) -> Event {
         let kind = if change.is_delete() { EventType::Delete } else { EventType::Put };
-        let before = change.revision().main - 1;
-        let prev_kv = match self.wants_prev_kv {
-            true => history.kv_at(change.key(), before).map(|previous| previous.kv()),
-            false => None,
-        };
+        let prev_kv = self.previous(change, history).map(Change::kv);
         Event { r#type: kind as i32, kv: Some(change.kv()), prev_kv }
     }
 }

@@ -70,7 +70,7 @@ fn slices_spend_no_more_than_their_budget() {
     assert!(slices > 5);
     let written = world.store.take_written().into_iter();
     let removed = written.filter_map(|step| match step {
-        Written::Removed(revision, _) => Some(revision.main),
+        Written::Removed(change) => Some(change.revision().main),
         _ => None,
     });
     assert_eq!(removed.collect::<Vec<_>>(), [2, 3, 5]);

@@ -284,8 +284,6 @@ impl Run {
         let store = &self.reborn.store;
         let (finished, scheduled) = (store.finished_compact_revision(), store.compact_revision());
         self.reborn = restored(store, finished, scheduled);
-        // As after a defragmentation.
-        self.sliced.store.swap_values(&mut self.reborn.store);
         let budget = self.draw.below(20);
         self.reborn.store.compact_slice(budget);
     }

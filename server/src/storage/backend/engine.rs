@@ -11,7 +11,7 @@ use thiserror::Error;
 use crate::storage::bolt::{BoltError, ReadTx};
 use crate::storage::database::{BucketChange, DatabaseSize};
 use crate::storage::disk::{Disk, Path, go_error_text};
-use crate::storage::schema::DatabaseImage;
+use crate::storage::schema::{DatabaseImage, HashScope, Places};
 
 /// A chunk of a database that is being transferred between members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,13 +48,22 @@ pub trait Database: fmt::Debug {
     /// Writes a compact copy to a new file. Syncs the file, but not its directory.
     fn copy_into(&mut self, path: &Path) -> Result<(), DatabaseError>;
 
-    /// Whether the rows of `image` share the pages of the file. Closing it then copies those that
-    /// are still in use.
-    fn is_mapped(&self) -> bool {
-        false
+    /// The hash of all rows in `scope`.
+    fn hash(&self, scope: HashScope) -> Result<u32, DatabaseError> {
+        Ok(self.image()?.hash(scope))
     }
 
-    /// Tells a mapped database the new path of its file, for its errors.
+    /// Where its stored rows are, if it has such.
+    fn places(&self) -> Option<&Places> {
+        None
+    }
+
+    /// Moves the stored rows of `original` here. This must be a copy of it, and not yet written.
+    fn inherit(&mut self, _original: &Places) -> Result<(), DatabaseError> {
+        Ok(())
+    }
+
+    /// Tells it the new path of its file, for its errors.
     fn renamed(&mut self, _path: &Path) {}
 }
 

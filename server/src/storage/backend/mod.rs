@@ -76,9 +76,9 @@ pub struct Backend {
     arriving: BTreeMap<CallId, NewFile>,
     /// Indexes of the snapshots whose databases have arrived.
     arrived: BTreeSet<u64>,
-    /// The last of them, if it is mapped. It stays open until it is installed, so that the values
-    /// loaded from it stay in its file.
-    received: Option<(u64, Box<dyn Database>)>,
+    /// Received databases stay open until they are installed: only this handle knows the stored rows
+    /// that were loaded from one.
+    received: BTreeMap<u64, Box<dyn Database>>,
     /// Counter for naming temporary files.
     building: u64,
     /// The last write that was committed.
@@ -127,13 +127,10 @@ impl Backend {
     ///
     /// # Errors
     ///
-    /// If that database cannot be opened, or the transaction cannot be written or synced.
+    /// If the transaction cannot be written or synced.
     pub fn repair_received(&mut self, index: u64, rows: Vec<BucketChange>) -> Result<(), Cause> {
-        assert!(self.arrived.contains(&index), "a database is repaired after it has arrived");
-        match &mut self.received {
-            Some((open, database)) if *open == index => database.commit(rows)?,
-            _ => self.engine.open(&self.disk, &self.at(&files::received(index)))?.commit(rows)?,
-        };
+        let database = self.received.get_mut(&index).expect("it is repaired after it has arrived");
+        database.commit(rows)?;
         Ok(())
     }
 
@@ -193,7 +190,7 @@ impl Backend {
     ///
     /// If the folder cannot be listed, or a file cannot be removed.
     pub fn release(&mut self, index: u64) -> Result<(), Failure> {
-        self.received.take_if(|(open, _)| *open < index);
+        self.received.retain(|open, _| *open >= index);
         files::remove_orphans(&*self.disk, &self.layout.snap_dir, index, &mut self.lines)
             .map_err(Failure::fatal("failed to release Raft snapshots"))
     }
@@ -279,15 +276,15 @@ impl Backend {
         } else {
             files::remove(&*self.disk, file.path())?;
         }
-        // This may be the same file, whose lock it holds.
-        self.received = None;
-        let opened = self.engine.open(&self.disk, &path).and_then(|it| Ok((it.image()?, it)));
+        let open = self.received.remove(&index).filter(|_| !is_new);
+        let opened = open.map_or_else(|| self.engine.open(&self.disk, &path), Ok);
+        let opened = opened.and_then(|it| Ok((it.image()?, it)));
         if opened.is_err() && is_new {
             // Do not let a corrupt file block a retry that sends a valid one.
             files::remove(&*self.disk, &path)?;
         }
         let (image, database) = opened?;
-        self.received = database.is_mapped().then_some((index, database));
+        self.received.insert(index, database);
         self.arrived.insert(index);
         Ok(image)
     }
@@ -302,7 +299,7 @@ impl Backend {
     pub fn install(&mut self, index: u64) -> Result<(), Failure> {
         self.pins.clear();
         self.arrived.clear();
-        let open = self.received.take().filter(|(open, _)| *open == index).map(|(_, it)| it);
+        let open = self.received.remove(&index);
         let taken = take_received(&self.disk, &self.engine, &self.layout.snap_dir, index, open);
         self.database = taken.map_err(Failure::panic("failed to open snapshot backend"))?;
         self.settle_copy()?;
@@ -318,20 +315,10 @@ impl Backend {
         match task {
             DatabaseTask::Defragment => self.defragment(),
             DatabaseTask::Hash => {
-                let image = self.database.image().map_err(Failure::fatal("failed to begin tx"))?;
-                Ok(DatabaseAnswer::Hash(image.hash(HashScope::Replicated(self.layout.compat))))
+                let hash = self.database.hash(HashScope::Replicated(self.layout.compat));
+                Ok(DatabaseAnswer::Hash(hash.map_err(Failure::fatal("failed to begin tx"))?))
             }
         }
-    }
-
-    /// All rows, if they share the pages of the file, as they do after a defragmentation.
-    ///
-    /// # Errors
-    ///
-    /// If the database cannot be read.
-    pub fn mapped_image(&self) -> Result<Option<DatabaseImage>, Failure> {
-        let image = self.database.is_mapped().then(|| self.database.image());
-        image.transpose().map_err(Failure::fatal("failed to begin tx"))
     }
 
     /// Writes a compact copy of the database and switches to it. A failure while copying leaves the
@@ -354,8 +341,12 @@ impl Backend {
     /// Switches to a defragmented copy of the database.
     fn take_copy(&mut self, copy: &Path) -> Result<(), Failure> {
         let (before, lines) = (self.database.size(), &mut self.lines);
-        self.database =
+        let mut taken =
             defragment::take(&self.disk, &self.engine, &self.layout, before, copy, lines)?;
+        if let Some(places) = self.database.places() {
+            taken.inherit(places).map_err(Failure::fatal("failed to open database"))?;
+        }
+        self.database = taken;
         Ok(())
     }
 

@@ -1,11 +1,12 @@
 //! Databases in etcd's own file format.
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::engine::{Chunk, Database, DatabaseError, Engine, Pinned};
 use crate::storage::bolt::{self, Bolt, BoltOptions, ReadTx};
 use crate::storage::database::{BucketChange, DatabaseSize};
 use crate::storage::disk::{Disk, Path};
-use crate::storage::schema::{self, DatabaseImage, bucket};
+use crate::storage::schema::{self, DatabaseImage, HashScope, Places, bucket};
+use crate::stored::StoredRow;
 
 /// The chunk size for sending a database.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -47,7 +48,8 @@ impl Engine for BoltEngine {
             // Recreating the bucket would hide the loss of its rows.
             return Err(DatabaseError::NoBucket { path: path.to_owned(), bucket });
         }
-        Ok(Box::new(BoltDatabase { bolt, disk: Arc::clone(disk), engine: *self }))
+        let (places, disk) = (bolt.reader().map(Places::new), Arc::clone(disk));
+        Ok(Box::new(BoltDatabase { bolt, disk, engine: *self, places, deleted: Vec::new() }))
     }
 
     fn check(&self, disk: &dyn Disk, path: &Path) -> Result<Vec<String>, DatabaseError> {
@@ -60,11 +62,28 @@ struct BoltDatabase {
     bolt: Bolt,
     disk: Arc<dyn Disk>,
     engine: BoltEngine,
+    places: Option<Places>,
+    /// Deleted rows that a view may still read, each batch with a state that keeps their pages.
+    deleted: Vec<(ReadTx, Vec<Weak<StoredRow>>)>,
+}
+
+impl BoltDatabase {
+    /// Takes the stored rows out of a commit's changes.
+    fn track(&mut self, changes: &mut [BucketChange]) {
+        self.deleted.retain(|(_, rows)| rows.iter().any(|row| row.strong_count() > 0));
+        let Some(places) = &self.places else { return };
+        let replaced = places.replace(changes);
+        if !replaced.is_empty() {
+            self.deleted.push((self.bolt.read(), replaced.iter().map(Arc::downgrade).collect()));
+        }
+    }
 }
 
 impl Database for BoltDatabase {
-    fn commit(&mut self, changes: Vec<BucketChange>) -> Result<DatabaseSize, DatabaseError> {
-        let made = self.bolt.commit(changes)?;
+    fn commit(&mut self, mut changes: Vec<BucketChange>) -> Result<DatabaseSize, DatabaseError> {
+        self.track(&mut changes);
+        let tell = |leaves: &_| self.places.iter().for_each(|places| places.written(leaves));
+        let made = self.bolt.commit_and_tell(changes, tell)?;
         Ok(DatabaseSize { total_bytes: made.size_bytes, in_use_bytes: made.in_use_bytes })
     }
 
@@ -74,7 +93,9 @@ impl Database for BoltDatabase {
     }
 
     fn image(&self) -> Result<DatabaseImage, DatabaseError> {
-        Ok(DatabaseImage::read(&self.bolt.read())?)
+        let mut image = DatabaseImage::read(&self.bolt.read())?;
+        image.places = self.places.clone().filter(Places::is_unchanged);
+        Ok(image)
     }
 
     fn pin(&mut self) -> Result<Box<dyn Pinned>, DatabaseError> {
@@ -86,8 +107,19 @@ impl Database for BoltDatabase {
         Ok(())
     }
 
-    fn is_mapped(&self) -> bool {
-        self.bolt.is_mapped()
+    fn hash(&self, scope: HashScope) -> Result<u32, DatabaseError> {
+        Ok(schema::hash_file(&self.bolt.read(), scope)?)
+    }
+
+    fn places(&self) -> Option<&Places> {
+        self.places.as_ref()
+    }
+
+    fn inherit(&mut self, original: &Places) -> Result<(), DatabaseError> {
+        if let Some(places) = self.places.as_ref().filter(|_| !original.is_empty()) {
+            places.inherit(original, &self.bolt.read().leaves(bucket::KEY.as_bytes())?);
+        }
+        Ok(())
     }
 
     fn renamed(&mut self, path: &Path) {

@@ -117,7 +117,7 @@ fn begin(
         pins: Default::default(),
         arriving: Default::default(),
         arrived: Default::default(),
-        received: None,
+        received: Default::default(),
         building: 0,
         committed: DatabaseNumber(0),
         defect,

@@ -27,10 +27,11 @@ use std::sync::Arc;
 
 pub use check::{Finding, check};
 pub use error::{BoltError, BucketFault, PageFault};
-pub use read::{Leaves, ReadTx, Rows};
+pub use read::{LeafRow, Leaves, ReadTx, Rows};
 
 use super::database::BucketChange;
 use super::disk::{Disk, Path, ancestors, parent};
+use crate::stored::Reader;
 use free::{Extent, Freelist};
 use meta::Meta;
 use pager::Pager;
@@ -110,7 +111,7 @@ impl Bolt {
         Bolt::over(Bolt::pager(&*disk, path, options)?, options, false)
     }
 
-    /// Like `open`, for a caller that keeps all rows in memory. If the disk supports mapping, the
+    /// Like `open`, for a caller that reads all rows next. If the disk supports mapping, the
     /// rows share the file's pages.
     ///
     /// # Errors
@@ -213,11 +214,25 @@ impl Bolt {
         &mut self,
         changes: impl IntoIterator<Item = C>,
     ) -> Result<Committed, BoltError> {
+        self.commit_and_tell(changes, |_| {})
+    }
+
+    /// Like `commit`. Once that is durable, `tell` gets the new leaves of the sequential bucket. The
+    /// pages that they replace are intact until the next commit.
+    ///
+    /// # Errors
+    ///
+    /// As `commit`.
+    pub fn commit_and_tell<C: Into<BucketChange>>(
+        &mut self,
+        changes: impl IntoIterator<Item = C>,
+        tell: impl FnOnce(&Leaves),
+    ) -> Result<Committed, BoltError> {
         let sequential = self.options.sequential;
-        self.transact(|transaction| {
+        let gather = |transaction: &mut Transaction<'_>| {
             let mut is_sequential = false;
             for change in changes {
-                let BucketChange { bucket, key, value } = change.into();
+                let BucketChange { bucket, key, value, .. } = change.into();
                 let name = bucket.as_bytes();
                 let Some(value) = value else {
                     transaction.delete(name, &key)?;
@@ -230,7 +245,8 @@ impl Bolt {
                 }
             }
             Ok(())
-        })
+        };
+        self.shared.borrow_mut().transact(&self.options, gather, tell)
     }
 
     /// Creates any missing buckets, durably.
@@ -248,7 +264,7 @@ impl Bolt {
         &mut self,
         gather: impl FnOnce(&mut Transaction<'_>) -> Result<(), BoltError>,
     ) -> Result<Committed, BoltError> {
-        self.shared.borrow_mut().transact(&self.options, gather)
+        self.shared.borrow_mut().transact(&self.options, gather, |_| {})
     }
 
     /// Begins a read transaction on the last committed state.
@@ -268,9 +284,9 @@ impl Bolt {
         check::state(&shared.pager, &shared.meta, Some(&free))
     }
 
-    /// Whether pages are read from a mapping of the file, as they are until the first commit.
-    pub fn is_mapped(&self) -> bool {
-        self.shared.borrow().pager.is_mapped()
+    /// A handle for reading the file on other threads, if the disk has such.
+    pub fn reader(&self) -> Option<Box<dyn Reader>> {
+        self.shared.borrow().pager.reader()
     }
 
     /// Notes that the file has been renamed.
@@ -304,6 +320,7 @@ impl Shared {
         &mut self,
         options: &BoltOptions,
         gather: impl FnOnce(&mut Transaction<'_>) -> Result<(), BoltError>,
+        tell: impl FnOnce(&Leaves),
     ) -> Result<Committed, BoltError> {
         if self.has_failed {
             return Err(BoltError::Failed);
@@ -317,7 +334,7 @@ impl Shared {
         }
         let mut transaction = Transaction::begin(&mut self.pager, &mut self.free, self.meta);
         gather(&mut transaction)?;
-        let made = match transaction.finish() {
+        let made = match transaction.finish(options.sequential) {
             Ok(made) => made,
             Err((error, allocated)) => {
                 allocated.into_iter().for_each(|extent| self.free.add(extent));
@@ -327,7 +344,8 @@ impl Shared {
         self.has_failed = true;
         self.write(options, &made)?;
         self.has_failed = false;
-        let PendingCommit { meta, pages, freed } = made;
+        let PendingCommit { meta, pages, freed, leaves } = made;
+        tell(&Leaves::new(leaves, meta.page_bytes));
         self.meta = meta;
         self.pager.keep(pages);
         self.free.free_pending(meta.txid, freed);

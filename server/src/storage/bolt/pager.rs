@@ -12,6 +12,7 @@ use super::error::{BoltError, PageFault};
 use super::meta::{META_END, Meta, MetaFault};
 use super::page::{BRANCH, FREELIST, HEADER, Header, LEAF, META, Page, u64_at};
 use crate::storage::disk::{Disk, File, Mapped};
+use crate::stored::Reader;
 
 /// Valid page sizes are powers of two within these bounds.
 const PAGE_BYTES_MIN: u32 = 512;
@@ -77,6 +78,10 @@ impl Pager {
 
     pub(super) fn renamed(&mut self, path: &str) {
         path.clone_into(&mut self.path);
+    }
+
+    pub(super) fn reader(&self) -> Option<Box<dyn Reader>> {
+        self.file.reader()
     }
 
     pub(super) fn page_bytes(&self) -> usize {

@@ -114,14 +114,14 @@ impl ReadTx {
             Start::Inline(_) => None,
         };
         if let Some(pages) = opened {
-            return Ok(Leaves { pages });
+            return Ok(Leaves::new(pages, self.meta.page_bytes));
         }
         let mut rows = Rows::begin(self, start, b"");
         let mut pages = Vec::new();
         while let Some(page) = rows.leaf()? {
             pages.push(page);
         }
-        Ok(Leaves { pages })
+        Ok(Leaves::new(pages, self.meta.page_bytes))
     }
 
     /// Reads the snapshot body at an offset below `size_bytes`. The body is this state's meta page,
@@ -328,15 +328,48 @@ impl Iterator for Rows<'_> {
 #[derive(Clone, Debug, Default)]
 pub struct Leaves {
     pages: Vec<Page>,
+    page_bytes: u32,
+}
+
+/// A row of a leaf page.
+pub struct LeafRow<'a> {
+    /// Its key.
+    pub key: &'a [u8],
+    /// Its value.
+    pub value: &'a [u8],
+    /// Where the value is in the file. `None` in an inline bucket, which moves with its parent.
+    pub offset: Option<u64>,
+    page: &'a Page,
+}
+
+impl LeafRow<'_> {
+    /// The value, sharing the page's memory.
+    pub fn shared(&self) -> Bytes {
+        self.page.bytes().slice_ref(self.value)
+    }
 }
 
 impl Leaves {
-    /// The rows by key; buckets within the bucket are left out.
-    pub fn rows(&self) -> impl Iterator<Item = (&[u8], Bytes)> {
-        self.positions().map(|(page, index)| (page.key(index), page.value(index)))
+    pub(super) fn new(pages: Vec<Page>, page_bytes: u32) -> Leaves {
+        Leaves { pages, page_bytes }
     }
 
-    /// Like `rows`, but with owned keys that share the pages' memory.
+    /// Whether there is no page.
+    pub fn is_empty(&self) -> bool {
+        self.pages.is_empty()
+    }
+
+    /// The rows, page by page; buckets within the bucket are left out.
+    pub fn placed_rows(&self) -> impl Iterator<Item = LeafRow<'_>> {
+        self.positions().map(|(page, index)| {
+            let range = page.value_range(index);
+            let start = (page.id() != 0).then(|| page.id() * u64::from(self.page_bytes));
+            let offset = start.map(|start| start + range.start as u64);
+            LeafRow { key: page.key(index), value: &page.bytes()[range], offset, page }
+        })
+    }
+
+    /// The keys and values, which share the pages' memory.
     pub fn shared_rows(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
         self.positions().map(|(page, index)| (page.key_bytes(index), page.value(index)))
     }

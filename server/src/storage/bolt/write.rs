@@ -6,7 +6,7 @@ use super::error::{BoltError, PageFault};
 use super::free::{Extent, Freelist};
 use super::meta::{Meta, NO_FREELIST};
 use super::node::{Link, TreeNode};
-use super::page::{BUCKET_HEAD, BucketValue};
+use super::page::{BUCKET_HEAD, BucketValue, Page};
 use super::pager::Pager;
 use super::tree::{Put, Work};
 
@@ -34,6 +34,8 @@ pub(super) struct PendingCommit {
     pub meta: Meta,
     pub pages: Vec<(u64, Bytes)>,
     pub freed: Vec<Extent>,
+    /// The new leaves of the bucket that `finish` was asked for.
+    pub leaves: Vec<Page>,
 }
 
 /// Changes that are not written yet.
@@ -149,21 +151,31 @@ impl<'a> Transaction<'a> {
     }
 
     /// Rebalances and spills all changes to pages.
-    pub(super) fn finish(mut self) -> Result<PendingCommit, (BoltError, Vec<Extent>)> {
-        match self.lay_out() {
+    pub(super) fn finish(
+        mut self,
+        bucket: &str,
+    ) -> Result<PendingCommit, (BoltError, Vec<Extent>)> {
+        let mut leaves = Vec::new();
+        match self.lay_out(bucket, &mut leaves) {
             Ok(meta) => {
                 let Work { mut pages, freed, .. } = self.work;
                 pages.sort_by_key(|(id, _)| *id);
-                Ok(PendingCommit { meta, pages, freed })
+                Ok(PendingCommit { meta, pages, freed, leaves })
             }
             Err(error) => Err((error, self.work.allocated)),
         }
     }
 
-    fn lay_out(&mut self) -> Result<Meta, BoltError> {
+    fn lay_out(&mut self, bucket: &str, leaves: &mut Vec<Page>) -> Result<Meta, BoltError> {
         for mut open in std::mem::take(&mut self.open).into_iter().filter(|open| open.is_changed) {
             self.work.rebalance(&mut open.tree)?;
+            let before = self.work.pages.len();
             let value = self.bucket_value(open.tree, open.sequence, open.fill_percent)?;
+            if open.name == bucket {
+                let pages = self.work.pages[before..].iter().map(|(_, bytes)| bytes.clone());
+                let inline = (value.len() > BUCKET_HEAD).then(|| value.slice(BUCKET_HEAD..));
+                leaves.extend(pages.chain(inline).map(Page::encoded).filter(Page::is_leaf));
+            }
             let put = Put { key: open.name, value, is_bucket: true };
             let done = self.work.put(&mut self.root, put)?;
             done.map_err(|_| incompatible(b""))?;

@@ -8,6 +8,7 @@ use super::bucket::META;
 use super::image::DatabaseImage;
 use super::meta::{CONSISTENT_INDEX, STORAGE_VERSION, TERM};
 use crate::config::CompatVersion;
+use crate::storage::bolt::{BoltError, ReadTx};
 
 /// Which rows are hashed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +59,20 @@ impl DatabaseHasher {
     pub fn finish(&self) -> u32 {
         self.hash
     }
+}
+
+/// The hash of all rows of a file that are in `scope`, read page by page.
+///
+/// # Errors
+///
+/// If a page cannot be read, or is damaged.
+pub fn hash_file(tx: &ReadTx, scope: HashScope) -> Result<u32, BoltError> {
+    let mut hasher = DatabaseHasher::new(scope);
+    for name in tx.buckets()? {
+        hasher.bucket(&name);
+        tx.rows(&name)?.try_for_each(|row| row.map(|(key, value)| hasher.row(&key, &value)))?;
+    }
+    Ok(hasher.finish())
 }
 
 impl DatabaseImage {

@@ -10,6 +10,7 @@ use std::sync::OnceLock;
 
 use super::auth;
 use super::bucket;
+use super::places::Places;
 use crate::storage::bolt::Leaves;
 use crate::storage::database::BucketChange;
 
@@ -53,9 +54,23 @@ impl Rows {
         &self,
         mut take: impl FnMut(&[u8], Bytes) -> Result<(), E>,
     ) -> Result<(), E> {
+        self.try_each_placed(|key, value, _| take(key, value))
+    }
+
+    /// Like `try_each`, with the offset of each value in the file that it was read from.
+    ///
+    /// # Errors
+    ///
+    /// The first error that `take` returns.
+    pub fn try_each_placed<E>(
+        &self,
+        mut take: impl FnMut(&[u8], Bytes, Option<u64>) -> Result<(), E>,
+    ) -> Result<(), E> {
         match &self.leaves {
-            Some(leaves) => leaves.rows().try_for_each(|(key, value)| take(key, value)),
-            None => self.map().iter().try_for_each(|(key, value)| take(key, value.clone())),
+            Some(leaves) => {
+                leaves.placed_rows().try_for_each(|row| take(row.key, row.shared(), row.offset))
+            }
+            None => self.map().iter().try_for_each(|(key, value)| take(key, value.clone(), None)),
         }
     }
 }
@@ -78,10 +93,20 @@ impl PartialEq for Rows {
 impl Eq for Rows {}
 
 /// All rows by bucket. Each bucket's module adds typed accessors, which fail on malformed rows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct DatabaseImage {
     buckets: BTreeMap<Bytes, Rows>,
+    /// Those of its database, if a store that is loaded from this image can leave values there.
+    pub(crate) places: Option<Places>,
 }
+
+impl PartialEq for DatabaseImage {
+    fn eq(&self, other: &DatabaseImage) -> bool {
+        self.buckets == other.buckets
+    }
+}
+
+impl Eq for DatabaseImage {}
 
 impl DatabaseImage {
     /// An image without buckets.

@@ -1,19 +1,17 @@
 //! Bucket `key`: every version of every key by its revision.
 
 use super::bucket::KEY;
-use crate::mvcc::{Change, Revision};
+use crate::mvcc::Change;
 use crate::storage::database::BucketChange;
 
 /// A put or a delete has been recorded.
 pub fn change_recorded(change: &Change) -> BucketChange {
-    BucketChange::put(KEY, change.bucket_key(), change.bucket_value())
+    let put = BucketChange::put(KEY, change.bucket_key(), change.bucket_value());
+    BucketChange { stored: change.stored_row().cloned(), ..put }
 }
 
-/// Compaction has removed a put or, if `is_delete`, a tombstone.
-pub fn revision_removed(revision: Revision, is_delete: bool) -> BucketChange {
-    let mut key = revision.bucket_key().to_vec();
-    if is_delete {
-        key.push(b't');
-    }
-    BucketChange::delete(KEY, key)
+/// Compaction has removed a put or a tombstone.
+pub fn change_removed(change: &Change) -> BucketChange {
+    let delete = BucketChange::delete(KEY, change.bucket_key());
+    BucketChange { stored: change.stored_row().cloned(), ..delete }
 }

@@ -1,7 +1,7 @@
 //! etcd's database schema: its buckets, and the encoding and decoding of their rows
 //! (contract-cluster.md, section 6.7).
 //!
-//! Everything here is a pure function of rows. A row is written as a `BucketChange` and read from a
+//! All but `Places` is a pure function of rows. A row is written as a `BucketChange` and read from a
 //! `DatabaseImage`; both match etcd's encodings byte for byte. For the file format, see
 //! `storage::bolt`.
 
@@ -16,6 +16,7 @@ mod lease;
 mod members;
 mod meta;
 mod migration;
+mod places;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -24,15 +25,16 @@ pub use alarm::{alarm_activated, alarm_deactivated};
 pub use auth::{auth_enabled, auth_revision, role_deleted, role_saved, user_deleted, user_saved};
 pub use cluster::{cluster_version, downgrade};
 pub use error::{Problem, SchemaError};
-pub use hash::{DatabaseHasher, HashScope};
+pub use hash::{DatabaseHasher, HashScope, hash_file};
 pub use image::{DatabaseImage, Rows};
-pub use key::{change_recorded, revision_removed};
+pub use key::{change_recorded, change_removed};
 pub use lease::{lease_granted, lease_revoked};
 pub use members::{member_deleted, member_removed, member_saved, removal_deleted};
 pub use meta::{
     conf_state, consistent, finished_compact_revision, scheduled_compact_revision, storage_version,
 };
 pub use migration::{UNWRITTEN_VERSION, migration, refusal};
+pub use places::Places;
 pub use read::initialize;
 
 /// Names of buckets.

@@ -14,9 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use detcd::config::Config;
 use detcd::config::url::{Url, strip_scheme};
 use detcd::driver::disk::{DiskQueue, SentDatabase};
-use detcd::driver::peers::{Attempt, Dialed, PeerAction, Peers, READ_TIMEOUT};
+use detcd::driver::peers::{Attempt, Dialed, PeerAction, Peers};
 use detcd::id::{CallId, ClusterId, MemberId};
 use detcd::member::io::{DialRefusal, Input, Output, PeerCall, PeerCallError, PeerHeader};
 use detcd::message::RaftMessage;
@@ -142,6 +143,10 @@ pub struct PeerConnections {
     pub(super) touched: BTreeSet<u32>,
     /// The timeout for establishing a connection.
     dial_timeout: Duration,
+    /// `--raft-read-timeout`. An idle stream gets three keep-alives within it.
+    read_timeout: Duration,
+    /// `--raft-write-timeout`.
+    pub(super) write_timeout: Duration,
     /// Traffic counters.
     pub(super) counts: PeerCounts,
     /// Measures round-trip times and clock drift.
@@ -150,7 +155,7 @@ pub struct PeerConnections {
 
 impl PeerConnections {
     /// Creates a transport without connections.
-    pub(super) fn new(dial_timeout: Duration) -> PeerConnections {
+    pub(super) fn new(config: &Config) -> PeerConnections {
         PeerConnections {
             peers: Peers::default(),
             connections: BTreeMap::new(),
@@ -159,7 +164,9 @@ impl PeerConnections {
             due: Cell::new(None),
             delayed: Vec::new(),
             touched: BTreeSet::new(),
-            dial_timeout,
+            dial_timeout: config.dial_timeout(),
+            read_timeout: config.raft_read_timeout,
+            write_timeout: config.raft_write_timeout,
             counts: PeerCounts::default(),
             prober: Prober::default(),
         }
@@ -304,7 +311,7 @@ impl PeerConnections {
         let fields = peer::fields(&header);
         let mut request = Vec::new();
         h1::request_head(&mut request, ("GET", &target, host_of(url)), &fields, 0);
-        let limits = (self.dial_timeout, Some(READ_TIMEOUT));
+        let limits = (self.dial_timeout, Some(self.read_timeout));
         self.connect(context, url, Purpose::Dial(attempt), (request, None), limits);
     }
 
@@ -318,7 +325,7 @@ impl PeerConnections {
     ) {
         let Some(header) = (context.peer_header)(None) else { return };
         // Snapshot transfers have no time limit.
-        let answer_timeout = if database.is_some() { NO_TIMEOUT } else { READ_TIMEOUT };
+        let answer_timeout = if database.is_some() { NO_TIMEOUT } else { self.read_timeout };
         let (target, kind, start) = match database {
             Some(_) => ("/raft/snapshot", peer::MIME_STREAM, peer::snapshot_start(message)),
             None => ("/raft", peer::MIME_PROTOBUF, message.encode()),

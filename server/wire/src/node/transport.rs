@@ -3,7 +3,6 @@
 use detcd::config::{CompatVersion, Config};
 use detcd::driver::disk::DiskEvent;
 use detcd::driver::node::{Context, NodeAction, Transport};
-use detcd::driver::peers::READ_TIMEOUT;
 use detcd::member::io::{Input, Note, Output};
 use detcd::storage::database::PinId;
 use detcd::time::{Monotonic, Now};
@@ -37,7 +36,7 @@ impl Wire {
     pub(super) fn new(config: &Config) -> Wire {
         Wire {
             clients: Clients::new(config),
-            peers: PeerConnections::new(config.dial_timeout()),
+            peers: PeerConnections::new(config),
             last_client: ids::CONNECTIONS,
             metrics: Metrics::new(config),
             slow: SlowLog::new(config),
@@ -113,7 +112,7 @@ impl Transport for Wire {
     fn tick(&mut self, node: &mut Context<'_>) {
         let now = node.now.monotonic;
         if self.stall_check_at <= now {
-            self.stall_check_at = now.after(READ_TIMEOUT);
+            self.stall_check_at = now.after(self.peers.write_timeout);
             self.with_peers(node, PeerConnections::close_stalled);
         }
         if self.clients.next_deadline() <= now {

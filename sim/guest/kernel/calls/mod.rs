@@ -99,7 +99,7 @@ impl Kernel {
             WRITEV => self.write(a, Buffers::Many(b, c), None, 0),
             PREAD64 => self.read(a, Buffers::One(b, c), Some(d), 0),
             PWRITE64 => self.write(a, Buffers::One(b, c), Some(d), 0),
-            PREADV => self.read(a, Buffers::Many(b, c), Some(d), 0),
+            PREADV | PREADV2 => self.read(a, Buffers::Many(b, c), Some(d), 0),
             PWRITEV => self.write(a, Buffers::Many(b, c), Some(d), 0),
             RECVFROM => {
                 // A stream names no sender.

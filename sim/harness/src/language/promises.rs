@@ -45,6 +45,7 @@ const PROMISES: &[(&str, Check)] = &[
          listen-client-urls listen-peer-urls",
         Scenarios("bootstrap"),
     ),
+    ("unsafe-no-fsync", Scenarios("disk")),
     ("force-new-cluster", Scenarios("disaster")),
     ("downgrade-check-time feature-gates", Scenarios("operations")),
     (
@@ -61,7 +62,7 @@ const PROMISES: &[(&str, Check)] = &[
     (
         "backend-batch-interval backend-batch-limit backend-bbolt-freelist-type bcrypt-cost \
          bootstrap-defrag-threshold-megabytes initial-election-tick-advance raft-read-timeout \
-         raft-write-timeout unsafe-no-fsync",
+         raft-write-timeout",
         Tuning,
     ),
 ];

@@ -88,6 +88,13 @@ pub const OPTIONS: &[Parameter] = &[
         meaning: "members map a database of pages when they open it, as a detcd process does",
     },
     Parameter {
+        name: "stored-values",
+        kind: ValueType::Words(&["cached", "mixed", "uncached"]),
+        default: "",
+        meaning: "members with a database of pages read all values from its file, not only those over \
+                  512 bytes, and find all, three quarters or none of them in the page cache",
+    },
+    Parameter {
         name: "follower-reads",
         kind: ValueType::Words(&["heartbeat", "direct"]),
         default: "heartbeat",
@@ -227,9 +234,10 @@ impl Options {
                     }
                     draw_one(name, words, seed);
                 }
-                ("database" | "follower-reads" | "read-rounds", Value::Words(words)) => {
-                    draw_one(name, words, seed)
-                }
+                (
+                    "database" | "stored-values" | "follower-reads" | "read-rounds",
+                    Value::Words(words),
+                ) => draw_one(name, words, seed),
                 _ => {}
             }
         }
@@ -249,6 +257,16 @@ impl Options {
     /// Whether members map their databases.
     pub fn mmap(&self) -> bool {
         self.settings.get("mmap").is_some()
+    }
+
+    /// If members read all values from their files: how many of four reads the page cache serves.
+    pub fn stored_value_hits(&self) -> Option<u64> {
+        self.settings.get("stored-values")?;
+        Some(match self.settings.words("stored-values").first().map(String::as_str) {
+            Some("uncached") => 0,
+            Some("mixed") => 3,
+            _ => 4,
+        })
     }
 
     /// Message latency without faults.

@@ -292,6 +292,10 @@ fn options(streams: &Streams, timing: &Timing, scale: &Scale) -> Settings {
     if streams.stream("swarm/mmap").below(2) == 0 {
         options.0.push(("mmap".to_owned(), Value::Switch));
     }
+    let stored = [None, Some("cached"), Some("mixed"), Some("uncached")];
+    if let Some(word) = *streams.stream("swarm/stored-values").pick(&stored) {
+        options.0.push(("stored-values".to_owned(), Value::Words(vec![word.to_owned()])));
+    }
     if scale.has_patient_clients {
         let timeout = bounds::patient_timeout(Duration::from_millis(timing.election_ms));
         options.0.push(("patient-timeout".to_owned(), Value::Duration(timeout)));

@@ -161,6 +161,13 @@ impl Disk {
         Time(lock(&self.state).queue.last_end(lane))
     }
 
+    /// Runs `work`, and returns how long its calls of `File::read_beside` wait for the device.
+    pub fn meter<T>(&self, work: impl FnOnce() -> T) -> (T, Duration) {
+        lock(&self.state).metered_ns = Some(0);
+        let result = work();
+        (result, Duration::from_nanos(lock(&self.state).metered_ns.take().unwrap_or(0)))
+    }
+
     /// The number of operations so far.
     pub fn operations(&self) -> u64 {
         lock(&self.state).operations()
@@ -541,6 +548,32 @@ impl File {
     /// `WouldBlock` if another handle holds it.
     pub fn try_lock(&mut self) -> io::Result<()> {
         self.run(|state| state.try_lock(self.node, self.handle))
+    }
+
+    /// Another handle to the file, without its lock. Not a disk operation.
+    ///
+    /// # Errors
+    ///
+    /// Only if the process that opened the file has ended.
+    pub fn duplicate(&self) -> io::Result<File> {
+        let handle = self.run(|state| Ok(state.add_handle(self.node)))?;
+        Ok(File { state: Arc::clone(&self.state), epoch: self.epoch, node: self.node, handle })
+    }
+
+    /// Like `read_at`, for a thread that is none of the disk's lanes. It takes time and can fail only
+    /// within `Disk::meter`.
+    ///
+    /// # Errors
+    ///
+    /// If a fault is injected.
+    pub fn read_beside(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.run(|state| state.read_beside(self.node, offset, buffer))
+    }
+
+    /// A number that changes with the offset and with each operation of the disk, to decide what
+    /// the page cache holds without a draw from any stream.
+    pub fn eviction_draw(&self, offset: u64) -> u64 {
+        digest(&(lock(&self.state).trace() ^ offset).to_le_bytes())
     }
 
     /// Whether the file shares pages with a base, so that reading all of it would copy them.

@@ -62,6 +62,8 @@ pub(super) struct State {
     pub(super) seen: Option<(u64, u64)>,
     pub(super) names: Names,
     pub(super) has_journal: bool,
+    /// How long reads beside the lanes have taken, while they are metered.
+    pub(super) metered_ns: Option<u64>,
     /// The content with which new files share their pages.
     pub(super) base: Bytes,
     /// The files that have a name or a handle, or may regain a name.
@@ -145,6 +147,7 @@ impl State {
             seen: None,
             names: Names::new(),
             has_journal: false,
+            metered_ns: None,
             base: Bytes::new(),
             files: BTreeMap::new(),
             last_node: ROOT,
@@ -259,7 +262,7 @@ impl State {
         Ok((node, self.add_handle(node)))
     }
 
-    fn add_handle(&mut self, node: InodeNumber) -> u64 {
+    pub(super) fn add_handle(&mut self, node: InodeNumber) -> u64 {
         self.file_mut(node).handles += 1;
         self.handles += 1;
         self.handles
@@ -390,6 +393,22 @@ impl State {
     ) -> io::Result<usize> {
         let size = self.file(node).read(offset, buffer);
         self.operation(Kind::Read, &[9, node as u64, offset], &buffer[..size]);
+        self.end_read(size)
+    }
+
+    pub(super) fn read_beside(
+        &mut self,
+        node: InodeNumber,
+        offset: u64,
+        buffer: &mut [u8],
+    ) -> io::Result<usize> {
+        let size = self.file(node).read(offset, buffer);
+        let Some(metered_ns) = &mut self.metered_ns else { return Ok(size) };
+        *metered_ns += self.queue.read_ns(size);
+        self.end_read(size)
+    }
+
+    fn end_read(&mut self, size: usize) -> io::Result<usize> {
         if std::mem::take(&mut self.faults.next_read) {
             self.fault_counts.failed += 1;
             return Err(injected());

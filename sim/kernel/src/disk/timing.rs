@@ -187,6 +187,13 @@ impl Queue {
         }
     }
 
+    /// The longest that a read takes if it has the device to itself, without the tail.
+    pub(super) fn read_ns(&self, bytes: usize) -> u64 {
+        let OperationTime { max_ns, ns_per_kib, .. } = self.times.read;
+        let limited = self.bandwidth_fault.map_or(0, |it| bytes as u64 * 1_000_000_000 / it.max(1));
+        max_ns + limited.max(ns_per_kib * bytes.div_ceil(1024) as u64)
+    }
+
     /// Queues an operation after the one that the other lane has in flight when it is issued.
     pub(super) fn add(&mut self, kind: Kind, bytes: usize) -> Slot {
         let time = match kind {

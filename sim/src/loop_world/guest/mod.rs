@@ -58,6 +58,8 @@ pub struct Detcd {
     sockets: Sockets,
     typed: TypedClients,
     workers: Workers,
+    /// The results of work that reads a hung disk, with how long it takes after that.
+    hung_work: Vec<(Duration, Task)>,
     pub probe: Probe,
     /// The member has been ready to serve clients.
     pub is_ready: bool,
@@ -92,6 +94,7 @@ impl Detcd {
             is_ready: false,
             is_stopping: false,
             actions: Vec::new(),
+            hung_work: Vec::new(),
         }
     }
 
@@ -159,7 +162,12 @@ impl Detcd {
                 self.typed.shut_down(&mut world.kernel);
             }
             Event::DiskDone(lane) => self.workers.finish(world, lane, &mut self.node, now),
-            Event::DiskRecovered => self.workers.resume(world, &mut self.node),
+            Event::DiskRecovered => {
+                self.workers.resume(world, &mut self.node);
+                for (takes, task) in self.hung_work.drain(..) {
+                    world.kernel.schedule(host_of(self.index), takes, task);
+                }
+            }
             Event::Message(_, Frame::Server(_)) | Event::Crashed | Event::Task(Task::App) => {
                 unreachable!("{event:?} is not for a member")
             }
@@ -211,8 +219,13 @@ impl Detcd {
             NodeAction::CloseLog => self.workers.run(world, Job::CloseLog, &mut self.node),
             NodeAction::Work(work) => {
                 let takes = world.work.duration(world.options.work.0, world.options.work.1);
-                let done = Input::WorkDone(Box::new(work.run()));
-                world.kernel.schedule(host, takes, Task::Deliver(Box::new(done)));
+                let disk = world.kernel.disk(host);
+                let (done, waits) = disk.meter(|| Input::WorkDone(Box::new(work.run())));
+                let task = Task::Deliver(Box::new(done));
+                match !waits.is_zero() && disk.is_hung() {
+                    true => self.hung_work.push((takes + waits, task)),
+                    false => world.kernel.schedule(host, takes + waits, task),
+                }
             }
             NodeAction::Resolve(name) => {
                 let answer = Input::Resolved(Box::new(world.kernel.names().resolve(&name)));

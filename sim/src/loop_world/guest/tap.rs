@@ -2,9 +2,9 @@
 //! traffic to the observer, applies the faults that depend on a raft message's class, and lets
 //! typed messages bypass the encoders.
 
+use detcd::config::Config;
 use detcd::driver::disk::DiskEvent;
 use detcd::driver::node::{Context, Transport};
-use detcd::driver::peers::READ_TIMEOUT;
 use detcd::id::MemberId;
 use detcd::member::io::{Input, Note, Output};
 use detcd::message::RaftMessage;
@@ -105,7 +105,7 @@ impl Transport for Tap<'_> {
             }
             if self.world.drops_class(index, *to, kind) {
                 let status = Input::SnapshotStatus { peer: *to, delivered: false };
-                let (timeout, task) = (READ_TIMEOUT, Box::new(status));
+                let (timeout, task) = (Config::default().raft_read_timeout, Box::new(status));
                 return self.world.kernel.schedule(host_of(index), timeout, Task::Deliver(task));
             }
         }

@@ -23,7 +23,6 @@ pub fn output(trace: &mut Trace, time: Time, member: MemberIndex, output: &Outpu
 fn input_line(input: &Input) -> String {
     match input {
         Input::WorkDone(done) => format!("WorkDone({:?}, {:?})", done.id, done.result),
-        Input::Reloaded(store) => format!("Reloaded({})", store.revision()),
         other => format!("{other:?}"),
     }
 }
@@ -68,7 +67,6 @@ fn hash_input(input: &Input, h: &mut TraceHasher) {
         Input::SnapshotRead { pin, chunk } => (pin, chunk).hash(h),
         Input::SnapshotArrived { from, message, .. } => (from, message).hash(h),
         Input::WorkDone(done) => (done.id, &done.result).hash(h),
-        Input::Reloaded(store) => store.digest().hash(h),
         Input::Deadline | Input::Shutdown => {}
     }
 }

@@ -110,6 +110,10 @@ impl Tape {
 }
 
 impl History for Tape {
+    fn has_stored_values(&self) -> bool {
+        false
+    }
+
     fn revision(&self) -> i64 {
         self.revision
     }
@@ -173,6 +177,10 @@ impl Written for Stored {
 }
 
 impl History for Stored {
+    fn has_stored_values(&self) -> bool {
+        false
+    }
+
     fn revision(&self) -> i64 {
         self.store.revision()
     }

@@ -171,7 +171,7 @@ impl Metrics {
         match done {
             DatabaseDone::Committed(_) => self.commit.add(took),
             DatabaseDone::Installed => self.background.installed(),
-            DatabaseDone::Answered(id, answer) | DatabaseDone::Reloaded(id, answer, _) => {
+            DatabaseDone::Answered(id, answer) => {
                 self.defrags.retain(|other| other != id);
                 match answer {
                     DatabaseAnswer::Defragmented(_) => self.defrag.add(took),

@@ -1,6 +1,6 @@
 //! Timers of the peer transport: dials, keep-alives and timeouts.
 
-use detcd::driver::peers::{Attempt, KEEP_ALIVE, READ_TIMEOUT};
+use detcd::driver::peers::Attempt;
 use detcd::report::{Level, LogLine};
 use detcd::time::Monotonic;
 
@@ -18,9 +18,9 @@ impl PeerConnections {
     fn earliest_timer(&self) -> Monotonic {
         let of = |connection: &Connection| match &connection.role {
             Role::Server { .. } | Role::Closing => Monotonic::NEVER,
-            Role::Writer { last_write, .. } => last_write.after(KEEP_ALIVE),
+            Role::Writer { last_write, .. } => last_write.after(self.read_timeout / 3),
             Role::Client { deadline, .. } | Role::Idle { deadline, .. } => *deadline,
-            Role::Reader { last_read, .. } => last_read.after(READ_TIMEOUT),
+            Role::Reader { last_read, .. } => last_read.after(self.read_timeout),
         };
         let dials = self.delayed.iter().map(|(at, ..)| *at);
         let has_peers = self.peers.addresses().next().is_some();
@@ -50,7 +50,7 @@ impl PeerConnections {
         for (number, connection) in &mut self.connections {
             match &mut connection.role {
                 Role::Writer { writer, unsent, last_write, .. }
-                    if last_write.after(KEEP_ALIVE) <= now =>
+                    if last_write.after(self.read_timeout / 3) <= now =>
                 {
                     *last_write = now;
                     if unsent.has_capacity(connection.output.len()) {
@@ -63,7 +63,9 @@ impl PeerConnections {
                 Role::Client { deadline, .. } | Role::Idle { deadline, .. } if *deadline <= now => {
                     silent.push(*number)
                 }
-                Role::Reader { last_read, from, .. } if last_read.after(READ_TIMEOUT) <= now => {
+                Role::Reader { last_read, from, .. }
+                    if last_read.after(self.read_timeout) <= now =>
+                {
                     let text = "lost TCP streaming connection with remote peer";
                     let line = LogLine::new(Level::Warn, text);
                     let line = line.with("remote-peer-id", from.to_string());

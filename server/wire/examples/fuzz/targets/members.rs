@@ -13,7 +13,7 @@ use detcd::proto::raftpb::{self, MessageType};
 use detcd_wire::h1::{self, Malformed, Message, Reader, Start};
 use detcd_wire::peer::{self, StreamReader, StreamWriter};
 
-use crate::{chunk_sizes, finished};
+use super::{chunk_sizes, finished};
 
 const BODY_MAX: usize = 1 << 20;
 

@@ -18,7 +18,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use prost::Message;
 
-use crate::{chunk_sizes, finished, frames};
+use super::{chunk_sizes, finished, frames};
 
 const LIMITS: Limits = Limits { streams: 3, header_bytes: 1000 };
 

@@ -1,0 +1,24 @@
+//! The target of `server/wire/examples/fuzz` that `FUZZ_TARGET` names. Its valid messages are first
+//! added to the folder `FUZZ_CORPUS`.
+#![no_main]
+
+#[path = "../../wire/examples/fuzz/targets/mod.rs"]
+mod targets;
+
+use std::sync::LazyLock;
+use std::{env, fs};
+
+static TARGET: LazyLock<&targets::Target> = LazyLock::new(|| {
+    let name = env::var("FUZZ_TARGET").expect("FUZZ_TARGET is set");
+    targets::find(&name).expect("FUZZ_TARGET names a target")
+});
+
+libfuzzer_sys::fuzz_target!(
+    init: {
+        let corpus = env::var("FUZZ_CORPUS").expect("FUZZ_CORPUS is set");
+        for (number, seed) in (TARGET.seeds)().into_iter().enumerate() {
+            fs::write(format!("{corpus}/valid-{number}"), seed).expect("the corpus is writable");
+        }
+    },
+    |bytes: &[u8]| (TARGET.check)(bytes)
+);

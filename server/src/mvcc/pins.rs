@@ -1,0 +1,103 @@
+//! Pins the stored values that a request will read, so that it can run within a step. Each method
+//! gives `None` if one of them is not in the page cache, or if they are too many: a worker must
+//! then run the request.
+
+use super::change::Change;
+use super::cost::units_of;
+use super::keys::KeyRange;
+use super::store::Store;
+use super::txn;
+use crate::proto::etcdserverpb as pb;
+use crate::proto::etcdserverpb::compare::CompareTarget;
+use crate::proto::etcdserverpb::range_request::SortTarget;
+use crate::proto::etcdserverpb::request_op::Request;
+use crate::stored::Pins;
+
+/// The pins of one request. Its methods return whether all values could be pinned.
+struct Pinner<'a> {
+    store: &'a Store,
+    pins: Pins,
+    /// Whether a response is made. Otherwise only the values that decide the effect are read.
+    is_answered: bool,
+}
+
+impl Store {
+    /// Whether any value may have to be read from the database's file.
+    pub fn has_stored_values(&self) -> bool {
+        self.value_bytes_max > self.resident_bytes_max
+    }
+
+    /// For a range.
+    pub fn pin_range(&self, request: &pb::RangeRequest) -> Option<Pins> {
+        self.pin(true, |pinner| pinner.range(request))
+    }
+
+    /// For a put.
+    pub fn pin_put(&self, request: &pb::PutRequest, is_answered: bool) -> Option<Pins> {
+        self.pin(is_answered, |pinner| pinner.put(request))
+    }
+
+    /// For a deletion.
+    pub fn pin_delete(&self, request: &pb::DeleteRangeRequest, is_answered: bool) -> Option<Pins> {
+        self.pin(is_answered, |pinner| pinner.delete(request))
+    }
+
+    /// For a transaction.
+    pub fn pin_txn(&self, request: &pb::TxnRequest, is_answered: bool) -> Option<Pins> {
+        self.pin(is_answered, |pinner| pinner.txn(request))
+    }
+
+    #[inline]
+    fn pin(&self, is_answered: bool, add: impl FnOnce(&mut Pinner<'_>) -> bool) -> Option<Pins> {
+        let mut pinner = Pinner { store: self, pins: Pins::default(), is_answered };
+        let is_pinned = !self.has_stored_values() || add(&mut pinner);
+        self.spend(units_of(pinner.pins.read_bytes()));
+        is_pinned.then_some(pinner.pins)
+    }
+}
+
+impl Pinner<'_> {
+    fn range(&mut self, request: &pb::RangeRequest) -> bool {
+        let is_read = !request.keys_only || request.sort_target() == SortTarget::Value;
+        let revision = self.store.state.readable(request.revision).ok();
+        let revision = revision.filter(|_| self.is_answered && is_read && !request.count_only);
+        revision.is_none_or(|revision| self.values(&request.key, &request.range_end, revision))
+    }
+
+    fn put(&mut self, request: &pb::PutRequest) -> bool {
+        let is_read = request.ignore_value || request.prev_kv && self.is_answered;
+        !is_read || self.values(&request.key, b"", self.store.revision())
+    }
+
+    fn delete(&mut self, request: &pb::DeleteRangeRequest) -> bool {
+        let is_read = request.prev_kv && self.is_answered;
+        !is_read || self.values(&request.key, &request.range_end, self.store.revision())
+    }
+
+    /// An operation finds the values from before the transaction, or new ones, which are in memory.
+    fn txn(&mut self, request: &pb::TxnRequest) -> bool {
+        let store = self.store;
+        let mut compared = request.compare.iter().filter(|it| it.target() == CompareTarget::Value);
+        if !compared.all(|compare| self.values(&compare.key, &compare.range_end, store.revision()))
+        {
+            return false;
+        }
+        let succeeds = txn::succeeds(&store.state, request, &mut 0).expect("its values are pinned");
+        txn::branch(request, succeeds).iter().all(|op| match &op.request {
+            Some(Request::RequestRange(range)) => self.range(range),
+            Some(Request::RequestPut(put)) => self.put(put),
+            Some(Request::RequestDeleteRange(delete)) => self.delete(delete),
+            Some(Request::RequestTxn(nested)) => self.txn(nested),
+            None => true,
+        })
+    }
+
+    fn values(&mut self, key: &[u8], range_end: &[u8], revision: i64) -> bool {
+        let state = &self.store.state;
+        let pin = |change: &Change| change.try_pin(&mut self.pins);
+        match KeyRange::new(key, range_end) {
+            KeyRange::One(key) => state.live_at(key, revision).is_none_or(pin),
+            range => state.live_range(range, revision, &mut 0).all(pin),
+        }
+    }
+}

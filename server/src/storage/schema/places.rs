@@ -1,0 +1,108 @@
+//! Tells the stored rows of the `key` bucket where in the database's file they are.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use crate::mvcc::Revision;
+use crate::storage::bolt::{LeafRow, Leaves};
+use crate::storage::database::BucketChange;
+use crate::stored::{Reader, RowFile, StoredRow};
+
+/// The stored rows of one open database. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Places {
+    file: RowFile,
+    tracked: Arc<Mutex<Tracked>>,
+}
+
+#[derive(Debug, Default)]
+struct Tracked {
+    rows: BTreeMap<Revision, Arc<StoredRow>>,
+    /// Whether a leaf was rewritten since the file was opened.
+    has_moved: bool,
+}
+
+/// The revision of a put's row.
+fn put_at(key: &[u8]) -> Option<Revision> {
+    Revision::from_bucket_key(key).filter(|(_, is_delete)| !is_delete).map(|(revision, _)| revision)
+}
+
+impl Places {
+    /// No rows yet, in this file.
+    pub fn new(file: Box<dyn Reader>) -> Places {
+        Places { file: Arc::new(file), tracked: Arc::default() }
+    }
+
+    /// The stored row for one that is loaded from the leaves that the file was opened with.
+    pub fn load(&self, revision: Revision, row: Bytes, offset: u64) -> Arc<StoredRow> {
+        let mut tracked = self.lock();
+        assert!(!tracked.has_moved, "a store is loaded before its database is written");
+        let stored = tracked.rows.entry(revision).or_insert_with(|| StoredRow::new(row));
+        stored.move_to(&self.file, offset);
+        Arc::clone(stored)
+    }
+
+    /// Whether the leaves that the file was opened with are still current.
+    pub fn is_unchanged(&self) -> bool {
+        !self.lock().has_moved
+    }
+
+    /// Whether there is no stored row.
+    pub fn is_empty(&self) -> bool {
+        self.lock().rows.is_empty()
+    }
+
+    /// Takes the stored rows out of changes that will be committed. Returns those that they remove.
+    pub fn replace(&self, changes: &mut [BucketChange]) -> Vec<Arc<StoredRow>> {
+        let rows = &mut self.lock().rows;
+        let replaced = changes.iter_mut().filter_map(|change| {
+            let (row, revision) = (change.stored.take()?, put_at(&change.key)?);
+            match change.value {
+                Some(_) => rows.insert(revision, row),
+                None => rows.remove(&revision),
+            }
+        });
+        replaced.collect()
+    }
+
+    /// Moves the stored rows of these leaves, which have been committed.
+    pub fn written(&self, leaves: &Leaves) {
+        let mut tracked = self.lock();
+        tracked.has_moved |= !leaves.is_empty();
+        if tracked.rows.is_empty() {
+            return;
+        }
+        for row in leaves.placed_rows() {
+            if let Some(stored) = put_at(row.key).and_then(|it| tracked.rows.get(&it)) {
+                self.place(stored, &row);
+            }
+        }
+    }
+
+    /// Takes over the rows of a database of which this one, with these leaves, is a copy.
+    pub fn inherit(&self, original: &Places, leaves: &Leaves) {
+        let mut rows = std::mem::take(&mut original.lock().rows).into_iter().peekable();
+        let mut tracked = self.lock();
+        for row in leaves.placed_rows() {
+            let Some(revision) = put_at(row.key) else { continue };
+            while rows.next_if(|(other, _)| *other < revision).is_some() {}
+            if let Some((_, stored)) = rows.next_if(|(other, _)| *other == revision) {
+                self.place(&stored, &row);
+                tracked.rows.insert(revision, stored);
+            }
+        }
+    }
+
+    fn place(&self, stored: &StoredRow, row: &LeafRow<'_>) {
+        match row.offset {
+            Some(offset) => stored.move_to(&self.file, offset),
+            None => stored.keep_in_memory(row.value),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Tracked> {
+        self.tracked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,305 @@
+//! Rows of the `key` bucket that are read from the database's file instead of being kept in memory.
+//!
+//! A `StoredRow` is shared by the store, which reads it, and the database's worker, which says where
+//! it is: in memory until its commit, then at an offset that changes whenever its leaf page is
+//! rewritten. A read holds the row's lock, so a page is not reused under a reader.
+//!
+//! A step of the member must not wait for the disk. It first **pins** the rows that it will read,
+//! which succeeds only if the page cache has them, and otherwise leaves the reading to a worker.
+
+use std::hash::{Hash, Hasher};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fmt, io};
+
+use bytes::Bytes;
+
+/// A second handle to an open file, for reads on any thread. It holds no lock on the file.
+pub trait Reader: fmt::Debug + Send + Sync {
+    /// Fills `buffer` from `offset` on, however long that takes.
+    ///
+    /// # Errors
+    ///
+    /// If the disk fails, or the file ends first.
+    fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+
+    /// Fills `buffer` if that needs no disk I/O, like `preadv2` with `RWF_NOWAIT`. Returns whether
+    /// it did.
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool;
+}
+
+/// The file that rows are in.
+pub type RowFile = Arc<Box<dyn Reader>>;
+
+/// A row that the database has committed cannot be read back.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    /// The disk failed.
+    #[error("read at offset {0}: {1}")]
+    Io(u64, io::Error),
+    /// The file was changed by something else than this process.
+    #[error("the row at offset {0} differs from what was written there")]
+    Changed(u64),
+}
+
+/// An encoded key-value pair, wherever it is.
+#[derive(Debug)]
+pub struct StoredRow {
+    len: u32,
+    checksum: u32,
+    place: Mutex<Place>,
+}
+
+/// Invariant: a row is in memory exactly if it is pinned or in no file.
+#[derive(Debug)]
+struct Place {
+    memory: Option<Box<Bytes>>,
+    file: Option<(RowFile, u64)>,
+    pins: u32,
+}
+
+impl Place {
+    fn release(&mut self) {
+        if self.pins == 0 && self.file.is_some() {
+            self.memory = None;
+        }
+    }
+}
+
+impl StoredRow {
+    /// A row that is in memory.
+    pub fn new(row: Bytes) -> Arc<StoredRow> {
+        let len = u32::try_from(row.len()).expect("a row is shorter than 2 GiB");
+        let checksum = crc32c::crc32c(&row);
+        let place = Place { memory: Some(Box::new(row)), file: None, pins: 0 };
+        Arc::new(StoredRow { len, checksum, place: Mutex::new(place) })
+    }
+
+    /// Its length in bytes.
+    pub fn size_bytes(&self) -> usize {
+        self.len as usize
+    }
+
+    /// Continues a CRC-32C with the row's bytes, without reading them.
+    pub fn append_to_checksum(&self, before: u32) -> u32 {
+        shifted(before, self.len) ^ self.checksum
+    }
+
+    /// Notes that the row is at this offset now. Its last place may be reused once this returns.
+    pub fn move_to(&self, file: &RowFile, offset: u64) {
+        let mut place = self.lock();
+        place.file = Some((Arc::clone(file), offset));
+        place.release();
+    }
+
+    /// Like `move_to`, for a row that has no lasting place in the file.
+    pub fn keep_in_memory(&self, row: &[u8]) {
+        let mut place = self.lock();
+        place.memory.get_or_insert_with(|| Box::new(Bytes::copy_from_slice(row)));
+        place.file = None;
+    }
+
+    /// The row's bytes, and whether they had to be read from the file.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read, or no longer has these bytes.
+    pub fn read(&self) -> Result<(Bytes, bool), ReadError> {
+        let place = self.lock();
+        match &place.memory {
+            Some(row) => Ok((Bytes::clone(row), false)),
+            None => Ok((self.read_file(&place)?, true)),
+        }
+    }
+
+    fn read_file(&self, place: &Place) -> Result<Bytes, ReadError> {
+        let (file, offset) = place.file.as_ref().expect("a row is in memory or in a file");
+        let mut row = vec![0; self.size_bytes()];
+        file.read_exact_at(*offset, &mut row).map_err(|error| ReadError::Io(*offset, error))?;
+        self.verified(row).ok_or(ReadError::Changed(*offset))
+    }
+
+    fn verified(&self, row: Vec<u8>) -> Option<Bytes> {
+        (crc32c::crc32c(&row) == self.checksum).then(|| row.into())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Place> {
+        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Rows are compared and hashed by content, as far as their checksums tell.
+impl PartialEq for StoredRow {
+    fn eq(&self, other: &StoredRow) -> bool {
+        (self.len, self.checksum) == (other.len, other.checksum)
+    }
+}
+
+impl Eq for StoredRow {}
+
+impl Hash for StoredRow {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        (self.len, self.checksum).hash(hasher);
+    }
+}
+
+/// Rows that stay in memory for as long as this lives.
+#[derive(Debug, Default, Hash)]
+pub struct Pins {
+    rows: Vec<Arc<StoredRow>>,
+    read_bytes: usize,
+}
+
+impl Pins {
+    /// Pins rows, however long that takes.
+    ///
+    /// # Errors
+    ///
+    /// As `StoredRow::read`.
+    pub fn load(rows: &[Arc<StoredRow>]) -> Result<Pins, ReadError> {
+        let mut pins = Pins::default();
+        for row in rows {
+            let mut place = row.lock();
+            if place.memory.is_none() {
+                place.memory = Some(Box::new(row.read_file(&place)?));
+            }
+            place.pins += 1;
+            pins.rows.push(Arc::clone(row));
+        }
+        Ok(pins)
+    }
+
+    /// Pins a row unless that would wait, or take `read_bytes` beyond `bytes_max`. Returns whether
+    /// it did. An error counts as a wait: the worker that tries again will report it.
+    #[must_use]
+    pub fn try_add(&mut self, row: &Arc<StoredRow>, bytes_max: usize) -> bool {
+        // Whoever has the lock may be waiting for the disk.
+        let Ok(mut place) = row.place.try_lock() else { return false };
+        if let Place { memory: None, file: Some((file, offset)), .. } = &*place {
+            if self.read_bytes + row.size_bytes() > bytes_max {
+                return false;
+            }
+            self.read_bytes += row.size_bytes();
+            let mut bytes = vec![0; row.size_bytes()];
+            let is_cached = file.read_cached(*offset, &mut bytes);
+            let Some(bytes) = is_cached.then(|| row.verified(bytes)).flatten() else {
+                return false;
+            };
+            place.memory = Some(Box::new(bytes));
+        }
+        place.pins += 1;
+        self.rows.push(Arc::clone(row));
+        true
+    }
+
+    /// How much `try_add` has read from the page cache.
+    pub fn read_bytes(&self) -> usize {
+        self.read_bytes
+    }
+}
+
+impl Drop for Pins {
+    fn drop(&mut self) {
+        for row in &self.rows {
+            let mut place = row.lock();
+            place.pins -= 1;
+            place.release();
+        }
+    }
+}
+
+/// A CRC-32C times x^(8 * bytes): its share in the checksum of that many more bytes. The `crc32c`
+/// crate squares matrices for this, which takes longer than to read the bytes.
+fn shifted(checksum: u32, bytes: u32) -> u32 {
+    /// x^(8 * 2^n). Polynomials are bit-reflected, so x^8 is bit 23.
+    const POWERS: [u32; 32] = {
+        let (mut powers, mut n) = ([1 << 23; 32], 1);
+        while n < powers.len() {
+            powers[n] = product(powers[n - 1], powers[n - 1]);
+            n += 1;
+        }
+        powers
+    };
+    let bits = (0..u32::BITS - bytes.leading_zeros()).filter(|n| bytes >> n & 1 == 1);
+    bits.fold(checksum, |sum, n| product(sum, POWERS[n as usize]))
+}
+
+/// The product of two polynomials modulo Castagnoli's.
+const fn product(left: u32, mut right: u32) -> u32 {
+    let (mut sum, mut bit) = (0, u32::BITS);
+    while bit > 0 {
+        bit -= 1;
+        sum ^= right * (left >> bit & 1);
+        right = (right >> 1) ^ (0x82F6_3B78 * (right & 1));
+    }
+    sum
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file of which the page cache has the first half.
+    #[derive(Debug)]
+    struct HalfCached(&'static [u8]);
+
+    impl Reader for HalfCached {
+        fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+            io::Read::read_exact(&mut &self.0[offset as usize..], buffer)
+        }
+
+        fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
+            (offset as usize) < self.0.len() / 2 && self.read_exact_at(offset, buffer).is_ok()
+        }
+    }
+
+    fn row_at(offset: u64) -> Arc<StoredRow> {
+        let row = StoredRow::new("row".into());
+        row.move_to(&Arc::new(Box::new(HalfCached(b"row.raw.row.r"))), offset);
+        row
+    }
+
+    fn is_in_memory(row: &StoredRow) -> bool {
+        let (bytes, was_read) = row.read().unwrap();
+        assert_eq!(bytes, "row");
+        !was_read
+    }
+
+    #[test]
+    fn a_row_is_in_memory_until_its_commit_and_while_it_is_pinned() {
+        assert!(is_in_memory(&StoredRow::new("row".into())));
+        let row = row_at(0);
+        assert!(!is_in_memory(&row));
+        let mut pins = Pins::default();
+        assert!(!pins.try_add(&row, 2), "it is longer");
+        assert!(pins.try_add(&row, 3) && pins.try_add(&row, 3), "it is read once");
+        let more = Pins::load(std::slice::from_ref(&row)).unwrap();
+        drop(pins);
+        assert!(is_in_memory(&row));
+        drop(more);
+        assert!(!is_in_memory(&row));
+        row.keep_in_memory(b"row");
+        assert!(is_in_memory(&row));
+    }
+
+    #[test]
+    fn only_a_worker_waits_for_the_disk_and_learns_of_errors() {
+        for offset in [4, 8, 12] {
+            assert!(!Pins::default().try_add(&row_at(offset), 3), "{offset}");
+        }
+        let loaded = |offset| Pins::load(&[row_at(offset)]);
+        assert!(loaded(8).is_ok());
+        assert!(matches!(loaded(4), Err(ReadError::Changed(4))));
+        assert!(matches!(loaded(12), Err(ReadError::Io(12, _))));
+    }
+
+    #[test]
+    fn a_checksum_continues_as_if_the_row_was_read() {
+        for len in [0, 1, 2, 3, 255, 4_096, 5_001, 1_500_000] {
+            let row: Bytes = (0..len).map(|at: u32| (at * 31 + at / 7) as u8).collect();
+            for before in [0, 1, 0xDEAD_BEEF] {
+                let continued = StoredRow::new(row.clone()).append_to_checksum(before);
+                assert_eq!(continued, crc32c::crc32c_append(before, &row), "{len}");
+            }
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Stores whose values are in a database on the real file system, beside one that keeps them in
+//! memory. Commits move rows between pages and reuse the old ones, yet every read must agree.
+
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use detcd::api::ApiError;
+use detcd::lease::{Lessor, LessorConfig};
+use detcd::mvcc::{Counting, Store, View};
+use detcd::proto::etcdserverpb as pb;
+use detcd::storage::backend::{BoltEngine, Database, Engine};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{RngCore, SeedableRng};
+
+use crate::mapped::{Folder, options};
+
+const PATH: &str = "d/db";
+const RESIDENT_BYTES_MAX: usize = 100;
+
+struct Run {
+    folder: Folder,
+    engine: BoltEngine,
+    database: Box<dyn Database>,
+    store: Store,
+    /// The same history, in memory.
+    twin: Store,
+    lessor: Lessor,
+    random: ChaCha8Rng,
+}
+
+fn all_keys() -> pb::RangeRequest {
+    pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() }
+}
+
+fn list(view: &View) -> Result<pb::RangeResponse, ApiError> {
+    view.range(&all_keys(), Counting::Range)
+}
+
+impl Run {
+    fn new(name: &str, page_bytes: u32) -> Run {
+        let folder = Folder::new(&format!("stored-{name}-{page_bytes}"));
+        let engine = BoltEngine::new(options(page_bytes));
+        engine.create(&folder.disk(), PATH).unwrap();
+        let database = engine.open(&folder.disk(), PATH).unwrap();
+        let config = LessorConfig { ttl_seconds_min: 1, retry: Duration::ZERO, checkpoint: false };
+        let (store, twin, lessor) = (Store::new(), Store::new(), Lessor::new(config));
+        let random = ChaCha8Rng::seed_from_u64(page_bytes.into());
+        let mut run = Run { folder, engine, database, store, twin, lessor, random };
+        run.load();
+        run
+    }
+
+    fn load(&mut self) {
+        let empty = Store::new().storing_above(RESIDENT_BYTES_MAX);
+        let image = self.database.image().unwrap();
+        self.store = Store::restore(empty, &image, &mut self.lessor).unwrap();
+        self.store.note_written();
+    }
+
+    fn commit(&mut self) {
+        self.database.commit(self.store.take_changes()).unwrap();
+    }
+
+    fn put(&mut self, key: u32, len: u32) {
+        let mut value = vec![0; len as usize];
+        self.random.fill_bytes(&mut value);
+        let (key, value) = (format!("k{key}").into(), Bytes::from(value));
+        let put = pb::PutRequest { key, value, prev_kv: true, ..Default::default() };
+        assert_eq!(self.store.put(&put, &mut self.lessor), self.twin.put(&put, &mut self.lessor));
+    }
+
+    fn write(&mut self, puts: u32) {
+        for _ in 0..puts {
+            let [key, len] = [40, 9_000].map(|end| self.random.next_u32() % end);
+            self.put(key, if len % 3 == 0 { len } else { len % 300 });
+        }
+        self.commit();
+    }
+
+    fn compact(&mut self) {
+        for store in [&mut self.store, &mut self.twin] {
+            store.compact(store.revision()).unwrap();
+            assert!(store.compact_slice(u64::MAX).1);
+        }
+        self.commit();
+        assert_eq!(self.store.compaction_hashes().last(), self.twin.compaction_hashes().last());
+    }
+
+    fn defragment(&mut self) {
+        self.database.copy_into("d/copy").unwrap();
+        self.folder.disk().rename("d/copy", PATH).unwrap();
+        let mut copy = self.engine.open(&self.folder.disk(), PATH).unwrap();
+        copy.inherit(self.database.places().unwrap()).unwrap();
+        self.database = copy;
+    }
+
+    fn check(&self) {
+        let views = [self.store.view(), self.twin.view()];
+        assert_eq!(list(&views[0]), list(&views[1]));
+        assert_eq!(views[0].hash_kv(0), views[1].hash_kv(0));
+    }
+
+    /// Whether reading all keys needs the file.
+    fn reads_file(&self) -> bool {
+        self.store.take_units();
+        self.store.range(&all_keys()).unwrap();
+        self.store.take_units() > detcd::member::io::STEP_BUDGET
+    }
+
+    fn file(&self) -> std::fs::File {
+        std::fs::File::options().write(true).open(self.folder.0.join(PATH)).unwrap()
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.folder.0);
+    }
+}
+
+#[test]
+fn values_follow_their_rows_through_compactions_defragmentations_and_loads() {
+    for page_bytes in [512, 4_096, 65_536] {
+        let mut run = Run::new("follow", page_bytes);
+        for round in 1..=40 {
+            run.write(30);
+            if round % 3 == 0 {
+                run.compact();
+            }
+            if round % 7 == 0 {
+                let old = run.file();
+                run.defragment();
+                run.check();
+                if round % 2 == 0 {
+                    run.load();
+                }
+                old.set_len(0).unwrap();
+            }
+            run.check();
+            assert!(run.reads_file());
+        }
+    }
+}
+
+#[test]
+fn a_view_keeps_the_pages_of_compacted_values_until_it_is_dropped() {
+    let mut run = Run::new("view", 4_096);
+    run.write(100);
+    let (view, expected) = (run.store.view(), list(&run.twin.view()));
+    let churn = |run: &mut Run| {
+        let before = run.database.size().total_bytes;
+        for _ in 0..10 {
+            run.write(100);
+            run.compact();
+        }
+        run.database.size().total_bytes - before
+    };
+    assert!(churn(&mut run) > 0);
+    assert_eq!(list(&view), expected);
+    drop(view);
+    assert_eq!(churn(&mut run), 0, "free pages are used again");
+}
+
+#[test]
+fn a_value_returns_to_memory_when_its_bucket_becomes_inline() {
+    let mut run = Run::new("inline", 4_096);
+    run.put(1, 5_000);
+    run.put(2, 200);
+    run.put(1, 1);
+    run.commit();
+    assert!(run.reads_file());
+    run.compact();
+    assert!(!run.reads_file());
+    run.check();
+}
+
+#[test]
+fn a_value_that_was_changed_in_the_file_is_not_served() {
+    let mut run = Run::new("changed", 4_096);
+    run.put(1, 5_000);
+    run.commit();
+    let bytes = run.database.size().total_bytes as usize;
+    run.file().write_all_at(&vec![7; bytes], 0).unwrap();
+    assert!(run.store.pin_range(&all_keys()).is_none(), "a step leaves it to a worker");
+    let view = run.store.view();
+    assert_eq!(list(&view), Err(ApiError::Stopped));
+    let failure = view.read_failure().unwrap();
+    assert!(failure.starts_with("revision 2: the row at offset"), "{failure}");
+}

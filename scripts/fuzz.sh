@@ -3,8 +3,8 @@
 #
 #   scripts/fuzz.sh TARGET [MINUTES]      # 20 by default; server/fuzz/README.md lists the targets
 #
-# Fails if the target does, and leaves the input in target/fuzz/failed. The corpus is kept, so a later
-# run goes on from it. Needs a C++ compiler.
+# Fails if the target does, and leaves the input in target/fuzz/failed. The corpus is kept, so a
+# later run goes on from it. Needs a C++ compiler.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -20,7 +20,8 @@ if [ ! -f "server/fuzz/fuzz_targets/$name.rs" ]; then
         { echo "fuzz: no target '$name'; server/fuzz/README.md lists them" >&2; exit 2; }
 fi
 
-flags=(-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-{level=4,inline-8bit-counters,pc-table,trace-compares})
+flags=(-Cllvm-args=-sanitizer-coverage-{level=4,inline-8bit-counters,pc-table,trace-compares})
+flags+=(-Cpasses=sancov-module)
 # With `--target`, build scripts are not instrumented.
 RUSTFLAGS=${flags[*]} cargo build --quiet --release --manifest-path server/fuzz/Cargo.toml \
     --target "$host" --target-dir "$out" --bin "$program"
@@ -41,4 +42,5 @@ if [ "$status" -ne $((128 + $(kill -l XCPU))) ]; then
     exit 1
 fi
 grep '^#[0-9]' "$out/$name.log" | tail -1 |
-    awk -v what="$name: no failure in $minutes CPU minutes" '{ print what ": " substr($1, 2) " inputs, " $4 " edges" }'
+    awk -v what="$name: no failure in $minutes CPU minutes" \
+        '{ print what ": " substr($1, 2) " inputs, " $4 " edges" }'

@@ -1,8 +1,8 @@
 //! Rows of the `key` bucket that are read from the database's file instead of being kept in memory.
 //!
-//! A `StoredRow` is shared by the store, which reads it, and the database's worker, which says where
-//! it is: in memory until its commit, then at an offset that changes whenever its leaf page is
-//! rewritten. A read holds the row's lock, so a page is not reused under a reader.
+//! A `StoredRow` is shared by the store, which reads it, and the database's worker, which says
+//! where it is: in memory until its commit, then at an offset that changes whenever its leaf page
+//! is rewritten. A read holds the row's lock, so a page is not reused under a reader.
 //!
 //! A step of the member must not wait for the disk. It first **pins** the rows that it will read,
 //! which succeeds only if the page cache has them, and otherwise leaves the reading to a worker.

@@ -5,12 +5,12 @@
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::{self, Builder};
 use std::time::Duration;
 
 use bytes::Bytes;
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use detcd::config::Config;
 use detcd::config::flags::Tracing;
 use detcd::driver::disk::{DatabaseDone, DatabaseJob, LogDone, LogJob};
@@ -26,6 +26,7 @@ use detcd::version::Version;
 use detcd_tls::Lookup;
 use mio::Waker;
 
+use crate::allocator;
 use crate::clock::Clock;
 use crate::discovery;
 use crate::discovery::srv;
@@ -42,6 +43,9 @@ const HELPERS: [(WorkQueue, &str, usize); 4] = [
     (WorkQueue::ShortReads, "short reads", 2),
     (WorkQueue::LongReads, "long reads", 2),
 ];
+
+/// How often an idle worker returns memory to the operating system.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum number of batches queued for the trace collector.
 const TRACES_MAX: usize = 4;
@@ -85,7 +89,7 @@ pub struct Mailbox {
 impl Mailbox {
     /// Creates a mailbox and the event loop's receiver.
     pub fn new(waker: Waker) -> (Mailbox, Receiver<Message>) {
-        let (sender, receiver) = channel();
+        let (sender, receiver) = unbounded();
         (Mailbox { sender, waker: Arc::new(waker) }, receiver)
     }
 
@@ -111,7 +115,7 @@ pub struct Workers {
     log: Sender<LogTask>,
     database: Sender<DatabaseJob>,
     tasks: Vec<(WorkQueue, Sender<Box<Work>>)>,
-    traces: SyncSender<Bytes>,
+    traces: Sender<Bytes>,
 }
 
 impl Workers {
@@ -121,8 +125,8 @@ impl Workers {
     ///
     /// If the system refuses a thread.
     pub fn start(config: Config, mailbox: &Mailbox) -> io::Result<Workers> {
-        let (log, log_tasks) = channel();
-        let (database, database_jobs) = channel();
+        let (log, log_tasks) = unbounded();
+        let (database, database_jobs) = unbounded();
         let traces = run_collector(&config, mailbox)?;
         let own = mailbox.clone();
         Builder::new().name("database".to_owned()).spawn(move || {
@@ -130,10 +134,9 @@ impl Workers {
         })?;
         let mut tasks = Vec::new();
         for (queue, name, threads) in HELPERS {
-            let (sender, waiting) = channel();
-            let waiting = Arc::new(Mutex::new(waiting));
+            let (sender, waiting) = unbounded();
             for _ in 0..threads {
-                let (waiting, own) = (Arc::clone(&waiting), mailbox.clone());
+                let (waiting, own) = (waiting.clone(), mailbox.clone());
                 spawn(name, move || help(&waiting, &own))?;
             }
             tasks.push((queue, sender));
@@ -169,8 +172,8 @@ impl Workers {
 }
 
 /// Starts the trace export thread if tracing is enabled.
-fn run_collector(config: &Config, mailbox: &Mailbox) -> io::Result<SyncSender<Bytes>> {
-    let (traces, waiting) = sync_channel::<Bytes>(TRACES_MAX);
+fn run_collector(config: &Config, mailbox: &Mailbox) -> io::Result<Sender<Bytes>> {
+    let (traces, waiting) = bounded::<Bytes>(TRACES_MAX);
     if let Some(tracing) = Tracing::of(&config.flags) {
         let (mut collector, own) = (Collector::new(tracing.address.to_owned()), mailbox.clone());
         own.send(Message::LogLine(LogLine::new(Level::Info, "distributed tracing setup enabled")));
@@ -262,7 +265,7 @@ fn run_database(
     started.expect("there is room for a thread more");
     mailbox.send(Message::Opened(Box::new(Ok(opened.image)), lines));
     let mut database = opened.database.expect("it was opened with an engine");
-    for job in jobs {
+    while let Some(job) = next_task(jobs) {
         let began = Clock::start();
         let done = database.perform(job);
         mailbox.send(Message::Database(done, database.take_lines(), began.elapsed()));
@@ -282,11 +285,20 @@ fn run_log(mut log: LogStore, mailbox: &Mailbox, tasks: &Receiver<LogTask>) {
     }
 }
 
-fn help(waiting: &Mutex<Receiver<Box<Work>>>, mailbox: &Mailbox) {
-    loop {
-        let task = waiting.lock().unwrap_or_else(PoisonError::into_inner).recv();
-        let Ok(work) = task else { return };
+fn help(waiting: &Receiver<Box<Work>>, mailbox: &Mailbox) {
+    while let Some(work) = next_task(waiting) {
         mailbox.send(Message::Work(work.run()));
+    }
+}
+
+/// Waits for a task, and meanwhile releases what the event loop has freed of earlier results.
+fn next_task<T>(tasks: &Receiver<T>) -> Option<T> {
+    loop {
+        match tasks.recv_timeout(RELEASE_INTERVAL) {
+            Ok(task) => return Some(task),
+            Err(RecvTimeoutError::Timeout) => allocator::release_freed(),
+            Err(RecvTimeoutError::Disconnected) => return None,
+        }
     }
 }
 

@@ -3,9 +3,9 @@
 //! Every member applies the same entries in the same order with the same effect; only the member
 //! that proposed an entry has a client to answer (contract-cluster.md, section 4.9).
 //!
-//! An entry that would cost more than a slice of the step's budget, or wait for the disk, is visited
-//! twice: first to hand it to a worker with a fork of the store, then to join the result. Later entries wait, while
-//! heartbeats, votes and serializable reads go on.
+//! An entry that would cost more than a slice of the step's budget, or wait for the disk, is
+//! visited twice: first to hand it to a worker with a fork of the store, then to join the result.
+//! Later entries wait, while heartbeats, votes and serializable reads go on.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! The member's database writes: the rows that entries change, together with the consistent index.
 //!
-//! Changes are collected for `--backend-batch-interval`, and issued as one write. Nothing is collected
-//! for a driver without a database. The backlog of writes that are not yet durable is bounded: when
-//! it is full, applying pauses, and eventually clients get `too many requests`.
+//! Changes are collected for `--backend-batch-interval`, and issued as one write. Nothing is
+//! collected for a driver without a database. The backlog of writes that are not yet durable is
+//! bounded: when it is full, applying pauses, and eventually clients get `too many requests`.
 
 use std::collections::VecDeque;
 use std::time::Duration;

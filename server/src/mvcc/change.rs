@@ -1,8 +1,8 @@
 //! One change to one key, as stored in the history and sent to watchers.
 //!
 //! Changes are most of a member's memory. A small put is therefore a single allocation that holds
-//! its row of the `key` bucket, which the database, the hashes and readers all use without a copy. A
-//! large put has a `StoredRow` instead, whose bytes are in the database's file.
+//! its row of the `key` bucket, which the database, the hashes and readers all use without a copy.
+//! A large put has a `StoredRow` instead, whose bytes are in the database's file.
 
 use std::fmt;
 use std::ops::Range;
@@ -213,8 +213,8 @@ impl Change {
         if let Value::Stored(row, _) = &plain.value { Some(row) } else { None }
     }
 
-    /// Makes sure that its value is in memory while `pins` live, unless that would wait for the disk
-    /// or they have read too much. Returns whether it is.
+    /// Makes sure that its value is in memory while `pins` live, unless that would wait for the
+    /// disk or they have read too much. Returns whether it is.
     #[inline]
     #[must_use]
     pub fn try_pin(&self, pins: &mut Pins) -> bool {

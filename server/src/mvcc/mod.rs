@@ -3,9 +3,9 @@
 //!
 //! A `Store` changes only by applying entries, identically on every member. Its state consists of
 //! persistent maps, so a `View` pins a revision in constant time, and a write while one is held
-//! copies only the modified paths. `Store::take_written` returns the changes to persist, and `Restore`
-//! rebuilds a store from the `key` bucket. The only I/O here is the reading of large values
-//! (`crate::stored`).
+//! copies only the modified paths. `Store::take_written` returns the changes to persist, and
+//! `Restore` rebuilds a store from the `key` bucket. The only I/O here is the reading of large
+//! values (`crate::stored`).
 
 mod apply;
 mod change;

@@ -53,7 +53,8 @@ impl<'a> Pair<'a> {
         field(LEASE_TAG, WireType::Varint, self.lease as u64, &[]);
     }
 
-    /// Encodes all but the bytes of the value: what precedes them into `head`, the rest into `tail`.
+    /// Encodes all but the bytes of the value: what precedes them into `head`, the rest into
+    /// `tail`.
     pub(super) fn encode_around_value(&self, head: &mut Vec<u8>, tail: &mut Vec<u8>) {
         Pair { value: &[], lease: 0, ..*self }.encode(head);
         if !self.value.is_empty() {

@@ -153,7 +153,8 @@ impl Restore {
         if kv.lease != 0 {
             self.leased.push(Bytes::copy_from_slice(&kv.key));
         }
-        // Nothing may be a slice of the row: if the file is mapped, reading it could wait for the disk.
+        // Nothing may be a slice of the row: if the file is mapped, reading it could wait for the
+        // disk.
         let pair = Pair::of(&kv);
         self.store.append(&kv.key, |newest| match is_delete || stored.is_some() {
             true => Change::plain(revision, pair, stored, digest, newest),

@@ -1,7 +1,7 @@
 //! Commands that touch too many keys for one step, such as the deletion of a large prefix, or that
-//! must wait for a value on the disk. Such a command runs on a fork of the store, on any thread. The state stays as it was, and serves reads,
-//! until it joins the result. The effect is that of `State::apply`, so members may differ in which
-//! way they take.
+//! must wait for a value on the disk. Such a command runs on a fork of the store, on any thread.
+//! The state stays as it was, and serves reads, until it joins the result. The effect is that of
+//! `State::apply`, so members may differ in which way they take.
 
 use std::hash::{Hash, Hasher};
 

@@ -11,7 +11,7 @@ use crate::target;
 pub(crate) const HEAD_MAX: usize = 1 << 20;
 
 /// The maximum number of header fields.
-const FIELDS_MAX: usize = 100;
+pub const FIELDS_MAX: usize = 100;
 
 /// The maximum size of a chunk-size or trailer line, in bytes.
 const LINE_MAX: usize = 4096;

@@ -1,4 +1,4 @@
-//! Snapshots written by real etcd (`scripts/database-fixtures.sh`): all their content is readable,
+//! Snapshots written by real etcd (`scripts/fixtures/database.sh`): all their content is readable,
 //! and the hashes match those that etcd reported.
 
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Reads logs written by real etcd (`scripts/wal-fixtures.sh`), and rewrites them byte for byte.
+//! Reads logs written by real etcd (`scripts/fixtures/wal.sh`), and rewrites them byte for byte.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The event loop's sources: listening sockets and messages from other threads.
 
+use crossbeam_channel::Receiver;
 use std::io;
-use std::sync::mpsc::Receiver;
 
 use detcd::config::Config;
 use detcd::config::url::strip_scheme;

@@ -18,9 +18,9 @@ use crate::member::Server;
 use crate::member::apply::Answer;
 use crate::member::auth::callers::Owner;
 use crate::member::io::{Credentials, Outputs};
-use crate::member::server::WorkWaiter;
-use crate::member::server::{ProposalWaiter, ReadWaiter};
+use crate::member::server::{ProposalWaiter, ReadWaiter, WorkWaiter};
 use crate::member::work::Job;
+use crate::mvcc::Store;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::mvccpb::KeyValue;
@@ -127,12 +127,17 @@ fn first_of(name: &[u8], before: Option<i64>) -> pb::RangeRequest {
         key,
         range_end,
         limit: 1,
-        keys_only: true,
         sort_order: order as i32,
         sort_target: pb::range_request::SortTarget::Create as i32,
         max_create_revision: before.map_or(0, |revision| revision - 1),
         ..pb::RangeRequest::default()
     }
+}
+
+/// The key that `first_of` selects, without its value, which may be on the disk.
+fn first_key(store: &Store, name: &[u8], before: Option<i64>) -> Option<KeyValue> {
+    let request = pb::RangeRequest { keys_only: true, ..first_of(name, before) };
+    store.range(&request).ok()?.kvs.into_iter().next()
 }
 
 /// Compares a key's create revision with `revision`; 0 means that the key does not exist.
@@ -350,8 +355,7 @@ impl Server {
             return self.contender_fail(client, error, out);
         }
         let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
-        let before = self.state.store.range(&first_of(&contender.name, Some(contender.created)));
-        let before = before.ok().and_then(|range| range.kvs.into_iter().next());
+        let before = first_key(&self.state.store, &contender.name, Some(contender.created));
         let has_waited = contender.behind.is_some();
         let skips = has_waited && self.config.defect().is(Defect::LockSkipsOlder);
         match before.filter(|_| !skips) {
@@ -538,8 +542,8 @@ impl Server {
         self.propose_step_as(purpose, command, credentials, now, out);
     }
 
-    /// Adds its value to a current key. If that is on the disk, `reader` is served again once it has
-    /// been read.
+    /// Adds its value to a current key. If that is on the disk, `reader` is served again once it
+    /// has been read.
     pub(super) fn with_value(
         &mut self,
         kv: &KeyValue,
@@ -558,7 +562,7 @@ impl Server {
 
     /// The oldest key of an election, without its value.
     pub(super) fn leader_of(&self, name: &[u8]) -> Option<KeyValue> {
-        self.state.store.range(&first_of(name, None)).ok()?.kvs.into_iter().next()
+        first_key(&self.state.store, name, None)
     }
 
     /// Answers `Leader` once its read index is applied.

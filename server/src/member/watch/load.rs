@@ -1,6 +1,6 @@
-//! Values that watchers need and the page cache lacks. A turn ends before the revision that has such
-//! a value, and names the rows to load. No turn is taken until a worker has pinned them. The next
-//! one then begins at that revision, so watchers advance even if nothing is ever cached.
+//! Values that watchers need and the page cache lacks. A turn ends before the revision that has
+//! such a value, and names the rows to load. No turn is taken until a worker has pinned them. The
+//! next one then begins at that revision, so watchers advance even if nothing is ever cached.
 
 use std::sync::Arc;
 

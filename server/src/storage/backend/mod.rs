@@ -76,8 +76,8 @@ pub struct Backend {
     arriving: BTreeMap<CallId, NewFile>,
     /// Indexes of the snapshots whose databases have arrived.
     arrived: BTreeSet<u64>,
-    /// Received databases stay open until they are installed: only this handle knows the stored rows
-    /// that were loaded from one.
+    /// Received databases stay open until they are installed: only this handle knows the stored
+    /// rows that were loaded from one.
     received: BTreeMap<u64, Box<dyn Database>>,
     /// Counter for naming temporary files.
     building: u64,

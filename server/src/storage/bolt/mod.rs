@@ -217,8 +217,8 @@ impl Bolt {
         self.commit_and_tell(changes, |_| {})
     }
 
-    /// Like `commit`. Once that is durable, `tell` gets the new leaves of the sequential bucket. The
-    /// pages that they replace are intact until the next commit.
+    /// Like `commit`. Once that is durable, `tell` gets the new leaves of the sequential bucket.
+    /// The pages that they replace are intact until the next commit.
     ///
     /// # Errors
     ///

@@ -104,13 +104,14 @@ pub fn read(head: &Head) -> Option<(RaftRequest, PeerHeader)> {
         RaftRequest::Message | RaftRequest::Snapshot => (id("X-Server-From"), urls),
         RaftRequest::Invalid(_) => (id("X-Server-From"), ""),
     };
+    let urls = urls.split(',').map(str::trim_ascii).filter(|url| !url.is_empty());
     let header = PeerHeader {
         from: MemberId(from),
         to: matches!(request, RaftRequest::Stream(_)).then(|| MemberId(id("X-Raft-To"))),
         cluster: ClusterId(id("X-Etcd-Cluster-ID")),
         version: text("X-Server-Version"),
         min_cluster_version: text("X-Min-Cluster-Version"),
-        peer_urls: urls.split(',').filter(|url| !url.is_empty()).map(str::to_owned).collect(),
+        peer_urls: urls.map(str::to_owned).collect(),
     };
     Some((request, header))
 }

@@ -1,5 +1,5 @@
 //! `detsim check` on histories that other tools wrote, against the verdicts of those tools.
-//! `scripts/history-fixtures.sh` regenerates them.
+//! `scripts/fixtures/history.sh` regenerates them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

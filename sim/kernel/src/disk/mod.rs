@@ -10,6 +10,7 @@
 //! Invariants: the same calls with the same seed give the same content and `trace_hash`; a
 //! completed sync survives every power loss, unless an injected fault breaks this guarantee.
 
+mod file;
 mod inode;
 mod names;
 mod pages;
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub use file::File;
 pub use inode::SECTOR;
 pub use pages::Pages;
 pub use timing::{DiskTimes, Kind as OperationKind, LANES, OperationTime};
@@ -470,139 +472,5 @@ impl Disk {
     /// If the path is missing, the disk is read-only, or a fault is injected.
     pub fn sync_dir(&self, path: &str) -> io::Result<()> {
         self.run(|state| state.sync_dir(path))
-    }
-}
-
-/// An open file. It refers to an inode, so renames and unlinks do not affect it.
-#[derive(Debug)]
-pub struct File {
-    state: Arc<Mutex<State>>,
-    epoch: u64,
-    node: InodeNumber,
-    handle: u64,
-}
-
-impl File {
-    fn run<T>(&self, operation: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
-        let mut state = lock(&self.state);
-        if state.epoch == self.epoch { operation(&mut state) } else { Err(dead()) }
-    }
-}
-
-#[allow(clippy::len_without_is_empty)]
-impl File {
-    /// Reads at an offset, and returns the number of bytes read.
-    ///
-    /// # Errors
-    ///
-    /// If a fault is injected.
-    pub fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.run(|state| state.read(self.node, offset, buffer))
-    }
-
-    /// Writes all of `data` at an offset.
-    ///
-    /// # Errors
-    ///
-    /// If the file would be too large, the disk is full or read-only, or a fault is injected.
-    pub fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.run(|state| state.write(self.node, offset, data))
-    }
-
-    /// Makes the content durable.
-    ///
-    /// # Errors
-    ///
-    /// If the disk is read-only, or a fault is injected.
-    pub fn sync_data(&mut self) -> io::Result<()> {
-        self.run(|state| state.sync(self.node))
-    }
-
-    /// Truncates or extends the file.
-    ///
-    /// # Errors
-    ///
-    /// If the file would be too large or grow on a full disk, or the disk is read-only.
-    pub fn set_len(&mut self, len: u64) -> io::Result<()> {
-        self.run(|state| state.set_len(self.node, len))
-    }
-
-    /// The length in bytes.
-    ///
-    /// # Errors
-    ///
-    /// Only if the process that opened the file has ended.
-    pub fn len(&self) -> io::Result<u64> {
-        self.run(|state| Ok(state.file(self.node).len()))
-    }
-
-    /// The length without the zeros at the end. Not a disk operation.
-    pub fn used(&self) -> u64 {
-        lock(&self.state).file(self.node).used()
-    }
-
-    /// Takes the file's exclusive lock.
-    ///
-    /// # Errors
-    ///
-    /// `WouldBlock` if another handle holds it.
-    pub fn try_lock(&mut self) -> io::Result<()> {
-        self.run(|state| state.try_lock(self.node, self.handle))
-    }
-
-    /// Another handle to the file, without its lock. Not a disk operation.
-    ///
-    /// # Errors
-    ///
-    /// Only if the process that opened the file has ended.
-    pub fn duplicate(&self) -> io::Result<File> {
-        let handle = self.run(|state| Ok(state.add_handle(self.node)))?;
-        Ok(File { state: Arc::clone(&self.state), epoch: self.epoch, node: self.node, handle })
-    }
-
-    /// Like `read_at`, for a thread that is none of the disk's lanes. It takes time and can fail only
-    /// within `Disk::meter`.
-    ///
-    /// # Errors
-    ///
-    /// If a fault is injected.
-    pub fn read_beside(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.run(|state| state.read_beside(self.node, offset, buffer))
-    }
-
-    /// A number that changes with the offset and with each operation of the disk, to decide what
-    /// the page cache holds without a draw from any stream.
-    pub fn eviction_draw(&self, offset: u64) -> u64 {
-        digest(&(lock(&self.state).trace() ^ offset).to_le_bytes())
-    }
-
-    /// Whether the file shares pages with a base, so that reading all of it would copy them.
-    pub fn shares_base(&self) -> bool {
-        self.run(|state| Ok(state.file(self.node).pages().shares_base())).unwrap_or(false)
-    }
-
-    /// Maps the file, in the time that it takes to read it. Fails if a read would.
-    pub fn map(&mut self, len: u64) -> Option<Pages> {
-        const READAHEAD_BYTES: usize = 128 << 10;
-        let pages = self.run(|state| {
-            let pages = state.file(self.node).pages();
-            Ok((!state.faults.next_read).then(|| pages.clone()))
-        });
-        let (pages, mut buffer) = (pages.ok()??, vec![0; READAHEAD_BYTES]);
-        for offset in (0..len).step_by(READAHEAD_BYTES) {
-            self.read_at(offset, &mut buffer).ok()?;
-        }
-        Some(pages)
-    }
-}
-
-impl Drop for File {
-    fn drop(&mut self) {
-        // A handle may be dropped by a panic in the middle of an operation.
-        if let Ok(mut state) = self.state.try_lock()
-            && state.epoch == self.epoch
-        {
-            state.close(self.node, self.handle);
-        }
     }
 }

@@ -1,5 +1,5 @@
 //! A member writes the rows that etcd writes: it takes the requests of the database fixtures
-//! (`scripts/database-fixtures.sh`) under the same name and URLs, and every row is compared with
+//! (`scripts/fixtures/database.sh`) under the same name and URLs, and every row is compared with
 //! those of the real member.
 
 use std::path::Path;

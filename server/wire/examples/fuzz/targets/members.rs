@@ -59,6 +59,9 @@ fn write_again(message: &Message) {
     let is_own = |name: &str| OWN_FIELDS.iter().any(|own| own.eq_ignore_ascii_case(name));
     let fields = message.head.fields.iter().filter(|(name, _)| !is_own(name));
     let fields: Vec<(&str, &str)> = fields.map(|(name, value)| (&**name, &**value)).collect();
+    if fields.len() + OWN_FIELDS.len() > h1::FIELDS_MAX {
+        return;
+    }
     let mut out = Vec::new();
     h1::request(&mut out, (method, target, "a"), &fields, &message.body);
     let (again, error) = messages(Reader::of_requests(), &out, out.len());
@@ -125,6 +128,7 @@ pub fn stream(bytes: &[u8]) {
             let plain = (MemberId(1), MemberId(2), MessageType::MsgApp);
             (message.from(), message.to(), message.kind()) == plain
                 && !message.is_reject()
+                && message.to_raftpb().reject_hint() == 0
                 && message.context().is_empty()
                 && message.snapshot_index() == 0
         };

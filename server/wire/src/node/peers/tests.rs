@@ -21,7 +21,7 @@ struct Side {
 
 impl Side {
     fn new() -> Side {
-        let connections = PeerConnections::new(Duration::from_secs(2));
+        let connections = PeerConnections::new(&Config::default());
         let mut side =
             Side { connections, disk: DiskQueue::default(), now_ns: Cell::new(SECOND_NS) };
         let urls = vec!["http://10.0.0.2:2380".to_owned()];

@@ -165,6 +165,7 @@ fn without_processes(root: &Path, options: Options<'_>, stages: &mut Stages) {
     scenarios::with_tls(root, stages);
     scenarios::in_the_loop(root, Scope::Full, stages);
     in_a_browser(root, stages);
+    under_prometheus(root, stages);
     stages.command("fuzz targets", &mut fuzz(root));
     hosted::add(root, stages);
     // Not run for every change, because a new advisory would fail unrelated changes.
@@ -189,6 +190,17 @@ fn in_a_browser(root: &Path, stages: &mut Stages) {
             stages.function("pages", || Ending::Skipped(why));
         }
     }
+}
+
+/// Compares the alerts of both servers, with the Prometheus that `DETCD_PROMETHEUS` names.
+fn under_prometheus(root: &Path, stages: &mut Stages) {
+    let why = "WITHOUT PROMETHEUS: DETCD_PROMETHEUS is not set".to_owned();
+    match std::env::var_os("DETCD_PROMETHEUS") {
+        Some(_) => {
+            stages.command("alerts", test_binary(root, "process").arg("alerts::").arg("--ignored"))
+        }
+        None => stages.function("alerts", || Ending::Skipped(why)),
+    };
 }
 
 /// Runs all tests, and lets them update their expected output.

@@ -404,10 +404,7 @@ impl Server {
             Input::PeerDial { id, header } => self.peer_dial(id, &header, out),
             Input::DialRefused { peer, refusal } => self.dial_refused(peer, refusal, out),
             Input::PeerActive(peer) => self.peer_active(peer, now, out),
-            Input::PeerUnreachable(peer) => {
-                self.peer_table.lost(peer);
-                self.consensus.report_unreachable(peer);
-            }
+            Input::PeerUnreachable(peer) => self.peer_unreachable(peer, out),
             Input::MessageLost(peer) => self.consensus.report_unreachable(peer),
             Input::SnapshotStatus { peer, delivered } => {
                 self.snapshot_status(peer, delivered, now, out);

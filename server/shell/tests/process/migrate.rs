@@ -13,8 +13,8 @@ fn run(tool: &Path, arguments: &[&str]) -> String {
     let printed = [output.stdout, output.stderr].concat();
     let line = |line: &str| {
         let columns = line.split('\t').filter(|column| {
-            !column.starts_with("20")
-                && !column.split(':').next().is_some_and(|at| at.ends_with(".go"))
+            let file = column.split(':').next().unwrap_or_default();
+            !column.starts_with("20") && !file.ends_with(".go") && !file.ends_with(".rs")
         });
         columns.collect::<Vec<_>>().join(" ").replace("\": ", "\":").replace(", \"", ",\"")
     };

@@ -42,7 +42,7 @@ fn the_console_log_format_has_columns() {
     let scratch = Scratch::new("console");
     let mut member = start(&scratch, &["--compat-version=3.7", "--log-format=console"]);
     member.wait_until_ready();
-    let line = r#"(?m)^\d{4}-\S+\tinfo\tstarting an etcd server\t\{.*"name":"n1".*\}$"#;
+    let line = r#"(?m)^\d{4}-\S+\tinfo\t\S+:\d+\tstarting an etcd server\t\{.*"name":"n1".*\}$"#;
     assert!(Regex::new(line).expect("it is one").is_match(&member.log()), "{}", member.log());
 }
 

@@ -129,6 +129,16 @@ impl Server {
         }
     }
 
+    pub(in crate::member) fn peer_unreachable(&mut self, peer: MemberId, out: &mut Outputs) {
+        if self.peer_table.active_since().contains_key(&peer) {
+            let text = "peer became inactive (message send to peer failed)";
+            let line = LogLine::new(Level::Warn, text).with("peer-id", peer.to_string());
+            out.push(Output::LogLine(line));
+        }
+        self.peer_table.lost(peer);
+        self.consensus.report_unreachable(peer);
+    }
+
     /// The log line for fast-forwarding the first election.
     pub(in crate::member) fn fast_forward_line(&self, text: &str, ticks: usize) -> LogLine {
         let tick_nanos = self.config.heartbeat_interval_ms as i64 * 1_000_000;

@@ -196,9 +196,7 @@ fn in_a_browser(root: &Path, stages: &mut Stages) {
 fn under_prometheus(root: &Path, stages: &mut Stages) {
     let why = "WITHOUT PROMETHEUS: DETCD_PROMETHEUS is not set".to_owned();
     match std::env::var_os("DETCD_PROMETHEUS") {
-        Some(_) => {
-            stages.command("alerts", test_binary(root, "process").arg("alerts::").arg("--ignored"))
-        }
+        Some(_) => stages.command("alerts", test_binary(root, "process").arg("alerts::")),
         None => stages.function("alerts", || Ending::Skipped(why)),
     };
 }

@@ -1,6 +1,6 @@
 //! Both servers go through the same faults under a real Prometheus, and the same alerts fire. The
-//! test takes minutes, and needs `DETCD_PROMETHEUS` to name the program, with `promtool` beside
-//! it. The slow disk needs `strace`.
+//! test takes minutes, and runs only where `DETCD_PROMETHEUS` names the program, with `promtool`
+//! beside it. The slow disk needs `strace`.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -192,10 +192,10 @@ fn complaints(scratch: &Scratch, promtool: &Path, member: &Member) -> BTreeSet<S
 }
 
 #[test]
-#[ignore = "takes minutes; a stage of the full CI"]
 fn the_same_faults_raise_the_same_alerts() {
-    let prometheus = std::env::var_os("DETCD_PROMETHEUS").expect("DETCD_PROMETHEUS is set");
-    let prometheus = PathBuf::from(prometheus);
+    let Some(prometheus) = std::env::var_os("DETCD_PROMETHEUS").map(PathBuf::from) else {
+        return println!("DETCD_PROMETHEUS is not set");
+    };
     let all = both_servers("the_same_faults_raise_the_same_alerts").map(|program| {
         let scratch = Scratch::new(if program == detcd() { "alerts" } else { "alerts-etcd" });
         let mut run = Monitored::start(&scratch, program, &prometheus);

@@ -194,17 +194,42 @@ fn life(program: &Path) -> BTreeSet<String> {
     messages(&log)
 }
 
+/// The messages of `life` that do not depend on timing, and that operators search for.
+const MILESTONES: &[&str] = &[
+    "info starting an etcd server",
+    "info ready to serve client requests",
+    "info added member",
+    "info promote member",
+    "info removed member",
+    "info peer became active",
+    "warn peer became inactive (message send to peer failed)",
+    "info N became leader at term N",
+    "info raft.node: N elected leader N at term N",
+    "info triggering snapshot",
+    "info applying snapshot",
+    "info applied snapshot",
+    "info compact tree index",
+    "info finished scheduled compaction",
+    "info starting defragment",
+    "info finished defragment",
+    "info successfully sent database snapshot to client",
+    "warn alarm raised",
+    "warn alarm disarmed",
+    "info added a user",
+    "info deleted a user",
+    "info enabled authentication",
+    "info received signal; shutting down",
+];
+
 #[test]
 fn the_life_of_a_cluster_is_logged_with_etcds_messages() {
     if scripts::peers::minor() != "3.7" {
         return println!("the list of messages is that of 3.7");
     }
     let all: Vec<_> = both_servers("the_life_of_a_cluster_is_logged").map(|it| life(&it)).collect();
-    let (theirs, ours) = (&all[0], &all[all.len() - 1]);
-    println!(
-        "THEIRS {:#?}\nOURS {:#?}\nBOTH {}",
-        theirs - ours,
-        ours - theirs,
-        (theirs & ours).len()
-    );
+    for messages in &all {
+        let missing: Vec<_> = MILESTONES.iter().filter(|it| !messages.contains(**it)).collect();
+        assert!(missing.is_empty(), "{missing:?} are not among {messages:#?}");
+    }
+    println!("only etcd logged {:#?}", &all[0] - &all[all.len() - 1]);
 }

@@ -174,9 +174,11 @@ fn go_through_faults(run: &mut Monitored) {
     let status = client.call("/etcdserverpb.Maintenance/Status {}");
     let revision = Regex::new(r#""revision":\s*"\d+""#).expect("it is one").find(&status);
     client.call(&format!("/etcdserverpb.KV/Compact {{{}}}", revision.expect(&status).as_str()));
-    // Pages count as free from the next commit on.
+    // Pages count as free from the next commits on. Roles can be added in spite of the alarm.
+    let mut roles = 0;
     run.expect(&["Fragmentation", "LowSpace"], &full, |_| {
-        client.call(r#"/etcdserverpb.KV/DeleteRange {"key":"YQ=="}"#);
+        roles += 1;
+        client.call(&format!(r#"/etcdserverpb.Auth/RoleAdd {{"name":"r{roles}"}}"#));
         sleep(Duration::from_millis(200));
     });
 }

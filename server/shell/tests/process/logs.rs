@@ -213,8 +213,6 @@ const MILESTONES: &[&str] = &[
     "info starting defragment",
     "info finished defragment",
     "info successfully sent database snapshot to client",
-    "warn alarm raised",
-    "warn alarm disarmed",
     "info added a user",
     "info deleted a user",
     "info enabled authentication",

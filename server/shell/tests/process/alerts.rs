@@ -172,8 +172,10 @@ fn go_through_faults(run: &mut Monitored) {
     run.expect(&full, &[], |run| run.put(1, QUOTA_BYTES / 100));
     let client = Client::connect(run.members[0].client_port);
     let status = client.call("/etcdserverpb.Maintenance/Status {}");
-    let revision = Regex::new(r#""revision":\s*"\d+""#).expect("it is one").find(&status);
-    client.call(&format!("/etcdserverpb.KV/Compact {{{}}}", revision.expect(&status).as_str()));
+    let revision = Regex::new(r#""revision":\s*"(\d+)""#).expect("it is one").captures(&status);
+    // The alert ignores a database that is nearly empty, so ten values stay.
+    let revision = revision.expect(&status)[1].parse::<u64>().expect("it is a number") - 10;
+    client.call(&format!(r#"/etcdserverpb.KV/Compact {{"revision":"{revision}"}}"#));
     // Pages count as free from the next commits on. Roles can be added in spite of the alarm.
     let mut roles = 0;
     run.expect(&["Fragmentation", "LowSpace"], &full, |_| {

@@ -1,8 +1,8 @@
 //! The event loop's sources: listening sockets and messages from other threads.
 
-use crossbeam_channel::Receiver;
 use std::io;
 
+use crossbeam_channel::Receiver;
 use detcd::config::Config;
 use detcd::config::url::strip_scheme;
 use detcd::membership::json::list;

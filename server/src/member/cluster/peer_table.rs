@@ -44,12 +44,13 @@ impl PeerTable {
         is_new
     }
 
-    /// Marks a peer unreachable.
-    pub fn lost(&mut self, peer: MemberId) {
-        if self.active_since().contains_key(&peer) {
+    /// Marks a peer unreachable. False if it already was.
+    pub fn lost(&mut self, peer: MemberId) -> bool {
+        let was_active = self.active_since.remove(&peer).is_some();
+        if was_active {
             *self.disconnects.entry(peer).or_default() += 1;
         }
-        self.active_since.remove(&peer);
+        was_active
     }
 
     /// The reachable peers, each with the time at which it became reachable.

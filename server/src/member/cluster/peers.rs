@@ -130,12 +130,11 @@ impl Server {
     }
 
     pub(in crate::member) fn peer_unreachable(&mut self, peer: MemberId, out: &mut Outputs) {
-        if self.peer_table.active_since().contains_key(&peer) {
+        if self.peer_table.lost(peer) {
             let text = "peer became inactive (message send to peer failed)";
             let line = LogLine::new(Level::Warn, text).with("peer-id", peer.to_string());
             out.push(Output::LogLine(line));
         }
-        self.peer_table.lost(peer);
         self.consensus.report_unreachable(peer);
     }
 

@@ -210,17 +210,22 @@ impl Drop for Pins {
 /// A CRC-32C times x^(8 * bytes): its share in the checksum of that many more bytes. The `crc32c`
 /// crate squares matrices for this, which takes longer than to read the bytes.
 fn shifted(checksum: u32, bytes: u32) -> u32 {
-    /// x^(8 * 2^n). Polynomials are bit-reflected, so x^8 is bit 23.
-    const POWERS: [u32; 32] = {
-        let (mut powers, mut n) = ([1 << 23; 32], 1);
-        while n < powers.len() {
-            powers[n] = product(powers[n - 1], powers[n - 1]);
-            n += 1;
+    /// x^(8 * digit * 256^place), by place and digit. Polynomials are bit-reflected, so 1 is bit 31
+    /// and x^8 is bit 23.
+    static POWERS: [[u32; 256]; 4] = {
+        let (mut powers, mut unit, mut at) = ([[1 << 31; 256]; 4], 1 << 23, 0);
+        while at < 4 * 256 {
+            let (place, digit) = (at / 256, at % 256);
+            match product(powers[place][digit], unit) {
+                next if digit == 255 => unit = next,
+                next => powers[place][digit + 1] = next,
+            }
+            at += 1;
         }
         powers
     };
-    let bits = (0..u32::BITS - bytes.leading_zeros()).filter(|n| bytes >> n & 1 == 1);
-    bits.fold(checksum, |sum, n| product(sum, POWERS[n as usize]))
+    let digits = POWERS.iter().zip(bytes.to_le_bytes()).filter(|(_, digit)| *digit > 0);
+    digits.fold(checksum, |sum, (powers, digit)| product(sum, powers[usize::from(digit)]))
 }
 
 /// The product of two polynomials modulo Castagnoli's.

@@ -4,6 +4,7 @@
 //! Its progress is invisible to readers: it removes only changes that precede the compacted
 //! revision and are not live at that revision. Compactions run one at a time.
 
+use std::hint::black_box;
 use std::ops::Bound;
 
 use super::change::Change;
@@ -12,6 +13,9 @@ use super::hash::{CompactionHash, KeyHasher};
 use super::revision::Revision;
 use super::state::StoreState;
 use crate::planted::{Defect, Planted};
+
+/// The number of changes whose cache misses overlap.
+const PREFETCHED: usize = 32;
 
 /// A compaction that was applied and is not finished.
 #[derive(Debug)]
@@ -92,10 +96,16 @@ impl Compaction {
         defect: Planted,
         removed: &mut dyn FnMut(&Change),
     ) -> bool {
+        let mut prefetched = 0;
         while !budget.is_spent() {
             match self.stage {
                 CompactionStage::Base(after) => self.advance_base(state, after, budget, removed),
                 CompactionStage::Log => {
+                    if prefetched == 0 {
+                        prefetched = PREFETCHED;
+                        prefetch(state, state.log.iter().take(PREFETCHED));
+                    }
+                    prefetched -= 1;
                     budget.spend(state.log.front());
                     self.visit_log_front(state, removed);
                 }
@@ -125,9 +135,12 @@ impl Compaction {
                 break;
             }
         }
-        for change in &changes {
-            if !self.visit(state, change, removed) {
-                state.base.remove(&change.revision()).expect("it was read from there");
+        for batch in changes.chunks(PREFETCHED) {
+            prefetch(state, batch.iter());
+            for change in batch {
+                if !self.visit(state, change, removed) {
+                    state.base.remove(&change.revision()).expect("it was read from there");
+                }
             }
         }
         self.stage = match changes.last() {
@@ -203,6 +216,21 @@ impl Compaction {
     /// The hash of a finished compaction; `None` if it was resumed.
     pub(super) fn hash(&self) -> Option<CompactionHash> {
         self.is_whole.then(|| self.hasher.finish())
+    }
+}
+
+/// Loads what visiting these changes will read into the CPU's cache.
+fn prefetch<'c>(state: &StoreState, changes: impl Iterator<Item = &'c Change> + Clone) {
+    if state.keys.is_small() {
+        return;
+    }
+    for change in changes.clone() {
+        black_box((change.key().first().copied(), change.stored_row().map(|row| row.size_bytes())));
+    }
+    let histories = state.keys.prefetch(changes.map(Change::key));
+    let next: Vec<&Change> = histories.iter().filter_map(|it| it.second_oldest()).collect();
+    for change in next.into_iter().chain(histories.iter().map(|it| it.newest())) {
+        black_box(change.revision());
     }
 }
 

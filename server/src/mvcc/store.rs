@@ -115,8 +115,7 @@ impl Store {
 
     /// Makes imminent reads of these keys faster, and has no other effect.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        // A small store is in the cache anyway.
-        if self.state.keys.len() > 1_000 {
+        if !self.state.keys.is_small() {
             self.state.keys.prefetch(keys);
         }
     }

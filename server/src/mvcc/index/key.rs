@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
-/// The longest key that fits inline, with its length, in the size of a `Bytes`.
-const SHORT_BYTES: usize = 23;
+/// The longest key that fits in a cache line, with its length. Most separators of Kubernetes do.
+const SHORT_BYTES: usize = 62;
 
 #[derive(Clone, Debug)]
 pub(in crate::mvcc) enum IndexKey {
@@ -13,7 +13,9 @@ pub(in crate::mvcc) enum IndexKey {
 }
 
 impl IndexKey {
-    pub(in crate::mvcc) fn new(key: &[u8]) -> IndexKey {
+    /// The shortest key above `lower` that is not above `upper`.
+    pub(in crate::mvcc) fn between(lower: &[u8], upper: &[u8]) -> IndexKey {
+        let key = &upper[..=lower.iter().zip(upper).take_while(|(a, b)| a == b).count()];
         let mut short = [0; SHORT_BYTES];
         let Some(prefix) = short.get_mut(..key.len()) else {
             return IndexKey::Long(Bytes::copy_from_slice(key));

@@ -39,6 +39,11 @@ impl Index {
         self.root.census.keys as usize
     }
 
+    /// Whether it stays in the CPU's cache, so that prefetching would only cost.
+    pub(super) fn is_small(&self) -> bool {
+        self.len() <= 1_000
+    }
+
     /// The number of keys that exist now.
     pub(super) fn live(&self) -> u64 {
         self.root.census.live
@@ -65,8 +70,9 @@ impl Index {
 
     /// Loads what `get` will need for these keys into the CPU's cache. One lookup waits for three
     /// cache misses in a row; here all keys descend in lockstep, so that their misses overlap (Chen
-    /// et al., "Improving hash join performance through prefetching", 2004).
-    pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+    /// et al., "Improving hash join performance through prefetching", 2004). Returns the histories
+    /// that are likely theirs.
+    pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> Vec<&History> {
         let mut cursors: Vec<_> = keys.map(|key| (key, &*self.root.node)).collect();
         // All leaves have the same depth.
         while let Some((_, IndexNode::Branch { .. })) = cursors.first() {
@@ -83,7 +89,8 @@ impl Index {
         leaves.clone().for_each(|(_, leaf)| touch(&leaf.heads));
         let mut found = Vec::with_capacity(cursors.len());
         found.extend(leaves.filter_map(|(key, leaf)| leaf.items.get(leaf.rank(key).0)));
-        found.into_iter().for_each(|history| touch(history.newest().packed_bytes()));
+        found.iter().for_each(|history| touch(history.newest().packed_bytes()));
+        found
     }
 
     /// The history of a key. Only `append` may change its newest change, which the census counts.
@@ -200,7 +207,8 @@ impl Subtree {
         let (bound, upper) = match Arc::make_mut(&mut self.node) {
             IndexNode::Leaf(leaf) => {
                 let upper = leaf.insert(history)?;
-                (IndexKey::new(upper.items[0].key()), IndexNode::Leaf(upper))
+                let last = leaf.items.last().expect("a split leaves keys on both sides");
+                (IndexKey::between(last.key(), upper.items[0].key()), IndexNode::Leaf(upper))
             }
             IndexNode::Branch { bounds, children } => {
                 let at = child_for(bounds, history.key());
@@ -325,7 +333,7 @@ impl<T: Keyed> Sorted<T> {
             "heads are in the order of their keys"
         );
         self.items.insert(at, item);
-        let upper = (self.items.len() == FANOUT).then(|| self.items.split_off(FANOUT / 2));
+        let upper = (self.items.len() == FANOUT).then(|| self.items.split_off(middle(&self.heads)));
         if upper.is_some() || !has_prefix {
             // Copy to a new vector, because shrinking in place may not free any memory.
             *self = Sorted::new(self.items.to_vec());
@@ -340,6 +348,17 @@ impl<T: Keyed> Sorted<T> {
         }
         self.items.remove(at)
     }
+}
+
+/// Where a full node is split: near its middle, between the keys that differ earliest. Then keys of
+/// different directories part, and those of one get distinct heads (Bayer and Unterauer, "Prefix
+/// B-trees", 1977).
+fn middle(heads: &[u32; FANOUT]) -> usize {
+    let margin = FANOUT.div_ceil(4);
+    let shared_bytes = |at: usize| (heads[at - 1] ^ heads[at]).leading_zeros() / 8;
+    let best =
+        (margin..=FANOUT - margin).min_by_key(|at| (shared_bytes(*at), at.abs_diff(FANOUT / 2)));
+    best.expect("a node has a middle")
 }
 
 /// The four bytes of a key after the prefix, zero-padded, as a big-endian number.

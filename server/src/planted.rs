@@ -35,6 +35,8 @@ defects! {
     SnapRecordBeforeDb "snap.record_before_db";
     /// B07: writes in one commit are reordered.
     BackendBufferDup "backend.buffer_dup";
+    /// A stored value keeps its offset when its leaf page is rewritten elsewhere.
+    BackendStaleOffset "backend.stale_offset";
     /// B09: a defragmented copy replaces a database that a snapshot installed in the meantime.
     SnapDefragRace "snap.defrag_race";
     /// B10: an incoming snapshot deletes the one that is about to be installed.

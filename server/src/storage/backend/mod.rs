@@ -110,6 +110,9 @@ impl Backend {
             }
         }
         let size = self.database.commit(changes);
+        if self.defect.is(Defect::BackendStaleOffset) {
+            self.database.places().into_iter().for_each(|places| places.forget());
+        }
         Ok(last.committed(size.map_err(Failure::fatal("failed to commit tx"))?))
     }
 

@@ -95,6 +95,11 @@ impl Places {
         }
     }
 
+    /// For a planted defect: no longer moves the present rows.
+    pub fn forget(&self) {
+        self.lock().rows.clear();
+    }
+
     fn place(&self, stored: &StoredRow, row: &LeafRow<'_>) {
         match row.offset {
             Some(offset) => stored.move_to(&self.file, offset),

@@ -30,6 +30,8 @@ export FUZZ_TARGET=$name FUZZ_CORPUS=$out/corpus/$name
 mkdir -p "$FUZZ_CORPUS" "$out/failed"
 corpora=("$FUZZ_CORPUS")
 [ "$name" != wal_bytes ] || corpora+=(tests/fixtures/wal/3.6)
+# This one is too slow for libFuzzer's gradual growth of inputs.
+[ "$name" != member ] || corpora+=(-len_control=0 -max_len=400)
 
 # libFuzzer's own limit is of wall time, which says little on a busy machine.
 status=0

@@ -46,7 +46,7 @@ impl Script<'_> {
 
     fn member(&mut self, cluster: &Cluster) -> u64 {
         let index = self.below(SIZE + 2);
-        cluster.ids.get(index).map_or((index - SIZE) as u64, |id| id.0)
+        cluster.ids.get(index).map_or_else(|| (index - SIZE) as u64, |id| id.0)
     }
 
     fn members(&mut self, cluster: &Cluster) -> Vec<u64> {

@@ -152,13 +152,10 @@ pub fn answer(
 /// The body of `/version`, on both the client and the peer port.
 pub fn version(server: &str, cluster: &str, compat: CompatVersion) -> String {
     let storage = if cluster == "not_decided" { "unknown" } else { cluster };
+    let [server, cluster, storage] = [server, cluster, storage].map(Value::from);
     match compat {
-        CompatVersion::V3_5 => {
-            format!(r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}"}}"#)
-        }
-        _ => format!(
-            r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}","storage":"{storage}"}}"#
-        ),
+        CompatVersion::V3_5 => format!(r#"{{"etcdserver":{server},"etcdcluster":{cluster}}}"#),
+        _ => format!(r#"{{"etcdserver":{server},"etcdcluster":{cluster},"storage":{storage}}}"#),
     }
 }
 

@@ -62,8 +62,10 @@ fn write_again(message: &Message) {
     if fields.len() + OWN_FIELDS.len() > h1::FIELDS_MAX {
         return;
     }
+    // Only a whole URL can have an empty path.
+    let written = if target == "*" { target.clone() } else { format!("http://a{target}") };
     let mut out = Vec::new();
-    h1::request(&mut out, (method, target, "a"), &fields, &message.body);
+    h1::request(&mut out, (method, &written, "a"), &fields, &message.body);
     let (again, error) = messages(Reader::of_requests(), &out, out.len());
     assert_eq!((again.len(), error), (1, None));
     assert_eq!((&again[0].head.start, &again[0].body), (&message.head.start, &message.body));

@@ -140,7 +140,10 @@ pub fn parse(
         options.push((name, value));
     }
     match kind {
-        "simple" => Ok(TokenKind::Simple),
+        "simple" => {
+            lines.push(LogLine::new(Level::Warn, "simple token is not cryptographically signed"));
+            Ok(TokenKind::Simple)
+        }
         "" => Ok(TokenKind::Disabled),
         "jwt" => signing(&options, read, lines).map(TokenKind::Signed).map_err(|error| {
             lines.push(
@@ -208,8 +211,9 @@ mod tests {
             assert_eq!(log_lines.iter().map(render).collect::<Vec<_>>(), lines, "{text}");
             read
         };
-        assert_eq!(check("simple", &[]), Ok(TokenKind::Simple));
-        assert_eq!(check("simple,a=b", &[]), Ok(TokenKind::Simple));
+        let unsigned = ["simple token is not cryptographically signed"];
+        assert_eq!(check("simple", &unsigned), Ok(TokenKind::Simple));
+        assert_eq!(check("simple,a=b", &unsigned), Ok(TokenKind::Simple));
         let signed = |lifetime_nanos| {
             let (private_key, public_key) = (b"a key".to_vec(), Vec::new());
             let method = "RS256".to_owned();

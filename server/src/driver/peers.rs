@@ -37,7 +37,22 @@ pub enum Stream {
 impl Stream {
     /// Both kinds.
     pub const ALL: [Stream; 2] = [Stream::Message, Stream::Append];
+
+    /// The line for a stream that is up or lost. `side` is the field that names its kind.
+    fn line<C>(self, is_up: bool, side: &'static str, peer: MemberId) -> PeerAction<C> {
+        let line = match is_up {
+            true => {
+                LogLine::new(Level::Info, "established TCP streaming connection with remote peer")
+            }
+            false => LogLine::new(Level::Warn, "lost TCP streaming connection with remote peer"),
+        };
+        let kind = if self == Stream::Message { "stream Message" } else { "stream MsgApp v2" };
+        PeerAction::LogLine(line.with(side, kind).with("remote-peer-id", peer.to_string()))
+    }
 }
+
+const READER: &str = "stream-reader-type";
+const WRITER: &str = "stream-writer-type";
 
 /// An attempt to dial a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -299,6 +314,7 @@ impl<C: Copy + PartialEq> Peers<C> {
         match result {
             Dialed::Up(conn) => {
                 peer.readers[stream as usize] = Reader::Up(conn);
+                out.push(stream.line(true, READER, id));
                 return self.reached(id, out);
             }
             Dialed::Refused(DialRefusal::Removed) => {
@@ -324,6 +340,7 @@ impl<C: Copy + PartialEq> Peers<C> {
     ) {
         let Some(peer) = self.peer(from) else { return };
         out.extend(peer.writers[stream as usize].replace(conn).map(PeerAction::Close));
+        out.push(stream.line(true, WRITER, from));
         self.reached(from, out);
     }
 
@@ -337,8 +354,14 @@ impl<C: Copy + PartialEq> Peers<C> {
         };
         let id = peer.id;
         match (reads(peer), writes(peer)) {
-            (Some(stream), _) => self.dial(id, Stream::ALL[stream], REDIAL, out),
-            (None, Some(stream)) => peer.writers[stream] = None,
+            (Some(stream), _) => {
+                out.push(Stream::ALL[stream].line(false, READER, id));
+                self.dial(id, Stream::ALL[stream], REDIAL, out);
+            }
+            (None, Some(stream)) => {
+                out.push(Stream::ALL[stream].line(false, WRITER, id));
+                peer.writers[stream] = None;
+            }
             (None, None) => unreachable!("the peer was found by this stream"),
         }
         self.lost(id, false, out);

@@ -17,7 +17,13 @@ impl RoleLog {
     pub fn lines(&mut self, id: MemberId, note: &Note) -> Vec<LogLine> {
         let Note::Role { term, leader, role } = *note else { return Vec::new() };
         let mut lines = Vec::new();
-        if self.role.replace((role, term)) != Some((role, term)) {
+        let before = self.role.replace((role, term));
+        if before != Some((role, term)) {
+            let has_pre_voted = matches!(before, Some((Role::PreCandidate, _)));
+            if role == Role::PreCandidate || role == Role::Candidate && !has_pre_voted {
+                let term = term - u64::from(role == Role::Candidate);
+                lines.push(format!("{id} is starting a new election at term {term}"));
+            }
             let role = match role {
                 Role::Follower => "follower",
                 Role::PreCandidate => "pre-candidate",
@@ -49,7 +55,11 @@ mod tests {
             let lines = log.lines(MemberId(0xa), &note).into_iter();
             lines.map(|line| line.message).collect::<Vec<_>>().join("; ")
         };
-        assert_eq!(note(Role::PreCandidate, 1, 0), "a became pre-candidate at term 1");
+        assert_eq!(
+            note(Role::PreCandidate, 1, 0),
+            "a is starting a new election at term 1; a became pre-candidate at term 1"
+        );
+        assert_eq!(note(Role::Candidate, 2, 0), "a became candidate at term 2");
         assert_eq!(
             note(Role::Leader, 2, 0xa),
             "a became leader at term 2; raft.node: a elected leader a at term 2"

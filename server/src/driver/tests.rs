@@ -157,13 +157,14 @@ fn unpinning_cancels_queued_jobs_and_their_events() {
 
 const PEER: MemberId = MemberId(2);
 
-/// The actions that `change` produces.
+/// The actions that `change` produces, except for log lines about streams.
 fn after(
     peers: &mut Peers<u32>,
     change: impl FnOnce(&mut Peers<u32>, &mut Vec<PeerAction<u32>>),
 ) -> Vec<PeerAction<u32>> {
     let mut actions = Vec::new();
     change(peers, &mut actions);
+    actions.retain(|it| !matches!(it, PeerAction::LogLine(line) if line.message.contains("TCP")));
     actions
 }
 

@@ -387,20 +387,7 @@ impl Server {
             Input::StreamMessage { id, message } => self.stream_message(id, *message, now, out),
             Input::StreamWindow { id, bytes } => self.stream_window(id, bytes, now, out),
             Input::StreamClose(id) => self.stream_close(id, out),
-            Input::Raft { from, message } => {
-                let is_foreign = message.to() != self.id()
-                    && !self.config.defect().is(Defect::RaftAcceptForeignTo);
-                // A snapshot is accepted only with its database, as `Input::SnapshotArrived`.
-                if self.state.membership.is_removed(from)
-                    || is_foreign
-                    || message.snapshot_index() > 0
-                {
-                    return;
-                }
-                if let Err(Fatal(reason)) = self.consensus.step(message) {
-                    self.panic(reason);
-                }
-            }
+            Input::Raft { from, message } => self.raft_message(from, message, out),
             Input::PeerDial { id, header } => self.peer_dial(id, &header, out),
             Input::DialRefused { peer, refusal } => self.dial_refused(peer, refusal, out),
             Input::PeerActive(peer) => self.peer_active(peer, now, out),

@@ -99,7 +99,7 @@ impl Recovered {
         ConfState { voters: ids(voters), learners: ids(learners), ..ConfState::default() }
     }
 
-    /// Log lines for the recovered members and cluster version.
+    /// Log lines for the recovered members, cluster version and revision.
     pub(crate) fn lines(&self, identity: Identity) -> Vec<LogLine> {
         let member_line = |member: &MemberInfo| {
             identity
@@ -115,6 +115,8 @@ impl Recovered {
                     .with("cluster-version", version.short()),
             );
         }
+        let revision = self.state.store.revision().to_string();
+        lines.push(LogLine::new(Level::Info, "kvstore restored").with("current-rev", revision));
         lines
     }
 }

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use detcd::report::LogLine;
+
 /// The API version of a client that states none, or none that is fit for a label.
 pub(crate) const UNKNOWN_VERSION: &str = "unknown";
 const VERSION_BYTES_MAX: usize = 32;
@@ -23,6 +25,8 @@ pub(crate) struct Tally {
     pub methods: Vec<(&'static str, MessageCounts)>,
     /// Taken every turn, because their order matters.
     pub checks: Vec<Checked>,
+    /// Why checks failed. Taken with them.
+    pub warnings: Vec<LogLine>,
     pub unary_calls: u64,
     pub stream_calls: u64,
     /// The API version that the first counted call stated.

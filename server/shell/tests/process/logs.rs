@@ -1,9 +1,9 @@
 //! The log has the messages of a real etcd, and for slow requests and compactions its fields too.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use regex::Regex;
+use regex::{Regex, RegexSet};
 use serde_json::{Map, Value};
 
 use crate::support::grpc::Client;
@@ -205,7 +205,13 @@ const MILESTONES: &[&str] = &[
     "warn peer became inactive (message send to peer failed)",
     "info N became leader at term N",
     "info raft.node: N elected leader N at term N",
+    "info N is starting a new election at term N",
+    "info N switched to configuration voters=(N) learners=(N)",
+    "info leadership transfer finished",
+    "info established TCP streaming connection with remote peer",
+    "warn lost TCP streaming connection with remote peer",
     "info triggering snapshot",
+    "info sent merged snapshot",
     "info applying snapshot",
     "info applied snapshot",
     "info compact tree index",
@@ -216,6 +222,7 @@ const MILESTONES: &[&str] = &[
     "info added a user",
     "info deleted a user",
     "info enabled authentication",
+    "info invalid password",
     "info received signal; shutting down",
 ];
 
@@ -224,10 +231,28 @@ fn the_life_of_a_cluster_is_logged_with_etcds_messages() {
     if scripts::peers::minor() != "3.7" {
         return println!("the list of messages is that of 3.7");
     }
-    let all: Vec<_> = both_servers("the_life_of_a_cluster_is_logged").map(|it| life(&it)).collect();
+    let programs: Vec<_> = both_servers("the_life_of_a_cluster_is_logged").collect();
+    let mut unlisted = only_etcds(&programs);
+    // A message that depends on timing does not recur in every life.
+    for _ in 0..3 {
+        if !unlisted.is_empty() {
+            unlisted = &unlisted & &only_etcds(&programs);
+        }
+    }
+    let lines: Vec<String> = unlisted.iter().map(|it| format!("log {it} => ")).collect();
+    assert!(lines.is_empty(), "log these, or list them with a reason:\n{}", lines.join("\n"));
+}
+
+/// The messages of one life that only the first program logs, and that `differences` lacks.
+fn only_etcds(programs: &[PathBuf]) -> BTreeSet<String> {
+    let all: Vec<_> = programs.iter().map(|it| life(it)).collect();
     for messages in &all {
         let missing: Vec<_> = MILESTONES.iter().filter(|it| !messages.contains(**it)).collect();
         assert!(missing.is_empty(), "{missing:?} are not among {messages:#?}");
     }
-    println!("only etcd logged {:#?}", &all[0] - &all[all.len() - 1]);
+    let lines = include_str!("../conformance/differences").lines();
+    let patterns = lines.filter_map(|line| line.strip_prefix("log ")?.split(" => ").next());
+    let listed = RegexSet::new(patterns.map(|it| format!("^({it})$"))).expect("they are regexes");
+    let lacking = all[0].difference(&all[all.len() - 1]);
+    lacking.filter(|it| !listed.is_match(it)).cloned().collect()
 }

@@ -341,6 +341,7 @@ fn snapshot_transfers_and_promotions_are_counted() {
         std::thread::sleep(Duration::from_millis(400));
         leader.signal("-CONT");
         leader.wait_until(|leader| sum(leader, late) > before);
+        leader.wait_until_it_says("leader failed to send out heartbeat on time");
         series
     });
     let all: Vec<_> = all.collect();

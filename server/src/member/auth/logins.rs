@@ -161,6 +161,8 @@ impl Server {
         out: &mut Outputs,
     ) {
         if !matches!(result, Ok(WorkResult::PasswordMatches(true))) {
+            let line = LogLine::new(Level::Info, "invalid password");
+            out.push(Output::LogLine(line.with("user-name", &*login.request.name)));
             return self.refuse_login(&login, ApiError::AuthFailed, out);
         }
         let command = Command::Authenticate(pb::InternalAuthenticateRequest {

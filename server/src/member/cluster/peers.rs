@@ -11,8 +11,10 @@ use crate::member::io::{
     Credentials, DialRefusal, Output, Outputs, PeerAnswer, PeerCall, PeerCallError, PeerChange,
     PeerHeader,
 };
+use crate::member::raft::consensus::{Fatal, Refusal};
 use crate::member::server::{ProposalWaiter, WorkWaiter};
 use crate::member::work::{Job, WorkResult};
+use crate::message::RaftMessage;
 use crate::planted::Defect;
 use crate::report::{Level, LogLine};
 use crate::time::Now;
@@ -68,7 +70,7 @@ impl Server {
         refusal: DialRefusal,
         out: &mut Outputs,
     ) {
-        self.peer_table.lost(peer);
+        self.peer_lost(peer, out);
         if let Some(line) = refused_line(self.identity, peer, refusal) {
             out.push(Output::LogLine(line));
         }
@@ -129,13 +131,55 @@ impl Server {
         }
     }
 
+    pub(in crate::member) fn raft_message(
+        &mut self,
+        from: MemberId,
+        message: RaftMessage,
+        out: &mut Outputs,
+    ) {
+        let is_foreign =
+            message.to() != self.id() && !self.config.defect().is(Defect::RaftAcceptForeignTo);
+        // A snapshot is accepted only with its database, as `Input::SnapshotArrived`.
+        if is_foreign || message.snapshot_index() > 0 {
+            return;
+        }
+        if self.state.membership.is_removed(from) {
+            let line = LogLine::new(Level::Warn, "rejected Raft message from removed member")
+                .with("local-member-id", self.id().to_string());
+            return out.push(Output::LogLine(line.with("removed-member-id", from.to_string())));
+        }
+        if let Err(refusal) = self.consensus.step(message) {
+            self.message_refused(from, refusal, out);
+        }
+    }
+
+    pub(in crate::member) fn message_refused(
+        &mut self,
+        from: MemberId,
+        refusal: Refusal,
+        out: &mut Outputs,
+    ) {
+        match refusal {
+            Refusal::Fatal(Fatal(reason)) => self.panic(reason),
+            Refusal::Malformed(invariant) => {
+                let line = LogLine::new(Level::Warn, "dropped a malformed Raft message");
+                let line = line.with("from", from.to_string()).with("expected", invariant);
+                out.push(Output::LogLine(line));
+            }
+        }
+    }
+
     pub(in crate::member) fn peer_unreachable(&mut self, peer: MemberId, out: &mut Outputs) {
+        self.peer_lost(peer, out);
+        self.consensus.report_unreachable(peer);
+    }
+
+    fn peer_lost(&mut self, peer: MemberId, out: &mut Outputs) {
         if self.peer_table.lost(peer) {
             let text = "peer became inactive (message send to peer failed)";
             let line = LogLine::new(Level::Warn, text).with("peer-id", peer.to_string());
             out.push(Output::LogLine(line));
         }
-        self.consensus.report_unreachable(peer);
     }
 
     /// The log line for fast-forwarding the first election.

@@ -196,6 +196,12 @@ impl Server {
         }
         let (voters, learners) = self.consensus.configuration();
         let index = self.applied.next_index();
+        out.push(Output::LogLine(configuration_line(self.id(), &voters, &learners)));
+        let line = LogLine::new(Level::Info, "applied a configuration change through raft")
+            .with("local-member-id", self.id().to_string())
+            .with("raft-conf-change", entry.r#type().as_str_name())
+            .with("raft-conf-change-node-id", MemberId(entry.node_id()).to_string());
+        out.push(Output::LogLine(line));
         out.push(Output::Note(Note::Configured { index, voters, learners }));
         self.changed_peers(&change, out);
         let response = self.change_response(&change);
@@ -305,4 +311,14 @@ pub(super) fn to_proto(member: &MemberInfo) -> pb::Member {
         client_ur_ls: member.client_urls.clone(),
         is_learner: member.is_learner,
     }
+}
+
+/// The line of etcd's raft library for a new configuration. Its lists have decimal IDs.
+fn configuration_line(own: MemberId, voters: &[MemberId], learners: &[MemberId]) -> LogLine {
+    let list = |ids: &[MemberId]| ids.iter().map(|id| id.0.to_string()).collect::<Vec<_>>();
+    let mut text = format!("{own} switched to configuration voters=({})", list(voters).join(" "));
+    if !learners.is_empty() {
+        text += &format!(" learners=({})", list(learners).join(" "));
+    }
+    LogLine::new(Level::Info, text)
 }

@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::consensus::Fatal;
 use crate::config::CompatVersion;
 use crate::id::MemberId;
 use crate::member::Server;
@@ -259,8 +258,14 @@ impl Server {
                 let members = self.snapshots.members_at(&mark, &membership);
                 message.add_members(members.to_json());
             }
+            out.push(self.transfer_line("sending merged snapshot", to));
             out.push(Output::Snapshot(SnapshotTask::Send { to, message, pin: id }));
         }
+    }
+
+    fn transfer_line(&self, text: &str, to: MemberId) -> Output {
+        let line = LogLine::new(Level::Info, text).with("from", self.id().to_string());
+        Output::LogLine(line.with("to", to.to_string()))
     }
 
     fn pin(&mut self, to: MemberId, now: Now, out: &mut Outputs) {
@@ -315,6 +320,7 @@ impl Server {
         if let Some(id) = sent.map(|(id, _)| *id) {
             self.unpin(id, out);
             if delivered {
+                out.push(self.transfer_line("sent merged snapshot", peer));
                 self.snapshots.hold_until = Some(now.monotonic.after(HOLD_AFTER_SEND));
             }
         }
@@ -370,8 +376,8 @@ impl Server {
                     .with("snapshot-index", snapshot.index.to_string()),
             ));
         }
-        if let Err(Fatal(reason)) = self.consensus.step_snapshot(message) {
-            return self.panic(reason);
+        if let Err(refusal) = self.consensus.step_snapshot(message) {
+            return self.message_refused(from, refusal, out);
         }
         self.pump(now, out);
         if let Some(mark) = self.consensus.take_accepted() {
@@ -406,6 +412,8 @@ impl Server {
                 .with("incoming-leader-snapshot-term", mark.term.to_string())
         };
         let applied = self.applied.index();
+        let line = LogLine::new(Level::Info, "applied incoming Raft snapshot");
+        out.push(Output::LogLine(line.with("snapshot-index", mark.index.to_string())));
         out.push(Output::LogLine(log_line("applying snapshot", &self.snapshots, applied)));
         let consistent = (recovered.mark.index, recovered.mark.term);
         out.push(Output::LogLine(

@@ -2,6 +2,7 @@
 //! section 4.8).
 
 use crate::api::{ApiError, Response};
+use crate::config::quote;
 use crate::id::{MemberId, RequestId};
 use crate::member::Server;
 use crate::member::clients::pending_requests::WaitReason;
@@ -16,6 +17,7 @@ struct Transfer {
     /// `None` for the transfer that begins a graceful stop.
     request: Option<RequestId>,
     to: MemberId,
+    began: Monotonic,
     until: Monotonic,
 }
 
@@ -40,6 +42,12 @@ impl Transfers {
     }
 }
 
+/// The line for a transfer that no client waits for.
+fn failure(error: &ApiError) -> Output {
+    let line = LogLine::new(Level::Warn, "leadership transfer failed");
+    Output::LogLine(line.with("error", error.text()))
+}
+
 impl Server {
     pub(in crate::member) fn move_leader(
         &mut self,
@@ -55,18 +63,22 @@ impl Server {
         if self.state.membership.get(to).is_none_or(|member| member.is_learner) {
             return Err(ApiError::BadLeaderTransferee);
         }
-        self.transfer(Some(id), to, now);
+        self.transfer(Some(id), to, now, out);
         self.transfer_timers(now, out);
         Ok(())
     }
 
-    fn transfer(&mut self, request: Option<RequestId>, to: MemberId, now: Now) {
+    fn transfer(&mut self, request: Option<RequestId>, to: MemberId, now: Now, out: &mut Outputs) {
+        let line = LogLine::new(Level::Info, "leadership transfer starting")
+            .with("local-member-id", self.id().to_string())
+            .with("current-leader-member-id", self.id().to_string());
+        out.push(Output::LogLine(line.with("transferee-member-id", to.to_string())));
         if to != self.id() {
             self.consensus.transfer_leader(to);
         }
         let until = now.monotonic.after(self.request_timeout());
         self.waiting.pending_requests.enter(request, WaitReason::Transfer);
-        self.waiting.transfers.0.push(Transfer { request, to, until });
+        self.waiting.transfers.0.push(Transfer { request, to, began: now.monotonic, until });
     }
 
     /// Finishes completed or timed-out transfers, and then a graceful stop that waited for one.
@@ -75,15 +87,23 @@ impl Server {
             return;
         }
         let leader = self.consensus.leader();
-        for Transfer { request, to, .. } in self.waiting.transfers.take_ended(leader, now.monotonic)
-        {
-            let Some(id) = request else { continue };
-            let result = if leader == Some(to) {
+        for transfer in self.waiting.transfers.take_ended(leader, now.monotonic) {
+            let result = if leader == Some(transfer.to) {
+                let took = quote::duration(now.monotonic.since(transfer.began).as_nanos() as i64);
+                let line = LogLine::new(Level::Info, "leadership transfer finished")
+                    .with("local-member-id", self.id().to_string())
+                    .with("old-leader-member-id", self.id().to_string())
+                    .with("new-leader-member-id", transfer.to.to_string());
+                out.push(Output::LogLine(line.with("took", took)));
                 Ok(Response::MoveLeader(pb::MoveLeaderResponse::default()))
             } else {
                 Err(ApiError::TimeoutLeaderTransfer)
             };
-            self.reply(id, result, out);
+            match (transfer.request, result) {
+                (Some(id), result) => self.reply(id, result, out),
+                (None, Err(error)) => out.push(failure(&error)),
+                (None, Ok(_)) => {}
+            }
         }
         let Some(leaves_by) = self.ending.leaves_by() else { return };
         let is_over = self.waiting.transfers.0.iter().all(|transfer| transfer.request.is_some());
@@ -115,11 +135,8 @@ impl Server {
                 .min_by_key(|(_, since)| **since)
                 .map(|(peer, _)| *peer);
             match longest {
-                Some(to) => self.transfer(None, to, now),
-                None => out.push(Output::LogLine(
-                    LogLine::new(Level::Warn, "leadership transfer failed")
-                        .with("error", ApiError::Unhealthy.text()),
-                )),
+                Some(to) => self.transfer(None, to, now, out),
+                None => out.push(failure(&ApiError::Unhealthy)),
             }
         }
         self.transfer_timers(now, out);

@@ -216,41 +216,28 @@ fn deliver(cluster: &mut Cluster, message: Message) {
     cluster.input(to, Input::Raft { from, message });
 }
 
+/// All are of an earlier term, so raft itself would ignore them too.
 #[test]
-fn malformed_raft_messages_are_dropped() {
+fn malformed_raft_messages_are_dropped_before_raft_sees_them() {
     let (mut cluster, follower, append) = with_append();
-    let (term, last) = (append.term, append.index);
-    let with = |entries: &[(u64, u64)]| {
-        let entry = |&(term, index): &(u64, u64)| Entry { term, index, ..Entry::default() };
-        Message { entries: entries.iter().map(entry).collect(), ..append.clone() }
-    };
-    let to_leader = Message { from: append.to, to: append.from, ..Message::default() };
-    let before = cluster.host(follower).member().raft_view();
-    for message in [
-        with(&[(term, last + 2)]),
-        with(&[(term, last + 1), (term, last + 3)]),
-        with(&[(0, last + 1), (term, last + 2)]),
-        Message { index: last + 5, log_term: 0, ..with(&[(term, last + 6)]) },
-        Message { term: u64::MAX, ..with(&[]) },
-        Message { msg_type: MessageType::MsgPropose, ..with(&[(0, 0)]) },
-        Message { msg_type: MessageType::MsgReadIndex, ..with(&[(0, 0)]) },
-        Message { msg_type: MessageType::MsgTransferLeader, ..with(&[]) },
-        Message { msg_type: MessageType::MsgRequestPreVote, term: 0, ..with(&[]) },
-        Message { msg_type: MessageType::MsgPropose, ..to_leader.clone() },
-        Message { msg_type: MessageType::MsgReadIndex, ..to_leader },
+    assert!(append.term > 1);
+    let (stale, last) = (Message { term: 1, log_term: 1, ..append }, append.index);
+    let entry = |index| Entry { term: 1, index, ..Entry::default() };
+    let with = |index| Message { entries: vec![entry(index)].into(), ..stale.clone() };
+    let of_kind = |msg_type| Message { msg_type, ..stale.clone() };
+    deliver(&mut cluster, with(last + 1));
+    assert!(!cluster.has_line(follower, "malformed"));
+    for (message, invariant) in [
+        (with(last), "entries follow their append's index"),
+        (Message { index: 1 << 63, ..stale.clone() }, "terms and indexes are below 2^63"),
+        (of_kind(MessageType::MsgPropose), "a forwarded request has entries and no term"),
+        (of_kind(MessageType::MsgSnapshot), "a snapshot has an index"),
     ] {
+        assert!(!cluster.has_line(follower, invariant));
         deliver(&mut cluster, message);
-        assert_eq!(cluster.host(follower).member().raft_view(), before);
+        assert!(cluster.has_line(follower, invariant), "{invariant}");
     }
     cluster.ask(follower, put("k", "v")).expect("it serves");
-}
-
-#[test]
-fn an_append_that_commits_beyond_the_log_stops_the_member_as_it_does_etcd() {
-    let (mut cluster, follower, append) = with_append();
-    deliver(&mut cluster, Message { index: 99, commit: 99, log_term: 0, ..append });
-    let stop = cluster.host(follower).stop.as_ref().expect("it stops");
-    assert!(stop.reason.starts_with("tocommit(99) is out of range"), "{stop:?}");
 }
 
 #[test]
@@ -264,5 +251,5 @@ fn a_log_that_raft_cannot_start_from_stops_the_member() {
     };
     let nameless = refusal(|log| log.metadata = encode_metadata(MemberId(0), ClusterId(1)));
     assert_eq!(nameless, "cannot use none as id");
-    assert!(refusal(|log| log.hard_state.term = u64::MAX).ends_with("is too large"));
+    assert!(refusal(|log| log.hard_state.term = 1 << 63).ends_with("is too large"));
 }

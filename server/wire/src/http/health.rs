@@ -2,6 +2,7 @@
 
 use detcd::api::{CallError, Request, Response};
 use detcd::proto::etcdserverpb as pb;
+use detcd::report::{Level, LogLine};
 
 use crate::tally::Checked;
 
@@ -128,8 +129,8 @@ impl Health {
     /// The response for the client.
     pub fn response(&self) -> HealthResponse {
         if self.kind == HealthEndpoint::Health {
-            let failed = self.reads.iter().find_map(|(_, result)| result.as_ref().err());
-            let reason = self.refusal().or(failed.map(|error| format!("RANGE ERROR:{error}")));
+            let failed = self.failed_read().map(|error| format!("RANGE ERROR:{error}"));
+            let reason = self.refusal().or(failed);
             let is_well = reason.is_none();
             let reason = reason.unwrap_or_default();
             let text = format!(r#"{{"health":"{is_well}","reason":"{reason}"}}"#);
@@ -151,6 +152,40 @@ impl Health {
             (true, false) => (200, "ok\n".to_owned()),
             (false, _) => (503, lines + "\n"),
         }
+    }
+
+    /// The lines that etcd logs for a check that fails.
+    pub fn warnings(&self) -> Vec<LogLine> {
+        let warning = |text: &str| LogLine::new(Level::Warn, text);
+        let (status, output) = self.response();
+        if status == 200 {
+            return Vec::new();
+        }
+        let status = status.to_string();
+        if self.kind != HealthEndpoint::Health {
+            let root = if self.kind == HealthEndpoint::Live { "/livez" } else { "/readyz" };
+            let path = self.only.iter().fold(root.to_owned(), |root, only| root + "/" + only);
+            let reason = output.strip_suffix('\n').unwrap_or(&output);
+            let line = LogLine::new(Level::Error, "Health check error").with("path", path);
+            return vec![line.with("reason", reason).with("status-code", status)];
+        }
+        let refusal = self.refusal();
+        let cause = match refusal.as_deref().map(|it| it.strip_prefix("ALARM ")) {
+            Some(Some(alarm)) => {
+                warning("serving /health false due to an alarm").with("alarm", alarm)
+            }
+            Some(None) => warning("serving /health false; no leader"),
+            None => {
+                let error = self.failed_read().unwrap_or_default();
+                warning("serving /health false; Range fails").with("error", error)
+            }
+        };
+        let answer = warning("/health error").with("output", output.trim_end());
+        vec![cause, answer.with("status-code", status)]
+    }
+
+    fn failed_read(&self) -> Option<&str> {
+        self.reads.iter().find_map(|(_, result)| result.as_ref().err().map(String::as_str))
     }
 
     /// The check results to count in the metrics for a request answered with `status`.

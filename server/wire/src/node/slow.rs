@@ -110,7 +110,7 @@ impl SlowLog {
     }
 }
 
-fn shown(time: Duration) -> String {
+pub(super) fn shown(time: Duration) -> String {
     duration(time.as_nanos() as i64)
 }
 

@@ -122,7 +122,8 @@ impl Transport for Wire {
             self.with_peers(node, PeerConnections::tick);
         }
         self.clients.slow.drain(..).for_each(|call| self.slow.call(call, node.now));
-        node.queues.actions.extend(self.slow.lines.drain(..).map(NodeAction::LogLine));
+        let lines = self.slow.lines.drain(..).chain(self.metrics.warnings.drain(..));
+        node.queues.actions.extend(lines.map(NodeAction::LogLine));
         let Some(traces) = &mut self.traces else { return self.clients.traced.clear() };
         self.clients.traced.drain(..).for_each(|call| traces.add(call));
         node.queues.actions.extend(traces.take_due(node.now).map(NodeAction::Trace));

@@ -60,6 +60,14 @@ const SYNC_WARNING: Duration = Duration::from_secs(1);
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::member) struct Fatal(pub String);
 
+/// Why raft was not given a peer's message.
+pub(in crate::member) enum Refusal {
+    /// It breaks this invariant, and is dropped.
+    Malformed(&'static str),
+    /// etcd would panic.
+    Fatal(Fatal),
+}
+
 /// Raft dropped the proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::member) struct Dropped;
@@ -306,13 +314,11 @@ impl Consensus {
         self.node.raft.set_randomized_election_timeout(self.election_ticks + spread);
     }
 
-    /// Steps a message from a peer. Returns `Fatal` where etcd would panic.
-    pub(in crate::member) fn step(&mut self, message: RaftMessage) -> Result<(), Fatal> {
+    /// Steps a message from a peer.
+    pub(in crate::member) fn step(&mut self, message: RaftMessage) -> Result<(), Refusal> {
         let mut message = message.0;
-        if !self.is_well_formed(&message) {
-            return Ok(());
-        }
-        self.check_fatal(&message)?;
+        self.check_form(&message)?;
+        self.check_fatal(&message).map_err(Refusal::Fatal)?;
         if self.defect.is(Defect::RaftPrevoteDeadlock) && self.is_of_older_vote(&message) {
             return Ok(());
         }
@@ -335,8 +341,7 @@ impl Consensus {
         let last_index = self.node.raft.raft_log.last_index();
         let persisted = self.node.raft.raft_log.persisted;
         if message.msg_type == MessageType::MsgTimeoutNow && persisted < last_index {
-            // raft-rs panics if a sole voter campaigns with entries that are not durable yet. The
-            // leader retries or aborts the transfer.
+            // Only a durable log campaigns. The leader retries or aborts the transfer.
             return Ok(());
         }
         // Errors are for messages from unknown or removed peers, which raft drops as well.
@@ -369,7 +374,6 @@ impl Consensus {
             {
                 Err(out_of_range(message.commit))
             }
-            // Raft gives an entry that it lacks the term 0, which then matches.
             MessageType::MsgAppend
                 if message.term >= raft.term
                     && message.log_term == 0
@@ -530,8 +534,7 @@ impl Consensus {
         }
     }
 
-    /// Whether this is a removed leader. raft-rs no longer tracks its progress, and panics on
-    /// looking it up when an entry becomes durable or is acknowledged.
+    /// Whether this is a removed leader. raft-rs assumes that a leader tracks its own progress.
     fn is_removed_leader(&self) -> bool {
         let raft = &self.node.raft;
         raft.state == StateRole::Leader && raft.prs().get(raft.id).is_none()

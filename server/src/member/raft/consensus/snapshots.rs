@@ -5,10 +5,10 @@
 //! records which peer needs one, and the member pins the database and offers its mark here.
 
 use raft::Ready;
-use raft::eraftpb::{ConfState, MessageType};
+use raft::eraftpb::MessageType;
 
 use super::convert::to_raft_snapshot;
-use super::{Consensus, Fatal};
+use super::{Consensus, Refusal};
 use crate::id::MemberId;
 use crate::member::io::Outputs;
 use crate::message::{RaftMessage, SnapshotMark};
@@ -25,11 +25,9 @@ impl Consensus {
 
     /// Steps a snapshot message whose database has arrived. The outcome shows after the next
     /// `pump`. Raft ignores a snapshot older than the local commit index.
-    pub(in crate::member) fn step_snapshot(&mut self, message: RaftMessage) -> Result<(), Fatal> {
-        let is_snapshot = message.0.msg_type == MessageType::MsgSnapshot;
-        let metadata = message.0.get_snapshot().get_metadata();
-        if !is_snapshot || metadata.index == 0 || !is_valid(metadata.get_conf_state()) {
-            return Ok(());
+    pub(in crate::member) fn step_snapshot(&mut self, message: RaftMessage) -> Result<(), Refusal> {
+        if message.0.msg_type != MessageType::MsgSnapshot {
+            return Err(Refusal::Malformed("a database comes with a snapshot"));
         }
         self.step(message)
     }
@@ -132,15 +130,4 @@ impl Consensus {
             ..raftpb::ConfState::default()
         }
     }
-}
-
-/// Whether a configuration is valid for etcd, which has no joint ones. Others can panic raft-rs.
-fn is_valid(state: &ConfState) -> bool {
-    let mut ids: Vec<u64> = state.voters.iter().chain(&state.learners).copied().collect();
-    let count = ids.len();
-    ids.sort_unstable();
-    ids.dedup();
-    let is_simple =
-        state.voters_outgoing.is_empty() && state.learners_next.is_empty() && !state.auto_leave;
-    is_simple && !state.voters.is_empty() && ids.len() == count && ids[0] != 0
 }

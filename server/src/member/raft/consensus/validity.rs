@@ -1,9 +1,8 @@
-//! Checks of what raft is given from a disk or a peer. raft-rs trusts both, and panics on a log or
-//! a message that no raft would have written.
+//! The invariants of what raft is given from a disk or a peer. raft-rs assumes them.
 
-use raft::eraftpb::{Entry, Message, MessageType};
+use raft::eraftpb::{ConfState, Entry, Message, MessageType};
 
-use super::{Consensus, Fatal, Origin};
+use super::{Consensus, Fatal, Origin, Refusal};
 use crate::id::MemberId;
 
 /// No cluster reaches this term or index, and below it raft's arithmetic cannot overflow.
@@ -26,32 +25,53 @@ pub(super) fn check_origin(id: MemberId, origin: &Origin<'_>) -> Result<(), Fata
     Ok(())
 }
 
+fn require(holds: bool, invariant: &'static str) -> Result<(), Refusal> {
+    if holds { Ok(()) } else { Err(Refusal::Malformed(invariant)) }
+}
+
 impl Consensus {
-    /// Whether a peer's raft can have sent this message. Others are dropped.
-    pub(super) fn is_well_formed(&self, message: &Message) -> bool {
-        let snapshot = message.snapshot.as_ref().map_or(0, |it| it.get_metadata().index);
-        if message.term.max(message.index).max(snapshot) > NUMBER_MAX {
-            return false;
+    /// Fails unless a peer's raft can have sent this message.
+    pub(super) fn check_form(&self, message: &Message) -> Result<(), Refusal> {
+        let snapshot = message.get_snapshot().get_metadata();
+        let largest = message.term.max(message.index).max(snapshot.index);
+        require(largest <= NUMBER_MAX, "terms and indexes are below 2^63")?;
+        if matches!(message.msg_type, MessageType::MsgPropose | MessageType::MsgReadIndex) {
+            let is_forwarded = message.term == 0 && !message.entries.is_empty();
+            return require(is_forwarded, "a forwarded request has entries and no term");
         }
+        require(message.term > 0, "a message has its sender's term")?;
         match message.msg_type {
-            // These are forwarded as they are. All others have their sender's term.
-            MessageType::MsgPropose | MessageType::MsgReadIndex => {
-                message.term == 0 && !message.entries.is_empty()
+            MessageType::MsgTransferLeader => require(
+                self.is_leader() || message.term != self.term(),
+                "a transfer is asked of its term's leader",
+            ),
+            MessageType::MsgAppend => {
+                require(self.is_contiguous(message), "entries follow their append's index")
             }
-            _ if message.term == 0 => false,
-            // Only a term's leader is sent this. A follower would forward it with its term.
-            MessageType::MsgTransferLeader => self.is_leader() || message.term != self.term(),
-            MessageType::MsgAppend => self.has_appendable_entries(message),
-            _ => true,
+            MessageType::MsgSnapshot => require(
+                snapshot.index > 0 && is_simple(snapshot.get_conf_state()),
+                "a snapshot has an index and a simple configuration",
+            ),
+            _ => Ok(()),
         }
     }
 
-    /// Whether an append's entries would leave no gap. Raft gives an entry that it lacks the term
-    /// 0, so that term must not stand for one that is missing here.
-    fn has_appendable_entries(&self, append: &Message) -> bool {
+    /// Whether an append's entries have terms, and leave no gap after an entry that has one.
+    fn is_contiguous(&self, append: &Message) -> bool {
         let follows = |(entry, index): (&Entry, u64)| entry.index == index && entry.term > 0;
         let is_lacking = append.log_term == 0 && append.index > self.node.store().last();
         append.entries.is_empty()
             || !is_lacking && append.entries.iter().zip(append.index + 1..).all(follows)
     }
+}
+
+/// Whether a configuration is valid for etcd, which has no joint ones.
+fn is_simple(state: &ConfState) -> bool {
+    let mut ids: Vec<u64> = state.voters.iter().chain(&state.learners).copied().collect();
+    let count = ids.len();
+    ids.sort_unstable();
+    ids.dedup();
+    let is_single =
+        state.voters_outgoing.is_empty() && state.learners_next.is_empty() && !state.auto_leave;
+    is_single && !state.voters.is_empty() && ids.len() == count && ids[0] != 0
 }

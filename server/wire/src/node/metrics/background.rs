@@ -8,11 +8,16 @@ use detcd::id::MemberId;
 use detcd::member::io::{Input, Note, Output};
 use detcd::member::work::{Job, WorkId};
 use detcd::proto::raftpb::MessageType;
+use detcd::report::{Level, LogLine};
 use detcd::storage::database::{PinId, SnapshotTask};
 use detcd::storage::log::LogWrite;
 use detcd::time::{Monotonic, Now};
 
 use super::page::{Histogram, Page};
+use crate::node::slow::shown;
+
+const LATE_HEARTBEAT: &str = "leader failed to send out heartbeat on time; took too long, leader \
+                              is overloaded likely from slow disk";
 
 #[derive(Debug, Default)]
 pub(super) struct Background {
@@ -53,11 +58,21 @@ impl Background {
         }
     }
 
-    pub fn output(&mut self, output: &Output, Now { monotonic: now, wall }: Now) {
+    /// Counts an output, and adds the warning that etcd logs for a late heartbeat.
+    pub fn output(&mut self, output: &Output, now: Now, warnings: &mut Vec<LogLine>) {
+        let Now { monotonic: now, wall } = now;
         match output {
             Output::Send { to, message } if message.kind() == MessageType::MsgHeartbeat => {
                 let last = self.heartbeats.insert(*to, now).unwrap_or(now);
-                self.late_heartbeats += u64::from(now.since(last) > 2 * self.heartbeat_interval);
+                let (took, expected) = (now.since(last), 2 * self.heartbeat_interval);
+                if took > expected {
+                    self.late_heartbeats += 1;
+                    let line = LogLine::new(Level::Warn, LATE_HEARTBEAT)
+                        .with("to", to.to_string())
+                        .with("heartbeat-interval", shown(self.heartbeat_interval))
+                        .with("expected-duration", shown(expected));
+                    warnings.push(line.with("exceeded-duration", shown(took - expected)));
+                }
             }
             Output::Note(Note::Role { .. }) => self.heartbeats.clear(),
             Output::Note(Note::Granted(ttl)) => {

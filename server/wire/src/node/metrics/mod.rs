@@ -14,6 +14,7 @@ use detcd::driver::disk::{DatabaseDone, LogDone};
 use detcd::id::MemberId;
 use detcd::member::Member;
 use detcd::member::io::{Input, Output, Role, StreamItem};
+use detcd::report::LogLine;
 use detcd::storage::database::{DatabaseAnswer, DatabaseTask, DatabaseTaskId};
 use detcd::time::{Monotonic, Now};
 
@@ -59,6 +60,8 @@ pub struct Metrics {
     snapshot_save: Histogram,
     requests: Requests,
     background: Background,
+    /// Lines about counted failures that are yet to be logged.
+    pub warnings: Vec<LogLine>,
 }
 
 /// Traffic counters for one peer.
@@ -131,6 +134,7 @@ impl Metrics {
 
     /// Drains a connection's health check results.
     pub(super) fn take_checks(&mut self, tally: &mut Tally) {
+        self.warnings.append(&mut tally.warnings);
         for checked @ (endpoint, name, has_passed) in tally.checks.drain(..) {
             *self.checks.entry(checked).or_default() += 1;
             self.last_checks.insert((endpoint, name), has_passed);
@@ -146,7 +150,7 @@ impl Metrics {
     /// Counts an output of the member.
     pub fn output(&mut self, output: &Output, now: Now) {
         self.requests.output(output, now.monotonic);
-        self.background.output(output, now);
+        self.background.output(output, now, &mut self.warnings);
         match output {
             Output::StreamItem { item, .. } => self.events += event_count(item),
             Output::Broadcast(all) => {

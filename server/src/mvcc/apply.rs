@@ -300,6 +300,10 @@ impl Store {
             };
             Change::plain(revision, pair, value, digest, newest)
         });
+        let lease = put.map_or(0, |(_, lease)| lease);
+        if let Some(moves) = self.moves.as_mut().filter(|_| lease != lease_before) {
+            moves.push((change.owned_key(), lease_before, lease));
+        }
         self.written.add(|| Written::Recorded(change.clone()));
         self.last.push(change);
         lease_before

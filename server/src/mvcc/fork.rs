@@ -3,6 +3,8 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
+
 use super::store::Store;
 
 impl Store {
@@ -18,6 +20,16 @@ impl Store {
             fork.note_written();
         }
         fork
+    }
+
+    /// Begins to note the keys whose lease changes, which a fork's lessor cannot hold.
+    pub fn note_moves(&mut self) {
+        self.moves = Some(Vec::new());
+    }
+
+    /// The noted keys in order, each with its old and its new lease; 0 for none.
+    pub fn take_moves(&mut self) -> Vec<(Bytes, i64, i64)> {
+        self.moves.take().unwrap_or_default()
     }
 
     /// Takes over what a fork has changed, as if the request had been applied here. The fork's

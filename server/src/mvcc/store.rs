@@ -37,6 +37,8 @@ pub struct Store {
     pub(super) trail: VecDeque<u64>,
     pub(super) footprint: Footprint,
     pub(super) written: WrittenLog,
+    /// Keys whose lease has changed, with the old and the new one, if they are noted.
+    pub(super) moves: Option<Vec<(Bytes, i64, i64)>>,
     /// No value was ever longer.
     pub(super) value_bytes_max: usize,
     /// Longer values are stored rows.
@@ -63,6 +65,7 @@ impl Store {
             trail: VecDeque::from([0]),
             footprint: Footprint::default(),
             written: WrittenLog::default(),
+            moves: None,
             value_bytes_max: 0,
             resident_bytes_max: usize::MAX,
             units: Cell::new(0),
@@ -298,11 +301,6 @@ impl Store {
             return None;
         }
         self.state.live_at(key, revision)
-    }
-
-    /// The lease of a key at a revision that is not compacted; 0 for none.
-    pub fn lease_at(&self, key: &[u8], revision: i64) -> i64 {
-        self.state.live_at(key, revision).map_or(0, |put| put.head().lease)
     }
 
     /// How many keys exist now or in the uncompacted past.

@@ -120,7 +120,8 @@ impl Fork {
         let Fork { command, mut store, task } = self;
         let (answer, moved) = match task {
             Task::Change { mut lessor, is_answered } => {
-                (change_keys(&mut store, &mut lessor, &command, is_answered), moved(&store))
+                store.note_moves();
+                (change_keys(&mut store, &mut lessor, &command, is_answered), store.take_moves())
             }
             Task::Revoke(keys) => {
                 store.delete_leased(&keys);
@@ -136,16 +137,6 @@ impl Forked {
     pub fn read_failure(&self) -> Option<&str> {
         self.store.read_failure()
     }
-}
-
-/// The keys whose lease a fork has changed.
-fn moved(fork: &Store) -> Vec<(Bytes, LeaseId, LeaseId)> {
-    let revisions = [fork.revision() - 1, fork.revision()];
-    let moved = fork.last_changes().iter().filter_map(|change| {
-        let [before, after] = revisions.map(|revision| fork.lease_at(change.key(), revision));
-        (before != after).then(|| (change.owned_key(), before, after))
-    });
-    moved.collect()
 }
 
 /// The leases that a transaction may attach keys to.

@@ -153,9 +153,16 @@ impl Index {
         end: Bound<&'k [u8]>,
     ) -> impl Iterator<Item = &'a History> + use<'a, 'k> {
         let first = self.leaf(start);
-        let mut skipped = first.0.search(start).unwrap_or_else(|at| at);
+        let mut skipped = Some(first.0.search(start).unwrap_or_else(|at| at));
         successors(Some(first), |(_, next)| next.map(|bound| self.leaf(bound.bytes())))
-            .flat_map(move |(leaf, _)| &leaf.items[std::mem::take(&mut skipped)..])
+            .flat_map(move |(leaf, _)| match skipped.take() {
+                Some(skipped) => &leaf.items[skipped..],
+                // A range that leaves its first leaf is likely long: let its cache misses overlap.
+                None => {
+                    leaf.items.iter().for_each(|history| touch(history.key()));
+                    &leaf.items[..]
+                }
+            })
             .take_while(move |history| {
                 RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), history.key())
             })

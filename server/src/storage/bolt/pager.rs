@@ -3,6 +3,7 @@
 //! The cache holds encoded pages up to a byte limit. Eviction depends only on access order. Writing
 //! a page replaces its cached version.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
 
@@ -33,6 +34,9 @@ pub(super) struct Pager {
     cache: Cache,
     /// A buffer for coalescing adjacent pages into one write.
     run: Vec<u8>,
+    /// The page after the last overflow that was read, until the next write. Large leaves are
+    /// mostly read in the file's order, and this halves their system calls.
+    ahead: RefCell<Option<(u64, Vec<u8>)>>,
 }
 
 /// A memory-mapped file.
@@ -68,8 +72,8 @@ impl Pager {
             Err(error) => return Err(BoltError::io("flock", path)(error)),
         }
         let cache = Cache::new(cache_bytes);
-        let run = Vec::new();
-        Ok(Pager { map: None, file, path: path.to_owned(), page_bytes: 0, cache, run })
+        let (run, ahead) = Default::default();
+        Ok(Pager { map: None, file, path: path.to_owned(), page_bytes: 0, cache, run, ahead })
     }
 
     pub(super) fn path(&self) -> &str {
@@ -193,6 +197,11 @@ impl Pager {
         Ok(page)
     }
 
+    /// Like `load`, but does not add the page to the cache: it is about to be freed.
+    pub(super) fn load_to_replace(&mut self, id: u64, high_water: u64) -> Result<Page, BoltError> {
+        self.cache.get(id).map_or_else(|| self.read(id, high_water), Ok)
+    }
+
     /// Reads a branch or leaf page, bypassing the cache.
     pub(super) fn read(&self, id: u64, high_water: u64) -> Result<Page, BoltError> {
         let bytes = self.read_raw(id, high_water, &[BRANCH, LEAF])?;
@@ -226,11 +235,14 @@ impl Pager {
         if id < 2 || id >= high_water {
             return Err(self.fault(id, PageFault::OutOfBounds { high_water }));
         }
-        let mut bytes = Vec::new();
+        let ahead = self.ahead.take().filter(|(ahead, _)| *ahead == id);
+        let mut bytes = ahead.map_or_else(Vec::new, |(_, bytes)| bytes);
         let mapped = self.mapped(id, 1);
-        if mapped.is_none() {
+        if mapped.is_none() && bytes.is_empty() {
             bytes = vec![0; self.page_bytes];
-            self.fill(id, &mut bytes, 0)?;
+            if self.read_at(id * self.page_bytes as u64, &mut bytes)? < self.page_bytes {
+                return Err(self.fault(id, PageFault::PastEnd));
+            }
         }
         let header = Header::decode(mapped.as_deref().unwrap_or(&bytes));
         self.check_header(id, &header, types)?;
@@ -243,11 +255,23 @@ impl Pager {
             return Ok(if overflow == 0 { mapped } else { all().expect("it is mapped") });
         }
         if overflow > 0 {
-            bytes.reserve_exact(overflow as usize * self.page_bytes);
-            bytes.resize((overflow as usize + 1) * self.page_bytes, 0);
-            self.fill(id, &mut bytes, self.page_bytes)?;
+            self.read_overflow(id, u64::from(overflow) + 1, &mut bytes)?;
         }
         Ok(bytes.into())
+    }
+
+    /// Extends a first page to so many. The same read fetches the page after them.
+    fn read_overflow(&self, id: u64, pages: u64, bytes: &mut Vec<u8>) -> Result<(), BoltError> {
+        let (first, len) = (self.page_bytes, pages as usize * self.page_bytes);
+        bytes.reserve_exact(len);
+        bytes.resize(first + len, 0);
+        let read = first + self.read_at((id + 1) * first as u64, &mut bytes[first..])?;
+        if read < len {
+            return Err(self.fault(id, PageFault::PastEnd));
+        }
+        self.ahead.replace((read == bytes.len()).then(|| (id + pages, bytes[len..].to_vec())));
+        bytes.truncate(len);
+        Ok(())
     }
 
     fn check_header(&self, id: u64, header: &Header, types: &[u16]) -> Result<(), BoltError> {
@@ -272,16 +296,6 @@ impl Pager {
         let from = id as usize * self.page_bytes;
         let map = self.map.as_ref()?;
         Some(map.bytes.share(from..from + pages as usize * self.page_bytes))
-    }
-
-    /// Fills a page's buffer from `from` on.
-    fn fill(&self, id: u64, bytes: &mut [u8], from: usize) -> Result<(), BoltError> {
-        let at = id * self.page_bytes as u64 + from as u64;
-        let needed = bytes.len() - from;
-        if self.read_at(at, &mut bytes[from..])? < needed {
-            return Err(self.fault(id, PageFault::PastEnd));
-        }
-        Ok(())
     }
 
     /// Reads raw bytes. The read is short only at the end of the file.
@@ -350,6 +364,7 @@ impl Pager {
 
     pub(super) fn write_at(&mut self, at: u64, bytes: &[u8]) -> Result<(), BoltError> {
         self.map = None;
+        self.ahead.take();
         self.file.write_at(at, bytes).map_err(BoltError::io("write", &*self.path))
     }
 

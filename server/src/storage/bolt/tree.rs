@@ -52,7 +52,7 @@ impl Work<'_> {
     /// The node of a link, loaded on first use.
     pub(super) fn node<'l>(&mut self, link: &'l mut Link) -> Result<&'l mut TreeNode, BoltError> {
         if let Link::Page(id) = *link {
-            let page = self.load(id)?;
+            let page = self.pager.load_to_replace(id, self.base)?;
             let pages = (page.bytes().len() / self.pager.page_bytes()) as u64;
             let node = TreeNode::from_page(page, Some(Extent { id, pages }));
             *link = Link::TreeNode(Box::new(node));
@@ -158,17 +158,16 @@ impl Work<'_> {
         root: &mut Link,
         key: &[u8],
     ) -> Result<Result<bool, Incompatible>, BoltError> {
-        match self.get(root, key)? {
-            None => return Ok(Ok(false)),
-            Some(row) if row.is_bucket => return Ok(Err(Incompatible)),
-            Some(_) => {}
-        }
         let leaf = self.leaf(root, key)?;
         let rows = leaf.rows();
-        if let Ok(index) = rows.binary_search_by(|row| row.key[..].cmp(key)) {
-            rows.remove(index);
-            leaf.is_unbalanced = true;
+        let Ok(index) = rows.binary_search_by(|row| row.key[..].cmp(key)) else {
+            return Ok(Ok(false));
+        };
+        if rows[index].is_bucket {
+            return Ok(Err(Incompatible));
         }
+        rows.remove(index);
+        leaf.is_unbalanced = true;
         Ok(Ok(true))
     }
 

@@ -42,16 +42,29 @@ enum Layout {
     Plain(Arc<Plain>),
 }
 
+/// With its reference counts, 96 bytes: the next size class would cost a twentieth of all memory.
 struct Plain {
     revision: Revision,
-    is_delete: bool,
     digest: u64,
     key: Arc<[u8]>,
     create_revision: i64,
-    mod_revision: i64,
     version: i64,
     lease: i64,
-    value: Value,
+    value: Kept,
+}
+
+const _: () = assert!(size_of::<Plain>() <= 80);
+
+enum Kept {
+    /// A value and its `mod_revision`, which a revision bump sets apart; none for a delete.
+    Memory(Option<Box<(Bytes, i64)>>),
+    Stored(Arc<StoredRow>, Range<u32>),
+}
+
+/// The value of a change that has no stored row.
+fn resident(memory: &Option<Box<(Bytes, i64)>>) -> &Bytes {
+    static NONE: Bytes = Bytes::new();
+    memory.as_ref().map_or(&NONE, |it| &it.0)
 }
 
 /// Where a value is.
@@ -101,18 +114,15 @@ impl Change {
             _ => pair.key.into(),
         };
         let Pair { create_revision, mod_revision, version, lease, .. } = pair;
-        let (is_delete, value) = (value.is_none(), value.unwrap_or(Value::Memory(Bytes::new())));
-        Change(Layout::Plain(Arc::new(Plain {
-            revision,
-            is_delete,
-            digest,
-            key,
-            create_revision,
-            mod_revision,
-            version,
-            lease,
-            value,
-        })))
+        let is_resident = matches!(value, Some(Value::Memory(_)));
+        assert!(is_resident || mod_revision == revision.main, "a pair has its change's revision");
+        let value = match value {
+            None => Kept::Memory(None),
+            Some(Value::Memory(value)) => Kept::Memory(Some(Box::new((value, mod_revision)))),
+            Some(Value::Stored(row, range)) => Kept::Stored(row, range),
+        };
+        let plain = Plain { revision, digest, key, create_revision, version, lease, value };
+        Change(Layout::Plain(Arc::new(plain)))
     }
 
     /// A put that copies `pair`, and so keeps no larger buffer in memory.
@@ -158,7 +168,7 @@ impl Change {
     /// Whether the change is a deletion.
     #[inline]
     pub fn is_delete(&self) -> bool {
-        matches!(&self.0, Layout::Plain(plain) if plain.is_delete)
+        matches!(&self.0, Layout::Plain(plain) if matches!(plain.value, Kept::Memory(None)))
     }
 
     /// The digest of its pair.
@@ -189,7 +199,11 @@ impl Change {
         match &self.0 {
             Layout::Packed(bytes) => Pair { value: &[], ..Pair::decode(&bytes[ROW_AT..]) },
             Layout::Plain(plain) => {
-                let Plain { ref key, create_revision, mod_revision, version, lease, .. } = **plain;
+                let Plain { ref key, create_revision, version, lease, .. } = **plain;
+                let mod_revision = match &plain.value {
+                    Kept::Memory(Some(resident)) => resident.1,
+                    _ => plain.revision.main,
+                };
                 Pair { key, create_revision, mod_revision, version, value: &[], lease }
             }
         }
@@ -200,8 +214,8 @@ impl Change {
         match &self.0 {
             Layout::Packed(bytes) => Pair::decode(&bytes[ROW_AT..]).value.len(),
             Layout::Plain(plain) => match &plain.value {
-                Value::Memory(value) => value.len(),
-                Value::Stored(_, range) => range.len(),
+                Kept::Memory(memory) => resident(memory).len(),
+                Kept::Stored(_, range) => range.len(),
             },
         }
     }
@@ -210,7 +224,7 @@ impl Change {
     #[inline]
     pub fn stored_row(&self) -> Option<&Arc<StoredRow>> {
         let Layout::Plain(plain) = &self.0 else { return None };
-        if let Value::Stored(row, _) = &plain.value { Some(row) } else { None }
+        if let Kept::Stored(row, _) = &plain.value { Some(row) } else { None }
     }
 
     /// Makes sure that its value is in memory while `pins` live, unless that would wait for the
@@ -246,8 +260,8 @@ impl Change {
             Layout::Plain(plain) => plain,
         };
         let (value, was_read) = match &plain.value {
-            Value::Memory(value) => (value.clone(), false),
-            Value::Stored(row, range) => {
+            Kept::Memory(memory) => (resident(memory).clone(), false),
+            Kept::Stored(row, range) => {
                 let (mut row, was_read) = row.read()?;
                 row.truncate(range.end as usize);
                 row.advance(range.start as usize);
@@ -300,16 +314,17 @@ impl Change {
     pub(super) fn encode_around_value(&self, head: &mut Vec<u8>, tail: &mut Vec<u8>) -> Body<'_> {
         match &self.0 {
             Layout::Packed(bytes) => head.extend_from_slice(&bytes[ROW_AT..]),
-            Layout::Plain(plain) if plain.is_delete => {
-                Pair { key: self.key(), ..Pair::default() }.encode(head);
-            }
             Layout::Plain(plain) => match &plain.value {
-                Value::Stored(row, _) => return Body::Row(row),
-                Value::Memory(value) if value.len() > PACKED_VALUE_MAX => {
-                    Pair { value, ..self.head() }.encode_around_value(head, tail);
-                    return Body::Bytes(value);
+                Kept::Stored(row, _) => return Body::Row(row),
+                Kept::Memory(None) => Pair { key: self.key(), ..Pair::default() }.encode(head),
+                Kept::Memory(memory) => {
+                    let pair = Pair { value: resident(memory), ..self.head() };
+                    if pair.value.len() > PACKED_VALUE_MAX {
+                        pair.encode_around_value(head, tail);
+                        return Body::Bytes(pair.value);
+                    }
+                    pair.encode(head);
                 }
-                Value::Memory(value) => Pair { value, ..self.head() }.encode(head),
             },
         }
         Body::Bytes(&[])

@@ -112,7 +112,8 @@ impl Restore {
         let row =
             (!is_delete && value.len() > self.store.resident_bytes_max).then(|| value.clone());
         let mut kv = KeyValue::decode(value).map_err(|_| RestoreError::Value(revision))?;
-        let stored = row.filter(|_| kv.value.len() > self.store.resident_bytes_max).map(|row| {
+        let is_large = kv.value.len() > self.store.resident_bytes_max;
+        let stored = row.filter(|_| is_large && kv.mod_revision == revision.main).map(|row| {
             // The decoded value is a slice of the row.
             let tail_bytes = row.as_ptr_range().end.addr() - kv.value.as_ptr_range().end.addr();
             Value::within(store(revision, row), kv.value.len(), tail_bytes)

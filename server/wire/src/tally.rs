@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use detcd::report::LogLine;
 
+use crate::grpc::PREFIX_BYTES;
+
 /// The API version of a client that states none, or none that is fit for a label.
 pub(crate) const UNKNOWN_VERSION: &str = "unknown";
 const VERSION_BYTES_MAX: usize = 32;
@@ -16,6 +18,25 @@ pub(crate) struct MessageCounts {
     pub sent: u64,
     /// Malformed or too large; each ends its call.
     pub unreadable: u64,
+    /// Of gRPC messages, without their prefixes.
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+}
+
+impl MessageCounts {
+    /// Counts gRPC messages that are so long together, with their prefixes.
+    pub fn send(&mut self, count: u64, framed_bytes: usize) {
+        self.sent += count;
+        self.sent_bytes += framed_bytes as u64 - count * PREFIX_BYTES as u64;
+    }
+
+    pub fn add(&mut self, other: &MessageCounts) {
+        self.received += other.received;
+        self.sent += other.sent;
+        self.unreadable += other.unreadable;
+        self.received_bytes += other.received_bytes;
+        self.sent_bytes += other.sent_bytes;
+    }
 }
 
 /// Counters of one connection, or the sum of several.
@@ -61,10 +82,7 @@ impl Tally {
         self.unary_calls += other.unary_calls;
         self.stream_calls += other.stream_calls;
         for (path, counts) in &other.methods {
-            let sum = self.of(path);
-            sum.received += counts.received;
-            sum.sent += counts.sent;
-            sum.unreadable += counts.unreadable;
+            self.of(path).add(counts);
         }
     }
 

@@ -280,7 +280,7 @@ impl Sockets {
                     }
                     Ok(0) => break None,
                     Ok(written) => {
-                        node.wrote(number, written, now);
+                        node.wrote(number, now);
                         self.dials.succeeded(number);
                         total += written;
                         if total > share {

@@ -71,13 +71,15 @@ fn long_pipelines_and_connection_bursts_do_not_starve_a_client() {
     member.wait_until_ready();
     // Pause the process so that it sees everything at once.
     member.signal("-STOP");
-    let pipeline = "GET /version HTTP/1.1\r\n\r\n".repeat(1000);
+    let last = "POST /v3/kv/range HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}";
+    let pipeline = "GET /version HTTP/1.1\r\n\r\n".repeat(1000) + last;
     hasty.write_all(pipeline.as_bytes()).expect("there is room");
     let client = send(member.client_port, METRICS);
     let crowd: Vec<TcpStream> = (0..120).map(|_| send(member.client_port, "")).collect();
     member.signal("-CONT");
     let page = read_to_string(client).expect("it answers");
-    assert!(sample(&page, "etcd_network_client_grpc_received_bytes_total") < pipeline.len());
+    let ranges = r#"{grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"}"#;
+    assert_eq!(sample(&page, &format!("grpc_server_started_total{ranges}")), 0);
     assert!(sample(&page, "process_open_fds") < crowd.len());
 }
 

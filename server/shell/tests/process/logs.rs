@@ -211,7 +211,7 @@ const MILESTONES: &[&str] = &[
     "info established TCP streaming connection with remote peer",
     "warn lost TCP streaming connection with remote peer",
     "info triggering snapshot",
-    "info sent merged snapshot",
+    "info sending merged snapshot",
     "info applying snapshot",
     "info applied snapshot",
     "info compact tree index",

@@ -259,6 +259,22 @@ fn wait_for(member: &mut Member, prefix: &str, expected: f64) {
     member.wait_until(|member| sum(member, prefix) == expected);
 }
 
+#[test]
+fn client_traffic_is_that_of_grpc_messages() {
+    for program in both_servers("client_traffic_is_that_of_grpc_messages") {
+        let scratch = Scratch::new("traffic");
+        let mut member = Cluster::new(&scratch, &["n1"]).start(0, &program);
+        member.wait_until_it_says("ready to serve client requests");
+        let (received, sent) = ("etcd_network_client_grpc_rec", "etcd_network_client_grpc_sent");
+        member.wait_until(|member| member.get("/health").contains("true"));
+        assert_eq!([sum(&member, received), sum(&member, sent)], [0.0; 2], "{program:?}");
+        Client::connect(member.client_port).call(r#"/etcdserverpb.KV/Range {"key":"YQ=="}"#);
+        assert_eq!(sum(&member, received), 3.0, "{program:?}");
+        // A header, whose two IDs are varints that depend on the ports.
+        assert!((22.0..=28.0).contains(&sum(&member, sent)), "{program:?}");
+    }
+}
+
 /// A leader, and a member that joined with a snapshot and was promoted after one refusal.
 fn leader_and_newcomer(scratch: &Scratch, program: &Path) -> ([Member; 2], String) {
     let mut cluster = Cluster::new(scratch, &["n0", "n1"]);

@@ -18,6 +18,7 @@ use super::status::Status;
 use super::trace::Traced;
 use super::unary::AnswerSize;
 use crate::h2::{Fields, Head};
+use crate::tally::MessageCounts;
 
 /// Bytes that the member may send on a stream ahead of the client.
 pub const STREAM_WINDOW: u64 = 1 << 20;
@@ -46,7 +47,7 @@ pub(super) struct Call {
     pub kind: Cow<'static, str>,
     messages: Messages,
     /// Messages of the client that are not yet counted in the metrics.
-    pub received: u64,
+    pub counts: MessageCounts,
     /// What the health service was asked.
     pub question: Option<Question>,
     /// When the call began.
@@ -108,7 +109,7 @@ impl Call {
             traced: None,
             kind: answer_type(head),
             messages: Messages::default(),
-            received: 0,
+            counts: MessageCounts::default(),
             question: None,
             began_at: now,
             request: None,
@@ -171,7 +172,8 @@ impl Call {
                     None => break,
                 },
             };
-            self.received += 1;
+            self.counts.received += 1;
+            self.counts.received_bytes += message.len() as u64;
             if let Method::HealthCheck | Method::HealthList | Method::HealthWatch = self.method {
                 // Requests after the first are ignored.
                 if std::mem::replace(&mut self.is_dispatched, true) {

@@ -382,7 +382,7 @@ impl GrpcConnection {
         let Some(call) = self.calls.get_mut(stream) else { return };
         let before = call.unfinished();
         let mut taken = call.take(data, is_last, id, max_bytes, inputs);
-        self.tally.of(call.method.path()).received += std::mem::take(&mut call.received);
+        self.tally.of(call.method.path()).add(&std::mem::take(&mut call.counts));
         let unfinished = call.unfinished();
         self.calls.unfinished = self.calls.unfinished + unfinished - before;
         if self.calls.unfinished > self.kept_max() {
@@ -416,10 +416,10 @@ impl GrpcConnection {
 
     fn send_health(&mut self, stream: u32) {
         let call = self.calls.get_mut(stream).expect("only an open call is told the health");
-        self.tally.of(call.method.path()).sent += 1;
         let question = call.question.expect("a question precedes its answer");
         let (fields, response) =
             (call.begin_answer(), question.answer(self.health, call.compresses));
+        self.tally.of(call.method.path()).send(1, response.len());
         self.send(stream, fields, response.into());
     }
 
@@ -445,9 +445,9 @@ impl GrpcConnection {
                 self.end(stream, &call, Status::new(Code::Unavailable, text));
             }
             Ok(response) => {
-                self.tally.of(call.method.path()).sent += 1;
                 let size = AnswerSize::of(&response);
                 let answer = methods::answer(response, call.compresses);
+                self.tally.of(call.method.path()).send(1, answer.len());
                 call.answer = Some(AnswerSize { bytes: answer.len() - PREFIX_BYTES, ..size });
                 self.send(stream, call.begin_answer(), answer);
                 self.end(stream, &call, Status::OK);
@@ -462,8 +462,8 @@ impl GrpcConnection {
     pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         let (_, stream) = ids::split(id.0);
         let Some(call) = self.calls.get_mut(stream) else { return };
-        self.tally.of(call.method.path()).sent += 1;
         let message = methods::item(item, call.compresses);
+        self.tally.of(call.method.path()).send(1, message.len());
         call.record_queued(message.len() as u64, bytes);
         let (fields, is_done) = (call.begin_answer(), call.answered());
         self.send(stream, fields, message);
@@ -486,9 +486,11 @@ impl GrpcConnection {
                 .items(to.watch_id)
                 .for_each(|(item, bytes)| self.item(to.stream, item, bytes, inputs));
         };
-        self.tally.of(call.method.path()).sent += shared.count();
+        let count = shared.count();
         let parts = shared.messages(to.watch_id);
-        call.record_queued(parts.iter().map(|part| part.len() as u64).sum(), to.bytes);
+        let bytes = parts.iter().map(Bytes::len).sum();
+        self.tally.of(call.method.path()).send(count, bytes);
+        call.record_queued(bytes as u64, to.bytes);
         (self.pinged_at, self.strikes) = (None, 0);
         self.http.send(stream, parts.iter().cloned(), &mut self.events);
     }

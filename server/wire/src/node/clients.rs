@@ -135,12 +135,9 @@ impl Clients {
         bytes: &mut BytesMut,
         now: Monotonic,
         inputs: &mut Vec<Input>,
-        metrics: &mut Metrics,
     ) {
         let Some(client) = self.clients.get_mut(&number) else { return };
-        let before = bytes.len();
         client.receive(bytes, now, inputs);
-        metrics.received_bytes += (before - bytes.len()) as u64;
         if let Some(at) = client.next_deadline() {
             self.timers.set(number, at);
         }

@@ -134,13 +134,7 @@ impl Node {
                 self.wire.clients.follow(member);
             }
             let inputs = &mut self.core.queues.inputs;
-            return self.wire.clients.receive(
-                connection,
-                bytes,
-                now.monotonic,
-                inputs,
-                &mut self.wire.metrics,
-            );
+            return self.wire.clients.receive(connection, bytes, now.monotonic, inputs);
         }
         self.with_peers(now, |peers, context| peers.receive(context, connection, bytes));
     }
@@ -160,10 +154,8 @@ impl Node {
     }
 
     /// Records that bytes were written to a connection.
-    pub fn wrote(&mut self, connection: u32, bytes: usize, now: Now) {
-        if self.wire.clients.has(connection) {
-            self.wire.metrics.sent_bytes += bytes as u64;
-        } else {
+    pub fn wrote(&mut self, connection: u32, now: Now) {
+        if !self.wire.clients.has(connection) {
             self.wire.peers.wrote(connection, now.monotonic);
         }
     }

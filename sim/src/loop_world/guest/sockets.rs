@@ -189,7 +189,7 @@ impl Sockets {
                 return;
             }
             let written = std::mem::take(output);
-            node.wrote(number, written.len(), now);
+            node.wrote(number, now);
             kernel.write(*id, written.into());
         };
         self.lose(kernel, node, number, why, now);

@@ -24,7 +24,7 @@ pub use self::transfers::Transfers;
 use self::background::Background;
 use self::requests::Requests;
 use crate::grpc::{Handled, method_paths};
-use crate::tally::{Checked, Tally};
+use crate::tally::{Checked, MessageCounts, Tally};
 
 /// Metrics that are updated as events occur.
 #[derive(Debug, Default)]
@@ -39,10 +39,6 @@ pub struct Metrics {
     wal_fsync: Histogram,
     /// Time to commit the database.
     commit: Histogram,
-    /// Bytes from clients.
-    pub received_bytes: u64,
-    /// Bytes to clients.
-    pub sent_bytes: u64,
     leader: u64,
     leader_changes: u64,
     /// Requests that were logged as slow to apply.
@@ -220,10 +216,12 @@ impl Metrics {
     ) -> String {
         let mut page = Page::default();
         self.server(&mut page, member, config, now);
+        let mut all = MessageCounts::default();
+        self.messages.methods.iter().for_each(|(_, counts)| all.add(counts));
         let name = "etcd_network_client_grpc_received_bytes_total";
-        page.described(name, "counter", "Bytes from clients.", self.received_bytes);
+        page.described(name, "counter", "Bytes of gRPC requests.", all.received_bytes);
         let name = "etcd_network_client_grpc_sent_bytes_total";
-        page.described(name, "counter", "Bytes to clients.", self.sent_bytes);
+        page.described(name, "counter", "Bytes of gRPC responses.", all.sent_bytes);
         self.calls(&mut page);
         self.storage(&mut page, member);
         self.health(&mut page);

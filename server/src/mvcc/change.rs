@@ -93,11 +93,12 @@ impl Value {
 }
 
 impl Change {
-    /// A change that shares the value of `kv`. A delete has only `key` and `mod_revision`.
+    /// A change that shares the value of `kv`. A delete has only `key`.
     #[cfg(test)]
     pub(crate) fn new(revision: Revision, is_delete: bool, kv: KeyValue, digest: u64) -> Change {
         let value = (!is_delete).then(|| Value::Memory(kv.value.clone()));
-        Change::plain(revision, Pair::of(&kv), value, digest, None)
+        let mod_revision = if is_delete { revision.main } else { kv.mod_revision };
+        Change::plain(revision, Pair { mod_revision, ..Pair::of(&kv) }, value, digest, None)
     }
 
     /// A put of `value` with the other fields of `pair`, or without one a delete. It shares its key

@@ -71,6 +71,11 @@ fn decimal(value: u64, unit: u64) -> String {
     if fraction.is_empty() { whole.to_string() } else { format!("{whole}.{fraction}") }
 }
 
+/// Like `duration`, for a span that cannot be negative.
+pub fn span(time: std::time::Duration) -> String {
+    duration(time.as_nanos() as i64)
+}
+
 /// Formats a size in SI units with two or three digits, rounding half to even.
 pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];

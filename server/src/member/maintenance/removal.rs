@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use crate::api::{ApiError, Response};
 use crate::config::CompatVersion;
-use crate::config::quote::{duration, size};
+use crate::config::quote::{size, span};
 use crate::id::RequestId;
 use crate::member::Server;
 use crate::member::clients::pending_requests::WaitReason;
@@ -94,7 +94,7 @@ impl Server {
                 self.state.store.compaction_hashes().iter().find(|it| it.revision == revision);
             let mut line = LogLine::new(Level::Info, "finished scheduled compaction")
                 .with("compact-revision", revision.to_string())
-                .with("took", duration(took.as_nanos() as i64));
+                .with("took", span(took));
             let removed = self.state.store.counts.compacted;
             let keys = removed - std::mem::replace(&mut self.waiting.removal.removed, removed);
             if self.config.compat >= CompatVersion::V3_7 {

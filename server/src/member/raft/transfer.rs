@@ -89,7 +89,7 @@ impl Server {
         let leader = self.consensus.leader();
         for transfer in self.waiting.transfers.take_ended(leader, now.monotonic) {
             let result = if leader == Some(transfer.to) {
-                let took = quote::duration(now.monotonic.since(transfer.began).as_nanos() as i64);
+                let took = quote::span(now.monotonic.since(transfer.began));
                 let line = LogLine::new(Level::Info, "leadership transfer finished")
                     .with("local-member-id", self.id().to_string())
                     .with("old-leader-member-id", self.id().to_string())

@@ -225,6 +225,7 @@ fn malformed_raft_messages_are_dropped_before_raft_sees_them() {
     let entry = |index| Entry { term: 1, index, ..Entry::default() };
     let with = |index| Message { entries: vec![entry(index)].into(), ..stale.clone() };
     let of_kind = |msg_type| Message { msg_type, ..stale.clone() };
+    let before = cluster.host(follower).member().raft_view();
     deliver(&mut cluster, with(last + 1));
     assert!(!cluster.has_line(follower, "malformed"));
     for (message, invariant) in [
@@ -236,6 +237,7 @@ fn malformed_raft_messages_are_dropped_before_raft_sees_them() {
         assert!(!cluster.has_line(follower, invariant));
         deliver(&mut cluster, message);
         assert!(cluster.has_line(follower, invariant), "{invariant}");
+        assert_eq!(cluster.host(follower).member().raft_view(), before);
     }
     cluster.ask(follower, put("k", "v")).expect("it serves");
 }

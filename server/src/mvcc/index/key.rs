@@ -12,10 +12,15 @@ pub(in crate::mvcc) enum IndexKey {
     Long(Bytes),
 }
 
+/// The length of the longest common prefix.
+pub(super) fn shared_len(one: &[u8], other: &[u8]) -> usize {
+    one.iter().zip(other).take_while(|(a, b)| a == b).count()
+}
+
 impl IndexKey {
     /// The shortest key above `lower` that is not above `upper`.
     pub(in crate::mvcc) fn between(lower: &[u8], upper: &[u8]) -> IndexKey {
-        let key = &upper[..=lower.iter().zip(upper).take_while(|(a, b)| a == b).count()];
+        let key = &upper[..=shared_len(lower, upper)];
         let mut short = [0; SHORT_BYTES];
         let Some(prefix) = short.get_mut(..key.len()) else {
             return IndexKey::Long(Bytes::copy_from_slice(key));

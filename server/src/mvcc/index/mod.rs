@@ -21,7 +21,7 @@ use super::change::Change;
 use census::Census;
 pub(super) use census::Count;
 use history::History;
-use key::IndexKey;
+use key::{IndexKey, shared_len};
 
 /// A node with this many keys is split. A write while a view is held copies its nodes.
 pub(super) const FANOUT: usize = if cfg!(test) { 6 } else { 64 };
@@ -290,7 +290,7 @@ struct Sorted<T> {
 impl<T: Keyed> Sorted<T> {
     fn new(items: Vec<T>) -> Sorted<T> {
         let [first, last] = [items.first(), items.last()].map(|it| it.map_or(&[][..], T::key));
-        let prefix_len = first.iter().zip(last).take_while(|(a, b)| a == b).count();
+        let prefix_len = shared_len(first, last);
         let head_at = |at| items.get(at).map_or(u32::MAX, |item: &T| head(item.key(), prefix_len));
         Sorted { heads: std::array::from_fn(head_at), prefix_len, items }
     }

@@ -154,10 +154,9 @@ impl Health {
         }
     }
 
-    /// The lines that etcd logs for a check that fails.
-    pub fn warnings(&self) -> Vec<LogLine> {
+    /// The lines that etcd logs for a request answered with `status` and `output`.
+    pub fn warnings(&self, status: u16, output: &str) -> Vec<LogLine> {
         let warning = |text: &str| LogLine::new(Level::Warn, text);
-        let (status, output) = self.response();
         if status == 200 {
             return Vec::new();
         }
@@ -165,7 +164,7 @@ impl Health {
         if self.kind != HealthEndpoint::Health {
             let root = if self.kind == HealthEndpoint::Live { "/livez" } else { "/readyz" };
             let path = self.only.iter().fold(root.to_owned(), |root, only| root + "/" + only);
-            let reason = output.strip_suffix('\n').unwrap_or(&output);
+            let reason = output.strip_suffix('\n').unwrap_or(output);
             let line = LogLine::new(Level::Error, "Health check error").with("path", path);
             return vec![line.with("reason", reason).with("status-code", status)];
         }

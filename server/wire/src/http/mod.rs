@@ -198,7 +198,7 @@ impl HttpConnection {
             None => {
                 let (status, text) = health.response();
                 self.counts.tally.checks.extend(health.results(status));
-                self.counts.tally.warnings.extend(health.warnings());
+                self.counts.tally.warnings.extend(health.warnings(status, &text));
                 // Only a passing `/health`, which is JSON in spite of its type, may be sniffed.
                 let is_json = status == 200 && text.starts_with('{');
                 self.answer(status, if is_json { &[TEXT] } else { &[TEXT, NO_SNIFF] }, &text);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use detcd::api::Request;
 use detcd::config::Config;
-use detcd::config::quote::duration;
+use detcd::config::quote::span;
 use detcd::member::work::{Job, Work, WorkId};
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::compare::TargetUnion;
@@ -74,7 +74,7 @@ impl SlowLog {
         let (numbers, content) = statistics(&request, &call);
         let mut line = LogLine::new(Level::Warn, "request stats")
             .with("start time", began.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string())
-            .with("time spent", shown(took))
+            .with("time spent", span(took))
             .with("remote", remote)
             .with("response type", call.method.path);
         let names = ["request count", "request size", "response count", "response size"];
@@ -101,17 +101,13 @@ impl SlowLog {
         if took > self.apply_limit {
             self.applies += 1;
             let line = LogLine::new(Level::Warn, "apply request took too long")
-                .with("took", shown(took))
-                .with("expected-duration", shown(self.apply_limit))
+                .with("took", span(took))
+                .with("expected-duration", span(self.apply_limit))
                 .with("prefix", prefix)
                 .with("request", request);
             self.lines.push(line.with("response", response.unwrap_or_default()));
         }
     }
-}
-
-pub(super) fn shown(time: Duration) -> String {
-    duration(time.as_nanos() as i64)
 }
 
 /// The count and size of the request and of the response, and the request as text. Other requests

@@ -517,11 +517,10 @@ impl Consensus {
     fn note_sync(&mut self, now: Monotonic, out: &mut Outputs) {
         let took = self.syncing_for(now);
         if took > SYNC_WARNING {
-            let nanos = |span: Duration| quote::duration(span.as_nanos() as i64);
             out.push(Output::LogLine(
                 LogLine::new(Level::Warn, "slow fdatasync")
-                    .with("took", nanos(took))
-                    .with("expected-duration", nanos(SYNC_WARNING)),
+                    .with("took", quote::span(took))
+                    .with("expected-duration", quote::span(SYNC_WARNING)),
             ));
         }
         self.synced_at = now;

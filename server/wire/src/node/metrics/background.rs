@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detcd::config::Config;
+use detcd::config::quote::span;
 use detcd::id::MemberId;
 use detcd::member::io::{Input, Note, Output};
 use detcd::member::work::{Job, WorkId};
@@ -14,7 +15,6 @@ use detcd::storage::log::LogWrite;
 use detcd::time::{Monotonic, Now};
 
 use super::page::{Histogram, Page};
-use crate::node::slow::shown;
 
 const LATE_HEARTBEAT: &str = "leader failed to send out heartbeat on time; took too long, leader \
                               is overloaded likely from slow disk";
@@ -69,9 +69,9 @@ impl Background {
                     self.late_heartbeats += 1;
                     let line = LogLine::new(Level::Warn, LATE_HEARTBEAT)
                         .with("to", to.to_string())
-                        .with("heartbeat-interval", shown(self.heartbeat_interval))
-                        .with("expected-duration", shown(expected));
-                    warnings.push(line.with("exceeded-duration", shown(took - expected)));
+                        .with("heartbeat-interval", span(self.heartbeat_interval))
+                        .with("expected-duration", span(expected));
+                    warnings.push(line.with("exceeded-duration", span(took - expected)));
                 }
             }
             Output::Note(Note::Role { .. }) => self.heartbeats.clear(),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detcd::config::quote::duration;
+use detcd::config::quote::span;
 use detcd::id::MemberId;
 use detcd::report::{Level, LogLine};
 use detcd::time::{Monotonic, Now};
@@ -88,7 +88,7 @@ impl Prober {
         let mut lines = Vec::new();
         for ((peer, way), health) in &self.health {
             let about = |text| {
-                let round_trip = duration(health.round_trip.as_nanos() as i64);
+                let round_trip = span(health.round_trip);
                 LogLine::new(Level::Warn, text)
                     .with("round-tripper-name", ROUND_TRIPPERS[*way])
                     .with("remote-peer-id", peer.to_string())
@@ -98,7 +98,7 @@ impl Prober {
                 lines.push(about("prober detected unhealthy status").with("error", &**error));
             }
             if health.drift > DRIFT_MAX {
-                let drift = duration(health.drift.as_nanos() as i64);
+                let drift = span(health.drift);
                 lines.push(about("prober found high clock drift").with("clock-drift", drift));
             }
         }

@@ -50,8 +50,10 @@ const HTTP2: &[u8] = b"h2";
 /// Encryption pauses while this much ciphertext is buffered.
 const CIPHERTEXT_MAX: usize = 1 << 18;
 
-/// How much plaintext `rustls` takes at a time.
-const BUFFERED_MAX: usize = 64 << 10;
+/// The plaintext of one record, a little less than TLS allows. `rustls` copies it to the sixth byte
+/// of a new buffer; were it whole pages, source and target would always lie five bytes apart within
+/// their pages, where `memmove` is several times slower on AMD processors.
+const RECORD_BYTES: usize = (16 << 10) - 192;
 
 /// The first byte that a TLS client sends: the type of a handshake record. No HTTP request begins
 /// with it.
@@ -234,11 +236,12 @@ impl Session {
     pub fn encrypt(&mut self, plaintext: &[u8], ciphertext: &mut Vec<u8>) -> io::Result<usize> {
         let mut taken = 0;
         // Growing step by step would copy the records once more. Their overhead is below 1%.
-        let bytes = plaintext.len().min(CIPHERTEXT_MAX + BUFFERED_MAX);
+        let bytes = plaintext.len().min(CIPHERTEXT_MAX + RECORD_BYTES);
         ciphertext.reserve(bytes + bytes / 100);
         while ciphertext.len() < CIPHERTEXT_MAX {
             if !self.is_handshaking() && taken < plaintext.len() {
-                taken += self.connection.writer().write(&plaintext[taken..])?;
+                let record = &plaintext[taken..plaintext.len().min(taken + RECORD_BYTES)];
+                taken += self.connection.writer().write(record)?;
             }
             if !self.wants_write() {
                 break;

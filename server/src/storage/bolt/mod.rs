@@ -231,11 +231,13 @@ impl Bolt {
         let sequential = self.options.sequential;
         let gather = |transaction: &mut Transaction<'_>| {
             let mut is_sequential = false;
-            for change in changes {
-                let BucketChange { bucket, key, value, .. } = change.into();
+            let mut changes = changes.into_iter().map(C::into).peekable();
+            while let Some(BucketChange { bucket, key, value, .. }) = changes.next() {
                 let name = bucket.as_bytes();
                 let Some(value) = value else {
-                    transaction.delete(name, &key)?;
+                    let next = || changes.next_if(|it| it.bucket == bucket && it.value.is_none());
+                    let more = std::iter::from_fn(next).map(|change| change.key);
+                    transaction.delete(name, [key].into_iter().chain(more))?;
                     continue;
                 };
                 transaction.put(name, key, value)?;

@@ -20,6 +20,8 @@ const PAGE_BYTES_MIN: u32 = 512;
 const PAGE_BYTES_MAX: u32 = 1 << 20;
 /// Adjacent pages are coalesced into writes of about this size at most.
 const RUN_BYTES_MAX: usize = 64 << 10;
+/// The most that is read ahead. It stays in the CPU's cache.
+const AHEAD_BYTES_MAX: usize = 128 << 10;
 /// How many buffers of evicted pages are kept for reuse.
 const SPARE_MAX: usize = 8;
 
@@ -34,9 +36,18 @@ pub(super) struct Pager {
     cache: Cache,
     /// A buffer for coalescing adjacent pages into one write.
     run: Vec<u8>,
-    /// The page after the last overflow that was read, until the next write. Large leaves are
-    /// mostly read in the file's order, and this halves their system calls.
-    ahead: RefCell<Option<(u64, Vec<u8>)>>,
+    /// Large leaves are mostly read in the file's order, and this saves them their system calls.
+    ahead: RefCell<ReadAhead>,
+}
+
+/// The bytes after the last page that was read, until the next write.
+#[derive(Debug, Default)]
+struct ReadAhead {
+    /// Their offset in the file.
+    at: u64,
+    bytes: Bytes,
+    /// How many bytes of large pages were read in order before them. As many are read ahead.
+    run_bytes: usize,
 }
 
 /// A memory-mapped file.
@@ -235,43 +246,50 @@ impl Pager {
         if id < 2 || id >= high_water {
             return Err(self.fault(id, PageFault::OutOfBounds { high_water }));
         }
-        let ahead = self.ahead.take().filter(|(ahead, _)| *ahead == id);
-        let mut bytes = ahead.map_or_else(Vec::new, |(_, bytes)| bytes);
         let mapped = self.mapped(id, 1);
-        if mapped.is_none() && bytes.is_empty() {
-            bytes = vec![0; self.page_bytes];
-            if self.read_at(id * self.page_bytes as u64, &mut bytes)? < self.page_bytes {
-                return Err(self.fault(id, PageFault::PastEnd));
-            }
-        }
-        let header = Header::decode(mapped.as_deref().unwrap_or(&bytes));
+        let first = mapped.clone().map_or_else(|| self.read_pages(id, 1), Ok)?;
+        let header = Header::decode(&first);
         self.check_header(id, &header, types)?;
         let overflow = header.overflow;
         if u64::from(overflow) >= high_water - id {
             return Err(self.fault(id, PageFault::Overflow { overflow, high_water }));
         }
-        if let Some(mapped) = mapped {
-            let all = || self.mapped(id, u64::from(overflow) + 1);
-            return Ok(if overflow == 0 { mapped } else { all().expect("it is mapped") });
+        let pages = u64::from(overflow) + 1;
+        if mapped.is_some() {
+            return Ok(if pages == 1 {
+                first
+            } else {
+                self.mapped(id, pages).expect("it is mapped")
+            });
         }
-        if overflow > 0 {
-            self.read_overflow(id, u64::from(overflow) + 1, &mut bytes)?;
-        }
-        Ok(bytes.into())
+        let bytes = self.read_pages(id, pages)?;
+        let mut ahead = self.ahead.borrow_mut();
+        ahead.at += bytes.len() as u64;
+        ahead.bytes = ahead.bytes.slice(bytes.len()..);
+        ahead.run_bytes += if pages > 1 { bytes.len() } else { 0 };
+        Ok(bytes)
     }
 
-    /// Extends a first page to so many. The same read fetches the page after them.
-    fn read_overflow(&self, id: u64, pages: u64, bytes: &mut Vec<u8>) -> Result<(), BoltError> {
-        let (first, len) = (self.page_bytes, pages as usize * self.page_bytes);
-        bytes.reserve_exact(len);
-        bytes.resize(first + len, 0);
-        let read = first + self.read_at((id + 1) * first as u64, &mut bytes[first..])?;
-        if read < len {
-            return Err(self.fault(id, PageFault::PastEnd));
+    /// Contiguous pages, which also remain at the front of `ahead`.
+    fn read_pages(&self, id: u64, pages: u64) -> Result<Bytes, BoltError> {
+        let (at, len) = (id * self.page_bytes as u64, pages as usize * self.page_bytes);
+        let mut ahead = self.ahead.borrow_mut();
+        match at.checked_sub(ahead.at).filter(|skipped| *skipped <= ahead.bytes.len() as u64) {
+            Some(skipped) => (ahead.at, ahead.bytes) = (at, ahead.bytes.slice(skipped as usize..)),
+            None => *ahead = ReadAhead { at, ..ReadAhead::default() },
         }
-        self.ahead.replace((read == bytes.len()).then(|| (id + pages, bytes[len..].to_vec())));
-        bytes.truncate(len);
-        Ok(())
+        let known = ahead.bytes.len();
+        if known < len {
+            let mut bytes = vec![0; len + ahead.run_bytes.min(AHEAD_BYTES_MAX)];
+            bytes[..known].copy_from_slice(&ahead.bytes);
+            let read = self.read_at(at + known as u64, &mut bytes[known..])?;
+            bytes.truncate(known + read);
+            ahead.bytes = bytes.into();
+        }
+        match ahead.bytes.len() < len {
+            true => Err(self.fault(id, PageFault::PastEnd)),
+            false => Ok(ahead.bytes.slice(..len)),
+        }
     }
 
     fn check_header(&self, id: u64, header: &Header, types: &[u16]) -> Result<(), BoltError> {

@@ -152,23 +152,25 @@ impl Work<'_> {
         Ok(Ok(()))
     }
 
-    /// Deletes a row and returns whether it existed.
+    /// Deletes rows and returns whether any existed. Neighbours share one descent.
     pub(super) fn delete(
         &mut self,
         root: &mut Link,
-        key: &[u8],
+        keys: impl Iterator<Item = Bytes>,
     ) -> Result<Result<bool, Incompatible>, BoltError> {
-        let leaf = self.leaf(root, key)?;
-        let rows = leaf.rows();
-        let Ok(index) = rows.binary_search_by(|row| row.key[..].cmp(key)) else {
-            return Ok(Ok(false));
-        };
-        if rows[index].is_bucket {
-            return Ok(Err(Incompatible));
+        let (mut keys, mut has_deleted) = (keys.peekable(), false);
+        while let Some(key) = keys.next() {
+            let leaf = self.leaf(root, &key)?;
+            let rows = leaf.rows();
+            let Ok(from) = rows.binary_search_by(|row| row.key.cmp(&key)) else { continue };
+            let is_next = |row: &&Row| keys.next_if_eq(&row.key).is_some();
+            let last = from + rows[from + 1..].iter().take_while(is_next).count();
+            if rows.drain(from..=last).any(|row| row.is_bucket) {
+                return Ok(Err(Incompatible));
+            }
+            (has_deleted, leaf.is_unbalanced) = (true, true);
         }
-        rows.remove(index);
-        leaf.is_unbalanced = true;
-        Ok(Ok(true))
+        Ok(Ok(has_deleted))
     }
 
     fn free_pending(&mut self, source: Option<Extent>) {

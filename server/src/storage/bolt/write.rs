@@ -87,11 +87,15 @@ impl<'a> Transaction<'a> {
         done.map_err(|_| incompatible(bucket))
     }
 
-    /// Deletes a row from an existing bucket.
-    pub(super) fn delete(&mut self, bucket: &[u8], key: &[u8]) -> Result<(), BoltError> {
+    /// Deletes rows from an existing bucket.
+    pub(super) fn delete(
+        &mut self,
+        bucket: &[u8],
+        keys: impl Iterator<Item = Bytes>,
+    ) -> Result<(), BoltError> {
         let index = self.bucket(bucket)?;
         let open = &mut self.open[index];
-        let done = self.work.delete(&mut open.tree, key)?;
+        let done = self.work.delete(&mut open.tree, keys)?;
         open.is_changed |= done.map_err(|_| incompatible(bucket))?;
         Ok(())
     }

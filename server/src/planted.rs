@@ -268,6 +268,10 @@ defects! {
     SnapLearnersLost "snap.learners_lost";
     /// A member starts although its database is ahead of its log (etcd 3.7.4).
     BootDatabaseAhead "boot.database_ahead";
+    /// `etcd_server_has_leader` is set by the first leader, and never cleared.
+    MetricsStaleLeader "metrics.stale_leader";
+    /// The check `linearizable_read` of `/readyz` reads locally.
+    HealthLocalRead "health.local_read";
     /// B61: a member that believes itself leader answers linearizable reads from local state.
     ReadLocal "read.local";
 }

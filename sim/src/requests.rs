@@ -153,6 +153,7 @@ impl Api {
     /// Marks the rows of a request.
     fn mark(&self, shape: &Shape, rows: &mut [bool]) {
         let (path, bytes) = match shape {
+            Shape::Page(_) => return,
             Shape::Unary(request) => {
                 let question = grpc::question(request);
                 (question.path, question.message)

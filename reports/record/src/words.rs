@@ -119,6 +119,7 @@ pub fn call(call: &Call) -> String {
         Call::MemberList { linearizable: false } => "list members locally".to_owned(),
         Call::MoveLeader { target } => format!("move leader to {target:x}"),
         Call::Status => "status".to_owned(),
+        Call::Http { path } => format!("GET {path}"),
         Call::Snapshot { into } => format!("save snapshot {into}"),
         Call::Authenticate { user, .. } => format!("log in as {user}"),
         Call::Auth(requested) => auth(requested),
@@ -324,6 +325,8 @@ pub fn body(body: &Body) -> String {
         Body::Status { leader, raft_index, raft_applied_index, .. } => {
             format!("leader {leader:x} index {raft_index} applied {raft_applied_index}")
         }
+        Body::Page(text) => text.lines().last().unwrap_or_default().to_owned(),
+        Body::Metrics(all) => format!("{} series", all.counters.len() + all.gauges.len()),
         Body::HashKv { hash, hash_revision, .. } => format!("hash {hash:08x} at {hash_revision}"),
         Body::Snapshot { size_bytes, revision, index, .. } => {
             format!("{size_bytes} bytes at revision {revision}, index {index}")

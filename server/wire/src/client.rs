@@ -7,6 +7,7 @@ use detcd::api::{CallError, Response};
 use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::io::{Credentials, Input, PeerAnswer, PeerCallError, Recipient, StreamItem};
+use detcd::planted::Planted;
 use detcd::time::Monotonic;
 
 use crate::grpc::{
@@ -33,6 +34,8 @@ pub struct ClientSettings {
     pub access: Arc<Access>,
     /// The connection's certificate has a common name, and `--client-cert-auth` is on.
     pub has_common_name: bool,
+    /// See `Config::defect`.
+    pub defect: Planted,
 }
 
 /// The protocols that a port serves (contract-api.md, section 8.1).
@@ -51,7 +54,8 @@ pub enum PortRole {
 /// Builds the client settings from the server's flags.
 pub fn settings(config: &Config) -> ClientSettings {
     let access = Arc::new(Access::of(&config.flags));
-    ClientSettings { grpc: GrpcSettings::of(config), access, has_common_name: false }
+    let (grpc, defect) = (GrpcSettings::of(config), config.defect());
+    ClientSettings { grpc, access, has_common_name: false, defect }
 }
 
 #[derive(Debug)]

@@ -12,3 +12,5 @@ pub mod node;
 pub mod peer;
 mod tally;
 mod target;
+
+pub use self::http::gateway_request;

@@ -57,7 +57,12 @@ impl Client {
             has_traces: false,
             slow_after: Duration::MAX,
         };
-        let settings = ClientSettings { grpc, access: Arc::default(), has_common_name: false };
+        let settings = ClientSettings {
+            grpc,
+            access: Arc::default(),
+            has_common_name: false,
+            defect: Default::default(),
+        };
         let server = ClientConnection::new(1, settings, PortRole::All, false);
         let (input, inputs) = (BytesMut::new(), Vec::new());
         Client { server, input, inputs, stream: 1, before, most: before }

@@ -100,10 +100,13 @@ pub static WORLDS: [WorldKind; 5] = [
         name: "process",
         capabilities: detsim_process::CAPABILITIES,
         probe: |_| Ok(None),
-        make: |choice, _, needs, _| {
+        make: |choice, scenario, needs, seed| {
             let programs: Vec<&Path> = choice.servers.iter().map(|it| &*it.program).collect();
             let mut world = ProcessWorld::before(choice.audience.clone(), &programs, needs)?;
             choice.tls().map(|tls| world.use_tls(tls)).transpose()?;
+            if detsim::run::Options::of(&scenario.script, seed).gateway() {
+                world.use_gateway();
+            }
             Ok(Box::new(world))
         },
     },

@@ -43,6 +43,7 @@ capabilities! {
     Backups "backups" "save, restore or defragment database files";
     Imports "imports" "import a snapshot";
     RangeStream "range-stream" "stream ranges";
+    Http "http" "speak HTTP/1.1 to members";
     Detcd "detcd" "run detcd";
     PlantedDefects "planted-defects" "plant defects";
 }

@@ -4,8 +4,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use detsim::client::grpc::Codec;
-use detsim::client::{ClientFrame, Clients, ConnectionId, Sockets};
+use detsim::client::{ClientFrame, Clients, Codec, ConnectionId, Protocol, Sockets};
 use detsim_record::Time;
 use detsim_servers::tls::{Session, Tls};
 use mio::net::TcpStream;
@@ -180,7 +179,7 @@ impl Sockets for ClientHost {
         Time::ZERO.after(self.began.elapsed())
     }
 
-    fn connect(&mut self, id: ConnectionId, endpoint: usize) {
+    fn connect(&mut self, id: ConnectionId, endpoint: usize, protocol: Protocol) {
         let to = self.endpoints[endpoint];
         self.open.resize_with(self.open.len().max(id + 1), || None);
         self.open[id] = Some(Connection {
@@ -188,7 +187,7 @@ impl Sockets for ClientHost {
             stream: to.address.and_then(|address| self.dial(id, address).ok()),
             is_established: false,
             tls: self.tls.map(Tls::session),
-            codec: Codec::new(WINDOW_BYTES),
+            codec: Codec::new(protocol, WINDOW_BYTES),
             unsent: Vec::new(),
         });
         self.touched.push(id);

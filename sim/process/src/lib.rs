@@ -41,7 +41,7 @@ use detsim::world::{
 use detsim_record::{
     Call, Evidence, MemberIndex, MemberName, NemesisEvent, OpId, PerMember, Time, file_stem,
 };
-use detsim_servers::tls::Tls;
+use detsim_servers::tls::{NO_HTTP, Tls};
 use detsim_servers::{Server, ServerError, log};
 
 pub use self::files::copy_folder;
@@ -71,6 +71,7 @@ pub const CAPABILITIES: &[Capability] = &[
     Capability::Apps,
     Capability::Backups,
     Capability::RangeStream,
+    Capability::Http,
     Capability::Detcd,
 ];
 
@@ -242,8 +243,14 @@ impl ProcessWorld {
             std::fs::create_dir_all(&folder).and_then(|()| tls.files().iter().try_for_each(write));
         written.map_err(|error| WorldError::Harness(format!("{}: {error}", folder.display())))?;
         self.sockets.tls = Some(tls);
+        self.capabilities.deny(Capability::Http, NO_HTTP);
         self.addresses.scheme = "https";
         Ok(())
+    }
+
+    /// Has the clients call the JSON gateway, as `option gateway` asks.
+    pub fn use_gateway(&mut self) {
+        self.clients.use_gateway = true;
     }
 
     /// A member's process ID, while it runs.

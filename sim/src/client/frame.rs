@@ -1,6 +1,7 @@
 //! What passes between a client and a member: gRPC without its encoding. A call is named after the
 //! operation that began it.
 
+use bytes::Bytes;
 use detcd::api::{CallError, Request, Response};
 use detcd::member::io::{CallOptions, StreamItem, StreamMessage};
 use detsim_record::OpId;
@@ -36,6 +37,8 @@ pub enum ServerFrame {
     Item(OpId, Box<StreamItem>, u64),
     /// The end of a stream.
     End(OpId, Result<(), CallError>),
+    /// The status and the body of a page.
+    Page(OpId, u16, Bytes),
     /// The call was refused before the member saw it.
     Unprocessed(OpId),
 }

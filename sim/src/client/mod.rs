@@ -4,8 +4,10 @@
 //! A client talks only to the member that it was given, and never retries. An operation fails for
 //! certain if it was refused, or never left; a write without an answer has an unknown outcome.
 
+mod codec;
 mod frame;
-pub mod grpc;
+mod grpc;
+mod http;
 mod pool;
 pub mod tap;
 mod watches;
@@ -21,9 +23,10 @@ use detsim_record::{
     Body, Call, ConcurrencyCall, Header, Observation, OpId, Outcome, Reply, Time, WatchMessage,
 };
 
+pub use self::codec::{Codec, Unreadable};
 pub use self::frame::{ClientFrame, ServerFrame};
-use self::pool::Pool;
-pub use self::pool::{ConnectionId, Sockets};
+pub use self::pool::{ConnectionId, Protocol, Sockets};
+use self::pool::{Pool, Route};
 use self::watches::{WatchState, WatchStream};
 use crate::convert::{self, Shape};
 use crate::world::{LoginScope, WorldEvent};
@@ -31,7 +34,7 @@ use crate::world::{LoginScope, WorldEvent};
 /// How clients use their connections.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// How many calls share a connection at a time.
+    /// How many calls share a gRPC connection at a time.
     pub calls_per_connection: usize,
     /// How many bytes of a stream a client consumes before it reports them.
     pub window_update_bytes: u64,
@@ -117,6 +120,8 @@ enum Timer {
 pub struct Clients {
     /// What all clients present from now on.
     pub credentials: Credentials,
+    /// They call the JSON gateway where it can stand in for gRPC.
+    pub use_gateway: bool,
     /// What the next operation presents instead.
     own_credentials: Option<Credentials>,
     /// What has happened, for the host to take.
@@ -191,6 +196,7 @@ impl Clients {
     pub fn new(settings: Settings) -> Clients {
         Clients {
             credentials: Credentials::None,
+            use_gateway: false,
             own_credentials: None,
             events: VecDeque::new(),
             pool: Pool::new(settings.calls_per_connection),
@@ -220,9 +226,9 @@ impl Clients {
         request: &Call,
         timeout: Duration,
     ) {
-        let mut shape = convert::shape(request);
+        let (mut shape, route) = (convert::shape(request), (endpoint, self.protocol(request)));
         let (call, awaited) = match request {
-            Call::Watch(watch) => self.add_watch(sockets, (op, endpoint), watch, &mut shape),
+            Call::Watch(watch) => self.add_watch(sockets, (op, route), watch, &mut shape),
             Call::LeaseKeepAlive { .. } => (op, Awaited::KeepAlive),
             Call::Snapshot { into } => (op, Awaited::Snapshot(into.clone(), Vec::new())),
             Call::Range(range) if range.streamed => (op, Awaited::Range(None)),
@@ -231,7 +237,7 @@ impl Clients {
             }
             _ => (op, Awaited::Reply),
         };
-        let connection = self.open_call(sockets, call, endpoint).connection;
+        let connection = self.open_call(sockets, call, route).connection;
         let (is_read, credentials) = (request.is_read(), self.own_credentials.take());
         let pending = Pending { call, is_read, unsent: Some(shape), awaited, credentials };
         assert!(self.pending.insert(op, pending).is_none(), "operations have distinct IDs");
@@ -241,14 +247,24 @@ impl Clients {
         }
     }
 
-    fn open_call(
-        &mut self,
-        sockets: &mut impl Sockets,
-        name: OpId,
-        endpoint: usize,
-    ) -> &mut OpenCall {
+    fn protocol(&self, request: &Call) -> Protocol {
+        let has_route = match request {
+            Call::Http { .. } => return Protocol::Http,
+            Call::Range(range) => !range.streamed,
+            // These go on talking, or need flow control.
+            Call::Watch(it) => {
+                (it.stream, it.request_progress_ms, it.drain_bytes_per_s) == (0, 0, 0)
+            }
+            _ => true,
+        };
+        // The gateway takes no user from a certificate.
+        let is_certified = matches!(self.credentials, Credentials::Certificate(_));
+        if self.use_gateway && has_route && !is_certified { Protocol::Http } else { Protocol::Grpc }
+    }
+
+    fn open_call(&mut self, sockets: &mut impl Sockets, name: OpId, route: Route) -> &mut OpenCall {
         self.calls.entry(name).or_insert_with(|| OpenCall {
-            connection: self.pool.acquire(sockets, endpoint, name),
+            connection: self.pool.acquire(sockets, route, name),
             is_begun: false,
             unacknowledged_bytes: 0,
             watches: None,
@@ -294,6 +310,11 @@ impl Clients {
                     Err(error) => pending.refused(&error),
                 };
                 self.complete(sockets, op, outcome);
+            }
+            ServerFrame::Page(op, status, body) => {
+                if self.pending.contains_key(&op) {
+                    self.complete(sockets, op, convert::page(status, &body));
+                }
             }
             ServerFrame::Item(name, item, bytes) => self.item(sockets, name, *item, bytes),
             ServerFrame::End(name, result) => {
@@ -370,6 +391,9 @@ impl Clients {
             _ => ClientFrame::Cancel(pending.call),
         };
         sockets.send(call.connection, frame);
+        if self.pool.protocol(call.connection) == Protocol::Http {
+            self.pool.retire(sockets, call.connection);
+        }
     }
 
     fn item(&mut self, sockets: &mut impl Sockets, name: OpId, item: StreamItem, bytes: u64) {

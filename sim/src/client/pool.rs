@@ -7,6 +7,19 @@ use super::ClientFrame;
 /// A small number, which is used again after `Sockets::close`.
 pub type ConnectionId = usize;
 
+/// What a connection speaks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Protocol {
+    /// gRPC over HTTP/2.
+    #[default]
+    Grpc,
+    /// HTTP/1.1: the JSON gateway, and pages.
+    Http,
+}
+
+/// An endpoint, and how to talk to it.
+pub(super) type Route = (usize, Protocol);
+
 /// What clients need from their host. It reports back with `Clients::receive` and
 /// `Clients::closed`, but never from within these calls, or for a connection that they have closed.
 pub trait Sockets {
@@ -15,7 +28,7 @@ pub trait Sockets {
 
     /// Opens a connection to an endpoint, which the world numbers: a member may have several.
     /// `ServerFrame::Ready` follows once the member serves.
-    fn connect(&mut self, connection: ConnectionId, endpoint: usize);
+    fn connect(&mut self, connection: ConnectionId, endpoint: usize, protocol: Protocol);
 
     /// Whether a connection is known to work, or at least not known to be broken or stalled.
     fn is_healthy(&mut self, connection: ConnectionId) -> bool;
@@ -29,7 +42,7 @@ pub trait Sockets {
 
 #[derive(Debug, Default)]
 struct Connection {
-    endpoint: usize,
+    route: Route,
     is_ready: bool,
     /// It takes no more calls, and is closed after its last.
     is_retired: bool,
@@ -41,8 +54,8 @@ pub(super) struct Pool {
     calls_max: usize,
     connections: Vec<Connection>,
     free: Vec<ConnectionId>,
-    /// By endpoint, the connections that are neither retired nor full.
-    available: Vec<Vec<ConnectionId>>,
+    /// By endpoint and protocol, the connections that are neither retired nor full.
+    available: Vec<[Vec<ConnectionId>; 2]>,
 }
 
 impl Pool {
@@ -54,53 +67,63 @@ impl Pool {
     pub fn acquire(
         &mut self,
         sockets: &mut impl Sockets,
-        endpoint: usize,
+        route: Route,
         call: OpId,
     ) -> ConnectionId {
-        if self.available.len() <= endpoint {
-            self.available.resize(endpoint + 1, Vec::new());
-        }
         let id = loop {
-            match self.available[endpoint].last() {
-                Some(&id) if sockets.is_healthy(id) => break id,
-                Some(&id) => self.retire(sockets, id),
-                None => break self.connect(sockets, endpoint),
+            match self.available(route).last().copied() {
+                Some(id) if sockets.is_healthy(id) => break id,
+                Some(id) => self.retire(sockets, id),
+                None => break self.connect(sockets, route),
             }
         };
-        let calls = &mut self.connections[id].calls;
-        calls.push(call);
-        if calls.len() == self.calls_max {
-            self.available[endpoint].pop();
+        self.connections[id].calls.push(call);
+        if self.is_full(id) {
+            self.available(route).pop();
         }
         id
     }
 
-    fn connect(&mut self, sockets: &mut impl Sockets, endpoint: usize) -> ConnectionId {
+    fn available(&mut self, (endpoint, protocol): Route) -> &mut Vec<ConnectionId> {
+        if self.available.len() <= endpoint {
+            self.available.resize_with(endpoint + 1, Default::default);
+        }
+        &mut self.available[endpoint][protocol as usize]
+    }
+
+    fn is_full(&self, id: ConnectionId) -> bool {
+        let calls_max = if self.protocol(id) == Protocol::Http { 1 } else { self.calls_max };
+        self.connections[id].calls.len() == calls_max
+    }
+
+    pub fn protocol(&self, id: ConnectionId) -> Protocol {
+        self.connections[id].route.1
+    }
+
+    fn connect(&mut self, sockets: &mut impl Sockets, route: Route) -> ConnectionId {
         let id = self.free.pop().unwrap_or_else(|| {
             self.connections.push(Connection::default());
             self.connections.len() - 1
         });
-        self.connections[id] = Connection { endpoint, ..Connection::default() };
-        self.available[endpoint].push(id);
-        sockets.connect(id, endpoint);
+        self.connections[id] = Connection { route, ..Connection::default() };
+        self.available(route).push(id);
+        sockets.connect(id, route.0, route.1);
         id
     }
 
     /// Notes that a call is over.
     pub fn release(&mut self, sockets: &mut impl Sockets, id: ConnectionId, call: OpId) {
-        let connection = &mut self.connections[id];
-        if connection.calls.len() == self.calls_max && !connection.is_retired {
-            self.available[connection.endpoint].push(id);
+        if self.is_full(id) && !self.is_retired(id) {
+            self.available(self.connections[id].route).push(id);
         }
-        connection.calls.retain(|it| *it != call);
+        self.connections[id].calls.retain(|it| *it != call);
         self.close_if_over(sockets, id);
     }
 
     /// Gives a connection no more calls.
     pub fn retire(&mut self, sockets: &mut impl Sockets, id: ConnectionId) {
-        let connection = &mut self.connections[id];
-        if !std::mem::replace(&mut connection.is_retired, true) {
-            self.available[connection.endpoint].retain(|it| *it != id);
+        if !std::mem::replace(&mut self.connections[id].is_retired, true) {
+            self.available(self.connections[id].route).retain(|it| *it != id);
             self.close_if_over(sockets, id);
         }
     }

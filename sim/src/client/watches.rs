@@ -10,7 +10,7 @@ use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::watch_request::RequestUnion;
 use detsim_record::{Body, Header, OpId, Outcome, Reply, Time, Watch};
 
-use super::{Awaited, ClientEvent, ClientFrame, Clients, Sockets, Timer};
+use super::{Awaited, ClientEvent, ClientFrame, Clients, Route, Sockets, Timer};
 use crate::convert::{self, Shape};
 
 /// The watch ID of responses that apply to all watches of a stream.
@@ -86,13 +86,13 @@ impl Clients {
     pub(super) fn add_watch(
         &mut self,
         sockets: &mut impl Sockets,
-        (op, endpoint): (OpId, usize),
+        (op, route): (OpId, Route),
         watch: &Watch,
         shape: &mut Shape,
     ) -> (OpId, Awaited) {
         let (mut name, is_shared) = (op, watch.stream > 0);
         if is_shared {
-            let known = self.joinable.entry((endpoint, watch.stream, watch.require_leader));
+            let known = self.joinable.entry((route.0, watch.stream, watch.require_leader));
             let known = known.or_insert(op);
             if self.calls.get(known).is_none_or(|call| self.pool.is_retired(call.connection)) {
                 *known = op;
@@ -105,7 +105,7 @@ impl Clients {
                 create.watch_id = watch_id(op);
             }
         }
-        let stream = self.open_call(sockets, name, endpoint).watches.get_or_insert_default();
+        let stream = self.open_call(sockets, name, route).watches.get_or_insert_default();
         (stream.is_shared, stream.requires_leader) = (is_shared, watch.require_leader);
         stream.is_slow |= watch.drain_bytes_per_s > 0;
         stream.watches.insert(op);

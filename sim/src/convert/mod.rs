@@ -13,5 +13,5 @@ mod tests;
 
 pub use call::{Inexpressible, call, range_call, watch_call};
 pub use entry::{Decoded, decode_conf_change, decode_normal};
-pub use reply::{alarms, header, keep_alive, key_value, reply, watch_message};
+pub use reply::{alarms, header, keep_alive, key_value, page, reply, watch_message};
 pub use request::{Shape, shape};

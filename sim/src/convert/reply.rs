@@ -3,8 +3,8 @@
 use detcd::api::{AuthResponse, Response};
 use detcd::proto::{authpb, etcdserverpb as pb, mvccpb};
 use detsim_record::{
-    Alarm, AlarmEntry, Blob, Body, Event, Header, KeyValue, MemberEntry, Permission, RangeReply,
-    Reply, Right, TxnOpReply, TxnReply, WatchMessage,
+    Alarm, AlarmEntry, Blob, Body, Event, Header, KeyValue, MemberEntry, Metrics, Outcome,
+    Permission, RangeReply, Reply, Right, TxnOpReply, TxnReply, WatchMessage,
 };
 
 /// Converts a unary response. `None` for a response to a request that no `Call` makes.
@@ -224,4 +224,21 @@ fn members(list: Vec<pb::Member>) -> Vec<MemberEntry> {
             is_learner: member.is_learner,
         })
         .collect()
+}
+
+/// Converts the response to a GET. Only the metrics begin with a comment.
+pub fn page(status: u16, body: &[u8]) -> Outcome {
+    let text = String::from_utf8_lossy(body);
+    let body = match (status, text.starts_with("# ").then(|| Metrics::read(&text))) {
+        (200, None) => Body::Page(text.trim_end().to_owned()),
+        (200, Some(Ok(metrics))) => Body::Metrics(Box::new(metrics)),
+        (200, Some(Err(line))) => return Outcome::Fail(format!("`{line}` is not a metric")),
+        _ => {
+            return Outcome::Fail(format!(
+                "HTTP {status}: {}",
+                text.trim_end().replace('\n', "; ")
+            ));
+        }
+    };
+    Outcome::Ok(Reply { header: Header::default(), body })
 }

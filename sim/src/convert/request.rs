@@ -17,6 +17,8 @@ pub enum Shape {
     Unary(Box<Request>),
     /// A stream and its first message.
     Stream(StreamKind, Box<StreamMessage>),
+    /// A GET of this path.
+    Page(String),
 }
 
 /// Converts a call to the request that the client sends.
@@ -73,6 +75,7 @@ pub fn shape(call: &Call) -> Shape {
         }
         Call::Auth(requested) => Request::Auth(Box::new(auth_request(requested))),
         Call::Concurrency(requested) => return concurrency_request(requested),
+        Call::Http { path } => return Shape::Page(path.clone()),
         Call::Foreign { what } => panic!("`{what}` is not an etcd request"),
         Call::Snapshot { .. } => {
             let message = StreamMessage::Snapshot(pb::SnapshotRequest {});

@@ -77,6 +77,8 @@ pub struct Options {
     pub thrifty_reads: bool,
     /// What links carry.
     pub wire: Wire,
+    /// Clients call the JSON gateway, which needs `Wire::Bytes`.
+    pub gateway: bool,
     /// Bounds of the time that work on a view takes.
     pub work: (Duration, Duration),
     /// How long disk operations take.
@@ -104,6 +106,7 @@ impl Options {
             direct_follower_reads: false,
             thrifty_reads: false,
             wire: Wire::Messages,
+            gateway: false,
             work: (Duration::from_micros(10), Duration::from_micros(200)),
             disk: DiskTimes::SSD,
             wal: WalSettings { segment_bytes: 4_000_000, ..WalSettings::ETCD },
@@ -268,6 +271,7 @@ fn with_wire(options: &crate::run::Options, seed: u64, wire: Wire) -> LoopWorld 
     settings.clients.latency = options.latency();
     settings.client_window_bytes = options.client_window();
     settings.wire = wire;
+    settings.gateway = options.gateway();
     settings.wal.segment_bytes = options.wal_segment();
     settings.database = options.database();
     settings.page_cache.maps = if options.mmap() { Maps::All } else { Maps::Imported };
@@ -305,6 +309,7 @@ pub const CAPABILITIES: &[Capability] = &[
     Capability::Backups,
     Capability::Imports,
     Capability::RangeStream,
+    Capability::Http,
     Capability::Detcd,
     Capability::PlantedDefects,
 ];
@@ -341,6 +346,9 @@ impl LoopWorld {
         kernel.add_host("all clients", |_| options.clients.clone());
         kernel.spawn(CLIENTS);
         let capabilities = capabilities(&options);
+        let mut clients =
+            Clients::new(client::Settings { calls_per_connection, window_update_bytes });
+        clients.use_gateway = options.gateway;
         let shared = Shared {
             engine: match options.database {
                 DatabaseKind::None => None,
@@ -354,7 +362,7 @@ impl LoopWorld {
             kernel,
             hosts: Vec::new(),
             class_cuts: BTreeSet::new(),
-            clients: Clients::new(client::Settings { calls_per_connection, window_update_bytes }),
+            clients,
             connections: Connections::default(),
             observer: Observer::default(),
             payloads: Interner::default(),

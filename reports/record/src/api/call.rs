@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::auth::{AuthCall, Permission};
 use super::concurrency::{ConcurrencyCall, Observation};
 use super::maintenance::{AlarmEntry, DowngradeAction};
+use super::metrics::Metrics;
 use crate::blob::Blob;
 
 /// `sort_target` of a range.
@@ -197,6 +198,11 @@ pub enum Call {
         target: u64,
     },
     Status,
+    /// A GET of a page on the client port, such as `/metrics` or `/readyz?verbose`. Any status but
+    /// 200 is a failure, whose text is `HTTP 503: ` and the body.
+    Http {
+        path: String,
+    },
     HashKv {
         revision: i64,
     },
@@ -383,6 +389,10 @@ pub enum Body {
     Observed(Vec<Observation>),
     /// Any other response of the `Lock` and `Election` services: they have no payload.
     Concurrency,
+    /// A page other than the metrics.
+    Page(String),
+    /// The page of metrics.
+    Metrics(Box<Metrics>),
     /// A watch ended after its messages.
     WatchClosed,
     /// A reply from another database; its content is part of `Call::Foreign`.
@@ -465,6 +475,7 @@ impl Call {
             | Call::LeaseLeases
             | Call::MemberList { .. }
             | Call::Status
+            | Call::Http { .. }
             | Call::HashKv { .. }
             | Call::AlarmList
             | Call::Authenticate { .. }

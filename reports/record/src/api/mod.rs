@@ -4,8 +4,10 @@ mod auth;
 mod call;
 mod concurrency;
 mod maintenance;
+mod metrics;
 
 pub use self::auth::*;
 pub use self::call::*;
 pub use self::concurrency::*;
 pub use self::maintenance::*;
+pub use self::metrics::*;

@@ -46,11 +46,17 @@ impl Default for GatewayCapture {
 }
 
 impl Direction {
+    /// Adds what has come of a body to `body`. Returns that, and whether the body has ended.
+    fn part(&mut self) -> Result<(Bytes, bool), Opaque> {
+        let (part, is_whole) = self.reader.part(&mut self.input)?;
+        self.body.extend_from_slice(&part);
+        Ok((part, is_whole))
+    }
+
     /// The JSON values that have come of a body, and whether that has ended. What is not JSON, such
     /// as the text of a refusal, stays in `body`.
     fn values(&mut self) -> Result<(Vec<Value>, bool), Opaque> {
-        let (part, is_whole) = self.reader.part(&mut self.input)?;
-        self.body.extend_from_slice(&part);
+        let (part, is_whole) = self.part()?;
         // Streams end each value with a line. A large one is not parsed anew for each segment.
         if !is_whole && !part.contains(&b'\n') && !part.ends_with(b"}") {
             return Ok((Vec::new(), false));
@@ -119,22 +125,31 @@ impl GatewayCapture {
                 let Some(head) = self.responses.head()? else { return Ok(()) };
                 let Start::Response { status } = head.start else { unreachable!("it reads those") };
                 self.status = status;
+                let call = self.unanswered.front().filter(|_| head.is_last());
+                events.extend(call.map(|Call(number, _)| (*number, Captured::Last)));
             }
-            let (values, is_whole) = self.responses.values()?;
-            if let Some(Call(number, Some(gateway))) = self.unanswered.front() {
-                for value in values {
-                    events.push((*number, answer(gateway, self.status, value)?));
+            let is_whole = match self.unanswered.front() {
+                Some(Call(number, Some(gateway))) => {
+                    let (values, is_whole) = self.responses.values()?;
+                    for value in values {
+                        events.push((*number, answer(gateway, self.status, value)?));
+                    }
+                    is_whole
                 }
-            }
+                _ => self.responses.part()?.1,
+            };
             if !is_whole {
                 return Ok(());
             }
-            if let Some(Call(number, _)) = self.unanswered.pop_front_if(|_| self.status >= 200) {
-                let ending = match self.status {
-                    200 => Ending::Done,
-                    status => Ending::Failed(format!("HTTP status {status}")),
+            if let Some(Call(number, gateway)) =
+                self.unanswered.pop_front_if(|_| self.status >= 200)
+            {
+                let end = match (gateway, self.status) {
+                    (None, status) => Captured::Page(status, self.responses.body.split().freeze()),
+                    (_, 200) => Captured::Ended(Ending::Done),
+                    (_, status) => Captured::Ended(Ending::Failed(format!("HTTP status {status}"))),
                 };
-                events.push((number, Captured::Ended(ending)));
+                events.push((number, end));
             }
         }
     }

@@ -29,6 +29,10 @@ pub enum Captured {
     Response(Bytes),
     /// The server has ended it.
     Ended(Ending),
+    /// The status and body of the response to a request for no method, such as `/health`.
+    Page(u16, Bytes),
+    /// The server will close the connection after its response.
+    Last,
 }
 
 /// Events, each with the number of its call. A call that is over may still have some, and so may

@@ -46,7 +46,6 @@ pub use self::methods::{
 };
 pub(crate) use self::opening::parse_timeout;
 use self::opening::{answer_type, first_fields};
-#[cfg(test)]
 pub(crate) use self::paths::PATHS;
 pub use self::paths::method_for_path;
 pub use self::status::Status;

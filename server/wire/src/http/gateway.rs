@@ -13,7 +13,7 @@ use prost_reflect::{
 };
 use serde_json::Value;
 
-use crate::grpc::{Status, method_for_path};
+use crate::grpc::{PATHS, Status, method_for_path};
 use crate::h1;
 
 pub(super) static POOL: LazyLock<DescriptorPool> =
@@ -78,6 +78,14 @@ impl Gateway {
     pub fn write(&self, message: Bytes) -> String {
         json(&self.output, message)
     }
+}
+
+/// The path and the JSON body with which a client calls a gRPC method through the gateway, if that
+/// has the method. `message` must be the method's request.
+pub fn gateway_request(method: &str, message: Bytes) -> Option<(String, String)> {
+    let path = format!("/v3{}", PATHS.iter().find(|(_, it)| *it == method)?.0);
+    let body = json(&Gateway::find(&path)?.input, message);
+    Some((path, body))
 }
 
 fn protobuf(kind: &MessageDescriptor, value: Value) -> serde_json::Result<Bytes> {
@@ -148,7 +156,6 @@ mod tests {
     use detcd::proto::etcdserverpb as pb;
 
     use super::*;
-    use crate::grpc::PATHS;
 
     #[test]
     fn every_path_leads_to_a_method() {

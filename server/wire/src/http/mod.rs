@@ -23,6 +23,7 @@ use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::io::{
     CallOptions, Credentials, Input, PeerAnswer, PeerCallError, StreamItem, StreamKind,
 };
+use detcd::planted::Defect;
 use detcd::time::Monotonic;
 
 pub use self::access::Access;
@@ -30,6 +31,7 @@ use self::access::cors;
 pub use self::bridge::Bridge;
 use self::counts::CallCounts;
 pub(crate) use self::gateway::Gateway;
+pub use self::gateway::gateway_request;
 use self::gateway::{failure, http_status, stream_failure};
 use self::health::Health;
 pub use self::metrics::MetricsRequest;
@@ -208,7 +210,10 @@ impl HttpConnection {
                 let id = RequestId(self.id());
                 let options =
                     CallOptions { credentials: Credentials::Process, ..CallOptions::default() };
-                let boxed = Box::new(request.clone());
+                let mut boxed = Box::new(request.clone());
+                if let Request::Range(range) = &mut *boxed {
+                    range.serializable |= self.settings.defect.is(Defect::HealthLocalRead);
+                }
                 self.exchange = Some(Exchange::Health(Box::new((health, request))));
                 inputs.push(Input::Request { id, request: boxed, options });
             }

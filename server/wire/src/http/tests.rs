@@ -25,7 +25,12 @@ fn connection() -> HttpConnection {
         has_traces,
         slow_after: Duration::MAX,
     };
-    let settings = ClientSettings { grpc, access: Arc::default(), has_common_name: false };
+    let settings = ClientSettings {
+        grpc,
+        access: Arc::default(),
+        has_common_name: false,
+        defect: Default::default(),
+    };
     HttpConnection::new(1, settings, PortRole::All, false)
 }
 

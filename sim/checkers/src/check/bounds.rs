@@ -198,6 +198,7 @@ impl Bounds {
             | Call::MemberUpdate { .. }
             | Call::MemberList { .. }
             | Call::Status
+            | Call::Http { .. }
             | Call::AlarmList
             | Call::AlarmRaise(_)
             | Call::AlarmDisarm(_)

@@ -27,13 +27,13 @@ mod white_box;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use detsim_record::{CheckReport, History, Internals};
+use detsim_record::{Call, CheckReport, History, Internals};
 
 use self::liveness::{recovery, responsiveness};
 use self::report::Report;
 use self::safety::{
-    anomalies, apps, authorization, headers, informers, leases, linearizability, mutual_exclusion,
-    reads, restores, set_full, watch,
+    anomalies, apps, authorization, headers, informers, leases, linearizability, monitoring,
+    mutual_exclusion, reads, restores, set_full, watch,
 };
 use self::support::concurrency::Expanded;
 use self::support::generations;
@@ -73,8 +73,12 @@ pub fn all(
         return of_each_cluster(history, internals, selection);
     };
     // Whether a member answers, and how, is about the requests of clients alone.
-    let is_of_clients =
-        |it| matches!(it, Checker::Headers | Checker::Recovery | Checker::Responsiveness);
+    let is_of_clients = |it| {
+        matches!(
+            it,
+            Checker::Headers | Checker::Monitoring | Checker::Recovery | Checker::Responsiveness
+        )
+    };
     let of_clients = of_each_cluster(history, internals, &selection.only(is_of_clients));
     let of_keys = selection.only(|checker| !is_of_clients(checker));
     let mut reports = of_each_cluster(&expanded.history, expanded.internals.as_ref(), &of_keys);
@@ -109,6 +113,9 @@ fn of_each_cluster(
         let mut report = match checker {
             Checker::Restores => restores::check(history, internals, &generations),
             Checker::App => apps::check(history),
+            Checker::Monitoring => {
+                monitoring::check(history, internals.filter(|it| !it.is_inferred))
+            }
             Checker::Process => exits::check(history, selection.withheld()),
             _ => generations::merge(clusters.iter_mut().map(|it| it.take(checker)).collect()),
         };
@@ -119,7 +126,13 @@ fn of_each_cluster(
         }
         report
     };
-    let has_subject = |checker: &Checker| *checker != Checker::App || !history.apps.is_empty();
+    let has_subject = |checker: &Checker| match checker {
+        Checker::App => !history.apps.is_empty(),
+        Checker::Monitoring => {
+            history.operations.iter().any(|it| matches!(it.call, Call::Http { .. }))
+        }
+        _ => true,
+    };
     let selected = Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker));
     selected.filter(has_subject).map(of_all).collect()
 }
@@ -210,7 +223,9 @@ impl Cluster {
             Checker::Membership => membership::check(own, own_internals),
             Checker::Resources => resources::check(own, inside(own_internals), health),
             Checker::Flags => flags::check(own, inside(own_internals), health),
-            Checker::Restores | Checker::Process | Checker::App => return None,
+            Checker::Restores | Checker::Monitoring | Checker::Process | Checker::App => {
+                return None;
+            }
         })
     }
 }

@@ -91,6 +91,10 @@ const FLAGS: &[Rules] = &[
     &["no-pre-vote", "too-large", "unsafe-change", "progress-missed"],
     &["token-kept", "token-dropped"],
 ];
+const MONITORING: &[Rules] = &[
+    &["counter-decreased", "calls-miscounted", "revision-gauge"],
+    &["leader-gauge", "healthy-without-leader"],
+];
 
 impl Checker {
     /// The rules that its findings can name.
@@ -162,6 +166,7 @@ impl Checker {
                 &["stale-snapshot", "wrong-snapshot", "shared-cluster", "hash-changed"],
                 &["revision-decreased", "token-given-again", "watch-ahead-of-cluster"],
             ],
+            Checker::Monitoring => MONITORING,
             Checker::Process => &[&["panic", "unexpected-exit"]],
             Checker::App => &[&["always", "unreachable", "two-holders", "exit"]],
         }

@@ -73,6 +73,8 @@ checkers! {
     Flags "flags";
     /// Snapshots are complete, and revisions do not decrease across a restore.
     Restores "restores";
+    /// Metrics and health checks agree with what clients see, and with who leads.
+    Monitoring "monitoring";
     /// No process panics, or exits without a cause.
     Process "process";
     /// What applications assert holds, nothing exclusive has two holders, and none of them fails.
@@ -97,6 +99,7 @@ impl Checker {
                 | Checker::Raft
                 | Checker::Membership
                 | Checker::Resources
+                | Checker::Monitoring
                 | Checker::App
         )
     }

@@ -507,6 +507,11 @@ pub enum Request {
         to: Target,
     },
     Status,
+    /// A GET of a page on the client port.
+    Http {
+        /// With its query.
+        path: String,
+    },
     Hash {
         revision: i64,
     },
@@ -629,6 +634,8 @@ pub enum Answer {
     Hash(String),
     /// The reported cluster version.
     ClusterVersion(String),
+    /// The series of the metrics that this selects add up to this value.
+    Metric(String, i64),
     /// The response includes this alarm.
     Alarm(AlarmOf),
     /// The transaction took its success branch.

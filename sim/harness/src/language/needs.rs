@@ -49,7 +49,11 @@ pub fn statement_needs(statement: &Statement, vocabulary: Vocabulary) -> Vec<Cap
             let plants = |(name, value): &(String, Value)| {
                 name == "planted" && *value != Value::Text("none".to_owned())
             };
-            settings.0.iter().any(plants).then_some(Capability::PlantedDefects)
+            let planted = settings.0.iter().any(plants).then_some(Capability::PlantedDefects);
+            return planted
+                .into_iter()
+                .chain(settings.has("gateway").then_some(Capability::Http))
+                .collect();
         }
         Statement::Import { .. } => Some(Capability::Imports),
         Statement::Restore(_)
@@ -114,7 +118,11 @@ fn of_disk_fault(fault: &DiskFault) -> Option<Capability> {
 }
 
 fn of_request(request: &Request) -> Option<Capability> {
-    matches!(request, Request::Save { .. }).then_some(Capability::Backups)
+    match request {
+        Request::Save { .. } => Some(Capability::Backups),
+        Request::Http { .. } => Some(Capability::Http),
+        _ => None,
+    }
 }
 
 fn of_flags(given: &[Flag]) -> Option<Capability> {
@@ -150,6 +158,7 @@ mod tests {
             ("nemesis left-behind", "link-faults crash-points"),
             ("workload mixed streams=1%", "range-stream"),
             ("needs internals virtual-time", "internals virtual-time"),
+            ("option gateway\nhttp /livez\nworkload monitor", "http http http"),
             ("option planted=read.local", "planted-defects"),
         ] {
             assert_eq!(needed(&format!("cluster n1 n2\n{statement}\nrun 2s\n")), names);

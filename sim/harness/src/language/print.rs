@@ -430,10 +430,9 @@ impl fmt::Display for Request {
             Request::LeaseGrant { id, ttl_s } => write!(f, "lease-grant {id} ttl={ttl_s}s"),
             Request::LeaseRevoke { id } => write!(f, "lease-revoke {id}"),
             Request::LeaseKeepAlive { id } => write!(f, "lease-keep-alive {id}"),
-            Request::LeaseTimeToLive { id, keys: true } => {
-                write!(f, "lease-time-to-live {id} keys")
+            Request::LeaseTimeToLive { id, keys } => {
+                write!(f, "lease-time-to-live {id}").and_then(|()| write_switch(f, "keys", *keys))
             }
-            Request::LeaseTimeToLive { id, keys: false } => write!(f, "lease-time-to-live {id}"),
             Request::LeaseList => f.write_str("lease-list"),
             Request::MemberAdd { member, learner, urls } => {
                 write!(f, "member-add {member}")?;
@@ -449,6 +448,7 @@ impl fmt::Display for Request {
             Request::MemberList { serializable: false } => f.write_str("member-list"),
             Request::MoveLeader { to } => write!(f, "move-leader {to}"),
             Request::Status => f.write_str("status"),
+            Request::Http { path } => write!(f, "http {}", free(path)),
             Request::AlarmList => f.write_str("alarm-list"),
             Request::AlarmRaise(alarm) => write!(f, "alarm-raise {alarm}"),
             Request::AlarmDisarm(Some(alarm)) => write!(f, "alarm-disarm {alarm}"),
@@ -495,6 +495,9 @@ impl fmt::Display for Answer {
             Answer::Events(events) => format!("events={}", setting_text(&events.join(", "))),
             Answer::Ttl(seconds) => format!("ttl={seconds}s"),
             Answer::ClusterVersion(version) => format!("cluster-version={}", setting_text(version)),
+            Answer::Metric(series, value) => {
+                format!("metric={}", quoted(&format!("{series} {value}")))
+            }
             Answer::Revision(revision) => format!("revision={revision}"),
             Answer::Hash(backup) => format!("hash={backup}"),
             Answer::Alarm(alarm) => format!("{}={}", alarm.word(), alarm.whose()),

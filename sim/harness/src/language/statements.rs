@@ -17,7 +17,7 @@ const fn phrase(word: &'static str, example: &'static str, meaning: &'static str
 }
 
 /// All statements. Those from `put` on are client operations.
-pub const STATEMENTS: [StatementHelp; 77] = [
+pub const STATEMENTS: [StatementHelp; 78] = [
     phrase("needs", "needs virtual-time", "worlds without this capability skip the scenario"),
     phrase("seed", "seed 7", "the seed to run with; for plans"),
     phrase("from", "from 7.3s draw 5 of=network", "reseeds the run from that time on"),
@@ -108,6 +108,7 @@ pub const STATEMENTS: [StatementHelp; 77] = [
     phrase("member-list", "member-list", "lists the members"),
     phrase("move-leader", "move-leader n2", "transfers leadership"),
     phrase("status", "status via=n1", "a member's status"),
+    phrase("http", "http /readyz via=n1", "gets a page: a health check, or /metrics"),
     phrase("hash", "hash rev=3", "the hash of a member's keys"),
     phrase("alarm-list", "alarm-list", "alarms that are active"),
     phrase("alarm-raise", "alarm-raise corrupt n3", "raises one"),

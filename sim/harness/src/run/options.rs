@@ -3,10 +3,13 @@
 
 use std::time::Duration;
 
+use super::VOCABULARY;
+use crate::capability::Capability;
 use crate::check::Exemption;
 use crate::fault::{DiskFault, MessageClass};
 use crate::language::Script;
 use crate::language::ast::{Action, Flag, Request, Statement};
+use crate::language::needs;
 use crate::language::value::{Parameter, Settings, Value, ValueType};
 use crate::seed::{Draw, Streams};
 
@@ -65,6 +68,13 @@ pub const OPTIONS: &[Parameter] = &[
         default: "drawn",
         meaning: "what links carry: typed messages, or encoded bytes in arbitrary chunks; one \
                   seed in sixteen draws bytes",
+    },
+    Parameter {
+        name: "gateway",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "clients call the JSON gateway over HTTP/1.1, except for what only gRPC has: \
+                  streamed ranges, and watches that share a stream, ask for progress or read slowly",
     },
     Parameter {
         name: "wal-segment",
@@ -215,8 +225,8 @@ impl Options {
         }
         // The last setting wins.
         given.0.reverse();
-        if script.statements().any(|(_, it)| matches!(it, Statement::App { .. })) {
-            // An application speaks nothing else.
+        let has_no_typed_form = [Capability::Apps, Capability::Http];
+        if needs(script, VOCABULARY).any(|it| has_no_typed_form.contains(&it.capability)) {
             given.0.insert(0, ("wire".to_owned(), Value::Words(vec!["bytes".to_owned()])));
         }
         // Last, so that it is only a default.
@@ -252,6 +262,11 @@ impl Options {
     /// How long a patient client waits, if there are any.
     pub fn patient_timeout(&self) -> Option<Duration> {
         self.settings.duration("patient-timeout")
+    }
+
+    /// Whether clients call the JSON gateway.
+    pub fn gateway(&self) -> bool {
+        self.settings.has("gateway")
     }
 
     /// Whether members map their databases.

@@ -35,8 +35,9 @@ pub use self::scale::{LONG, SHORT, Scale};
 const NEMESES: [(u64, usize); 4] = [(3, 1), (3, 2), (2, 3), (2, 4)];
 /// How many workloads or nemeses are added to a profile's own, by weight.
 const BESIDE: [(u64, usize); 2] = [(2, 0), (1, 1)];
-/// Workloads that need lines before them, so that only a profile can have them.
-const SCRIPTED: [&str; 1] = ["auth"];
+/// Workloads that are not drawn like the others: one needs the lines of a profile before it, and
+/// the other links that carry bytes.
+const SET_APART: [&str; 2] = ["auth", "monitor"];
 /// Spare hosts for the membership nemesis.
 const SPARE: usize = 2;
 /// Fault-free message latency in microseconds, by weight: within a host, rack, region, country.
@@ -128,11 +129,13 @@ impl Swarm {
         let (faults, phases) = given.faults.map_or((self.faults, drawn), |faults| (faults, 1));
         let flags = self.flags(streams, &timing, &given.flags);
         let stage = Stage { members: size, flags: &flags, phase: faults / phases };
-        let (workloads, nemeses) = self.company(streams, &given, without, &stage);
+        let (mut workloads, nemeses) = self.company(streams, &given, without, &stage);
+        let (gateway, monitor) = self.over_http(streams);
+        workloads.extend(monitor);
 
         let mut statements = vec![Statement::Seed(seed)];
         statements.extend(self.fit(Statement::Option(options(streams, &timing, self.scale))));
-        statements.extend(given.options);
+        statements.extend(given.options.into_iter().chain(gateway));
         statements.extend(self.reproduce.clone().map(|it| option("reproduce", Value::Text(it))));
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
         let spares = if nemeses.iter().any(|it| it.kind == "membership") { SPARE } else { 0 };
@@ -173,6 +176,7 @@ impl Swarm {
         for option in shown.into_iter().filter(|option| self.has_option(option)) {
             features.extend(options.get(option).map(|value| format!("{option} {value}")));
         }
+        features.extend(options.has("gateway").then(|| "JSON gateway".to_owned()));
         Drawn { script, features }
     }
 
@@ -217,7 +221,7 @@ impl Swarm {
             drawn
         };
         let count = beside(&given.workloads, self.scale.workloads, "workloads");
-        let workloads = VOCABULARY.workloads.iter().filter(|it| !SCRIPTED.contains(&it.name));
+        let workloads = VOCABULARY.workloads.iter().filter(|it| !SET_APART.contains(&it.name));
         let workloads =
             self.named(workloads, streams, "swarm/workload").map(|it| self.fit_workload(it));
         let workloads = first(workloads, count);
@@ -234,6 +238,19 @@ impl Swarm {
         let mut nemeses = first(drawn.filter_map(fit), count);
         nemeses.extend(self.named(all.filter(is_on), streams, path).filter_map(fit));
         (join(workloads, &given.workloads), join(nemeses, &given.nemeses))
+    }
+
+    /// The option `gateway` and the workload `monitor`, for some of the seeds that pay for bytes.
+    fn over_http(&self, streams: &Streams) -> (Option<Statement>, Option<Named>) {
+        if !self.has_option("wire") || Options::draw_wire(streams) != "bytes" {
+            return (None, None);
+        }
+        let monitor = VOCABULARY.workloads.iter().filter(|it| it.name == "monitor");
+        (
+            (streams.stream("swarm/gateway").below(2) == 0)
+                .then(|| option("gateway", Value::Switch)),
+            self.named(monitor, streams, "swarm/workload").next(),
+        )
     }
 
     /// The possible entries in a random order, with drawn parameters. Each entry draws its own

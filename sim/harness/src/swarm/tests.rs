@@ -64,7 +64,7 @@ fn seeds_draw_what_they_drew() {
         let text: String = (0..200).map(|seed| swarm.draw(seed).script.to_string()).collect();
         text.bytes().fold(0_u32, |digest, byte| digest.wrapping_mul(31).wrapping_add(byte.into()))
     };
-    assert_eq!([simulated(), short()].map(digest), [3_616_449_474, 2_465_191_916]);
+    assert_eq!([simulated(), short()].map(digest), [183_016_413, 2_465_191_916]);
 }
 
 #[test]
@@ -75,7 +75,8 @@ fn every_kind_is_drawn_with_others_and_alone() {
         kinds.map(str::to_owned).collect()
     };
     for (of, entries) in [("workload ", VOCABULARY.workloads), ("nemesis ", VOCABULARY.nemeses)] {
-        for entry in entries.iter().filter(|it| simulated().can(it) && !SCRIPTED.contains(&it.name))
+        for entry in
+            entries.iter().filter(|it| simulated().can(it) && !SET_APART.contains(&it.name))
         {
             let with = drawn.iter().map(|drawn| kinds(drawn, of));
             let with = with.filter(|kinds| kinds.iter().any(|kind| kind == entry.name));

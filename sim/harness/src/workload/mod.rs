@@ -15,6 +15,7 @@ mod generator;
 mod kubernetes;
 mod lease;
 pub(crate) mod mixed;
+mod monitor;
 mod pool;
 mod register;
 mod seen;
@@ -43,6 +44,7 @@ pub const BUILT_IN: &[(Entry, Build)] = &[
     (lease::ENTRY, |it| Box::new(lease::LeaseWorkload::new(it))),
     (concurrency::LOCK, |it| Box::new(concurrency::ConcurrencyWorkload::locks(it))),
     (mixed::ENTRY, |it| Box::new(mixed::Mixed::new(it))),
+    (monitor::ENTRY, |it| Box::new(monitor::Monitor::new(it))),
     (register::ENTRY, |it| Box::new(register::Register::new(it))),
     (set::ENTRY, |it| Box::new(set::Sets::new(it))),
     (watch::ENTRY, |it| Box::new(watch::WatchWorkload::new(it))),

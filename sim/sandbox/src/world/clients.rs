@@ -1,7 +1,8 @@
 //! The one gRPC client (`detsim::client`) on a host of the kernel.
 
-use detsim::client::grpc::Codec;
-use detsim::client::{self, ClientFrame, Clients, ConnectionId, ServerFrame, Sockets};
+use detsim::client::{
+    self, ClientFrame, Clients, Codec, ConnectionId, Protocol, ServerFrame, Sockets,
+};
 use detsim_kernel::HostId;
 use detsim_kernel::net::SocketId;
 use detsim_record::Time;
@@ -126,14 +127,14 @@ impl Sockets for Wire<'_> {
         Time(self.kernel.now().0)
     }
 
-    fn connect(&mut self, id: ConnectionId, endpoint: usize) {
+    fn connect(&mut self, id: ConnectionId, endpoint: usize, protocol: Protocol) {
         let Connections { endpoints, host, window_bytes, tls, open } = &mut *self.connections;
         let socket = self.kernel.connect(*host, endpoints[endpoint].clone(), TOKENS + id as u32);
         open.resize_with(open.len().max(id + 1), || None);
         open[id] = Some(Connection {
             socket,
             tls: tls.map(Tls::session),
-            codec: Codec::new(*window_bytes),
+            codec: Codec::new(protocol, *window_bytes),
         });
     }
 

@@ -29,7 +29,7 @@ use detsim_guest::protocol;
 use detsim_kernel::{HostId, Monotonic, Settings};
 use detsim_record::{Call, Internals, MemberIndex, MemberName, OpId, PerMember, RaftState, Time};
 use detsim_servers::Server;
-use detsim_servers::tls::Tls;
+use detsim_servers::tls::{NO_HTTP, Tls};
 
 use self::clients::{ClientHost, Wire};
 use self::members::Member;
@@ -54,6 +54,7 @@ pub const CAPABILITIES: &[Capability] = &[
     Capability::Apps,
     Capability::Backups,
     Capability::RangeStream,
+    Capability::Http,
     Capability::Detcd,
 ];
 
@@ -111,6 +112,7 @@ impl SandboxWorld {
         let link = LinkQuality { latency: options.latency(), ..LinkQuality::LAN };
         let window_bytes = u32::try_from(options.client_window()).unwrap_or(u32::MAX >> 1);
         let mut world = SandboxWorld::empty(servers, seed, link, window_bytes);
+        world.clients.clients.use_gateway = options.gateway();
         for defect in world.known_defects().iter().filter(|it| !options.reproduces(it.name)) {
             if let Bypass::SyncRename(ending) = defect.bypass {
                 world.synced_renames.push(ending);
@@ -146,6 +148,7 @@ impl SandboxWorld {
     /// Makes every connection use mutual TLS. Call it before members start.
     pub fn use_tls(&mut self, tls: &'static Tls) {
         self.clients.connections.tls = Some(tls);
+        self.capabilities.deny(Capability::Http, NO_HTTP);
     }
 
     /// Gives the URLs of simulated hosts in a text the scheme that the servers speak.

@@ -11,6 +11,9 @@ pub use absent::{Session, Tls};
 #[cfg(feature = "tls")]
 pub use present::{Session, Tls};
 
+/// Why a world with TLS lacks the capability `http`.
+pub const NO_HTTP: &str = "with TLS, its clients negotiate HTTP/2";
+
 const AUTHORITY: &str = "ca.pem";
 const CERTIFICATE: &str = "certificate.pem";
 const KEY: &str = "key.pem";

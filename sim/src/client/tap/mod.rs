@@ -141,6 +141,7 @@ impl<K: Ord> Taps<K> {
                 }
                 (Captured::Cancelled, Some(rpc)) => rpc.cancel(&mut recorder),
                 (Captured::Ended(ending), Some(rpc)) => rpc.end(ending, &mut recorder),
+                (Captured::Page(..) | Captured::Last, Some(rpc)) => drop(rpcs.insert(number, rpc)),
                 (_, None) => {}
             }
             Ok(())

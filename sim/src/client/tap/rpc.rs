@@ -14,7 +14,7 @@ use prost::DecodeError;
 
 use super::{Open, Recorder};
 use crate::client::watches::TO_ALL;
-use crate::client::{grpc::error, merge_chunk, refused, unanswered};
+use crate::client::{codec::error, merge_chunk, refused, unanswered};
 use crate::convert;
 use crate::world::AppEvent;
 

@@ -12,7 +12,7 @@ use detsim_record::{Blob, OpId, Put, Watch, words};
 
 use super::*;
 use crate::client::ClientFrame;
-use crate::client::grpc::Codec;
+use crate::client::{Codec, Protocol};
 use crate::convert::{Shape, shape};
 
 /// A tap that gets one byte at a time, and what it has told, in words.
@@ -63,7 +63,11 @@ impl Conversation {
             slow_after: std::time::Duration::MAX,
         };
         let server = GrpcConnection::new(0, settings, Credentials::None);
-        Conversation { client: Codec::new(1 << 16), server, listener: Listener::new() }
+        Conversation {
+            client: Codec::new(Protocol::Grpc, 1 << 16),
+            server,
+            listener: Listener::new(),
+        }
     }
 
     fn send(&mut self, frame: ClientFrame) {

@@ -175,6 +175,10 @@ impl Sockets {
                 kernel.consume(*id, (unread - input.len()) as u64);
                 *is_starved = input.len() == unread && node.wants_read(number);
             }
+            if let Some(request) = node.take_metrics_request(number) {
+                // What a real process adds is about its memory and its command line.
+                node.provide_metrics(number, request, "", now);
+            }
             if *is_ended && node.wants_read(number) {
                 break EOF;
             }

@@ -68,8 +68,8 @@ impl Tap<'_> {
         match self.world.options.wire {
             Wire::Messages => Some(OpId(own)),
             Wire::Bytes => {
-                let call = (self.sockets.client(connection)?, own);
-                self.world.connections.operations.get(&call).copied()
+                let (socket, all) = (self.sockets.client(connection)?, &self.world.connections);
+                [own, 0].iter().find_map(|stream| all.operations.get(&(socket, *stream)).copied())
             }
         }
     }

@@ -64,6 +64,7 @@ impl TypedClients {
     ) {
         let stream = |name: OpId| StreamId(name.0.into());
         match frame {
+            ClientFrame::Begin(_, Shape::Page(_), _) => unreachable!("pages need `wire=bytes`"),
             ClientFrame::Begin(name, Shape::Unary(request), options) => {
                 self.calls.insert(name, OpenCall { socket, is_stream: false });
                 node.submit(Input::Request { id: RequestId(name.0.into()), request, options });

@@ -92,7 +92,12 @@ fn served(bytes: &[u8], chunk_bytes: usize, is_secure: bool) -> (String, Vec<u8>
         has_traces,
         slow_after: Duration::ZERO,
     };
-    let settings = ClientSettings { grpc, access: Arc::default(), has_common_name: false };
+    let settings = ClientSettings {
+        grpc,
+        access: Arc::default(),
+        has_common_name: false,
+        defect: Default::default(),
+    };
     let mut connection = ClientConnection::new(1, settings, PortRole::All, is_secure);
     let (mut input, mut inputs) = (BytesMut::new(), Vec::new());
     for part in bytes.chunks(chunk_bytes) {

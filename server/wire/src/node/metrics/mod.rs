@@ -14,6 +14,7 @@ use detcd::driver::disk::{DatabaseDone, LogDone};
 use detcd::id::MemberId;
 use detcd::member::Member;
 use detcd::member::io::{Input, Output, Role, StreamItem};
+use detcd::planted::Defect;
 use detcd::report::LogLine;
 use detcd::storage::database::{DatabaseAnswer, DatabaseTask, DatabaseTaskId};
 use detcd::time::{Monotonic, Now};
@@ -253,10 +254,12 @@ impl Metrics {
         let Some(view) = member.raft_view() else { return };
         let stats = member.stats(now).unwrap_or_default();
         let is_leader = u8::from(view.role == Role::Leader);
+        let has_leader = view.leader.0 != 0
+            || config.defect().is(Defect::MetricsStaleLeader) && self.leader_changes > 0;
         let is_learner =
             member.members().iter().any(|info| info.is_learner && Some(info.id) == member.id());
         for (name, help, value) in [
-            ("etcd_server_has_leader", "1 while a leader is known.", u64::from(view.leader.0 != 0)),
+            ("etcd_server_has_leader", "1 while a leader is known.", u64::from(has_leader)),
             ("etcd_server_is_leader", "1 while this member leads.", u64::from(is_leader)),
             ("etcd_server_is_learner", "1 while this member is a learner.", u64::from(is_learner)),
             ("etcd_server_proposals_committed_total", "The commit index.", view.commit),

@@ -7,6 +7,7 @@ pub(super) mod headers;
 pub(super) mod informers;
 pub(super) mod leases;
 pub(super) mod linearizability;
+pub(super) mod monitoring;
 pub(super) mod mutual_exclusion;
 pub(super) mod reads;
 pub(super) mod restores;

@@ -73,16 +73,7 @@ impl Scope {
             "watch" => watch(cursor)?,
             "txn" => self.txn(cursor)?,
             "compact" => compact(cursor)?,
-            "lease-grant" => {
-                let id = cursor.integer("a lease's id")?;
-                let ttl =
-                    cursor.settings(&[parameter("ttl", ValueType::Duration)])?.duration("ttl");
-                let ttl_s = ttl.filter(|ttl| ttl.subsec_nanos() == 0).map(|ttl| ttl.as_secs());
-                match ttl_s {
-                    Some(ttl_s) => Request::LeaseGrant { id, ttl_s: ttl_s as i64 },
-                    None => return cursor.invalid("a lease needs whole seconds: `ttl=10s`"),
-                }
-            }
+            "lease-grant" => lease_grant(cursor)?,
             "lease-revoke" => Request::LeaseRevoke { id: cursor.integer("a lease's id")? },
             "lease-keep-alive" => Request::LeaseKeepAlive { id: cursor.integer("a lease's id")? },
             "lease-time-to-live" => {
@@ -116,6 +107,7 @@ impl Scope {
             }
             "move-leader" => Request::MoveLeader { to: self.target(cursor)? },
             "status" => Request::Status,
+            "http" => http(cursor)?,
             "alarm-list" => Request::AlarmList,
             "alarm-raise" => Request::AlarmRaise(self.alarm(cursor)?),
             "alarm-disarm" => {
@@ -184,10 +176,11 @@ impl Scope {
             parameter("nospace", ValueType::Text),
             parameter("corrupt", ValueType::Text),
             parameter("cluster-version", ValueType::Text),
+            parameter("metric", ValueType::Text),
         ];
         let expected = "ok, fail, unknown, error, any, none, succeeded, not-succeeded, value=, \
-                      count=, keys=, events=, revision=, hash=, ttl=, nospace=, corrupt= or \
-                      cluster-version=";
+                      count=, keys=, events=, revision=, hash=, ttl=, nospace=, corrupt=, \
+                      cluster-version= or metric=";
         match cursor.setting(&parameters)? {
             Some((name, Value::Text(text))) => return self.assertion(&name, text, cursor),
             Some((name, Value::Count(number))) if name == "count" => {
@@ -228,6 +221,14 @@ impl Scope {
             "events" => Answer::Events(listed(&text)),
             "hash" => return self.hash_of(cursor, text),
             "cluster-version" => Answer::ClusterVersion(text),
+            "metric" => {
+                match text.split_once(' ').map(|(series, value)| (series, value.parse())) {
+                    Some((series, Ok(value))) => Answer::Metric(series.to_owned(), value),
+                    _ => return cursor.invalid(
+                        "`metric=` takes a series and a whole number: \"etcd_server_has_leader 1\"",
+                    ),
+                }
+            }
             _ => {
                 let member = (text != AlarmOf::NOBODY).then_some(text);
                 if let Some(member) = member.as_ref().filter(|it| !self.is_member_or_bound(it)) {
@@ -351,6 +352,24 @@ fn compact(cursor: &mut Cursor) -> Parsed<Request> {
     };
     let physical = cursor.settings(&[parameter("physical", ValueType::Switch)])?.has("physical");
     Ok(Request::Compact { revision, physical })
+}
+
+fn lease_grant(cursor: &mut Cursor) -> Parsed<Request> {
+    let id = cursor.integer("a lease's id")?;
+    let ttl = cursor.settings(&[parameter("ttl", ValueType::Duration)])?.duration("ttl");
+    match ttl.filter(|ttl| ttl.subsec_nanos() == 0) {
+        Some(ttl) => Ok(Request::LeaseGrant { id, ttl_s: ttl.as_secs() as i64 }),
+        None => cursor.invalid("a lease needs whole seconds: `ttl=10s`"),
+    }
+}
+
+fn http(cursor: &mut Cursor) -> Parsed<Request> {
+    let path = cursor.free("a path, such as /metrics")?;
+    let is_path = path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
+    if !is_path || path.starts_with("/v3") {
+        return cursor.invalid("`http` takes the path of a page, such as /metrics or /readyz; for /v3, use `option gateway`");
+    }
+    Ok(Request::Http { path })
 }
 
 fn hash(cursor: &mut Cursor) -> Parsed<Request> {

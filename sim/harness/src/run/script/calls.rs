@@ -163,6 +163,7 @@ fn plain_call(request: &Request) -> Call {
         Request::MemberList { serializable } => Call::MemberList { linearizable: !serializable },
         Request::Hash { revision } => Call::HashKv { revision: *revision },
         Request::Status => Call::Status,
+        Request::Http { path } => Call::Http { path: path.clone() },
         // Disarming all alarms starts by listing them.
         Request::AlarmList | Request::AlarmDisarm(None) => Call::AlarmList,
         Request::Defragment => Call::Defragment,

@@ -344,7 +344,14 @@ pub(super) fn compare(
         (expected, Outcome::Ok(reply)) => compare_reply(expected, reply),
         _ => false,
     };
-    if holds { Ok(()) } else { Err(show(outcome)) }
+    match (answer, outcome) {
+        _ if holds => Ok(()),
+        (Answer::Metric(series, _), Outcome::Ok(reply)) => Err(match metric(reply, series) {
+            Some(value) => format!("{series} {value}"),
+            None => "no such series".to_owned(),
+        }),
+        _ => Err(show(outcome)),
+    }
 }
 
 /// Why a member canceled a watch, as etcd's client reports it.
@@ -380,6 +387,7 @@ fn compare_reply(expected: &Answer, reply: &Reply) -> bool {
         Answer::ClusterVersion(expected) => {
             matches!(&reply.body, Body::Downgrade { version } if version == expected)
         }
+        Answer::Metric(series, value) => metric(reply, series) == Some(*value),
         Answer::None => count(&reply.body) == 0,
         Answer::Count(total) => count(&reply.body) == *total,
         Answer::Keys(expected) => {
@@ -397,6 +405,10 @@ fn compare_reply(expected: &Answer, reply: &Reply) -> bool {
         Answer::NotSucceeded => matches!(&reply.body, Body::Txn(txn) if !txn.succeeded),
         _ => false,
     }
+}
+
+fn metric(reply: &Reply, series: &str) -> Option<i64> {
+    if let Body::Metrics(metrics) = &reply.body { metrics.sum(series) } else { None }
 }
 
 /// The key-value pairs in a response; for a write, the previous ones.

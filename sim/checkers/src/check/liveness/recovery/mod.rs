@@ -140,6 +140,8 @@ fn failure<'a>(operation: &'a Operation, health: &Health<'_>) -> Option<&'a str>
         _ if text == OLD => true,
         _ if operation.login.is_some() && [DENIED, INVALID_TOKEN].contains(&text.as_str()) => true,
         _ if text == INVALID_TOKEN => health.bounds.may_have_expired_tokens(operation.completed),
+        // A health check fails for as long as an alarm is raised.
+        _ if text.starts_with("HTTP 503") => text.contains("ALARM") || text.contains("alarm"),
         _ => !Model::covers(&operation.call) && !is_timeout(outcome),
     };
     (!is_answer).then_some(text)

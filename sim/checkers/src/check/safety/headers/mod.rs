@@ -13,8 +13,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, CheckReport, FaultEvent, Header, History, MemberIndex, NemesisEvent, Operation, Outcome,
-    PerMember, Time,
+    Call, CheckReport, FaultEvent, Header, History, MemberIndex, Operation, Outcome, PerMember,
+    Time,
 };
 
 use crate::check::Checker;
@@ -23,6 +23,7 @@ use crate::check::rules;
 use crate::check::support::ascending::Ascending;
 use crate::check::support::completion::{is_linearizable_read, is_write};
 use crate::check::support::describe;
+use crate::check::support::processes::{Processes, is_new_past, moments};
 use crate::check::support::steps::{Step, is_recorded, taken};
 
 /// An operation that was answered, with the header of its reply.
@@ -63,50 +64,19 @@ fn answered(operation: &Operation) -> Option<Answered<'_>> {
     }
 }
 
-/// Whether a nemesis event separates two process lifetimes.
-fn is_boundary(event: &NemesisEvent) -> bool {
-    let is_one = |fault_event: &FaultEvent| {
-        matches!(fault_event, FaultEvent::Started(_) | FaultEvent::Ended(_))
-    };
-    is_new_past(event) || event.fault_events.iter().any(is_one)
-}
-
-/// Whether a nemesis event wipes or replaces a member's data.
-fn is_new_past(event: &NemesisEvent) -> bool {
-    event.fault_events.iter().any(|fault_event| {
-        matches!(
-            fault_event,
-            FaultEvent::Wiped(_)
-                | FaultEvent::Restored(_)
-                | FaultEvent::Elsewhere(_)
-                | FaultEvent::Copied { .. }
-        )
-    })
-}
-
-fn moments(history: &History, member: MemberIndex, is_one: fn(&NemesisEvent) -> bool) -> Vec<Time> {
-    let concerns =
-        |event: &&NemesisEvent| event.members.is_empty() || event.members.contains(&member);
-    let nemesis_events = history.nemesis_events.iter().filter(concerns);
-    nemesis_events.filter(|event| is_one(event)).map(|event| event.at).collect()
-}
-
 /// A member's replies, grouped by process lifetime. Operations that span lifetimes are dropped.
 fn lives<'a>(
     history: &History,
     member: MemberIndex,
     answered: Vec<Answered<'a>>,
 ) -> Vec<Vec<Answered<'a>>> {
-    let boundaries = moments(history, member, is_boundary);
-    let lifetime = |at: Time| boundaries.partition_point(|&boundary| boundary <= at);
-    let mut lives = vec![Vec::new(); boundaries.len() + 1];
+    let (processes, mut lives) = (Processes::of(history, member), BTreeMap::<_, Vec<_>>::new());
     for (operation, header) in answered {
-        let life = lifetime(operation.invoked);
-        if life == lifetime(operation.completed) {
-            lives[life].push((operation, header));
+        if let Some(began) = processes.serving(operation) {
+            lives.entry(began).or_default().push((operation, header));
         }
     }
-    lives
+    lives.into_values().collect()
 }
 
 /// Checks that a member's ids are unique and stay the same as long as it keeps its data.

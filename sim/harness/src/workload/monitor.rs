@@ -1,0 +1,72 @@
+//! `monitor`: what watches a cluster in production. Prometheus scrapes each member's metrics, and
+//! the kubelet and load balancers probe its health.
+
+use std::time::Duration;
+
+use detsim_record::{Call, Operation, Outcome};
+
+use super::{Clients, Workload, wake_within};
+use crate::capability::Capability;
+use crate::language::value::{Entry, Parameter, Settings, ValueType};
+use crate::seed::Draw;
+
+/// The workload's name and parameters.
+pub const ENTRY: Entry = Entry {
+    name: "monitor",
+    needs: &[Capability::Http],
+    meaning: "one client scrapes the members' metrics in turn, and another probes their health",
+    parameters: &[Parameter {
+        name: "every",
+        kind: ValueType::Span,
+        default: "200ms..2s",
+        meaning: "each client's pause between two requests",
+    }],
+};
+
+/// What each slot asks for.
+const PATHS: [&[&str]; 2] = [
+    &["/metrics"],
+    &[
+        "/health",
+        "/health?serializable=true&exclude=NOSPACE",
+        "/livez",
+        "/readyz",
+        "/readyz?verbose&exclude=data_corruption",
+        "/readyz/linearizable_read",
+        "/debug/vars",
+    ],
+];
+
+/// The workload.
+pub struct Monitor {
+    pause: (Duration, Duration),
+    /// How many requests each slot has made.
+    turns: [usize; PATHS.len()],
+}
+
+impl Monitor {
+    /// Creates the workload. `settings` must include the defaults.
+    pub fn new(settings: &Settings) -> Monitor {
+        Monitor { pause: settings.span("every").expect("it has a default"), turns: [0; _] }
+    }
+}
+
+impl Workload for Monitor {
+    fn slots(&self) -> usize {
+        PATHS.len()
+    }
+
+    fn begin(&mut self, clients: &mut dyn Clients) {
+        (0..self.slots()).for_each(|slot| wake_within(slot, self.pause, clients));
+    }
+
+    fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
+        let path = (*clients.stream(slot).pick(PATHS[slot])).to_owned();
+        clients.invoke(slot, clients.member(self.turns[slot]), Call::Http { path });
+        self.turns[slot] += 1;
+    }
+
+    fn completed(&mut self, slot: usize, _: &Operation, _: &Outcome, clients: &mut dyn Clients) {
+        wake_within(slot, self.pause, clients);
+    }
+}

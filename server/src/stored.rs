@@ -6,9 +6,13 @@
 //!
 //! A step of the member must not wait for the disk. It first **pins** the rows that it will read,
 //! which succeeds only if the page cache has them, and otherwise leaves the reading to a worker.
+//!
+//! All that have read a row share one copy, so clients that do not take their responses hold each
+//! value once, however many they are.
 
+use std::convert::Infallible;
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::{fmt, io};
 
 use bytes::Bytes;
@@ -49,18 +53,48 @@ pub struct StoredRow {
     place: Mutex<Place>,
 }
 
-/// Invariant: a row is in memory exactly if it is pinned or in no file.
 #[derive(Debug)]
 struct Place {
-    memory: Option<Box<Bytes>>,
-    file: Option<(RowFile, u64)>,
+    home: Home,
+    /// The row in memory, for as long as its home, a pin or a response holds it.
+    copy: Weak<Bytes>,
     pins: u32,
 }
 
+#[derive(Debug)]
+enum Home {
+    Memory(Arc<Bytes>),
+    File(RowFile, u64),
+}
+
+/// Keeps a row's copy shared while a part of it is in use.
+struct Held(Arc<Bytes>);
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
 impl Place {
+    /// The row's copy. If there is none, `read` gets it from this offset of the file.
+    fn copy<E>(
+        &mut self,
+        read: impl FnOnce(&dyn Reader, u64) -> Result<Bytes, E>,
+    ) -> Result<Arc<Bytes>, E> {
+        let copy = match (&self.home, self.copy.upgrade()) {
+            (_, Some(copy)) => return Ok(copy),
+            (Home::Memory(row), None) => Arc::clone(row),
+            (Home::File(file, offset), None) => Arc::new(read(&***file, *offset)?),
+        };
+        self.copy = Arc::downgrade(&copy);
+        Ok(copy)
+    }
+
+    /// Frees what a weak pointer keeps of a copy that is gone.
     fn release(&mut self) {
-        if self.pins == 0 && self.file.is_some() {
-            self.memory = None;
+        if self.copy.strong_count() == 0 {
+            self.copy = Weak::new();
         }
     }
 }
@@ -70,7 +104,7 @@ impl StoredRow {
     pub fn new(row: Bytes) -> Arc<StoredRow> {
         let len = u32::try_from(row.len()).expect("a row is shorter than 2 GiB");
         let checksum = crc32c::crc32c(&row);
-        let place = Place { memory: Some(Box::new(row)), file: None, pins: 0 };
+        let place = Place { home: Home::Memory(Arc::new(row)), copy: Weak::new(), pins: 0 };
         Arc::new(StoredRow { len, checksum, place: Mutex::new(place) })
     }
 
@@ -87,35 +121,35 @@ impl StoredRow {
     /// Notes that the row is at this offset now. Its last place may be reused once this returns.
     pub fn move_to(&self, file: &RowFile, offset: u64) {
         let mut place = self.lock();
-        place.file = Some((Arc::clone(file), offset));
+        place.home = Home::File(Arc::clone(file), offset);
         place.release();
     }
 
     /// Like `move_to`, for a row that has no lasting place in the file.
     pub fn keep_in_memory(&self, row: &[u8]) {
         let mut place = self.lock();
-        place.memory.get_or_insert_with(|| Box::new(Bytes::copy_from_slice(row)));
-        place.file = None;
+        let Ok(copy) = place.copy::<Infallible>(|_, _| Ok(Bytes::copy_from_slice(row)));
+        place.home = Home::Memory(copy);
     }
 
-    /// The row's bytes, and whether they had to be read from the file.
+    /// The row's bytes, and whether they are neither pinned nor at home in memory.
     ///
     /// # Errors
     ///
     /// If the file cannot be read, or no longer has these bytes.
     pub fn read(&self) -> Result<(Bytes, bool), ReadError> {
-        let place = self.lock();
-        match &place.memory {
-            Some(row) => Ok((Bytes::clone(row), false)),
-            None => Ok((self.read_file(&place)?, true)),
+        let mut place = self.lock();
+        if let Home::Memory(row) = &place.home {
+            return Ok((Bytes::clone(row), false));
         }
+        let copy = place.copy(|file, offset| self.read_file(file, offset))?;
+        Ok((Bytes::from_owner(Held(copy)), place.pins == 0))
     }
 
-    fn read_file(&self, place: &Place) -> Result<Bytes, ReadError> {
-        let (file, offset) = place.file.as_ref().expect("a row is in memory or in a file");
+    fn read_file(&self, file: &dyn Reader, offset: u64) -> Result<Bytes, ReadError> {
         let mut row = vec![0; self.size_bytes()];
-        file.read_exact_at(*offset, &mut row).map_err(|error| ReadError::Io(*offset, error))?;
-        self.verified(row).ok_or(ReadError::Changed(*offset))
+        file.read_exact_at(offset, &mut row).map_err(|error| ReadError::Io(offset, error))?;
+        self.verified(row).ok_or(ReadError::Changed(offset))
     }
 
     fn verified(&self, row: Vec<u8>) -> Option<Bytes> {
@@ -143,9 +177,9 @@ impl Hash for StoredRow {
 }
 
 /// Rows that stay in memory for as long as this lives.
-#[derive(Debug, Default, Hash)]
+#[derive(Debug, Default)]
 pub struct Pins {
-    rows: Vec<Arc<StoredRow>>,
+    rows: Vec<(Arc<StoredRow>, Arc<Bytes>)>,
     read_bytes: usize,
 }
 
@@ -159,11 +193,9 @@ impl Pins {
         let mut pins = Pins::default();
         for row in rows {
             let mut place = row.lock();
-            if place.memory.is_none() {
-                place.memory = Some(Box::new(row.read_file(&place)?));
-            }
+            let copy = place.copy(|file, offset| row.read_file(file, offset))?;
             place.pins += 1;
-            pins.rows.push(Arc::clone(row));
+            pins.rows.push((Arc::clone(row), copy));
         }
         Ok(pins)
     }
@@ -174,20 +206,18 @@ impl Pins {
     pub fn try_add(&mut self, row: &Arc<StoredRow>, bytes_max: usize) -> bool {
         // Whoever has the lock may be waiting for the disk.
         let Ok(mut place) = row.place.try_lock() else { return false };
-        if let Place { memory: None, file: Some((file, offset)), .. } = &*place {
+        let copy = place.copy(|file, offset| {
             if self.read_bytes + row.size_bytes() > bytes_max {
-                return false;
+                return Err(());
             }
             self.read_bytes += row.size_bytes();
             let mut bytes = vec![0; row.size_bytes()];
-            let is_cached = file.read_cached(*offset, &mut bytes);
-            let Some(bytes) = is_cached.then(|| row.verified(bytes)).flatten() else {
-                return false;
-            };
-            place.memory = Some(Box::new(bytes));
-        }
+            let is_cached = file.read_cached(offset, &mut bytes);
+            is_cached.then(|| row.verified(bytes)).flatten().ok_or(())
+        });
+        let Ok(copy) = copy else { return false };
         place.pins += 1;
-        self.rows.push(Arc::clone(row));
+        self.rows.push((Arc::clone(row), copy));
         true
     }
 
@@ -197,10 +227,19 @@ impl Pins {
     }
 }
 
+impl Hash for Pins {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.rows.len().hash(hasher);
+        self.rows.iter().for_each(|(row, _)| row.hash(hasher));
+        self.read_bytes.hash(hasher);
+    }
+}
+
 impl Drop for Pins {
     fn drop(&mut self) {
-        for row in &self.rows {
+        for (row, copy) in self.rows.drain(..) {
             let mut place = row.lock();
+            drop(copy);
             place.pins -= 1;
             place.release();
         }
@@ -284,6 +323,16 @@ mod tests {
         assert!(!is_in_memory(&row));
         row.keep_in_memory(b"row");
         assert!(is_in_memory(&row));
+    }
+
+    #[test]
+    fn readers_share_one_copy_for_as_long_as_any_holds_it() {
+        let row = row_at(8);
+        let first = row.read().unwrap().0.slice(1..);
+        assert_eq!(row.read().unwrap().0[1..].as_ptr(), first.as_ptr());
+        assert!(Pins::default().try_add(&row, 0), "it need not be read");
+        drop(first);
+        assert!(!Pins::default().try_add(&row, 3), "only the disk has it");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use detsim_record::{
     Time,
 };
 
-use super::member::Role;
+use super::member::{Member, Role};
 use super::runner::{Runner, Stop};
 use crate::capability::Capability;
 use crate::check::{Health, is_no_space_error};
@@ -60,9 +60,9 @@ impl Runner<'_> {
                 return Err(self.not_recovered(&missing, within, survivors));
             }
         }
-        // Members that were removed in the meantime need not recover.
-        let members = &self.members;
-        self.history.survivors.retain(|member| members[*member].role == Role::Voter);
+        // Members that were removed in the meantime, or have failed to join, need not recover.
+        let stays = |it: &Member| it.role == Role::Voter && !(it.is_blank && it.is_downed);
+        self.history.survivors.retain(|member| stays(&self.members[*member]));
         self.run_past_deadline(&clusters)?;
         self.settle()?;
         let until = self.world.now().after(self.time_limit(within));

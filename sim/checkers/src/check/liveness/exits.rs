@@ -9,7 +9,9 @@ use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
 
 /// Why a joining member exits if no peer responds, or if the one that does has another member list.
-const JOIN_ERRORS: [&str; 3] = [
+/// Peers that do not tell their versions in time count as incompatible.
+const JOIN_ERRORS: [&str; 4] = [
+    "incompatible with current running cluster",
     "cannot fetch cluster info from peer urls",
     "member count is unequal",
     "no match found for existing member",

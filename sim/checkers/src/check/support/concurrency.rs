@@ -63,7 +63,10 @@ impl Expanded {
                 by_key.entry(key).or_default().push((operation, origin));
             }
         }
-        for entry in self.internals.iter_mut().flat_map(|it| &mut it.committed) {
+        // A withdrawal looks like a resignation, and must not take the place of one that is logged.
+        let entries = self.internals.iter_mut().flat_map(|it| &mut it.committed);
+        let (owned, withdrawals): (Vec<_>, Vec<_>) = entries.partition(|it| it.op.is_some());
+        for entry in owned.into_iter().chain(withdrawals) {
             let Command::Client(logged) = &entry.command else { continue };
             let Some(free) = contended(logged).and_then(|key| by_key.get_mut(key)) else {
                 continue;
@@ -289,6 +292,25 @@ mod tests {
             script.ok(40, 41, get("e/1"), 4, found_one(None));
         });
         assert_eq!(found, [""; 0]);
+    }
+
+    #[test]
+    fn a_withdrawal_is_not_taken_for_a_resignation_that_follows_it() {
+        let mut script = Script::new();
+        let requested =
+            ConcurrencyCall::Campaign { contender: contender(1), value: Blob::text("v") };
+        let given_up = script.invoke(10, Call::Concurrency(Box::new(requested)));
+        script.unknown(given_up, 15);
+        resign(&mut script, 3);
+        let key = contender(1).key();
+        let delete = TxnOp::DeleteRange(DeleteRange { key: key.clone(), ..DeleteRange::default() });
+        let leave = Command::Client(txn(&key, Some(2), vec![delete], Vec::new()));
+        script.entry(20, leave.clone(), None);
+        script.entry(21, leave, Some(OpId(1)));
+        let expanded = Expanded::of(&script.history, Some(&script.internals)).unwrap();
+        let entries = expanded.internals.unwrap().committed;
+        let origins = entries.iter().map(|it| expanded.origins[it.op.unwrap().0 as usize - 2]);
+        assert_eq!(Vec::from_iter(origins), [given_up, OpId(1)]);
     }
 
     #[test]

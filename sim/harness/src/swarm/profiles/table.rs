@@ -755,7 +755,8 @@ pub const PROFILES: &[SwarmProfile] = &[
         without: LOSSES,
         flags: "snapshot-count=20 snapshot-catchup-entries=5",
         lines: &[
-            "option database=pages wire=bytes client-timeout=100ms",
+            // The last read takes several round trips, which must fit into the timeout.
+            "option database=pages wire=bytes client-timeout=100ms latency=100us..1ms",
             "workload mixed clients=8 rate=100/s keys=64 value=4KB",
             "run 2s",
             "heal",
@@ -839,7 +840,8 @@ pub const PROFILES: &[SwarmProfile] = &[
         goal: "forced",
         sizes: &[3, 5],
         without: LOSSES,
-        flags: "snapshot-count={20|10000} snapshot-catchup-entries=5",
+        // Such a run is checked without its log, which alone shows an automatic compaction.
+        flags: "snapshot-count={20|10000} snapshot-catchup-entries=5 auto-compaction-retention=0",
         lines: &[
             "run 5s",
             "heal",

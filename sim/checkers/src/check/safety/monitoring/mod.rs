@@ -159,7 +159,8 @@ fn roles<'a>(
 }
 
 fn leadership((page, metrics): Scrape<'_>, roles: &[&RaftState], report: &mut Report) {
-    let gauges: [(&str, fn(&RaftState) -> bool); 2] = [
+    type Holds = fn(&RaftState) -> bool;
+    let gauges: [(&str, Holds); 2] = [
         ("etcd_server_has_leader", |it| it.leader != 0),
         ("etcd_server_is_leader", |it| it.role == RaftRole::Leader),
     ];

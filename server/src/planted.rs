@@ -270,7 +270,7 @@ defects! {
     BootDatabaseAhead "boot.database_ahead";
     /// `etcd_server_has_leader` is set by the first leader, and never cleared.
     MetricsStaleLeader "metrics.stale_leader";
-    /// The check `linearizable_read` of `/readyz` reads locally.
+    /// The linearizable reads of `/health` and `/readyz` are local.
     HealthLocalRead "health.local_read";
     /// B61: a member that believes itself leader answers linearizable reads from local state.
     ReadLocal "read.local";

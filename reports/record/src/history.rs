@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    App, Call, Effect, FaultEvent, FaultKind, MemberIndex, NemesisEvent, Outcome, WatchMessage,
+    App, Call, Effect, FaultEvent, FaultKind, MemberIndex, NemesisEvent, Outcome, Reply,
+    WatchMessage,
 };
 
 /// Nanoseconds since the run began.
@@ -76,6 +77,13 @@ pub struct Operation {
     /// itself. All other clients share the latest login of the script.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<OpId>,
+}
+
+impl Operation {
+    /// Its reply, if it has succeeded.
+    pub fn reply(&self) -> Option<&Reply> {
+        if let Some(Outcome::Ok(reply)) = &self.outcome { Some(reply) } else { None }
+    }
 }
 
 /// A message that a watch received.

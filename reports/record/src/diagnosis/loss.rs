@@ -2,9 +2,7 @@
 //! prove a loss, since a member may be stale or number its revisions wrongly. It does once the data
 //! of a majority is gone.
 
-use crate::{
-    Body, Finding, History, Operation, Outcome, Reply, Time, TxnOpReply, TxnReply, UNRECORDED,
-};
+use crate::{Body, Finding, History, Operation, Time, TxnOpReply, TxnReply, UNRECORDED};
 
 /// The first and the last operation of a finding's evidence.
 pub fn ends<'a>(history: &'a History, finding: &Finding) -> [Option<&'a Operation>; 2] {
@@ -16,7 +14,7 @@ pub fn ends<'a>(history: &'a History, finding: &Finding) -> [Option<&'a Operatio
 pub fn revision(history: &History, operation: &Operation, at: Time) -> Option<i64> {
     let messages = history.watched.iter().filter(|it| it.op == operation.id && it.at <= at);
     let watched = messages.map(|it| it.message.revision).max();
-    watched.or(reply(operation).map(|it| it.header.revision)).filter(|it| *it != UNRECORDED)
+    watched.or(operation.reply().map(|it| it.header.revision)).filter(|it| *it != UNRECORDED)
 }
 
 /// Acknowledged writes that are gone.
@@ -44,7 +42,7 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
             let mut begun = begun.filter(|(at, _)| *at <= finding.at).rev();
             let (until, saved) = begun.next()?;
             let since = begun.next().map_or(Time::ZERO, |(at, _)| at);
-            let saved = history.operations.get(saved.0 as usize).and_then(reply);
+            let saved = history.operations.get(saved.0 as usize).and_then(Operation::reply);
             let saved = saved.and_then(|reply| match reply.body {
                 Body::Snapshot { revision, .. } if revision > 0 => Some(revision),
                 _ => None,
@@ -57,18 +55,11 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
         span.contains(&it.completed)
             && it.id != later.id
             && is_change(it)
-            && reply(it).is_some_and(|reply| reply.header.revision > kept)
+            && it.reply().is_some_and(|reply| reply.header.revision > kept)
     };
-    let lost = history.operations.iter().filter(is_lost).filter_map(reply);
+    let lost = history.operations.iter().filter(is_lost).filter_map(Operation::reply);
     let revisions: Vec<i64> = lost.map(|reply| reply.header.revision).collect();
     Some(Lost { count: revisions.len() as u64, revision: *revisions.iter().max()? })
-}
-
-fn reply(operation: &Operation) -> Option<&Reply> {
-    match &operation.outcome {
-        Some(Outcome::Ok(reply)) => Some(reply),
-        _ => None,
-    }
 }
 
 /// Whether an operation was acknowledged as having changed keys.
@@ -81,7 +72,7 @@ fn is_change(operation: &Operation) -> bool {
             TxnOpReply::Txn(nested) => changes(nested),
         })
     }
-    reply(operation).is_some_and(|reply| match &reply.body {
+    operation.reply().is_some_and(|reply| match &reply.body {
         Body::Put { .. } => true,
         Body::DeleteRange { deleted, .. } => *deleted > 0,
         Body::Txn(txn) => changes(txn),

@@ -3,8 +3,8 @@
 use detsim_record::{
     Blob, Body, Call, ClientId, Command, Committed, Effect, Fault, FaultEvent, FaultKind, Header,
     History, Internals, KeyValue, MemberIndex, MemberName, MembershipChange, NemesisEvent, OpId,
-    Operation, Outcome, PerMember, Put, Range, RangeReply, Reply, Restored, Time, WatchMessage,
-    Watched,
+    Operation, Outcome, PerMember, Put, RaftRole, RaftState, Range, RangeReply, Reply, Restored,
+    Time, WatchMessage, Watched,
 };
 
 /// A history with its log.
@@ -17,6 +17,23 @@ pub(super) struct Script {
 /// Microseconds since the run began.
 pub(super) fn us(at: u64) -> Time {
     Time(at * 1_000)
+}
+
+/// The first member's raft state, with this leader from `at` on.
+pub(super) fn follower(at: u64, leader: u64) -> RaftState {
+    RaftState {
+        at: us(at),
+        cluster: 1,
+        member: MemberIndex(0),
+        identity: 1,
+        incarnation: 1,
+        term: 2,
+        vote: 0,
+        role: RaftRole::Follower,
+        leader,
+        commit: 6,
+        last_index: 6,
+    }
 }
 
 impl Script {

@@ -9,8 +9,8 @@
 mod tests;
 
 use detsim_record::{
-    Body, Call, CheckReport, History, Internals, MemberIndex, Metrics, Operation, Outcome,
-    PerMember, RaftRole, RaftState, Reply, Time,
+    Body, Call, CheckReport, History, Internals, MemberIndex, Metrics, Operation, PerMember,
+    RaftRole, RaftState, Time,
 };
 
 use crate::check::Checker;
@@ -29,19 +29,15 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     for member in history.members.indices() {
         let processes = Processes::of(history, member);
         let own = || history.operations.iter().filter(|it| it.member == member);
-        let mut pages = own().filter(|it| matches!(it.call, Call::Http { .. })).peekable();
-        if pages.peek().is_none() {
-            continue;
-        }
         let calls: Vec<&Operation> = own().filter(|it| method(&it.call).is_some()).collect();
         let mut last: Option<Scrape<'_>> = None;
-        for page in pages {
-            let (Some(reply), Some(began)) = (reply(page), processes.serving(page)) else {
+        for page in own().filter(|it| matches!(it.call, Call::Http { .. })) {
+            let (Some(reply), Some(began)) = (page.reply(), processes.serving(page)) else {
                 continue;
             };
-            let roles = internals.map(|it| roles(it, member, (began, page)));
+            let roles = internals.map(|it| roles(it, member, (began, page))).unwrap_or_default();
             let Body::Metrics(metrics) = &reply.body else {
-                roles.inspect(|roles| health(page, roles, &mut report));
+                health(page, &roles, &mut report);
                 continue;
             };
             let scrape = (page, &**metrics);
@@ -52,7 +48,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
             counts(scrape, began, &calls, &mut report);
             let answered = calls.iter().filter(|it| processes.serving(it) == Some(began));
             revision(scrape, answered.copied(), &mut report);
-            roles.inspect(|roles| leadership(scrape, roles, &mut report));
+            leadership(scrape, &roles, &mut report);
         }
     }
     report.summarize("calls-miscounted", "scrapes of metrics");
@@ -61,10 +57,6 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         report.not_checked("monitoring: who leads, because the world shows no internals");
     }
     report.finish()
-}
-
-fn reply(operation: &Operation) -> Option<&Reply> {
-    if let Some(Outcome::Ok(reply)) = &operation.outcome { Some(reply) } else { None }
 }
 
 fn precedes(one: &Operation, other: &Operation) -> bool {
@@ -105,7 +97,7 @@ fn counts((page, metrics): Scrape<'_>, began: Time, calls: &[&Operation], report
     for name in ["Put", "Txn", "DeleteRange", "Range"] {
         let calls = || calls.iter().filter(|it| method(&it.call) == Some(name));
         let is_certain = |it: &Operation| it.invoked >= began && precedes(it, page);
-        let least = calls().filter(|it| is_certain(it) && reply(it).is_some()).count() as i64;
+        let least = calls().filter(|it| is_certain(it) && it.reply().is_some()).count() as i64;
         let most = calls().filter(|it| it.completed >= began && !precedes(page, it)).count() as i64;
         for selector in [
             format!("grpc_server_started_total{{grpc_method={name}}}"),
@@ -129,11 +121,11 @@ fn revision<'a>(
     mut answered: impl Iterator<Item = &'a Operation>,
     report: &mut Report,
 ) {
-    // Before 3.5 there is no such gauge.
+    // etcd's `debugging` metrics are not promised to exist.
     let Some(shown) = metrics.sum(REVISION) else { return };
     report.count(&["revision-gauge"], 1);
     let contradicts = |it: &'a Operation| {
-        let told = reply(it)?.header.revision;
+        let told = it.reply()?.header.revision;
         (precedes(it, page) && told > shown || precedes(page, it) && told < shown)
             .then_some((it, told))
     };

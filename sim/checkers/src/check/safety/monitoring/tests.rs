@@ -3,7 +3,7 @@
 use detsim_record::FaultEvent;
 
 use super::*;
-use crate::check::script::{Script, us};
+use crate::check::script::{Script, follower};
 
 const PUTS: [&str; 2] = [
     "grpc_server_started_total{grpc_method=Put}",
@@ -15,22 +15,6 @@ fn scrape(script: &mut Script, at: u64, counters: &[(&str, i64)], gauges: &[(&st
     let body =
         Body::Metrics(Box::new(Metrics { counters: table(counters), gauges: table(gauges) }));
     script.ok(at, at + 5, Call::Http { path: "/metrics".to_owned() }, 0, body);
-}
-
-fn follows(script: &mut Script, at: u64, leader: u64) {
-    script.internals.raft.push(RaftState {
-        at: us(at),
-        cluster: 1,
-        member: MemberIndex(0),
-        identity: 1,
-        incarnation: 1,
-        term: 2,
-        vote: 0,
-        role: RaftRole::Follower,
-        leader,
-        commit: 0,
-        last_index: 0,
-    });
 }
 
 fn broken(script: &Script) -> Vec<String> {
@@ -73,8 +57,7 @@ fn calls_and_the_revision_lie_between_what_clients_saw_before_and_after() {
 fn a_member_without_a_leader_says_so() {
     for (lost_at, rules) in [(12, &[][..]), (9, &["leader-gauge", "healthy-without-leader"])] {
         let mut script = Script::new();
-        follows(&mut script, 1, 2);
-        follows(&mut script, lost_at, 0);
+        script.internals.raft = vec![follower(1, 2), follower(lost_at, 0)];
         scrape(
             &mut script,
             10,

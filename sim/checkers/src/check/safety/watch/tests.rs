@@ -2,12 +2,12 @@
 
 use detsim_record::{
     Blob, Body, DeleteRange, Effect, Event, Fault, FaultEvent, FaultKind, KeyValue, LinkEnd,
-    MemberIndex, Put, RaftRole, RaftState, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
+    MemberIndex, Put, RaftState, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
 
 use super::*;
 use crate::check::safety::linearizability;
-use crate::check::script::{self, Script, begins, kv, us};
+use crate::check::script::{self, Script, begins, follower, kv, us};
 
 fn check(
     history: &History,
@@ -442,23 +442,6 @@ fn a_doubtful_change_need_not_be_the_previous_value() {
     }
 }
 
-/// The first member's raft state, with this leader from `at` on.
-fn state(at: u64, leader: u64) -> RaftState {
-    RaftState {
-        at: us(at),
-        cluster: 1,
-        member: MemberIndex(0),
-        identity: 1,
-        incarnation: 1,
-        term: 2,
-        vote: 0,
-        role: RaftRole::Follower,
-        leader,
-        commit: 6,
-        last_index: 6,
-    }
-}
-
 /// A watch gets `messages` progress notifications from a member that lost its leader at 100 µs.
 fn requiring_leader(watch: Watch, messages: u64, outcome: Option<&str>) -> Vec<String> {
     requiring_leader_in(store(), watch, messages, outcome)
@@ -471,7 +454,8 @@ fn requiring_leader_in(
     outcome: Option<&str>,
 ) -> Vec<String> {
     script.history.settings.recovery_within_ms = 1;
-    script.internals.raft = vec![state(1, 0), state(2, 1), state(100, 0), state(900, 0)];
+    script.internals.raft =
+        vec![follower(1, 0), follower(2, 1), follower(100, 0), follower(900, 0)];
     let op = script.invoke(60, Call::Watch(watch));
     for (index, message) in with_created(batches()).into_iter().enumerate() {
         script.watched(op, 61 + index as u64, message);
@@ -523,12 +507,12 @@ fn a_watch_must_not_end_with_no_leader_while_its_member_has_one() {
         script.internals.raft = states;
         rules(check(&script.history, Some(&script.internals), None))
     };
-    assert_eq!(found(0, vec![state(1, 1)]), ["needless-end"]);
-    assert_eq!(found(0, vec![state(1, 1), state(65, 0)]), Vec::<String>::new());
-    assert_eq!(found(0, vec![state(1, 0), state(65, 1)]), Vec::<String>::new());
+    assert_eq!(found(0, vec![follower(1, 1)]), ["needless-end"]);
+    assert_eq!(found(0, vec![follower(1, 1), follower(65, 0)]), Vec::<String>::new());
+    assert_eq!(found(0, vec![follower(1, 0), follower(65, 1)]), Vec::<String>::new());
     // The shared stream may have been closed before the watch joined it.
-    assert_eq!(found(2, vec![state(0, 0), state(50, 1)]), Vec::<String>::new());
-    assert_eq!(found(2, vec![state(0, 1)]), ["needless-end"]);
+    assert_eq!(found(2, vec![follower(0, 0), follower(50, 1)]), Vec::<String>::new());
+    assert_eq!(found(2, vec![follower(0, 1)]), ["needless-end"]);
 }
 
 #[test]

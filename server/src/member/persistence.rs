@@ -12,7 +12,7 @@ use super::io::{Output, Outputs};
 use crate::config::Config;
 use crate::planted::{Defect, Stash};
 use crate::storage::database::{
-    BucketChange, DatabaseNumber, DatabaseReceipt, DatabaseSize, DatabaseWrite,
+    BucketChange, DatabaseNumber, DatabaseReceipt, DatabaseSize, DatabaseWrite, concat_changes,
 };
 use crate::storage::schema;
 use crate::time::{Monotonic, Now};
@@ -175,6 +175,12 @@ impl DatabaseQueue {
         self.collected.push(change);
     }
 
+    /// Adds changed rows to the batch.
+    fn record_all(&mut self, changes: Vec<BucketChange>) {
+        changes.iter().for_each(|change| self.load.add(Load::of(change)));
+        self.collected = concat_changes(std::mem::take(&mut self.collected), changes);
+    }
+
     fn backlog(&self) -> Load {
         let mut backlog = self.load;
         self.on_the_way.iter().for_each(|(.., load)| backlog.add(*load));
@@ -242,9 +248,7 @@ impl Server {
     /// Adds the replicated state's changed rows to the batch.
     pub(super) fn record_rows(&mut self) {
         if self.persistence.has_database() {
-            for row in self.state.take_rows() {
-                self.persistence.record(|| row);
-            }
+            self.persistence.record_all(self.state.take_rows());
         }
     }
 
@@ -295,7 +299,8 @@ impl Server {
         persistence.on_the_way.push_back((number, consistent.0, load));
         let (index, term) = consistent;
         // The next write will be about as large.
-        let empty = Vec::with_capacity(persistence.collected.len() + 3);
+        let usual = persistence.collected.len().min(persistence.batch_limit);
+        let empty = Vec::with_capacity(usual + 3);
         let mut changes = std::mem::replace(&mut persistence.collected, empty);
         if is_partial {
             persistence.collected = changes.split_off(persistence.last_entry_at.min(changes.len()));

@@ -291,7 +291,7 @@ impl Change {
         }
         let (mut head, mut tail) = (Vec::new(), Vec::new());
         match self.encode_around_value(&mut head, &mut tail) {
-            Body::Bytes([]) => head.into(),
+            Body::Bytes([]) => head.into_boxed_slice().into(),
             Body::Bytes(value) => [&head, value, &tail].concat().into(),
             Body::Row(row) => row.read().expect("a row is in memory until its commit").0,
         }

@@ -13,7 +13,7 @@ use crate::api::{ApiError, Response};
 use crate::lease::{LeaseId, Lessor};
 use crate::mvcc::Store;
 use crate::proto::etcdserverpb as pb;
-use crate::storage::database::BucketChange;
+use crate::storage::database::{BucketChange, concat_changes};
 use crate::stored::Pins;
 
 /// Where a command runs.
@@ -92,9 +92,9 @@ impl State {
 
     /// Applies a command by taking over the result of its fork.
     pub fn join(&mut self, command: &Command, forked: Forked) -> Applied {
-        let Forked { store, mut answer, mut rows, moved } = forked;
+        let Forked { store, mut answer, rows, moved } = forked;
         self.store.join(store);
-        self.rows.iter_mut().for_each(|own| own.append(&mut rows));
+        self.rows = self.rows.take().map(|own| concat_changes(own, rows));
         for (key, before, after) in moved {
             self.lessor.detach(before, &key);
             if after != 0 {

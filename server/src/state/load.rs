@@ -157,7 +157,11 @@ impl Store {
             Written::Scheduled(revision) => schema::scheduled_compact_revision(revision),
             Written::Finished(revision) => schema::finished_compact_revision(revision),
         };
-        self.take_written().into_iter().map(change).collect()
+        let written = self.take_written();
+        // A long list has room for the rest of its transaction, so that it need not be copied.
+        let mut changes = Vec::with_capacity(written.len() + written.len() / 8);
+        changes.extend(written.into_iter().map(change));
+        changes
     }
 }
 

@@ -27,7 +27,7 @@ use crate::mvcc::Store;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine, Stop};
-use crate::storage::database::BucketChange;
+use crate::storage::database::{BucketChange, concat_changes};
 use crate::storage::schema;
 use crate::time::Monotonic;
 use crate::version::Version;
@@ -141,9 +141,9 @@ impl State {
     }
 
     /// The rows changed since the last call.
-    pub fn take_rows(&mut self) -> impl Iterator<Item = BucketChange> + use<> {
+    pub fn take_rows(&mut self) -> Vec<BucketChange> {
         let rows = self.rows.as_mut().map(std::mem::take).unwrap_or_default();
-        rows.into_iter().chain(self.store.take_changes())
+        concat_changes(rows, self.store.take_changes())
     }
 
     fn record(&mut self, row: impl FnOnce() -> BucketChange) {

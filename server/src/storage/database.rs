@@ -49,6 +49,20 @@ impl From<&BucketChange> for BucketChange {
     }
 }
 
+/// Joins two lists of changes in the one that has more room. One request may change millions of
+/// rows, and each copy of their list would add to the peak of memory.
+pub(crate) fn concat_changes(
+    mut earlier: Vec<BucketChange>,
+    mut later: Vec<BucketChange>,
+) -> Vec<BucketChange> {
+    if earlier.capacity() >= later.capacity() {
+        earlier.append(&mut later);
+        return earlier;
+    }
+    later.splice(..0, earlier);
+    later
+}
+
 /// The position of a write in the member's sequence of database writes, from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DatabaseNumber(pub u64);

@@ -32,7 +32,7 @@ pub use start::{Opened, open};
 use super::bolt::ReadTx;
 use super::database::{
     BucketChange, DatabaseAnswer, DatabaseNumber, DatabaseReceipt, DatabaseSize, DatabaseTask,
-    DatabaseWrite, PinId,
+    DatabaseWrite, PinId, concat_changes,
 };
 use super::disk::{Disk, Path, join};
 use super::schema::{DatabaseImage, HashScope};
@@ -104,7 +104,8 @@ impl Backend {
         self.committed = last.number;
         let mut changes = std::mem::take(&mut last.changes);
         if !writes.is_empty() {
-            changes = writes.into_iter().flat_map(|write| write.changes).chain(changes).collect();
+            let all = writes.into_iter().map(|write| write.changes).chain([changes]);
+            changes = all.fold(Vec::new(), concat_changes);
             if self.defect.is(Defect::BackendBufferDup) {
                 changes.reverse();
             }

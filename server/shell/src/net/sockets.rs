@@ -26,6 +26,9 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// chain, a millisecond or more, and a thousand clients may connect at once.
 const TURN_HANDSHAKES: Duration = Duration::from_millis(5);
 
+/// How many bytes a turn of the loop writes to connections with more output than their share.
+const TURN_BACKLOG_BYTES: usize = 4 * TURN_BYTES;
+
 /// How long the other end has to close, once all is written.
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
@@ -48,6 +51,9 @@ pub struct Sockets {
     handshakes: BTreeSet<u32>,
     /// Connections that may be writable.
     writable: BTreeSet<u32>,
+    /// Connections that have written their share and have more. They take turns, from `next_up` on.
+    backlogged: BTreeSet<u32>,
+    next_up: u32,
     /// Deadline, connection and awaited event. Entries that were met stay until they are due.
     deadlines: BTreeSet<(Monotonic, u32, Awaited)>,
     buffer: Vec<u8>,
@@ -89,6 +95,8 @@ impl Sockets {
             readable: BTreeSet::new(),
             handshakes: BTreeSet::new(),
             writable: BTreeSet::new(),
+            backlogged: BTreeSet::new(),
+            next_up: 0,
             deadlines: BTreeSet::new(),
             buffer: vec![0; READ_BYTES],
             dials: Dials::default(),
@@ -147,7 +155,8 @@ impl Sockets {
 
     /// Whether reads or writes are left over for the next turn.
     pub fn has_more(&self) -> bool {
-        !(self.readable.is_empty() && self.handshakes.is_empty() && self.writable.is_empty())
+        let waiting = [&self.readable, &self.handshakes, &self.writable, &self.backlogged];
+        waiting.iter().any(|numbers| !numbers.is_empty())
     }
 
     /// The number of open connections.
@@ -251,58 +260,78 @@ impl Sockets {
         self.rejections.extend(caller.map(|caller| caller.rejection(why)));
     }
 
-    /// Writes a bounded amount to each socket that has output.
+    /// Writes a bounded amount to each socket that has new output, and to as many backlogged ones
+    /// as the turn's budget allows, or peers and small responses would wait for all large ones.
     pub fn write(&mut self, node: &mut Node, now: Now) {
         let mut writable = node.take_touched();
         writable.append(&mut self.writable);
-        // Large responses share the turn's budget, or peers would wait for all of them.
-        let share = (4 * TURN_BYTES / writable.len().max(4)).max(READ_BYTES);
+        writable.retain(|number| !self.backlogged.contains(number));
+        let count = writable.len() + self.backlogged.len();
+        let share = (TURN_BACKLOG_BYTES / count.max(4)).max(READ_BYTES);
+        let (later, first) =
+            (self.backlogged.range(..self.next_up), self.backlogged.range(self.next_up..));
+        let backlog: Vec<u32> = first.chain(later).copied().collect();
         for number in writable {
-            let Some(socket) = self.sockets.get_mut(&number) else { continue };
-            if socket.is_lingering {
-                continue;
+            self.write_to(number, share, node, now);
+        }
+        let mut total = 0;
+        for number in backlog {
+            if total >= TURN_BACKLOG_BYTES {
+                self.next_up = number;
+                break;
             }
-            let mut total = 0;
-            let end = loop {
-                // Process input that was buffered while a response was pending.
-                deliver_input(node, number, socket, now);
-                match node.take_metrics_request(number) {
-                    Some(MetricsRequest::Profile(time)) => self.profiles.push((number, time)),
-                    Some(request) => {
-                        node.provide_metrics(number, request, &process_metrics(request), now)
-                    }
-                    None => {}
-                }
-                let Some(output) = node.output(number, now) else { break Some("closed".into()) };
-                match socket.write(output) {
-                    Ok(0) if output.is_empty() && !socket.has_unsent() && node.is_over(number) => {
-                        break socket.linger().err().map(|error| error.to_string());
-                    }
-                    Ok(0) => break None,
-                    Ok(written) => {
-                        node.wrote(number, now);
-                        self.dials.succeeded(number);
-                        total += written;
-                        if total > share {
-                            self.writable.insert(number);
-                            break None;
-                        }
-                    }
-                    Err(error) => break Some(error.to_string()),
-                }
-            };
-            match end {
-                Some(why) => self.lost(node, number, &why, now),
-                None if socket.is_lingering => {
-                    let until = now.monotonic.after(LINGER_TIME);
-                    self.deadlines.insert((until, number, Awaited::Close));
-                    self.readable.insert(number);
-                }
-                None if socket.may_read() && node.wants_read(number) => {
-                    self.readable.insert(number);
+            self.backlogged.remove(&number);
+            total += self.write_to(number, share, node, now);
+        }
+    }
+
+    /// Writes until the socket is full or more than `share` bytes are written. Returns how many.
+    fn write_to(&mut self, number: u32, share: usize, node: &mut Node, now: Now) -> usize {
+        let Some(socket) = self.sockets.get_mut(&number) else { return 0 };
+        if socket.is_lingering {
+            return 0;
+        }
+        let mut total = 0;
+        let end = loop {
+            // Process input that was buffered while a response was pending.
+            deliver_input(node, number, socket, now);
+            match node.take_metrics_request(number) {
+                Some(MetricsRequest::Profile(time)) => self.profiles.push((number, time)),
+                Some(request) => {
+                    node.provide_metrics(number, request, &process_metrics(request), now)
                 }
                 None => {}
             }
+            let Some(output) = node.output(number, now) else { break Some("closed".into()) };
+            match socket.write(output) {
+                Ok(0) if output.is_empty() && !socket.has_unsent() && node.is_over(number) => {
+                    break socket.linger().err().map(|error| error.to_string());
+                }
+                Ok(0) => break None,
+                Ok(written) => {
+                    node.wrote(number, now);
+                    self.dials.succeeded(number);
+                    total += written;
+                    if total > share {
+                        self.backlogged.insert(number);
+                        break None;
+                    }
+                }
+                Err(error) => break Some(error.to_string()),
+            }
+        };
+        match end {
+            Some(why) => self.lost(node, number, &why, now),
+            None if socket.is_lingering => {
+                let until = now.monotonic.after(LINGER_TIME);
+                self.deadlines.insert((until, number, Awaited::Close));
+                self.readable.insert(number);
+            }
+            None if socket.may_read() && node.wants_read(number) => {
+                self.readable.insert(number);
+            }
+            None => {}
         }
+        total
     }
 }

@@ -21,6 +21,9 @@ pub use crate::version::CompatVersion;
 /// much as etcd needs to index it.
 pub const RESIDENT_VALUE_BYTES_MAX: usize = 512;
 
+/// The default of `Config::step_keys_max`.
+pub const STEP_KEYS_MAX: usize = crate::member::io::SLICE_BUDGET as usize;
+
 /// `--initial-cluster-state`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
@@ -137,6 +140,9 @@ pub struct Config {
     pub thrifty_reads: bool,
     /// Longer values are read from the database's file instead of being kept in memory.
     pub resident_value_bytes_max: usize,
+    /// A worker makes the watch events of a revision, or searches the keys of a lock or an election,
+    /// if there are more keys than this.
+    pub step_keys_max: usize,
     /// Planted defects; they have an effect only in a build with the `planted` feature.
     pub planted: Planted,
 }
@@ -210,6 +216,7 @@ impl Default for Config {
             flags: Settings::default(),
             direct_follower_reads: true,
             resident_value_bytes_max: RESIDENT_VALUE_BYTES_MAX,
+            step_keys_max: STEP_KEYS_MAX,
             thrifty_reads: true,
             planted: Planted::NONE,
         }

@@ -574,7 +574,8 @@ pub struct Outputs {
 /// Units a step may spend, whatever its input: a unit is one key, entry, event or watcher visited,
 /// or a kibibyte of values. Work is begun only in the first half of the budget, in slices.
 ///
-/// One revision is exempt. Its events go to each watcher as a whole, however many they are.
+/// One revision is exempt, since its events go to each watcher as a whole. If it has more changes
+/// than `Config::step_keys_max`, a worker makes them, and the step only passes them on.
 pub const STEP_BUDGET: u64 = 20_000;
 
 /// The most that a request or a slice of background work may cost within a step. A larger request

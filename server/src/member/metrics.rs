@@ -1,6 +1,7 @@
 //! What a member contributes to `/metrics`. Nothing here affects its behavior.
 
 use super::{Member, Server};
+use crate::config::CompatVersion;
 use crate::id::MemberId;
 use crate::lease::{LeaseId, RenewError};
 use crate::time::Monotonic;
@@ -30,7 +31,7 @@ impl Member {
         let Some(server) = self.running() else { return Vec::new() };
         let (store, leases) = (&server.state.store.counts, &server.lease_counts);
         let (reads, failed) = (&server.waiting.reads, server.waiting.proposals.failed);
-        vec![
+        let mut samples = vec![
             ("etcd_server_proposals_failed_total", "Proposals timed out or given up.", failed),
             ("etcd_mvcc_put_total", "Puts applied.", store.puts),
             ("etcd_mvcc_delete_total", "Deletes applied.", store.deletes),
@@ -43,7 +44,11 @@ impl Member {
             ("etcd_debugging_server_lease_expired_total", "Expiries proposed.", leases.expired),
             ("etcd_server_slow_read_indexes_total", "Stale or timed-out read indexes.", reads.slow),
             ("etcd_server_read_indexes_failed_total", "Lost to a leader change.", reads.failed),
-        ]
+        ];
+        if server.config.compat == CompatVersion::V3_5 {
+            samples.push(("etcd_debugging_mvcc_range_total", "Ranges read.", store.ranges.get()));
+        }
+        samples
     }
 
     /// The gauges that `stats` lacks, in the same form as `counters`.

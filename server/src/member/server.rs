@@ -33,6 +33,7 @@ use super::shutdown::Shutdown;
 use crate::api::{ApiError, AuthRequest, Request};
 use crate::config::{CompatVersion, Config};
 use crate::id::{CallId, ClusterId, MemberId, RequestId, StreamId};
+use crate::member::services::search::Search;
 use crate::member::watch::{WatchHub, WatchSettings};
 use crate::membership::{Identity, MemberInfo};
 use crate::message::SnapshotMark;
@@ -103,10 +104,10 @@ pub(super) enum WorkWaiter {
     RangeStream(StreamId),
     /// The next entry to apply.
     LargeEntry,
-    /// Values for watchers that are behind.
+    /// Values or events for watchers that are behind.
     Watchers,
-    /// A value for a read, which is served again.
-    Read(Box<ReadWaiter>),
+    /// A key of a lock or an election.
+    Search(Search),
 }
 
 /// When the next step is due.

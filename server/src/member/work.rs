@@ -8,12 +8,13 @@ use bytes::Bytes;
 
 use super::io::SLICE_BUDGET;
 use super::server::WorkWaiter;
+use super::watch::{LargeEvents, LargeRevision};
 use crate::api::ApiError;
 use crate::auth::password;
 use crate::mvcc::{Counting, Store, View, units_of};
 use crate::proto::etcdserverpb as pb;
 use crate::state::{Fork, Forked};
-use crate::stored::{Pins, StoredRow};
+use crate::stored::{Pins, ReadError, StoredRow};
 
 /// Names a unit of work; chosen by the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,6 +59,8 @@ pub enum Job {
     Entry(Box<Fork>),
     /// Stored rows that a step could not pin.
     Load(Vec<Arc<StoredRow>>),
+    /// The events of a large revision.
+    Events(LargeRevision),
     /// The hash of the key space at a revision.
     HashKv(i64),
     /// The hash of the current key space.
@@ -104,6 +107,8 @@ pub enum WorkResult {
     Entry(Box<Forked>),
     /// The result of `Job::Load`.
     Loaded(Pins),
+    /// The result of `Job::Events`.
+    Events(LargeEvents),
     /// The result of `Job::HashKv`; its header has only the revision.
     HashKv(pb::HashKvResponse),
     /// The result of `Job::Hash`.
@@ -119,7 +124,7 @@ impl Job {
         let cost = match self {
             Job::Entry(_) => return WorkQueue::Entries,
             Job::HashPassword { .. } | Job::CheckPassword { .. } => return WorkQueue::Passwords,
-            Job::HashKv(_) | Job::Hash | Job::Discard => u64::MAX,
+            Job::Events(_) | Job::HashKv(_) | Job::Hash | Job::Discard => u64::MAX,
             Job::Load(rows) => rows.iter().map(|row| 1 + units_of(row.size_bytes())).sum(),
             Job::Range(request, counting) => store.range_cost(request, *counting),
             Job::Txn(request) => store.txn_cost(request, SLICE_BUDGET),
@@ -134,6 +139,10 @@ impl Work {
     pub fn run(self) -> WorkDone {
         let Work { id, view, job, waiter, .. } = self;
         let mut read_failure = None;
+        let unreadable = |error: ReadError| {
+            read_failure = Some(error.to_string());
+            ApiError::Stopped
+        };
         let result = match job {
             _ if waiter.strong_count() == 0 => Err(ApiError::Stopped),
             Job::Discard => unreachable!("nobody waits for it"),
@@ -144,10 +153,8 @@ impl Work {
                 read_failure = forked.read_failure().map(str::to_owned);
                 Ok(WorkResult::Entry(Box::new(forked)))
             }
-            Job::Load(rows) => Pins::load(&rows).map(WorkResult::Loaded).map_err(|error| {
-                read_failure = Some(error.to_string());
-                ApiError::Stopped
-            }),
+            Job::Load(rows) => Pins::load(&rows).map(WorkResult::Loaded).map_err(unreadable),
+            Job::Events(large) => large.read(&view).map(WorkResult::Events).map_err(unreadable),
             Job::HashKv(revision) => view.hash_kv(revision).map(WorkResult::HashKv),
             Job::Hash => view.hash_kv(0).map(|response| WorkResult::Hash(response.hash)),
             Job::HashPassword { password: text, cost, salt } => {

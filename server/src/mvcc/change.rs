@@ -273,7 +273,7 @@ impl Change {
     }
 
     /// The key-value pair without its value, which is not read.
-    pub(super) fn key_only(&self) -> KeyValue {
+    pub fn key_only(&self) -> KeyValue {
         self.head().with(self.owned_key(), Bytes::new())
     }
 

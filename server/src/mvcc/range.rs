@@ -81,7 +81,11 @@ impl Sort {
         if wanted >= found.len() {
             return found.sort_by(order);
         }
-        // Locks and elections want one key of many.
+        if wanted == 1 {
+            // Locks and elections want one key of many.
+            let first = (0..found.len()).min_by(|a, b| order(&found[*a], &found[*b]));
+            return found.swap(0, first.expect("there are more than are wanted"));
+        }
         found.select_nth_unstable_by(wanted, order).0.sort_by(order);
     }
 }

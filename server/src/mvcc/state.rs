@@ -134,6 +134,17 @@ impl StoreState {
         newest.is_some_and(|newest| newest.revision() == change.revision())
     }
 
+    /// See `Store::events`.
+    pub fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
+        let position = self.log_position(from_revision.max(self.compact_revision));
+        self.log.focus().narrow(position..).into_iter()
+    }
+
+    /// See `Store::kv_at`.
+    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+        (revision >= self.compact_revision).then(|| self.live_at(key, revision))?
+    }
+
     /// Where in `log` the changes of main revision `revision` and later begin.
     pub(super) fn log_position(&self, revision: i64) -> usize {
         let Some(last) = self.log.last().filter(|last| last.revision().main >= revision) else {

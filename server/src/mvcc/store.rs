@@ -290,17 +290,12 @@ impl Store {
     /// The changes of main revision `from_revision` and later, in order. Those before the
     /// compacted revision are no longer complete and are left out.
     pub fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
-        let from = from_revision.max(self.state.compact_revision);
-        let position = self.state.log_position(from);
-        self.state.log.focus().narrow(position..).into_iter()
+        self.state.events(from_revision)
     }
 
     /// The put that a reader at `revision` finds under `key`; none if compacted.
     pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
-        if revision < self.state.compact_revision {
-            return None;
-        }
-        self.state.live_at(key, revision)
+        self.state.kv_at(key, revision)
     }
 
     /// How many keys exist now or in the uncompacted past.

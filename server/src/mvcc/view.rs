@@ -1,5 +1,6 @@
 //! A store pinned at a revision.
 
+use super::Change;
 use super::hash;
 use super::range::{self, Counting};
 use super::state::StoreState;
@@ -27,6 +28,16 @@ impl View {
     /// Why a value could not be read from the database's file, if a request has failed for that.
     pub fn read_failure(&self) -> Option<&str> {
         self.state.read_failure.get().map(String::as_str)
+    }
+
+    /// See `Store::events`.
+    pub fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
+        self.state.events(from_revision)
+    }
+
+    /// See `Store::kv_at`.
+    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+        self.state.kv_at(key, revision)
     }
 
     /// Serves a range request; the header has only the revision.

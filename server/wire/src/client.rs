@@ -317,7 +317,7 @@ impl ClientConnection {
         inputs: &mut Vec<Input>,
     ) {
         if let Some(http) = self.http_of(id.0) {
-            http.reply(id, &result, inputs);
+            http.reply(id, result, inputs);
         } else if let Protocol::Grpc(grpc) = &mut self.speaks {
             grpc.reply(id, result);
         }
@@ -333,7 +333,7 @@ impl ClientConnection {
     /// Sends a message on a stream.
     pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         if let Some(http) = self.http_of(id.0) {
-            http.item(id, &item, bytes, inputs);
+            http.item(id, item, bytes, inputs);
         } else if let Protocol::Grpc(grpc) = &mut self.speaks {
             grpc.item(id, item, bytes, inputs);
         }

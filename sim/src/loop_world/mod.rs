@@ -23,7 +23,7 @@ use std::hash::Hash;
 use std::rc::Rc;
 use std::time::Duration;
 
-use detcd::config::RESIDENT_VALUE_BYTES_MAX;
+use detcd::config::{RESIDENT_VALUE_BYTES_MAX, STEP_KEYS_MAX};
 use detcd::id::{ClusterId, MemberId};
 use detcd::member::io::Input;
 use detcd::message::RaftMessage;
@@ -91,6 +91,8 @@ pub struct Options {
     pub page_cache: PageCache,
     /// See `Config::resident_value_bytes_max`. It applies only to a database of pages.
     pub resident_value_bytes_max: usize,
+    /// See `Config::step_keys_max`.
+    pub step_keys_max: usize,
     /// Planted defects of the members; they need a build with the `planted` feature.
     pub planted: Planted,
 }
@@ -113,6 +115,7 @@ impl Options {
             database: DatabaseKind::None,
             page_cache: PageCache::default(),
             resident_value_bytes_max: RESIDENT_VALUE_BYTES_MAX,
+            step_keys_max: STEP_KEYS_MAX,
             planted: Planted::NONE,
         }
     }
@@ -277,6 +280,9 @@ fn with_wire(options: &crate::run::Options, seed: u64, wire: Wire) -> LoopWorld 
     settings.page_cache.maps = if options.mmap() { Maps::All } else { Maps::Imported };
     if let Some(hits_of_four) = options.stored_value_hits() {
         (settings.resident_value_bytes_max, settings.page_cache.hits_of_four) = (0, hits_of_four);
+    }
+    if options.small_steps() {
+        settings.step_keys_max = 1;
     }
     settings.direct_follower_reads = options.direct_follower_reads();
     settings.thrifty_reads = options.thrifty_reads();

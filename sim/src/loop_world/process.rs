@@ -73,6 +73,7 @@ impl LoopWorld {
                     planted: options.planted,
                     direct_follower_reads: options.direct_follower_reads,
                     thrifty_reads: options.thrifty_reads,
+                    step_keys_max: options.step_keys_max,
                     resident_value_bytes_max: match options.database {
                         DatabaseKind::Pages => options.resident_value_bytes_max,
                         DatabaseKind::None | DatabaseKind::Logical => usize::MAX,

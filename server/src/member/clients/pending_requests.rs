@@ -161,7 +161,7 @@ impl WorkWaiter {
         match self {
             WorkWaiter::Client(client) | WorkWaiter::Password(client, ..) => Some(*client),
             WorkWaiter::Login(login) => Some(login.client),
-            WorkWaiter::Read(reader) => reader.client(),
+            WorkWaiter::Search(search) => search.client(),
             WorkWaiter::Watchers
             | WorkWaiter::PeerHashKv(_)
             | WorkWaiter::CorruptionCheck

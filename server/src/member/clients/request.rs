@@ -9,6 +9,7 @@ use crate::member::auth::logins::Login;
 use crate::member::io::{Credentials, Output, Outputs, SLICE_BUDGET};
 use crate::member::server::{ProposalWaiter, ReadWaiter, WorkWaiter};
 use crate::member::services::concurrency::Primitive;
+use crate::member::services::search::Search;
 use crate::member::work::{Job, WorkDone, WorkId, WorkResult};
 use crate::mvcc::Counting;
 use crate::planted::Defect;
@@ -19,7 +20,6 @@ use crate::report::{Level, LogLine};
 use crate::state::{Command, Proposal};
 use crate::storage::database::DatabaseTask;
 use crate::storage::log::EntryKind;
-use crate::stored::Pins;
 use crate::time::{Monotonic, Now, Wall};
 
 /// Committed entries may be this far ahead of applied ones before new proposals are refused.
@@ -300,9 +300,7 @@ impl Server {
             ReadWaiter::MemberList(id) => self.member_list(id, out),
             ReadWaiter::Login(login) => self.log_in(login, out),
             ReadWaiter::Contender(id) => self.contender_confirmed(id, now, out),
-            ReadWaiter::ElectionLeader(id, credentials, name) => {
-                self.reply_with_leader(id, credentials, name, out);
-            }
+            ReadWaiter::ElectionLeader(id, _, name) => self.find_leader(id, &name, now, out),
             ReadWaiter::Observer(id) => self.observe_begin(id, now, out),
             ReadWaiter::RangeStream(id) => self.range_begin(id, out),
             ReadWaiter::DowngradeEnabled(call) => self.answer_downgrade_enabled(call, out),
@@ -411,7 +409,11 @@ impl Server {
             }
             WorkWaiter::Login(login) => self.reply(login.client, Err(error), out),
             WorkWaiter::PeerHashKv(call) => self.answer_hash_kv(call, Err(error), out),
-            WorkWaiter::Read(reader) => self.fail_read(*reader, error, now, out),
+            WorkWaiter::Search(Search::Leader(id)) => self.contender_fail(id, error, out),
+            WorkWaiter::Search(Search::Observer(id)) => self.observe_fail(id, error, out),
+            WorkWaiter::Search(Search::Predecessor(id, _)) => {
+                self.contender_unconfirmed(id, error, now, out);
+            }
             WorkWaiter::CorruptionCheck
             | WorkWaiter::LargeEntry
             | WorkWaiter::RangeStream(_)
@@ -435,11 +437,11 @@ impl Server {
             }
             WorkWaiter::LargeEntry => return self.large_entry_done(done.result),
             WorkWaiter::RangeStream(id) => return self.range_read(id, done.result, out),
-            WorkWaiter::Watchers => return self.hub.loaded(pins_of(done.result), now.monotonic),
-            WorkWaiter::Read(reader) => {
-                let _pins = pins_of(done.result);
-                return self.serve_read(*reader, now, out);
+            WorkWaiter::Watchers => {
+                let result = done.result.expect("their job is done or the member stops");
+                return self.hub.job_done(result, now.monotonic, out);
             }
+            WorkWaiter::Search(search) => return self.searched(search, done.result, now, out),
             WorkWaiter::Client(id) => id,
         };
         let result = done.result.map(|result| match result {
@@ -469,6 +471,7 @@ impl Server {
             WorkResult::Password(_)
             | WorkResult::PasswordMatches(_)
             | WorkResult::Entry(_)
+            | WorkResult::Events(_)
             | WorkResult::Loaded(_) => {
                 unreachable!("these results are handled above")
             }
@@ -527,12 +530,4 @@ impl Server {
             db_size_in_use: size.in_use_bytes as i64,
         }
     }
-}
-
-/// The result of an awaited `Job::Load`.
-fn pins_of(result: Result<WorkResult, ApiError>) -> Pins {
-    let Ok(WorkResult::Loaded(pins)) = result else {
-        unreachable!("rows are loaded or the member stops, not {result:?}")
-    };
-    pins
 }

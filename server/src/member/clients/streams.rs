@@ -15,7 +15,6 @@ use crate::member::io::{
     CallOptions, Credentials, Output, Outputs, SLICE_BUDGET, StreamKind, StreamMessage,
 };
 use crate::member::server::WorkWaiter;
-use crate::member::work::Job;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::time::Now;
@@ -235,8 +234,8 @@ impl Server {
         if self.hub.next_deadline().is_some_and(|at| at <= now.monotonic) && out.has_budget() {
             let spent = self.hub.tick(&self.state.store, now.monotonic, SLICE_BUDGET, out);
             out.spend(spent);
-            if let Some(rows) = self.hub.take_rows_to_load() {
-                self.hand_out(WorkWaiter::Watchers, Job::Load(rows), out);
+            if let Some(job) = self.hub.take_job() {
+                self.hand_out(WorkWaiter::Watchers, job, out);
             }
         }
         let timeout = Duration::from_millis(3 * self.config.election_timeout_ms);

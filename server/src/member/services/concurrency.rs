@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::observers::Observers;
+use super::search::Search;
 use crate::api::{ApiError, CallError, Response};
 use crate::id::RequestId;
 use crate::lease::LeaseId;
@@ -18,16 +19,13 @@ use crate::member::Server;
 use crate::member::apply::Answer;
 use crate::member::auth::callers::Owner;
 use crate::member::io::{Credentials, Outputs};
-use crate::member::server::{ProposalWaiter, ReadWaiter, WorkWaiter};
-use crate::member::work::Job;
-use crate::mvcc::Store;
+use crate::member::server::{ProposalWaiter, ReadWaiter};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::mvccpb::KeyValue;
 use crate::proto::{v3electionpb, v3lockpb};
 use crate::state::{Command, Proposal};
 use crate::storage::log::EntryKind;
-use crate::stored::Pins;
 use crate::time::Now;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as Op;
@@ -117,7 +115,7 @@ pub(super) fn is_key_of(name: &[u8], key: &[u8]) -> bool {
 }
 
 /// A request for the oldest key under `name`, or the newest created before a revision.
-fn first_of(name: &[u8], before: Option<i64>) -> pb::RangeRequest {
+pub(super) fn first_of(name: &[u8], before: Option<i64>) -> pb::RangeRequest {
     let (key, range_end) = keys_of(name);
     let order = match before {
         None => pb::range_request::SortOrder::Ascend,
@@ -132,12 +130,6 @@ fn first_of(name: &[u8], before: Option<i64>) -> pb::RangeRequest {
         max_create_revision: before.map_or(0, |revision| revision - 1),
         ..pb::RangeRequest::default()
     }
-}
-
-/// The key that `first_of` selects, without its value, which may be on the disk.
-fn first_key(store: &Store, name: &[u8], before: Option<i64>) -> Option<KeyValue> {
-    let request = pb::RangeRequest { keys_only: true, ..first_of(name, before) };
-    store.range(&request).ok()?.kvs.into_iter().next()
 }
 
 /// Compares a key's create revision with `revision`; 0 means that the key does not exist.
@@ -354,8 +346,29 @@ impl Server {
         if let Err(error) = self.may_read_contenders(client, now, out) {
             return self.contender_fail(client, error, out);
         }
+        let Some(contender) = self.concurrency.all.get(&client) else { return };
+        let (name, created) = (contender.name.clone(), contender.created);
+        self.search(Search::Predecessor(client, created), &name, now, out);
+    }
+
+    /// Older keys only ever disappear, so a search of an earlier revision is right if it found none,
+    /// or one that still exists.
+    pub(super) fn predecessor_found(
+        &mut self,
+        client: RequestId,
+        before: Option<KeyValue>,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let store = &self.state.store;
+        let is_gone = |kv: &KeyValue| {
+            let put = store.kv_at(&kv.key, store.revision());
+            put.is_none_or(|put| put.key_only().create_revision != kv.create_revision)
+        };
+        if before.as_ref().is_some_and(is_gone) {
+            return self.check_predecessor(client, now, out);
+        }
         let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
-        let before = first_key(&self.state.store, &contender.name, Some(contender.created));
         let has_waited = contender.behind.is_some();
         let skips = has_waited && self.config.defect().is(Defect::LockSkipsOlder);
         match before.filter(|_| !skips) {
@@ -542,46 +555,28 @@ impl Server {
         self.propose_step_as(purpose, command, credentials, now, out);
     }
 
-    /// Adds its value to a current key. If that is on the disk, `reader` is served again once it
-    /// has been read.
-    pub(super) fn with_value(
-        &mut self,
-        kv: &KeyValue,
-        reader: ReadWaiter,
-        out: &mut Outputs,
-    ) -> Option<KeyValue> {
-        let (store, mut pins) = (&self.state.store, Pins::default());
-        let put = store.kv_at(&kv.key, store.revision()).expect("the key exists");
-        if put.try_pin(&mut pins) {
-            return Some(put.kv());
-        }
-        let job = Job::Load(put.stored_row().into_iter().cloned().collect());
-        self.start_work(WorkWaiter::Read(Box::new(reader)), job, out);
-        None
-    }
-
-    /// The oldest key of an election, without its value.
-    pub(super) fn leader_of(&self, name: &[u8]) -> Option<KeyValue> {
-        first_key(&self.state.store, name, None)
-    }
-
-    /// Answers `Leader` once its read index is applied.
-    pub(in crate::member) fn reply_with_leader(
+    /// Serves `Leader` once its read index is applied.
+    pub(in crate::member) fn find_leader(
         &mut self,
         client: RequestId,
-        credentials: Credentials,
-        name: Bytes,
+        name: &Bytes,
+        now: Now,
         out: &mut Outputs,
     ) {
-        match self.leader_of(&name) {
-            Some(kv) => {
-                let again = ReadWaiter::ElectionLeader(client, credentials, name);
-                let Some(kv) = self.with_value(&kv, again, out) else { return };
-                let header = Some(self.header(self.state.store.revision()));
-                let response = v3electionpb::LeaderResponse { header, kv: Some(kv) };
-                self.reply(client, Ok(Response::Leader(response)), out);
-            }
-            None => self.contender_fail(client, ApiError::ElectionNoLeader, out),
+        self.search(Search::Leader(client), name, now, out);
+    }
+
+    pub(super) fn reply_with_leader(
+        &mut self,
+        client: RequestId,
+        revision: i64,
+        kv: Option<KeyValue>,
+        out: &mut Outputs,
+    ) {
+        if kv.is_none() {
+            return self.contender_fail(client, ApiError::ElectionNoLeader, out);
         }
+        let response = v3electionpb::LeaderResponse { header: Some(self.header(revision)), kv };
+        self.reply(client, Ok(Response::Leader(response)), out);
     }
 }

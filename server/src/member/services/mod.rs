@@ -4,3 +4,4 @@ pub(super) mod concurrency;
 pub(super) mod lease_expiry;
 pub(super) mod leases;
 mod observers;
+pub(super) mod search;

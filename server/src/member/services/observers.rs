@@ -7,12 +7,15 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::concurrency::{is_key_of, keys_of};
+use super::search::Search;
 use crate::api::{ApiError, CallError};
 use crate::id::StreamId;
 use crate::member::Server;
 use crate::member::io::{Output, Outputs, StreamItem};
 use crate::member::server::ReadWaiter;
+use crate::member::work::WorkId;
 use crate::planted::Defect;
+use crate::proto::mvccpb::KeyValue;
 use crate::proto::v3electionpb::LeaderResponse;
 use crate::time::Now;
 
@@ -28,6 +31,10 @@ struct Observer {
     /// The remaining flow-control window, in bytes. A blocked client later gets only the latest
     /// change.
     window: i64,
+    /// The worker's search for the leader, if one is running.
+    search: Option<WorkId>,
+    /// Whether the election may have changed since that began.
+    is_outdated: bool,
 }
 
 /// All observers, by stream.
@@ -37,7 +44,14 @@ pub(in crate::member) struct Observers(BTreeMap<StreamId, Observer>);
 impl Server {
     pub(in crate::member) fn observe_open(&mut self, id: StreamId, window_bytes: u64) {
         let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
-        let observer = Observer { name: None, is_served: false, reported: None, window };
+        let observer = Observer {
+            name: None,
+            is_served: false,
+            reported: None,
+            window,
+            search: None,
+            is_outdated: false,
+        };
         self.concurrency.observers.0.insert(id, observer);
     }
 
@@ -89,23 +103,64 @@ impl Server {
         out: &mut Outputs,
     ) {
         if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
+            let was_blocked = observer.window <= 0;
             observer.window = observer.window.saturating_add_unsigned(bytes);
-            self.observe_send(id, now, out);
+            if was_blocked {
+                self.observe_send(id, now, out);
+            }
         }
     }
 
     pub(in crate::member) fn observe_close(&mut self, id: StreamId) {
-        self.concurrency.observers.0.remove(&id);
+        if let Some(work) = self.concurrency.observers.0.remove(&id).and_then(|it| it.search) {
+            self.waiting.work.take(work);
+        }
     }
 
-    /// Sends the current leader key to a client, unless it was already sent.
+    /// Looks for the current leader key, to send it to a client.
     fn observe_send(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
-        let Some(observer) = self.concurrency.observers.0.get(&id) else { return };
-        if !observer.is_served || observer.window <= 0 {
+        let Some(observer) = self.concurrency.observers.0.get_mut(&id) else { return };
+        observer.is_outdated = observer.search.is_some();
+        if !observer.is_served || observer.window <= 0 || observer.is_outdated {
             return;
         }
-        let Some(name) = &observer.name else { return };
-        let Some(kv) = self.leader_of(name) else { return };
+        let Some(name) = observer.name.clone() else { return };
+        if let Some(work) = self.search(Search::Observer(id), &name, now, out) {
+            self.concurrency.observers.0.entry(id).and_modify(|it| it.search = Some(work));
+        }
+    }
+
+    /// Handles the result of a search, and begins the next if it is outdated.
+    pub(super) fn observe_found(
+        &mut self,
+        id: StreamId,
+        revision: i64,
+        leader: Option<KeyValue>,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let Some(observer) = self.concurrency.observers.0.get_mut(&id) else { return };
+        observer.search = None;
+        let is_outdated = observer.is_outdated;
+        if let Some(kv) = leader {
+            self.observe_report(id, revision, kv, now, out);
+        }
+        if is_outdated {
+            self.observe_send(id, now, out);
+        }
+    }
+
+    /// Sends a leader key, unless it was already sent.
+    fn observe_report(
+        &mut self,
+        id: StreamId,
+        revision: i64,
+        kv: KeyValue,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let observer = &self.concurrency.observers.0[&id];
+        let name = observer.name.as_ref().expect("it was searched");
         let known = Some((kv.create_revision, kv.mod_revision));
         let is_same = observer.reported.is_some_and(|(created, _)| created == kv.create_revision);
         if observer.reported == known
@@ -120,8 +175,7 @@ impl Server {
                 return self.observe_fail(id, error, out);
             }
         }
-        let Some(kv) = self.with_value(&kv, ReadWaiter::Observer(id), out) else { return };
-        let header = Some(self.header(self.state.store.revision()));
+        let header = Some(self.header(revision));
         let response = LeaderResponse { header, kv: Some(kv) };
         let bytes = response.encoded_len() as u64;
         if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
@@ -141,7 +195,9 @@ impl Server {
         let concerns = |observer: &Observer| {
             let is_changed =
                 |name: &[u8]| changes.iter().any(|change| is_key_of(name, change.key()));
-            observer.name.as_deref().is_some_and(is_changed)
+            // A needless search costs the step less than comparing all keys of a large revision.
+            changes.len() > self.config.step_keys_max
+                || observer.name.as_deref().is_some_and(is_changed)
         };
         let concerned =
             self.concurrency.observers.0.iter().filter(|(_, observer)| concerns(observer));

@@ -60,6 +60,9 @@ impl WatchHub {
         let last = changes.last().map(|change| change.revision().main);
         assert_eq!(last, Some(revision), "a response has the changes of its revision");
         self.notified = revision;
+        if changes.len() > self.settings.step_keys_max {
+            return self.defer(revision, changes, now);
+        }
         let mut touched: Vec<(Slot, usize)> = Vec::new();
         for (at, change) in changes.iter().enumerate() {
             self.synced.find(change.key(), |slot| touched.push((slot, at)));
@@ -137,7 +140,7 @@ impl WatchHub {
     }
 
     /// Unsyncs a watcher that cannot be sent `revision` now.
-    fn fall_behind(&mut self, slot: Slot, revision: i64, now: Monotonic) {
+    pub(super) fn fall_behind(&mut self, slot: Slot, revision: i64, now: Monotonic) {
         self.detach(slot);
         let is_lost = self.settings.defect.is(Defect::WatchVictimLost);
         self.watchers.get_mut(slot).next = revision + i64::from(is_lost);

@@ -1,21 +1,22 @@
-//! Values that watchers need and the page cache lacks. A turn ends before the revision that has
-//! such a value, and names the rows to load. No turn is taken until a worker has pinned them. The
-//! next one then begins at that revision, so watchers advance even if nothing is ever cached.
-
-use std::sync::Arc;
+//! What watchers need a worker for: values that the page cache lacks, and large revisions. A turn
+//! ends before such a revision and names a job. No turn is taken until that is done. After rows
+//! were loaded, the next one begins at their revision, so watchers advance even if nothing is ever
+//! cached.
 
 use super::WatchHub;
-use crate::stored::{Pins, StoredRow};
+use crate::member::io::Outputs;
+use crate::member::work::{Job, WorkResult};
+use crate::stored::Pins;
 use crate::time::Monotonic;
 
 /// Rows of further revisions are loaded up to this size.
 pub const LOADED_BYTES: usize = 4 << 20;
 
-/// The state of loading. The numbers are the revision before which the turn ended.
+/// The state of the job. The numbers are the revision before which the turn ended.
 #[derive(Debug)]
 pub enum Load {
     None,
-    Wanted(i64, Vec<Arc<StoredRow>>),
+    Wanted(i64, Box<Job>),
     Running(i64),
     Done(i64, #[expect(dead_code, reason = "they are only held")] Pins),
 }
@@ -28,18 +29,28 @@ impl Load {
 }
 
 impl WatchHub {
-    /// The rows that the last `tick` could not pin. Watchers that are behind wait for `loaded`.
-    pub fn take_rows_to_load(&mut self) -> Option<Vec<Arc<StoredRow>>> {
-        let Load::Wanted(revision, rows) = &mut self.load else { return None };
-        let rows = std::mem::take(rows);
-        self.load = Load::Running(*revision);
-        Some(rows)
+    /// The job that the last `tick` needs done, on the history that it saw. Watchers that are
+    /// behind wait for `job_done`.
+    pub fn take_job(&mut self) -> Option<Job> {
+        let Load::Wanted(revision, _) = self.load else { return None };
+        let Load::Wanted(_, job) = std::mem::replace(&mut self.load, Load::Running(revision))
+        else {
+            unreachable!("it was wanted")
+        };
+        Some(*job)
     }
 
-    /// Takes the pins of the rows that were to be loaded.
-    pub fn loaded(&mut self, pins: Pins, now: Monotonic) {
-        let Load::Running(revision) = self.load else { unreachable!("one load runs at a time") };
-        self.load = Load::Done(revision, pins);
+    /// Takes the result of the job.
+    pub fn job_done(&mut self, result: WorkResult, now: Monotonic, out: &mut Outputs) {
+        let Load::Running(revision) = self.load else { unreachable!("one job runs at a time") };
+        self.load = match result {
+            WorkResult::Loaded(pins) => Load::Done(revision, pins),
+            WorkResult::Events(events) => {
+                self.send_large(events, now, out);
+                Load::None
+            }
+            other => unreachable!("no job of watchers gives {other:?}"),
+        };
         self.schedule(now);
     }
 }

@@ -2,8 +2,9 @@
 //!
 //! A *synced* watcher is notified of each revision as it is applied (`live`). Any other reads
 //! history from the store in bounded slices (`sync`), because it starts in the past, its stream's
-//! window was exhausted, a value is on the disk (`load`), or a snapshot replaced the store. No
-//! events are buffered for it: its position is a single revision, `Watcher::next`.
+//! window was exhausted, a value is on the disk (`load`), a revision is large (`large`), or a
+//! snapshot replaced the store. No events are buffered for it: its position
+//! is a single revision, `Watcher::next`.
 //!
 //! Invariants: each watcher gets its events in order, once, without gaps, and each revision in one
 //! response (or one run of fragments); nothing follows a cancellation; a progress revision is sent
@@ -18,15 +19,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::api::ApiError;
-use crate::config::Config;
+use crate::config::{Config, STEP_KEYS_MAX};
 use crate::id::{ClusterId, MemberId, StreamId};
 use crate::member::io::{Output, Outputs};
-use crate::mvcc::{Change, Store};
+use crate::mvcc::{Change, Store, View};
 use crate::planted::{Defect, Planted};
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::time::Monotonic;
 
+mod large;
 mod live;
 mod load;
 mod matcher;
@@ -39,6 +41,7 @@ mod watcher;
 #[cfg(test)]
 mod tests;
 
+pub use large::{LargeEvents, LargeRevision};
 use load::Load;
 use matcher::Matcher;
 use range::KeyRange;
@@ -52,8 +55,17 @@ const FRAGMENT_MARGIN: usize = 512 * 1024;
 /// The shortest interval between progress ticks.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
+/// The part of the store's interface that a worker needs for events.
+pub trait Changes {
+    /// The changes of a revision and of all later ones, in order.
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change>;
+
+    /// The put visible at a revision; `None` if the key is absent or the revision is compacted.
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change>;
+}
+
 /// The part of the store's interface that watchers use.
-pub trait History {
+pub trait History: Changes {
     /// The newest revision.
     fn revision(&self) -> i64;
 
@@ -63,14 +75,28 @@ pub trait History {
     /// The changes of the newest request that made any, in order.
     fn last_changes(&self) -> &[Change];
 
-    /// The changes of a revision and of all later ones, in order.
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change>;
-
-    /// The put visible at a revision; `None` if the key is absent or the revision is compacted.
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change>;
-
     /// Whether changes must be pinned before their values are read.
     fn has_stored_values(&self) -> bool;
+}
+
+impl Changes for Store {
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
+        Store::events(self, from_revision)
+    }
+
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+        Store::kv_at(self, key, revision)
+    }
+}
+
+impl Changes for View {
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
+        View::events(self, from_revision)
+    }
+
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+        View::kv_at(self, key, revision)
+    }
 }
 
 impl History for Store {
@@ -84,14 +110,6 @@ impl History for Store {
 
     fn last_changes(&self) -> &[Change] {
         Store::last_changes(self)
-    }
-
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
-        Store::events(self, from_revision)
-    }
-
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
-        Store::kv_at(self, key, revision)
     }
 
     fn has_stored_values(&self) -> bool {
@@ -110,6 +128,8 @@ pub struct WatchSettings {
     pub response_revisions_max: usize,
     /// How many watchers read history together.
     pub sync_watchers_max: usize,
+    /// See `Config::step_keys_max`.
+    pub step_keys_max: usize,
     /// How soon a new watcher begins to read history.
     pub sync_period: Duration,
     /// How soon a watcher resumes after its stream's window opens.
@@ -124,8 +144,8 @@ impl WatchSettings {
     /// The settings for a member's configuration.
     pub fn of(config: &Config) -> WatchSettings {
         let interval = config.watch_progress_notify_interval;
-        let defect = config.defect();
-        WatchSettings { defect, ..WatchSettings::new(interval, config.max_request_bytes) }
+        let defaults = WatchSettings::new(interval, config.max_request_bytes);
+        WatchSettings { defect: config.defect(), step_keys_max: config.step_keys_max, ..defaults }
     }
 
     /// etcd's defaults, with the two settings that are flags.
@@ -135,6 +155,7 @@ impl WatchSettings {
             max_request_bytes,
             response_revisions_max: 1000,
             sync_watchers_max: 512,
+            step_keys_max: STEP_KEYS_MAX,
             sync_period: Duration::from_millis(100),
             retry_period: Duration::from_millis(10),
             slice_period: Duration::from_millis(1),

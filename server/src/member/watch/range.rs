@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 /// The end of a key range. Variants are declared in ascending order.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum End {
     /// Before this key.
     Before(Bytes),
@@ -22,7 +22,7 @@ impl End {
 }
 
 /// One key, or all keys from `start` to an end.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum KeyRange {
     /// Exactly this key.
     Key(Bytes),
@@ -57,12 +57,16 @@ impl KeyRange {
         }
     }
 
-    /// Whether the range contains a key; the reference for testing `Matcher`.
-    #[cfg(test)]
+    /// Whether the range contains a key.
     pub fn contains(&self, key: &[u8]) -> bool {
+        self.meets(key, key)
+    }
+
+    /// Whether the range contains any key from `least` to `greatest`, inclusive.
+    pub fn meets(&self, least: &[u8], greatest: &[u8]) -> bool {
         match self {
-            KeyRange::Key(only) => key == &only[..],
-            KeyRange::Span { start, end } => &start[..] <= key && end.is_after(key),
+            KeyRange::Key(key) => (least..=greatest).contains(&&key[..]),
+            KeyRange::Span { start, end } => &start[..] <= greatest && end.is_after(least),
         }
     }
 }

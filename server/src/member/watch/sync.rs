@@ -16,6 +16,7 @@ use super::watcher::{Slot, SyncState, Watcher, encoded_bytes};
 use super::{History, WatchHub, revision_header};
 use crate::id::StreamId;
 use crate::member::io::Outputs;
+use crate::member::work::Job;
 use crate::mvcc::{Change, units_of};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::WatchResponse;
@@ -47,6 +48,11 @@ impl Waiting {
         assert!(was_waiting, "a watcher's turn and revision stay the same while it waits");
     }
 
+    /// Whether a watcher waits with this turn.
+    pub fn has(&self, turn: u64, slot: Slot) -> bool {
+        self.by_turn.contains(&(turn, slot))
+    }
+
     /// The watcher at the front of the queue.
     fn first(&self) -> Option<(u64, Slot)> {
         self.by_turn.first().copied()
@@ -58,7 +64,7 @@ impl Waiting {
     }
 
     /// Up to `count` watchers whose next revision is at least `revision`, in revision order.
-    fn from(&self, revision: i64, count: usize) -> Vec<(i64, Slot)> {
+    pub fn from(&self, revision: i64, count: usize) -> Vec<(i64, Slot)> {
         self.by_next.range((revision, Slot::MIN)..).take(count).copied().collect()
     }
 }
@@ -133,7 +139,9 @@ impl WatchHub {
             self.skip_compacted(history.compact_revision());
         }
         let mut spent = self.thaw(now, budget / 2);
+        // A running job may take its watchers past a compaction that came after it.
         while spent < budget
+            && !self.load.is_pending()
             && let Some(slot) = self.waiting.below(history.compact_revision())
         {
             self.cancel_compacted(slot, history.compact_revision(), out);
@@ -166,9 +174,7 @@ impl WatchHub {
             Load::Wanted(..) | Load::Running(_) => false,
             Load::Done(..) => true,
         };
-        let is_done = !has_turns
-            && self.thawing.is_empty()
-            && self.waiting.below(history.compact_revision()).is_none();
+        let is_done = !has_turns && self.thawing.is_empty();
         self.sync_at = (!is_done).then(|| now.after(self.settings.slice_period));
         spent
     }
@@ -244,7 +250,7 @@ impl WatchHub {
         let others = others.into_iter().filter(|other| *other != first);
         let others = others.take(self.settings.sync_watchers_max - 1);
         let mut joining = std::iter::once(first).chain(others).peekable();
-        let (mut changes, mut ahead) = (history.events(from).peekable(), None);
+        let (mut changes, mut same) = (history.events(from).peekable(), Vec::new());
         let up_to = loop {
             let next = changes.peek().map(|change| change.revision().main);
             let Some(revision) = next.filter(|&revision| revision <= self.notified) else {
@@ -256,22 +262,23 @@ impl WatchHub {
                 // All joined watchers are blocked, and no other needs this revision.
                 break revision - 1;
             }
+            same.clear();
+            let all = std::iter::from_fn(|| changes.next_if(|it| it.revision().main == revision));
+            same.extend(all.take(self.settings.step_keys_max + 1));
+            if same.len() > self.settings.step_keys_max {
+                turn.units += same.len() as u64;
+                break revision - 1;
+            }
             let mut pins = Pins::default();
-            if history.has_stored_values() {
-                let ahead = ahead.get_or_insert_with(|| history.events(from).peekable());
-                let same =
-                    std::iter::from_fn(|| ahead.next_if(|it| it.revision().main == revision));
-                if !self.sources(&turn, same, history).into_iter().all(|it| it.try_pin(&mut pins)) {
-                    // After a load, the other watchers have their turns first.
-                    if matches!(self.load, Load::None) {
-                        self.load =
-                            Load::Wanted(revision, self.rows_ahead(&turn, revision, history));
-                    }
-                    break revision - 1;
-                }
+            let pin = |change: &Change| change.try_pin(&mut pins);
+            if history.has_stored_values()
+                && !self.sources(&turn, &same, history).into_iter().all(pin)
+            {
+                self.want(revision, |hub| Job::Load(hub.rows_ahead(&turn, revision, history)));
+                break revision - 1;
             }
             let before = turn.units;
-            self.read(&mut turn, revision, &mut changes, history, out);
+            self.read(&mut turn, &same, history, out);
             out.exempt(turn.units - before);
             if turn.units >= budget || turn.changes >= TURN_CHANGES {
                 break revision;
@@ -282,18 +289,28 @@ impl WatchHub {
         for reader in turn.readers {
             self.end_turn(reader, up_to, now, out);
         }
+        if same.len() > self.settings.step_keys_max {
+            self.want(up_to + 1, |hub| Job::Events(hub.large_revision(up_to + 1)));
+        }
         (units, readers)
+    }
+
+    /// Asks for a job, unless one has just been done: the other watchers have their turns first.
+    fn want(&mut self, revision: i64, job: impl FnOnce(&WatchHub) -> Job) {
+        if matches!(self.load, Load::None) {
+            self.load = Load::Wanted(revision, Box::new(job(self)));
+        }
     }
 
     /// The changes whose values the watchers of a turn need for the events of these.
     fn sources<'h>(
         &self,
         turn: &Turn,
-        changes: impl Iterator<Item = &'h Change>,
+        changes: &[&'h Change],
         history: &'h impl History,
     ) -> Vec<&'h Change> {
         let mut sources = Vec::new();
-        for change in changes {
+        for &change in changes {
             // Of the watchers that want a change, one with `prev_kv` needs what any other does.
             let mut neediest: Option<&Watcher> = None;
             turn.matcher.find(change.key(), |reader| {
@@ -320,7 +337,7 @@ impl WatchHub {
             {
                 break;
             }
-            let sources = self.sources(turn, std::iter::once(change), history);
+            let sources = self.sources(turn, &[change], history);
             for row in sources.into_iter().filter_map(Change::stored_row) {
                 bytes += row.size_bytes();
                 rows.push(Arc::clone(row));
@@ -352,16 +369,15 @@ impl WatchHub {
     }
 
     /// Reads all changes of one revision.
-    fn read<'h>(
+    fn read(
         &mut self,
         turn: &mut Turn,
-        revision: i64,
-        changes: &mut Peekable<impl Iterator<Item = &'h Change>>,
-        history: &'h impl History,
+        changes: &[&Change],
+        history: &impl History,
         out: &mut Outputs,
     ) {
         let mut found = Vec::new();
-        while let Some(change) = changes.next_if(|change| change.revision().main == revision) {
+        for change in changes {
             turn.changes += 1;
             turn.units += 1;
             turn.matcher.find(change.key(), |reader| found.push(reader));
@@ -425,9 +441,7 @@ impl WatchHub {
 
     /// Sends a reader's remaining events, and advances it past `up_to` unless it was blocked.
     fn end_turn(&mut self, reader: Reader, up_to: i64, now: Monotonic, out: &mut Outputs) {
-        if !reader.events.is_empty() {
-            self.send_events(reader.slot, reader.events, out);
-        }
+        self.send_events(reader.slot, reader.events, out);
         self.detach(reader.slot);
         let watcher = self.watchers.get_mut(reader.slot);
         assert_ne!(watcher.sync_state, SyncState::Synced, "only watchers behind read history");
@@ -438,7 +452,11 @@ impl WatchHub {
         self.settle(reader.slot, now.after(self.settings.slice_period));
     }
 
-    fn send_events(&mut self, slot: Slot, events: Vec<Event>, out: &mut Outputs) {
+    /// Sends events, if there are any, in one response or in its fragments.
+    pub(super) fn send_events(&mut self, slot: Slot, events: Vec<Event>, out: &mut Outputs) {
+        if events.is_empty() {
+            return;
+        }
         let watcher = self.watchers.get_mut(slot);
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
         assert_eq!(stream.queued_answers(), 0, "no event overtakes a control response");

@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::History;
+use super::Changes;
 use super::range::KeyRange;
 use crate::id::StreamId;
 use crate::mvcc::Change;
@@ -12,7 +12,7 @@ use crate::proto::mvccpb::Event;
 use crate::proto::mvccpb::event::EventType;
 
 /// A watcher's index in the hub's table; reused after the watcher is removed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Slot(u32);
 
 impl Slot {
@@ -28,7 +28,7 @@ impl Slot {
 ///      ▲                    │         ▲                    │
 ///      └── snapshot ────────┴─────────┴── window full ─────┘
 /// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SyncState {
     /// From each revision as it is applied, but not before `next`.
     Synced,
@@ -39,7 +39,7 @@ pub enum SyncState {
 }
 
 /// One watcher of one stream.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct Watcher {
     /// Its stream.
     pub stream: StreamId,
@@ -101,7 +101,7 @@ impl Watcher {
     }
 
     /// The previous version of a changed key, if it wants that. It is absent if compacted.
-    fn previous<'h>(&self, change: &Change, history: &'h impl History) -> Option<&'h Change> {
+    fn previous<'h>(&self, change: &Change, history: &'h impl Changes) -> Option<&'h Change> {
         self.wants_prev_kv.then(|| history.kv_at(change.key(), change.revision().main - 1))?
     }
 
@@ -109,13 +109,13 @@ impl Watcher {
     pub fn sources<'h>(
         &self,
         change: &'h Change,
-        history: &'h impl History,
+        history: &'h impl Changes,
     ) -> impl Iterator<Item = &'h Change> {
         std::iter::once(change).chain(self.previous(change, history))
     }
 
     /// The event for a change whose `sources` are pinned.
-    pub fn event(&self, change: &Change, history: &impl History) -> Event {
+    pub fn event(&self, change: &Change, history: &impl Changes) -> Event {
         let kind = if change.is_delete() { EventType::Delete } else { EventType::Put };
         let prev_kv = self.previous(change, history).map(Change::kv);
         Event { r#type: kind as i32, kv: Some(change.kv()), prev_kv }

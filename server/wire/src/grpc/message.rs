@@ -27,7 +27,7 @@ const COMPRESSED_BYTES_MAX: usize = 4 << 20;
 
 /// A message with its prefix.
 #[derive(Debug)]
-pub(super) struct Framed {
+pub(crate) struct Framed {
     pub first: Bytes,
     /// What is not encoded yet.
     pub later: Option<Later>,
@@ -38,12 +38,10 @@ impl Framed {
         self.first.len() + self.later.as_ref().map_or(0, Later::bytes)
     }
 
-    /// The payload as one buffer, without the prefix.
-    pub fn plain(self) -> Bytes {
-        match self.later {
-            None => self.first.slice(PREFIX_BYTES..),
-            Some(later) => later.collect::<Vec<_>>().concat().into(),
-        }
+    /// The size and the parts of what follows the prefix.
+    pub fn into_payload(self) -> (usize, impl Iterator<Item = Bytes> + Send) {
+        let (bytes, first) = (self.len() - PREFIX_BYTES, self.first.slice(PREFIX_BYTES..));
+        (bytes, std::iter::once(first).chain(self.later.into_iter().flatten()))
     }
 }
 
@@ -240,7 +238,7 @@ mod tests {
             let whole = frame(&message, flag == 1);
             assert_eq!(framed.len(), whole.len());
             assert_eq!(framed.first[..PREFIX_BYTES], whole[..PREFIX_BYTES]);
-            assert!(framed.plain() == whole[PREFIX_BYTES..]);
+            assert!(framed.into_payload().1.collect::<Vec<_>>().concat() == whole[PREFIX_BYTES..]);
         }
     }
 

@@ -37,9 +37,8 @@ pub use self::channel::{Channel, ChannelEvent, Ending};
 pub use self::health::Health;
 pub use self::keepalive::KeepAlive;
 use self::keepalive::KeepAliveState;
-use self::message::Framed;
-pub(crate) use self::message::Messages;
 pub use self::message::PREFIX_BYTES;
+pub(crate) use self::message::{Framed, Messages};
 pub use self::methods::{
     EncodedRequest, Method, Streaming, Unary, UnknownMethod, encode_message, find as find_method,
     method_paths, question, read_item,
@@ -549,14 +548,14 @@ pub fn framed(message: &impl prost::Message) -> Bytes {
     message::frame(message, false)
 }
 
-/// Encodes a response without the length prefix.
-pub fn plain_answer(response: &Response) -> Bytes {
-    methods::answer(response.clone(), false).plain()
+/// Encodes a response without compression.
+pub(crate) fn framed_answer(response: Response) -> Framed {
+    methods::answer(response, false)
 }
 
-/// Encodes a stream response without the length prefix.
-pub fn plain_item(item: &StreamItem) -> Bytes {
-    methods::item(item.clone(), false).plain()
+/// Encodes a stream response without compression.
+pub(crate) fn framed_item(item: StreamItem) -> Framed {
+    methods::item(item, false)
 }
 
 /// The input that cancels a call, if the member knows about the call.

@@ -13,7 +13,9 @@ use prost_reflect::{
 };
 use serde_json::Value;
 
-use crate::grpc::{PATHS, Status, method_for_path};
+use super::outbox::Text;
+use super::transcode::{PART_BYTES, Transcoder};
+use crate::grpc::{Framed, PATHS, Status, method_for_path};
 use crate::h1;
 
 pub(super) static POOL: LazyLock<DescriptorPool> =
@@ -74,9 +76,15 @@ impl Gateway {
         protobuf(&self.output, value)
     }
 
-    /// Converts a protobuf response to JSON.
-    pub fn write(&self, message: Bytes) -> String {
-        json(&self.output, message)
+    /// Converts a response to JSON, between a prefix and a suffix.
+    pub(super) fn write(&self, message: Framed, (prefix, suffix): (&str, &str)) -> Text {
+        let (bytes, parts) = message.into_payload();
+        if bytes > PART_BYTES {
+            let parts = Transcoder::new(self.output.clone(), (bytes, parts), (prefix, suffix));
+            return Text::Parts(Box::new(parts));
+        }
+        let text = json(&self.output, parts.collect::<Vec<_>>().concat().into());
+        Text::Whole([prefix, &text, suffix].concat())
     }
 }
 
@@ -186,7 +194,7 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(
-            gateway.write(answer.encode_to_vec().into()),
+            json(&gateway.output, answer.encode_to_vec().into()),
             r#"{"header":{"cluster_id":"18446744073709551615"},"count":"1"}"#
         );
     }

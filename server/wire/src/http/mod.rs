@@ -7,12 +7,13 @@ mod counts;
 mod gateway;
 mod health;
 mod metrics;
-mod pairs;
+mod outbox;
 mod routing;
 mod socket;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod transcode;
 
 use std::time::Duration;
 
@@ -35,13 +36,13 @@ pub use self::gateway::gateway_request;
 use self::gateway::{failure, http_status, stream_failure};
 use self::health::Health;
 pub use self::metrics::MetricsRequest;
-use self::pairs::Pairs;
+use self::outbox::{Outbox, Text, Wrapping};
 use self::socket::WebSocket;
 use self::timers::HEAD_TIMEOUT;
 use crate::client::{ClientSettings, OUTPUT_MAX, PortRole};
 use crate::grpc::{
-    Method, STREAM_WINDOW, Status, Streaming, bearer, find_method, parse_timeout, plain_answer,
-    plain_item,
+    Method, STREAM_WINDOW, Status, Streaming, bearer, find_method, framed_answer, framed_item,
+    parse_timeout,
 };
 use crate::h1::{self, Framing, Head, Reader, Start};
 use crate::ids;
@@ -62,12 +63,25 @@ enum Form {
     Socket(Box<WebSocket>),
 }
 
+impl Form {
+    /// What follows the JSON of a message.
+    fn delimiter(&self) -> &'static str {
+        if matches!(self, Form::Socket(_)) { "" } else { "\n" }
+    }
+
+    fn wrapping(&self) -> Wrapping {
+        match self {
+            Form::Chunks => Wrapping::Chunks,
+            Form::Lines => Wrapping::Plain,
+            Form::Socket(_) => Wrapping::Frames { is_begun: false },
+        }
+    }
+}
+
 /// The request in progress.
 #[derive(Debug)]
 enum Exchange {
     Call(Gateway),
-    /// A large range response that is sent incrementally.
-    Pairs(Box<Pairs>),
     Stream(Gateway, &'static Streaming, Form),
     Version,
     MetricsRequest {
@@ -91,7 +105,7 @@ pub struct HttpConnection {
     /// The allowed CORS origin for the current response.
     origin: Option<String>,
     reader: Reader,
-    output: Vec<u8>,
+    output: Outbox,
     /// The sequence number of the latest request.
     sequence: u32,
     /// The HTTP/2 stream served, if any. It replaces `sequence` in request ids.
@@ -129,7 +143,7 @@ impl HttpConnection {
             is_secure,
             origin: None,
             reader: Reader::of_requests(),
-            output: Vec::new(),
+            output: Outbox::default(),
             sequence: 0,
             stream: None,
             exchange: None,
@@ -155,26 +169,30 @@ impl HttpConnection {
 
     /// Bytes to write to the socket.
     pub fn output(&mut self) -> &mut Vec<u8> {
-        &mut self.output
+        &mut self.output.ready
     }
 
     /// Whether the socket is to be closed once the output is written.
     pub fn is_over(&self) -> bool {
-        self.is_over
+        self.is_over && self.output.is_encoded()
     }
 
     /// Whether `receive` currently consumes input.
     pub fn takes_input(&self) -> bool {
-        !self.is_over && matches!(self.exchange, None | Some(Exchange::Stream(.., Form::Socket(_))))
+        let listens = matches!(self.exchange, None | Some(Exchange::Stream(.., Form::Socket(_))));
+        listens && !self.is_over && self.output.is_encoded()
     }
 
     /// Processes received bytes.
     pub fn receive(&mut self, bytes: &mut BytesMut, now: Monotonic, inputs: &mut Vec<Input>) {
-        while self.exchange.is_none() && !self.is_over && self.output.len() <= OUTPUT_MAX {
+        if !self.output.is_encoded() {
+            return;
+        }
+        while self.exchange.is_none() && !self.is_over && self.output.ready.len() <= OUTPUT_MAX {
             let head_deadline = self.head_deadline.take();
             let message = self.reader.next(bytes, self.body_max());
             if message.is_ok() {
-                self.reader.write_continue(&mut self.output);
+                self.reader.write_continue(self.output.end());
             }
             match message {
                 Ok(None) if bytes.is_empty() || self.reader.is_in_body() => return,
@@ -270,7 +288,7 @@ impl HttpConnection {
                 let (id, kind) = (StreamId(self.id()), streaming.kind);
                 let form = match key {
                     Some(key) => {
-                        WebSocket::accept(key, head, &mut self.output);
+                        WebSocket::accept(key, head, self.output.end());
                         Form::Socket(Box::new(WebSocket::new(self.body_max())))
                     }
                     None if head.is_http_1_0 => {
@@ -299,8 +317,8 @@ impl HttpConnection {
         let fields = if status == 200 { &fields[..] } else { &[JSON] };
         let fields = with_common_headers(fields, self.origin.as_deref(), self.framing);
         match form {
-            Form::Chunks => h1::chunked_response(&mut self.output, status, &fields),
-            Form::Lines => h1::endless_response(&mut self.output, status, &fields),
+            Form::Chunks => h1::chunked_response(self.output.end(), status, &fields),
+            Form::Lines => h1::endless_response(self.output.end(), status, &fields),
             Form::Socket(_) => {}
         }
     }
@@ -322,7 +340,7 @@ impl HttpConnection {
         inputs: &mut Vec<Input>,
     ) {
         while let Some(Exchange::Stream(_, _, Form::Socket(socket))) = &mut self.exchange {
-            match socket.read(bytes, &mut self.output) {
+            match socket.read(bytes, self.output.end()) {
                 Ok(None) => return,
                 Ok(Some(text)) => match gateway.read(&text) {
                     Ok(messages) => self.forward(method, messages, inputs),
@@ -338,10 +356,8 @@ impl HttpConnection {
 
     /// Resumes sending when the socket can accept more.
     pub fn drained(&mut self, inputs: &mut Vec<Input>) {
-        if self.output.is_empty() {
-            self.write_pairs();
-        }
-        if self.output.is_empty() && self.sent > 0 {
+        self.output.refill();
+        if self.output.ready.is_empty() && self.sent > 0 {
             let bytes = std::mem::take(&mut self.sent);
             inputs.push(Input::StreamWindow { id: StreamId(self.id()), bytes });
         }
@@ -356,8 +372,7 @@ impl HttpConnection {
                 inputs.push(Input::Cancel(RequestId(self.id())));
             }
             Some(Exchange::Stream(..)) => inputs.push(Input::StreamClose(StreamId(self.id()))),
-            Some(Exchange::Version | Exchange::MetricsRequest { .. } | Exchange::Pairs(_))
-            | None => {}
+            Some(Exchange::Version | Exchange::MetricsRequest { .. }) | None => {}
         }
     }
 
@@ -371,7 +386,7 @@ impl HttpConnection {
     pub fn reply(
         &mut self,
         id: RequestId,
-        result: &Result<Response, CallError>,
+        result: Result<Response, CallError>,
         inputs: &mut Vec<Input>,
     ) {
         if id.0 != self.id() {
@@ -380,43 +395,37 @@ impl HttpConnection {
         match (self.exchange.take(), result) {
             (Some(Exchange::Call(gateway)), Ok(response)) => self.call_answered(&gateway, response),
             (Some(Exchange::Call(_)), Err(error)) => {
-                let status = Status::of(error, self.settings.grpc.compat);
+                let status = Status::of(&error, self.settings.grpc.compat);
                 self.fail(http_status(status.code), &status);
             }
             (Some(Exchange::Health(pending)), result) => {
                 let (mut health, request) = *pending;
-                health.take(&request, result);
+                health.take(&request, &result);
                 self.ask_health(health, inputs);
             }
             (other, _) => self.exchange = other,
         }
     }
 
-    fn call_answered(&mut self, gateway: &Gateway, response: &Response) {
+    fn call_answered(&mut self, gateway: &Gateway, response: Response) {
         self.counts.sent();
         self.counts.end(Code::Ok);
         let fields = [JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
-        if let Response::Range(range) = response
-            && !self.framing.is_http_1_0
-            && let Some(pairs) = Pairs::of(gateway, range)
-        {
-            let fields = with_common_headers(&fields, self.origin.as_deref(), self.framing);
-            h1::chunked_response(&mut self.output, 200, &fields);
-            self.deadline = None;
-            self.exchange = Some(Exchange::Pairs(Box::new(pairs)));
-            return self.write_pairs();
+        let text = match gateway.write(framed_answer(response), ("", "")) {
+            Text::Whole(text) => return self.answer(200, &fields, &text),
+            parts => parts,
+        };
+        // HTTP/1.0 has no chunks, so the end of the connection marks the end of the body.
+        self.framing.is_last |= self.framing.is_http_1_0;
+        let fields = with_common_headers(&fields, self.origin.as_deref(), self.framing);
+        if self.framing.is_http_1_0 {
+            h1::endless_response(self.output.end(), 200, &fields);
+            self.output.push(text, Wrapping::Plain);
+        } else {
+            h1::chunked_response(self.output.end(), 200, &fields);
+            self.output.push(text, Wrapping::Chunks);
+            h1::last_chunk(self.output.end());
         }
-        self.answer(200, &fields, &gateway.write(plain_answer(response)));
-    }
-
-    /// Writes the next part of a large range response, if any.
-    fn write_pairs(&mut self) {
-        let Some(Exchange::Pairs(pairs)) = &mut self.exchange else { return };
-        if let Some(text) = pairs.next() {
-            return h1::chunk(&mut self.output, text.as_bytes());
-        }
-        h1::last_chunk(&mut self.output);
-        self.exchange = None;
         self.is_over |= self.framing.is_last;
     }
 
@@ -435,17 +444,18 @@ impl HttpConnection {
     }
 
     /// Sends a message on a stream.
-    pub fn item(&mut self, id: StreamId, item: &StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
+    pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         let Some(Exchange::Stream(gateway, method, form)) = &self.exchange else { return };
         if id.0 != self.id() {
             return;
         }
-        let text = format!(r#"{{"result":{}}}"#, gateway.write(plain_item(item)));
+        let text =
+            gateway.write(framed_item(item), (r#"{"result":"#, &["}", form.delimiter()].concat()));
         // A keep-alive ends once all requests in its body are answered; a watch stays open.
         let is_finite = method.kind == StreamKind::KeepAlive && !matches!(form, Form::Socket(_));
         self.sent += bytes;
         self.counts.sent();
-        self.write_message(&text);
+        self.write_message(text);
         self.unanswered = self.unanswered.saturating_sub(1);
         if is_finite && self.unanswered == 0 {
             inputs.push(Input::StreamClose(id));
@@ -468,32 +478,24 @@ impl HttpConnection {
     fn write_failure(&mut self, status: &Status) {
         self.counts.end(status.code);
         self.begin_stream(http_status(status.code));
-        self.write_message(&stream_failure(status, self.settings.grpc.compat));
+        let Some(Exchange::Stream(_, _, form)) = &self.exchange else { return };
+        let text = stream_failure(status, self.settings.grpc.compat) + form.delimiter();
+        self.write_message(Text::Whole(text));
     }
 
-    fn write_message(&mut self, text: &str) {
+    fn write_message(&mut self, text: Text) {
         self.begin_stream(200);
-        match &mut self.exchange {
-            Some(Exchange::Stream(_, _, Form::Chunks)) => {
-                h1::chunk(&mut self.output, format!("{text}\n").as_bytes());
-            }
-            Some(Exchange::Stream(_, _, Form::Lines)) => {
-                self.output.extend_from_slice(text.as_bytes());
-                self.output.push(b'\n');
-            }
-            Some(Exchange::Stream(_, _, Form::Socket(socket))) => {
-                socket.write(text, &mut self.output);
-            }
-            _ => {}
+        if let Some(Exchange::Stream(_, _, form)) = &self.exchange {
+            self.output.push(text, form.wrapping());
         }
     }
 
     fn end_stream(&mut self) {
         self.counts.end(Code::Ok);
         match self.exchange.take() {
-            Some(Exchange::Stream(_, _, Form::Chunks)) => h1::last_chunk(&mut self.output),
+            Some(Exchange::Stream(_, _, Form::Chunks)) => h1::last_chunk(self.output.end()),
             Some(Exchange::Stream(_, _, Form::Socket(mut socket))) => {
-                socket.close(&mut self.output);
+                socket.close(self.output.end());
                 self.is_over = true;
             }
             _ => {}
@@ -519,9 +521,9 @@ impl HttpConnection {
         T: AsRef<[u8]> + ?Sized,
     {
         let fields = with_common_headers(fields, self.origin.as_deref(), self.framing);
-        let start = self.output.len();
-        h1::response(&mut self.output, status, &fields, body.as_ref());
-        self.framing.adapt(&mut self.output, start);
+        let start = self.output.end().len();
+        h1::response(self.output.end(), status, &fields, body.as_ref());
+        self.framing.adapt(self.output.end(), start);
         self.is_over |= self.framing.is_last;
     }
 }

@@ -100,13 +100,6 @@ impl WebSocket {
         }
     }
 
-    /// Sends a message.
-    pub fn write(&mut self, text: &str, output: &mut Vec<u8>) {
-        let mut pipe = Pipe { input: &mut BytesMut::new(), output };
-        // Writing fails on a closed WebSocket, which has no reader anyway.
-        let _ = self.0.write(&mut pipe, Message::text(text)).and_then(|()| self.0.flush(&mut pipe));
-    }
-
     /// Sends a close frame.
     pub fn close(&mut self, output: &mut Vec<u8>) {
         let mut pipe = Pipe { input: &mut BytesMut::new(), output };

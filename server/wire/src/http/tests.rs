@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use detcd::config::CompatVersion;
 use detcd::proto::etcdserverpb as pb;
+use detcd::proto::mvccpb::{Event, KeyValue};
 use detcd::time::Monotonic;
 
 use super::*;
@@ -50,7 +51,7 @@ fn pipelined_requests_are_answered_in_order() {
         assert!(matches!(request, Input::Request { id, .. } if id.0 == 1 << 32 | sequence));
         assert!(inputs.is_empty());
         let answer = Ok(Response::Put(pb::PutResponse::default()));
-        http.reply(RequestId(1 << 32 | sequence), &answer, &mut inputs);
+        http.reply(RequestId(1 << 32 | sequence), answer, &mut inputs);
         assert!(take_output(&mut http).starts_with("HTTP/1.1 200 OK"));
     }
     assert!(bytes.is_empty());
@@ -65,7 +66,7 @@ fn a_stream_is_sent_as_json_lines_until_it_ends() {
     let id = StreamId(1 << 32 | 1);
     assert!(matches!(inputs[..], [Input::StreamOpen { .. }, Input::StreamMessage { .. }]));
     let item = StreamItem::Watch(pb::WatchResponse { created: true, ..Default::default() });
-    http.item(id, &item, 7, &mut inputs);
+    http.item(id, item, 7, &mut inputs);
     assert!(take_output(&mut http).ends_with("1c\r\n{\"result\":{\"created\":true}}\n\r\n"));
     http.drained(&mut inputs);
     assert!(matches!(inputs.pop(), Some(Input::StreamWindow { bytes: 7, .. })));
@@ -166,7 +167,7 @@ fn each_renewal_of_a_body_is_answered() {
     http.receive(&mut BytesMut::from(request), Monotonic::ZERO, &mut inputs);
     let item = StreamItem::KeepAlive(pb::LeaseKeepAliveResponse::default());
     for is_last in [false, true] {
-        http.item(StreamId(1 << 32 | 1), &item, 1, &mut inputs);
+        http.item(StreamId(1 << 32 | 1), item.clone(), 1, &mut inputs);
         let response = take_output(&mut http);
         assert!(response.contains("result"), "{response}");
         assert_eq!(response.ends_with("0\r\n\r\n"), is_last);
@@ -207,4 +208,70 @@ fn a_get_that_is_not_upgraded_starts_no_call() {
             "{request}"
         );
     }
+}
+
+/// Pairs whose JSON takes several parts.
+fn many_pairs() -> Vec<KeyValue> {
+    vec![KeyValue { key: "k".into(), value: vec![1; 1000].into(), ..KeyValue::default() }; 300]
+}
+
+/// Reads as a slow client does. The connection must neither end nor give credit before the end.
+fn read_slowly(http: &mut HttpConnection, inputs: &mut Vec<Input>) -> Vec<u8> {
+    let mut all = std::mem::take(http.output());
+    inputs.clear();
+    while !http.output.is_encoded() {
+        assert!(!http.is_over() && !http.takes_input() && inputs.is_empty());
+        http.drained(inputs);
+        assert!(http.output().len() < 2 * transcode::PART_BYTES);
+        all.append(http.output());
+    }
+    all
+}
+
+#[test]
+fn a_large_response_is_encoded_as_it_is_read() {
+    for version in ["1.1", "1.0"] {
+        let (mut http, mut inputs) = (connection(), Vec::new());
+        let request = format!(
+            "POST /v3/kv/deleterange HTTP/{version}\r\nConnection: keep-alive\r\n\
+             Content-Length: 0\r\n\r\n"
+        );
+        http.receive(&mut BytesMut::from(&*request), Monotonic::ZERO, &mut inputs);
+        let deleted = pb::DeleteRangeResponse { prev_kvs: many_pairs(), ..Default::default() };
+        http.reply(RequestId(1 << 32 | 1), Ok(Response::DeleteRange(deleted)), &mut inputs);
+        let mut bytes = BytesMut::from(&*read_slowly(&mut http, &mut inputs));
+        assert_eq!(http.is_over(), version == "1.0");
+        let body = match version {
+            "1.1" => Reader::of_responses().next(&mut bytes, usize::MAX).unwrap().unwrap().body,
+            _ => bytes.split_off(bytes.iter().position(|it| *it == b'{').unwrap()).freeze(),
+        };
+        let body: serde_json::Value = serde_json::from_slice(&body).unwrap();
+        assert_eq!(body["prev_kvs"].as_array().unwrap().len(), 300);
+    }
+}
+
+#[test]
+fn a_large_websocket_message_is_fragmented_and_keeps_its_place() {
+    let (mut http, mut inputs) = (connection(), Vec::new());
+    let request = format!("GET /v3/watch HTTP/1.1\r\n{UPGRADE}\r\n");
+    http.receive(&mut BytesMut::from(&*request), Monotonic::ZERO, &mut inputs);
+    assert!(take_output(&mut http).starts_with("HTTP/1.1 101"));
+    let id = StreamId(1 << 32 | 1);
+    let counts = [1, 300, 2, 300];
+    for count in counts {
+        let pairs = many_pairs().into_iter().take(count);
+        let events = pairs.map(|kv| Event { kv: Some(kv), ..Event::default() }).collect();
+        let response = pb::WatchResponse { events, ..Default::default() };
+        http.item(id, StreamItem::Watch(response), 1, &mut inputs);
+    }
+    http.stream_end(id, &Ok(()));
+    let bytes = std::io::Cursor::new(read_slowly(&mut http, &mut inputs));
+    let role = tungstenite::protocol::Role::Client;
+    let mut client = tungstenite::WebSocket::from_raw_socket(bytes, role, None);
+    for count in counts {
+        let text = client.read().unwrap().into_text().unwrap();
+        let message: serde_json::Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(message["result"]["events"].as_array().unwrap().len(), count);
+    }
+    assert!(client.read().unwrap().is_close() && http.is_over());
 }

@@ -105,6 +105,13 @@ pub const OPTIONS: &[Parameter] = &[
                   512 bytes, and find all, three quarters or none of them in the page cache",
     },
     Parameter {
+        name: "small-steps",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "members leave it to a worker to make a revision's watch events, and to search a lock's \
+                  or an election's keys, if there are several keys, not only over 5,000",
+    },
+    Parameter {
         name: "follower-reads",
         kind: ValueType::Words(&["heartbeat", "direct"]),
         default: "heartbeat",
@@ -282,6 +289,11 @@ impl Options {
             Some("mixed") => 3,
             _ => 4,
         })
+    }
+
+    /// Whether members hand to workers even what concerns only a few keys.
+    pub fn small_steps(&self) -> bool {
+        self.settings.get("small-steps").is_some()
     }
 
     /// Message latency without faults.

@@ -14,8 +14,16 @@ use crate::workload::mixed::avoid::{ANCHOR, EMPTY_STORE};
 use crate::world::Bypass;
 
 /// The options that say how simulated members are built.
-const OF_MEMBERS: [&str; 7] =
-    ["database", "mmap", "stored-values", "wire", "wal-segment", "follower-reads", "read-rounds"];
+const OF_MEMBERS: [&str; 8] = [
+    "database",
+    "mmap",
+    "stored-values",
+    "small-steps",
+    "wire",
+    "wal-segment",
+    "follower-reads",
+    "read-rounds",
+];
 
 /// What makes members compare hashes that they compute on demand.
 const CORRUPTION_CHECKS: [&str; 2] = ["corrupt-check-time", "InitialCorruptCheck"];

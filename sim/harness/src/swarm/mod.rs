@@ -313,6 +313,9 @@ fn options(streams: &Streams, timing: &Timing, scale: &Scale) -> Settings {
     if let Some(word) = *streams.stream("swarm/stored-values").pick(&stored) {
         options.0.push(("stored-values".to_owned(), Value::Words(vec![word.to_owned()])));
     }
+    if streams.stream("swarm/small-steps").below(4) == 0 {
+        options.0.push(("small-steps".to_owned(), Value::Switch));
+    }
     if scale.has_patient_clients {
         let timeout = bounds::patient_timeout(Duration::from_millis(timing.election_ms));
         options.0.push(("patient-timeout".to_owned(), Value::Duration(timeout)));

@@ -13,6 +13,7 @@ use super::tape::{Stored, Tape, Write, Written};
 use crate::id::StreamId;
 use crate::member::io::{Output, Outputs, StreamItem};
 use crate::member::watch::{History, WatchHub, WatchSettings};
+use crate::member::work::{Job, WorkResult};
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::mvccpb::Event;
@@ -56,6 +57,8 @@ struct Run<H> {
     out: Outputs,
     streams: BTreeMap<StreamId, Listener>,
     opened: u64,
+    /// The result of a job that the hub has not been given yet.
+    result: Option<WorkResult>,
     installs: bool,
     events: usize,
     cancelled: usize,
@@ -67,6 +70,9 @@ impl<H: Written> Run<H> {
         let mut settings = WatchSettings::new(Duration::from_millis(300), 1_572_864);
         settings.response_revisions_max = 1 + entropy.next_u64() as usize % 20;
         settings.sync_watchers_max = 1 + entropy.next_u64() as usize % 12;
+        if seed % 4 == 1 {
+            settings.step_keys_max = 1 + entropy.next_u64() as usize % 2;
+        }
         let mut hub = WatchHub::new(settings, ChaCha8Rng::seed_from_u64(seed + 1), 1);
         hub.sender.fragment_bytes = 100 + entropy.next_u64() as usize % 400;
         Run {
@@ -78,6 +84,7 @@ impl<H: Written> Run<H> {
             out: Outputs::new(),
             streams: BTreeMap::new(),
             opened: 0,
+            result: None,
             installs: seed.is_multiple_of(3),
             events: 0,
             cancelled: 0,
@@ -268,6 +275,17 @@ impl<H: Written> Run<H> {
             // A tick overdraws by the watchers and the changes of one revision, in one turn.
             assert!(spent <= budget + 12 + 3 + 3 * 12, "spent {spent} of {budget}");
         }
+        self.work();
+    }
+
+    /// Delivers the last job's result, and runs the next job.
+    fn work(&mut self) {
+        if let Some(result) = self.result.take() {
+            self.hub.job_done(result, self.now, &mut self.out);
+        }
+        if let Some(Job::Events(large)) = self.hub.take_job() {
+            self.result = Some(WorkResult::Events(large.read(&self.history).unwrap()));
+        }
     }
 
     fn hear(&mut self) {
@@ -302,9 +320,10 @@ impl<H: Written> Run<H> {
             listener.window += 1 << 30;
             self.hub.window(*id, 1 << 30, self.now, &mut self.out);
         }
-        for _ in 0..200 {
+        for _ in 0..2_000 {
             self.now = self.now.after(Duration::from_millis(10));
             self.hub.tick(&self.history, self.now, 1_000, &mut self.out);
+            self.work();
             self.hear();
         }
         assert_eq!(self.hub.counts().unsynced, 0);

@@ -10,6 +10,7 @@ use super::tape::{Tape, Write, Written};
 use crate::id::StreamId;
 use crate::member::io::{Output, Outputs, StreamItem};
 use crate::member::watch::{WatchHub, WatchSettings};
+use crate::member::work::{Job, WorkResult};
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::time::Monotonic;
@@ -164,4 +165,38 @@ fn a_client_that_does_not_read_costs_nothing_and_blocks_no_others() {
     let events = stage.events(1);
     assert!(events > 1_000, "{events} events had room");
     assert!(spent < 40_000, "{spent} units for {events} events");
+}
+
+#[test]
+fn a_worker_makes_the_events_of_a_large_revision() {
+    let mut stage = Fixture::new();
+    stage.hub.settings.step_keys_max = 100;
+    for (stream, key, end) in [(1, "a", "b"), (2, "a", "b"), (3, "a007", ""), (4, "b", "c")] {
+        stage.open(stream, AMPLE);
+        stage.watch(stream, key, end, 0);
+    }
+    let put = |number| Write::Put(format!("a{number:03}").into(), Bytes::new());
+    stage.tape.write(&(0..500).map(put).collect::<Vec<_>>());
+    stage.out = Outputs::new();
+    stage.hub.notify(&stage.tape, stage.now, &mut stage.out);
+    assert_eq!((stage.out.spent(), stage.hub.counts().unsynced), (0, 3));
+    for (stream, events) in [(1, 500), (2, 500), (3, 1)] {
+        assert!(stage.tick(10_000) < 110);
+        let Some(Job::Events(large)) = stage.hub.take_job() else { panic!("no job for {stream}") };
+        let result = WorkResult::Events(large.read(&stage.tape).unwrap());
+        if stream == 3 {
+            // The job has the history from before this compaction, so its watcher is not canceled.
+            for _ in 0..2 {
+                stage.put("z");
+                stage.hub.notify(&stage.tape, stage.now, &mut stage.out);
+            }
+            stage.tape.compact(3);
+            stage.hub.schedule(stage.now);
+            stage.tick(10_000);
+        }
+        stage.hub.job_done(result, stage.now, &mut stage.out);
+        assert_eq!(stage.events(stream), events);
+    }
+    stage.tick(10_000);
+    assert_eq!((stage.hub.counts().watchers, stage.hub.counts().unsynced), (4, 0));
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::lease::{Lessor, LessorConfig};
-use crate::member::watch::History;
+use crate::member::watch::{Changes, History};
 use crate::mvcc::{Change, Revision, Store};
 use crate::proto::etcdserverpb as pb;
 use crate::proto::mvccpb::KeyValue;
@@ -127,7 +127,9 @@ impl History for Tape {
         let count = self.all.iter().rev().take_while(|past| past.revision().main == newest).count();
         &self.all[self.all.len() - count..]
     }
+}
 
+impl Changes for Tape {
     fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
         assert!(from_revision >= self.compact_revision, "history below compaction is not whole");
         let first = self.kept.partition_point(|change| change.revision().main < from_revision);
@@ -192,7 +194,9 @@ impl History for Stored {
     fn last_changes(&self) -> &[Change] {
         self.store.last_changes()
     }
+}
 
+impl Changes for Stored {
     fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
         self.store.events(from_revision)
     }

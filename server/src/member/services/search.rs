@@ -1,0 +1,117 @@
+//! Finds the key that a lock or an election depends on. All keys under the name are visited, so a
+//! worker does it if they are many, or if the key's value is on the disk. Its answer is then that of
+//! an earlier revision.
+
+use bytes::Bytes;
+
+use super::concurrency::first_of;
+use crate::api::ApiError;
+use crate::id::{RequestId, StreamId};
+use crate::member::Server;
+use crate::member::clients::pending_requests::WaitReason;
+use crate::member::io::Outputs;
+use crate::member::server::WorkWaiter;
+use crate::member::work::{Job, WorkId, WorkResult};
+use crate::mvcc::Counting;
+use crate::proto::etcdserverpb as pb;
+use crate::proto::mvccpb::KeyValue;
+use crate::stored::Pins;
+use crate::time::Now;
+
+/// What is looked for, and for whom.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::member) enum Search {
+    /// The oldest key, for a `Leader` request.
+    Leader(RequestId),
+    /// The oldest key, for an `Observe` stream.
+    Observer(StreamId),
+    /// The newest key created before this revision, for a contender. It comes without its value.
+    Predecessor(RequestId, i64),
+}
+
+impl Search {
+    /// The client whose cancellation drops the search.
+    pub fn client(self) -> Option<RequestId> {
+        match self {
+            Search::Leader(client) | Search::Predecessor(client, _) => Some(client),
+            Search::Observer(_) => None,
+        }
+    }
+}
+
+impl Server {
+    /// Searches the keys under `name`, and goes on with the result. Returns the work, if that is
+    /// to happen later.
+    pub(super) fn search(
+        &mut self,
+        search: Search,
+        name: &Bytes,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Option<WorkId> {
+        let request = match search {
+            Search::Predecessor(_, created) => {
+                pb::RangeRequest { keys_only: true, ..first_of(name, Some(created)) }
+            }
+            Search::Leader(_) | Search::Observer(_) => first_of(name, None),
+        };
+        let found = self.search_now(&request, out);
+        out.spend(self.state.store.take_units());
+        let Some(found) = found else {
+            let job = Job::Range(request, Counting::Chunk);
+            let work = self.hand_out(WorkWaiter::Search(search), job, out);
+            self.waiting.pending_requests.enter(search.client(), WaitReason::Work(work));
+            return Some(work);
+        };
+        self.go_on(search, self.state.store.revision(), found, now, out);
+        None
+    }
+
+    /// The key that `request` selects, if any. `None` if this step cannot tell.
+    fn search_now(&self, request: &pb::RangeRequest, out: &Outputs) -> Option<Option<KeyValue>> {
+        let store = &self.state.store;
+        let cost = store.range_cost(request, Counting::Chunk);
+        if !out.has_budget() || cost > self.config.step_keys_max as u64 {
+            return None;
+        }
+        let keys = store.range(&pb::RangeRequest { keys_only: true, ..request.clone() });
+        match keys.expect("it names no revision").kvs.pop() {
+            Some(kv) if !request.keys_only => {
+                let put = store.kv_at(&kv.key, store.revision()).expect("the key exists");
+                let mut pins = Pins::default();
+                put.try_pin(&mut pins).then(|| Some(put.kv()))
+            }
+            found => Some(found),
+        }
+    }
+
+    /// Handles a worker's result.
+    pub(in crate::member) fn searched(
+        &mut self,
+        search: Search,
+        result: Result<WorkResult, ApiError>,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let Ok(WorkResult::Range(mut range)) = result else {
+            unreachable!("a range is read or the member stops, not {result:?}")
+        };
+        let revision = range.header.expect("it has the revision").revision;
+        self.go_on(search, revision, range.kvs.pop(), now, out);
+    }
+
+    fn go_on(
+        &mut self,
+        search: Search,
+        revision: i64,
+        found: Option<KeyValue>,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        match search {
+            Search::Leader(client) => self.reply_with_leader(client, revision, found, out),
+            Search::Observer(id) => self.observe_found(id, revision, found, now, out),
+            Search::Predecessor(client, _) => self.predecessor_found(client, found, now, out),
+        }
+    }
+}

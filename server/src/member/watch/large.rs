@@ -1,0 +1,102 @@
+//! Revisions with more changes than a step may visit, such as the deletion of a long range. Synced
+//! watchers that may be concerned fall behind, a turn ends before such a revision, and a worker
+//! makes its events for a few watchers at a time. Each still gets the revision in one response.
+
+use std::sync::Arc;
+
+use super::watcher::{Slot, SyncState, Watcher};
+use super::{Changes, WatchHub};
+use crate::member::io::Outputs;
+use crate::mvcc::Change;
+use crate::proto::mvccpb::Event;
+use crate::stored::{Pins, ReadError};
+use crate::time::Monotonic;
+
+/// A large revision, and watchers that have had all earlier ones.
+#[derive(Debug, Hash)]
+pub struct LargeRevision {
+    revision: i64,
+    watchers: Vec<(Slot, Watcher)>,
+    /// No further watcher is served once there are so many events.
+    events_max: usize,
+}
+
+/// The events of a large revision, for the first of its watchers.
+#[derive(Debug, Hash)]
+pub struct LargeEvents(Vec<(Slot, Watcher, Vec<Event>)>);
+
+impl LargeRevision {
+    /// Makes the events, and may wait for the disk. `history` must have the revision.
+    ///
+    /// # Errors
+    ///
+    /// If a value cannot be read from the database's file.
+    pub fn read(self, history: &impl Changes) -> Result<LargeEvents, ReadError> {
+        let changes = history.events(self.revision);
+        let mut changes: Vec<&Change> =
+            changes.take_while(|change| change.revision().main == self.revision).collect();
+        changes.sort_by_key(|change| change.key());
+        let (mut served, mut count) = (Vec::new(), 0);
+        for (slot, watcher) in self.watchers {
+            if count >= self.events_max {
+                break;
+            }
+            let from = changes.partition_point(|change| change.key() < watcher.range.fields().0);
+            let within = changes[from..].iter().take_while(|it| watcher.range.contains(it.key()));
+            let mut wanted: Vec<&Change> = within.copied().filter(|it| watcher.wants(it)).collect();
+            wanted.sort_by_key(|change| change.revision());
+            let sources = wanted.iter().flat_map(|change| watcher.sources(change, history));
+            let rows: Vec<_> = sources.filter_map(Change::stored_row).map(Arc::clone).collect();
+            let _pins = Pins::load(&rows)?;
+            let events: Vec<Event> = wanted.iter().map(|it| watcher.event(it, history)).collect();
+            count += events.len();
+            served.push((slot, watcher, events));
+        }
+        Ok(LargeEvents(served))
+    }
+}
+
+impl WatchHub {
+    /// Unsyncs the watchers of any key from the least to the greatest that a revision changes.
+    pub(super) fn defer(&mut self, revision: i64, changes: &[Change], now: Monotonic) {
+        let keys = || changes.iter().map(Change::key);
+        let (least, greatest) = keys().min().zip(keys().max()).expect("a revision has changes");
+        let is_concerned = |slot: &Slot| {
+            let watcher = self.watchers.get(*slot);
+            watcher.sync_state == SyncState::Synced
+                && watcher.next <= revision
+                && watcher.range.meets(least, greatest)
+        };
+        for slot in self.watchers.slots().filter(is_concerned).collect::<Vec<_>>() {
+            self.fall_behind(slot, revision, now);
+        }
+    }
+
+    /// The job for the watchers that wait at a large revision.
+    pub(super) fn large_revision(&self, revision: i64) -> LargeRevision {
+        let waiting = self.waiting.from(revision, self.settings.sync_watchers_max).into_iter();
+        let watchers = waiting.take_while(|&(next, _)| next == revision);
+        let watchers = watchers.map(|(_, slot)| (slot, self.watchers.get(slot).clone())).collect();
+        LargeRevision { revision, watchers, events_max: self.settings.step_keys_max }
+    }
+
+    /// Sends a worker's events, and advances their watchers.
+    pub(super) fn send_large(&mut self, events: LargeEvents, now: Monotonic, out: &mut Outputs) {
+        for (slot, watcher, events) in events.0 {
+            // Turns are unique, so this is the same watcher and it has not moved.
+            let SyncState::Waiting(turn) = watcher.sync_state else { unreachable!("it waited") };
+            if !self.waiting.has(turn, slot) {
+                continue;
+            }
+            self.detach(slot);
+            let stream = self.streams.get(&watcher.stream).expect("a watcher's stream is open");
+            if events.is_empty() || stream.has_window() {
+                self.watchers.get_mut(slot).next += 1;
+                out.spend(1 + events.len() as u64);
+                out.exempt(events.len() as u64);
+                self.send_events(slot, events, out);
+            }
+            self.settle(slot, now);
+        }
+    }
+}

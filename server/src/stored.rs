@@ -46,14 +46,19 @@ pub enum ReadError {
 }
 
 /// An encoded key-value pair, wherever it is.
-#[derive(Debug)]
 pub struct StoredRow {
     len: u32,
     checksum: u32,
     place: Mutex<Place>,
 }
 
-#[derive(Debug)]
+/// Leaves out the place: its file may be a whole simulated disk, and traces print many rows.
+impl fmt::Debug for StoredRow {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "StoredRow({} bytes, checksum {:08x})", self.len, self.checksum)
+    }
+}
+
 struct Place {
     home: Home,
     /// The row in memory, for as long as its home, a pin or a response holds it.
@@ -61,7 +66,6 @@ struct Place {
     pins: u32,
 }
 
-#[derive(Debug)]
 enum Home {
     Memory(Arc<Bytes>),
     File(RowFile, u64),

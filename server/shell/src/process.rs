@@ -12,7 +12,7 @@ use detcd::member::DiskImage;
 use detcd::member::io::Input;
 use detcd::report::{Level, LogLine};
 use detcd_wire::client::PortRole;
-use detcd_wire::node::{Node, NodeAction, Port};
+use detcd_wire::node::{Node, NodeAction, PEER_KEEP_ALIVE, Port};
 use mio::net::UnixStream;
 use mio::{Events, Poll, Token};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -23,7 +23,7 @@ use crate::clock::Clock;
 use crate::files;
 use crate::net::event_sources::{CONNECTIONS, EventSources, LISTENERS, WAKER, served_client_urls};
 use crate::net::resolver::{self, Call, Resolver};
-use crate::net::socket::{Security, Stream, resolve_all};
+use crate::net::socket::{KEEP_ALIVE, Security, Stream, resolve_all};
 use crate::net::sockets::Sockets;
 use crate::notify;
 use crate::security::admission::Caller;
@@ -193,7 +193,13 @@ impl Process {
             address.into_iter().for_each(|address| self.node.set_address(number, address));
             let caller = || Caller::new(&self.config.flags, port, address);
             let undecided = (security == Security::Either).then(caller);
-            match self.sockets.add(number, stream, None, undecided, self.clock.monotonic()) {
+            match self.sockets.add(
+                number,
+                (stream, KEEP_ALIVE),
+                None,
+                undecided,
+                self.clock.monotonic(),
+            ) {
                 Ok(()) if security == Security::Tls => self.secure(number, caller()),
                 Ok(()) => {}
                 Err(error) => self.give_up(number, &error),
@@ -301,7 +307,13 @@ impl Process {
                 .is_secure
                 .then(|| self.event_sources.tls(Side::Peer).connect(&call.host))
                 .transpose()?;
-            self.sockets.add(call.connection, stream, tls, None, self.clock.monotonic())
+            self.sockets.add(
+                call.connection,
+                (stream, PEER_KEEP_ALIVE),
+                tls,
+                None,
+                self.clock.monotonic(),
+            )
         });
         if let Err(error) = connected {
             self.node.closed(call.connection, &error.to_string(), self.clock.now());

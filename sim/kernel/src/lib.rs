@@ -39,6 +39,8 @@ pub mod seed;
 mod storage;
 pub mod trace;
 
+use std::time::Duration;
+
 use std::hash::Hasher;
 
 use bytes::Bytes;
@@ -108,6 +110,8 @@ enum Scheduled<M, T> {
     Carried(SocketId, Segment<M>),
     /// A socket sends or repeats its SYN; the first was sent at this time.
     Syn(SocketId, u64),
+    /// A socket sends a keepalive probe, at this interval.
+    Probe(SocketId, Duration),
     Deadline(HostId),
     /// A task of this incarnation of a process.
     Task(HostId, u32, T),
@@ -217,6 +221,10 @@ impl<M, T> Kernel<M, T> {
             }
             Scheduled::Carried(socket, segment) => self.arrive(socket, segment)?,
             Scheduled::Syn(socket, since) => self.try_connect(socket, since)?,
+            Scheduled::Probe(socket, interval) => {
+                self.probe(socket, interval);
+                return None;
+            }
             Scheduled::Deadline(host) => (host, self.deadline(host)?),
             Scheduled::Task(host, incarnation, task) => {
                 (host, self.runs(host, incarnation).then_some(Event::Task(task))?)

@@ -19,8 +19,8 @@ use crate::security::admission::Caller;
 /// Bytes read from one connection before yielding to the others.
 pub const TURN_BYTES: usize = 1 << 20;
 
-/// The TCP keepalive idle time and probe interval.
-const KEEP_ALIVE: Duration = Duration::from_secs(30);
+/// The TCP keepalive idle time and probe interval of accepted connections.
+pub const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
 /// The listen backlog: as large as the system allows.
 const BACKLOG: i32 = i32::MAX;
@@ -325,6 +325,7 @@ impl Socket {
     pub fn new(
         mut stream: Stream,
         tls: Option<Session>,
+        keep_alive: Duration,
         registry: &Registry,
         token: Token,
     ) -> io::Result<Socket> {
@@ -333,8 +334,8 @@ impl Socket {
             Stream::Tcp(stream) => {
                 // Detect remote ends that disappear without closing.
                 sockopt::set_socket_keepalive(&*stream, true)?;
-                sockopt::set_tcp_keepidle(&*stream, KEEP_ALIVE)?;
-                sockopt::set_tcp_keepintvl(&*stream, KEEP_ALIVE)?;
+                sockopt::set_tcp_keepidle(&*stream, keep_alive)?;
+                sockopt::set_tcp_keepintvl(&*stream, keep_alive)?;
                 stream.register(registry, token, both)?;
             }
             Stream::Unix(stream) => stream.register(registry, token, both)?,

@@ -107,7 +107,8 @@ impl Sockets {
         }
     }
 
-    /// Registers a connection. `undecided` is set if its first byte decides whether it uses TLS.
+    /// Registers a connection with its TCP keepalive time. `undecided` is set if its first byte
+    /// decides whether it uses TLS.
     ///
     /// # Errors
     ///
@@ -115,13 +116,13 @@ impl Sockets {
     pub fn add(
         &mut self,
         number: u32,
-        stream: Stream,
+        (stream, keep_alive): (Stream, Duration),
         tls: Option<Session>,
         undecided: Option<Caller>,
         now: Monotonic,
     ) -> io::Result<()> {
         let token = Token(CONNECTIONS + number as usize);
-        let mut socket = Socket::new(stream, tls, &self.registry, token)?;
+        let mut socket = Socket::new(stream, tls, keep_alive, &self.registry, token)?;
         socket.undecided = undecided.map(Box::new);
         if socket.is_handshaking() {
             self.deadlines.insert((now.after(HANDSHAKE_TIMEOUT), number, Awaited::Handshake));

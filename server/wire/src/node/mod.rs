@@ -28,7 +28,7 @@ use detcd::time::{Monotonic, Now};
 
 pub use self::metrics::{Histogram, Page};
 use self::peers::PeerContext;
-pub use self::peers::{EOF, PeerConnections, UNREADABLE};
+pub use self::peers::{EOF, PEER_KEEP_ALIVE, PeerConnections, UNREADABLE};
 pub use self::transport::Wire;
 use crate::client::{MetricsRequest, PortRole};
 use crate::ids;

@@ -37,6 +37,10 @@ use crate::peer::{self, Envelope, RaftRequest, StreamReader, StreamWriter};
 /// A timeout that never ends.
 const NO_TIMEOUT: Duration = Duration::from_nanos(u64::MAX);
 
+/// The TCP keepalive time and interval of dialed connections; etcd's is 30 s. A snapshot's response
+/// has no timeout, so only a probe tells its sender that the receiver has lost power meanwhile.
+pub const PEER_KEEP_ALIVE: Duration = Duration::from_secs(5);
+
 /// Reading from a peer pauses while this many response bytes are buffered for it.
 const UNREAD_MAX: usize = 1 << 18;
 

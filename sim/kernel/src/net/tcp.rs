@@ -3,7 +3,9 @@
 //!
 //! Segments that cannot arrive, because their link is cut or their host has no power, wait at the
 //! sender. They are sent again at a moment of TCP's exponential back-off (RFC 6298). A sender never
-//! gives up on them, and there are no keep-alives.
+//! gives up on them, also not on its keepalive probes.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -239,6 +241,12 @@ impl<M, T> Kernel<M, T> {
         id
     }
 
+    /// Probes a connection at this interval, as `SO_KEEPALIVE` does: it is reset if the other end is
+    /// gone and its host can say so.
+    pub fn keep_alive(&mut self, id: SocketId, interval: Duration) {
+        self.queue.push(self.now + interval.as_nanos() as u64, Scheduled::Probe(id, interval));
+    }
+
     /// Keeps a connection that the process has just dialed from the carrier.
     pub fn bypass_carrier(&mut self, id: SocketId) {
         self.network.connections.owned(id)[0].bypasses_carrier = true;
@@ -444,6 +452,23 @@ impl<M, T> Kernel<M, T> {
                 socket.last_arrival = socket.last_arrival.max(again + link.latency());
                 self.queue.push(socket.last_arrival, Scheduled::Segment(id.peer(), segment));
             }
+        }
+    }
+
+    /// Sends a keepalive probe. One that is acknowledged has no effect, so it takes no time.
+    pub(crate) fn probe(&mut self, id: SocketId, interval: Duration) {
+        let Some([socket, peer]) = self.network.connections.pair(id) else { return };
+        let is_gone = |it: &Socket<M>| matches!(it.state, TcpState::Reset | TcpState::Closed);
+        if is_gone(socket) {
+            return;
+        }
+        let is_answered = socket.state == TcpState::Established
+            && self.hosts[peer.host.0].is_powered
+            && !self.network.links.get_mut(socket.host, peer.host).is_cut;
+        if is_answered && is_gone(peer) {
+            self.transmit(id.peer(), Segment::Rst);
+        } else {
+            self.keep_alive(id, interval);
         }
     }
 

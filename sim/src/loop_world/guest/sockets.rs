@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use detcd::member::io::Credentials;
 use detcd::time::Now;
 use detcd_wire::client::PortRole;
+use detcd_wire::node::PEER_KEEP_ALIVE;
 use detcd_wire::node::{EOF, Node, Port};
 use detsim_kernel::net::{CloseReason, SocketId};
 use detsim_kernel::{Event, HostId};
@@ -59,6 +60,7 @@ impl Sockets {
             (name, port) => [name, ":", port].concat(),
         };
         let id = kernel.connect(host, address, number);
+        kernel.keep_alive(id, PEER_KEEP_ALIVE);
         self.open.insert(
             number,
             Socket { id, input: BytesMut::new(), is_starved: false, is_ended: false },

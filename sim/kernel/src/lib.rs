@@ -39,9 +39,8 @@ pub mod seed;
 mod storage;
 pub mod trace;
 
-use std::time::Duration;
-
 use std::hash::Hasher;
+use std::time::Duration;
 
 use bytes::Bytes;
 

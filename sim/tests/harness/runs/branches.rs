@@ -34,6 +34,20 @@ fn parts_at(one: &[String], other: &[String]) -> f64 {
 }
 
 #[test]
+fn a_trace_does_not_print_the_file_of_a_stored_row() {
+    let script = script(
+        "option database=pages stored-values=cached\ncluster n1\nstart all\nexpect all ready\n\
+         put k v\nwait 1s\nput k w\ncompact\nwait 1s\n",
+    );
+    let mut world = loop_world(&script, 7);
+    world.keep_trace();
+    run(&Setup { scenario: "test", script: &script, seed: 7 }, &mut world);
+    let trace = world.trace();
+    assert!(trace.iter().any(|line| line.contains("StoredRow")));
+    assert!(trace.iter().all(|line| line.len() < 10_000));
+}
+
+#[test]
 fn a_run_is_the_same_until_it_branches() {
     let (_, usual) = traced("");
     for kind in ["network", "disk", "clocks", "workload", "faults"] {

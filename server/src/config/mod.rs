@@ -22,7 +22,7 @@ pub use crate::version::CompatVersion;
 pub const RESIDENT_VALUE_BYTES_MAX: usize = 512;
 
 /// The default of `Config::step_keys_max`.
-pub const STEP_KEYS_MAX: usize = crate::member::io::SLICE_BUDGET as usize;
+pub const STEP_KEYS_MAX: usize = 5_000;
 
 /// `--initial-cluster-state`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -140,8 +140,8 @@ pub struct Config {
     pub thrifty_reads: bool,
     /// Longer values are read from the database's file instead of being kept in memory.
     pub resident_value_bytes_max: usize,
-    /// A worker makes the watch events of a revision, or searches the keys of a lock or an election,
-    /// if there are more keys than this.
+    /// A worker makes the watch events of a revision, or searches the keys of a lock or an
+    /// election, if there are more keys than this.
     pub step_keys_max: usize,
     /// Planted defects; they have an effect only in a build with the `planted` feature.
     pub planted: Planted,

@@ -581,6 +581,7 @@ pub const STEP_BUDGET: u64 = 20_000;
 /// The most that a request or a slice of background work may cost within a step. A larger request
 /// becomes `Output::Work`.
 pub const SLICE_BUDGET: u64 = STEP_BUDGET / 4;
+const _: () = assert!(crate::config::STEP_KEYS_MAX as u64 <= SLICE_BUDGET);
 
 impl Outputs {
     /// Creates an empty buffer.

@@ -219,6 +219,8 @@ fn json_that_is_not_read() -> Client {
             client.server.reply(id, answer.clone(), &mut client.inputs);
         }
     }
+    client.server.output().clear();
+    client.server.drained(Monotonic::ZERO, &mut client.inputs);
     assert!(client.server.output().len() > MESSAGE_MAX);
     repeat(client, 10, |client| client.send(b"GET / HTTP/1.1\r\n\r\n"))
 }

@@ -18,7 +18,14 @@ fn simulate(trial: &Trial) -> RunRecord {
 #[test]
 fn a_branch_repeats_its_run_and_crashes_the_member_within_the_job() {
     let swarm = Swarm::new(&LONG, Capabilities::of(loop_world::CAPABILITIES));
-    let mut explorer = Explorer::new(7007..=7008, swarm, 9_000);
+    // A branch ends early, which saves most where its parent waits until recovery is due.
+    let is_long = |seed: &u64| {
+        let drawn = swarm.draw(*seed);
+        drawn.features.iter().any(|it| it == "about snapshots on their way")
+            && !drawn.script.to_string().contains("linger")
+    };
+    let seed = (1..).find(is_long).expect("some are");
+    let mut explorer = Explorer::new(seed..=seed + 1, swarm, 9_000);
     let trial = explorer.next().expect("a seed");
     let parent = simulate(&trial);
     explorer.observe(&trial, &parent);

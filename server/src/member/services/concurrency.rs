@@ -351,8 +351,8 @@ impl Server {
         self.search(Search::Predecessor(client, created), &name, now, out);
     }
 
-    /// Older keys only ever disappear, so a search of an earlier revision is right if it found none,
-    /// or one that still exists.
+    /// Older keys only ever disappear, so a search of an earlier revision is right if it found
+    /// none, or one that still exists.
     pub(super) fn predecessor_found(
         &mut self,
         client: RequestId,

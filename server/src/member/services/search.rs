@@ -1,6 +1,6 @@
 //! Finds the key that a lock or an election depends on. All keys under the name are visited, so a
-//! worker does it if they are many, or if the key's value is on the disk. Its answer is then that of
-//! an earlier revision.
+//! worker does it if they are many, or if the key's value is on the disk. Its answer is then that
+//! of an earlier revision.
 
 use bytes::Bytes;
 

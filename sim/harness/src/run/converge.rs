@@ -142,6 +142,9 @@ impl Runner<'_> {
         }
         let until = healed.after(self.options.recovery() + self.joining_takes + BEYOND);
         let left = until.since(self.world.now());
+        if let Some(linger) = self.options.linger().filter(|linger| *linger < left) {
+            return self.pass(linger);
+        }
         // Even with a distant deadline, running the clients longer shows nothing new.
         self.pass(left.min(LOOKS_ON))?;
         if left > LOOKS_ON {

@@ -139,6 +139,13 @@ pub const OPTIONS: &[Parameter] = &[
         meaning: "how long recovery may take once the last fault has ended",
     },
     Parameter {
+        name: "linger",
+        kind: ValueType::Duration,
+        default: "",
+        meaning: "the longest that `converge` goes on once the cluster serves again; if that ends \
+                  it before recovery is due, the rules that apply from then on check nothing",
+    },
+    Parameter {
         name: "without-exemption",
         kind: ValueType::Words(Exemption::NAMES),
         default: "",
@@ -269,6 +276,11 @@ impl Options {
     /// How long a patient client waits, if there are any.
     pub fn patient_timeout(&self) -> Option<Duration> {
         self.settings.duration("patient-timeout")
+    }
+
+    /// The longest that `converge` goes on after recovery, if not until recovery is due.
+    pub fn linger(&self) -> Option<Duration> {
+        self.settings.duration("linger")
     }
 
     /// Whether clients call the JSON gateway.

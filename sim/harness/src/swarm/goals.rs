@@ -213,6 +213,14 @@ pub const GOALS: &[Goal] = &[
         "a member hashed a compacted history",
         subjects::hash_after_compaction,
     ),
+    goal("hash-beside-write", "a write was in flight during a hash", subjects::hash_beside_write),
+    goal("pre-vote-tied", "two members asked for pre-votes at once", subjects::pre_vote_tied),
+    goal(
+        "snapshot-unused",
+        "a member did not install a snapshot that it was sent",
+        subjects::snapshot_unused,
+    )
+    .inside(),
     goal("restored", "a cluster served from a restored snapshot", subjects::restored)
         .needing(&[Capability::Backups]),
 ];

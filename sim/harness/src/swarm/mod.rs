@@ -35,6 +35,8 @@ pub use self::scale::{LONG, SHORT, Scale};
 const NEMESES: [(u64, usize); 4] = [(3, 1), (3, 2), (2, 3), (2, 4)];
 /// How many workloads or nemeses are added to a profile's own, by weight.
 const BESIDE: [(u64, usize); 2] = [(2, 0), (1, 1)];
+/// Profiles that run for longer get no extra workloads or nemeses.
+const BUSY_MAX: Duration = Duration::from_secs(60);
 /// Workloads that are not drawn like the others: one needs the lines of a profile before it, and
 /// the other links that carry bytes.
 const SET_APART: [&str; 2] = ["auth", "monitor"];
@@ -205,8 +207,7 @@ impl Swarm {
         without: &[&str],
         stage: &Stage,
     ) -> (Vec<Named>, Vec<Named>) {
-        // Long runs get no extra workloads or nemeses.
-        let is_quiet = given.faults.is_some_and(|faults| faults > LONG.faults);
+        let is_quiet = given.faults.is_some_and(|faults| faults > BUSY_MAX);
         let beside = |named: &[Named], alone: &[(u64, usize)], of: &str| {
             let weights: &[(u64, usize)] = match (is_quiet, named.is_empty()) {
                 (true, _) => &[(1, 0)],
@@ -274,7 +275,9 @@ impl Swarm {
 
     /// Randomly drawn flags that the servers take, overridden by the profile's.
     fn flags(&self, streams: &Streams, timing: &Timing, given: &[Flag]) -> Vec<Flag> {
-        let drawn = FLAGS.iter().filter_map(|(name, values)| {
+        // etcd 3.5 has most of them under other names.
+        let is_old = given.contains(&Flag::new("compat-version", "3.5"));
+        let drawn = FLAGS.iter().filter(|_| !is_old).filter_map(|(name, values)| {
             let mut stream = streams.stream(&format!("swarm/flag/{name}"));
             let fixed = self.scale.flags.iter().find(|(fixed, _)| fixed == name);
             let values =
@@ -319,6 +322,9 @@ fn options(streams: &Streams, timing: &Timing, scale: &Scale) -> Settings {
     if scale.has_patient_clients {
         let timeout = bounds::patient_timeout(Duration::from_millis(timing.election_ms));
         options.0.push(("patient-timeout".to_owned(), Value::Duration(timeout)));
+    }
+    if let Some(linger) = *streams.stream("swarm/linger").weigh(scale.lingers) {
+        options.0.push(("linger".to_owned(), Value::Duration(linger)));
     }
     let window = *streams.stream("swarm/client-window").weigh(&WINDOWS);
     options.0.push(("client-window".to_owned(), Value::Size(window)));

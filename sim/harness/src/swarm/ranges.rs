@@ -1,8 +1,8 @@
 //! Value ranges for workload and nemesis parameters: a small table by name, and a fallback rule per
 //! value type, so that new workloads and nemeses are swept without being listed here.
 //!
-//! Half of a statement's parameters keep their defaults and are omitted, so that each is also tried
-//! alone.
+//! Those that set the pace come from the `Scale`. Half of the others keep their defaults and are
+//! omitted, so that each is also tried alone.
 
 use std::time::Duration;
 
@@ -26,11 +26,8 @@ use Range::{Default, OneOf};
 /// Ranges by parameter name. A `kind.name` entry takes precedence for that workload or nemesis.
 const RANGES: &[(&str, Range)] = &[
     ("clients", OneOf(&["1", "2", "4", "8"])),
-    ("every", OneOf(&["200ms..2s", "1s..5s", "3s..10s", "5s..15s"])),
-    ("for", OneOf(&["50ms..500ms", "300ms..3s", "1s..8s", "5s..15s"])),
     ("keys", OneOf(&["1", "2", "4", "8", "16", "200"])),
     ("prefix", Default),
-    ("rate", OneOf(&["5/s", "20/s", "50/s", "100/s"])),
     ("service", OneOf(&["50%", "100%"])),
     ("targets", Range::Some),
     ("zipf", OneOf(&["50%", "100%"])),
@@ -190,7 +187,11 @@ mod tests {
     #[test]
     fn every_value_in_the_table_is_valid_for_its_parameter() {
         let all = VOCABULARY.workloads.iter().chain(VOCABULARY.nemeses);
-        let fixed = SHORT.parameters.iter().map(|(name, choices)| (*name, OneOf(choices)));
+        let fixed = SHORT
+            .parameters
+            .iter()
+            .chain(LONG.parameters)
+            .map(|(name, choices)| (*name, OneOf(choices)));
         for (name, range) in RANGES.iter().copied().chain(fixed) {
             let named: Vec<Parameter> = match name.split_once('.') {
                 Some((kind, own)) => {

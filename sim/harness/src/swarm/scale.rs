@@ -11,6 +11,8 @@ pub struct Scale {
     pub faults: Duration,
     /// The pause between two fault phases.
     pub(super) between: Duration,
+    /// The option `linger`, by weight. Waiting until recovery is due costs as much as the faults.
+    pub(super) lingers: &'static [(u64, Option<Duration>)],
     /// Lines between the cluster's start and its clients.
     pub(super) after_start: &'static str,
     /// Lines between the end of the faults and the check of recovery.
@@ -40,10 +42,12 @@ pub struct Scale {
     pub(super) background: &'static [(&'static str, u32)],
 }
 
-/// A minute of faults, at up to thousands of requests a second.
+/// A quarter of a minute of faults, at up to thousands of requests a second. A defect that a
+/// configuration can show mostly shows in its first faults, so more seeds beat longer ones.
 pub static LONG: Scale = Scale {
-    faults: Duration::from_secs(60),
-    between: Duration::from_secs(5),
+    faults: Duration::from_secs(16),
+    between: Duration::from_secs(2),
+    lingers: &[(1, None), (4, Some(Duration::from_secs(1)))],
     after_start: "",
     after_heal: "",
     profiles: PROFILES,
@@ -57,7 +61,11 @@ pub static LONG: Scale = Scale {
     timeouts_ms: &[500, 1_000, 2_000, 5_000, 10_000],
     has_patient_clients: true,
     flags: &[],
-    parameters: &[],
+    parameters: &[
+        ("every", &["100ms..1s", "200ms..2s", "500ms..3s", "1s..5s"]),
+        ("for", &["50ms..500ms", "300ms..3s", "1s..4s", "3s..10s"]),
+        ("rate", &["5/s", "20/s", "50/s", "100/s"]),
+    ],
     background: &[],
 };
 
@@ -66,6 +74,7 @@ pub static LONG: Scale = Scale {
 pub static SHORT: Scale = Scale {
     faults: Duration::from_secs(8),
     between: Duration::from_secs(1),
+    lingers: &[(1, None)],
     after_start: "expect all ready within=60s",
     // Clients would otherwise go on for longer than all the faults took.
     after_heal: "wait 1s\nsettle",

@@ -64,7 +64,7 @@ fn seeds_draw_what_they_drew() {
         let text: String = (0..200).map(|seed| swarm.draw(seed).script.to_string()).collect();
         text.bytes().fold(0_u32, |digest, byte| digest.wrapping_mul(31).wrapping_add(byte.into()))
     };
-    assert_eq!([simulated(), short()].map(digest), [2_914_457_233, 2_465_191_916]);
+    assert_eq!([simulated(), short()].map(digest), [3_907_693_778, 2_465_191_916]);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn the_features_of_a_swarm_are_spread() {
     let in_bytes = share("wire bytes");
     assert!((40..90).contains(&in_bytes), "{in_bytes} of 1000 carry bytes");
     for profile in profiles::PROFILES {
-        assert!(share(&format!("about {}", profile.name)) > 10, "{}", profile.name);
+        assert!(share(&format!("about {}", profile.name)) >= 10, "{}", profile.name);
     }
     let has_flag = |name: &str| {
         let with = drawn.iter().filter(|it| it.script.to_string().contains(&format!(" {name}=")));
@@ -129,7 +129,7 @@ fn faults_last_as_long_as_asked() {
     for seed in 0..200 {
         let drawn = Swarm { faults: Duration::from_secs(10), ..simulated() }.draw(seed);
         let profile = profiles::of(seed, &LONG);
-        let given = profile.map(|it| it.expand(&names(1..=3), &Streams::new(seed)));
+        let given = profile.map(|it| it.expand(&names(1..=7), &Streams::new(seed)));
         if given.is_some_and(|given| given.faults.is_some()) {
             continue;
         }

@@ -241,8 +241,8 @@ impl<M, T> Kernel<M, T> {
         id
     }
 
-    /// Probes a connection at this interval, as `SO_KEEPALIVE` does: it is reset if the other end is
-    /// gone and its host can say so.
+    /// Probes a connection at this interval, as `SO_KEEPALIVE` does: it is reset if the other end
+    /// is gone and its host can say so.
     pub fn keep_alive(&mut self, id: SocketId, interval: Duration) {
         self.queue.push(self.now + interval.as_nanos() as u64, Scheduled::Probe(id, interval));
     }

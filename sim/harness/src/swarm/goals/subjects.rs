@@ -1,5 +1,6 @@
 //! The goals that hardly any seed reaches without a profile that exists for them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_kernel::effects::FaultEffect;
@@ -8,7 +9,7 @@ use detsim_record::{
     Outcome, RaftEvent, RaftRole, ResourceSample, Time,
 };
 
-use super::evidence::Evidence;
+use super::evidence::{Evidence, is_write};
 
 fn is_ok(operation: &Operation) -> bool {
     matches!(operation.outcome, Some(Outcome::Ok(_)))
@@ -175,6 +176,34 @@ pub(super) fn forced(it: &Evidence<'_>) -> Option<Time> {
 
 pub(super) fn hash_after_compaction(it: &Evidence<'_>) -> Option<Time> {
     it.success(|_, reply| matches!(reply.body, Body::HashKv { compact_revision: 1.., .. }))
+}
+
+pub(super) fn hash_beside_write(it: &Evidence<'_>) -> Option<Time> {
+    it.success(|operation, reply| {
+        let later = it.operations().skip(operation.id.0 as usize);
+        matches!(reply.body, Body::HashKv { .. })
+            && later.take_while(|it| it.invoked < operation.completed).any(|it| is_write(&it.call))
+    })
+}
+
+pub(super) fn pre_vote_tied(it: &Evidence<'_>) -> Option<Time> {
+    let mut asking = BTreeSet::new();
+    let mut states = it.run.raft_states().iter();
+    let tied = states.find(|state| {
+        match state.role {
+            RaftRole::PreCandidate => asking.insert(state.member),
+            _ => asking.remove(&state.member),
+        };
+        asking.len() > 1
+    });
+    Some(tied?.at)
+}
+
+pub(super) fn snapshot_unused(it: &Evidence<'_>) -> Option<Time> {
+    let jobs = || it.run.internals.transitions.iter();
+    let is_installed =
+        |member| jobs().any(|job| job.member == member && job.name.contains("install"));
+    Some(jobs().find(|job| job.name.contains("receive snapshot") && !is_installed(job.member))?.at)
 }
 
 pub(super) fn restored(it: &Evidence<'_>) -> Option<Time> {

@@ -71,7 +71,7 @@ pub struct ProfileLines {
     pub acts: Vec<Statement>,
 }
 
-/// A seed's profile, if any. Subjects rotate, so a few dozen consecutive seeds cover all of them.
+/// A seed's profile, if any. Subjects rotate, so a hundred consecutive seeds cover all of them.
 pub fn of(seed: u64, scale: &Scale) -> Option<&'static SwarmProfile> {
     let all = scale.profiles;
     let most = all.iter().map(|profile| profile.turns).max().unwrap_or(0);

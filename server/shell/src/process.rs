@@ -248,7 +248,7 @@ impl Process {
             for order in self.node.take_actions() {
                 self.perform_action(order);
             }
-            self.sockets.write(&mut self.node, self.clock.now());
+            self.sockets.write(&mut self.node, self.clock);
             for (connection, time) in std::mem::take(&mut self.sockets.profiles) {
                 workers::profile(connection, time, &self.event_sources.mailbox);
             }

@@ -11,7 +11,7 @@ use detcd::planted::Planted;
 use detcd::time::Monotonic;
 
 use crate::grpc::{
-    GrpcConnection, GrpcSettings, Handled, Health, SharedResponses, Traced, UnaryCall,
+    GrpcConnection, GrpcSettings, Handled, Health, PREFIX_BYTES, SharedResponses, Traced, UnaryCall,
 };
 use crate::h2::PREFACE;
 pub use crate::http::MetricsRequest;
@@ -135,6 +135,11 @@ impl ClientConnection {
         let is_held_up = self.backlog > BACKLOG_MAX
             && matches!(&self.speaks, Protocol::Http(http) if !http.takes_input());
         !is_held_up && self.output().len() <= OUTPUT_MAX
+    }
+
+    /// Whether there is output that takes time to encode, so that it should take turns.
+    pub fn is_encoding(&self) -> bool {
+        matches!(&self.speaks, Protocol::Http(http) if http.is_encoding())
     }
 
     /// Whether the socket is to be closed once the output is written.
@@ -346,12 +351,13 @@ impl ClientConnection {
         shared: &mut SharedResponses,
         inputs: &mut Vec<Input>,
     ) {
-        let is_json = self.http_of(to.stream.0).is_some();
-        match &mut self.speaks {
-            Protocol::Grpc(grpc) if !is_json => grpc.shared_items(to, shared, inputs),
-            _ => shared
-                .items(to.watch_id)
-                .for_each(|(item, bytes)| self.item(to.stream, item, bytes, inputs)),
+        if let Some(http) = self.http_of(to.stream.0) {
+            for message in shared.lazily(to.watch_id) {
+                let bytes = (message.len() - PREFIX_BYTES) as u64;
+                http.message(to.stream, message, bytes, inputs);
+            }
+        } else if let Protocol::Grpc(grpc) = &mut self.speaks {
+            grpc.shared_items(to, shared, inputs);
         }
     }
 

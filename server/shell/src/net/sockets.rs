@@ -29,6 +29,9 @@ const TURN_HANDSHAKES: Duration = Duration::from_millis(5);
 /// How many bytes a turn of the loop writes to connections with more output than their share.
 const TURN_BACKLOG_BYTES: usize = 4 * TURN_BYTES;
 
+/// How long it does so at most. JSON of small keys takes 30 ms a megabyte.
+const TURN_BACKLOG: Duration = Duration::from_millis(10);
+
 /// How long the other end has to close, once all is written.
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
@@ -263,9 +266,10 @@ impl Sockets {
 
     /// Writes a bounded amount to each socket that has new output, and to as many backlogged ones
     /// as the turn's budget allows, or peers and small responses would wait for all large ones.
-    pub fn write(&mut self, node: &mut Node, now: Now) {
-        let mut writable = node.take_touched();
+    pub fn write(&mut self, node: &mut Node, clock: Clock) {
+        let (now, mut writable) = (clock.now(), node.take_touched());
         writable.append(&mut self.writable);
+        self.backlogged.extend(writable.iter().filter(|number| node.is_encoding(**number)));
         writable.retain(|number| !self.backlogged.contains(number));
         let count = writable.len() + self.backlogged.len();
         let share = (TURN_BACKLOG_BYTES / count.max(4)).max(READ_BYTES);
@@ -275,9 +279,11 @@ impl Sockets {
         for number in writable {
             self.write_to(number, share, node, now);
         }
-        let mut total = 0;
+        let (mut total, mut began) = (0, None);
         for number in backlog {
-            if total >= TURN_BACKLOG_BYTES {
+            let time = clock.monotonic();
+            if total >= TURN_BACKLOG_BYTES || time.since(*began.get_or_insert(time)) >= TURN_BACKLOG
+            {
                 self.next_up = number;
                 break;
             }

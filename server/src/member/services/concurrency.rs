@@ -56,6 +56,8 @@ struct Contender {
     header: Option<pb::ResponseHeader>,
     /// The newest of the older keys, whose deletion the contender waits for.
     behind: Option<Bytes>,
+    /// Entries may have been applied since that of its key, and may have deleted the key.
+    is_delayed: bool,
     /// The key already existed, so another request may be waiting with it.
     is_shared: bool,
     /// The client canceled while the put of its key was in flight.
@@ -196,6 +198,7 @@ impl Server {
             created: 0,
             header: None,
             behind: None,
+            is_delayed: false,
             is_shared: false,
             is_left: false,
         };
@@ -348,7 +351,9 @@ impl Server {
         }
         let Some(contender) = self.concurrency.all.get(&client) else { return };
         let (name, created) = (contender.name.clone(), contender.created);
-        self.search(Search::Predecessor(client, created), &name, now, out);
+        if self.search(Search::Predecessor(client, created), &name, now, out).is_some() {
+            self.concurrency.all.entry(client).and_modify(|it| it.is_delayed = true);
+        }
     }
 
     /// Older keys only ever disappear, so a search of an earlier revision is right if it found
@@ -360,23 +365,19 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let store = &self.state.store;
-        let is_gone = |kv: &KeyValue| {
-            let put = store.kv_at(&kv.key, store.revision());
-            put.is_none_or(|put| put.key_only().create_revision != kv.create_revision)
-        };
-        if before.as_ref().is_some_and(is_gone) {
+        if before.as_ref().is_some_and(|kv| !self.still_exists(&kv.key, kv.create_revision)) {
             return self.check_predecessor(client, now, out);
         }
         let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
-        let has_waited = contender.behind.is_some();
-        let skips = has_waited && self.config.defect().is(Defect::LockSkipsOlder);
+        let skips = contender.behind.is_some() && self.config.defect().is(Defect::LockSkipsOlder);
         match before.filter(|_| !skips) {
             Some(KeyValue { key, .. }) => {
-                contender.behind = Some(key.clone());
+                (contender.behind, contender.is_delayed) = (Some(key.clone()), true);
                 self.concurrency.waiting.insert((key, client));
             }
-            None if has_waited => self.register_read(ReadWaiter::Contender(client), now, out),
+            None if contender.is_delayed => {
+                self.register_read(ReadWaiter::Contender(client), now, out)
+            }
             None => self.win(client, out),
         }
     }

@@ -15,6 +15,7 @@ use crate::member::io::{Output, Outputs, StreamItem};
 use crate::member::server::ReadWaiter;
 use crate::member::work::WorkId;
 use crate::planted::Defect;
+use crate::proto::etcdserverpb::RangeRequest;
 use crate::proto::mvccpb::KeyValue;
 use crate::proto::v3electionpb::LeaderResponse;
 use crate::time::Now;
@@ -26,8 +27,8 @@ struct Observer {
     name: Option<Bytes>,
     /// Whether the observer's read index has been applied.
     is_served: bool,
-    /// The create and mod revisions of the leader key last sent.
-    reported: Option<(i64, i64)>,
+    /// The leader key last sent, with its create and mod revisions.
+    reported: Option<(Bytes, i64, i64)>,
     /// The remaining flow-control window, in bytes. A blocked client later gets only the latest
     /// change.
     window: i64,
@@ -125,7 +126,15 @@ impl Server {
             return;
         }
         let Some(name) = observer.name.clone() else { return };
-        if let Some(work) = self.search(Search::Observer(id), &name, now, out) {
+        // A leader stays for as long as its key, so each of its values is sent without a search.
+        let work = match observer.reported.clone() {
+            Some((key, created, _)) if self.still_exists(&key, created) => {
+                let request = RangeRequest { key, ..RangeRequest::default() };
+                self.select(Search::Observer(id), request, now, out)
+            }
+            _ => self.search(Search::Observer(id), &name, now, out),
+        };
+        if let Some(work) = work {
             self.concurrency.observers.0.entry(id).and_modify(|it| it.search = Some(work));
         }
     }
@@ -161,8 +170,8 @@ impl Server {
     ) {
         let observer = &self.concurrency.observers.0[&id];
         let name = observer.name.as_ref().expect("it was searched");
-        let known = Some((kv.create_revision, kv.mod_revision));
-        let is_same = observer.reported.is_some_and(|(created, _)| created == kv.create_revision);
+        let known = Some((kv.key.clone(), kv.create_revision, kv.mod_revision));
+        let is_same = observer.reported.as_ref().is_some_and(|it| it.1 == kv.create_revision);
         if observer.reported == known
             || is_same && self.config.defect().is(Defect::ElectionProclaimUnseen)
         {

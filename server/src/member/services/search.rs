@@ -55,6 +55,17 @@ impl Server {
             }
             Search::Leader(_) | Search::Observer(_) => first_of(name, None),
         };
+        self.select(search, request, now, out)
+    }
+
+    /// Like `search`, for a request that selects at most one key.
+    pub(super) fn select(
+        &mut self,
+        search: Search,
+        request: pb::RangeRequest,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Option<WorkId> {
         let found = self.search_now(&request, out);
         out.spend(self.state.store.take_units());
         let Some(found) = found else {
@@ -70,8 +81,11 @@ impl Server {
     /// The key that `request` selects, if any. `None` if this step cannot tell.
     fn search_now(&self, request: &pb::RangeRequest, out: &Outputs) -> Option<Option<KeyValue>> {
         let store = &self.state.store;
-        let cost = store.range_cost(request, Counting::Chunk);
-        if !out.has_budget() || cost > self.config.step_keys_max as u64 {
+        let is_cheap = || {
+            out.has_budget()
+                && store.range_cost(request, Counting::Chunk) <= self.config.step_keys_max as u64
+        };
+        if !request.range_end.is_empty() && !is_cheap() {
             return None;
         }
         let keys = store.range(&pb::RangeRequest { keys_only: true, ..request.clone() });
@@ -83,6 +97,12 @@ impl Server {
             }
             found => Some(found),
         }
+    }
+
+    /// Whether a key that was created at a revision has not been deleted since.
+    pub(super) fn still_exists(&self, key: &[u8], created: i64) -> bool {
+        let put = self.state.store.kv_at(key, self.state.store.revision());
+        put.is_some_and(|put| put.key_only().create_revision == created)
     }
 
     /// Handles a worker's result.

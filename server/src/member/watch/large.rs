@@ -17,11 +17,11 @@ use crate::time::Monotonic;
 pub struct LargeRevision {
     revision: i64,
     watchers: Vec<(Slot, Watcher)>,
-    /// No further watcher is served once there are so many events.
+    /// No further watcher of several changes is served once there are so many events.
     events_max: usize,
 }
 
-/// The events of a large revision, for the first of its watchers.
+/// The events of a large revision, for some of its watchers.
 #[derive(Debug, Hash)]
 pub struct LargeEvents(Vec<(Slot, Watcher, Vec<Event>)>);
 
@@ -38,11 +38,13 @@ impl LargeRevision {
         changes.sort_by_key(|change| change.key());
         let (mut served, mut count) = (Vec::new(), 0);
         for (slot, watcher) in self.watchers {
-            if count >= self.events_max {
-                break;
+            let range = &watcher.range;
+            let rest = &changes[changes.partition_point(|it| it.key() < range.fields().0)..];
+            let within = rest[..rest.partition_point(|it| range.contains(it.key()))].iter();
+            // A watcher of one key or of none does not wait for those of many.
+            if count >= self.events_max && within.len() > 1 {
+                continue;
             }
-            let from = changes.partition_point(|change| change.key() < watcher.range.fields().0);
-            let within = changes[from..].iter().take_while(|it| watcher.range.contains(it.key()));
             let mut wanted: Vec<&Change> = within.copied().filter(|it| watcher.wants(it)).collect();
             wanted.sort_by_key(|change| change.revision());
             let sources = wanted.iter().flat_map(|change| watcher.sources(change, history));

@@ -7,7 +7,9 @@ use detcd::member::io::{Broadcast, Recipient, StreamItem};
 use detcd::proto::etcdserverpb::WatchResponse;
 use prost::Message as _;
 
+use super::message::{Framed, PREFIX_BYTES};
 use super::parts::SHARED_BYTES;
+use crate::h2::Later;
 
 /// Consecutive broadcasts to the same watchers. Each stream gets all of them in one write.
 #[derive(Debug, Default)]
@@ -67,12 +69,24 @@ impl SharedResponses {
         self.all.len() as u64
     }
 
-    /// The responses and their lengths, for a recipient that needs them as JSON or compressed.
+    /// The responses and their lengths, for a recipient that needs them compressed.
     pub fn items(&self, watch_id: i64) -> impl Iterator<Item = (StreamItem, u64)> {
         self.all.iter().map(move |(response, _)| {
             let response = WatchResponse { watch_id, ..response.clone() };
             let bytes = response.encoded_len() as u64;
             (StreamItem::Watch(response), bytes)
+        })
+    }
+
+    /// The responses for a recipient that converts them as its client reads. It shares the events.
+    pub(crate) fn lazily(&self, watch_id: i64) -> impl Iterator<Item = Framed> {
+        self.all.iter().map(move |(response, events)| {
+            let head = WatchResponse { header: response.header, watch_id, ..Default::default() };
+            let first = [&prefix(head.encoded_len() + events.len())[..], &head.encode_to_vec()];
+            let (bytes, mut rest) = (events.len(), events.clone());
+            let part = move || (!rest.is_empty()).then(|| rest.split_to(rest.len().min(16 << 10)));
+            let later = Some(Later::new(bytes, std::iter::from_fn(part)));
+            Framed { first: first.concat().into(), later }
         })
     }
 
@@ -84,8 +98,7 @@ impl SharedResponses {
             for (response, events) in &self.all {
                 let head =
                     WatchResponse { header: response.header, watch_id, ..Default::default() };
-                part.push(0);
-                part.extend(((head.encoded_len() + events.len()) as u32).to_be_bytes());
+                part.extend(prefix(head.encoded_len() + events.len()));
                 head.encode_raw(&mut part);
                 match events.len() < SHARED_BYTES {
                     true => part.extend_from_slice(events),
@@ -97,6 +110,12 @@ impl SharedResponses {
         };
         &self.encoded.get_or_insert_with(encode).1
     }
+}
+
+/// The prefix of an uncompressed gRPC message.
+fn prefix(bytes: usize) -> [u8; PREFIX_BYTES] {
+    let [a, b, c, d] = (bytes as u32).to_be_bytes();
+    [0, a, b, c, d]
 }
 
 #[cfg(test)]

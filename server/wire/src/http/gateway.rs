@@ -14,7 +14,7 @@ use prost_reflect::{
 use serde_json::Value;
 
 use super::outbox::Text;
-use super::transcode::{PART_BYTES, Transcoder};
+use super::transcode::Transcoder;
 use crate::grpc::{Framed, PATHS, Status, method_for_path};
 use crate::h1;
 
@@ -76,10 +76,16 @@ impl Gateway {
         protobuf(&self.output, value)
     }
 
-    /// Converts a response to JSON, between a prefix and a suffix.
-    pub(super) fn write(&self, message: Framed, (prefix, suffix): (&str, &str)) -> Text {
+    /// Converts a response to JSON, between a prefix and a suffix: at once if it has at most
+    /// `whole_max` bytes.
+    pub(super) fn write(
+        &self,
+        message: Framed,
+        whole_max: usize,
+        (prefix, suffix): (&str, &str),
+    ) -> Text {
         let (bytes, parts) = message.into_payload();
-        if bytes > PART_BYTES {
+        if bytes > whole_max {
             let parts = Transcoder::new(self.output.clone(), (bytes, parts), (prefix, suffix));
             return Text::Parts(Box::new(parts));
         }

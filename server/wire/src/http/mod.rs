@@ -39,10 +39,11 @@ pub use self::metrics::MetricsRequest;
 use self::outbox::{Outbox, Text, Wrapping};
 use self::socket::WebSocket;
 use self::timers::HEAD_TIMEOUT;
+use self::transcode::PART_BYTES;
 use crate::client::{ClientSettings, OUTPUT_MAX, PortRole};
 use crate::grpc::{
-    Method, STREAM_WINDOW, Status, Streaming, bearer, find_method, framed_answer, framed_item,
-    parse_timeout,
+    Framed, Method, STREAM_WINDOW, Status, Streaming, bearer, find_method, framed_answer,
+    framed_item, parse_timeout,
 };
 use crate::h1::{self, Framing, Head, Reader, Start};
 use crate::ids;
@@ -51,6 +52,10 @@ use crate::peer;
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 const TEXT: (&str, &str) = ("Content-Type", "text/plain; charset=utf-8");
 const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
+
+/// A larger message of a stream is converted to JSON only when its turn has come. One step may send
+/// it to hundreds of watchers.
+const WHOLE_ITEM_BYTES_MAX: usize = 1 << 10;
 
 /// How the messages of a stream are delimited.
 #[derive(Debug)]
@@ -175,6 +180,11 @@ impl HttpConnection {
     /// Whether the socket is to be closed once the output is written.
     pub fn is_over(&self) -> bool {
         self.is_over && self.output.is_encoded()
+    }
+
+    /// Whether some output is still to be converted to JSON.
+    pub fn is_encoding(&self) -> bool {
+        !self.output.is_encoded()
     }
 
     /// Whether `receive` currently consumes input.
@@ -411,7 +421,7 @@ impl HttpConnection {
         self.counts.sent();
         self.counts.end(Code::Ok);
         let fields = [JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
-        let text = match gateway.write(framed_answer(response), ("", "")) {
+        let text = match gateway.write(framed_answer(response), PART_BYTES, ("", "")) {
             Text::Whole(text) => return self.answer(200, &fields, &text),
             parts => parts,
         };
@@ -445,12 +455,26 @@ impl HttpConnection {
 
     /// Sends a message on a stream.
     pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
+        self.message(id, framed_item(item), bytes, inputs);
+    }
+
+    /// Like `item`, for one that is encoded as protobuf.
+    pub(crate) fn message(
+        &mut self,
+        id: StreamId,
+        item: Framed,
+        bytes: u64,
+        inputs: &mut Vec<Input>,
+    ) {
         let Some(Exchange::Stream(gateway, method, form)) = &self.exchange else { return };
         if id.0 != self.id() {
             return;
         }
-        let text =
-            gateway.write(framed_item(item), (r#"{"result":"#, &["}", form.delimiter()].concat()));
+        let text = gateway.write(
+            item,
+            WHOLE_ITEM_BYTES_MAX,
+            (r#"{"result":"#, &["}", form.delimiter()].concat()),
+        );
         // A keep-alive ends once all requests in its body are answered; a watch stays open.
         let is_finite = method.kind == StreamKind::KeepAlive && !matches!(form, Form::Socket(_));
         self.sent += bytes;

@@ -176,6 +176,11 @@ impl Clients {
         Some(client.output())
     }
 
+    /// See `ClientConnection::is_encoding`.
+    pub fn is_encoding(&self, number: u32) -> bool {
+        self.clients.get(&number).is_some_and(ClientConnection::is_encoding)
+    }
+
     /// Whether a connection is to be closed once all is written.
     pub fn is_over(&self, number: u32) -> bool {
         self.clients.get(&number).is_some_and(ClientConnection::is_over)

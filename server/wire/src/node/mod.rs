@@ -160,6 +160,11 @@ impl Node {
         }
     }
 
+    /// Whether a connection's output takes time to encode, so that it should take turns.
+    pub fn is_encoding(&self, connection: u32) -> bool {
+        self.wire.clients.is_encoding(connection)
+    }
+
     /// Whether a connection is to be closed once all is written.
     pub fn is_over(&self, connection: u32) -> bool {
         self.wire.clients.is_over(connection) || self.wire.peers.is_over(connection)

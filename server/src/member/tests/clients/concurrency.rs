@@ -164,3 +164,46 @@ fn a_proclamation_without_a_lease_gets_one_that_expires() {
     cluster.run(62 * SECOND);
     assert_eq!(value(cluster.ask(0, get("e/1")).expect("a read")), None);
 }
+
+/// One member, whose workers search the keys of every lock and election.
+fn with_small_steps() -> Cluster {
+    let mut cluster = Cluster::new(1);
+    cluster.configs[0].step_keys_max = 1;
+    cluster.start_all();
+    for lease in 1..=3 {
+        grant(&mut cluster, lease, 600);
+    }
+    cluster
+}
+
+#[test]
+fn a_contender_whose_key_is_deleted_during_a_search_does_not_get_the_lock() {
+    let mut cluster = with_small_steps();
+    cluster.ask(0, lock(1)).expect("it is free");
+    cluster.host_mut(0).held_work = Some(Vec::new());
+    let expired = cluster.request(0, lock(2));
+    cluster.run(SECOND);
+    assert_eq!(cluster.host(0).held_work.as_ref().map(Vec::len), Some(1));
+    cluster.ask(0, Request::LeaseRevoke(pb::LeaseRevokeRequest { id: 2 })).expect("revoked");
+    cluster.ask(0, unlock("l/1")).expect("it is held");
+    cluster.host_mut(0).release_work();
+    cluster.run(SECOND);
+    assert_eq!(cluster.replies.remove(&expired), Some(Err(ApiError::MutexSessionExpired)));
+}
+
+#[test]
+fn an_observer_gets_each_value_of_its_leader_without_a_search() {
+    let mut cluster = with_small_steps();
+    let Ok(Response::Campaign(elected)) = cluster.ask(0, campaign(1, "one")) else { panic!() };
+    let observer = cluster.open(0, StreamKind::Observe);
+    let message = StreamMessage::Observe(v3electionpb::LeaderRequest { name: "e".into() });
+    cluster.input(0, Input::StreamMessage { id: observer, message: Box::new(message) });
+    cluster.run(SECOND);
+    cluster.host_mut(0).held_work = Some(Vec::new());
+    for value in ["two", "three"] {
+        let request =
+            v3electionpb::ProclaimRequest { leader: elected.leader.clone(), value: value.into() };
+        cluster.ask(0, Request::Proclaim(request)).expect("it leads");
+    }
+    assert_eq!(cluster.items[&observer].len(), 3);
+}

@@ -180,11 +180,11 @@ fn a_worker_makes_the_events_of_a_large_revision() {
     stage.out = Outputs::new();
     stage.hub.notify(&stage.tape, stage.now, &mut stage.out);
     assert_eq!((stage.out.spent(), stage.hub.counts().unsynced), (0, 3));
-    for (stream, events) in [(1, 500), (2, 500), (3, 1)] {
+    for (stream, events) in [(3, 1), (2, 500)] {
         assert!(stage.tick(10_000) < 110);
         let Some(Job::Events(large)) = stage.hub.take_job() else { panic!("no job for {stream}") };
         let result = WorkResult::Events(large.read(&stage.tape).unwrap());
-        if stream == 3 {
+        if stream == 2 {
             // The job has the history from before this compaction, so its watcher is not canceled.
             for _ in 0..2 {
                 stage.put("z");

@@ -231,8 +231,12 @@ impl Swarm {
             let mut stream = streams.stream(&format!("swarm/background/{}", entry.name));
             share(entry).is_some_and(|(_, per_10k)| stream.chance_per_10k(*per_10k))
         };
+        let is_left_out = |entry: &&Entry| {
+            without.contains(&entry.name)
+                || entry.name == "reconfigure" && has_old_flags(&given.flags)
+        };
         let (all, path) =
-            (VOCABULARY.nemeses.iter().filter(|it| !without.contains(&it.name)), "swarm/nemesis");
+            (VOCABULARY.nemeses.iter().filter(|it| !is_left_out(it)), "swarm/nemesis");
         let count = beside(&given.nemeses, &NEMESES, "nemeses");
         let fit = |nemesis| self.fit_stage(nemesis, stage);
         let drawn = self.named(all.clone().filter(|it| share(it).is_none()), streams, path);
@@ -275,9 +279,7 @@ impl Swarm {
 
     /// Randomly drawn flags that the servers take, overridden by the profile's.
     fn flags(&self, streams: &Streams, timing: &Timing, given: &[Flag]) -> Vec<Flag> {
-        // etcd 3.5 has most of them under other names.
-        let is_old = given.contains(&Flag::new("compat-version", "3.5"));
-        let drawn = FLAGS.iter().filter(|_| !is_old).filter_map(|(name, values)| {
+        let drawn = FLAGS.iter().filter(|_| !has_old_flags(given)).filter_map(|(name, values)| {
             let mut stream = streams.stream(&format!("swarm/flag/{name}"));
             let fixed = self.scale.flags.iter().find(|(fixed, _)| fixed == name);
             let values =
@@ -288,6 +290,11 @@ impl Swarm {
         let drawn = timing.flags().into_iter().chain(drawn).filter(is_free);
         drawn.filter(|flag| self.has_flag(flag)).chain(given.iter().cloned()).collect()
     }
+}
+
+/// Whether members act as etcd 3.5, which has most of the flags that are drawn under other names.
+fn has_old_flags(flags: &[Flag]) -> bool {
+    flags.contains(&Flag::new("compat-version", "3.5"))
 }
 
 /// The first of them, by name.

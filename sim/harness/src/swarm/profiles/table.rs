@@ -614,7 +614,6 @@ pub const PROFILES: &[SwarmProfile] = &[
             "expect all ready within=60s",
             "alarm-disarm",
         ],
-        ..PLAIN
     },
     SwarmProfile {
         name: "restored under clients",
@@ -896,7 +895,6 @@ pub const PROFILES: &[SwarmProfile] = &[
             "workload mixed rate=50/s",
             "wait 5s",
         ],
-        ..PLAIN
     },
     SwarmProfile {
         name: "a leader with a minority",

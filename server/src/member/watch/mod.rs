@@ -3,8 +3,8 @@
 //! A *synced* watcher is notified of each revision as it is applied (`live`). Any other reads
 //! history from the store in bounded slices (`sync`), because it starts in the past, its stream's
 //! window was exhausted, a value is on the disk (`load`), a revision is large (`large`), or a
-//! snapshot replaced the store. No events are buffered for it: its position
-//! is a single revision, `Watcher::next`.
+//! snapshot replaced the store. No events are buffered for it: its position is a single revision,
+//! `Watcher::next`.
 //!
 //! Invariants: each watcher gets its events in order, once, without gaps, and each revision in one
 //! response (or one run of fragments); nothing follows a cancellation; a progress revision is sent

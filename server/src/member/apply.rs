@@ -202,11 +202,15 @@ impl Server {
             txn.success.retain(is_effective);
             txn.failure.retain(is_effective);
         }
+        let is_large = self.large_entry.is_some();
         let answer = self.apply_command(command, &caller, waiter.is_some(), now, out);
         if self.has_just_exceeded(&answer, entry.index) {
             self.quota_exceeded(waiter, now, out);
         } else if let Some(waiter) = waiter {
             self.finish(waiter, answer, now, out);
+        } else if is_large && let Ok(Some(response)) = answer {
+            // Its client may have left while the fork ran.
+            out.push(self.waiting.work.discard(self.state.store.view(), response));
         }
     }
 
@@ -273,8 +277,7 @@ impl Server {
             None => self.state.apply(command, &by),
             Some(LargeEntry::Done(forked)) => {
                 // Only rows and leases are left to move, and a worker frees the old index.
-                let old = self.waiting.work.discard(self.state.store.view());
-                out.push(Output::Work(Box::new(old)));
+                out.push(self.waiting.work.discard(self.state.store.view(), ()));
                 out.spend(SLICE_BUDGET);
                 self.state.join(&command, *forked)
             }

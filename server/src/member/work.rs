@@ -1,12 +1,14 @@
 //! Slow work that runs outside the step. Each job has an immutable view of the store; the driver
 //! runs it on any thread and returns the result as `Input::WorkDone`.
 
+use std::any::Any;
 use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
-use super::io::SLICE_BUDGET;
+use super::io::{Output, SLICE_BUDGET};
 use super::server::WorkWaiter;
 use super::watch::{LargeEvents, LargeRevision};
 use crate::api::ApiError;
@@ -65,8 +67,8 @@ pub enum Job {
     HashKv(i64),
     /// The hash of the current key space.
     Hash,
-    /// Nothing but dropping the view, which may be the last of a large store.
-    Discard,
+    /// Nothing but dropping this and the view, which may be the last of a large store.
+    Discard(Garbage),
     /// Hashes a password. The password jobs do not use the view.
     HashPassword {
         /// The password.
@@ -83,6 +85,16 @@ pub enum Job {
         /// The stored hash.
         hash: Bytes,
     },
+}
+
+/// What nobody needs, and takes long to free.
+#[derive(Debug)]
+pub struct Garbage {
+    _value: Box<dyn Any + Send>,
+}
+
+impl Hash for Garbage {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 /// The result of a unit of work.
@@ -124,7 +136,7 @@ impl Job {
         let cost = match self {
             Job::Entry(_) => return WorkQueue::Entries,
             Job::HashPassword { .. } | Job::CheckPassword { .. } => return WorkQueue::Passwords,
-            Job::Events(_) | Job::HashKv(_) | Job::Hash | Job::Discard => u64::MAX,
+            Job::Events(_) | Job::HashKv(_) | Job::Hash | Job::Discard(_) => u64::MAX,
             Job::Load(rows) => rows.iter().map(|row| 1 + units_of(row.size_bytes())).sum(),
             Job::Range(request, counting) => store.range_cost(request, *counting),
             Job::Txn(request) => store.txn_cost(request, SLICE_BUDGET),
@@ -145,7 +157,7 @@ impl Work {
         };
         let result = match job {
             _ if waiter.strong_count() == 0 => Err(ApiError::Stopped),
-            Job::Discard => unreachable!("nobody waits for it"),
+            Job::Discard(_) => unreachable!("nobody waits for it"),
             Job::Range(request, counting) => view.range(&request, counting).map(WorkResult::Range),
             Job::Txn(request) => view.read_txn(&request).map(WorkResult::Txn),
             Job::Entry(fork) => {
@@ -187,11 +199,12 @@ impl PendingWork {
         work
     }
 
-    /// Work that frees the memory of a view.
-    pub fn discard(&mut self, view: View) -> Work {
+    /// Work that frees the memory of a view and of something else.
+    pub fn discard(&mut self, view: View, garbage: impl Any + Send) -> Output {
         self.last += 1;
         let (id, queue) = (WorkId(self.last), WorkQueue::LongReads);
-        Work { id, view, job: Job::Discard, queue, waiter: Weak::new() }
+        let job = Job::Discard(Garbage { _value: Box::new(garbage) });
+        Output::Work(Box::new(Work { id, view, job, queue, waiter: Weak::new() }))
     }
 
     pub fn take(&mut self, id: WorkId) -> Option<WorkWaiter> {

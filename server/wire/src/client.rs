@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use detcd::api::{CallError, Response};
+use detcd::api::CallError;
 use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::io::{Credentials, Input, PeerAnswer, PeerCallError, Recipient, StreamItem};
@@ -11,7 +11,8 @@ use detcd::planted::Planted;
 use detcd::time::Monotonic;
 
 use crate::grpc::{
-    GrpcConnection, GrpcSettings, Handled, Health, PREFIX_BYTES, SharedResponses, Traced, UnaryCall,
+    Answer, GrpcConnection, GrpcSettings, Handled, Health, PREFIX_BYTES, SharedResponses, Traced,
+    UnaryCall,
 };
 use crate::h2::PREFACE;
 pub use crate::http::MetricsRequest;
@@ -318,7 +319,7 @@ impl ClientConnection {
     pub fn reply(
         &mut self,
         id: RequestId,
-        result: Result<Response, CallError>,
+        result: Result<Answer, CallError>,
         inputs: &mut Vec<Input>,
     ) {
         if let Some(http) = self.http_of(id.0) {

@@ -114,7 +114,7 @@ impl Client {
         let answer = Ok(Response::Range(pb::RangeResponse { kvs, ..Default::default() }));
         for input in std::mem::take(&mut self.inputs) {
             if let Input::Request { id: RequestId(id), .. } = input {
-                self.server.reply(RequestId(id), answer.clone(), &mut self.inputs);
+                self.server.reply(RequestId(id), answer.clone().map(Into::into), &mut self.inputs);
             }
         }
     }
@@ -216,7 +216,7 @@ fn json_that_is_not_read() -> Client {
     let answer = Ok(Response::Range(answer));
     for input in std::mem::take(&mut client.inputs) {
         if let Input::Request { id, .. } = input {
-            client.server.reply(id, answer.clone(), &mut client.inputs);
+            client.server.reply(id, answer.clone().map(Into::into), &mut client.inputs);
         }
     }
     client.server.output().clear();

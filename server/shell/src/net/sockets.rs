@@ -288,6 +288,7 @@ impl Sockets {
                 break;
             }
             self.backlogged.remove(&number);
+            let share = if node.is_encoding(number) { READ_BYTES } else { share };
             total += self.write_to(number, share, node, now);
         }
     }

@@ -427,7 +427,12 @@ impl Server {
             out.push(Output::LogLine(LogLine::new(Level::Fatal, text).with("error", &*error)));
             return self.ending.stop(1, format!("{text}: {error}"));
         }
-        let Some(worker) = self.waiting.work.take(done.id) else { return };
+        let Some(worker) = self.waiting.work.take(done.id) else {
+            if let Ok(result) = done.result {
+                out.push(self.waiting.work.discard(self.state.store.view(), result));
+            }
+            return;
+        };
         let id = match worker {
             WorkWaiter::PeerHashKv(call) => return self.answer_hash_kv(call, done.result, out),
             WorkWaiter::CorruptionCheck => return self.own_hash(done.result, now, out),

@@ -28,6 +28,8 @@ use crate::time::{Monotonic, Now};
 
 const APPLY_WAIT: Duration = Duration::from_secs(1);
 const CALL_PAUSE: Duration = Duration::from_millis(50);
+/// Between two lists of a crowded lease's keys, so that each has its own turn of the loop.
+const LISTING_PAUSE: Duration = Duration::from_millis(1);
 
 /// The limit on queued renewals per stream: ten for each of 100,000 leases, since clients resend
 /// renewals that are not answered soon.
@@ -102,6 +104,8 @@ pub(in crate::member) struct LeaseTasks {
     tasks: BTreeMap<u64, Task>,
     next: u64,
     streams: BTreeMap<StreamId, Renewals>,
+    /// When the keys of a crowded lease may next be listed.
+    listing_at: Monotonic,
 }
 
 impl LeaseTasks {
@@ -364,6 +368,9 @@ impl Server {
                     _ => self.lease_not_primary(id, task, now, out),
                 }
             }
+            LeaseRequest::TimeToLive { keys: true } if !self.takes_listing(task.lease, now) => {
+                self.set_stage(id, LeaseStage::Pausing(self.waiting.leases.listing_at));
+            }
             LeaseRequest::TimeToLive { keys } => {
                 let mut response = pb::LeaseTimeToLiveResponse {
                     header: Some(self.header(self.state.store.revision())),
@@ -382,6 +389,19 @@ impl Server {
                 self.lease_finish(id, Answer::TimeToLive(response), now, out);
             }
         }
+    }
+
+    /// Whether the keys of a lease may be listed now. If they are many, the next such list waits.
+    fn takes_listing(&mut self, lease: LeaseId, now: Now) -> bool {
+        let listing_at = &mut self.waiting.leases.listing_at;
+        if self.state.lessor.key_count(lease) <= self.config.step_keys_max {
+            return true;
+        }
+        let is_free = *listing_at <= now.monotonic;
+        if is_free {
+            *listing_at = now.monotonic.after(LISTING_PAUSE);
+        }
+        is_free
     }
 
     fn lease_not_primary(&mut self, id: u64, task: &Task, now: Now, out: &mut Outputs) {

@@ -1,9 +1,11 @@
-//! Revisions with more changes than a step may visit, such as the deletion of a long range. Synced
-//! watchers that may be concerned fall behind, a turn ends before such a revision, and a worker
-//! makes its events for a few watchers at a time. Each still gets the revision in one response.
+//! Revisions with more changes or events than a step may visit, such as the deletion of a long
+//! range. Synced watchers that may be concerned fall behind, a turn ends before such a revision,
+//! and a worker makes its events for a few watchers at a time. Each still gets the revision in one
+//! response.
 
 use std::sync::Arc;
 
+use super::matcher::Matcher;
 use super::watcher::{Slot, SyncState, Watcher};
 use super::{Changes, WatchHub};
 use crate::member::io::Outputs;
@@ -11,6 +13,11 @@ use crate::mvcc::Change;
 use crate::proto::mvccpb::Event;
 use crate::stored::{Pins, ReadError};
 use crate::time::Monotonic;
+
+/// How many events of one revision a step makes for all watchers together, as a multiple of
+/// `step_keys_max`. Either takes 10 to 20 ms: synced watchers share their events, others do not.
+pub(super) const SYNCED_FACTOR: usize = 20;
+pub(super) const UNSYNCED_FACTOR: usize = 4;
 
 /// A large revision, and watchers that have had all earlier ones.
 #[derive(Debug, Hash)]
@@ -59,6 +66,24 @@ impl LargeRevision {
 }
 
 impl WatchHub {
+    /// Whether a revision is too large for a step that serves these watchers. A single change never
+    /// is: a worker would send as many responses.
+    pub(super) fn is_large<'c, W: Copy + Ord>(
+        &self,
+        mut changes: impl ExactSizeIterator<Item = &'c Change>,
+        watchers: &Matcher<W>,
+        factor: usize,
+    ) -> bool {
+        let (count, keys_max) = (changes.len(), self.settings.step_keys_max);
+        let (mut events, events_max) = (0, keys_max.saturating_mul(factor));
+        let exceeds = |change: &Change| {
+            watchers.find(change.key(), |_| events += 1);
+            events > events_max
+        };
+        count > keys_max
+            || (count > 1 && count * watchers.len() > events_max && changes.any(exceeds))
+    }
+
     /// Unsyncs the watchers of any key from the least to the greatest that a revision changes.
     pub(super) fn defer(&mut self, revision: i64, changes: &[Change], now: Monotonic) {
         let keys = || changes.iter().map(Change::key);

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
+use super::large::SYNCED_FACTOR;
 use super::watcher::{Slot, SyncState};
 use super::{History, WatchHub};
 use crate::member::io::Outputs;
@@ -60,7 +61,7 @@ impl WatchHub {
         let last = changes.last().map(|change| change.revision().main);
         assert_eq!(last, Some(revision), "a response has the changes of its revision");
         self.notified = revision;
-        if changes.len() > self.settings.step_keys_max {
+        if self.is_large(changes.iter(), &self.synced, SYNCED_FACTOR) {
             return self.defer(revision, changes, now);
         }
         let mut touched: Vec<(Slot, usize)> = Vec::new();

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::sync::Arc;
 
+use super::large::UNSYNCED_FACTOR;
 use super::load::{LOADED_BYTES, Load};
 use super::matcher::Matcher;
 use super::watcher::{Slot, SyncState, Watcher, encoded_bytes};
@@ -251,6 +252,7 @@ impl WatchHub {
         let others = others.take(self.settings.sync_watchers_max - 1);
         let mut joining = std::iter::once(first).chain(others).peekable();
         let (mut changes, mut same) = (history.events(from).peekable(), Vec::new());
+        let mut is_large = false;
         let up_to = loop {
             let next = changes.peek().map(|change| change.revision().main);
             let Some(revision) = next.filter(|&revision| revision <= self.notified) else {
@@ -265,7 +267,8 @@ impl WatchHub {
             same.clear();
             let all = std::iter::from_fn(|| changes.next_if(|it| it.revision().main == revision));
             same.extend(all.take(self.settings.step_keys_max + 1));
-            if same.len() > self.settings.step_keys_max {
+            is_large = self.is_large(same.iter().copied(), &turn.matcher, UNSYNCED_FACTOR);
+            if is_large {
                 turn.units += same.len() as u64;
                 break revision - 1;
             }
@@ -289,7 +292,7 @@ impl WatchHub {
         for reader in turn.readers {
             self.end_turn(reader, up_to, now, out);
         }
-        if same.len() > self.settings.step_keys_max {
+        if is_large {
             self.want(up_to + 1, |hub| Job::Events(hub.large_revision(up_to + 1)));
         }
         (units, readers)

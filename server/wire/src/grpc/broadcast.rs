@@ -7,7 +7,7 @@ use detcd::member::io::{Broadcast, Recipient, StreamItem};
 use detcd::proto::etcdserverpb::WatchResponse;
 use prost::Message as _;
 
-use super::message::{Framed, PREFIX_BYTES};
+use super::message::{Framed, uncompressed_prefix as prefix};
 use super::parts::SHARED_BYTES;
 use crate::h2::Later;
 
@@ -110,12 +110,6 @@ impl SharedResponses {
         };
         &self.encoded.get_or_insert_with(encode).1
     }
-}
-
-/// The prefix of an uncompressed gRPC message.
-fn prefix(bytes: usize) -> [u8; PREFIX_BYTES] {
-    let [a, b, c, d] = (bytes as u32).to_be_bytes();
-    [0, a, b, c, d]
 }
 
 #[cfg(test)]

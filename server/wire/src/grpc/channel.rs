@@ -344,7 +344,7 @@ mod tests {
         };
         assert_eq!((**request).clone(), put);
         let (id, answer) = (*id, Response::Put(pb::PutResponse::default()));
-        both.server.reply(id, Ok(answer.clone()));
+        both.server.reply(id, Ok(answer.clone().into()));
         let received = both.exchange();
         let [
             ChannelEvent::Message { message, .. },

@@ -1,6 +1,6 @@
 //! gRPC message framing: a compression flag, a length and the payload.
 
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::Compression;
@@ -34,6 +34,35 @@ pub(crate) struct Framed {
 }
 
 impl Framed {
+    /// An uncompressed message of `length` bytes.
+    pub fn of_parts(length: usize, parts: impl Iterator<Item = Bytes> + Send + 'static) -> Framed {
+        let first = Bytes::copy_from_slice(&uncompressed_prefix(length));
+        Framed { first, later: Some(Later::new(length, parts)) }
+    }
+
+    /// The same message with gzip, unless it is too large for that.
+    pub(super) fn compressed(self) -> Framed {
+        if self.len() - PREFIX_BYTES > COMPRESSED_BYTES_MAX {
+            return self;
+        }
+        pack(&self.into_payload().1.collect::<Vec<_>>().concat()).into()
+    }
+
+    /// Checks that it may be sent.
+    ///
+    /// # Errors
+    ///
+    /// `ResourceExhausted` above 2 GiB, as in etcd.
+    pub fn checked(self) -> Result<Framed, Status> {
+        let bytes = self.len() - PREFIX_BYTES;
+        if bytes <= MESSAGE_MAX {
+            return Ok(self);
+        }
+        let text =
+            format!("grpc: trying to send message larger than max ({bytes} vs. {MESSAGE_MAX})");
+        Err(Status::new(Code::ResourceExhausted, text))
+    }
+
     pub fn len(&self) -> usize {
         self.first.len() + self.later.as_ref().map_or(0, Later::bytes)
     }
@@ -161,18 +190,20 @@ pub(super) fn frame(message: &impl prost::Message, compresses: bool) -> Bytes {
 }
 
 fn frame_whole(message: &impl prost::Message, length: usize, compresses: bool) -> Bytes {
-    let mut framed = Vec::with_capacity(PREFIX_BYTES + length);
-    framed.extend_from_slice(&[0; PREFIX_BYTES]);
     if compresses {
-        framed = pack(framed, &message.encode_to_vec()).expect("a vector grows");
-        framed[0] = 1;
-    } else {
-        // `encode` would compute the length again.
-        message.encode_raw(&mut framed);
+        return pack(&message.encode_to_vec());
     }
-    let length = (framed.len() - PREFIX_BYTES) as u32;
-    framed[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+    let mut framed = Vec::with_capacity(PREFIX_BYTES + length);
+    framed.extend_from_slice(&uncompressed_prefix(length));
+    // `encode` would compute the length again.
+    message.encode_raw(&mut framed);
     framed.into()
+}
+
+/// The prefix of an uncompressed message.
+pub(super) fn uncompressed_prefix(bytes: usize) -> [u8; PREFIX_BYTES] {
+    let [a, b, c, d] = (bytes as u32).to_be_bytes();
+    [0, a, b, c, d]
 }
 
 /// Like `frame`, for a response that may be large.
@@ -181,14 +212,18 @@ pub(super) fn frame_in_parts(message: impl Divisible + 'static, compresses: bool
     if length <= if compresses { COMPRESSED_BYTES_MAX } else { WHOLE_BYTES_MAX } {
         return frame_whole(&message, length, compresses).into();
     }
-    let first = [&[0], &(length as u32).to_be_bytes()[..]].concat().into();
-    Framed { first, later: Some(Later::new(length, Parts::of(message))) }
+    let mut parts = Parts::of(message);
+    assert_eq!(parts.measure(&mut { usize::MAX }), Some(length));
+    Framed::of_parts(length, parts)
 }
 
-fn pack(framed: Vec<u8>, message: &[u8]) -> io::Result<Vec<u8>> {
-    let mut packer = GzEncoder::new(framed, Compression::fast());
-    packer.write_all(message)?;
-    packer.finish()
+/// Compresses an encoded message, and adds its prefix.
+fn pack(message: &[u8]) -> Bytes {
+    let mut packer = GzEncoder::new(vec![1; PREFIX_BYTES], Compression::fast());
+    let mut framed = packer.write_all(message).and(packer.finish()).expect("a vector grows");
+    let length = (framed.len() - PREFIX_BYTES) as u32;
+    framed[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+    framed.into()
 }
 
 #[cfg(test)]
@@ -239,7 +274,16 @@ mod tests {
             assert_eq!(framed.len(), whole.len());
             assert_eq!(framed.first[..PREFIX_BYTES], whole[..PREFIX_BYTES]);
             assert!(framed.into_payload().1.collect::<Vec<_>>().concat() == whole[PREFIX_BYTES..]);
+            let packed = frame_in_parts(message.clone(), false).compressed();
+            assert_eq!(packed.first, frame_in_parts(message, true).first);
         }
+    }
+
+    #[test]
+    fn no_response_exceeds_two_gibibytes() {
+        let checked = |bytes| Framed::of_parts(bytes, std::iter::empty()).checked();
+        assert!(checked(MESSAGE_MAX).is_ok());
+        assert_eq!(checked(MESSAGE_MAX + 1).unwrap_err().code, Code::ResourceExhausted);
     }
 
     #[test]

@@ -313,6 +313,7 @@ pub(super) fn answer(response: Response, compresses: bool) -> Framed {
                 Response::Range(message) => frame_in_parts(message, compresses),
                 Response::DeleteRange(message) => frame_in_parts(message, compresses),
                 Response::Txn(message) => frame_in_parts(message, compresses),
+                Response::LeaseTimeToLive(message) => frame_in_parts(message, compresses),
                 $(Response::$kind(message) => frame(&message, compresses).into(),)*
                 Response::Status(message) => frame(&*message, compresses).into(),
                 Response::Auth(message) => auth_answer(&message, compresses).into(),
@@ -320,7 +321,7 @@ pub(super) fn answer(response: Response, compresses: bool) -> Framed {
         };
     }
     any! {
-        Put Compact LeaseGrant LeaseRevoke LeaseTimeToLive LeaseLeases MemberAdd
+        Put Compact LeaseGrant LeaseRevoke LeaseLeases MemberAdd
         MemberRemove MemberUpdate MemberPromote MemberList Alarm Defragment Hash HashKv MoveLeader
         Downgrade Lock Unlock Campaign Proclaim Leader Resign
     }

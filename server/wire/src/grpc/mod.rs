@@ -7,6 +7,7 @@ mod calls;
 mod channel;
 mod health;
 mod keepalive;
+mod large;
 mod message;
 mod methods;
 mod opening;
@@ -21,7 +22,7 @@ mod unary;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use detcd::api::{CallError, Code, Response};
+use detcd::api::{CallError, Code};
 use detcd::config::flags::Tracing;
 use detcd::config::{CompatVersion, Config};
 use detcd::id::{RequestId, StreamId};
@@ -37,6 +38,7 @@ pub use self::channel::{Channel, ChannelEvent, Ending};
 pub use self::health::Health;
 pub use self::keepalive::KeepAlive;
 use self::keepalive::KeepAliveState;
+pub use self::large::{Answer, LargeResponses};
 pub use self::message::PREFIX_BYTES;
 pub(crate) use self::message::{Framed, Messages};
 pub use self::methods::{
@@ -434,7 +436,7 @@ impl GrpcConnection {
     }
 
     /// Answers a request.
-    pub fn reply(&mut self, id: RequestId, result: Result<Response, CallError>) {
+    pub fn reply(&mut self, id: RequestId, result: Result<Answer, CallError>) {
         let (_, stream) = ids::split(id.0);
         let Some(mut call) = self.calls.remove(stream) else { return };
         match result {
@@ -442,9 +444,12 @@ impl GrpcConnection {
                 let text = "grpc: the client does not read its responses";
                 self.end(stream, &call, Status::new(Code::Unavailable, text));
             }
-            Ok(response) => {
-                let size = AnswerSize::of(&response);
-                let answer = methods::answer(response, call.compresses);
+            Ok(answer) => {
+                let (size, answer) = answer.framed(call.compresses);
+                let answer = match answer.checked() {
+                    Ok(answer) => answer,
+                    Err(status) => return self.end(stream, &call, status),
+                };
                 self.tally.of(call.method.path()).send(1, answer.len());
                 call.answer = Some(AnswerSize { bytes: answer.len() - PREFIX_BYTES, ..size });
                 self.send(stream, call.begin_answer(), answer);
@@ -546,11 +551,6 @@ impl GrpcConnection {
 /// Encodes a message with its length prefix, uncompressed.
 pub fn framed(message: &impl prost::Message) -> Bytes {
     message::frame(message, false)
-}
-
-/// Encodes a response without compression.
-pub(crate) fn framed_answer(response: Response) -> Framed {
-    methods::answer(response, false)
 }
 
 /// Encodes a stream response without compression.

@@ -1,14 +1,15 @@
-//! Encodes large responses part by part, as their clients read them. A list of a hundred megabytes
-//! thus holds up nobody else, and is never in memory twice. The bytes are those that `prost` makes.
+//! Measures, encodes and frees large responses part by part. A list of a hundred megabytes thus
+//! holds up nobody else, and is never in memory twice. The bytes are those that `prost` makes.
 
-use std::iter;
+use std::collections::VecDeque;
+use std::vec;
 
 use bytes::Bytes;
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::response_op::Response;
-use detcd::proto::mvccpb::KeyValue;
+use detcd::proto::mvccpb::{Event, KeyValue};
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, message};
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
 /// Values of at least this size are sent from the member's buffers without copying.
 pub(super) const SHARED_BYTES: usize = 4 << 10;
@@ -16,60 +17,111 @@ pub(super) const SHARED_BYTES: usize = 4 << 10;
 /// A part ends once it has this size.
 const PART_BYTES: usize = 16 << 10;
 
-/// A message's encoding, as runs of parts that are made on demand.
+/// A message's encoding, in parts that are made on demand once it is measured.
 #[derive(Default)]
-pub(super) struct Parts(Vec<Box<dyn Iterator<Item = Bytes> + Send>>);
+pub(crate) struct Parts(VecDeque<Piece>);
+
+enum Piece {
+    Bytes(Bytes),
+    /// The key and the length of a field that ends before this piece. Measuring makes it `Bytes`.
+    Head {
+        tag: u32,
+        end: usize,
+    },
+    List(Box<dyn List>),
+}
 
 /// A message that may hold any number of keys.
 pub(super) trait Divisible: Message {
+    /// How many elements its lists have.
+    fn elements(&self) -> usize;
+
     /// Adds its fields, in the order of their numbers.
     fn divide(self, parts: &mut Parts);
 }
 
 impl Parts {
-    pub fn of(message: impl Divisible) -> impl Iterator<Item = Bytes> + Send {
+    pub(super) fn of(message: impl Divisible) -> Parts {
         let mut parts = Parts::default();
         message.divide(&mut parts);
-        parts.0.into_iter().flatten().filter(|part| !part.is_empty())
+        parts
     }
 
-    fn bytes(&mut self, bytes: Vec<u8>) {
-        self.0.push(Box::new(iter::once(bytes.into())));
-    }
-
-    /// Begins a field of so many bytes.
-    fn field(&mut self, tag: u32, length: usize) {
-        let mut head = Vec::new();
-        field(tag, length, &mut head);
-        self.bytes(head);
-    }
-
-    /// An operation of a transaction, whose only field is `response`.
-    fn operation(&mut self, tag: u32, response: impl Divisible) {
-        let length = response.encoded_len();
-        self.field(3, 1 + encoded_len_varint(length as u64) + length);
-        self.field(tag, length);
-        response.divide(self);
-    }
-
-    fn pairs(&mut self, tag: u32, pairs: Vec<KeyValue>) {
-        let (mut pairs, mut tail) = (pairs.into_iter(), Vec::new());
-        let next = move || {
-            let mut part = std::mem::take(&mut tail);
-            while part.len() < PART_BYTES
-                && let Some(kv) = pairs.next()
-            {
-                field(tag, kv.encoded_len(), &mut part);
-                let value = kv.encode_around_value(&mut part, &mut tail);
-                if value.len() >= SHARED_BYTES {
-                    return Some([part.into(), kv.value]);
-                }
-                part.extend_from_slice(value);
-                part.append(&mut tail);
+    /// Measures further elements, and takes them off the budget. Returns the length of the message
+    /// once all are measured. No part may be taken before.
+    pub fn measure(&mut self, budget: &mut usize) -> Option<usize> {
+        // The length of a field needs those of the fields within it, so the last comes first.
+        let mut from = vec![0; self.0.len() + 1];
+        for (at, piece) in self.0.iter_mut().enumerate().rev() {
+            if let Piece::Head { tag, end } = *piece {
+                let mut head = Vec::new();
+                field(tag, from[at + 1] - from[end], &mut head);
+                *piece = Piece::Bytes(head.into());
             }
-            (!part.is_empty()).then(|| [part.into(), Bytes::new()])
-        };
-        self.0.push(Box::new(iter::from_fn(next).flatten()));
+            let bytes = match piece {
+                Piece::Bytes(bytes) => bytes.len(),
+                Piece::List(list) => list.measure(budget)?,
+                Piece::Head { .. } => unreachable!("it was just replaced"),
+            };
+            from[at] = from[at + 1] + bytes;
+        }
+        Some(from[0])
+    }
+
+    /// Frees elements that will not be sent, and takes them off the budget. Returns whether none is
+    /// left.
+    pub fn discard(&mut self, budget: &mut usize) -> bool {
+        while let Some(piece) = self.0.front_mut() {
+            if let Piece::List(list) = piece
+                && !list.discard(budget)
+            {
+                return false;
+            }
+            self.0.pop_front();
+        }
+        true
+    }
+
+    fn fields(&mut self, message: &impl Message) {
+        self.0.push_back(Piece::Bytes(message.encode_to_vec().into()));
+    }
+
+    /// A field whose value is what `inner` adds.
+    fn nested(&mut self, tag: u32, inner: impl FnOnce(&mut Parts)) {
+        let at = self.0.len();
+        self.0.push_back(Piece::Bytes(Bytes::new()));
+        inner(self);
+        self.0[at] = Piece::Head { tag, end: self.0.len() };
+    }
+
+    fn list(&mut self, tag: u32, elements: Vec<impl Element>) {
+        let (rest, measured) = (elements.into_iter(), (0, 0));
+        let list = Repeated { tag, rest, measured, value: None, tail: Vec::new() };
+        self.0.push_back(Piece::List(Box::new(list)));
+    }
+}
+
+impl Iterator for Parts {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        loop {
+            let part = match self.0.front_mut()? {
+                Piece::Bytes(bytes) => std::mem::take(bytes),
+                Piece::List(list) => list.next_part(),
+                Piece::Head { .. } => panic!("a message is measured before it is sent"),
+            };
+            if !part.is_empty() {
+                return Some(part);
+            }
+            self.0.pop_front();
+        }
+    }
+}
+
+impl std::fmt::Debug for Parts {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Parts").finish_non_exhaustive()
     }
 }
 
@@ -78,79 +130,188 @@ fn field(tag: u32, length: usize, bytes: &mut Vec<u8>) {
     encode_varint(length as u64, bytes);
 }
 
+/// A repeated field, whatever its elements are. See the methods of `Parts`.
+trait List: Send {
+    fn measure(&mut self, budget: &mut usize) -> Option<usize>;
+    fn discard(&mut self, budget: &mut usize) -> bool;
+    /// Empty after the last.
+    fn next_part(&mut self) -> Bytes;
+}
+
+struct Repeated<T> {
+    tag: u32,
+    rest: vec::IntoIter<T>,
+    /// So many elements have so many bytes.
+    measured: (usize, usize),
+    /// A shared value that follows the last part, and the rest of its element.
+    value: Option<Bytes>,
+    tail: Vec<u8>,
+}
+
+impl<T: Element> List for Repeated<T> {
+    fn measure(&mut self, budget: &mut usize) -> Option<usize> {
+        let (count, bytes) = &mut self.measured;
+        for element in self.rest.as_slice()[*count..].iter().take(*budget) {
+            let length = element.length();
+            *bytes += key_len(self.tag) + encoded_len_varint(length as u64) + length;
+            (*count, *budget) = (*count + 1, *budget - 1);
+        }
+        (*count == self.rest.len()).then_some(*bytes)
+    }
+
+    fn discard(&mut self, budget: &mut usize) -> bool {
+        *budget -= self.rest.by_ref().take(*budget).count();
+        self.rest.len() == 0
+    }
+
+    fn next_part(&mut self) -> Bytes {
+        if let Some(value) = self.value.take() {
+            return value;
+        }
+        let mut part = std::mem::take(&mut self.tail);
+        while part.len() < PART_BYTES
+            && self.value.is_none()
+            && let Some(element) = self.rest.next()
+        {
+            field(self.tag, element.length(), &mut part);
+            self.value = element.write(&mut part, &mut self.tail);
+        }
+        part.into()
+    }
+}
+
+/// An element of a repeated field.
+trait Element: Send + 'static {
+    fn length(&self) -> usize;
+
+    /// Appends it to `part`, or up to a value that it returns; what follows that goes to `tail`.
+    fn write(self, part: &mut Vec<u8>, tail: &mut Vec<u8>) -> Option<Bytes>;
+}
+
+impl Element for KeyValue {
+    fn length(&self) -> usize {
+        self.encoded_len()
+    }
+
+    fn write(self, part: &mut Vec<u8>, tail: &mut Vec<u8>) -> Option<Bytes> {
+        if self.encode_around_value(part, tail).len() >= SHARED_BYTES {
+            return Some(self.value);
+        }
+        part.extend_from_slice(&self.value);
+        part.append(tail);
+        None
+    }
+}
+
+impl Element for Event {
+    fn length(&self) -> usize {
+        self.encoded_len()
+    }
+
+    fn write(self, part: &mut Vec<u8>, _: &mut Vec<u8>) -> Option<Bytes> {
+        self.encode_raw(part);
+        None
+    }
+}
+
+impl Element for Bytes {
+    fn length(&self) -> usize {
+        self.len()
+    }
+
+    fn write(self, part: &mut Vec<u8>, _: &mut Vec<u8>) -> Option<Bytes> {
+        part.extend_from_slice(&self);
+        None
+    }
+}
+
 impl Divisible for pb::RangeResponse {
+    fn elements(&self) -> usize {
+        self.kvs.len()
+    }
+
     fn divide(self, parts: &mut Parts) {
         let pb::RangeResponse { header, kvs, more, count } = self;
-        parts.bytes(pb::RangeResponse { header, ..Default::default() }.encode_to_vec());
-        parts.pairs(2, kvs);
-        parts.bytes(pb::RangeResponse { more, count, ..Default::default() }.encode_to_vec());
+        parts.fields(&pb::RangeResponse { header, ..Default::default() });
+        parts.list(2, kvs);
+        parts.fields(&pb::RangeResponse { more, count, ..Default::default() });
     }
 }
 
 impl Divisible for pb::RangeStreamResponse {
+    fn elements(&self) -> usize {
+        self.range_response.as_ref().map_or(0, Divisible::elements)
+    }
+
     fn divide(self, parts: &mut Parts) {
         let pb::RangeStreamResponse { range_response: Some(range) } = self else { return };
-        parts.field(1, range.encoded_len());
-        range.divide(parts);
+        parts.nested(1, |parts| range.divide(parts));
     }
 }
 
-impl Divisible for pb::DeleteRangeResponse {
-    fn divide(mut self, parts: &mut Parts) {
-        let pairs = std::mem::take(&mut self.prev_kvs);
-        parts.bytes(self.encode_to_vec());
-        parts.pairs(3, pairs);
-    }
+/// For messages whose last field is their only list.
+macro_rules! divisible {
+    ($($message:ident.$list:ident = $tag:literal;)*) => {$(
+        impl Divisible for pb::$message {
+            fn elements(&self) -> usize {
+                self.$list.iter().len()
+            }
+
+            fn divide(mut self, parts: &mut Parts) {
+                let list = std::mem::take(&mut self.$list);
+                parts.fields(&self);
+                parts.list($tag, list.into_iter().collect());
+            }
+        }
+    )*};
 }
 
-impl Divisible for pb::PutResponse {
-    fn divide(mut self, parts: &mut Parts) {
-        let pair = self.prev_kv.take();
-        parts.bytes(self.encode_to_vec());
-        parts.pairs(2, pair.into_iter().collect());
-    }
+divisible! {
+    PutResponse.prev_kv = 2;
+    DeleteRangeResponse.prev_kvs = 3;
+    LeaseTimeToLiveResponse.keys = 5;
+    WatchResponse.events = 11;
 }
 
 impl Divisible for pb::TxnResponse {
+    fn elements(&self) -> usize {
+        let elements = |response: &Response| match response {
+            Response::ResponseRange(range) => range.elements(),
+            Response::ResponsePut(put) => put.elements(),
+            Response::ResponseDeleteRange(delete) => delete.elements(),
+            Response::ResponseTxn(nested) => nested.elements(),
+        };
+        self.responses.iter().filter_map(|it| it.response.as_ref()).map(elements).sum()
+    }
+
     fn divide(mut self, parts: &mut Parts) {
         let operations = std::mem::take(&mut self.responses);
-        parts.bytes(self.encode_to_vec());
+        parts.fields(&self);
         for operation in operations {
-            match operation.response {
-                Some(Response::ResponseRange(range)) => parts.operation(1, range),
-                Some(Response::ResponsePut(put)) => parts.operation(2, put),
-                Some(Response::ResponseDeleteRange(delete)) => parts.operation(3, delete),
-                Some(Response::ResponseTxn(nested)) => parts.operation(4, *nested),
-                None => parts.field(3, 0),
-            }
+            parts.nested(3, |parts| match operation.response {
+                Some(Response::ResponseRange(it)) => parts.nested(1, |parts| it.divide(parts)),
+                Some(Response::ResponsePut(it)) => parts.nested(2, |parts| it.divide(parts)),
+                Some(Response::ResponseDeleteRange(it)) => parts.nested(3, |all| it.divide(all)),
+                Some(Response::ResponseTxn(it)) => parts.nested(4, |parts| it.divide(parts)),
+                None => {}
+            });
         }
-    }
-}
-
-impl Divisible for pb::WatchResponse {
-    fn divide(mut self, parts: &mut Parts) {
-        let mut events = std::mem::take(&mut self.events).into_iter();
-        parts.bytes(self.encode_to_vec());
-        parts.0.push(Box::new(iter::from_fn(move || {
-            let mut part = Vec::with_capacity(2 * PART_BYTES);
-            while part.len() < PART_BYTES
-                && let Some(event) = events.next()
-            {
-                message::encode(11, &event, &mut part);
-            }
-            (!part.is_empty()).then(|| part.into())
-        })));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use detcd::proto::mvccpb::Event;
-
     use super::*;
 
     fn check(message: impl Divisible + Clone) {
-        let parts: Vec<Bytes> = Parts::of(message.clone()).collect();
+        let (mut parts, mut unsent) = (Parts::of(message.clone()), Parts::of(message.clone()));
+        let slices = message.elements().div_ceil(7).max(1);
+        for slice in 1..=slices {
+            let length = (slice == slices).then(|| message.encoded_len());
+            assert_eq!(parts.measure(&mut 7), length);
+            assert_eq!(unsent.discard(&mut 7), slice == slices);
+        }
+        let parts: Vec<Bytes> = parts.collect();
         assert!(parts.concat() == message.encode_to_vec());
         assert!(parts.iter().all(|part| part.len() < 2 * PART_BYTES));
     }
@@ -177,6 +338,8 @@ mod tests {
             let events = kvs.iter().map(|kv| Event { kv: Some(kv.clone()), ..Event::default() });
             let events = events.collect();
             check(pb::WatchResponse { header, events, fragment: true, ..Default::default() });
+            let keys = kvs.iter().map(|kv| kv.key.clone()).collect();
+            check(pb::LeaseTimeToLiveResponse { header, id: 1, ttl: 2, granted_ttl: 3, keys });
             let put = pb::PutResponse { header, prev_kv: kvs.first().cloned() };
             let delete = pb::DeleteRangeResponse { header, deleted: 2, prev_kvs: kvs };
             let responses = [

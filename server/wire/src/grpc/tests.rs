@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use detcd::api::{ApiError, Request};
+use detcd::api::{ApiError, Request, Response};
 use detcd::member::io::{CallOptions, StreamKind, StreamMessage};
 use detcd::proto::etcdserverpb as pb;
 use detcd::time::Monotonic;
@@ -95,7 +95,7 @@ fn a_request_reaches_the_member_with_its_metadata_and_is_answered() {
     assert_eq!((request_id.0, &**request), (id(1), &Request::Put(put)));
     let credentials = Credentials::Token("t".into());
     assert_eq!(*options, CallOptions { require_leader: true, credentials });
-    client.server.reply(RequestId(id(1)), Ok(Response::Put(pb::PutResponse::default())));
+    client.server.reply(RequestId(id(1)), Ok(Response::Put(pb::PutResponse::default()).into()));
     let received = client.hear();
     assert_eq!(received.len(), 3, "{received:?}");
     assert!(received[0].contains("application/grpc") && received[1] == "Data 5", "{received:?}");
@@ -163,7 +163,7 @@ fn a_call_ends_at_its_deadline() {
     }
     let handled = client.server.handled.iter().map(|(_, code)| *code);
     assert_eq!(handled.collect::<Vec<_>>(), [Code::DeadlineExceeded; 2]);
-    client.server.reply(RequestId(id(1)), Ok(Response::Range(pb::RangeResponse::default())));
+    client.server.reply(RequestId(id(1)), Ok(Response::Range(pb::RangeResponse::default()).into()));
     assert!(client.hear().is_empty(), "an answer comes too late");
 }
 
@@ -175,7 +175,7 @@ fn a_call_that_is_answered_in_time_leaves_no_deadline() {
         client.send(stream, &pb::PutRequest::default());
     }
     assert_eq!(client.inputs().len(), 1, "who does not wait at all asks nothing");
-    client.server.reply(RequestId(id(1)), Ok(Response::Put(pb::PutResponse::default())));
+    client.server.reply(RequestId(id(1)), Ok(Response::Put(pb::PutResponse::default()).into()));
     assert_eq!(client.server.next_deadline(), None);
 }
 
@@ -277,7 +277,7 @@ fn pings_during_a_response_are_not_strikes() {
     let kv =
         detcd::proto::mvccpb::KeyValue { value: vec![0; 200_000].into(), ..Default::default() };
     let answer = pb::RangeResponse { kvs: vec![kv], ..Default::default() };
-    client.server.reply(RequestId(id(1)), Ok(Response::Range(answer)));
+    client.server.reply(RequestId(id(1)), Ok(Response::Range(answer).into()));
     let mut sent = 0;
     while sent < 200_000 {
         let received = client.hear();

@@ -18,7 +18,7 @@ mod transcode;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use detcd::api::{CallError, Code, Request, Response};
+use detcd::api::{CallError, Code, Request};
 use detcd::config::CompatVersion;
 use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::io::{
@@ -42,8 +42,8 @@ use self::timers::HEAD_TIMEOUT;
 use self::transcode::PART_BYTES;
 use crate::client::{ClientSettings, OUTPUT_MAX, PortRole};
 use crate::grpc::{
-    Framed, Method, STREAM_WINDOW, Status, Streaming, bearer, find_method, framed_answer,
-    framed_item, parse_timeout,
+    Answer, Framed, Method, STREAM_WINDOW, Status, Streaming, bearer, find_method, framed_item,
+    parse_timeout,
 };
 use crate::h1::{self, Framing, Head, Reader, Start};
 use crate::ids;
@@ -396,20 +396,24 @@ impl HttpConnection {
     pub fn reply(
         &mut self,
         id: RequestId,
-        result: Result<Response, CallError>,
+        result: Result<Answer, CallError>,
         inputs: &mut Vec<Input>,
     ) {
         if id.0 != self.id() {
             return;
         }
         match (self.exchange.take(), result) {
-            (Some(Exchange::Call(gateway)), Ok(response)) => self.call_answered(&gateway, response),
+            (Some(Exchange::Call(gateway)), Ok(answer)) => match answer.framed(false).1.checked() {
+                Ok(message) => self.call_answered(&gateway, message),
+                Err(status) => self.fail(http_status(status.code), &status),
+            },
             (Some(Exchange::Call(_)), Err(error)) => {
                 let status = Status::of(&error, self.settings.grpc.compat);
                 self.fail(http_status(status.code), &status);
             }
             (Some(Exchange::Health(pending)), result) => {
                 let (mut health, request) = *pending;
+                let result = result.map(|it| it.typed().expect("a health check lists no keys"));
                 health.take(&request, &result);
                 self.ask_health(health, inputs);
             }
@@ -417,11 +421,11 @@ impl HttpConnection {
         }
     }
 
-    fn call_answered(&mut self, gateway: &Gateway, response: Response) {
+    fn call_answered(&mut self, gateway: &Gateway, message: Framed) {
         self.counts.sent();
         self.counts.end(Code::Ok);
         let fields = [JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
-        let text = match gateway.write(framed_answer(response), PART_BYTES, ("", "")) {
+        let text = match gateway.write(message, PART_BYTES, ("", "")) {
             Text::Whole(text) => return self.answer(200, &fields, &text),
             parts => parts,
         };

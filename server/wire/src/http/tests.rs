@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use detcd::api::Response;
 use detcd::config::CompatVersion;
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::mvccpb::{Event, KeyValue};
@@ -50,7 +51,7 @@ fn pipelined_requests_are_answered_in_order() {
         let request = inputs.pop().unwrap();
         assert!(matches!(request, Input::Request { id, .. } if id.0 == 1 << 32 | sequence));
         assert!(inputs.is_empty());
-        let answer = Ok(Response::Put(pb::PutResponse::default()));
+        let answer = Ok(Response::Put(pb::PutResponse::default()).into());
         http.reply(RequestId(1 << 32 | sequence), answer, &mut inputs);
         assert!(take_output(&mut http).starts_with("HTTP/1.1 200 OK"));
     }
@@ -238,7 +239,7 @@ fn a_large_response_is_encoded_as_it_is_read() {
         );
         http.receive(&mut BytesMut::from(&*request), Monotonic::ZERO, &mut inputs);
         let deleted = pb::DeleteRangeResponse { prev_kvs: many_pairs(), ..Default::default() };
-        http.reply(RequestId(1 << 32 | 1), Ok(Response::DeleteRange(deleted)), &mut inputs);
+        http.reply(RequestId(1 << 32 | 1), Ok(Response::DeleteRange(deleted).into()), &mut inputs);
         let mut bytes = BytesMut::from(&*read_slowly(&mut http, &mut inputs));
         assert_eq!(http.is_over(), version == "1.0");
         let body = match version {

@@ -15,8 +15,7 @@ use super::metrics::Metrics;
 use super::slow::SlowCall;
 use super::timers::Timers;
 use crate::client::{self, ClientConnection, ClientSettings, MetricsRequest, PortRole};
-use crate::grpc::Broadcasts;
-use crate::grpc::{Handled, Health, Traced};
+use crate::grpc::{Broadcasts, Handled, Health, LargeResponses, Traced};
 use crate::ids;
 
 /// All client connections.
@@ -31,6 +30,7 @@ pub struct Clients {
     pub touched: BTreeSet<u32>,
     /// Timers for deadlines and keepalive.
     timers: Timers,
+    large: LargeResponses,
     /// Client addresses, for traces and the log.
     addresses: BTreeMap<u32, SocketAddr>,
     /// Trace data of finished calls.
@@ -59,6 +59,7 @@ impl Clients {
             clients: BTreeMap::new(),
             touched: BTreeSet::new(),
             timers: Timers::default(),
+            large: LargeResponses::new(config.step_keys_max),
             addresses: BTreeMap::new(),
             traced: Vec::new(),
             slow: Vec::new(),
@@ -146,11 +147,16 @@ impl Clients {
 
     /// When `tick` is due.
     pub fn next_deadline(&self) -> Monotonic {
-        self.timers.next_at()
+        if self.large.is_due() { Monotonic::ZERO } else { self.timers.next_at() }
     }
 
-    /// Handles expired timers.
+    /// Handles expired timers, and a slice of the large responses.
     pub fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
+        if let Some((id, answer)) = self.large.advance()
+            && let Some(client) = self.client(id.0)
+        {
+            client.reply(id, Ok(answer), inputs);
+        }
         while let Some(number) = self.timers.pop(now) {
             let Some(client) = self.clients.get_mut(&number) else { continue };
             client.tick(now, inputs);
@@ -242,7 +248,9 @@ impl Clients {
         result: Result<Response, CallError>,
         inputs: &mut Vec<Input>,
     ) {
-        if let Some(client) = self.client(id.0) {
+        if let Some(result) = result.map(|response| self.large.admit(id, response)).transpose()
+            && let Some(client) = self.client(id.0)
+        {
             client.reply(id, result, inputs);
         }
     }

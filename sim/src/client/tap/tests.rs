@@ -107,7 +107,7 @@ fn a_write_fails_only_if_it_is_refused_for_certain() {
     let mut it = Conversation::new();
     (0..5).for_each(|op| it.begin(op, &put(&op.to_string())));
     let done = Response::Put(pb::PutResponse { header: header(7), prev_kv: None });
-    it.server.reply(RequestId(3), Ok(done));
+    it.server.reply(RequestId(3), Ok(done.into()));
     it.server.reply(RequestId(1), Err(CallError::Api(ApiError::NoLeader)));
     it.server.reply(RequestId(5), Err(CallError::Api(ApiError::Timeout)));
     it.send(ClientFrame::Cancel(OpId(3)));

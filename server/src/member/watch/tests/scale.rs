@@ -200,3 +200,30 @@ fn a_worker_makes_the_events_of_a_large_revision() {
     stage.tick(10_000);
     assert_eq!((stage.hub.counts().watchers, stage.hub.counts().unsynced), (4, 0));
 }
+
+#[test]
+fn a_revision_is_also_large_by_its_watchers() {
+    let mut stage = Fixture::new();
+    stage.hub.settings.step_keys_max = 100;
+    stage.open(1, AMPLE);
+    (0..50).for_each(|_| stage.watch(1, "a", "b", 0));
+    for (prefix, keys, unsynced) in [("a", 40, 0), ("b", 100, 0), ("a", 100, 50)] {
+        let put = |number| Write::Put(format!("{prefix}{number:03}").into(), Bytes::new());
+        stage.tape.write(&(0..keys).map(put).collect::<Vec<_>>());
+        stage.hub.notify(&stage.tape, stage.now, &mut stage.out);
+        assert_eq!(stage.hub.counts().unsynced, unsynced);
+    }
+    assert_eq!(stage.events(1), 50 * 40);
+    let mut events = 0;
+    while stage.hub.counts().unsynced > 0 {
+        stage.tick(10_000);
+        if let Some(Job::Events(large)) = stage.hub.take_job() {
+            let result = WorkResult::Events(large.read(&stage.tape).unwrap());
+            stage.hub.job_done(result, stage.now, &mut stage.out);
+        }
+        let more = stage.events(1);
+        assert!(more <= 400, "{more}");
+        events += more;
+    }
+    assert_eq!(events, 50 * 100);
+}

@@ -1,0 +1,138 @@
+//! Responses with more keys than a step may visit, up to millions in one transaction. A message
+//! begins with its length, so each is measured in slices before its connection gets it; and what
+//! its client does not read is freed in slices.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use detcd::api::Response;
+use detcd::id::RequestId;
+
+use super::message::Framed;
+use super::methods;
+use super::parts::{Divisible, Parts};
+use super::unary::AnswerSize;
+
+/// A slice has this many times `Config::step_keys_max` keys, which takes 2 to 5 ms.
+const SLICE_FACTOR: usize = 16;
+
+/// The response to a unary call.
+#[derive(Debug)]
+pub struct Answer(Form);
+
+#[derive(Debug)]
+enum Form {
+    Typed(Response),
+    Measured(AnswerSize, Framed),
+}
+
+impl From<Response> for Answer {
+    fn from(response: Response) -> Answer {
+        Answer(Form::Typed(response))
+    }
+}
+
+impl Answer {
+    /// The response, unless it is a large one.
+    pub(crate) fn typed(self) -> Option<Response> {
+        if let Form::Typed(response) = self.0 { Some(response) } else { None }
+    }
+
+    /// Its gRPC message, and what the log says of it.
+    pub(crate) fn framed(self, compresses: bool) -> (AnswerSize, Framed) {
+        match self.0 {
+            Form::Typed(it) => (AnswerSize::of(&it), methods::answer(it, compresses)),
+            Form::Measured(size, framed) if compresses => (size, framed.compressed()),
+            Form::Measured(size, framed) => (size, framed),
+        }
+    }
+}
+
+/// The large responses of all connections.
+#[derive(Debug)]
+pub struct LargeResponses {
+    keys_max: usize,
+    unmeasured: VecDeque<(RequestId, AnswerSize, Parts)>,
+    /// Each is shared with its connection, until that has sent or abandoned it.
+    measured: Vec<Arc<Mutex<Parts>>>,
+}
+
+fn locked(parts: &Mutex<Parts>) -> MutexGuard<'_, Parts> {
+    parts.lock().expect("one thread uses it")
+}
+
+impl LargeResponses {
+    /// For responses of more than `keys_max` keys.
+    pub fn new(keys_max: usize) -> LargeResponses {
+        LargeResponses { keys_max, unmeasured: VecDeque::new(), measured: Vec::new() }
+    }
+
+    /// Keeps a large response for `advance`, and returns any other.
+    #[inline]
+    pub fn admit(&mut self, id: RequestId, response: Response) -> Option<Answer> {
+        let (size, is_large) = (AnswerSize::of(&response), |keys| keys > self.keys_max);
+        let parts = match response {
+            Response::Range(it) if is_large(it.elements()) => Parts::of(it),
+            Response::DeleteRange(it) if is_large(it.elements()) => Parts::of(it),
+            Response::Txn(it) if is_large(it.elements()) => Parts::of(it),
+            Response::LeaseTimeToLive(it) if is_large(it.elements()) => Parts::of(it),
+            small => return Some(small.into()),
+        };
+        self.unmeasured.push_back((id, size, parts));
+        None
+    }
+
+    /// Whether `advance` has something to do.
+    pub fn is_due(&self) -> bool {
+        !self.unmeasured.is_empty() || self.measured.iter().any(|it| Arc::strong_count(it) == 1)
+    }
+
+    /// Frees one slice and measures another. Returns a response if that completes its measure.
+    pub fn advance(&mut self) -> Option<(RequestId, Answer)> {
+        let slice = self.keys_max.saturating_mul(SLICE_FACTOR);
+        let mut budget = slice;
+        self.measured.retain(|it| Arc::strong_count(it) > 1 || !locked(it).discard(&mut budget));
+        let length = self.unmeasured.front_mut()?.2.measure(&mut { slice })?;
+        let (id, size, parts) = self.unmeasured.pop_front()?;
+        let parts = Arc::new(Mutex::new(parts));
+        self.measured.push(Arc::clone(&parts));
+        let framed = Framed::of_parts(length, std::iter::from_fn(move || locked(&parts).next()));
+        Some((id, Answer(Form::Measured(size, framed))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use detcd::proto::etcdserverpb::RangeResponse;
+    use detcd::proto::mvccpb::KeyValue;
+    use prost::Message;
+
+    use super::*;
+
+    #[test]
+    fn a_large_response_is_measured_in_slices_and_freed_in_slices_if_abandoned() {
+        let (mut large, key) = (LargeResponses::new(2), Bytes::from(vec![1; 9]));
+        let range = |keys| {
+            let kvs = vec![KeyValue { key: key.clone(), ..KeyValue::default() }; keys];
+            RangeResponse { kvs, ..RangeResponse::default() }
+        };
+        assert!(large.admit(RequestId(1), Response::Range(range(2))).is_some());
+        for is_read in [true, false] {
+            assert!(!large.is_due() && key.is_unique());
+            assert!(large.admit(RequestId(2), Response::Range(range(70))).is_none());
+            assert!(large.advance().is_none() && large.advance().is_none() && large.is_due());
+            let (_, framed) = large.advance().unwrap().1.framed(false);
+            assert!(!large.is_due());
+            if is_read {
+                let bytes = framed.into_payload().1.collect::<Vec<_>>().concat();
+                assert_eq!(bytes, range(70).encode_to_vec());
+            } else {
+                drop(framed);
+                assert!(large.advance().is_none() && large.advance().is_none() && !key.is_unique());
+            }
+            assert!(large.is_due() && large.advance().is_none());
+        }
+        assert!(!large.is_due() && key.is_unique());
+    }
+}

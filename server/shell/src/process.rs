@@ -39,6 +39,9 @@ const RESERVED_FILES: usize = 50;
 const TURN_ACCEPTS: usize = 32;
 const TURN_STEPS: usize = 8;
 
+/// No further step begins after this time, since each has budgets of its own.
+const TURN_TIME: Duration = Duration::from_millis(10);
+
 /// The retry interval for accepting while at the connection limit.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
@@ -236,11 +239,12 @@ impl Process {
 
     /// Processes pending work, for at most `TURN_STEPS` steps.
     fn settle(&mut self) {
+        let began = self.clock.monotonic();
         for _ in 0..TURN_STEPS {
             while let Ok(message) = self.event_sources.messages.try_recv() {
                 self.handle_message(message);
             }
-            self.sockets.read(&mut self.node, self.clock.now());
+            self.sockets.read(&mut self.node, self.clock);
             for (connection, caller) in std::mem::take(&mut self.sockets.upgrades) {
                 self.secure(connection, caller);
             }
@@ -256,7 +260,7 @@ impl Process {
                 workers::look_up(connection, lookup, &self.event_sources.mailbox);
             }
             self.sockets.rejections.drain(..).for_each(|line| self.log.write(&line));
-            if !self.node.has_work() {
+            if !self.node.has_work() || self.clock.monotonic().since(began) >= TURN_TIME {
                 return;
             }
         }

@@ -26,6 +26,10 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// chain, a millisecond or more, and a thousand clients may connect at once.
 const TURN_HANDSHAKES: Duration = Duration::from_millis(5);
 
+/// How long it reads from clients. Decoding takes time, and so does freeing what was queued for a
+/// connection that has closed.
+const TURN_READS: Duration = Duration::from_millis(10);
+
 /// How many bytes a turn of the loop writes to connections with more output than their share.
 const TURN_BACKLOG_BYTES: usize = 4 * TURN_BYTES;
 
@@ -47,8 +51,9 @@ enum Awaited {
 pub struct Sockets {
     registry: Registry,
     sockets: BTreeMap<u32, Socket>,
-    /// Connections that may be readable.
+    /// Connections that may be readable. Clients take turns, from `next_reader` on.
     readable: BTreeSet<u32>,
+    next_reader: u32,
     /// Readable connections whose handshake waits for its turn. Peers have the lowest numbers, then
     /// the clients that came first.
     handshakes: BTreeSet<u32>,
@@ -89,6 +94,11 @@ fn deliver_input(node: &mut Node, number: u32, socket: &mut Socket, now: Now) {
     node.receive(number, &mut socket.input, now);
 }
 
+/// The numbers from `first` on, and then those below it.
+fn in_turn(numbers: &BTreeSet<u32>, first: u32) -> impl Iterator<Item = u32> {
+    numbers.range(first..).chain(numbers.range(..first)).copied()
+}
+
 impl Sockets {
     /// Creates an empty set.
     pub fn new(registry: Registry) -> Sockets {
@@ -96,6 +106,7 @@ impl Sockets {
             registry,
             sockets: BTreeMap::new(),
             readable: BTreeSet::new(),
+            next_reader: 0,
             handshakes: BTreeSet::new(),
             writable: BTreeSet::new(),
             backlogged: BTreeSet::new(),
@@ -185,12 +196,21 @@ impl Sockets {
         }
     }
 
-    /// Reads a bounded amount from each readable socket, but leaves handshakes to `shake_hands`.
-    pub fn read(&mut self, node: &mut Node, now: Now) {
-        for number in std::mem::take(&mut self.readable) {
-            match self.sockets.get(&number).is_some_and(Socket::is_handshaking) {
-                true => drop(self.handshakes.insert(number)),
-                false => self.read_from(number, node, now),
+    /// Reads a bounded amount from each readable peer, and from as many clients as the turn has
+    /// time for. Leaves handshakes to `shake_hands`.
+    pub fn read(&mut self, node: &mut Node, clock: Clock) {
+        let (now, readable) = (clock.now(), std::mem::take(&mut self.readable));
+        let mut is_late = false;
+        for (count, number) in in_turn(&readable, self.next_reader).enumerate() {
+            if !is_late && count > 0 && clock.monotonic().since(now.monotonic) >= TURN_READS {
+                (is_late, self.next_reader) = (true, number);
+            }
+            if self.sockets.get(&number).is_some_and(Socket::is_handshaking) {
+                self.handshakes.insert(number);
+            } else if is_late && node.is_client(number) {
+                self.readable.insert(number);
+            } else {
+                self.read_from(number, node, now);
             }
         }
         self.expire(node, now);
@@ -273,9 +293,7 @@ impl Sockets {
         writable.retain(|number| !self.backlogged.contains(number));
         let count = writable.len() + self.backlogged.len();
         let share = (TURN_BACKLOG_BYTES / count.max(4)).max(READ_BYTES);
-        let (later, first) =
-            (self.backlogged.range(..self.next_up), self.backlogged.range(self.next_up..));
-        let backlog: Vec<u32> = first.chain(later).copied().collect();
+        let backlog: Vec<u32> = in_turn(&self.backlogged, self.next_up).collect();
         for number in writable {
             self.write_to(number, share, node, now);
         }

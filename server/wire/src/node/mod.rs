@@ -160,6 +160,11 @@ impl Node {
         }
     }
 
+    /// Whether a connection is a client's, and not a peer's.
+    pub fn is_client(&self, connection: u32) -> bool {
+        self.wire.clients.has(connection)
+    }
+
     /// Whether a connection's output takes time to encode, so that it should take turns.
     pub fn is_encoding(&self, connection: u32) -> bool {
         self.wire.clients.is_encoding(connection)

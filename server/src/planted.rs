@@ -210,6 +210,8 @@ defects! {
     AuthOpenRangeWatch "auth.open_range_watch";
     /// B69: a lease's keys are listed without a permission check.
     AuthTtlKeys "auth.ttl_keys";
+    /// An error reaches the client with its text, but with the code `Unknown`.
+    ApiLostCode "api.lost_code";
     /// B56: members of different versions disagree on whether an expiry's revoke is permitted.
     AuthLeaseVersion "auth.lease_version";
     /// B70: a member removal is applied in memory but not to the database.

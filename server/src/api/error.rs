@@ -29,6 +29,20 @@ pub enum Code {
     Unauthenticated = 16,
 }
 
+impl Code {
+    /// The code with this number. Like gRPC's clients, it takes any other for `Unknown`.
+    pub fn of_number(number: Option<u64>) -> Code {
+        use Code::*;
+        #[rustfmt::skip]
+        let all = [
+            Ok, Cancelled, Unknown, InvalidArgument, DeadlineExceeded, NotFound, AlreadyExists,
+            PermissionDenied, ResourceExhausted, FailedPrecondition, Aborted, OutOfRange,
+            Unimplemented, Internal, Unavailable, DataLoss, Unauthenticated,
+        ];
+        all.into_iter().find(|code| Some(*code as u64) == number).unwrap_or(Unknown)
+    }
+}
+
 macro_rules! errors {
     ($($name:ident $code:ident $text:literal;)*) => {
         /// Every error that the API can return to a client.

@@ -1,10 +1,11 @@
 //! A client connection's frames as bytes, in either protocol.
 
 use bytes::Bytes;
-use detcd::api::{ApiError, CallError, Response};
+use detcd::api::{ApiError, CallError, Code, Response};
 use detcd::member::io::StreamKind;
 use detcd_wire::capture::Opaque;
 use detcd_wire::grpc::{Ending, read_item};
+use detsim_checkers::model::Refusal;
 use detsim_record::OpId;
 use prost::DecodeError;
 use thiserror::Error;
@@ -117,16 +118,28 @@ impl Awaited {
             (Awaited::Reply { read, message }, Ending::Done) => {
                 ServerFrame::Reply(name, Box::new(Ok(read(message)?)))
             }
-            (Awaited::Reply { .. }, Ending::Failed(text)) => {
-                ServerFrame::Reply(name, Box::new(Err(error(text))))
+            (Awaited::Reply { .. }, Ending::Failed(code, text)) => {
+                ServerFrame::Reply(name, Box::new(Err(error(code, text))))
             }
             (Awaited::Items(_), Ending::Done) => ServerFrame::End(name, Ok(())),
-            (Awaited::Items(_), Ending::Failed(text)) => ServerFrame::End(name, Err(error(text))),
+            (Awaited::Items(_), Ending::Failed(code, text)) => {
+                ServerFrame::End(name, Err(error(code, text)))
+            }
         })
     }
 }
 
-/// Parses the message of a gRPC status.
-pub(super) fn error(text: String) -> CallError {
-    ApiError::from_text(&text).map_or(CallError::Disk(text), CallError::Api)
+/// Parses a gRPC status. Only the codes of definite refusals are the same in all releases.
+pub(super) fn error(code: Code, text: String) -> CallError {
+    let Some(error) = ApiError::from_text(&text) else { return CallError::Disk(text) };
+    match miscoded(code, &text) {
+        None => CallError::Api(error),
+        Some(_) if code == Code::Unknown => CallError::Relayed(error),
+        Some(text) => CallError::Disk(text),
+    }
+}
+
+/// What the history says of a refusal that has another status code than etcd gives it.
+pub(super) fn miscoded(code: Code, text: &str) -> Option<String> {
+    Refusal::from_text(text)?.miscoded(&format!("{code:?}"))
 }

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use detcd::api::{ApiError, CallError, Request, Response};
+use detcd::config::CompatVersion;
 use detcd::member::io::{CallOptions, Credentials, StreamItem};
 use detcd::proto::etcdserverpb as pb;
 use detsim_record::{
@@ -88,6 +89,8 @@ struct Pending {
     call: OpId,
     /// It is read-only, so every failure is definite.
     is_read: bool,
+    /// It calls the lock or the election service, whose errors have lost their codes.
+    is_relayed: bool,
     /// Its request, until its connection is ready.
     unsent: Option<Shape>,
     awaited: Awaited,
@@ -143,7 +146,10 @@ impl Pending {
 
     /// The outcome if the member returns `error`.
     fn refused(&self, error: &CallError) -> Outcome {
-        refused(self.is_read || self.unsent.is_some(), error)
+        match codec::miscoded(error.code_for(CompatVersion::V3_7), error.text()) {
+            Some(text) if !self.is_relayed => self.unanswered(&text),
+            _ => refused(self.is_read || self.unsent.is_some(), error),
+        }
     }
 
     fn answered(&self, response: Response) -> Outcome {
@@ -239,7 +245,9 @@ impl Clients {
         };
         let connection = self.open_call(sockets, call, route).connection;
         let (is_read, credentials) = (request.is_read(), self.own_credentials.take());
-        let pending = Pending { call, is_read, unsent: Some(shape), awaited, credentials };
+        let is_relayed = matches!(request, Call::Concurrency(_));
+        let pending =
+            Pending { call, is_read, is_relayed, unsent: Some(shape), awaited, credentials };
         assert!(self.pending.insert(op, pending).is_none(), "operations have distinct IDs");
         self.timers.push(Reverse((sockets.now().after(timeout), op, Timer::Timeout)));
         if self.pool.is_ready(connection) {

@@ -63,7 +63,7 @@ impl Collector {
                         return match ending {
                             Ending::Done => Ok(()),
                             Ending::Unprocessed => Err("the collector accepts no calls".to_owned()),
-                            Ending::Failed(text) => Err(text),
+                            Ending::Failed(_, text) => Err(text),
                         };
                     }
                     _ => {}

@@ -179,7 +179,9 @@ impl Server {
         result: Result<Response, ApiError>,
         out: &mut Outputs,
     ) {
-        self.answer(id, result.map_err(Into::into), out);
+        let is_lost = self.config.defect().is(Defect::ApiLostCode);
+        let error = |error| if is_lost { CallError::Relayed(error) } else { CallError::Api(error) };
+        self.answer(id, result.map_err(error), out);
     }
 
     /// Like `reply`, but also takes errors that are not API errors.

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
+use detcd::api::Code;
 use detcd::config::CompatVersion;
 use serde_json::Value;
 
@@ -147,7 +148,7 @@ impl GatewayCapture {
                 let end = match (gateway, self.status) {
                     (None, status) => Captured::Page(status, self.responses.body.split().freeze()),
                     (_, 200) => Captured::Ended(Ending::Done),
-                    (_, status) => Captured::Ended(Ending::Failed(format!("HTTP status {status}"))),
+                    (_, status) => failed(Code::Unknown, format!("HTTP status {status}")),
                 };
                 events.push((number, end));
             }
@@ -157,15 +158,22 @@ impl GatewayCapture {
 
 /// A JSON value of a response: a message or an error, which streams wrap in another object.
 fn answer(gateway: &Gateway, status: u16, mut value: Value) -> Result<Captured, Opaque> {
-    let refusal = value["message"].as_str().filter(|_| status != 200);
-    if let Some(text) = refusal.or(value["error"]["message"].as_str()) {
-        return Ok(Captured::Ended(Ending::Failed(text.to_owned())));
+    let error =
+        if status != 200 && value["message"].is_string() { &value } else { &value["error"] };
+    if let Some(text) = error["message"].as_str() {
+        // In a stream, etcd 3.5 has another name for it.
+        let number = error["code"].as_u64().or(error["grpc_code"].as_u64());
+        return Ok(failed(Code::of_number(number), text.to_owned()));
     }
     if status != 200 {
-        return Ok(Captured::Ended(Ending::Failed(value.to_string())));
+        return Ok(failed(Code::Unknown, value.to_string()));
     }
     let message = value.get_mut("result").map(Value::take).unwrap_or(value);
     decoded(gateway.response(message)).map(Captured::Response)
+}
+
+fn failed(code: Code, text: String) -> Captured {
+    Captured::Ended(Ending::Failed(code, text))
 }
 
 fn decoded(message: serde_json::Result<Bytes>) -> Result<Bytes, Opaque> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use detcd::api::Code;
 
 use super::message::{Messages, PREFIX_BYTES};
 use crate::h2::{Answer, Broken, Caller, Field, Fields};
@@ -39,8 +40,8 @@ pub enum Ending {
     Done,
     /// The server did not process the call.
     Unprocessed,
-    /// The call failed with this error message.
-    Failed(String),
+    /// The call failed with this status code and message.
+    Failed(Code, String),
 }
 
 #[derive(Debug, Default)]
@@ -164,7 +165,7 @@ impl Channel {
                     self.data(stream, data, received)?;
                     if is_last {
                         let text = "server closed the stream without sending trailers".to_owned();
-                        self.end(stream, Ending::Failed(text), received);
+                        self.end(stream, Ending::Failed(Code::Internal, text), received);
                     }
                 }
                 Answer::Fields { stream, fields, is_last: true } => {
@@ -226,14 +227,18 @@ impl Ending {
             return Ok(Ending::Done);
         }
         let text = field("grpc-message").map_or(&b""[..], |field| &field.value);
-        Ok(Ending::Failed(unescaped(text)))
+        let number = str::from_utf8(&code.value).ok().and_then(|it| it.parse().ok());
+        Ok(Ending::Failed(Code::of_number(number), unescaped(text)))
     }
 
     /// The outcome of a call whose stream the server has reset with this error code.
     pub(crate) fn of_reset(code: u32) -> Ending {
         match code {
             REFUSED => Ending::Unprocessed,
-            _ => Ending::Failed(format!("stream terminated by RST_STREAM with error code: {code}")),
+            _ => {
+                let text = format!("stream terminated by RST_STREAM with error code: {code}");
+                Ending::Failed(Code::Internal, text)
+            }
         }
     }
 }
@@ -366,7 +371,8 @@ mod tests {
             both.channel.send(stream, &question.message, true);
             both.exchange();
             both.server.reply(RequestId(1 << 32 | u64::from(stream)), Err(error.clone()));
-            let ending = Ending::Failed(error.text().to_owned());
+            let ending =
+                Ending::Failed(error.code_for(CompatVersion::V3_7), error.text().to_owned());
             assert_eq!(both.exchange(), [ChannelEvent::Ended { stream, ending }]);
         }
     }

@@ -55,6 +55,7 @@ pub(super) const SET_READS: Rules = &["lost-element", "stale-element", "duplicat
 pub(super) const HEADERS: Rules =
     &["header-identity", "shared-identity", "revision-went-back", "term-went-back"];
 pub(super) const REVISIONS: Rules = &["revision-behind", "shared-revision", "step-revision"];
+pub(super) const STATUS_CODES: Rules = &["status-code"];
 pub(super) const KEY_VALUES: Rules =
     &["impossible-range", "impossible-event", "impossible-pair", "pair-changed", "version-order"];
 pub(super) const TOKENS: Rules = &["came-back", "shared-token", "token-went-back"];
@@ -121,7 +122,7 @@ impl Checker {
             ],
             Checker::Anomalies => &[DEPENDENCIES],
             Checker::SetFull => &[SET_READS],
-            Checker::Headers => &[HEADERS, REVISIONS, KEY_VALUES],
+            Checker::Headers => &[HEADERS, REVISIONS, KEY_VALUES, STATUS_CODES],
             Checker::Authorization => {
                 &[&["not-allowed", "logged-out", "denied", "outdated", "wrong-reply"]]
             }

@@ -1,8 +1,8 @@
-//! Definite refusals: the errors determined by the request and the state, with etcd's texts. Errors
-//! caused by the cluster's condition (no leader, timeouts, quotas) are not refusals.
+//! Definite refusals: the errors determined by the request and the state, with etcd's texts and
+//! codes. Errors caused by the cluster's condition (no leader, timeouts, quotas) are not refusals.
 
 macro_rules! refusals {
-    ($($(#[$doc:meta])* $name:ident $text:literal;)*) => {
+    ($($(#[$doc:meta])* $name:ident $code:ident $text:literal;)*) => {
         /// A definite refusal.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Refusal { $($(#[$doc])* $name,)* }
@@ -11,6 +11,11 @@ macro_rules! refusals {
             /// The text that a client sees.
             pub const fn text(self) -> &'static str {
                 match self { $(Refusal::$name => $text,)* }
+            }
+
+            /// The name of its gRPC status code.
+            pub const fn code(self) -> &'static str {
+                match self { $(Refusal::$name => stringify!($code),)* }
             }
 
             /// The refusal with this text.
@@ -26,30 +31,42 @@ macro_rules! refusals {
 
 refusals! {
     /// A request or an operation of a transaction has an empty key.
-    EmptyKey "etcdserver: key is not provided";
+    EmptyKey InvalidArgument "etcdserver: key is not provided";
     /// `ignore_value` or `ignore_lease` on a key that does not exist.
-    KeyNotFound "etcdserver: key not found";
+    KeyNotFound InvalidArgument "etcdserver: key not found";
     /// `ignore_value` together with a value.
-    ValueProvided "etcdserver: value is provided";
+    ValueProvided InvalidArgument "etcdserver: value is provided";
     /// `ignore_lease` together with a lease.
-    LeaseProvided "etcdserver: lease is provided";
+    LeaseProvided InvalidArgument "etcdserver: lease is provided";
     /// A transaction is too long.
-    TooManyOps "etcdserver: too many operations in txn request";
+    TooManyOps InvalidArgument "etcdserver: too many operations in txn request";
     /// A transaction may change a key twice.
-    DuplicateKey "etcdserver: duplicate key given in txn request";
+    DuplicateKey InvalidArgument "etcdserver: duplicate key given in txn request";
     /// A revision below the compact revision, or a compaction at or below it.
-    Compacted "etcdserver: mvcc: required revision has been compacted";
+    Compacted OutOfRange "etcdserver: mvcc: required revision has been compacted";
     /// A revision above the newest.
-    FutureRevision "etcdserver: mvcc: required revision is a future revision";
+    FutureRevision OutOfRange "etcdserver: mvcc: required revision is a future revision";
     /// The lease does not exist.
-    LeaseNotFound "etcdserver: requested lease not found";
+    LeaseNotFound NotFound "etcdserver: requested lease not found";
     /// A lease with this id exists.
-    LeaseExists "etcdserver: lease already exists";
+    LeaseExists FailedPrecondition "etcdserver: lease already exists";
     /// A TTL above 9,000,000,000 s.
-    LeaseTtlTooLarge "etcdserver: too large lease TTL";
+    LeaseTtlTooLarge OutOfRange "etcdserver: too large lease TTL";
 }
 
 impl Refusal {
+    /// How a history records it with the status code of this name, unless that is its own. It is the
+    /// text of a status in gRPC's Go library.
+    pub fn miscoded(self, code: &str) -> Option<String> {
+        (code != self.code()).then(|| format!("rpc error: code = {code} desc = {}", self.text()))
+    }
+
+    /// The refusal in a text of `miscoded`, and the code that it came with.
+    pub fn from_miscoded(text: &str) -> Option<(Refusal, &str)> {
+        let (code, text) = text.strip_prefix("rpc error: code = ")?.split_once(" desc = ")?;
+        Refusal::from_text(text).filter(|it| it.code() != code).zip(Some(code))
+    }
+
     /// Whether the refusal depends only on the request, not on the state.
     pub const fn is_static(self) -> bool {
         matches!(

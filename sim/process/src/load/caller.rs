@@ -71,7 +71,7 @@ impl Caller {
                 ChannelEvent::Message { stream, bytes, .. } => {
                     self.channel.consumed(*stream, *bytes)
                 }
-                ChannelEvent::Ended { ending: Ending::Failed(text), .. } => {
+                ChannelEvent::Ended { ending: Ending::Failed(_, text), .. } => {
                     return Err(io::Error::other(text.clone()));
                 }
                 ChannelEvent::Ended { ending: Ending::Unprocessed, .. } | ChannelEvent::GoAway => {

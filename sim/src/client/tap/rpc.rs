@@ -168,11 +168,11 @@ impl Rpc {
                 self.fail(recorder, |_| unanswered(true, "connection refused"))
             }
             // The error describes the state after the first chunk was sent.
-            (Ending::Failed(text), Some(_)) => {
+            (Ending::Failed(_, text), Some(_)) => {
                 self.fail(recorder, |_| unanswered(true, &format!("the stream broke off: {text}")));
             }
-            (Ending::Failed(text), None) => {
-                let error = error(text);
+            (Ending::Failed(code, text), None) => {
+                let error = error(code, text);
                 self.fail(recorder, |is_read| refused(is_read, &error));
             }
         }

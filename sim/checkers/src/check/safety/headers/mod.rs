@@ -4,7 +4,7 @@
 //! Within one process, revision and term never decrease. A member's cluster id and member id stay
 //! the same, even across restarts, unless its disk was wiped. No two members report the same id. A
 //! linearizable operation never returns a revision older than one returned before it was invoked,
-//! and no two writes share a revision.
+//! and no two writes share a revision. A refusal has the status code that etcd gives it.
 
 mod pairs;
 #[cfg(test)]
@@ -25,6 +25,7 @@ use crate::check::support::completion::{is_linearizable_read, is_write};
 use crate::check::support::describe;
 use crate::check::support::processes::{Processes, is_new_past, moments};
 use crate::check::support::steps::{Step, is_recorded, taken};
+use crate::model::Refusal;
 
 /// An operation that was answered, with the header of its reply.
 type Answered<'a> = (&'a Operation, Header);
@@ -54,7 +55,29 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
     never_behind(&answered, &mut report);
     revisions(&answered, &mut report);
     pairs::check(history, &mut report);
+    status_codes(history, &mut report);
     report.finish()
+}
+
+/// Checks the codes of refusals, by which clients decide whether to retry. A history names a code
+/// only if it is not the expected one.
+fn status_codes(history: &History, report: &mut Report) {
+    let mut refusals = 0;
+    for operation in &history.operations {
+        let Some(Outcome::Fail(text) | Outcome::Unknown(text)) = &operation.outcome else {
+            continue;
+        };
+        let miscoded = Refusal::from_miscoded(text);
+        let is_relayed = matches!(operation.call, Call::Concurrency(_));
+        let is_refusal = miscoded.is_some() || Refusal::from_text(text).is_some();
+        refusals += usize::from(is_refusal && !is_relayed);
+        if let Some((refusal, code)) = miscoded.filter(|_| !is_relayed) {
+            let (what, due) = (describe::operation(operation), refusal.code());
+            let text = format!("{what} is refused with the status code {code} instead of {due}");
+            report.safety("status-code", Evidence::of(&[operation]), text);
+        }
+    }
+    report.checked(rules::STATUS_CODES, refusals, "status codes of refusals");
 }
 
 fn answered(operation: &Operation) -> Option<Answered<'_>> {

@@ -1,5 +1,7 @@
 //! The set of keys that a user may read or write.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use crate::mvcc::KeyRange;
@@ -51,14 +53,31 @@ impl<'a> FromIterator<(&'a Bytes, &'a Bytes)> for Grants {
 impl Grants {
     /// Whether the grants cover the whole range. An empty range needs a grant for its start key.
     pub fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {
-        let behind = self.0.partition_point(|span| &span.start[..] <= key);
-        let Some(span) = behind.checked_sub(1).map(|index| &self.0[index]) else { return false };
+        let Some(span) = self.last_from(key) else { return false };
         let Some(end) = &span.end else { return true };
         match KeyRange::new(key, range_end) {
             KeyRange::From(_) => false,
             KeyRange::Between(_, range_end) => range_end <= end,
             KeyRange::One(_) | KeyRange::Empty => key < &end[..],
         }
+    }
+
+    /// Whether the grants cover all these keys. It visits one key for each grant that has any.
+    pub fn cover_all(&self, keys: &BTreeSet<Bytes>) -> bool {
+        let mut next = keys.first();
+        while let Some(key) = next {
+            match self.last_from(key).map(|span| &span.end) {
+                Some(None) => break,
+                Some(Some(end)) if key < end => next = keys.range::<Bytes, _>(end..).next(),
+                _ => return false,
+            }
+        }
+        true
+    }
+
+    /// The last span that starts at or before a key.
+    fn last_from(&self, key: &[u8]) -> Option<&Span> {
+        self.0[..self.0.partition_point(|span| &span.start[..] <= key)].last()
     }
 }
 
@@ -91,6 +110,18 @@ mod tests {
         assert_eq!(covered("b-d a-b", "a-d a-b c a a-e d a-"), ["a-d", "a-b", "c", "a"]);
         assert_eq!(covered("a-b c-d", "a-d a-b c"), ["a-b", "c"]);
         assert_eq!(covered("a-z c-d", "a-z x"), ["a-z", "x"], "one lies within the other");
+    }
+
+    #[test]
+    fn a_set_of_keys_is_covered_if_each_is() {
+        let granted = ["b-d", "e", "g-"].map(fields);
+        let grants: Grants = granted.iter().map(|(key, end)| (key, end)).collect();
+        let all = ["a", "b", "c", "d", "e", "ee", "g", "x"];
+        for chosen in 0..1 << all.len() {
+            let keys = (0..all.len()).filter(|at| chosen >> at & 1 == 1);
+            let keys: BTreeSet<Bytes> = keys.map(|at| all[at].into()).collect();
+            assert_eq!(grants.cover_all(&keys), keys.iter().all(|key| grants.cover(key, b"")));
+        }
     }
 
     #[test]

@@ -222,10 +222,39 @@ impl AuthStore {
         self.check_permission(caller, |account| account.writes.cover(key, end))
     }
 
+    /// Like `may_read`, for each key of these sets. No key needs no permission.
+    ///
+    /// # Errors
+    ///
+    /// As `may_read`.
+    pub fn may_read_all<'k>(
+        &self,
+        caller: &Caller,
+        sets: impl Iterator<Item = &'k BTreeSet<Bytes>>,
+    ) -> Result<(), ApiError> {
+        let mut sets = sets.filter(|keys| !keys.is_empty()).peekable();
+        if sets.peek().is_none() {
+            return Ok(());
+        }
+        self.check_permission(caller, |account| sets.all(|keys| account.reads.cover_all(keys)))
+    }
+
+    /// Like `may_write`, for each of these keys.
+    ///
+    /// # Errors
+    ///
+    /// As `may_write`.
+    pub fn may_write_all(&self, caller: &Caller, keys: &BTreeSet<Bytes>) -> Result<(), ApiError> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        self.check_permission(caller, |account| account.writes.cover_all(keys))
+    }
+
     fn check_permission(
         &self,
         caller: &Caller,
-        covers: impl Fn(&Account) -> bool,
+        covers: impl FnOnce(&Account) -> bool,
     ) -> Result<(), ApiError> {
         if !self.is_enabled {
             return Ok(());

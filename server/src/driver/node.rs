@@ -9,7 +9,7 @@ use super::disk::{DatabaseDone, DatabaseJob, DiskEvent, DiskQueue, Lane, LogDone
 use super::open::OpenError;
 use super::roles::RoleLog;
 use crate::config::Config;
-use crate::member::io::{Input, Note, Output, Outputs};
+use crate::member::io::{Input, Note, Output, Outputs, STEP_BUDGET};
 use crate::member::work::Work;
 use crate::member::{DiskImage, Member};
 use crate::report::{Level, LogLine, Stop};
@@ -19,6 +19,10 @@ use crate::time::{Monotonic, Now};
 
 /// How often `Node::step` lets a member go on with work of its own before the host has its turn.
 const ROUNDS_MAX: usize = 8;
+
+/// The units after which `Node::step` leaves clients' inputs for its next call. One read from a
+/// socket may hold thousands of requests.
+const TURN_BUDGET: u64 = ROUNDS_MAX as u64 * STEP_BUDGET;
 
 /// An action that the host must perform for the node.
 #[derive(Debug)]
@@ -142,6 +146,8 @@ pub struct Node {
     outputs: Outputs,
     /// Empty between steps; kept for its capacity.
     round: Vec<Input>,
+    /// The units that the current or last call of `step` has spent.
+    spent: u64,
     disk_events: Vec<DiskEvent>,
     /// Whether the worker of each `Lane` is running a job.
     is_busy: [bool; 2],
@@ -161,6 +167,7 @@ impl Node {
             is_new: false,
             outputs: Outputs::new(),
             round: Vec::new(),
+            spent: 0,
             disk_events: Vec::new(),
             is_busy: [false; 2],
             roles: RoleLog::default(),
@@ -241,7 +248,13 @@ impl Node {
         member.map_or(drained, |at| at.min(drained))
     }
 
-    /// Runs due timers, steps the member with all queued inputs, and starts disk jobs.
+    /// Whether the last `step` has left inputs for lack of budget. The host should read no more from
+    /// clients then.
+    pub fn is_behind(&self) -> bool {
+        self.spent >= TURN_BUDGET && !self.queues.inputs.is_empty()
+    }
+
+    /// Runs due timers, steps the member with the queued inputs, and starts disk jobs.
     pub fn step(&mut self, now: Now, transport: &mut impl Transport) {
         if self.exit().is_some() {
             // No write may follow a failed write.
@@ -260,8 +273,9 @@ impl Node {
         if std::mem::take(&mut self.is_new) {
             self.take_outputs(now, transport);
         }
+        self.spent = 0;
         for _ in 0..ROUNDS_MAX {
-            if !self.round(now, transport) {
+            if !self.round(now, transport) || self.spent >= TURN_BUDGET {
                 break;
             }
         }
@@ -285,8 +299,16 @@ impl Node {
         } else if count > 1 {
             let mut round = std::mem::take(&mut self.round);
             std::mem::swap(&mut round, inputs);
+            let from_clients = round.len();
             round.append(peer_inputs);
-            round.drain(..).for_each(|it| self.step_member(Member::gather, it, now, transport));
+            let mut left = Vec::new();
+            for (at, input) in round.drain(..).enumerate() {
+                match at < from_clients && self.spent >= TURN_BUDGET {
+                    true => left.push(input),
+                    false => self.step_member(Member::gather, input, now, transport),
+                }
+            }
+            self.queues.inputs.splice(..0, left);
             self.round = round;
         }
         let due = self.member.as_ref().and_then(Member::next_deadline);
@@ -354,6 +376,7 @@ impl Node {
                 | Output::PeerAnswer { .. } => transport.send(output, &mut context),
             }
         }
+        self.spent += self.outputs.spent();
         transport.on_step(self.outputs.take_spent(), &mut context);
         if let Some(stop) = stop {
             transport.flush(&mut context);

@@ -208,8 +208,17 @@ impl Lessor {
 
     /// The keys of a lease, ascending.
     pub fn keys(&self, id: LeaseId) -> Vec<Bytes> {
-        let lease = self.leases.get(&id);
-        lease.map(|lease| lease.keys.iter().cloned().collect()).unwrap_or_default()
+        self.key_set(id).into_iter().flatten().cloned().collect()
+    }
+
+    /// The keys of a lease, if it exists.
+    pub fn key_set(&self, id: LeaseId) -> Option<&BTreeSet<Bytes>> {
+        self.leases.get(&id).map(|lease| &lease.keys)
+    }
+
+    /// The keys of each lease.
+    pub fn key_sets(&self) -> impl ExactSizeIterator<Item = &BTreeSet<Bytes>> {
+        self.leases.values().map(|lease| &lease.keys)
     }
 
     /// How many keys a lease has; 0 if there is no such lease.

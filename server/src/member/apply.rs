@@ -268,6 +268,10 @@ impl Server {
         if matches!(command, Command::LeaseCheckpoint(_)) && self.has_forgotten_checkpoints() {
             return Ok(None);
         }
+        if matches!(command, Command::Auth(_)) {
+            // It may rebuild the permissions of all users of a role.
+            out.spend(SLICE_BUDGET);
+        }
         let is_overlooked = matches!(&command, Command::Txn(txn) if self.state.skips_quota(txn));
         let has_space = is_overlooked || self.has_space(command.cost());
         let (identity, config, index) = (self.identity, &self.config, self.applied.next_index());

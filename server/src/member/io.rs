@@ -632,7 +632,8 @@ impl Outputs {
         self.has_budget() && units <= SLICE_BUDGET
     }
 
-    /// Notes that so many of the step's units go into one revision.
+    /// Notes that so many of the step's units go into what cannot be divided: one revision,
+    /// or a list of all leases.
     pub(super) fn exempt(&mut self, units: u64) {
         self.exempt = self.exempt.max(units);
     }

@@ -783,6 +783,12 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
+        if matches!(request, Request::LeaseLeases(_)) {
+            // Checking the permissions visits all leases, as listing them does.
+            let leases = self.state.lessor.key_sets().len() as u64;
+            out.spend(leases);
+            out.exempt(leases);
+        }
         let admitted = self.admit(&request, options);
         if let Err(error) = admitted.and_then(|()| self.authorize(&request, &options.credentials)) {
             return self.reply(id, Err(error), out);

@@ -93,8 +93,7 @@ impl State {
         if self.auth.require_root(caller).is_ok() {
             return Ok(());
         }
-        let keys = self.lessor.keys(lease);
-        keys.iter().try_for_each(|key| self.auth.may_write(caller, key, b""))
+        self.lessor.key_set(lease).map_or(Ok(()), |keys| self.auth.may_write_all(caller, keys))
     }
 
     fn allows_auth(

@@ -11,8 +11,8 @@ use detcd::planted::Planted;
 use detcd::time::Monotonic;
 
 use crate::grpc::{
-    Answer, GrpcConnection, GrpcSettings, Handled, Health, PREFIX_BYTES, SharedResponses, Traced,
-    UnaryCall,
+    Answer, Compressor, GrpcConnection, GrpcSettings, Handled, Health, PREFIX_BYTES,
+    SharedResponses, Traced, UnaryCall,
 };
 use crate::h2::PREFACE;
 pub use crate::http::MetricsRequest;
@@ -31,6 +31,8 @@ const BACKLOG_MAX: usize = 1 << 16;
 pub struct ClientSettings {
     /// gRPC settings.
     pub grpc: GrpcSettings,
+    /// Shared by all connections.
+    pub compressor: Compressor,
     /// HTTP access rules.
     pub access: Arc<Access>,
     /// The connection's certificate has a common name, and `--client-cert-auth` is on.
@@ -56,7 +58,13 @@ pub enum PortRole {
 pub fn settings(config: &Config) -> ClientSettings {
     let access = Arc::new(Access::of(&config.flags));
     let (grpc, defect) = (GrpcSettings::of(config), config.defect());
-    ClientSettings { grpc, access, has_common_name: false, defect }
+    ClientSettings {
+        grpc,
+        compressor: Compressor::default(),
+        access,
+        has_common_name: false,
+        defect,
+    }
 }
 
 #[derive(Debug)]
@@ -133,8 +141,11 @@ impl ClientConnection {
 
     /// Whether to keep reading. False while responses or requests are backed up.
     pub fn wants_read(&mut self) -> bool {
-        let is_held_up = self.backlog > BACKLOG_MAX
-            && matches!(&self.speaks, Protocol::Http(http) if !http.takes_input());
+        let is_held_up = match &self.speaks {
+            Protocol::Unknown(_) | Protocol::Rejected(_) => false,
+            Protocol::Grpc(grpc) => grpc.is_paused(),
+            Protocol::Http(http) => self.backlog > BACKLOG_MAX && !http.takes_input(),
+        };
         !is_held_up && self.output().len() <= OUTPUT_MAX
     }
 
@@ -243,6 +254,7 @@ impl ClientConnection {
                     let caller = std::mem::take(&mut self.caller);
                     let mut grpc = GrpcConnection::new(self.number, self.settings.grpc, caller);
                     grpc.set_health(self.health);
+                    grpc.compressor = self.settings.compressor.clone();
                     if self.is_secure && self.offer != PortRole::Grpc {
                         let bridge = Bridge::new(self.number, self.settings.clone(), self.offer);
                         grpc.bridge = Some(Box::new(bridge));

@@ -51,6 +51,7 @@ impl Client {
         let grpc = GrpcSettings {
             compat: CompatVersion::V3_6,
             message_bytes: MESSAGE_MAX,
+            txn_ops: 128,
             streams: STREAMS_MAX,
             pings_apart: Duration::ZERO,
             keep_alive: None,
@@ -58,6 +59,7 @@ impl Client {
             slow_after: Duration::MAX,
         };
         let settings = ClientSettings {
+            compressor: Default::default(),
             grpc,
             access: Arc::default(),
             has_common_name: false,

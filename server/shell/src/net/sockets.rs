@@ -33,8 +33,9 @@ const TURN_READS: Duration = Duration::from_millis(10);
 /// How many bytes a turn of the loop writes to connections with more output than their share.
 const TURN_BACKLOG_BYTES: usize = 4 * TURN_BYTES;
 
-/// How long it does so at most. JSON of small keys takes 30 ms a megabyte.
-const TURN_BACKLOG: Duration = Duration::from_millis(10);
+/// How long it does so at most, and how long it writes to other clients. JSON of small keys takes
+/// 30 ms a megabyte, and a page of metrics 1 ms.
+const TURN_WRITES: Duration = Duration::from_millis(10);
 
 /// How long the other end has to close, once all is written.
 const LINGER_TIME: Duration = Duration::from_secs(1);
@@ -200,7 +201,7 @@ impl Sockets {
     /// time for. Leaves handshakes to `shake_hands`.
     pub fn read(&mut self, node: &mut Node, clock: Clock) {
         let (now, readable) = (clock.now(), std::mem::take(&mut self.readable));
-        let mut is_late = false;
+        let mut is_late = node.core.is_behind();
         for (count, number) in in_turn(&readable, self.next_reader).enumerate() {
             if !is_late && count > 0 && clock.monotonic().since(now.monotonic) >= TURN_READS {
                 (is_late, self.next_reader) = (true, number);
@@ -294,14 +295,16 @@ impl Sockets {
         let count = writable.len() + self.backlogged.len();
         let share = (TURN_BACKLOG_BYTES / count.max(4)).max(READ_BYTES);
         let backlog: Vec<u32> = in_turn(&self.backlogged, self.next_up).collect();
-        for number in writable {
-            self.write_to(number, share, node, now);
+        let is_late = |began| clock.monotonic().since(began) >= TURN_WRITES;
+        for (count, number) in writable.into_iter().enumerate() {
+            match count > 0 && is_late(now.monotonic) && node.is_client(number) {
+                true => drop(self.backlogged.insert(number)),
+                false => drop(self.write_to(number, share, node, now)),
+            }
         }
         let (mut total, mut began) = (0, None);
         for number in backlog {
-            let time = clock.monotonic();
-            if total >= TURN_BACKLOG_BYTES || time.since(*began.get_or_insert(time)) >= TURN_BACKLOG
-            {
+            if total >= TURN_BACKLOG_BYTES || is_late(*began.get_or_insert(clock.monotonic())) {
                 self.next_up = number;
                 break;
             }
@@ -324,7 +327,9 @@ impl Sockets {
             match node.take_metrics_request(number) {
                 Some(MetricsRequest::Profile(time)) => self.profiles.push((number, time)),
                 Some(request) => {
-                    node.provide_metrics(number, request, &process_metrics(request), now)
+                    node.provide_metrics(number, request, &process_metrics(request), now);
+                    // However small it is compressed, the next one waits for another turn.
+                    total += share;
                 }
                 None => {}
             }

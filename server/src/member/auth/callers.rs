@@ -119,8 +119,7 @@ impl Server {
         if auth.require_root(caller).is_ok() {
             return Ok(());
         }
-        let keys = lessor.leases().into_iter().flat_map(|lease| lessor.keys(lease));
-        keys.into_iter().try_for_each(|key| auth.may_read(caller, &key, b""))
+        auth.may_read_all(caller, lessor.key_sets())
     }
 
     /// Checks the permissions for a read.

@@ -9,9 +9,9 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 use super::cluster::Cluster;
 use super::{get, put, value};
 use crate::api::Request;
-use crate::id::{ClusterId, MemberId, StreamId};
+use crate::id::{ClusterId, MemberId, RequestId, StreamId};
 use crate::member::bootstrap::encode_metadata;
-use crate::member::io::{Input, StreamKind, StreamMessage};
+use crate::member::io::{CallOptions, Input, Output, StreamKind, StreamMessage};
 use crate::message::RaftMessage;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::compare::TargetUnion;
@@ -254,4 +254,27 @@ fn a_log_that_raft_cannot_start_from_stops_the_member() {
     let nameless = refusal(|log| log.metadata = encode_metadata(MemberId(0), ClusterId(1)));
     assert_eq!(nameless, "cannot use none as id");
     assert!(refusal(|log| log.hard_state.term = 1 << 63).ends_with("is too large"));
+}
+
+#[test]
+fn a_burst_of_costly_requests_is_answered_over_several_turns_in_order() {
+    let mut cluster = Cluster::ready(1);
+    for id in 1..=2_000 {
+        cluster.ask(0, Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl: 600 })).unwrap();
+    }
+    let list = |id| Input::Request {
+        id: RequestId(id),
+        request: Box::new(Request::LeaseLeases(pb::LeaseLeasesRequest {})),
+        options: CallOptions::default(),
+    };
+    let (now, host) = (cluster.time(), cluster.host_mut(0));
+    host.node.queues.inputs.extend((0..200).map(list));
+    for (ids, is_behind) in [(0..80, true), (80..160, true), (160..200, false)] {
+        let replies = host.step(now, []).into_iter().filter_map(|output| match output {
+            Output::Reply { id, .. } => Some(id.0),
+            _ => None,
+        });
+        assert_eq!(replies.collect::<Vec<_>>(), ids.collect::<Vec<_>>());
+        assert_eq!(host.node.is_behind(), is_behind);
+    }
 }

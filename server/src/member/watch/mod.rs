@@ -384,6 +384,8 @@ impl WatchHub {
         let forgets = self.settings.defect.is(Defect::WatchRestoreMinrev);
         let forgets_start = self.settings.defect.is(Defect::WatchRestoreFutureRev);
         self.synced = Matcher::new(self.matcher_seed);
+        // The revision may have gone back, which puts the start of watchers into the future.
+        self.streams.values_mut().for_each(|stream| stream.latest_start = i64::MAX);
         let slots: Vec<Slot> = self.watchers.slots().collect();
         for slot in slots {
             let watcher = self.watchers.get_mut(slot);
@@ -426,6 +428,7 @@ impl WatchHub {
         };
         let slot = self.watchers.insert(Watcher::new(stream_id, id, range, next, request));
         let stream = self.streams.get_mut(&stream_id).expect("an open stream");
+        stream.latest_start = stream.latest_start.max(next);
         let replaced = stream.watchers.insert(id, slot);
         assert!(replaced.is_none(), "a stream's watchers have distinct IDs");
         if request.progress_notify {

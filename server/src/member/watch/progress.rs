@@ -22,10 +22,13 @@ impl WatchHub {
         if stream.watchers.is_empty() || stream.unsynced > 0 {
             return;
         }
-        out.spend(stream.watchers.len() as u64);
-        let started = |&slot: &Slot| knows(self.watchers.get(slot), self.notified);
-        if !stream.watchers.values().all(started) {
-            return;
+        if stream.latest_start > self.notified + 1 {
+            out.spend(stream.watchers.len() as u64);
+            let starts = stream.watchers.values().map(|&slot| self.watchers.get(slot).next);
+            stream.latest_start = starts.max().expect("it has watchers");
+            if stream.latest_start > self.notified + 1 {
+                return;
+            }
         }
         let response = progress(NO_WATCHER, self.notified);
         let sent = stream.control_progress(response, &self.sender, out);

@@ -33,6 +33,8 @@ pub struct Stream {
     pub watchers: BTreeMap<i64, Slot>,
     /// The next ID to allocate. Skips IDs in use and never decreases.
     next_id: i64,
+    /// No synced watcher starts later than this, or else than the next revision.
+    pub latest_start: i64,
     /// How many watchers are not synced.
     pub unsynced: usize,
     /// Watchers blocked by the window, in turn order.
@@ -52,6 +54,7 @@ impl Stream {
             control: VecDeque::new(),
             watchers: BTreeMap::new(),
             next_id: 0,
+            latest_start: 0,
             unsynced: 0,
             parked: BTreeSet::new(),
             is_thawing: false,

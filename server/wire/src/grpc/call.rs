@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use detcd::api::Code;
+use detcd::api::{ApiError, Code};
 use detcd::id::{RequestId, StreamId};
 use detcd::member::io::{CallOptions, Credentials, Input, StreamKind};
 use detcd::time::Monotonic;
@@ -17,6 +17,7 @@ use super::opening::{answer_type, first_fields};
 use super::status::Status;
 use super::trace::Traced;
 use super::unary::AnswerSize;
+use super::{GrpcSettings, txn};
 use crate::h2::{Fields, Head};
 use crate::tally::MessageCounts;
 
@@ -160,14 +161,14 @@ impl Call {
         data: Bytes,
         is_last: bool,
         id: u64,
-        max_bytes: usize,
+        settings: &GrpcSettings,
         inputs: &mut Vec<Input>,
     ) -> Result<Taken, Status> {
         let mut next = if data.is_empty() { None } else { self.messages.push(data) };
         loop {
             let message = match next.take() {
                 Some(message) => message,
-                None => match self.messages.next(max_bytes)? {
+                None => match self.messages.next(settings.message_bytes)? {
                     Some(message) => message,
                     None => break,
                 },
@@ -182,6 +183,9 @@ impl Call {
                 self.question = Some(Question::of(self.method, message)?);
                 return Ok(Taken::Health { is_last: !self.method.is_stream() });
             }
+            if self.method.path() == txn::PATH && txn::is_too_large(&message, settings.txn_ops) {
+                return Err(Status::of(&ApiError::TooManyOps.into(), settings.compat));
+            }
             self.message(message, id, inputs)?;
         }
         self.is_whole |= is_last;
@@ -189,6 +193,11 @@ impl Call {
             self.check_end()?;
         }
         Ok(if self.is_over() { Taken::All } else { Taken::More })
+    }
+
+    /// The bytes that were decompressed since the last call.
+    pub fn take_inflated(&mut self) -> usize {
+        std::mem::take(&mut self.messages.inflated)
     }
 
     /// Buffered bytes of an incomplete message.

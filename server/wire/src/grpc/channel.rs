@@ -286,6 +286,7 @@ mod tests {
             let settings = GrpcSettings {
                 compat: CompatVersion::V3_7,
                 message_bytes: 1 << 20,
+                txn_ops: 128,
                 streams: u32::MAX,
                 pings_apart: Duration::ZERO,
                 keep_alive: None,

@@ -78,17 +78,14 @@ impl Question {
     }
 
     /// The response, with its length prefix.
-    pub(super) fn answer(self, health: Health, compresses: bool) -> Bytes {
+    pub(super) fn answer(self, health: Health) -> Bytes {
         let own = HealthResponse { status: health as i32 };
         match self {
-            Question::Server => frame(&own, compresses),
-            Question::Service => frame(&HealthResponse { status: SERVICE_UNKNOWN }, compresses),
-            Question::List => frame(
-                &HealthList {
-                    statuses: vec![HealthEntry { service: Some(String::new()), status: Some(own) }],
-                },
-                compresses,
-            ),
+            Question::Server => frame(&own),
+            Question::Service => frame(&HealthResponse { status: SERVICE_UNKNOWN }),
+            Question::List => frame(&HealthList {
+                statuses: vec![HealthEntry { service: Some(String::new()), status: Some(own) }],
+            }),
         }
     }
 }

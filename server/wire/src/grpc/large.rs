@@ -39,10 +39,9 @@ impl Answer {
     }
 
     /// Its gRPC message, and what the log says of it.
-    pub(crate) fn framed(self, compresses: bool) -> (AnswerSize, Framed) {
+    pub(crate) fn framed(self) -> (AnswerSize, Framed) {
         match self.0 {
-            Form::Typed(it) => (AnswerSize::of(&it), methods::answer(it, compresses)),
-            Form::Measured(size, framed) if compresses => (size, framed.compressed()),
+            Form::Typed(it) => (AnswerSize::of(&it), methods::answer(it)),
             Form::Measured(size, framed) => (size, framed),
         }
     }
@@ -122,7 +121,7 @@ mod tests {
             assert!(!large.is_due() && key.is_unique());
             assert!(large.admit(RequestId(2), Response::Range(range(70))).is_none());
             assert!(large.advance().is_none() && large.advance().is_none() && large.is_due());
-            let (_, framed) = large.advance().unwrap().1.framed(false);
+            let (_, framed) = large.advance().unwrap().1.framed();
             assert!(!large.is_due());
             if is_read {
                 let bytes = framed.into_payload().1.collect::<Vec<_>>().concat();

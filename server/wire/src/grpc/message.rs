@@ -1,6 +1,9 @@
 //! gRPC message framing: a compression flag, a length and the payload.
 
 use std::io::{Read, Write};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::Compression;
@@ -21,9 +24,36 @@ const MESSAGE_MAX: usize = i32::MAX as usize;
 /// A larger response is encoded in parts. One of this size fits a frame of HTTP/2.
 const WHOLE_BYTES_MAX: usize = (16 << 10) - PREFIX_BYTES;
 
-/// A larger response is sent uncompressed, which gRPC allows for each message. Its prefix would
-/// need the compressed length, and nobody else is served while that is found.
+/// How many bytes of responses a step of the node compresses, at 10 ms a mebibyte. The others are
+/// sent uncompressed, which gRPC allows for each message.
 const COMPRESSED_BYTES_MAX: usize = 4 << 20;
+
+/// Setting up a compressor takes as long as so many bytes.
+const COMPRESSOR_BYTES: usize = 4 << 10;
+
+/// Compresses responses for all connections that have a clone of it, within one budget.
+#[derive(Clone, Debug, Default)]
+pub struct Compressor {
+    spent_bytes: Arc<AtomicUsize>,
+}
+
+impl Compressor {
+    /// Begins a step's budget.
+    pub fn renew(&self) {
+        self.spent_bytes.store(0, Relaxed);
+    }
+
+    /// The same message with gzip, if its call wants that and the budget allows it.
+    #[inline]
+    pub(super) fn apply(&self, message: Framed, is_wanted: bool) -> Framed {
+        let spent = self.spent_bytes.load(Relaxed) + message.len().max(COMPRESSOR_BYTES);
+        if !is_wanted || spent > COMPRESSED_BYTES_MAX {
+            return message;
+        }
+        self.spent_bytes.store(spent, Relaxed);
+        pack(&message.into_payload().1.collect::<Vec<_>>().concat()).into()
+    }
+}
 
 /// A message with its prefix.
 #[derive(Debug)]
@@ -38,14 +68,6 @@ impl Framed {
     pub fn of_parts(length: usize, parts: impl Iterator<Item = Bytes> + Send + 'static) -> Framed {
         let first = Bytes::copy_from_slice(&uncompressed_prefix(length));
         Framed { first, later: Some(Later::new(length, parts)) }
-    }
-
-    /// The same message with gzip, unless it is too large for that.
-    pub(super) fn compressed(self) -> Framed {
-        if self.len() - PREFIX_BYTES > COMPRESSED_BYTES_MAX {
-            return self;
-        }
-        pack(&self.into_payload().1.collect::<Vec<_>>().concat()).into()
     }
 
     /// Checks that it may be sent.
@@ -84,6 +106,8 @@ impl From<Bytes> for Framed {
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
     parts: BytesMut,
+    /// How many bytes were decompressed, at most.
+    pub inflated: usize,
 }
 
 impl Messages {
@@ -122,7 +146,11 @@ impl Messages {
         }
         match compressed {
             0 => Ok(Some(message)),
-            1 => unpack(&message, max_bytes).map(Some),
+            1 => {
+                let unpacked = unpack(&message, max_bytes);
+                self.inflated += unpacked.as_ref().map_or(max_bytes, Bytes::len);
+                unpacked.map(Some)
+            }
             _ => {
                 let text = format!("grpc: received unexpected payload format {compressed}");
                 Err(Status::new(Code::Internal, text))
@@ -184,15 +212,12 @@ fn unpack(message: &[u8], max_bytes: usize) -> Result<Bytes, Status> {
     }
 }
 
-/// Encodes a message with its prefix, with gzip if `compresses` is set.
-pub(super) fn frame(message: &impl prost::Message, compresses: bool) -> Bytes {
-    frame_whole(message, message.encoded_len(), compresses)
+/// Encodes a message with its prefix.
+pub fn frame(message: &impl prost::Message) -> Bytes {
+    frame_whole(message, message.encoded_len())
 }
 
-fn frame_whole(message: &impl prost::Message, length: usize, compresses: bool) -> Bytes {
-    if compresses {
-        return pack(&message.encode_to_vec());
-    }
+fn frame_whole(message: &impl prost::Message, length: usize) -> Bytes {
     let mut framed = Vec::with_capacity(PREFIX_BYTES + length);
     framed.extend_from_slice(&uncompressed_prefix(length));
     // `encode` would compute the length again.
@@ -207,10 +232,10 @@ pub(super) fn uncompressed_prefix(bytes: usize) -> [u8; PREFIX_BYTES] {
 }
 
 /// Like `frame`, for a response that may be large.
-pub(super) fn frame_in_parts(message: impl Divisible + 'static, compresses: bool) -> Framed {
+pub(super) fn frame_in_parts(message: impl Divisible + 'static) -> Framed {
     let length = message.encoded_len();
-    if length <= if compresses { COMPRESSED_BYTES_MAX } else { WHOLE_BYTES_MAX } {
-        return frame_whole(&message, length, compresses).into();
+    if length <= WHOLE_BYTES_MAX {
+        return frame_whole(&message, length).into();
     }
     let mut parts = Parts::of(message);
     assert_eq!(parts.measure(&mut { usize::MAX }), Some(length));
@@ -241,7 +266,7 @@ mod tests {
     #[test]
     fn messages_are_reassembled_from_chunks_of_any_size() {
         for compresses in [false, true] {
-            let framed = frame(&put(), compresses);
+            let framed = Compressor::default().apply(frame(&put()).into(), compresses).first;
             let two: Vec<u8> = framed.iter().chain(&framed).copied().collect();
             for size in 1..two.len() {
                 let (mut messages, mut seen) = (Messages::default(), Vec::new());
@@ -259,23 +284,23 @@ mod tests {
     }
 
     #[test]
-    fn large_responses_are_encoded_later_and_only_smaller_ones_are_compressed() {
-        for (bytes, compresses, is_later, flag) in [
-            (100, false, false, 0),
-            (WHOLE_BYTES_MAX, false, true, 0),
-            (WHOLE_BYTES_MAX, true, false, 1),
-            (COMPRESSED_BYTES_MAX, true, true, 0),
-        ] {
+    fn large_responses_are_encoded_later_and_compressed_within_a_budget() {
+        let compressor = Compressor::default();
+        let half = COMPRESSED_BYTES_MAX / 2;
+        for (bytes, is_later, flag) in
+            [(100, false, 1), (half, true, 1), (half, true, 0), (WHOLE_BYTES_MAX, true, 1)]
+        {
             let kvs = vec![KeyValue { value: vec![2; bytes].into(), ..KeyValue::default() }];
             let message = RangeResponse { kvs, ..RangeResponse::default() };
-            let framed = frame_in_parts(message.clone(), compresses);
-            assert_eq!((framed.later.is_some(), framed.first[0]), (is_later, flag));
-            let whole = frame(&message, flag == 1);
-            assert_eq!(framed.len(), whole.len());
-            assert_eq!(framed.first[..PREFIX_BYTES], whole[..PREFIX_BYTES]);
-            assert!(framed.into_payload().1.collect::<Vec<_>>().concat() == whole[PREFIX_BYTES..]);
-            let packed = frame_in_parts(message.clone(), false).compressed();
-            assert_eq!(packed.first, frame_in_parts(message, true).first);
+            let framed = frame_in_parts(message.clone());
+            assert_eq!(framed.later.is_some(), is_later);
+            let sent = compressor.apply(framed, true);
+            assert_eq!(sent.first[0], flag);
+            let (mut messages, mut received) = (Messages::default(), Vec::new());
+            for part in std::iter::once(sent.first).chain(sent.later.into_iter().flatten()) {
+                messages.feed(part, |it| received.push(it)).unwrap();
+            }
+            assert!(received == [message.encode_to_vec()]);
         }
     }
 
@@ -290,7 +315,7 @@ mod tests {
     fn oversized_messages_are_rejected_before_and_after_decompression() {
         for (compresses, expected) in [(false, "(306 vs. 100)"), (true, "(101 vs. 100)")] {
             let mut messages = Messages::default();
-            let framed = frame(&put(), compresses);
+            let framed = Compressor::default().apply(frame(&put()).into(), compresses).first;
             messages.push(framed.slice(..20));
             messages.push(framed.slice(20..));
             let status = messages.next(100).unwrap_err();

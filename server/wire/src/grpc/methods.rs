@@ -135,7 +135,7 @@ macro_rules! unary {
             match request {
                 $(Request::$request(message) => EncodedRequest {
                     path: $path,
-                    message: frame(message, false),
+                    message: frame(message),
                     read: reader!($request $($answer)?),
                 },)*
                 Request::Auth(request) => encode_auth_request(request),
@@ -159,7 +159,7 @@ macro_rules! auth {
             match request {
                 $(AuthRequest::$request(message) => EncodedRequest {
                     path: concat!("/etcdserverpb.Auth/", $method),
-                    message: frame(message, false),
+                    message: frame(message),
                     read: reader!(auth: $answer),
                 },)*
             }
@@ -239,11 +239,11 @@ const STREAMING: &[Streaming] = streaming! {
 /// Encodes a client's stream message with its length prefix; also returns its method.
 pub fn encode_message(message: &StreamMessage) -> (&'static Streaming, Bytes) {
     let (kind, message) = match message {
-        StreamMessage::Watch(message) => (StreamKind::Watch, frame(message, false)),
-        StreamMessage::KeepAlive(message) => (StreamKind::KeepAlive, frame(message, false)),
-        StreamMessage::Snapshot(message) => (StreamKind::Snapshot, frame(message, false)),
-        StreamMessage::Range(message) => (StreamKind::Range, frame(message, false)),
-        StreamMessage::Observe(message) => (StreamKind::Observe, frame(message, false)),
+        StreamMessage::Watch(message) => (StreamKind::Watch, frame(message)),
+        StreamMessage::KeepAlive(message) => (StreamKind::KeepAlive, frame(message)),
+        StreamMessage::Snapshot(message) => (StreamKind::Snapshot, frame(message)),
+        StreamMessage::Range(message) => (StreamKind::Range, frame(message)),
+        StreamMessage::Observe(message) => (StreamKind::Observe, frame(message)),
     };
     let method = STREAMING.iter().find(|method| method.kind == kind);
     (method.expect("every kind has a method"), message)
@@ -306,17 +306,17 @@ pub fn find(path: &str, compat: CompatVersion) -> Result<Method, UnknownMethod> 
 }
 
 /// Encodes a response.
-pub(super) fn answer(response: Response, compresses: bool) -> Framed {
+pub(super) fn answer(response: Response) -> Framed {
     macro_rules! any {
         ($($kind:ident)*) => {
             match response {
-                Response::Range(message) => frame_in_parts(message, compresses),
-                Response::DeleteRange(message) => frame_in_parts(message, compresses),
-                Response::Txn(message) => frame_in_parts(message, compresses),
-                Response::LeaseTimeToLive(message) => frame_in_parts(message, compresses),
-                $(Response::$kind(message) => frame(&message, compresses).into(),)*
-                Response::Status(message) => frame(&*message, compresses).into(),
-                Response::Auth(message) => auth_answer(&message, compresses).into(),
+                Response::Range(message) => frame_in_parts(message),
+                Response::DeleteRange(message) => frame_in_parts(message),
+                Response::Txn(message) => frame_in_parts(message),
+                Response::LeaseTimeToLive(message) => frame_in_parts(message),
+                $(Response::$kind(message) => frame(&message).into(),)*
+                Response::Status(message) => frame(&*message).into(),
+                Response::Auth(message) => auth_answer(&message).into(),
             }
         };
     }
@@ -327,29 +327,27 @@ pub(super) fn answer(response: Response, compresses: bool) -> Framed {
     }
 }
 
-fn auth_answer(response: &AuthResponse, compresses: bool) -> Bytes {
+fn auth_answer(response: &AuthResponse) -> Bytes {
     match response {
         // These responses all encode alike: their only field is the header.
-        AuthResponse::Done(header) => {
-            frame(&pb::AuthEnableResponse { header: *header }, compresses)
-        }
-        AuthResponse::Status(message) => frame(message, compresses),
-        AuthResponse::Authenticate(message) => frame(message, compresses),
-        AuthResponse::UserGet(message) => frame(message, compresses),
-        AuthResponse::UserList(message) => frame(message, compresses),
-        AuthResponse::RoleGet(message) => frame(message, compresses),
-        AuthResponse::RoleList(message) => frame(message, compresses),
+        AuthResponse::Done(header) => frame(&pb::AuthEnableResponse { header: *header }),
+        AuthResponse::Status(message) => frame(message),
+        AuthResponse::Authenticate(message) => frame(message),
+        AuthResponse::UserGet(message) => frame(message),
+        AuthResponse::UserList(message) => frame(message),
+        AuthResponse::RoleGet(message) => frame(message),
+        AuthResponse::RoleList(message) => frame(message),
     }
 }
 
 /// Encodes a stream response.
-pub(super) fn item(item: StreamItem, compresses: bool) -> Framed {
+pub(crate) fn item(item: StreamItem) -> Framed {
     match item {
-        StreamItem::Watch(message) => frame_in_parts(message, compresses),
-        StreamItem::KeepAlive(message) => frame(&message, compresses).into(),
-        StreamItem::Range(message) => frame_in_parts(message, compresses),
-        StreamItem::Snapshot(message) => frame(&message, compresses).into(),
-        StreamItem::Observe(message) => frame(&message, compresses).into(),
+        StreamItem::Watch(message) => frame_in_parts(message),
+        StreamItem::KeepAlive(message) => frame(&message).into(),
+        StreamItem::Range(message) => frame_in_parts(message),
+        StreamItem::Snapshot(message) => frame(&message).into(),
+        StreamItem::Observe(message) => frame(&message).into(),
     }
 }
 

@@ -17,6 +17,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod txn;
 mod unary;
 
 use std::time::Duration;
@@ -39,8 +40,9 @@ pub use self::health::Health;
 pub use self::keepalive::KeepAlive;
 use self::keepalive::KeepAliveState;
 pub use self::large::{Answer, LargeResponses};
-pub use self::message::PREFIX_BYTES;
+pub use self::message::{Compressor, PREFIX_BYTES, frame as framed};
 pub(crate) use self::message::{Framed, Messages};
+pub(crate) use self::methods::item as framed_item;
 pub use self::methods::{
     EncodedRequest, Method, Streaming, Unary, UnknownMethod, encode_message, find as find_method,
     method_paths, question, read_item,
@@ -69,6 +71,10 @@ pub const STREAMS_MAX: u32 = 1 << 17;
 /// multiples of the maximum message size. Calls fail beyond it.
 const KEPT_MESSAGES_MAX: usize = 512;
 
+/// After it has decompressed so many bytes, a connection waits for the node's next step. One read
+/// from its socket may hold a thousand times its size.
+const INFLATED_BYTES_MAX: usize = 128 << 10;
+
 /// The minimum ping interval for a client without open calls (contract-api.md, section 9.4).
 const IDLE_PINGS_APART: Duration = Duration::from_secs(2 * 3600);
 
@@ -85,6 +91,8 @@ pub struct GrpcSettings {
     pub compat: CompatVersion,
     /// The maximum request message size.
     pub message_bytes: usize,
+    /// `--max-txn-ops`.
+    pub txn_ops: usize,
     /// The maximum number of concurrent streams.
     pub streams: u32,
     /// The minimum interval between client pings.
@@ -104,6 +112,7 @@ impl GrpcSettings {
         GrpcSettings {
             compat: config.compat,
             message_bytes: config.max_request_bytes + OVERHEAD_BYTES,
+            txn_ops: config.max_txn_ops,
             streams: match flags.uint("max-concurrent-streams") {
                 0 => STREAMS_MAX,
                 streams => streams.min(STREAMS_MAX.into()) as u32,
@@ -134,6 +143,9 @@ pub struct GrpcConnection {
     calls: Calls,
     /// Serves requests that are not gRPC; without it they are refused.
     pub(crate) bridge: Option<Box<Bridge>>,
+    pub(crate) compressor: Compressor,
+    /// The bytes that `receive` has decompressed. Beyond a limit, it waits for `tick`.
+    inflated: usize,
     events: Vec<Event>,
     /// When the last ping arrived. Cleared whenever a response is sent.
     pinged_at: Option<Monotonic>,
@@ -164,6 +176,8 @@ impl GrpcConnection {
             http: h2::Connection::new(limits),
             calls: Calls::default(),
             bridge: None,
+            compressor: Compressor::default(),
+            inflated: 0,
             events: Vec::new(),
             pinged_at: None,
             strikes: 0,
@@ -196,11 +210,19 @@ impl GrpcConnection {
     /// than the input. The rest stays in `bytes` until some output is written.
     pub fn receive(&mut self, bytes: &mut BytesMut, now: Monotonic, inputs: &mut Vec<Input>) {
         let mut events = std::mem::take(&mut self.events);
-        while self.http.output().len() <= OUTPUT_MAX && self.http.receive_one(bytes, &mut events) {
+        while self.http.output().len() <= OUTPUT_MAX
+            && !self.is_paused()
+            && self.http.receive_one(bytes, &mut events)
+        {
             self.silence = KeepAliveState::ReceivedAt(now);
             self.handle(&mut events, now, inputs);
         }
         self.events = events;
+    }
+
+    /// Whether `receive` takes nothing until `tick` is called, which is due.
+    pub fn is_paused(&self) -> bool {
+        self.inflated > INFLATED_BYTES_MAX
     }
 
     /// Resumes sending when the socket can accept more.
@@ -242,6 +264,9 @@ impl GrpcConnection {
 
     /// When `tick` is due: the earliest call deadline or keepalive timer.
     pub fn next_deadline(&self) -> Option<Monotonic> {
+        if self.is_paused() {
+            return Some(Monotonic::ZERO);
+        }
         let silence = self.silence.due(self.settings.keep_alive);
         let pages = self.bridge.as_ref().and_then(|bridge| bridge.next_deadline());
         self.calls.next_deadline().into_iter().chain(silence).chain(pages).min()
@@ -254,6 +279,7 @@ impl GrpcConnection {
 
     /// Fails calls past their deadline and runs the keepalive timer.
     pub fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
+        self.inflated = 0;
         if self.silence.due(self.settings.keep_alive).is_some_and(|due| due <= now) {
             if let KeepAliveState::ReceivedAt(_) = self.silence {
                 self.http.send_ping();
@@ -378,10 +404,11 @@ impl GrpcConnection {
     }
 
     fn data(&mut self, stream: u32, data: Bytes, is_last: bool, inputs: &mut Vec<Input>) {
-        let (id, max_bytes) = (self.id(stream), self.settings.message_bytes);
+        let id = self.id(stream);
         let Some(call) = self.calls.get_mut(stream) else { return };
         let before = call.unfinished();
-        let mut taken = call.take(data, is_last, id, max_bytes, inputs);
+        let mut taken = call.take(data, is_last, id, &self.settings, inputs);
+        self.inflated += call.take_inflated();
         self.tally.of(call.method.path()).add(&std::mem::take(&mut call.counts));
         let unfinished = call.unfinished();
         self.calls.unfinished = self.calls.unfinished + unfinished - before;
@@ -417,10 +444,10 @@ impl GrpcConnection {
     fn send_health(&mut self, stream: u32) {
         let call = self.calls.get_mut(stream).expect("only an open call is told the health");
         let question = call.question.expect("a question precedes its answer");
-        let (fields, response) =
-            (call.begin_answer(), question.answer(self.health, call.compresses));
+        let (fields, response) = (call.begin_answer(), question.answer(self.health));
+        let response = self.compressor.apply(response.into(), call.compresses);
         self.tally.of(call.method.path()).send(1, response.len());
-        self.send(stream, fields, response.into());
+        self.send(stream, fields, response);
     }
 
     fn kept_max(&self) -> usize {
@@ -445,9 +472,9 @@ impl GrpcConnection {
                 self.end(stream, &call, Status::new(Code::Unavailable, text));
             }
             Ok(answer) => {
-                let (size, answer) = answer.framed(call.compresses);
+                let (size, answer) = answer.framed();
                 let answer = match answer.checked() {
-                    Ok(answer) => answer,
+                    Ok(answer) => self.compressor.apply(answer, call.compresses),
                     Err(status) => return self.end(stream, &call, status),
                 };
                 self.tally.of(call.method.path()).send(1, answer.len());
@@ -465,7 +492,7 @@ impl GrpcConnection {
     pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         let (_, stream) = ids::split(id.0);
         let Some(call) = self.calls.get_mut(stream) else { return };
-        let message = methods::item(item, call.compresses);
+        let message = self.compressor.apply(methods::item(item), call.compresses);
         self.tally.of(call.method.path()).send(1, message.len());
         call.record_queued(message.len() as u64, bytes);
         let (fields, is_done) = (call.begin_answer(), call.answered());
@@ -546,16 +573,6 @@ impl GrpcConnection {
             self.http.refuse(stream, &fields);
         }
     }
-}
-
-/// Encodes a message with its length prefix, uncompressed.
-pub fn framed(message: &impl prost::Message) -> Bytes {
-    message::frame(message, false)
-}
-
-/// Encodes a stream response without compression.
-pub(crate) fn framed_item(item: StreamItem) -> Framed {
-    methods::item(item, false)
 }
 
 /// The input that cancels a call, if the member knows about the call.

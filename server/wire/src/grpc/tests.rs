@@ -25,6 +25,7 @@ fn client() -> Client {
     let settings = GrpcSettings {
         compat: CompatVersion::V3_6,
         message_bytes: 1000,
+        txn_ops: 128,
         streams: u32::MAX,
         pings_apart: 5 * SECOND,
         keep_alive: None,
@@ -57,7 +58,7 @@ impl Client {
     }
 
     fn send(&mut self, stream: u32, sent: &impl Message) {
-        self.send_bytes(&frame(Kind::Data, 0, stream, &message(sent, false)));
+        self.send_bytes(&frame(Kind::Data, 0, stream, &message(sent)));
     }
 
     fn finish(&mut self, stream: u32) {
@@ -318,4 +319,34 @@ fn the_certificate_of_a_gateway_names_no_user() {
         let [Input::StreamOpen { options, .. }] = &inputs[..] else { panic!("{inputs:?}") };
         assert_eq!(options.credentials, known);
     }
+}
+
+#[test]
+fn a_connection_that_has_decompressed_much_waits_for_the_next_step() {
+    let mut client = client();
+    client.begin(1, "/etcdserverpb.Watch/Watch", &[("grpc-encoding", "gzip")]);
+    client.inputs();
+    let create = pb::WatchCreateRequest { key: vec![0; 990].into(), ..Default::default() };
+    let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+    let packed = message(&pb::WatchRequest { request_union });
+    let packed = Compressor::default().apply(packed.into(), true).first;
+    let mut bytes = BytesMut::from(&frame(Kind::Data, 0, 1, &packed).repeat(200)[..]);
+    for (messages, deadline) in [(132, Some(Monotonic::ZERO)), (68, None)] {
+        client.server.receive(&mut bytes, client.now, &mut client.inputs);
+        assert_eq!((client.inputs().len(), client.server.next_deadline()), (messages, deadline));
+        client.server.tick(client.now, &mut client.inputs);
+    }
+}
+
+#[test]
+fn a_transaction_of_too_many_operations_is_refused_undecoded() {
+    let mut client = client();
+    client.server.settings.message_bytes = 1 << 20;
+    client.begin(1, "/etcdserverpb.KV/Txn", &[]);
+    let compare = vec![pb::Compare::default(); 128 * 128 + 1];
+    for part in message(&pb::TxnRequest { compare, ..Default::default() }).chunks(10_000) {
+        client.send_bytes(&frame(Kind::Data, 0, 1, part));
+    }
+    assert!(client.inputs().is_empty());
+    assert!(client.hear().concat().contains(ApiError::TooManyOps.text()));
 }

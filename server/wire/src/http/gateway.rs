@@ -24,6 +24,10 @@ pub(super) static POOL: LazyLock<DescriptorPool> =
 /// Limit on messages per body: a short JSON message takes far more memory once decoded.
 const MESSAGES_MAX: usize = 10_000;
 
+/// Limit on the JSON values of a body, each of which takes 2 µs to convert. A higher `--max-txn-ops`
+/// raises it to ten for each operation of the three lists.
+const VALUES_MAX: usize = 20_000;
+
 /// A method exposed by the gateway.
 #[derive(Clone, Debug)]
 pub(crate) struct Gateway {
@@ -48,10 +52,16 @@ impl Gateway {
     ///
     /// # Errors
     ///
-    /// `InvalidArgument` if the body is not JSON of the method's request, or has too many messages.
-    pub fn read(&self, body: &[u8]) -> Result<Vec<Bytes>, Status> {
+    /// `InvalidArgument` if the body is not JSON of the method's request, or has too many messages
+    /// or values.
+    pub fn read(&self, body: &[u8], txn_ops: usize) -> Result<Vec<Bytes>, Status> {
         let refuse =
             |error: serde_json::Error| Status::new(Code::InvalidArgument, error.to_string());
+        // One of these precedes each value within another. Base64 has none of them.
+        let values = body.iter().filter(|byte| matches!(byte, b'{' | b'[' | b',')).count();
+        if values > VALUES_MAX.max(txn_ops.saturating_mul(3 * 10)) {
+            return Err(Status::new(Code::InvalidArgument, "too many values in a body"));
+        }
         let mut messages = Vec::new();
         for value in serde_json::Deserializer::from_slice(body).into_iter::<Value>() {
             let value = value.map_err(refuse)?;
@@ -187,13 +197,16 @@ mod tests {
     fn json_is_written_and_read_as_etcds_gateway_does() {
         let gateway = Gateway::find("/v3/kv/range").unwrap();
         let body = br#"{"key":"YQ==","rangeEnd":"Yg==","limit":"5","sort_order":"DESCEND","x":1}"#;
-        let messages = gateway.read(body).unwrap();
+        let messages = gateway.read(body, 128).unwrap();
         let range = pb::RangeRequest::decode(messages[0].clone()).unwrap();
         assert_eq!((&*range.key, &*range.range_end, range.limit), (&b"a"[..], &b"b"[..], 5));
         assert_eq!(range.sort_order(), pb::range_request::SortOrder::Descend);
-        assert_eq!(gateway.read(b"").unwrap(), [Bytes::new()]);
-        assert_eq!(gateway.read(b"{}{}").unwrap().len(), 2);
-        assert_eq!(gateway.read(b"{").unwrap_err().code, Code::InvalidArgument);
+        assert_eq!(gateway.read(b"", 128).unwrap(), [Bytes::new()]);
+        assert_eq!(gateway.read(b"{}{}", 128).unwrap().len(), 2);
+        assert_eq!(gateway.read(b"{", 128).unwrap_err().code, Code::InvalidArgument);
+        let many = format!(r#"{{"x":[{}0]}}"#, "0,".repeat(VALUES_MAX));
+        assert!(gateway.read(many.as_bytes(), 128).unwrap_err().message.contains("many values"));
+        assert!(gateway.read(many.as_bytes(), 1_000).is_ok());
         let answer = pb::RangeResponse {
             header: Some(pb::ResponseHeader { cluster_id: u64::MAX, ..Default::default() }),
             count: 1,

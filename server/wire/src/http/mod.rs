@@ -279,7 +279,7 @@ impl HttpConnection {
         let options = options(head);
         let messages = match key {
             Some(_) => Ok(Vec::new()),
-            None => gateway.read(body),
+            None => gateway.read(body, self.settings.grpc.txn_ops),
         };
         let messages = match messages {
             Ok(messages) => messages,
@@ -352,7 +352,7 @@ impl HttpConnection {
         while let Some(Exchange::Stream(_, _, Form::Socket(socket))) = &mut self.exchange {
             match socket.read(bytes, self.output.end()) {
                 Ok(None) => return,
-                Ok(Some(text)) => match gateway.read(&text) {
+                Ok(Some(text)) => match gateway.read(&text, self.settings.grpc.txn_ops) {
                     Ok(messages) => self.forward(method, messages, inputs),
                     Err(status) => {
                         self.write_failure(&status);
@@ -403,7 +403,7 @@ impl HttpConnection {
             return;
         }
         match (self.exchange.take(), result) {
-            (Some(Exchange::Call(gateway)), Ok(answer)) => match answer.framed(false).1.checked() {
+            (Some(Exchange::Call(gateway)), Ok(answer)) => match answer.framed().1.checked() {
                 Ok(message) => self.call_answered(&gateway, message),
                 Err(status) => self.fail(http_status(status.code), &status),
             },

@@ -21,6 +21,7 @@ fn connection() -> HttpConnection {
     let grpc = GrpcSettings {
         compat,
         message_bytes,
+        txn_ops: 128,
         streams,
         pings_apart,
         keep_alive: None,
@@ -28,6 +29,7 @@ fn connection() -> HttpConnection {
         slow_after: Duration::MAX,
     };
     let settings = ClientSettings {
+        compressor: Default::default(),
         grpc,
         access: Arc::default(),
         has_common_name: false,

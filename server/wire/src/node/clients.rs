@@ -145,6 +145,11 @@ impl Clients {
         self.touched.insert(number);
     }
 
+    /// Begins a step of the node.
+    pub fn begin_step(&self) {
+        self.settings.compressor.renew();
+    }
+
     /// When `tick` is due.
     pub fn next_deadline(&self) -> Monotonic {
         if self.large.is_due() { Monotonic::ZERO } else { self.timers.next_at() }

@@ -158,6 +158,9 @@ impl Text {
 /// No more of a key is shown.
 const KEY_BYTES_MAX: usize = 1_024;
 
+/// Once a transaction's text has about this size, `...` stands for the rest of each list.
+const TXN_BYTES_MAX: usize = 16 << 10;
+
 fn range(request: &pb::RangeRequest) -> String {
     let order = (request.sort_order != 0).then(|| request.sort_order().as_str_name());
     let target = (request.sort_target != 0).then(|| request.sort_target().as_str_name());
@@ -207,17 +210,41 @@ fn compare(compare: &pb::Compare) -> String {
 }
 
 fn txn(request: &pb::TxnRequest) -> String {
-    let operation = |op: &pb::RequestOp| match &op.request {
-        Some(Op::RequestRange(request)) => format!("request_range:<{}> ", range(request)),
-        Some(Op::RequestPut(request)) => format!("request_put:<{}>", put(request)),
-        Some(Op::RequestDeleteRange(it)) => format!("request_delete_range:<{}> ", delete(it)),
-        Some(Op::RequestTxn(request)) => format!("request_txn:<{}>", txn(request)),
-        None => String::new(),
+    let mut text = String::new();
+    write_txn(request, &mut text);
+    text
+}
+
+fn write_txn(request: &pb::TxnRequest, text: &mut String) {
+    let operation = |op: &pb::RequestOp, text: &mut String| match &op.request {
+        Some(Op::RequestRange(request)) => *text += &format!("request_range:<{}> ", range(request)),
+        Some(Op::RequestPut(request)) => *text += &format!("request_put:<{}>", put(request)),
+        Some(Op::RequestDeleteRange(it)) => {
+            *text += &format!("request_delete_range:<{}> ", delete(it));
+        }
+        Some(Op::RequestTxn(request)) => {
+            *text += "request_txn:<";
+            write_txn(request, text);
+            text.push('>');
+        }
+        None => {}
     };
-    let compares = request.compare.iter().map(compare).collect::<Vec<_>>().join(" ");
-    let [success, failure] = [&request.success, &request.failure]
-        .map(|ops| ops.iter().map(operation).collect::<Vec<_>>().join(" "));
-    format!("compare:<{compares}> success:<{success}> failure:<{failure}>")
+    write_list("compare", &request.compare, |it, text| *text += &compare(it), text);
+    write_list(" success", &request.success, operation, text);
+    write_list(" failure", &request.failure, operation, text);
+}
+
+fn write_list<T>(name: &str, list: &[T], write: impl Fn(&T, &mut String), text: &mut String) {
+    *text += &format!("{name}:<");
+    for (at, element) in list.iter().enumerate() {
+        text.extend((at > 0).then_some(' '));
+        if text.len() > TXN_BYTES_MAX {
+            *text += "...";
+            break;
+        }
+        write(element, text);
+    }
+    text.push('>');
 }
 
 fn command(command: &Command) -> String {

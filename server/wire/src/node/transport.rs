@@ -115,6 +115,7 @@ impl Transport for Wire {
             self.stall_check_at = now.after(self.peers.write_timeout);
             self.with_peers(node, PeerConnections::close_stalled);
         }
+        self.clients.begin_step();
         if self.clients.next_deadline() <= now {
             self.clients.tick(now, &mut node.queues.inputs);
         }

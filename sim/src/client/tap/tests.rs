@@ -56,6 +56,7 @@ impl Conversation {
         let settings = GrpcSettings {
             compat: CompatVersion::V3_7,
             message_bytes: 1 << 20,
+            txn_ops: 128,
             streams: 100,
             pings_apart: std::time::Duration::ZERO,
             keep_alive: None,

@@ -86,6 +86,7 @@ fn served(bytes: &[u8], chunk_bytes: usize, is_secure: bool) -> (String, Vec<u8>
     let grpc = GrpcSettings {
         compat,
         message_bytes,
+        txn_ops: 128,
         streams,
         pings_apart: Duration::ZERO,
         keep_alive: None,
@@ -93,6 +94,7 @@ fn served(bytes: &[u8], chunk_bytes: usize, is_secure: bool) -> (String, Vec<u8>
         slow_after: Duration::ZERO,
     };
     let settings = ClientSettings {
+        compressor: Default::default(),
         grpc,
         access: Arc::default(),
         has_common_name: false,

@@ -1,0 +1,68 @@
+//! Counts the operations of a transaction before it is decoded. Two bytes of a message can become
+//! a hundred in memory, and nesting lets a million operations past `--max-txn-ops`.
+
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+
+pub(super) const PATH: &str = "/etcdserverpb.KV/Txn";
+
+/// The default of `--max-txn-ops`. A lower one does not lower the limit.
+const OPS_MIN: usize = 128;
+
+/// `prost` decodes no deeper message.
+const DEPTH_MAX: usize = 100;
+
+/// Whether a `TxnRequest` has more comparisons and operations, with those of nested transactions,
+/// than the square of `--max-txn-ops`. What is malformed is left to the decoder.
+pub(super) fn is_too_large(txn: &[u8], txn_ops: usize) -> bool {
+    let limit = txn_ops.max(OPS_MIN).saturating_pow(2);
+    txn.len() / 2 > limit && count(txn, DEPTH_MAX) > limit
+}
+
+fn count(txn: &[u8], depth: usize) -> usize {
+    let nested = |op| fields(op).filter(|(tag, _)| *tag == 4).map(|(_, it)| count(it, depth - 1));
+    let each = |(tag, value)| match tag {
+        2 | 3 if depth > 0 => 1 + nested(value).sum::<usize>(),
+        1..=3 => 1,
+        _ => 0,
+    };
+    fields(txn).map(each).sum()
+}
+
+/// The length-delimited fields of a message, up to the first that is malformed.
+fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    std::iter::from_fn(move || {
+        while !rest.is_empty() {
+            let (tag, kind) = decode_key(&mut rest).ok()?;
+            if kind == WireType::LengthDelimited {
+                let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
+                return Some((tag, rest.split_off(..length)?));
+            }
+            skip_field(kind, tag, &mut rest, DecodeContext::default()).ok()?;
+        }
+        None
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use detcd::proto::etcdserverpb as pb;
+    use prost::Message;
+
+    use super::*;
+
+    #[test]
+    fn operations_are_counted_at_all_levels() {
+        let txn = |compares, failure| {
+            let compare = vec![pb::Compare::default(); compares];
+            pb::TxnRequest { compare, failure, success: Vec::new() }
+        };
+        let request = Some(pb::request_op::Request::RequestTxn(txn(127, Vec::new()).into()));
+        let operations = vec![pb::RequestOp { request }; 128];
+        let [full, over] = [0, 1].map(|more| txn(more, operations.clone()).encode_to_vec());
+        assert!(!is_too_large(&full, 128) && !is_too_large(&full, 1));
+        assert!(is_too_large(&over, 128) && !is_too_large(&over, 129));
+        assert!(!is_too_large(&over[..over.len() - 1], 128));
+        let behind_unknown = [&[9 << 3, 1][..], &over].concat();
+        assert!(is_too_large(&behind_unknown, 128));
+    }
+}

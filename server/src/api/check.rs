@@ -5,6 +5,7 @@
 //! checked when it is proposed; preconditions on keys and leases are checked when it is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::{swap, take};
 
 use super::ApiError;
 use crate::proto::etcdserverpb as pb;
@@ -125,6 +126,15 @@ pub fn is_serializable(request: &pb::TxnRequest) -> bool {
         .all(|op| matches!(&op.request, Some(Op::RequestRange(range)) if range.serializable))
 }
 
+/// How many comparisons and operations a transaction has, with those of nested ones.
+pub fn operations(request: &pb::TxnRequest) -> u64 {
+    let each = |op: &pb::RequestOp| match &op.request {
+        Some(Op::RequestTxn(nested)) => 1 + operations(nested),
+        _ => 1,
+    };
+    request.compare.len() as u64 + branches(request).map(each).sum::<u64>()
+}
+
 /// Quota cost of a put, in bytes.
 pub fn put_cost(request: &pb::PutRequest) -> u64 {
     version_cost(&request.key, &request.value)
@@ -222,13 +232,24 @@ impl<'a> Changes<'a> {
     /// Merges both branches of a nested transaction. Only one of them can run, so they may put the
     /// same key.
     fn nest(&mut self, success: Changes<'a>, failure: Changes<'a>) -> Result<(), ApiError> {
-        for key in success.puts.union(&failure.puts) {
-            self.put(key)?;
+        let puts = union(success.puts, failure.puts);
+        let count = self.puts.len() + puts.len();
+        let is_deleted = self.deletes.cover_any(&puts);
+        self.puts = union(take(&mut self.puts), puts);
+        if is_deleted || self.puts.len() < count {
+            return Err(ApiError::DuplicateKey);
         }
         self.deletes.extend(success.deletes);
         self.deletes.extend(failure.deletes);
         Ok(())
     }
+}
+
+/// Visits only the smaller set, or each level of nesting would visit all keys below it.
+fn union<T: Ord>(one: BTreeSet<T>, other: BTreeSet<T>) -> BTreeSet<T> {
+    let (mut larger, smaller) = if one.len() < other.len() { (other, one) } else { (one, other) };
+    larger.extend(smaller);
+    larger
 }
 
 /// A union of deleted keys and ranges; a range with `end <= start` is empty. Range ends are
@@ -262,11 +283,22 @@ impl<'a> Deletes<'a> {
         self.ranges.insert(start, end);
     }
 
-    fn extend(&mut self, other: Deletes<'a>) {
-        self.keys.extend(other.keys);
+    fn extend(&mut self, mut other: Deletes<'a>) {
+        self.keys = union(take(&mut self.keys), other.keys);
+        if self.ranges.len() < other.ranges.len() {
+            swap(&mut self.ranges, &mut other.ranges);
+        }
         for (start, end) in other.ranges {
             self.add_range(start, end);
         }
+    }
+
+    fn cover_any(&self, keys: &BTreeSet<&'a [u8]>) -> bool {
+        if keys.len() < self.ranges.len() {
+            return keys.iter().any(|key| self.cover(key));
+        }
+        !self.keys.is_disjoint(keys)
+            || self.ranges.iter().any(|(&start, &end)| keys.range(start..end).next().is_some())
     }
 
     fn cover(&self, key: &[u8]) -> bool {

@@ -633,7 +633,7 @@ impl Outputs {
     }
 
     /// Notes that so many of the step's units go into what cannot be divided: one revision,
-    /// or a list of all leases.
+    /// the checks of one request, or a list of all leases.
     pub(super) fn exempt(&mut self, units: u64) {
         self.exempt = self.exempt.max(units);
     }

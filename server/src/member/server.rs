@@ -30,7 +30,7 @@ use super::raft::reads::ReadAction;
 use super::raft::snapshots::Snapshots;
 use super::services::concurrency::{ContenderStep, Contenders};
 use super::shutdown::Shutdown;
-use crate::api::{ApiError, AuthRequest, Request};
+use crate::api::{ApiError, AuthRequest, Request, check};
 use crate::config::{CompatVersion, Config};
 use crate::id::{CallId, ClusterId, MemberId, RequestId, StreamId};
 use crate::member::services::search::Search;
@@ -783,12 +783,14 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        if matches!(request, Request::LeaseLeases(_)) {
-            // Checking the permissions visits all leases, as listing them does.
-            let leases = self.state.lessor.key_sets().len() as u64;
-            out.spend(leases);
-            out.exempt(leases);
-        }
+        // What even a refusal may visit. Checking an operation is as slow as visiting 16 keys.
+        let units = match &request {
+            Request::LeaseLeases(_) => self.state.lessor.key_sets().len() as u64,
+            Request::Txn(txn) => 16 * check::operations(txn),
+            _ => 0,
+        };
+        out.spend(units);
+        out.exempt(units);
         let admitted = self.admit(&request, options);
         if let Err(error) = admitted.and_then(|()| self.authorize(&request, &options.credentials)) {
             return self.reply(id, Err(error), out);

@@ -24,9 +24,9 @@ const MESSAGE_MAX: usize = i32::MAX as usize;
 /// A larger response is encoded in parts. One of this size fits a frame of HTTP/2.
 const WHOLE_BYTES_MAX: usize = (16 << 10) - PREFIX_BYTES;
 
-/// How many bytes of responses a step of the node compresses, at 10 ms a mebibyte. The others are
+/// How many bytes of responses a step of the node compresses, at 15 ms a mebibyte. The others are
 /// sent uncompressed, which gRPC allows for each message.
-const COMPRESSED_BYTES_MAX: usize = 4 << 20;
+const COMPRESSED_BYTES_MAX: usize = 2 << 20;
 
 /// Setting up a compressor takes as long as so many bytes.
 const COMPRESSOR_BYTES: usize = 4 << 10;

@@ -313,7 +313,7 @@ pub struct ResourceSample {
     pub incarnation: u32,
     /// Its log in memory.
     pub log: LogStats,
-    /// Watch streams: open in the member, and held by clients.
+    /// Streams of all kinds: open in the member, and held by clients.
     pub streams: (u64, u64),
     /// Watchers: registered in the member, and confirmed to clients.
     pub watchers: (u64, u64),

@@ -248,8 +248,8 @@ impl Node {
         member.map_or(drained, |at| at.min(drained))
     }
 
-    /// Whether the last `step` has left inputs for lack of budget. The host should read no more from
-    /// clients then.
+    /// Whether the last `step` has left inputs for lack of budget. The host should read no more
+    /// from clients then.
     pub fn is_behind(&self) -> bool {
         self.spent >= TURN_BUDGET && !self.queues.inputs.is_empty()
     }

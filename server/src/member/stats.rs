@@ -32,7 +32,9 @@ pub struct MemberStats {
     pub is_log_held: bool,
     /// Open watch streams.
     pub streams: u64,
-    /// Their watchers.
+    /// Streams of all kinds that their services keep.
+    pub all_streams: u64,
+    /// The watchers of the watch streams.
     pub watchers: u64,
     /// Watch control responses blocked by flow control.
     pub queued_answers: u64,
@@ -76,6 +78,7 @@ impl Member {
             lingered: running.waiting.reads.lingered,
             is_log_held,
             streams: counts.streams as u64,
+            all_streams: running.stream_count() as u64,
             watchers: counts.watchers as u64,
             queued_answers: counts.queued_answers as u64,
             appends_in_flight: running.consensus.appends_in_flight() as u64,

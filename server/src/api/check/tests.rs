@@ -266,6 +266,8 @@ fn no_key_is_put_twice_or_put_and_deleted() {
         "del c..c, put c",
         // An earlier nested put is not compared with a later nested deletion.
         "{put a}, {del a}",
+        "del a..b, del c..d, del e..f, {put b}",
+        "del b..c, {put a, put c, put d}",
     ];
     for text in fine {
         assert_eq!(txn(&branches_of(text), 128), Ok(()), "{text}");
@@ -292,6 +294,11 @@ fn no_key_is_put_twice_or_put_and_deleted() {
         "{get x | del a..c}, {{put b}}",
         "put a, {{{del a}}}",
         "{put a, put a}",
+        "del a..b, del c..d, del e..f, {put c}",
+        "del c..d, {put a, put b, put c}",
+        "{put a, put b, put c}, {put b}",
+        "{put b}, {put a, put b, put c}",
+        "del a..b, {del c..d, del e..f}, put a",
         "{get x | put a, del a}",
     ];
     for text in refused {

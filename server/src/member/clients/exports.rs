@@ -35,6 +35,10 @@ struct Export {
 pub(in crate::member) struct Exports(BTreeMap<PinId, Export>);
 
 impl Exports {
+    pub(in crate::member) fn stream_count(&self) -> usize {
+        self.0.len()
+    }
+
     fn of(&mut self, stream: StreamId) -> Option<PinId> {
         self.0.iter().find(|(_, export)| export.stream == stream).map(|(pin, _)| *pin)
     }

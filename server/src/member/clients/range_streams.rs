@@ -52,6 +52,12 @@ impl RangeStream {
 #[derive(Debug, Default)]
 pub(in crate::member) struct RangeStreams(BTreeMap<StreamId, RangeStream>);
 
+impl RangeStreams {
+    pub(in crate::member) fn stream_count(&self) -> usize {
+        self.0.len()
+    }
+}
+
 impl Server {
     pub(super) fn range_open(&mut self, id: StreamId, window_bytes: u64) {
         let (rest, window) = (pb::RangeRequest::default(), i64::try_from(window_bytes));

@@ -89,6 +89,16 @@ impl Server {
         self.streams.open.insert(id, OpenStream { kind, require_leader, credentials, owner });
     }
 
+    /// How many streams the services keep, or the member if that is more.
+    pub(in crate::member) fn stream_count(&self) -> usize {
+        let kept = self.hub.counts().streams
+            + self.snapshots.exports.stream_count()
+            + self.concurrency.observers.stream_count()
+            + self.waiting.range_streams.stream_count()
+            + self.waiting.leases.stream_count();
+        kept.max(self.streams.open.len())
+    }
+
     /// Ends whatever a stream's owner may not read. Call it when users or roles have changed,
     /// before anything else is sent.
     pub(in crate::member) fn reauthorize_streams(&mut self, out: &mut Outputs) {

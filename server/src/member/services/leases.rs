@@ -109,6 +109,10 @@ pub(in crate::member) struct LeaseTasks {
 }
 
 impl LeaseTasks {
+    pub(in crate::member) fn stream_count(&self) -> usize {
+        self.streams.len()
+    }
+
     /// Drops a task whose client canceled.
     pub(in crate::member) fn forget(&mut self, id: u64) {
         self.tasks.remove(&id);

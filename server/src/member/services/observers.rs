@@ -42,6 +42,12 @@ struct Observer {
 #[derive(Debug, Default)]
 pub(in crate::member) struct Observers(BTreeMap<StreamId, Observer>);
 
+impl Observers {
+    pub(in crate::member) fn stream_count(&self) -> usize {
+        self.0.len()
+    }
+}
+
 impl Server {
     pub(in crate::member) fn observe_open(&mut self, id: StreamId, window_bytes: u64) {
         let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);

@@ -171,7 +171,12 @@ impl Channel {
                 Answer::Fields { stream, fields, is_last: true } => {
                     self.end(stream, Ending::of_trailers(&fields)?, received);
                 }
-                Answer::Fields { .. } => {}
+                Answer::Fields { fields, .. } => {
+                    let kind = fields.iter().find(|field| field.name == "content-type".as_bytes());
+                    if !kind.is_some_and(|kind| kind.value.starts_with(b"application/grpc")) {
+                        return Err(Broken("a response is not gRPC"));
+                    }
+                }
                 Answer::Reset { stream, code } => {
                     self.end(stream, Ending::of_reset(code), received)
                 }

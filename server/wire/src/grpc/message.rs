@@ -26,7 +26,7 @@ const WHOLE_BYTES_MAX: usize = (16 << 10) - PREFIX_BYTES;
 
 /// How many bytes of responses a step of the node compresses, at 15 ms a mebibyte. The others are
 /// sent uncompressed, which gRPC allows for each message.
-const COMPRESSED_BYTES_MAX: usize = 2 << 20;
+const COMPRESSED_BYTES_MAX: usize = 4 << 20;
 
 /// Setting up a compressor takes as long as so many bytes.
 const COMPRESSOR_BYTES: usize = 4 << 10;

@@ -24,8 +24,8 @@ pub(super) static POOL: LazyLock<DescriptorPool> =
 /// Limit on messages per body: a short JSON message takes far more memory once decoded.
 const MESSAGES_MAX: usize = 10_000;
 
-/// Limit on the JSON values of a body, each of which takes 2 µs to convert. A higher `--max-txn-ops`
-/// raises it to ten for each operation of the three lists.
+/// Limit on the JSON values of a body, each of which takes 2 µs to convert. A higher
+/// `--max-txn-ops` raises it to ten for each operation of the three lists.
 const VALUES_MAX: usize = 20_000;
 
 /// A method exposed by the gateway.

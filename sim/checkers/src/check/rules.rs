@@ -118,7 +118,7 @@ impl Checker {
             Checker::Leases => &[
                 TTLS,
                 LEASE_KEYS,
-                &["expired-early", "expired-late", "grant-unseen", "resurrected"],
+                &["expired-early", "expired-late", "grant-unseen", "id-taken", "resurrected"],
             ],
             Checker::Anomalies => &[DEPENDENCIES],
             Checker::SetFull => &[SET_READS],

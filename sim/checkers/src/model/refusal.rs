@@ -55,8 +55,8 @@ refusals! {
 }
 
 impl Refusal {
-    /// How a history records it with the status code of this name, unless that is its own. It is the
-    /// text of a status in gRPC's Go library.
+    /// How a history records it with the status code of this name, unless that is its own. It is
+    /// the text of a status in gRPC's Go library.
     pub fn miscoded(self, code: &str) -> Option<String> {
         (code != self.code()).then(|| format!("rpc error: code = {code} desc = {}", self.text()))
     }

@@ -17,7 +17,6 @@ use detsim_record::Time;
 /// A flow-controlled response stream.
 #[derive(Debug, Default)]
 struct Flow {
-    is_watch: bool,
     /// The remaining window in bytes; negative if the last response exceeded it.
     capacity: i64,
     /// The number of the last input during which a response found the window open.
@@ -30,6 +29,8 @@ struct Flow {
 #[derive(Debug, Default)]
 pub struct Meter {
     streams: BTreeMap<StreamId, Flow>,
+    /// Open streams of the other kinds.
+    others: BTreeSet<StreamId>,
     /// Pending client requests.
     requests: BTreeSet<RequestId>,
     /// The number of inputs so far.
@@ -49,7 +50,7 @@ pub struct Meter {
 /// A meter's current counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reading {
-    /// Open watch streams.
+    /// Open streams.
     pub streams: u64,
     /// Watchers confirmed to clients and not canceled.
     pub watchers: u64,
@@ -83,17 +84,15 @@ impl Meter {
                 if matches!(kind, StreamKind::Watch | StreamKind::Snapshot) =>
             {
                 let capacity = i64::try_from(*window_bytes).unwrap_or(i64::MAX);
-                let is_watch = *kind == StreamKind::Watch;
-                self.streams.insert(*id, Flow { is_watch, capacity, ..Flow::default() });
+                self.streams.insert(*id, Flow { capacity, ..Flow::default() });
             }
+            Input::StreamOpen { id, .. } => _ = self.others.insert(*id),
             Input::StreamWindow { id, bytes } => {
                 if let Some(flow) = self.streams.get_mut(id) {
                     flow.capacity = flow.capacity.saturating_add_unsigned(*bytes);
                 }
             }
-            Input::StreamClose(id) => {
-                self.streams.remove(id);
-            }
+            Input::StreamClose(id) => self.close(*id),
             _ => {}
         }
     }
@@ -109,11 +108,14 @@ impl Meter {
                 all.recipients.iter().for_each(|to| _ = self.charge(to.stream, to.bytes));
             }
             Output::Send { .. } => self.sent += 1,
-            Output::StreamEnd { id, .. } => {
-                self.streams.remove(id);
-            }
+            Output::StreamEnd { id, .. } => self.close(*id),
             _ => {}
         }
+    }
+
+    fn close(&mut self, id: StreamId) {
+        self.streams.remove(&id);
+        self.others.remove(&id);
     }
 
     /// Takes a response's bytes from its stream's window.
@@ -156,10 +158,9 @@ impl Meter {
 
     /// The current counts.
     pub fn reading(&self) -> Reading {
-        let watches = || self.streams.values().filter(|flow| flow.is_watch);
         Reading {
-            streams: watches().count() as u64,
-            watchers: watches().map(|flow| flow.watchers).sum(),
+            streams: (self.streams.len() + self.others.len()) as u64,
+            watchers: self.streams.values().map(|flow| flow.watchers).sum(),
             requests: self.requests.len() as u64,
             taken_behind: self.taken_behind,
             without_room: self.without_room,

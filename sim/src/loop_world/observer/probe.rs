@@ -73,6 +73,8 @@ pub struct Probe {
     /// How many snapshots, and how many segments of the log, are kept; 0 for all.
     files_max: (u64, u64),
     request_timeout: Duration,
+    /// From the flag, since a member that misreads it would report the same.
+    quota_bytes: Option<u64>,
     flags: ProcessFlags,
     /// Acknowledgements of appends that no stream has carried.
     pub posted_acknowledgements: u64,
@@ -90,6 +92,10 @@ impl Probe {
             cuts_early: config.compat >= CompatVersion::V3_6,
             files_max: (config.max_snapshots as u64, config.max_wals as u64),
             request_timeout: config.request_timeout(),
+            quota_bytes: match config.quota_backend_bytes {
+                0 => Some(2 << 30),
+                bytes => bytes.try_into().ok(),
+            },
             flags: flags(index, config),
             posted_acknowledgements: 0,
         }
@@ -232,7 +238,7 @@ impl Probe {
                 catchup_entries: self.catchup_entries,
                 is_cut_early: self.cuts_early,
             },
-            streams: (stats.streams, counted.streams),
+            streams: (stats.all_streams, counted.streams),
             watchers: (stats.watchers, counted.watchers),
             queued_answers: stats.queued_answers,
             without_room: counted.without_room,
@@ -248,7 +254,7 @@ impl Probe {
             longest_wait_ms: stats.longest_wait.as_millis() as u64,
             wait_limit_ms: self.request_timeout.as_millis() as u64,
             database_bytes: stats.database_bytes,
-            quota_bytes: stats.quota_bytes,
+            quota_bytes: self.quota_bytes,
             held,
             paths: RarePaths {
                 lingered: stats.lingered,

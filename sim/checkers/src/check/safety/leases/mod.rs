@@ -19,7 +19,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, History, Operation, Outcome, Severity, Txn, TxnOp,
+    Blob, Body, Call, CheckReport, FaultKind, History, Operation, Outcome, Severity, Txn, TxnOp,
+    lasting_faults,
 };
 
 use self::clocks::Clocks;
@@ -42,6 +43,7 @@ pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckRe
         report.not_checked("leases: several clusters answered, each with leases of its own");
         return report.finish();
     }
+    chosen_ids(history, &mut report);
     let lives = life::lives(history);
     if lives.is_empty() {
         return report.finish();
@@ -72,6 +74,22 @@ pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckRe
     let keys = Keys::of(history);
     keys.check(&lives, &mut report);
     report.finish()
+}
+
+/// Checks that an ID which a member chooses is free. It is made of the member's ID, the time at
+/// which its process started, and a counter.
+fn chosen_ids(history: &History, report: &mut Report) {
+    let is_chosen = |it: &&Operation| matches!(it.call, Call::LeaseGrant { id: 0, .. });
+    let mut grants = history.operations.iter().filter(is_chosen);
+    report.count(&["id-taken"], grants.clone().count());
+    let Some(refused) = grants.find(|it| is_refused(it, Refusal::LeaseExists)) else { return };
+    let faults = lasting_faults(&history.nemesis_events);
+    if faults.iter().any(|it| it.fault.kind == FaultKind::Clock && it.from < refused.completed) {
+        return report.not_checked("whether chosen lease IDs are free: a clock was wrong");
+    }
+    let text =
+        format!("{} is refused, for the member chose an ID in use", describe::operation(refused));
+    report.safety("id-taken", Evidence::of(&[refused]), text);
 }
 
 /// Checks that the lease does not expire early, and that a new leader knows it.

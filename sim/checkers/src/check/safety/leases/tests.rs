@@ -440,3 +440,14 @@ fn played_histories_pass_and_their_mutants_do_not() {
         }
     }
 }
+
+#[test]
+fn an_id_that_a_member_chooses_is_free() {
+    for (id, expected) in [(7, &[][..]), (0, &["id-taken"])] {
+        let mut script = granted();
+        let again = grant(&mut script, S, id);
+        let refusal = Outcome::Fail(Refusal::LeaseExists.text().to_owned());
+        script.history.operations[again.0 as usize].outcome = Some(refusal);
+        assert_eq!(rules(&script), expected);
+    }
+}

@@ -123,12 +123,12 @@ impl Process<'_> {
         }
     }
 
-    /// No watch stream or watcher leaks, and no response is sent into a full flow-control window.
+    /// No stream or watcher leaks, and no response is sent into a full flow-control window.
     fn watches(&self, report: &mut Report) {
         for measurements in self.measurements {
             let (streams, open) = measurements.streams;
             if streams > open {
-                let text = format!("has {streams} watch streams, and clients have {open}");
+                let text = format!("has {streams} streams, and clients have {open}");
                 return self.find("streams-kept", measurements, &text, report);
             }
             let (watchers, reported) = measurements.watchers;

@@ -148,6 +148,7 @@ pub struct Node {
     round: Vec<Input>,
     /// The units that the current or last call of `step` has spent.
     spent: u64,
+    is_behind: bool,
     disk_events: Vec<DiskEvent>,
     /// Whether the worker of each `Lane` is running a job.
     is_busy: [bool; 2],
@@ -168,6 +169,7 @@ impl Node {
             outputs: Outputs::new(),
             round: Vec::new(),
             spent: 0,
+            is_behind: false,
             disk_events: Vec::new(),
             is_busy: [false; 2],
             roles: RoleLog::default(),
@@ -251,7 +253,7 @@ impl Node {
     /// Whether the last `step` has left inputs for lack of budget. The host should read no more
     /// from clients then.
     pub fn is_behind(&self) -> bool {
-        self.spent >= TURN_BUDGET && !self.queues.inputs.is_empty()
+        self.is_behind
     }
 
     /// Runs due timers, steps the member with the queued inputs, and starts disk jobs.
@@ -273,7 +275,7 @@ impl Node {
         if std::mem::take(&mut self.is_new) {
             self.take_outputs(now, transport);
         }
-        self.spent = 0;
+        (self.spent, self.is_behind) = (0, false);
         for _ in 0..ROUNDS_MAX {
             if !self.round(now, transport) || self.spent >= TURN_BUDGET {
                 break;
@@ -308,6 +310,7 @@ impl Node {
                     false => self.step_member(Member::gather, input, now, transport),
                 }
             }
+            self.is_behind = !left.is_empty();
             self.queues.inputs.splice(..0, left);
             self.round = round;
         }

@@ -80,9 +80,12 @@ impl Meter {
                 let behind = raft.map_or(0, |raft| raft.commit.saturating_sub(raft.applied));
                 self.write = Some((*id, behind));
             }
-            Input::StreamOpen { id, kind, window_bytes, .. }
-                if matches!(kind, StreamKind::Watch | StreamKind::Snapshot) =>
-            {
+            Input::StreamOpen {
+                id,
+                kind: StreamKind::Watch | StreamKind::Snapshot,
+                window_bytes,
+                ..
+            } => {
                 let capacity = i64::try_from(*window_bytes).unwrap_or(i64::MAX);
                 self.streams.insert(*id, Flow { capacity, ..Flow::default() });
             }

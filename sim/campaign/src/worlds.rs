@@ -104,9 +104,7 @@ pub static WORLDS: [WorldKind; 5] = [
             let programs: Vec<&Path> = choice.servers.iter().map(|it| &*it.program).collect();
             let mut world = ProcessWorld::before(choice.audience.clone(), &programs, needs)?;
             choice.tls().map(|tls| world.use_tls(tls)).transpose()?;
-            if detsim::run::Options::of(&scenario.script, seed).gateway() {
-                world.use_gateway();
-            }
+            world.use_options(&detsim::run::Options::of(&scenario.script, seed), seed);
             Ok(Box::new(world))
         },
     },

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use detsim::client::{ClientFrame, Clients, Codec, ConnectionId, Protocol, Sockets};
+use detsim::client::{ClientFrame, Clients, Codec, ConnectionId, Sockets, Speech};
 use detsim_record::Time;
 use detsim_servers::tls::{Session, Tls};
 use mio::net::TcpStream;
@@ -179,7 +179,7 @@ impl Sockets for ClientHost {
         Time::ZERO.after(self.began.elapsed())
     }
 
-    fn connect(&mut self, id: ConnectionId, endpoint: usize, protocol: Protocol) {
+    fn connect(&mut self, id: ConnectionId, endpoint: usize, speech: Speech) {
         let to = self.endpoints[endpoint];
         self.open.resize_with(self.open.len().max(id + 1), || None);
         self.open[id] = Some(Connection {
@@ -187,7 +187,7 @@ impl Sockets for ClientHost {
             stream: to.address.and_then(|address| self.dial(id, address).ok()),
             is_established: false,
             tls: self.tls.map(Tls::session),
-            codec: Codec::new(protocol, WINDOW_BYTES),
+            codec: Codec::new(speech, WINDOW_BYTES),
             unsent: Vec::new(),
         });
         self.touched.push(id);

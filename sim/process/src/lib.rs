@@ -248,9 +248,9 @@ impl ProcessWorld {
         Ok(())
     }
 
-    /// Has the clients call the JSON gateway, as `option gateway` asks.
-    pub fn use_gateway(&mut self) {
-        self.clients.use_gateway = true;
+    /// Has the clients do what `option gateway` and `option dialects` ask for.
+    pub fn use_options(&mut self, options: &detsim::run::Options, seed: u64) {
+        self.clients.follow(options, seed);
     }
 
     /// A member's process ID, while it runs.

@@ -10,7 +10,7 @@ use detsim_record::OpId;
 use prost::DecodeError;
 use thiserror::Error;
 
-use super::{ClientFrame, Protocol, ServerFrame, grpc, http};
+use super::{ClientFrame, Protocol, ServerFrame, Speech, grpc, http};
 
 /// A server has sent what no client can read.
 #[derive(Debug, Error)]
@@ -24,6 +24,9 @@ pub enum Unreadable {
     /// A message is not of its method's type.
     #[error("a client cannot read its answer: {0}")]
     Message(#[from] DecodeError),
+    /// It is a wrong answer to something that only a dialect sends.
+    #[error("a client's dialect is misunderstood: {0}")]
+    Dialect(String),
 }
 
 /// Encodes and decodes the frames of one connection.
@@ -38,10 +41,10 @@ enum Speaker {
 
 impl Codec {
     /// A new connection. With gRPC, its streams have flow-control windows of this size.
-    pub fn new(protocol: Protocol, window_bytes: u32) -> Codec {
+    pub fn new((protocol, dialect): Speech, window_bytes: u32) -> Codec {
         Codec(match protocol {
-            Protocol::Grpc => Speaker::Grpc(Box::new(grpc::Codec::new(window_bytes))),
-            Protocol::Http => Speaker::Http(Box::new(http::Codec::new())),
+            Protocol::Grpc => Speaker::Grpc(Box::new(grpc::Codec::new(window_bytes, dialect))),
+            Protocol::Http => Speaker::Http(Box::new(http::Codec::new(dialect))),
         })
     }
 

@@ -1,6 +1,8 @@
 //! What passes between a client and a member: gRPC without its encoding. A call is named after the
 //! operation that began it.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use detcd::api::{CallError, Request, Response};
 use detcd::member::io::{CallOptions, StreamItem, StreamMessage};
@@ -14,8 +16,8 @@ const OVERHEAD_BYTES: usize = 120;
 /// A frame from a client.
 #[derive(Debug)]
 pub enum ClientFrame {
-    /// A unary request, or a stream with its first message.
-    Begin(OpId, Shape, CallOptions),
+    /// A unary request, or a stream with its first message; and the time until its deadline.
+    Begin(OpId, Shape, CallOptions, Option<Duration>),
     /// A further message of a stream.
     Message(OpId, Box<StreamMessage>),
     /// A window update: the client has consumed this many bytes of a stream.
@@ -47,7 +49,7 @@ impl ClientFrame {
     /// Roughly its size when encoded.
     pub fn size_bytes(&self) -> u32 {
         let content = match self {
-            ClientFrame::Begin(_, Shape::Unary(request), _) => match &**request {
+            ClientFrame::Begin(_, Shape::Unary(request), ..) => match &**request {
                 Request::Put(put) => put.key.len() + put.value.len(),
                 _ => 0,
             },

@@ -1,28 +1,34 @@
 //! A client connection's frames as gRPC over HTTP/2, without I/O.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use bytes::Bytes;
 use detcd::member::io::{CallOptions, Credentials};
 use detcd_wire::grpc::{self, Channel, ChannelEvent};
 use detsim_record::OpId;
 
 use super::codec::{Awaited, Unreadable};
-use super::{ClientFrame, ServerFrame};
+use super::dialect::grpc::Habits;
+use super::{ClientFrame, Dialect, ServerFrame};
 use crate::convert::Shape;
 
 /// Encodes and decodes the frames of one connection.
 #[derive(Debug)]
 pub struct Codec {
     channel: Channel,
+    habits: Option<Habits>,
     /// The open calls, by HTTP/2 stream.
     calls: BTreeMap<u32, (OpId, Awaited)>,
     streams: BTreeMap<OpId, u32>,
 }
 
 impl Codec {
-    pub fn new(window_bytes: u32) -> Codec {
+    pub fn new(window_bytes: u32, dialect: Option<Dialect>) -> Codec {
+        let (habits, channel) = dialect.map(|it| Habits::open(it, window_bytes)).unzip();
         let (calls, streams) = Default::default();
-        Codec { channel: Channel::new(window_bytes), calls, streams }
+        let channel = channel.unwrap_or_else(|| Channel::new(window_bytes));
+        Codec { channel, habits, calls, streams }
     }
 
     pub fn take_output(&mut self) -> Vec<u8> {
@@ -31,22 +37,23 @@ impl Codec {
 
     pub fn encode(&mut self, frame: ClientFrame) -> Option<(OpId, u32)> {
         match frame {
-            ClientFrame::Begin(name, Shape::Unary(request), options) => {
+            ClientFrame::Begin(name, Shape::Unary(request), options, timeout) => {
                 let question = grpc::question(&request);
                 let awaited = Awaited::reply(question.read);
-                let stream = self.begin(name, question.path, &options, awaited);
-                self.channel.send(stream, &question.message, true);
+                let stream = self.begin(name, question.path, (&options, timeout), awaited);
+                self.send(stream, question.message, true);
                 return Some((name, stream));
             }
-            ClientFrame::Begin(name, Shape::Stream(kind, message), options) => {
+            ClientFrame::Begin(name, Shape::Stream(kind, message), options, timeout) => {
                 let (method, bytes) = grpc::encode_message(&message);
-                let stream = self.begin(name, method.path, &options, Awaited::Items(kind));
-                self.channel.send(stream, &bytes, method.has_single_request);
+                let awaited = Awaited::Items(kind);
+                let stream = self.begin(name, method.path, (&options, timeout), awaited);
+                self.send(stream, bytes, method.has_single_request);
             }
-            ClientFrame::Begin(_, Shape::Page(_), _) => unreachable!("pages are not gRPC"),
+            ClientFrame::Begin(_, Shape::Page(_), ..) => unreachable!("pages are not gRPC"),
             ClientFrame::Message(name, message) => {
                 let (method, bytes) = grpc::encode_message(&message);
-                self.channel.send(*self.streams.get(&name)?, &bytes, method.has_single_request);
+                self.send(*self.streams.get(&name)?, bytes, method.has_single_request);
             }
             ClientFrame::Window(name, bytes) => {
                 self.channel.consumed(*self.streams.get(&name)?, bytes as u32);
@@ -64,7 +71,7 @@ impl Codec {
         &mut self,
         name: OpId,
         path: &'static str,
-        options: &CallOptions,
+        (options, timeout): (&CallOptions, Option<Duration>),
         awaited: Awaited,
     ) -> u32 {
         let mut fields = grpc::Fields::new();
@@ -74,10 +81,20 @@ impl Codec {
         if options.require_leader {
             fields.push(("hasleader", "true".into()));
         }
-        let stream = self.channel.call(path, fields);
+        let stream = match &mut self.habits {
+            Some(habits) => habits.call(&mut self.channel, (path, fields), timeout),
+            None => self.channel.call(path, fields),
+        };
         self.calls.insert(stream, (name, awaited));
         self.streams.insert(name, stream);
         stream
+    }
+
+    fn send(&mut self, stream: u32, mut message: Bytes, is_last: bool) {
+        if let Some(habits) = &mut self.habits {
+            message = habits.message(message);
+        }
+        self.channel.send(stream, &message, is_last);
     }
 
     pub fn decode(&mut self, bytes: &[u8]) -> Result<Vec<ServerFrame>, Unreadable> {
@@ -87,6 +104,11 @@ impl Codec {
     }
 
     fn frame(&mut self, event: ChannelEvent) -> Result<Option<ServerFrame>, Unreadable> {
+        if let Some(habits) = &mut self.habits
+            && habits.takes(&event, &mut self.channel).map_err(Unreadable::Dialect)?
+        {
+            return Ok(None);
+        }
         Ok(Some(match event {
             ChannelEvent::Ready => ServerFrame::Ready,
             ChannelEvent::GoAway => ServerFrame::GoAway,

@@ -1,13 +1,14 @@
 //! A client connection's frames as HTTP/1.1, without I/O: calls of the JSON gateway, and pages such
 //! as `/metrics`. A connection carries one call at a time, and a call is cancelled by closing it.
 
-use detcd::member::io::{CallOptions, Credentials};
+use detcd::member::io::{CallOptions, Credentials, StreamKind};
 use detcd_wire::capture::{Capture, Captured, Events};
-use detcd_wire::{grpc, h1};
+use detcd_wire::grpc::{self, Ending, Fields};
 use detsim_record::OpId;
 
 use super::codec::{Awaited, Unreadable};
-use super::{ClientFrame, ServerFrame};
+use super::dialect::http::{Habits, Purpose, Request, unpacked};
+use super::{ClientFrame, Dialect, ServerFrame};
 use crate::convert::Shape;
 
 /// The `Host` of every request, which any `--host-whitelist` for loopback has.
@@ -21,18 +22,25 @@ const FIRST_PATH: &str = "/version";
 #[derive(Debug, Default)]
 pub struct Codec {
     output: Vec<u8>,
+    habits: Option<Habits>,
     /// Reads the responses, as it does those of applications.
     capture: Capture,
     /// How many requests were sent, which is the capture's number for the last.
     requests: u32,
     /// The last request's call until it ends, and what it awaits unless that is a page.
     call: Option<(OpId, Option<Awaited>)>,
+    /// The member closes the connection after its response, which may have no other end.
+    is_last: bool,
 }
 
 impl Codec {
-    pub fn new() -> Codec {
+    pub fn new(dialect: Option<Dialect>) -> Codec {
         let mut codec = Codec::default();
-        codec.request("GET", FIRST_PATH, &[], "");
+        codec.request(page(FIRST_PATH));
+        if let Some(dialect) = dialect {
+            codec.output.clear();
+            codec.habits = Some(Habits::open(dialect, HOST, &mut codec.output));
+        }
         codec
     }
 
@@ -41,8 +49,8 @@ impl Codec {
     }
 
     pub fn encode(&mut self, frame: ClientFrame) {
-        let (name, shape, options) = match frame {
-            ClientFrame::Begin(name, shape, options) => (name, shape, options),
+        let (name, shape, options, timeout) = match frame {
+            ClientFrame::Begin(name, shape, options, timeout) => (name, shape, options, timeout),
             ClientFrame::Cancel(_) => return self.call = None,
             ClientFrame::Window(..) => return,
             ClientFrame::Message(..) => unreachable!("a request has one body"),
@@ -51,7 +59,7 @@ impl Codec {
         let (method, message, awaited) = match shape {
             Shape::Page(path) => {
                 self.call = Some((name, None));
-                return self.request("GET", &path, &[], "");
+                return self.request(page(&path));
             }
             Shape::Unary(request) => {
                 let question = grpc::question(&request);
@@ -64,29 +72,38 @@ impl Codec {
         };
         let message = message.slice(grpc::PREFIX_BYTES..);
         let (path, body) = detcd_wire::gateway_request(method, message).expect("it has a route");
+        let purpose = match awaited {
+            Awaited::Reply { .. } => Purpose::Unary,
+            Awaited::Items(StreamKind::Watch | StreamKind::KeepAlive) => Purpose::Duplex,
+            Awaited::Items(_) => Purpose::Download,
+        };
         self.call = Some((name, Some(awaited)));
-        self.post(&path, &options, &body);
+        let (path, fields, body) = (&*path, fields(&options), &*body);
+        self.request(Request { purpose, method: "POST", path, fields, body, timeout });
     }
 
-    fn post(&mut self, path: &str, options: &CallOptions, body: &str) {
-        let mut fields = Vec::new();
-        if let Credentials::Token(token) = &options.credentials {
-            fields.push(("Authorization", str::from_utf8(token).expect("a token is text")));
-        }
-        if options.require_leader {
-            fields.push(("Grpc-Metadata-Hasleader", "true"));
-        }
-        self.request("POST", path, &fields, body);
-    }
-
-    fn request(&mut self, method: &str, path: &str, fields: &[(&str, &str)], body: &str) {
-        let start = self.output.len();
-        h1::request(&mut self.output, (method, path, HOST), fields, body.as_bytes());
-        self.capture.sent(&self.output[start..], &mut Events::new()).expect("it was written here");
+    fn request(&mut self, request: Request<'_>) {
+        let mut plain = Vec::new();
+        request.write(&mut plain, HOST);
+        self.capture.sent(&plain, &mut Events::new()).expect("it was written here");
         self.requests += 1;
+        match &mut self.habits {
+            Some(habits) => habits.send(request, &mut self.output),
+            None => self.output.extend(plain),
+        }
     }
 
     pub fn decode(&mut self, bytes: &[u8]) -> Result<Vec<ServerFrame>, Unreadable> {
+        let Some(habits) = &mut self.habits else { return self.read(bytes) };
+        let translated = habits.receive(bytes, &mut self.output).map_err(Unreadable::Dialect)?;
+        let mut frames = Vec::from_iter(translated.is_last.then_some(ServerFrame::GoAway));
+        frames.extend(self.read(&translated.bytes)?);
+        let refused = self.call.take_if(|_| translated.is_refused);
+        frames.extend(refused.map(|(name, _)| ServerFrame::Unprocessed(name)));
+        Ok(frames)
+    }
+
+    fn read(&mut self, bytes: &[u8]) -> Result<Vec<ServerFrame>, Unreadable> {
         let mut events = Events::new();
         self.capture.received(bytes, &mut events)?;
         // The end of a response may follow the error that has ended its call.
@@ -97,16 +114,25 @@ impl Codec {
     fn frame(&mut self, event: Captured) -> Result<Option<ServerFrame>, Unreadable> {
         Ok(match (event, self.call.take()) {
             (Captured::Last, call) => {
-                self.call = call;
+                (self.call, self.is_last) = (call, true);
                 Some(ServerFrame::GoAway)
             }
-            (Captured::Page(..), None) if self.requests == 1 => Some(ServerFrame::Ready),
+            (Captured::Page(status, _), None) if self.requests == 1 => {
+                self.habits
+                    .iter()
+                    .try_for_each(|it| it.greeted(status))
+                    .map_err(Unreadable::Dialect)?;
+                Some(ServerFrame::Ready)
+            }
             (Captured::Page(status, body), Some((name, _))) => {
-                Some(ServerFrame::Page(name, status, body))
+                Some(ServerFrame::Page(name, status, unpacked(body).map_err(Unreadable::Dialect)?))
             }
             (Captured::Response(message), Some((name, Some(mut awaited)))) => {
                 let bytes = message.len() as u64;
                 let frame = awaited.message(name, message, bytes)?;
+                if frame.is_none() && self.is_last {
+                    return Ok(Some(awaited.end(name, Ending::Done)?));
+                }
                 self.call = Some((name, Some(awaited)));
                 frame
             }
@@ -119,4 +145,20 @@ impl Codec {
             }
         })
     }
+}
+
+fn page(path: &str) -> Request<'_> {
+    let (purpose, fields) = (Purpose::Page, Fields::new());
+    Request { purpose, method: "GET", path, fields, body: "", timeout: None }
+}
+
+fn fields(options: &CallOptions) -> Fields {
+    let mut fields = Fields::new();
+    if let Credentials::Token(token) = &options.credentials {
+        fields.push(("authorization", String::from_utf8_lossy(token).into_owned().into()));
+    }
+    if options.require_leader {
+        fields.push(("grpc-metadata-hasleader", "true".into()));
+    }
+    fields
 }

@@ -5,6 +5,7 @@
 //! certain if it was refused, or never left; a write without an answer has an unknown outcome.
 
 mod codec;
+mod dialect;
 mod frame;
 mod grpc;
 mod http;
@@ -25,11 +26,14 @@ use detsim_record::{
 };
 
 pub use self::codec::{Codec, Unreadable};
+pub use self::dialect::Dialect;
 pub use self::frame::{ClientFrame, ServerFrame};
-pub use self::pool::{ConnectionId, Protocol, Sockets};
+pub use self::pool::{ConnectionId, Protocol, Sockets, Speech};
 use self::pool::{Pool, Route};
 use self::watches::{WatchState, WatchStream};
 use crate::convert::{self, Shape};
+use crate::run::Options;
+use crate::seed::Streams;
 use crate::world::{LoginScope, WorldEvent};
 
 /// How clients use their connections.
@@ -94,6 +98,8 @@ struct Pending {
     /// Its request, until its connection is ready.
     unsent: Option<Shape>,
     awaited: Awaited,
+    /// When the client gives it up.
+    deadline: Time,
     /// What it presents in place of the shared credentials.
     credentials: Option<Credentials>,
 }
@@ -214,6 +220,19 @@ impl Clients {
         }
     }
 
+    /// Follows a run's options in a world of real servers.
+    pub fn follow(&mut self, options: &Options, seed: u64) {
+        self.use_gateway = options.gateway();
+        if options.dialects() {
+            self.use_dialects(Dialect::new(Streams::new(seed).stream("dialects"), false));
+        }
+    }
+
+    /// Has each new connection speak a dialect of its own, which is drawn from this one.
+    pub fn use_dialects(&mut self, dialects: Dialect) {
+        self.pool.dialects = Some(dialects);
+    }
+
     /// Presents a token from now on.
     pub fn log_in(&mut self, token: &str, scope: LoginScope) {
         let credentials = Credentials::Token(token.to_owned().into());
@@ -246,10 +265,10 @@ impl Clients {
         let connection = self.open_call(sockets, call, route).connection;
         let (is_read, credentials) = (request.is_read(), self.own_credentials.take());
         let is_relayed = matches!(request, Call::Concurrency(_));
-        let pending =
-            Pending { call, is_read, is_relayed, unsent: Some(shape), awaited, credentials };
+        let (unsent, deadline) = (Some(shape), sockets.now().after(timeout));
+        let pending = Pending { call, is_read, is_relayed, unsent, awaited, deadline, credentials };
         assert!(self.pending.insert(op, pending).is_none(), "operations have distinct IDs");
-        self.timers.push(Reverse((sockets.now().after(timeout), op, Timer::Timeout)));
+        self.timers.push(Reverse((deadline, op, Timer::Timeout)));
         if self.pool.is_ready(connection) {
             self.begin(sockets, op);
         }
@@ -297,7 +316,10 @@ impl Clients {
                     credentials => credentials.clone(),
                 };
                 let options = CallOptions { require_leader, credentials };
-                ClientFrame::Begin(pending.call, shape, options)
+                let stays_open =
+                    matches!(pending.awaited, Awaited::Watch(_) | Awaited::Timeout(..));
+                let timeout = (!stays_open).then(|| pending.deadline.since(sockets.now()));
+                ClientFrame::Begin(pending.call, shape, options, timeout)
             }
         };
         sockets.send(call.connection, frame);
@@ -395,10 +417,10 @@ impl Clients {
             return;
         }
         let frame = match &call.watches {
-            Some(stream) if stream.watches.len() > 1 => watches::cancel(pending.call, op),
-            _ => ClientFrame::Cancel(pending.call),
+            Some(stream) if stream.watches.len() > 1 => stream.cancel(pending.call, op),
+            _ => Some(ClientFrame::Cancel(pending.call)),
         };
-        sockets.send(call.connection, frame);
+        frame.into_iter().for_each(|frame| sockets.send(call.connection, frame));
         if self.pool.protocol(call.connection) == Protocol::Http {
             self.pool.retire(sockets, call.connection);
         }

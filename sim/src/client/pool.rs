@@ -2,7 +2,7 @@
 
 use detsim_record::{OpId, Time};
 
-use super::ClientFrame;
+use super::{ClientFrame, Dialect};
 
 /// A small number, which is used again after `Sockets::close`.
 pub type ConnectionId = usize;
@@ -17,6 +17,9 @@ pub enum Protocol {
     Http,
 }
 
+/// A connection's protocol, and its dialect unless it is the plain one.
+pub type Speech = (Protocol, Option<Dialect>);
+
 /// An endpoint, and how to talk to it.
 pub(super) type Route = (usize, Protocol);
 
@@ -28,7 +31,7 @@ pub trait Sockets {
 
     /// Opens a connection to an endpoint, which the world numbers: a member may have several.
     /// `ServerFrame::Ready` follows once the member serves.
-    fn connect(&mut self, connection: ConnectionId, endpoint: usize, protocol: Protocol);
+    fn connect(&mut self, connection: ConnectionId, endpoint: usize, speech: Speech);
 
     /// Whether a connection is known to work, or at least not known to be broken or stalled.
     fn is_healthy(&mut self, connection: ConnectionId) -> bool;
@@ -52,6 +55,7 @@ struct Connection {
 #[derive(Debug)]
 pub(super) struct Pool {
     calls_max: usize,
+    pub dialects: Option<Dialect>,
     connections: Vec<Connection>,
     free: Vec<ConnectionId>,
     /// By endpoint and protocol, the connections that are neither retired nor full.
@@ -60,7 +64,8 @@ pub(super) struct Pool {
 
 impl Pool {
     pub fn new(calls_max: usize) -> Pool {
-        Pool { calls_max, connections: Vec::new(), free: Vec::new(), available: Vec::new() }
+        let (dialects, connections, free, available) = Default::default();
+        Pool { calls_max, dialects, connections, free, available }
     }
 
     /// Finds or opens a connection for a call.
@@ -107,7 +112,7 @@ impl Pool {
         });
         self.connections[id] = Connection { route, ..Connection::default() };
         self.available(route).push(id);
-        sockets.connect(id, route.0, route.1);
+        sockets.connect(id, route.0, (route.1, self.dialects.as_mut().map(Dialect::split)));
         id
     }
 

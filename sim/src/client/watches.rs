@@ -2,7 +2,7 @@
 //! for progress.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use detcd::member::io::StreamMessage;
@@ -33,6 +33,8 @@ pub(super) struct WatchState {
 pub(super) struct WatchStream {
     pub watches: BTreeSet<OpId>,
     is_shared: bool,
+    /// If the member chooses the IDs, as for etcd's own client: those that it has told.
+    told_ids: Option<BTreeMap<OpId, i64>>,
     /// The member closes the stream when it has been leaderless for too long.
     requires_leader: bool,
     /// Watches whose create request is unanswered, in order; some may have ended since.
@@ -61,12 +63,39 @@ impl WatchStream {
     /// Removes a watch. Returns whether others are left.
     pub fn leave(&mut self, op: OpId) -> bool {
         self.watches.remove(&op);
+        self.told_ids.as_mut().map(|ids| ids.remove(&op));
         !self.watches.is_empty()
+    }
+
+    /// The ID of a watch on a shared stream, once it has one.
+    fn id(&self, op: OpId) -> Option<i64> {
+        self.told_ids.as_ref().map_or(Some(own_id(op)), |ids| ids.get(&op).copied())
+    }
+
+    /// The request that cancels one watch on a shared stream. One that has no ID yet is cancelled
+    /// when it gets one.
+    pub fn cancel(&self, name: OpId, op: OpId) -> Option<ClientFrame> {
+        self.id(op).map(|watch_id| cancel(name, watch_id))
+    }
+
+    /// Notes that a response answers a create request. Returns whether it has created a watch
+    /// that was given up, and not cancelled.
+    fn answered(&mut self, response: &pb::WatchResponse) -> bool {
+        let is_answered = |op: &OpId| {
+            self.told_ids.is_some() || [TO_ALL, own_id(*op)].contains(&response.watch_id)
+        };
+        let op =
+            self.unanswered.iter().position(is_answered).and_then(|at| self.unanswered.remove(at));
+        let (Some(op), Some(ids), false) = (op, &mut self.told_ids, response.canceled) else {
+            return false;
+        };
+        ids.extend(self.watches.get(&op).map(|op| (*op, response.watch_id)));
+        !self.watches.contains(&op)
     }
 }
 
 /// The ID that a client gives to a watch on a shared stream.
-fn watch_id(op: OpId) -> i64 {
+fn own_id(op: OpId) -> i64 {
     i64::from(op.0) + 1
 }
 
@@ -75,9 +104,8 @@ fn request(stream: OpId, request: RequestUnion) -> ClientFrame {
     ClientFrame::Message(stream, Box::new(StreamMessage::Watch(request)))
 }
 
-/// The request that cancels one watch on a shared stream.
-pub(super) fn cancel(stream: OpId, op: OpId) -> ClientFrame {
-    request(stream, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: watch_id(op) }))
+fn cancel(stream: OpId, watch_id: i64) -> ClientFrame {
+    request(stream, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }))
 }
 
 impl Clients {
@@ -91,6 +119,7 @@ impl Clients {
         shape: &mut Shape,
     ) -> (OpId, Awaited) {
         let (mut name, is_shared) = (op, watch.stream > 0);
+        let is_told = self.pool.dialects.is_some() && watch.stream % 2 == 1;
         if is_shared {
             let known = self.joinable.entry((route.0, watch.stream, watch.require_leader));
             let known = known.or_insert(op);
@@ -99,14 +128,18 @@ impl Clients {
             }
             name = *known;
             if let Shape::Stream(_, message) = shape
+                && !is_told
                 && let StreamMessage::Watch(request) = &mut **message
                 && let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union
             {
-                create.watch_id = watch_id(op);
+                create.watch_id = own_id(op);
             }
         }
         let stream = self.open_call(sockets, name, route).watches.get_or_insert_default();
         (stream.is_shared, stream.requires_leader) = (is_shared, watch.require_leader);
+        if is_told {
+            stream.told_ids.get_or_insert_default();
+        }
         stream.is_slow |= watch.drain_bytes_per_s > 0;
         stream.watches.insert(op);
         let state = WatchState {
@@ -142,13 +175,13 @@ impl Clients {
         match response.watch_id {
             _ if !stream.is_shared => watches.collect(),
             // A rejected watch gets no ID, but the member responds in order.
-            TO_ALL if response.created => {
+            id if response.created && (id == TO_ALL || stream.told_ids.is_some()) => {
                 watches.filter(|op| stream.unanswered.front() == Some(op)).collect()
             }
             TO_ALL => {
                 watches.filter(|op| self.watch(*op).is_some_and(|it| it.is_created)).collect()
             }
-            id => watches.filter(|op| watch_id(*op) == id).collect(),
+            id => watches.filter(|op| stream.id(*op) == Some(id)).collect(),
         }
     }
 
@@ -189,10 +222,9 @@ impl Clients {
         bytes: u64,
     ) {
         let (watches, now) = (self.recipients(name, &response), sockets.now());
-        let unanswered = &mut self.stream(name).expect("it has just received this").unanswered;
-        let is_answered = |op: &OpId| [TO_ALL, watch_id(*op)].contains(&response.watch_id);
-        if let Some(at) = unanswered.iter().position(is_answered).filter(|_| response.created) {
-            unanswered.remove(at);
+        let stream = self.stream(name).expect("it has just received this");
+        if response.created && stream.answered(&response) {
+            sockets.send(self.calls[&name].connection, cancel(name, response.watch_id));
         }
         let (header, has_ended) = (convert::header(response.header), response.canceled);
         let messages = std::iter::repeat_n(convert::watch_message(response), watches.len());

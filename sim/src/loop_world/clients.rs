@@ -7,7 +7,7 @@ use detsim_kernel::net::SocketId;
 use detsim_record::{MemberIndex, OpId, Time};
 
 use super::{CLIENTS, Frame, Kernel, Options, Task, Wire, client_address};
-use crate::client::{ClientFrame, Clients, Codec, ConnectionId, Protocol, Sockets, Unreadable};
+use crate::client::{ClientFrame, Clients, Codec, ConnectionId, Sockets, Speech, Unreadable};
 
 #[derive(Debug)]
 struct Connection {
@@ -101,12 +101,12 @@ impl Sockets for ClientHost<'_> {
         Time(self.kernel.now().0)
     }
 
-    fn connect(&mut self, id: ConnectionId, endpoint: usize, protocol: Protocol) {
+    fn connect(&mut self, id: ConnectionId, endpoint: usize, speech: Speech) {
         // Each member has one endpoint.
         let member = MemberIndex(endpoint);
         let socket = self.kernel.connect(CLIENTS, client_address(member), id as u32);
         let window_bytes = u32::try_from(self.options.client_window_bytes).unwrap_or(u32::MAX >> 1);
-        let codec = (self.options.wire == Wire::Bytes).then(|| Codec::new(protocol, window_bytes));
+        let codec = (self.options.wire == Wire::Bytes).then(|| Codec::new(speech, window_bytes));
         let open = &mut self.connections.open;
         open.resize_with(open.len().max(id + 1), || None);
         open[id] = Some(Connection { member, socket, codec });

@@ -45,13 +45,13 @@ use self::observer::Observer;
 use self::outside::Outside;
 use self::process::Process;
 use crate::capability::{Capabilities, Capability};
-use crate::client::{self, ClientFrame, Clients, ServerFrame};
+use crate::client::{self, ClientFrame, Clients, Dialect, ServerFrame};
 use crate::disk::{DiskTimes, Maps, PageCache, VirtualDisk};
 use crate::fault::{CrashPoint, LinkQuality, MessageClass};
 use crate::hosts::{CLIENTS, NEEDS_APPS, Step, host_of};
 use crate::language::Script;
 pub use crate::run::{DatabaseKind, Wire};
-use crate::seed::Stream;
+use crate::seed::{Draw, Stream};
 use crate::world::{Exit, Hosts, Launch, WorldEvent, host_address};
 
 /// etcd's bbolt options with a smaller cache, because a run has many databases.
@@ -79,6 +79,8 @@ pub struct Options {
     pub wire: Wire,
     /// Clients call the JSON gateway, which needs `Wire::Bytes`.
     pub gateway: bool,
+    /// Their connections draw dialects, which needs that too.
+    pub dialects: bool,
     /// Bounds of the time that work on a view takes.
     pub work: (Duration, Duration),
     /// How long disk operations take.
@@ -109,6 +111,7 @@ impl Options {
             thrifty_reads: false,
             wire: Wire::Messages,
             gateway: false,
+            dialects: false,
             work: (Duration::from_micros(10), Duration::from_micros(200)),
             disk: DiskTimes::SSD,
             wal: WalSettings { segment_bytes: 4_000_000, ..WalSettings::ETCD },
@@ -185,6 +188,8 @@ struct Shared {
     /// The classes of raft messages that links drop.
     class_cuts: BTreeSet<(HostId, HostId, MessageClass)>,
     clients: Clients,
+    /// Members take clients' connections for ones with TLS, whose records are not simulated.
+    is_secure: bool,
     connections: Connections,
     observer: Observer,
     /// The storage engine, if members have databases.
@@ -275,6 +280,7 @@ fn with_wire(options: &crate::run::Options, seed: u64, wire: Wire) -> LoopWorld 
     settings.client_window_bytes = options.client_window();
     settings.wire = wire;
     settings.gateway = options.gateway();
+    settings.dialects = options.dialects();
     settings.wal.segment_bytes = options.wal_segment();
     settings.database = options.database();
     settings.page_cache.maps = if options.mmap() { Maps::All } else { Maps::Imported };
@@ -355,6 +361,11 @@ impl LoopWorld {
         let mut clients =
             Clients::new(client::Settings { calls_per_connection, window_update_bytes });
         clients.use_gateway = options.gateway;
+        let mut dialects = kernel.streams().stream("dialects");
+        let is_secure = options.dialects && dialects.below(2) == 0;
+        if options.dialects {
+            clients.use_dialects(Dialect::new(dialects, is_secure));
+        }
         let shared = Shared {
             engine: match options.database {
                 DatabaseKind::None => None,
@@ -369,6 +380,7 @@ impl LoopWorld {
             hosts: Vec::new(),
             class_cuts: BTreeSet::new(),
             clients,
+            is_secure,
             connections: Connections::default(),
             observer: Observer::default(),
             payloads: Interner::default(),

@@ -5,14 +5,14 @@ use std::time::Duration;
 use detsim::capability::Capabilities;
 use detsim::loop_world;
 use detsim::run::{Setup, run};
-use detsim::swarm::profiles::{self, PROFILES, SHORT_PROFILES, SwarmProfile};
+use detsim::swarm::profiles::{self, SwarmProfile};
 use detsim::swarm::{LONG, SHORT, Scale, Swarm, goals};
 use detsim_record::Verdict;
 
 /// A profile that needs more of its seeds than this for its goal wastes them.
 const SEEDS_MAX: usize = 5;
 
-fn each_reaches_its_goal(scale: &'static Scale, all: &[SwarmProfile]) {
+fn each_reaches_its_goal(scale: &'static Scale) {
     let mut swarm = Swarm::new(scale, Capabilities::of(loop_world::CAPABILITIES));
     swarm.faults = swarm.faults.min(Duration::from_secs(20));
     let misses = |profile: &&SwarmProfile| {
@@ -32,16 +32,16 @@ fn each_reaches_its_goal(scale: &'static Scale, all: &[SwarmProfile]) {
             goals::reached(&record).iter().any(|(goal, _)| *goal == profile.goal)
         })
     };
-    let missing: Vec<_> = all.iter().filter(misses).map(|it| (it.name, it.goal)).collect();
+    let missing: Vec<_> = scale.profiles().filter(misses).map(|it| (it.name, it.goal)).collect();
     assert_eq!(missing, []);
 }
 
 #[test]
 fn long_profiles_reach_their_goals() {
-    each_reaches_its_goal(&LONG, PROFILES);
+    each_reaches_its_goal(&LONG);
 }
 
 #[test]
 fn short_profiles_reach_their_goals() {
-    each_reaches_its_goal(&SHORT, SHORT_PROFILES);
+    each_reaches_its_goal(&SHORT);
 }

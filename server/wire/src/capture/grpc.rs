@@ -24,7 +24,7 @@ impl GrpcCapture {
             match (frame.head.kind, self.calls.get_mut(&stream)) {
                 (Some(Kind::Headers), None) => self.begin(&frame, events)?,
                 (Some(Kind::Data), Some((messages, _))) => {
-                    let each = |message| events.push((stream, Captured::Request(message)));
+                    let each = |message, _| events.push((stream, Captured::Request(message)));
                     messages.feed(frame.payload, each).map_err(unreadable)?;
                 }
                 (Some(Kind::ResetStream), Some(_)) => self.end(stream, Captured::Cancelled, events),
@@ -58,7 +58,7 @@ impl GrpcCapture {
                     self.end(stream, Captured::Ended(Ending::of_trailers(&frame.fields)?), events);
                 }
                 (Some(Kind::Data), Some((_, messages))) => {
-                    let each = |message| events.push((stream, Captured::Response(message)));
+                    let each = |message, _| events.push((stream, Captured::Response(message)));
                     messages.feed(frame.payload, each).map_err(unreadable)?;
                 }
                 (Some(Kind::ResetStream), Some(_)) => {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use detcd::api::Code;
 
-use super::message::{Messages, PREFIX_BYTES};
-use crate::h2::{Answer, Broken, Caller, Field, Fields};
+use super::message::Messages;
+use crate::h2::{Answer, Broken, Caller, Field, Fields, Framer};
 
 /// An event received from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,8 +93,31 @@ impl Channel {
     /// Creates a connection. The server may send up to `window_bytes` of unconsumed data per
     /// stream.
     pub fn new(window_bytes: u32) -> Channel {
-        let (caller, calls) = (Caller::new(window_bytes), BTreeMap::new());
-        Channel { caller, calls, window_bytes, answers: Vec::new(), is_ready: false }
+        Channel::over(Caller::new(window_bytes), window_bytes)
+    }
+
+    /// Like [`Channel::new`], with another layout of requests.
+    pub fn with_framer(window_bytes: u32, framer: Box<dyn Framer>) -> Channel {
+        Channel::over(Caller::with_framer(window_bytes, framer), window_bytes)
+    }
+
+    fn over(caller: Caller, window_bytes: u32) -> Channel {
+        let (calls, answers) = Default::default();
+        Channel { caller, calls, window_bytes, answers, is_ready: false }
+    }
+
+    /// How many bytes of a stream the server may send ahead.
+    pub fn window_bytes(&self) -> u32 {
+        self.window_bytes
+    }
+
+    /// Raises that, for open calls too. A smaller value is ignored.
+    pub fn widen(&mut self, window_bytes: u32) {
+        if window_bytes > self.window_bytes {
+            let more = window_bytes - std::mem::replace(&mut self.window_bytes, window_bytes);
+            self.calls.values_mut().for_each(|call| call.window += more);
+            self.caller.set_window(window_bytes);
+        }
     }
 
     /// Whether the server accepts calls.
@@ -107,7 +130,8 @@ impl Channel {
         self.caller.take_output()
     }
 
-    /// Starts a call and returns its stream id. `more` is appended to the standard headers.
+    /// Starts a call and returns its stream id. `more` adds to the standard headers, or replaces
+    /// them.
     pub fn call(&mut self, path: &'static str, more: Fields) -> u32 {
         let mut fields: Fields = vec![
             (":method", "POST".into()),
@@ -117,6 +141,7 @@ impl Channel {
             ("content-type", "application/grpc".into()),
             ("te", "trailers".into()),
         ];
+        fields.retain(|(name, _)| more.iter().all(|(given, _)| given != name));
         fields.extend(more);
         let stream = self.caller.begin(&fields);
         let call = Call { window: self.window_bytes, ..Call::default() };
@@ -127,6 +152,11 @@ impl Channel {
     /// Sends a message that already has its length prefix.
     pub fn send(&mut self, stream: u32, message: &[u8], is_last: bool) {
         self.caller.send(stream, message, is_last);
+    }
+
+    /// Pings the server, which closes the connection if that happens too often.
+    pub fn ping(&mut self) {
+        self.caller.ping();
     }
 
     /// Cancels a call.
@@ -208,8 +238,8 @@ impl Channel {
         let Some(call) = self.calls.get_mut(&stream) else { return Ok(()) };
         let window = call.window.checked_sub(data.len() as u32);
         call.window = window.ok_or(Broken("the flow-control window was exceeded"))?;
-        let fed = call.messages.feed(data, |message| {
-            let bytes = (PREFIX_BYTES + message.len()) as u32;
+        let fed = call.messages.feed(data, |message, bytes| {
+            let bytes = bytes as u32;
             call.untaken += bytes;
             received.push(ChannelEvent::Message { stream, message, bytes });
         });

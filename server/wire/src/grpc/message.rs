@@ -159,15 +159,17 @@ impl Messages {
     }
 
     /// Adds a chunk, and hands over each message that it completes, of any size that etcd's clients
-    /// take.
+    /// take, with the bytes that it had on the wire.
     ///
     /// # Errors
     ///
     /// As [`Messages::next`].
-    pub fn feed(&mut self, part: Bytes, mut each: impl FnMut(Bytes)) -> Result<(), Status> {
-        self.push(part).into_iter().for_each(&mut each);
+    pub fn feed(&mut self, part: Bytes, mut each: impl FnMut(Bytes, usize)) -> Result<(), Status> {
+        let mut unread = self.parts.len() + part.len();
+        self.push(part).into_iter().for_each(|message| each(message, unread));
         while let Some(message) = self.next(MESSAGE_MAX)? {
-            each(message);
+            each(message, unread - self.parts.len());
+            unread = self.parts.len();
         }
         Ok(())
     }

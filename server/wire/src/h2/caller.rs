@@ -50,21 +50,57 @@ pub enum Answer {
     },
 }
 
+/// How a client lays its requests out in frames.
+pub trait Framer: std::fmt::Debug + Send {
+    /// Applies the server's limit on the size of the HPACK table.
+    fn limit_table(&mut self, bytes: u32);
+
+    /// Writes the header block of a request.
+    fn headers(&mut self, out: &mut Vec<u8>, stream: u32, fields: &Fields);
+
+    /// Writes data that fits a frame, and whether the request ends with it. Returns how many of the
+    /// windows' `spare` bytes it has used for padding.
+    fn data(&mut self, out: &mut Vec<u8>, stream: u32, data: (&[u8], bool), spare: usize) -> usize;
+}
+
+/// As few frames as possible.
+impl Framer for Encoder {
+    fn limit_table(&mut self, bytes: u32) {
+        self.limit(bytes);
+    }
+
+    fn headers(&mut self, out: &mut Vec<u8>, stream: u32, fields: &Fields) {
+        let mut block = Vec::new();
+        self.encode(fields, &mut block);
+        let (mut kind, mut parts) = (Kind::Headers, block.chunks(PAYLOAD_MAX).peekable());
+        while let Some(part) = parts.next() {
+            let flags = if parts.peek().is_none() { flag::END_HEADERS } else { 0 };
+            write(out, kind, flags, stream, part);
+            kind = Kind::Continuation;
+        }
+    }
+
+    fn data(&mut self, out: &mut Vec<u8>, stream: u32, data: (&[u8], bool), _: usize) -> usize {
+        write(out, Kind::Data, if data.1 { flag::END_STREAM } else { 0 }, stream, data.0);
+        0
+    }
+}
+
 /// A request whose response is not complete.
 #[derive(Debug)]
 struct OpenRequest {
     /// The stream's send window.
     window: i64,
     unsent: BytesMut,
-    /// The request ends after `unsent`.
-    is_whole: bool,
+    /// The request ends after `unsent`, and has not said so yet.
+    is_ending: bool,
 }
 
 /// A client's connection.
 #[derive(Debug)]
 pub struct Caller {
     frames: Frames,
-    encoder: Encoder,
+    framer: Box<dyn Framer>,
     output: Vec<u8>,
     /// The server's SETTINGS have arrived.
     is_ready: bool,
@@ -80,13 +116,18 @@ pub struct Caller {
 impl Caller {
     /// Creates a connection whose streams have an initial receive window of `window_bytes`.
     pub fn new(window_bytes: u32) -> Caller {
+        Caller::with_framer(window_bytes, Box::new(Encoder::default()))
+    }
+
+    /// Like [`Caller::new`], with another layout of requests.
+    pub fn with_framer(window_bytes: u32, framer: Box<dyn Framer>) -> Caller {
         let mut output = PREFACE.to_vec();
         let mut settings = vec![0, 2, 0, 0, 0, 0, 0, 4];
         settings.extend_from_slice(&window_bytes.to_be_bytes());
         write(&mut output, Kind::Settings, 0, 0, &settings);
         Caller {
             frames: Frames::default(),
-            encoder: Encoder::default(),
+            framer,
             output,
             is_ready: false,
             requests: BTreeMap::new(),
@@ -106,16 +147,9 @@ impl Caller {
     pub fn begin(&mut self, fields: &Fields) -> u32 {
         let stream = self.next;
         self.next += 2;
-        let mut block = Vec::new();
-        self.encoder.encode(fields, &mut block);
-        let (mut kind, mut parts) = (Kind::Headers, block.chunks(PAYLOAD_MAX).peekable());
-        while let Some(part) = parts.next() {
-            let flags = if parts.peek().is_none() { flag::END_HEADERS } else { 0 };
-            write(&mut self.output, kind, flags, stream, part);
-            kind = Kind::Continuation;
-        }
+        self.framer.headers(&mut self.output, stream, fields);
         let request =
-            OpenRequest { window: self.first_window, unsent: BytesMut::new(), is_whole: false };
+            OpenRequest { window: self.first_window, unsent: BytesMut::new(), is_ending: false };
         self.requests.insert(stream, request);
         stream
     }
@@ -124,7 +158,7 @@ impl Caller {
     pub fn send(&mut self, stream: u32, data: &[u8], is_last: bool) {
         if let Some(request) = self.requests.get_mut(&stream) {
             request.unsent.extend_from_slice(data);
-            request.is_whole = is_last;
+            request.is_ending = is_last;
             self.flush();
         }
     }
@@ -142,6 +176,17 @@ impl Caller {
         if bytes > 0 && self.requests.contains_key(&stream) {
             write(&mut self.output, Kind::WindowUpdate, 0, stream, &bytes.to_be_bytes());
         }
+    }
+
+    /// Sends a PING.
+    pub fn ping(&mut self) {
+        write(&mut self.output, Kind::Ping, 0, 0, &[0; 8]);
+    }
+
+    /// Sets the initial receive window, which changes those of open streams by as much.
+    pub fn set_window(&mut self, window_bytes: u32) {
+        let setting = [&[0, 4][..], &window_bytes.to_be_bytes()].concat();
+        write(&mut self.output, Kind::Settings, 0, 0, &setting);
     }
 
     /// Processes received bytes.
@@ -226,7 +271,7 @@ impl Caller {
         for [high, low, value @ ..] in settings {
             let value = u32::from_be_bytes(*value);
             match u16::from_be_bytes([*high, *low]) {
-                1 => self.encoder.limit(value),
+                1 => self.framer.limit_table(value),
                 4 => {
                     let more = i64::from(value) - self.first_window;
                     self.first_window = value.into();
@@ -246,19 +291,19 @@ impl Caller {
     /// Sends as much as flow control allows, oldest request first.
     fn flush(&mut self) {
         for (id, request) in &mut self.requests {
-            while !request.unsent.is_empty() {
-                let capacity =
-                    request.window.min(self.window).clamp(0, PAYLOAD_MAX as i64) as usize;
-                if capacity == 0 {
+            while !request.unsent.is_empty() || request.is_ending {
+                let window = request.window.min(self.window).max(0) as usize;
+                let length = request.unsent.len().min(window).min(PAYLOAD_MAX);
+                if length == 0 && !request.unsent.is_empty() {
                     break;
                 }
-                let part = request.unsent.split_to(capacity.min(request.unsent.len()));
-                (request.window, self.window) =
-                    (request.window - part.len() as i64, self.window - part.len() as i64);
-                assert!(request.window >= 0 && self.window >= 0, "data fits both windows");
-                let ends = request.is_whole && request.unsent.is_empty();
-                let flags = if ends { flag::END_STREAM } else { 0 };
-                write(&mut self.output, Kind::Data, flags, *id, &part);
+                let part = request.unsent.split_to(length);
+                let ends = request.unsent.is_empty() && std::mem::take(&mut request.is_ending);
+                let spare = window - length;
+                let padding = self.framer.data(&mut self.output, *id, (&part, ends), spare);
+                assert!(padding <= spare, "data fits both windows");
+                request.window -= (length + padding) as i64;
+                self.window -= (length + padding) as i64;
             }
         }
     }

@@ -18,7 +18,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use caller::{Answer, Caller};
+pub use caller::{Answer, Caller, Framer};
 pub use connection::{Connection, PREFACE};
 pub use event::{Event, Limits};
 pub use frame::ErrorCode;

@@ -68,6 +68,7 @@ pub fn values(name: &str) -> Values {
         "metrics" => Values::Words(&["basic", "extensive"]),
         "auto-tls"
         | "client-cert-auth"
+        | "enable-distributed-tracing"
         | "enable-grpc-gateway"
         | "enable-pprof"
         | "force-new-cluster"
@@ -83,6 +84,7 @@ pub fn values(name: &str) -> Values {
         | "backend-batch-limit"
         | "bcrypt-cost"
         | "compaction-batch-limit"
+        | "distributed-tracing-sampling-rate"
         | "election-timeout"
         | "heartbeat-interval"
         | "max-concurrent-streams"
@@ -121,7 +123,7 @@ impl Values {
 }
 
 /// Flags of etcd 3.5 to 3.8 that scenarios may set, each with a value it takes and its meaning.
-pub const FLAGS: [(&str, &str, &str); 80] = [
+pub const FLAGS: [(&str, &str, &str); 82] = [
     ("advertise-client-urls", "${n1.client}", "client URLs to advertise"),
     ("auth-token", "simple", "auth token type and options"),
     ("auth-token-ttl", "300", "TTL of simple tokens, in seconds"),
@@ -155,8 +157,10 @@ pub const FLAGS: [(&str, &str, &str); 80] = [
     ("discovery-srv", "example.com", "domain for DNS SRV discovery"),
     ("discovery-srv-name", "blue", "service name suffix for DNS SRV discovery"),
     ("discovery-token", "one", "the cluster's discovery token"),
+    ("distributed-tracing-sampling-rate", "1000", "calls traced per million, since 3.6"),
     ("downgrade-check-time", "5s", "interval of the downgrade check"),
     ("election-timeout", "1000", "in milliseconds; at least five heartbeats"),
+    ("enable-distributed-tracing", "false", "exports traces, since 3.6"),
     ("enable-grpc-gateway", "true", "enables the JSON gateway"),
     ("enable-pprof", "false", "enables profiling"),
     ("feature-gates", "LeaseCheckpoint=true", "features that are on or off, since 3.6"),

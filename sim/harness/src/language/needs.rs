@@ -50,10 +50,8 @@ pub fn statement_needs(statement: &Statement, vocabulary: Vocabulary) -> Vec<Cap
                 name == "planted" && *value != Value::Text("none".to_owned())
             };
             let planted = settings.0.iter().any(plants).then_some(Capability::PlantedDefects);
-            return planted
-                .into_iter()
-                .chain(settings.has("gateway").then_some(Capability::Http))
-                .collect();
+            let has_bytes = settings.has("gateway") || settings.has("dialects");
+            return planted.into_iter().chain(has_bytes.then_some(Capability::Http)).collect();
         }
         Statement::Import { .. } => Some(Capability::Imports),
         Statement::Restore(_)

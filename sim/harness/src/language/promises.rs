@@ -51,7 +51,8 @@ const PROMISES: &[(&str, Check)] = &[
     (
         "auth-token auto-tls cert-file cipher-suites client-cert-auth config-file cors discovery \
          discovery-dial-timeout discovery-endpoints discovery-fallback discovery-request-timeout \
-         discovery-srv discovery-srv-name discovery-token enable-grpc-gateway enable-pprof \
+         discovery-srv discovery-srv-name discovery-token distributed-tracing-sampling-rate \
+         enable-distributed-tracing enable-grpc-gateway enable-pprof \
          grpc-keepalive-interval grpc-keepalive-min-time grpc-keepalive-timeout host-whitelist \
          key-file listen-client-http-urls listen-metrics-urls log-format log-level log-outputs \
          max-concurrent-streams memory-mlock metrics peer-auto-tls peer-cert-file \

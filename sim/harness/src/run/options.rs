@@ -77,6 +77,13 @@ pub const OPTIONS: &[Parameter] = &[
                   streamed ranges, and watches that share a stream, ask for progress or read slowly",
     },
     Parameter {
+        name: "dialects",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "each connection draws how it says things: compressed headers and messages, split \
+                  and padded frames, deadlines, pings, health checks, HTTP/1.0, WebSockets, mistakes",
+    },
+    Parameter {
         name: "wal-segment",
         kind: ValueType::Words(&["drawn", "64KB", "256KB", "1MB", "4MB"]),
         default: "drawn",
@@ -286,6 +293,11 @@ impl Options {
     /// Whether clients call the JSON gateway.
     pub fn gateway(&self) -> bool {
         self.settings.has("gateway")
+    }
+
+    /// Whether each connection of the clients draws a dialect.
+    pub fn dialects(&self) -> bool {
+        self.settings.has("dialects")
     }
 
     /// Whether members map their databases.

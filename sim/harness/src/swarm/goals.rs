@@ -221,6 +221,8 @@ pub const GOALS: &[Goal] = &[
         subjects::snapshot_unused,
     )
     .inside(),
+    goal("start-refused", "a member refused to start with wrong flags", subjects::start_refused)
+        .inside(),
     goal("restored", "a cluster served from a restored snapshot", subjects::restored)
         .needing(&[Capability::Backups]),
 ];

@@ -51,6 +51,8 @@ const ELECTION_MS_MAX: u64 = 2_000;
 const DATABASES: [(u64, &str); 3] = [(2, "none"), (5, "logical"), (1, "pages")];
 /// Clients' stream flow-control windows in bytes, by weight.
 const WINDOWS: [(u64, u64); 3] = [(4, 64 << 10), (1, 1 << 20), (1, 4 << 20)];
+/// Options of clients whose links carry bytes, each with its share of 10,000 such seeds.
+const HABITS: [(&str, u32); 2] = [("gateway", 4_000), ("dialects", 8_000)];
 /// The recovery bound is this plus `RECOVERY_ELECTIONS` election timeouts: if a quorum needs all
 /// survivors and only one of three has the whole log, only one election in four succeeds.
 const RECOVERY: Duration = Duration::from_secs(10);
@@ -132,12 +134,14 @@ impl Swarm {
         let flags = self.flags(streams, &timing, &given.flags);
         let stage = Stage { members: size, flags: &flags, phase: faults / phases };
         let (mut workloads, nemeses) = self.company(streams, &given, without, &stage);
-        let (gateway, monitor) = self.over_http(streams);
+        let has_bytes = self.has_bytes(streams, &given);
+        let (habits, monitor) = if has_bytes { self.over_bytes(streams) } else { (None, None) };
         workloads.extend(monitor);
 
         let mut statements = vec![Statement::Seed(seed)];
-        statements.extend(self.fit(Statement::Option(options(streams, &timing, self.scale))));
-        statements.extend(given.options.into_iter().chain(gateway));
+        let wire = if has_bytes { "bytes" } else { Options::draw_wire(streams) };
+        statements.extend(self.fit(Statement::Option(options(streams, &timing, wire, self.scale))));
+        statements.extend(given.options.into_iter().chain(habits));
         statements.extend(self.reproduce.clone().map(|it| option("reproduce", Value::Text(it))));
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
         let spares = if nemeses.iter().any(|it| it.kind == "membership") { SPARE } else { 0 };
@@ -163,8 +167,7 @@ impl Swarm {
         statements.push(Statement::Do(Action::Heal(None)));
         statements.extend(lines(self.scale.after_heal));
         statements.push(Statement::Converge { within: None });
-        let ends = *streams.stream("swarm/start-again").weigh(&STARTS_AGAIN);
-        statements.extend(start_again(ends).filter_map(|it| self.fit(it)));
+        statements.extend(start_again(streams, without).filter_map(|it| self.fit(it)));
         statements.push(Statement::Converge { within: None });
         statements.extend(read_all());
         statements.push(Statement::Check { checkers: Vec::new() });
@@ -179,6 +182,7 @@ impl Swarm {
             features.extend(options.get(option).map(|value| format!("{option} {value}")));
         }
         features.extend(options.has("gateway").then(|| "JSON gateway".to_owned()));
+        features.extend(options.has("dialects").then(|| "dialects".to_owned()));
         Drawn { script, features }
     }
 
@@ -245,15 +249,28 @@ impl Swarm {
         (join(workloads, &given.workloads), join(nemeses, &given.nemeses))
     }
 
-    /// The option `gateway` and the workload `monitor`, for some of the seeds that pay for bytes.
-    fn over_http(&self, streams: &Streams) -> (Option<Statement>, Option<Named>) {
-        if !self.has_option("wire") || Options::draw_wire(streams) != "bytes" {
-            return (None, None);
-        }
+    /// Whether simulated members' links carry bytes, by the profile's choice or the seed's.
+    fn has_bytes(&self, streams: &Streams, given: &ProfileLines) -> bool {
+        let chosen = given.options.iter().find_map(|statement| match statement {
+            Statement::Option(settings) => settings.words("wire").first(),
+            _ => None,
+        });
+        let is_drawn = Options::draw_wire(streams) == "bytes"
+            || streams.stream("swarm/bytes").chance_per_10k(self.scale.bytes_per_10k);
+        self.has_option("wire") && chosen.map_or(is_drawn, |word| word == "bytes")
+    }
+
+    /// What makes the most of the seeds that pay for bytes: options of the clients, and the
+    /// workload `monitor`.
+    fn over_bytes(&self, streams: &Streams) -> (Option<Statement>, Option<Named>) {
+        let is_on = |(name, per_10k): &(&str, u32)| {
+            streams.stream(&format!("swarm/{name}")).chance_per_10k(*per_10k)
+        };
+        let switches = HABITS.into_iter().filter(is_on);
+        let switches: Vec<_> = switches.map(|(name, _)| (name.to_owned(), Value::Switch)).collect();
         let monitor = VOCABULARY.workloads.iter().filter(|it| it.name == "monitor");
         (
-            (streams.stream("swarm/gateway").below(2) == 0)
-                .then(|| option("gateway", Value::Switch)),
+            (!switches.is_empty()).then_some(Statement::Option(Settings(switches))),
             self.named(monitor, streams, "swarm/workload").next(),
         )
     }
@@ -312,8 +329,8 @@ fn option(name: &str, value: Value) -> Statement {
     Statement::Option(Settings(vec![(name.to_owned(), value)]))
 }
 
-fn options(streams: &Streams, timing: &Timing, scale: &Scale) -> Settings {
-    let mut options = timing.options(Options::draw_wire(streams));
+fn options(streams: &Streams, timing: &Timing, wire: &str, scale: &Scale) -> Settings {
+    let mut options = timing.options(wire);
     let database = *streams.stream("swarm/database").weigh(&DATABASES);
     options.0.push(("database".to_owned(), Value::Words(vec![database.to_owned()])));
     if streams.stream("swarm/mmap").below(2) == 0 {
@@ -369,7 +386,9 @@ fn lines(text: &str) -> impl Iterator<Item = Statement> + use<> {
 }
 
 /// Crashes and restarts all members after recovery: bad on-disk state shows only at startup.
-fn start_again(ends: &str) -> impl Iterator<Item = Statement> + use<> {
+fn start_again(streams: &Streams, without: &[&str]) -> impl Iterator<Item = Statement> + use<> {
+    let possible: Vec<_> = STARTS_AGAIN.into_iter().filter(|it| !without.contains(&it.1)).collect();
+    let ends = streams.stream("swarm/start-again").weigh(&possible);
     let faults = format!("nemesis {ends} targets=all every=50ms..200ms for=10ms..1s");
     lines(&format!("{faults}\nrun 300ms\nheal"))
 }

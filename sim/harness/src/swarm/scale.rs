@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::profiles::{PROFILES, SHORT_PROFILES, SwarmProfile};
+use super::profiles::{LONG_PROFILES, SHORT_PROFILES, SwarmProfile};
 
 /// The tables from which scenarios are drawn.
 #[derive(Debug)]
@@ -17,8 +17,8 @@ pub struct Scale {
     pub(super) after_start: &'static str,
     /// Lines between the end of the faults and the check of recovery.
     pub(super) after_heal: &'static str,
-    /// The subjects that seeds rotate through.
-    pub(super) profiles: &'static [SwarmProfile],
+    /// Lists of subjects.
+    pub(super) profiles: &'static [&'static [SwarmProfile]],
     /// The number of seeds without a profile in each rotation.
     pub(super) free: usize,
     /// How many members, by weight.
@@ -32,6 +32,8 @@ pub struct Scale {
     pub(super) usual_one_in: u64,
     /// Client timeouts in milliseconds.
     pub(super) timeouts_ms: &'static [u64],
+    /// The share of 10,000 seeds whose links carry bytes, beside those of any scenario.
+    pub(super) bytes_per_10k: u32,
     /// Whether some clients wait until an answer is overdue.
     pub(super) has_patient_clients: bool,
     /// Flags that every seed has, with their values.
@@ -42,6 +44,13 @@ pub struct Scale {
     pub(super) background: &'static [(&'static str, u32)],
 }
 
+impl Scale {
+    /// The subjects that seeds rotate through.
+    pub fn profiles(&self) -> impl Iterator<Item = &'static SwarmProfile> + use<> {
+        self.profiles.iter().copied().flatten()
+    }
+}
+
 /// A quarter of a minute of faults, at up to thousands of requests a second. A defect that a
 /// configuration can show mostly shows in its first faults, so more seeds beat longer ones.
 pub static LONG: Scale = Scale {
@@ -50,7 +59,7 @@ pub static LONG: Scale = Scale {
     lingers: &[(1, None), (4, Some(Duration::from_secs(1)))],
     after_start: "",
     after_heal: "",
-    profiles: PROFILES,
+    profiles: LONG_PROFILES,
     free: 14,
     sizes: &[(2, 1), (1, 2), (8, 3), (1, 4), (5, 5), (1, 6), (2, 7)],
     workloads: &[(5, 1), (3, 2), (2, 3)],
@@ -59,6 +68,7 @@ pub static LONG: Scale = Scale {
     usual_one_in: 2,
     // Some exceed the member's request timeout.
     timeouts_ms: &[500, 1_000, 2_000, 5_000, 10_000],
+    bytes_per_10k: 1_000,
     has_patient_clients: true,
     flags: &[],
     parameters: &[
@@ -87,6 +97,7 @@ pub static SHORT: Scale = Scale {
     usual_one_in: 12,
     // A client that waits for a dead member makes no requests.
     timeouts_ms: &[300, 500, 1_000],
+    bytes_per_10k: 0,
     has_patient_clients: false,
     flags: &[("snapshot-count", &["10", "20", "50", "200"])],
     parameters: &[

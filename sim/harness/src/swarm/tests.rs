@@ -98,9 +98,9 @@ fn the_features_of_a_swarm_are_spread() {
         assert!(share(&members(size)) > 8, "{size}");
     }
     let in_bytes = share("wire bytes");
-    assert!((40..90).contains(&in_bytes), "{in_bytes} of 1000 carry bytes");
-    for profile in profiles::PROFILES {
-        assert!(share(&format!("about {}", profile.name)) >= 10, "{}", profile.name);
+    assert!((150..230).contains(&in_bytes), "{in_bytes} of 1000 carry bytes");
+    for profile in LONG.profiles() {
+        assert!(share(&format!("about {}", profile.name)) >= 9, "{}", profile.name);
     }
     let has_flag = |name: &str| {
         let with = drawn.iter().filter(|it| it.script.to_string().contains(&format!(" {name}=")));

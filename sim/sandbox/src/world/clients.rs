@@ -1,7 +1,7 @@
 //! The one gRPC client (`detsim::client`) on a host of the kernel.
 
 use detsim::client::{
-    self, ClientFrame, Clients, Codec, ConnectionId, Protocol, ServerFrame, Sockets,
+    self, ClientFrame, Clients, Codec, ConnectionId, ServerFrame, Sockets, Speech,
 };
 use detsim_kernel::HostId;
 use detsim_kernel::net::SocketId;
@@ -127,14 +127,14 @@ impl Sockets for Wire<'_> {
         Time(self.kernel.now().0)
     }
 
-    fn connect(&mut self, id: ConnectionId, endpoint: usize, protocol: Protocol) {
+    fn connect(&mut self, id: ConnectionId, endpoint: usize, speech: Speech) {
         let Connections { endpoints, host, window_bytes, tls, open } = &mut *self.connections;
         let socket = self.kernel.connect(*host, endpoints[endpoint].clone(), TOKENS + id as u32);
         open.resize_with(open.len().max(id + 1), || None);
         open[id] = Some(Connection {
             socket,
             tls: tls.map(Tls::session),
-            codec: Codec::new(protocol, *window_bytes),
+            codec: Codec::new(speech, *window_bytes),
         });
     }
 

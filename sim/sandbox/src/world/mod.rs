@@ -112,7 +112,7 @@ impl SandboxWorld {
         let link = LinkQuality { latency: options.latency(), ..LinkQuality::LAN };
         let window_bytes = u32::try_from(options.client_window()).unwrap_or(u32::MAX >> 1);
         let mut world = SandboxWorld::empty(servers, seed, link, window_bytes);
-        world.clients.clients.use_gateway = options.gateway();
+        world.clients.clients.follow(&options, seed);
         for defect in world.known_defects().iter().filter(|it| !options.reproduces(it.name)) {
             if let Bypass::SyncRename(ending) = defect.bypass {
                 world.synced_renames.push(ending);

@@ -65,7 +65,7 @@ impl Conversation {
         };
         let server = GrpcConnection::new(0, settings, Credentials::None);
         Conversation {
-            client: Codec::new(Protocol::Grpc, 1 << 16),
+            client: Codec::new((Protocol::Grpc, None), 1 << 16),
             server,
             listener: Listener::new(),
         }
@@ -77,7 +77,7 @@ impl Conversation {
     }
 
     fn begin(&mut self, op: u32, call: &Call) {
-        self.send(ClientFrame::Begin(OpId(op), shape(call), CallOptions::default()));
+        self.send(ClientFrame::Begin(OpId(op), shape(call), CallOptions::default(), None));
     }
 
     fn exchange(&mut self) {

@@ -1,6 +1,7 @@
 //! A process's sockets that carry bytes: all of peers, and those of clients with `wire=bytes`.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use bytes::BytesMut;
 use detcd::member::io::Credentials;
@@ -17,6 +18,9 @@ use super::typed::TypedClients;
 /// The tokens of the listeners. Those of connections are the node's numbers, which are smaller.
 pub const PEER_PORT: u32 = u32::MAX;
 pub const CLIENT_PORT: u32 = u32::MAX - 1;
+
+/// Where traces and the log say that clients are.
+const CLIENTS_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1)), 40_000);
 
 #[derive(Debug)]
 struct Socket {
@@ -142,6 +146,10 @@ impl Sockets {
                 continue;
             }
             let number = node.accept(port, false);
+            node.set_address(number, CLIENTS_ADDRESS);
+            if world.is_secure {
+                node.secured(number);
+            }
             if let Credentials::Certificate(name) = &world.clients.credentials {
                 node.certified(number, name.clone());
             }

@@ -64,12 +64,12 @@ impl TypedClients {
     ) {
         let stream = |name: OpId| StreamId(name.0.into());
         match frame {
-            ClientFrame::Begin(_, Shape::Page(_), _) => unreachable!("pages need `wire=bytes`"),
-            ClientFrame::Begin(name, Shape::Unary(request), options) => {
+            ClientFrame::Begin(_, Shape::Page(_), ..) => unreachable!("pages need `wire=bytes`"),
+            ClientFrame::Begin(name, Shape::Unary(request), options, _) => {
                 self.calls.insert(name, OpenCall { socket, is_stream: false });
                 node.submit(Input::Request { id: RequestId(name.0.into()), request, options });
             }
-            ClientFrame::Begin(name, Shape::Stream(kind, message), options) => {
+            ClientFrame::Begin(name, Shape::Stream(kind, message), options, _) => {
                 self.calls.insert(name, OpenCall { socket, is_stream: true });
                 let (id, window_bytes) = (stream(name), world.options.client_window_bytes);
                 node.submit(Input::StreamOpen { id, kind, options, window_bytes });

@@ -39,6 +39,9 @@ struct Watched {
     requested: Vec<(u64, u64)>,
     /// The last recorded read index, with its floor.
     read: (u64, u64),
+    /// What was known before a process found no log, as with a `--wal-dir` that is not mounted. It
+    /// holds again if that process has created none.
+    missed: Option<Box<Watched>>,
 }
 
 /// Records facts.
@@ -84,6 +87,10 @@ impl Ledger {
         image: Option<&LogImage>,
         database: Option<(u64, Vec<String>)>,
     ) {
+        let own = self.at(member);
+        if let Some(missed) = own.missed.take().filter(|_| own.metadata.is_empty()) {
+            *own = Watched { is_damaged: own.is_damaged || missed.is_damaged, ..*missed };
+        }
         let before = image.and_then(|image| self.up_to(member, &image.snapshot));
         let old = std::mem::take(self.at(member));
         let log = WatchedLog::found(image, before);
@@ -105,6 +112,8 @@ impl Ledger {
                 let promised = watched.vouched;
                 RaftEvent::Found { snapshot, last, consistent, promised, damage }
             }));
+        } else {
+            watched.missed = Some(Box::new(old));
         }
         *self.at(member) = Watched { log, ..watched };
     }

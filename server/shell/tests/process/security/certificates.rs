@@ -484,8 +484,7 @@ impl Http2 {
         let fields =
             [(":method", method), (":scheme", "https"), (":path", path), (":authority", "a")];
         let stream = self.caller.begin(&fields.map(|(name, value)| (name, value.into())).to_vec());
-        // `Caller` can end a stream only with nonempty data.
-        self.caller.send(stream, format!("{body} ").as_bytes(), true);
+        self.caller.send(stream, body.as_bytes(), true);
         stream
     }
 

@@ -206,6 +206,10 @@ pub(super) fn snapshot_unused(it: &Evidence<'_>) -> Option<Time> {
     Some(jobs().find(|job| job.name.contains("receive snapshot") && !is_installed(job.member))?.at)
 }
 
+pub(super) fn start_refused(it: &Evidence<'_>) -> Option<Time> {
+    Some(it.run.history.exits.iter().find(|exit| exit.expected)?.at)
+}
+
 pub(super) fn restored(it: &Evidence<'_>) -> Option<Time> {
     let (member, since) = *it.run.history.restored.first()?.entered.first()?;
     it.invocation(|operation| {

@@ -3,21 +3,24 @@
 //! usual.
 //!
 //! Subjects use the scenario language with extensions: `{a|b}` picks one alternative and may be
-//! nested, and a line that begins with `? ` is included in half of the seeds. `{members}` expands
-//! to all member names, and a line with `{each}` is repeated per member. Workloads, nemeses and
-//! options replace drawn ones of the same name. All other statements run after the faults, before
-//! the final recovery.
+//! nested, and a line that begins with `? ` is included in half of the seeds. One that begins with
+//! `20x ` is drawn that often. `{members}` expands to all member names, and a line with `{each}` is
+//! repeated per member. Workloads, nemeses and options replace drawn ones of the same name. All
+//! other statements run after the faults, before the final recovery.
 
+mod operations;
 mod short;
 mod table;
 
 use std::time::Duration;
 
-pub use self::short::SHORT_PROFILES;
-pub use self::table::PROFILES;
 use super::{Scale, read};
 use crate::language::ast::{Flag, Named, Statement};
 use crate::seed::{Draw, Streams};
+
+/// The profiles of long runs, and those of short ones.
+pub(super) const LONG_PROFILES: &[&[SwarmProfile]] = &[table::PROFILES, operations::PROFILES];
+pub(super) const SHORT_PROFILES: &[&[SwarmProfile]] = &[short::PROFILES];
 
 /// Default values for a profile's fields.
 const PLAIN: SwarmProfile =
@@ -71,11 +74,10 @@ pub struct ProfileLines {
     pub acts: Vec<Statement>,
 }
 
-/// A seed's profile, if any. Subjects rotate, so a hundred consecutive seeds cover all of them.
+/// A seed's profile, if any. Subjects rotate, so about a hundred consecutive seeds cover all of them.
 pub fn of(seed: u64, scale: &Scale) -> Option<&'static SwarmProfile> {
-    let all = scale.profiles;
-    let most = all.iter().map(|profile| profile.turns).max().unwrap_or(0);
-    let rounds = (0..most).flat_map(|round| all.iter().filter(move |it| it.turns > round));
+    let most = scale.profiles().map(|profile| profile.turns).max().unwrap_or(0);
+    let rounds = (0..most).flat_map(|round| scale.profiles().filter(move |it| it.turns > round));
     let turns: Vec<&SwarmProfile> = rounds.collect();
     turns.get((seed % (turns.len() + scale.free) as u64) as usize).copied()
 }
@@ -86,7 +88,7 @@ impl SwarmProfile {
         let mut stream = streams.stream(&format!("swarm/subject/{}", self.name));
         let mut text =
             format!("cluster {} {}\n", members.join(" "), choose(self.flags, &mut stream));
-        for line in self.lines {
+        for line in self.lines.iter().flat_map(|line| repeated(line)) {
             let is_there = stream.below(2) == 0;
             let chosen = choose(line.strip_prefix("? ").unwrap_or(line), &mut stream);
             if line.starts_with("? ") && !is_there {
@@ -119,6 +121,13 @@ impl ProfileLines {
             other => self.acts.push(other),
         }
     }
+}
+
+/// A line as often as it says, without its count.
+fn repeated(line: &str) -> impl Iterator<Item = &str> {
+    let counted = line.split_once("x ").and_then(|(count, rest)| Some((rest, count.parse().ok()?)));
+    let (line, count) = counted.unwrap_or((line, 1));
+    std::iter::repeat_n(line, count)
 }
 
 /// Replaces each `{a|b}` with one alternative, recursively.

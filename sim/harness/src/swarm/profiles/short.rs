@@ -3,7 +3,7 @@
 use super::{LOSSES, PLAIN, SwarmProfile};
 
 /// All profiles of short runs.
-pub const SHORT_PROFILES: &[SwarmProfile] = &[
+pub const PROFILES: &[SwarmProfile] = &[
     SwarmProfile {
         name: "a single member",
         goal: "log-applied-again",

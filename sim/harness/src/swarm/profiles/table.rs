@@ -2,7 +2,7 @@
 
 use super::{LOSSES, PLAIN, SwarmProfile};
 
-/// All profiles of long runs.
+/// Those that are about raft, storage and the API.
 pub const PROFILES: &[SwarmProfile] = &[
     SwarmProfile {
         name: "snapshots on their way",
@@ -333,7 +333,10 @@ pub const PROFILES: &[SwarmProfile] = &[
         name: "ranges in pieces",
         goal: "range-streamed",
         flags: "compat-version=3.7",
-        lines: &["workload mixed clients=8 rate=200/s keys=40 streams=50%", "run 5s"],
+        lines: &[
+            "workload mixed clients=8 rate=200/s keys=40 streams=50% value={16|8KB}",
+            "run 5s",
+        ],
         ..PLAIN
     },
     SwarmProfile {

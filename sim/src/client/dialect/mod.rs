@@ -1,0 +1,59 @@
+//! Dialects: the ways in which real clients say the same thing. With `option dialects`, each
+//! connection draws one, and a member must answer them all alike.
+//!
+//! Everything here is valid by RFC 9112, RFC 9113, RFC 6455 and gRPC's protocol, or is a mistake
+//! whose answer is the same in every release. `scenarios/operations/http` holds etcd to it too.
+
+pub(super) mod framing;
+pub(super) mod grpc;
+pub(super) mod http;
+
+use std::time::Duration;
+
+use crate::seed::{Draw, Stream};
+
+/// What one connection draws its habits from.
+#[derive(Debug)]
+pub struct Dialect {
+    stream: Stream,
+    /// The member takes the connection for one with TLS, and so serves JSON over HTTP/2.
+    is_secure: bool,
+}
+
+impl Dialect {
+    /// The source of all connections' dialects.
+    pub fn new(stream: Stream, is_secure: bool) -> Dialect {
+        Dialect { stream, is_secure }
+    }
+
+    /// The dialect of the next connection.
+    pub(super) fn split(&mut self) -> Dialect {
+        Dialect::new(self.stream.split(), self.is_secure)
+    }
+
+    fn one_in(&mut self, count: u64) -> bool {
+        self.stream.below(count) == 0
+    }
+
+    /// Cuts bytes into one to three parts, none of them empty unless all is.
+    fn parts<'a>(&mut self, mut bytes: &'a [u8]) -> Vec<&'a [u8]> {
+        let mut parts = Vec::new();
+        while parts.len() < 2 && bytes.len() > 1 && self.one_in(3) {
+            let at = self.stream.within(1..=bytes.len() as u64 - 1) as usize;
+            parts.push(bytes.split_off(..at).expect("it is within them"));
+        }
+        parts.push(bytes);
+        parts
+    }
+
+    /// A `grpc-timeout` that ends a little before the client gives up, so that the member's timer
+    /// ends the call. It has at most eight digits.
+    fn timeout(&mut self, left: Duration) -> String {
+        let nanos = (left - left / 32).as_nanos().max(1);
+        let units = [(1, 'n'), (1_000, 'u'), (1_000_000, 'm'), (1_000_000_000, 'S')];
+        let fits = units.into_iter().filter(|(unit, _)| nanos / unit < 99_999_999);
+        let fits: Vec<_> = fits.chain([(60_000_000_000, 'M'), (3_600_000_000_000, 'H')]).collect();
+        let (unit, letter) = fits[self.stream.by_rank(fits.len() as u64) as usize];
+        format!("{}{letter}", nanos.div_ceil(unit))
+    }
+}

@@ -250,6 +250,8 @@ defects! {
     LeaseRenewExpired "lease.renew_expired";
     /// A key that moves to another lease also stays attached to the old one.
     LeaseNeverDetached "lease.never_detached";
+    /// The IDs that a process chooses do not depend on when it started.
+    LeaseIdsRepeat "lease.ids_repeat";
     /// Leases loaded from a database have no keys attached.
     LeaseRestoreKeyless "lease.restore_keyless";
     /// A restart loses the compacted revision.

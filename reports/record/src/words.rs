@@ -130,6 +130,7 @@ pub fn call(call: &Call) -> String {
             format!("{} {}{value}{lease}", requested.word(), blob(requested.name()))
         }
         Call::Foreign { what } => what.clone(),
+        Call::Hash => "hash database".to_owned(),
         Call::HashKv { revision: 0 } => "hash".to_owned(),
         Call::HashKv { revision } => format!("hash at {revision}"),
         Call::AlarmList => "list alarms".to_owned(),
@@ -327,6 +328,7 @@ pub fn body(body: &Body) -> String {
         }
         Body::Page(text) => text.lines().last().unwrap_or_default().to_owned(),
         Body::Metrics(all) => format!("{} series", all.counters.len() + all.gauges.len()),
+        Body::Hash(hash) => format!("hash {hash:08x}"),
         Body::HashKv { hash, hash_revision, .. } => format!("hash {hash:08x} at {hash_revision}"),
         Body::Snapshot { size_bytes, revision, index, .. } => {
             format!("{size_bytes} bytes at revision {revision}, index {index}")

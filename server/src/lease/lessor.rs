@@ -223,7 +223,7 @@ impl Lessor {
 
     /// How many keys a lease has; 0 if there is no such lease.
     pub fn key_count(&self, id: LeaseId) -> usize {
-        self.leases.get(&id).map_or(0, |lease| lease.keys.len())
+        self.key_set(id).map_or(0, BTreeSet::len)
     }
 
     /// A lessor that knows only which of these leases exist.

@@ -45,7 +45,7 @@ use crate::state::{Command, Proposal, Recovered, State};
 use crate::storage::database::DatabaseSize;
 use crate::storage::log::{EntryKind, HardState, LogEntry};
 use crate::storage::schema::{self, DatabaseImage};
-use crate::time::{Monotonic, Now};
+use crate::time::{Monotonic, Now, Wall};
 
 /// A waiter for the result of an entry.
 #[derive(Debug)]
@@ -212,9 +212,11 @@ impl Server {
         let hub = WatchHub::new(WatchSettings::of(&config), jitter, Store::new().revision());
         let maintenance =
             Maintenance::new(&config, start.identity, recovered.as_ref(), now.monotonic, out);
+        let repeats_ids = config.defect().is(Defect::LeaseIdsRepeat);
+        let ids_since = if repeats_ids { Wall::default() } else { now.wall };
         let mut running = Server {
             identity: start.identity,
-            ids: RequestIds::new(start.identity.member, now.wall),
+            ids: RequestIds::new(start.identity.member, ids_since),
             consensus,
             state: State::new(&config),
             persistence: DatabaseQueue::new(&config, is_kept, consistent, size),

@@ -32,7 +32,9 @@ impl Codec {
     }
 
     pub fn take_output(&mut self) -> Vec<u8> {
-        self.channel.take_output()
+        let output = self.channel.take_output();
+        self.habits.iter_mut().for_each(|habits| habits.sent(&output));
+        output
     }
 
     pub fn encode(&mut self, frame: ClientFrame) -> Option<(OpId, u32)> {
@@ -100,6 +102,9 @@ impl Codec {
     pub fn decode(&mut self, bytes: &[u8]) -> Result<Vec<ServerFrame>, Unreadable> {
         let mut events = Vec::new();
         self.channel.receive(bytes, &mut events).map_err(Unreadable::Protocol)?;
+        if let Some(habits) = &mut self.habits {
+            habits.received(bytes, &events).map_err(Unreadable::Dialect)?;
+        }
         events.into_iter().filter_map(|event| self.frame(event).transpose()).collect()
     }
 

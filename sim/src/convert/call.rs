@@ -42,7 +42,7 @@ pub fn call(request: Request) -> Result<Option<Call>, Inexpressible> {
         Request::MoveLeader(it) => Call::MoveLeader { target: it.target_id },
         Request::Status(_) => Call::Status,
         Request::HashKv(it) => Call::HashKv { revision: it.revision },
-        Request::Hash(_) => return Ok(None),
+        Request::Hash(_) => Call::Hash,
         Request::Alarm(it) => return Ok(alarm_call(&it)),
         Request::Defragment(_) => Call::Defragment,
         Request::Downgrade(it) => {

@@ -7,7 +7,7 @@ use detsim_record::{
     Permission, RangeReply, Reply, Right, TxnOpReply, TxnReply, WatchMessage,
 };
 
-/// Converts a unary response. `None` for a response to a request that no `Call` makes.
+/// Converts a unary response. `None` if it lacks a part that it must have.
 pub fn reply(response: Response) -> Option<Reply> {
     let (header, body) = match response {
         Response::Range(mut r) => (r.header.take(), Body::Range(range_reply(r))),
@@ -74,7 +74,7 @@ pub fn reply(response: Response) -> Option<Reply> {
         Response::Unlock(r) => (r.header, Body::Concurrency),
         Response::Proclaim(r) => (r.header, Body::Concurrency),
         Response::Resign(r) => (r.header, Body::Concurrency),
-        Response::Hash(_) => return None,
+        Response::Hash(r) => (r.header, Body::Hash(r.hash)),
     };
     Some(Reply { header: self::header(header), body })
 }

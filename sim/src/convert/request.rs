@@ -60,6 +60,7 @@ pub fn shape(call: &Call) -> Shape {
             Request::MoveLeader(pb::MoveLeaderRequest { target_id: target })
         }
         Call::Status => Request::Status(pb::StatusRequest {}),
+        Call::Hash => Request::Hash(pb::HashRequest {}),
         &Call::HashKv { revision } => Request::HashKv(pb::HashKvRequest { revision }),
         Call::AlarmList => Request::Alarm(pb::AlarmRequest::default()),
         Call::AlarmRaise(entry) => alarm_request(*entry, AlarmAction::Activate),

@@ -135,6 +135,14 @@ fn change_cause(exemption: Exemption, record: &mut RunRecord) {
     let operations = &mut record.history.operations;
     match exemption {
         Exemption::ForcedNewCluster => record.internals.discarded = None,
+        // The clock is wrong only after the process has started.
+        Exemption::RepeatedWallTime => {
+            let events = &mut record.history.nemesis_events;
+            let at = events.iter().position(|it| it.faults().any(|it| it.kind == FaultKind::Clock));
+            let mut freeze = events.remove(at.expect("the scenario has one"));
+            freeze.at = record.history.ended;
+            events.push(freeze);
+        }
         Exemption::Quota => record.history.settings.quota_bytes = 1 << 30,
         Exemption::SlowReader | Exemption::FutureRevision => {
             for operation in operations {

@@ -206,6 +206,8 @@ pub enum Call {
     HashKv {
         revision: i64,
     },
+    /// `Maintenance.Hash`: a hash of the member's whole database.
+    Hash,
     AlarmList,
     AlarmRaise(AlarmEntry),
     AlarmDisarm(AlarmEntry),
@@ -347,6 +349,8 @@ pub enum Body {
         compact_revision: i64,
         hash_revision: i64,
     },
+    /// The hash of a whole database.
+    Hash(u32),
     /// All active alarms, or those that the call raised or disarmed.
     Alarms(Vec<AlarmEntry>),
     Defragment,
@@ -477,6 +481,7 @@ impl Call {
             | Call::Status
             | Call::Http { .. }
             | Call::HashKv { .. }
+            | Call::Hash
             | Call::AlarmList
             | Call::Authenticate { .. }
             | Call::Snapshot { .. } => true,

@@ -8,6 +8,7 @@ use detcd::proto::etcdserverpb::WatchResponse;
 use prost::Message as _;
 
 use super::message::{Framed, uncompressed_prefix as prefix};
+use super::parts::PART_BYTES;
 use super::parts::SHARED_BYTES;
 use crate::h2::Later;
 
@@ -81,12 +82,13 @@ impl SharedResponses {
     /// The responses for a recipient that converts them as its client reads. It shares the events.
     pub(crate) fn lazily(&self, watch_id: i64) -> impl Iterator<Item = Framed> {
         self.all.iter().map(move |(response, events)| {
-            let head = WatchResponse { header: response.header, watch_id, ..Default::default() };
-            let first = [&prefix(head.encoded_len() + events.len())[..], &head.encode_to_vec()];
+            let mut first = Vec::new();
+            write_head(&mut first, response, watch_id, events.len());
             let (bytes, mut rest) = (events.len(), events.clone());
-            let part = move || (!rest.is_empty()).then(|| rest.split_to(rest.len().min(16 << 10)));
+            let part =
+                move || (!rest.is_empty()).then(|| rest.split_to(rest.len().min(PART_BYTES)));
             let later = Some(Later::new(bytes, std::iter::from_fn(part)));
-            Framed { first: first.concat().into(), later }
+            Framed { first: first.into(), later }
         })
     }
 
@@ -96,10 +98,7 @@ impl SharedResponses {
         let encode = || {
             let (mut parts, mut part) = (Vec::new(), Vec::new());
             for (response, events) in &self.all {
-                let head =
-                    WatchResponse { header: response.header, watch_id, ..Default::default() };
-                part.extend(prefix(head.encoded_len() + events.len()));
-                head.encode_raw(&mut part);
+                write_head(&mut part, response, watch_id, events.len());
                 match events.len() < SHARED_BYTES {
                     true => part.extend_from_slice(events),
                     false => parts.extend([std::mem::take(&mut part).into(), events.clone()]),
@@ -110,6 +109,13 @@ impl SharedResponses {
         };
         &self.encoded.get_or_insert_with(encode).1
     }
+}
+
+/// Writes what precedes a response's events, which take `events_bytes`.
+fn write_head(out: &mut Vec<u8>, response: &WatchResponse, watch_id: i64, events_bytes: usize) {
+    let head = WatchResponse { header: response.header, watch_id, ..Default::default() };
+    out.extend(prefix(head.encoded_len() + events_bytes));
+    head.encode_raw(out);
 }
 
 #[cfg(test)]

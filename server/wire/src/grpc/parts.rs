@@ -15,7 +15,7 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, k
 pub(super) const SHARED_BYTES: usize = 4 << 10;
 
 /// A part ends once it has this size.
-const PART_BYTES: usize = 16 << 10;
+pub(super) const PART_BYTES: usize = 16 << 10;
 
 /// A message's encoding, in parts that are made on demand once it is measured.
 #[derive(Default)]

@@ -98,7 +98,7 @@ impl Node {
 
     /// Records a client's address, for traces and the log of slow requests.
     pub fn set_address(&mut self, connection: u32, address: SocketAddr) {
-        if self.wire.clients.has(connection) {
+        if self.is_client(connection) {
             self.wire.clients.set_address(connection, address);
         }
     }
@@ -129,7 +129,7 @@ impl Node {
         if bytes.is_empty() || !self.wants_read(connection) {
             return;
         }
-        if self.wire.clients.has(connection) {
+        if self.is_client(connection) {
             if let Some(member) = self.core.member() {
                 self.wire.clients.follow(member);
             }
@@ -141,7 +141,7 @@ impl Node {
 
     /// Bytes to write to a connection, or `None` if it must be closed at once.
     pub fn output(&mut self, connection: u32, now: Now) -> Option<&mut Vec<u8>> {
-        if self.wire.clients.has(connection) {
+        if self.is_client(connection) {
             let inputs = &mut self.core.queues.inputs;
             return self.wire.clients.output(
                 connection,
@@ -155,7 +155,7 @@ impl Node {
 
     /// Records that bytes were written to a connection.
     pub fn wrote(&mut self, connection: u32, now: Now) {
-        if !self.wire.clients.has(connection) {
+        if !self.is_client(connection) {
             self.wire.peers.wrote(connection, now.monotonic);
         }
     }

@@ -178,7 +178,7 @@ impl Bounds {
                 let windows = self.database_bytes.div_ceil(STREAM_WINDOW);
                 self.election() / 10 * u32::try_from(windows + 1).unwrap_or(u32::MAX)
             }
-            Call::Defragment | Call::HashKv { .. } => self.rewrite(),
+            Call::Defragment | Call::Hash | Call::HashKv { .. } => self.rewrite(),
             // A transfer that does not complete, and a promotion that is retried, time out.
             Call::MoveLeader { .. } | Call::MemberPromote { .. } => self.request_timeout(),
             // Passwords are hashed with bcrypt.

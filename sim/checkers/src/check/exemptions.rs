@@ -174,6 +174,11 @@ exemptions! {
         "the expiry of a lease was in flight when authentication was enabled",
         "the first attempt to revoke that lease",
         "one request timeout after the leader applied the change, or at a later client's entry";
+    /// As in etcd, a process makes IDs of the wall clock's time at its start and of a counter.
+    RepeatedWallTime "repeated-wall-time" &["id-taken"],
+        "a member's clock was wrong before its process started",
+        "the lease IDs which that process chooses",
+        "with the process";
     /// A request that timed out may take effect at any later time (etcd's API guarantees).
     UnknownAuthChange "unknown-auth-change" &["not-allowed", "denied", "outdated", "wrong-reply"],
         "a change of users or roles has an unknown outcome",

@@ -515,6 +515,8 @@ pub enum Request {
     Hash {
         revision: i64,
     },
+    /// `hash database`.
+    HashDatabase,
     AlarmList,
     AlarmRaise(AlarmOf),
     /// Disarms this alarm, or all active alarms with `None`.

@@ -455,6 +455,7 @@ impl fmt::Display for Request {
             Request::AlarmDisarm(None) => f.write_str("alarm-disarm"),
             Request::Defragment => f.write_str("defragment"),
             Request::Downgrade { action, version } => write_downgrade(f, *action, version),
+            Request::HashDatabase => f.write_str("hash database"),
             Request::Hash { revision } => write_after(f, "hash", "rev", *revision),
             Request::Save { backup } => write!(f, "save {backup}"),
             Request::Login { user, password } => write_login(f, user, password),

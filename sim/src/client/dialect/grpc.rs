@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use detcd::api::Code;
+use detcd_wire::capture::{Capture, Captured, Events};
 use detcd_wire::grpc::{Channel, ChannelEvent, Ending, Fields, PREFIX_BYTES};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -67,6 +68,8 @@ pub struct Habits {
     asides: BTreeMap<u32, &'static Aside>,
     /// Its watch of the server's health, with the last status.
     health: Option<(u32, Bytes)>,
+    /// The reader of applications' connections, which must see what the client sees.
+    witness: Option<Capture>,
 }
 
 impl Habits {
@@ -89,7 +92,8 @@ impl Habits {
         let health = dialect.one_in(3).then(|| (channel.call(WATCH, Fields::new()), Bytes::new()));
         health.iter().for_each(|(stream, _)| channel.send(*stream, EMPTY, true));
         let (sets_deadlines, pinged_after) = (dialect.one_in(2), dialect.one_in(2).then_some(0));
-        let (newest, asides) = Default::default();
+        let (witness, (newest, asides)) =
+            (dialect.one_in(4).then(Capture::default), Default::default());
         let habits = Habits {
             dialect,
             metadata,
@@ -100,6 +104,7 @@ impl Habits {
             newest,
             asides,
             health,
+            witness,
         };
         (habits, channel)
     }
@@ -111,7 +116,7 @@ impl Habits {
         (path, mut fields): (&'static str, Fields),
         timeout: Option<Duration>,
     ) -> u32 {
-        if self.dialect.one_in(50) {
+        if self.witness.is_none() && self.dialect.one_in(40) {
             let aside = self.dialect.stream.pick(ASIDES);
             let field = aside.field.map(|(name, value)| (name, value.into()));
             let stream = channel.call(aside.path, field.into_iter().collect());
@@ -142,6 +147,38 @@ impl Habits {
         let written = encoder.write_all(&message[PREFIX_BYTES..]);
         let packed = written.and_then(|()| encoder.finish()).expect("a vector grows");
         [&[1], &(packed.len() as u32).to_be_bytes()[..], &packed].concat().into()
+    }
+
+    /// Notes the bytes that are sent.
+    pub fn sent(&mut self, bytes: &[u8]) {
+        if let Some(witness) = &mut self.witness {
+            witness.sent(bytes, &mut Events::new()).expect("requests are valid");
+        }
+    }
+
+    /// Notes received bytes, and the events that the client has read from them.
+    ///
+    /// # Errors
+    ///
+    /// If a capture of the connection lacks one of those.
+    pub fn received(&mut self, bytes: &[u8], events: &[ChannelEvent]) -> Result<(), String> {
+        let Some(witness) = &mut self.witness else { return Ok(()) };
+        let mut captured = Events::new();
+        witness.received(bytes, &mut captured).map_err(|opaque| opaque.to_string())?;
+        // It has more, for calls whose cancellation is not sent yet.
+        let mut captured = captured.into_iter().filter_map(|(stream, event)| match event {
+            Captured::Response(message) => Some((stream, Ok(message))),
+            Captured::Ended(ending) => Some((stream, Err(ending))),
+            _ => None,
+        });
+        let read = events.iter().filter_map(|event| match event.clone() {
+            ChannelEvent::Message { stream, message, .. } => Some((stream, Ok(message))),
+            ChannelEvent::Ended { ending: Ending::Unprocessed, .. } => None,
+            ChannelEvent::Ended { stream, ending } => Some((stream, Err(ending))),
+            ChannelEvent::Ready | ChannelEvent::GoAway => None,
+        });
+        let missed = read.into_iter().find(|event| !captured.any(|it| it == *event));
+        missed.map_or(Ok(()), |event| Err(format!("a capture misses {event:?}")))
     }
 
     /// Reacts to an event. Returns whether it belongs to no operation.

@@ -30,6 +30,7 @@ const GREETINGS: &[(&str, &str, &str, &[u16])] = &[
     ("GET", "/v3", "", &[301, 307]),
     ("GET", "/index.html", "", &[404]),
     ("GET", "/debug/pprof/cmdline", "", &[200, 404]),
+    ("GET", "/debug/pprof/", "", &[200, 404]),
     ("OPTIONS", "/v3/kv/put", "", &[200]),
     ("GET", "/v3/kv/put", "", &[405, 501]),
     ("POST", "/v3/kv/scan", "{}", &[404]),

@@ -373,7 +373,12 @@ fn http(cursor: &mut Cursor) -> Parsed<Request> {
 }
 
 fn hash(cursor: &mut Cursor) -> Parsed<Request> {
-    Ok(Request::Hash { revision: cursor.settings(&[REV])?.integer("rev").unwrap_or(0) })
+    let settings = cursor.settings(&[REV, parameter("database", ValueType::Switch)])?;
+    match (settings.has("database"), settings.integer("rev")) {
+        (false, revision) => Ok(Request::Hash { revision: revision.unwrap_or(0) }),
+        (true, None) => Ok(Request::HashDatabase),
+        (true, Some(_)) => cursor.invalid("`hash database` takes no revision"),
+    }
 }
 
 fn downgrade(cursor: &mut Cursor) -> Parsed<Request> {

@@ -161,6 +161,7 @@ fn plain_call(request: &Request) -> Call {
         Request::LeaseTimeToLive { id, keys } => Call::LeaseTimeToLive { id: *id, keys: *keys },
         Request::LeaseList => Call::LeaseLeases,
         Request::MemberList { serializable } => Call::MemberList { linearizable: !serializable },
+        Request::HashDatabase => Call::Hash,
         Request::Hash { revision } => Call::HashKv { revision: *revision },
         Request::Status => Call::Status,
         Request::Http { path } => Call::Http { path: path.clone() },

@@ -84,6 +84,7 @@ pub const PROFILES: &[SwarmProfile] = &[
             "workload mixed clients=4 rate=50/s",
             "nemesis calls what=hash,member-list,defragment,alarm-list,status every=20ms..200ms",
             "? nemesis {restart|move-leader} every=500ms..2s",
+            "at 2s hash database via={each}",
             "run 4s",
             "heal\nexpect all ready within=60s\nwait 6s\nsettle",
             "? login root password=root timeout=60s\nauth disable timeout=60s",

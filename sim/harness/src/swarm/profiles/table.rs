@@ -1274,6 +1274,7 @@ pub const PROFILES: &[SwarmProfile] = &[
             "workload register clients=8 rate=1000/s",
             "nemesis calls what=hash every=2ms..10ms",
             "run 1s",
+            "at 0s hash database via={each} timeout={300us|5s}\nrun 10ms",
         ],
         ..PLAIN
     },

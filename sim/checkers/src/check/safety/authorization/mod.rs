@@ -417,6 +417,7 @@ fn needs(operation: &Operation) -> Vec<Need<'_>> {
         | Call::MemberPromote { .. }
         | Call::MoveLeader { .. }
         | Call::HashKv { .. }
+        | Call::Hash
         | Call::Defragment => needs.push(Need::Root),
         // Users may read their own roles.
         Call::Auth(it)

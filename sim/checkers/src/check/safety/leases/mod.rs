@@ -29,11 +29,13 @@ use self::life::{End, LeaseObservation, Life};
 use self::terms::Terms;
 use crate::check::Checker;
 use crate::check::bounds::CLOCK_RESOLUTION;
+use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
 use crate::check::support::completion::{Completion, completion, is_one_cluster};
 use crate::check::support::describe;
+use crate::check::support::processes::Processes;
 use crate::model::Refusal;
 
 /// Checks every lease.
@@ -43,7 +45,7 @@ pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckRe
         report.not_checked("leases: several clusters answered, each with leases of its own");
         return report.finish();
     }
-    chosen_ids(history, &mut report);
+    chosen_ids(history, health, &mut report);
     let lives = life::lives(history);
     if lives.is_empty() {
         return report.finish();
@@ -78,18 +80,26 @@ pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckRe
 
 /// Checks that an ID which a member chooses is free. It is made of the member's ID, the time at
 /// which its process started, and a counter.
-fn chosen_ids(history: &History, report: &mut Report) {
+fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
     let is_chosen = |it: &&Operation| matches!(it.call, Call::LeaseGrant { id: 0, .. });
-    let mut grants = history.operations.iter().filter(is_chosen);
-    report.count(&["id-taken"], grants.clone().count());
-    let Some(refused) = grants.find(|it| is_refused(it, Refusal::LeaseExists)) else { return };
-    let faults = lasting_faults(&history.nemesis_events);
-    if faults.iter().any(|it| it.fault.kind == FaultKind::Clock && it.from < refused.completed) {
-        return report.not_checked("whether chosen lease IDs are free: a clock was wrong");
+    let grants = history.operations.iter().filter(is_chosen);
+    let (refused, others): (Vec<_>, Vec<_>) =
+        grants.partition(|it| is_refused(it, Refusal::LeaseExists));
+    report.count(&["id-taken"], others.len());
+    for grant in refused {
+        let started =
+            Processes::of(history, grant.member).serving(grant).unwrap_or(grant.completed);
+        let is_repeated = lasting_faults(&history.nemesis_events).iter().any(|it| {
+            let is_own = it.fault.members.contains(&grant.member);
+            it.fault.kind == FaultKind::Clock && is_own && it.from <= started
+        });
+        let exemption = health.grant(Exemption::RepeatedWallTime).filter(|_| is_repeated);
+        if report.is_owed("id-taken", exemption) {
+            let grant_text = describe::operation(grant);
+            let text = format!("{grant_text} is refused, for the member chose an ID in use");
+            return report.safety("id-taken", Evidence::of(&[grant]), text);
+        }
     }
-    let text =
-        format!("{} is refused, for the member chose an ID in use", describe::operation(refused));
-    report.safety("id-taken", Evidence::of(&[refused]), text);
 }
 
 /// Checks that the lease does not expire early, and that a new leader knows it.

@@ -2,7 +2,7 @@
 
 use detcd::api::Code;
 
-use crate::grpc::{Handled, Method};
+use crate::grpc::{Framed, Handled, Method};
 use crate::tally::Tally;
 
 /// The calls of a connection, for the metrics.
@@ -21,15 +21,18 @@ impl CallCounts {
         self.tally.call(method.is_stream(), || None);
     }
 
-    pub(super) fn received(&mut self) {
+    /// Counts a request by its size as protobuf.
+    pub(super) fn received(&mut self, message: &[u8]) {
         if let Some(method) = self.open {
-            self.tally.of(method).received += 1;
+            let counts = self.tally.of(method);
+            counts.received += 1;
+            counts.received_bytes += message.len() as u64;
         }
     }
 
-    pub(super) fn sent(&mut self) {
+    pub(super) fn sent(&mut self, message: &Framed) {
         if let Some(method) = self.open {
-            self.tally.of(method).sent += 1;
+            self.tally.of(method).send(1, message.len());
         }
     }
 

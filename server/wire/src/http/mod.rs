@@ -288,8 +288,8 @@ impl HttpConnection {
         self.counts.start(method);
         match method {
             Method::Unary(unary) => {
-                self.counts.received();
                 let message = messages.into_iter().next().unwrap_or_default();
+                self.counts.received(&message);
                 let request = Box::new((unary.decode)(message).expect("it was encoded here"));
                 inputs.push(Input::Request { id: RequestId(self.id()), request, options });
                 self.exchange = Some(Exchange::Call(gateway));
@@ -336,9 +336,9 @@ impl HttpConnection {
     fn forward(&mut self, method: &Streaming, messages: Vec<Bytes>, inputs: &mut Vec<Input>) {
         let id = StreamId(self.id());
         for message in messages {
+            self.counts.received(&message);
             let message = Box::new((method.decode)(message).expect("it was encoded here"));
             inputs.push(Input::StreamMessage { id, message });
-            self.counts.received();
         }
     }
 
@@ -422,7 +422,7 @@ impl HttpConnection {
     }
 
     fn call_answered(&mut self, gateway: &Gateway, message: Framed) {
-        self.counts.sent();
+        self.counts.sent(&message);
         self.counts.end(Code::Ok);
         let fields = [JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
         let text = match gateway.write(message, PART_BYTES, ("", "")) {
@@ -474,6 +474,7 @@ impl HttpConnection {
         if id.0 != self.id() {
             return;
         }
+        self.counts.sent(&item);
         let text = gateway.write(
             item,
             WHOLE_ITEM_BYTES_MAX,
@@ -482,7 +483,6 @@ impl HttpConnection {
         // A keep-alive ends once all requests in its body are answered; a watch stays open.
         let is_finite = method.kind == StreamKind::KeepAlive && !matches!(form, Form::Socket(_));
         self.sent += bytes;
-        self.counts.sent();
         self.write_message(text);
         self.unanswered = self.unanswered.saturating_sub(1);
         if is_finite && self.unanswered == 0 {

@@ -93,8 +93,8 @@ const FLAGS: &[Rules] = &[
     &["token-kept", "token-dropped"],
 ];
 const MONITORING: &[Rules] = &[
-    &["counter-decreased", "calls-miscounted", "revision-gauge"],
-    &["leader-gauge", "healthy-without-leader"],
+    &["counter-decreased", "calls-miscounted", "revision-gauge", "wrong-page"],
+    &["leader-gauge", "wrong-gauge", "healthy-without-leader"],
 ];
 
 impl Checker {

@@ -165,7 +165,8 @@ impl Habits {
                     .for_each(|it| h1::chunk(out, it));
                 h1::last_chunk(out);
             }
-            (5, _) if !request.body.is_empty() => {
+            // Go closes the connection if it answers before it has asked for the body.
+            (5, Purpose::Unary | Purpose::Duplex) => {
                 request.write_head(out, host, "1.1", &(length + "Expect: 100-continue\r\n"));
                 out.extend(request.body.bytes());
             }

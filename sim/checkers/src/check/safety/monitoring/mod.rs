@@ -5,6 +5,7 @@
 //! after it. A member that has no leader says so, and fails the health checks that need a quorum
 //! (contract-api.md, sections 8.3 and 8.5).
 
+mod tallies;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use detsim_record::{
     RaftRole, RaftState, Time,
 };
 
+use self::tallies::Tallies;
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
@@ -29,7 +31,11 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     for member in history.members.indices() {
         let processes = Processes::of(history, member);
         let own = || history.operations.iter().filter(|it| it.member == member);
-        let calls: Vec<&Operation> = own().filter(|it| method(&it.call).is_some()).collect();
+        if !own().any(|it| matches!(it.call, Call::Http { .. })) {
+            continue;
+        }
+        let calls: Vec<&Operation> = own().filter(|it| has_revision(&it.call)).collect();
+        let tallies = Tallies::of(history, member);
         let mut last: Option<Scrape<'_>> = None;
         for page in own().filter(|it| matches!(it.call, Call::Http { .. })) {
             let (Some(reply), Some(began)) = (page.reply(), processes.serving(page)) else {
@@ -45,10 +51,14 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
                 counters(last, scrape, &mut report);
             }
             last = Some(scrape);
-            counts(scrape, began, &calls, &mut report);
+            tallies.check(scrape, began, internals.is_some(), &mut report);
             let answered = calls.iter().filter(|it| processes.serving(it) == Some(began));
             revision(scrape, answered.copied(), &mut report);
             leadership(scrape, &roles, &mut report);
+            // A real server changes while it writes the page.
+            if let Some(state) = roles.last().filter(|it| it.at < page.invoked) {
+                gauges(scrape, state, &mut report);
+            }
         }
     }
     report.summarize("calls-miscounted", "scrapes of metrics");
@@ -63,15 +73,10 @@ fn precedes(one: &Operation, other: &Operation) -> bool {
     one.completed < other.invoked
 }
 
-/// The gRPC method of a call that the harness never makes without recording it.
-fn method(call: &Call) -> Option<&'static str> {
-    match call {
-        Call::Put(_) => Some("Put"),
-        Call::Txn(_) => Some("Txn"),
-        Call::DeleteRange(_) => Some("DeleteRange"),
-        Call::Range(range) if !range.streamed => Some("Range"),
-        _ => None,
-    }
+/// Whether the header of a call's response has the member's own revision.
+fn has_revision(call: &Call) -> bool {
+    matches!(call, Call::Put(_) | Call::Txn(_) | Call::DeleteRange(_))
+        || matches!(call, Call::Range(range) if !range.streamed)
 }
 
 fn counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, report: &mut Report) {
@@ -86,31 +91,6 @@ fn counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, report: &m
         if is < was {
             let text = format!("{series} fell from {was} to {is} within one process");
             return report.safety("counter-decreased", Evidence::of(&[first, second]), text);
-        }
-    }
-}
-
-/// A process that `began` then has counted each success that it had reported, and no more than it
-/// can have had.
-fn counts((page, metrics): Scrape<'_>, began: Time, calls: &[&Operation], report: &mut Report) {
-    report.count(&["calls-miscounted"], 1);
-    for name in ["Put", "Txn", "DeleteRange", "Range"] {
-        let calls = || calls.iter().filter(|it| method(&it.call) == Some(name));
-        let is_certain = |it: &Operation| it.invoked >= began && precedes(it, page);
-        let least = calls().filter(|it| is_certain(it) && it.reply().is_some()).count() as i64;
-        let most = calls().filter(|it| it.completed >= began && !precedes(page, it)).count() as i64;
-        for selector in [
-            format!("grpc_server_started_total{{grpc_method={name}}}"),
-            format!("grpc_server_handled_total{{grpc_method={name},grpc_code=OK}}"),
-        ] {
-            let counted = metrics.sum(&selector).unwrap_or(0);
-            if !(least..=most).contains(&counted) {
-                let text = format!(
-                    "{selector} is {counted}, but clients had seen {least} such calls succeed, and \
-                     had made {most}"
-                );
-                return report.safety("calls-miscounted", Evidence::of(&[page]), text);
-            }
         }
     }
 }
@@ -169,9 +149,67 @@ fn leadership((page, metrics): Scrape<'_>, roles: &[&RaftState], report: &mut Re
     }
 }
 
+/// Gauges agree with each other, and with the member's raft `state` before the scrape.
+fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
+    const COMMITTED: &str = "etcd_server_proposals_committed_total";
+    let shown = |name: &str| (name.to_owned(), metrics.sum(name).unwrap_or(0));
+    let known = |what: &str, value: u64| (what.to_owned(), value as i64);
+    let has_other_leader = ![0, state.identity].contains(&state.leader);
+    let is_follower = || known("whether it follows another member", has_other_leader.into());
+    let ascending = [
+        (known("its commit index", state.commit), shown(COMMITTED)),
+        (shown("etcd_server_proposals_applied_total"), shown(COMMITTED)),
+        (shown("etcd_debugging_mvcc_compact_revision"), shown(REVISION)),
+        (
+            shown("etcd_mvcc_db_total_size_in_use_in_bytes"),
+            shown("etcd_mvcc_db_total_size_in_bytes"),
+        ),
+        (
+            shown("etcd_debugging_mvcc_slow_watcher_total"),
+            shown("etcd_debugging_mvcc_watcher_total"),
+        ),
+        (shown("grpc_server_handled_total"), shown("grpc_server_started_total")),
+        (shown("etcd_server_has_leader"), shown("etcd_server_leader_changes_seen_total")),
+        (known("one", 1), shown(&format!("etcd_server_id{{server_id={:x}}}", state.identity))),
+        (
+            is_follower(),
+            shown(&format!("etcd_network_peer_received_bytes_total{{From={:x}}}", state.leader)),
+        ),
+    ];
+    report.count(&["wrong-gauge"], ascending.len());
+    if let Some(((low, least), (high, value))) = ascending.iter().find(|it| it.0.1 > it.1.1) {
+        let text = format!("{high} is {value}, which is less than {low}, {least}");
+        report.safety("wrong-gauge", Evidence::of(&[page]), text);
+    }
+}
+
+/// Whether the body of a health check that has passed says so, and names the checks it should.
+fn is_passing(target: &str, body: &str) -> bool {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let has = |setting: &str| query.split('&').any(|it| it == setting);
+    let lists = |check: &str| body.lines().any(|line| line == format!("[+]{check} ok"));
+    match path {
+        "/health" => body.starts_with(r#"{"health":"true""#),
+        "/readyz" if has("verbose") => ["data_corruption", "serializable_read"]
+            .into_iter()
+            .all(|check| lists(check) != has(&format!("exclude={check}"))),
+        _ if has("verbose") => true,
+        _ => !path.starts_with("/readyz") && !path.starts_with("/livez") || body == "ok",
+    }
+}
+
 /// A health check has passed.
 fn health(page: &Operation, roles: &[&RaftState], report: &mut Report) {
-    let Call::Http { path } = &page.call else { return };
+    let (Call::Http { path }, Some(Body::Page(body))) =
+        (&page.call, page.reply().map(|it| &it.body))
+    else {
+        return;
+    };
+    report.count(&["wrong-page"], 1);
+    if !is_passing(path, body) {
+        let text = format!("{path} has status 200 and the body {body:?}");
+        report.safety("wrong-page", Evidence::of(&[page]), text);
+    }
     if !needs_leader(path) || roles.is_empty() {
         return;
     }

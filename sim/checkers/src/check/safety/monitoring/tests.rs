@@ -5,7 +5,8 @@ use detsim_record::FaultEvent;
 use super::*;
 use crate::check::script::{Script, follower};
 
-const PUTS: [&str; 2] = [
+const PUTS: [&str; 3] = [
+    "grpc_server_msg_received_total{grpc_method=Put,grpc_type=unary}",
     "grpc_server_started_total{grpc_method=Put}",
     "grpc_server_handled_total{grpc_code=OK,grpc_method=Put}",
 ];
@@ -18,7 +19,8 @@ fn scrape(script: &mut Script, at: u64, counters: &[(&str, i64)], gauges: &[(&st
 }
 
 fn broken(script: &Script) -> Vec<String> {
-    let report = check(&script.history, Some(&script.internals));
+    let internals = Some(&script.internals).filter(|it| !it.raft.is_empty());
+    let report = check(&script.history, internals);
     report.findings.into_iter().map(|finding| finding.rule).collect()
 }
 
@@ -53,20 +55,55 @@ fn calls_and_the_revision_lie_between_what_clients_saw_before_and_after() {
     }
 }
 
+/// A script whose member follows, and then knows no leader from `lost_at` on. It is scraped at 10.
+fn scraped(lost_at: u64, more: &[(&str, i64)]) -> Script {
+    let mut script = Script::new();
+    script.internals.raft = vec![follower(1, 2), follower(lost_at, 0)];
+    let id = format!("etcd_server_id{{server_id={:x}}}", script.internals.raft[0].identity);
+    let gauges = [
+        ("etcd_server_has_leader", 1),
+        ("etcd_server_is_leader", 0),
+        ("etcd_server_leader_changes_seen_total", 1),
+        ("etcd_server_proposals_committed_total", 90),
+        ("etcd_network_peer_received_bytes_total{From=2}", 1),
+        (&id, 1),
+    ];
+    scrape(&mut script, 10, &[], &[&gauges, more].concat());
+    script
+}
+
+fn probe(script: &mut Script, path: &str, body: &str) {
+    script.ok(10, 15, Call::Http { path: path.to_owned() }, 0, Body::Page(body.to_owned()));
+}
+
 #[test]
 fn a_member_without_a_leader_says_so() {
     for (lost_at, rules) in [(12, &[][..]), (9, &["leader-gauge", "healthy-without-leader"])] {
-        let mut script = Script::new();
-        script.internals.raft = vec![follower(1, 2), follower(lost_at, 0)];
-        scrape(
-            &mut script,
-            10,
-            &[],
-            &[("etcd_server_has_leader", 1), ("etcd_server_is_leader", 0)],
-        );
-        for path in ["/readyz?verbose", "/livez", "/health?serializable=true"] {
-            script.ok(10, 15, Call::Http { path: path.to_owned() }, 0, Body::Page("ok".to_owned()));
-        }
+        let mut script = scraped(lost_at, &[]);
+        probe(&mut script, "/readyz", "ok");
+        probe(&mut script, "/livez", "ok");
+        probe(&mut script, "/health?serializable=true", r#"{"health":"true"}"#);
         assert_eq!(broken(&script), rules);
+    }
+}
+
+#[test]
+fn no_more_is_applied_than_is_committed() {
+    let applied = |index| broken(&scraped(99, &[("etcd_server_proposals_applied_total", index)]));
+    assert_eq!((applied(90), applied(91)), (vec![], vec!["wrong-gauge".to_owned()]));
+}
+
+#[test]
+fn a_passing_page_lists_the_checks_that_were_asked_for() {
+    let both = "[+]data_corruption ok\n[+]serializable_read ok\nok";
+    for (path, body, is_right) in [
+        ("/readyz?verbose", both, true),
+        ("/readyz?verbose&exclude=data_corruption", both, false),
+        ("/readyz", both, false),
+        ("/health", r#"{"health":"false"}"#, false),
+    ] {
+        let mut script = Script::new();
+        probe(&mut script, path, body);
+        assert_eq!(broken(&script).is_empty(), is_right, "{path}");
     }
 }

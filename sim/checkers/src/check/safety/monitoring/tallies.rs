@@ -1,0 +1,145 @@
+//! What a process has counted lies between what clients had seen of it before a scrape, and what
+//! they had asked of it by then.
+
+use detsim_record::{Body, Call, History, MemberIndex, Operation, Time};
+
+use super::{Scrape, precedes};
+use crate::check::report::{Evidence, Report};
+
+/// Series, and what an operation adds to their sum if it succeeds.
+struct Tally {
+    selector: &'static str,
+    adds: fn(&Operation) -> usize,
+    /// Nothing else adds to it: no other member's client, and no call that is not recorded.
+    is_exact: bool,
+}
+
+const fn exactly(selector: &'static str, adds: fn(&Operation) -> usize) -> Tally {
+    Tally { selector, adds, is_exact: true }
+}
+
+const fn at_least(selector: &'static str, adds: fn(&Operation) -> usize) -> Tally {
+    Tally { selector, adds, is_exact: false }
+}
+
+macro_rules! calls {
+    ($pattern:pat $(if $guard:expr)?) => {
+        |it| usize::from(matches!(&it.call, $pattern $(if $guard)?))
+    };
+}
+
+const PUTS: fn(&Operation) -> usize = calls!(Call::Put(_));
+const TXNS: fn(&Operation) -> usize = calls!(Call::Txn(_));
+const DELETES: fn(&Operation) -> usize = calls!(Call::DeleteRange(_));
+const RANGES: fn(&Operation) -> usize = calls!(Call::Range(range) if !range.streamed);
+
+const TALLIES: [Tally; 24] = [
+    exactly("grpc_server_started_total{grpc_method=Put}", PUTS),
+    exactly("grpc_server_started_total{grpc_method=Txn}", TXNS),
+    exactly("grpc_server_started_total{grpc_method=DeleteRange}", DELETES),
+    exactly("grpc_server_started_total{grpc_method=Range}", RANGES),
+    exactly("grpc_server_handled_total{grpc_method=Put,grpc_code=OK}", PUTS),
+    exactly("grpc_server_handled_total{grpc_method=Txn,grpc_code=OK}", TXNS),
+    exactly("grpc_server_handled_total{grpc_method=DeleteRange,grpc_code=OK}", DELETES),
+    exactly("grpc_server_handled_total{grpc_method=Range,grpc_code=OK}", RANGES),
+    exactly("grpc_server_msg_received_total{grpc_method=Put,grpc_type=unary}", PUTS),
+    exactly("grpc_server_msg_sent_total{grpc_method=Range,grpc_type=unary}", RANGES),
+    exactly("grpc_server_started_total{grpc_service=etcdserverpb.KV,grpc_method=Compact}", |it| {
+        usize::from(matches!(it.call, Call::Compact { .. }))
+    }),
+    exactly("etcd_server_health_success", calls!(Call::Http { path } if is_page(path, "/health"))),
+    at_least(
+        "etcd_server_healthchecks_total{type=livez,status=success}",
+        calls!(Call::Http { path } if is_page(path, "/livez")),
+    ),
+    at_least(
+        "grpc_server_started_total{grpc_method=LeaseKeepAlive,grpc_type=bidi_stream}",
+        calls!(Call::LeaseKeepAlive { .. }),
+    ),
+    at_least("etcd_server_client_requests_total{type=unary}", |it| PUTS(it) + RANGES(it)),
+    at_least("etcd_mvcc_put_total", PUTS),
+    at_least("etcd_mvcc_range_total", RANGES),
+    at_least("etcd_mvcc_delete_total", |it| match it.reply().map(|reply| &reply.body) {
+        Some(Body::DeleteRange { deleted: 1.., .. }) => 1,
+        _ => 0,
+    }),
+    at_least("etcd_debugging_mvcc_total_put_size_in_bytes", put_bytes),
+    at_least("etcd_network_client_grpc_received_bytes_total", put_bytes),
+    at_least("etcd_network_client_grpc_sent_bytes_total", read_bytes),
+    at_least("etcd_debugging_lease_granted_total", calls!(Call::LeaseGrant { .. })),
+    at_least("etcd_debugging_lease_revoked_total", calls!(Call::LeaseRevoke { .. })),
+    at_least("etcd_server_proposals_applied_total", PUTS),
+];
+
+const EVENTS: &str = "etcd_debugging_mvcc_events_total";
+
+fn is_page(target: &str, path: &str) -> bool {
+    target.split('?').next() == Some(path)
+}
+
+fn put_bytes(operation: &Operation) -> usize {
+    let Call::Put(put) = &operation.call else { return 0 };
+    put.key.0.len() + put.value.0.len()
+}
+
+fn read_bytes(operation: &Operation) -> usize {
+    let Some(Body::Range(range)) = operation.reply().map(|reply| &reply.body) else { return 0 };
+    range.kvs.iter().map(|kv| kv.key.0.len() + kv.value.0.len()).sum()
+}
+
+/// The operations of one member's clients.
+pub(super) struct Tallies<'a> {
+    added: Vec<(&'a Operation, [usize; TALLIES.len()])>,
+    /// When a watch was invoked, when it received events, and how many.
+    events: Vec<(Time, Time, usize)>,
+}
+
+impl<'a> Tallies<'a> {
+    pub fn of(history: &'a History, member: MemberIndex) -> Tallies<'a> {
+        let own = history.operations.iter().filter(|it| it.member == member);
+        let events = history.watched.iter().filter_map(|it| {
+            let watch = &history.operations[it.op.0 as usize];
+            (watch.member == member).then_some((watch.invoked, it.at, it.message.events.len()))
+        });
+        Tallies {
+            added: own.map(|it| (it, TALLIES.each_ref().map(|tally| (tally.adds)(it)))).collect(),
+            events: events.collect(),
+        }
+    }
+
+    /// Checks a scrape of a process that `began` then. Only a page that `is_whole` must have the
+    /// series whose names begin with `etcd_`, which releases add and drop.
+    pub fn check(
+        &self,
+        (page, metrics): Scrape<'_>,
+        began: Time,
+        is_whole: bool,
+        report: &mut Report,
+    ) {
+        report.count(&["calls-miscounted"], 1);
+        let (mut least, mut most) = ([0; TALLIES.len()], [0; TALLIES.len()]);
+        for (it, adds) in self.added.iter().filter(|it| it.0.completed >= began) {
+            let is_certain = it.invoked >= began && precedes(it, page) && it.reply().is_some();
+            for (index, amount) in adds.iter().enumerate().filter(|_| !precedes(page, it)) {
+                most[index] += amount;
+                least[index] += if is_certain { *amount } else { 0 };
+            }
+        }
+        let seen = self.events.iter().filter(|it| it.0 >= began && it.1 < page.invoked);
+        let events = (EVENTS, seen.map(|it| it.2).sum(), None);
+        let bounds = TALLIES.iter().zip(least.into_iter().zip(most));
+        let bounds =
+            bounds.map(|(it, (least, most))| (it.selector, least, it.is_exact.then_some(most)));
+        for (selector, least, most) in bounds.chain([events]) {
+            let is_owed = is_whole || selector.starts_with("grpc_");
+            let Some(counted) = metrics.sum(selector).or(is_owed.then_some(0)) else { continue };
+            let text = match most {
+                _ if counted < least as i64 => format!("clients had seen {least}"),
+                Some(most) if counted > most as i64 => format!("clients had asked for {most}"),
+                _ => continue,
+            };
+            let text = format!("{selector} is {counted}, but {text}");
+            return report.safety("calls-miscounted", Evidence::of(&[page]), text);
+        }
+    }
+}

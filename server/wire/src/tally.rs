@@ -18,7 +18,7 @@ pub(crate) struct MessageCounts {
     pub sent: u64,
     /// Malformed or too large; each ends its call.
     pub unreadable: u64,
-    /// Of gRPC messages, without their prefixes.
+    /// Of gRPC messages, without their prefixes and uncompressed, as in etcd.
     pub received_bytes: u64,
     pub sent_bytes: u64,
 }

@@ -445,8 +445,8 @@ impl GrpcConnection {
         let call = self.calls.get_mut(stream).expect("only an open call is told the health");
         let question = call.question.expect("a question precedes its answer");
         let (fields, response) = (call.begin_answer(), question.answer(self.health));
-        let response = self.compressor.apply(response.into(), call.compresses);
         self.tally.of(call.method.path()).send(1, response.len());
+        let response = self.compressor.apply(response.into(), call.compresses);
         self.send(stream, fields, response);
     }
 
@@ -474,11 +474,12 @@ impl GrpcConnection {
             Ok(answer) => {
                 let (size, answer) = answer.framed();
                 let answer = match answer.checked() {
-                    Ok(answer) => self.compressor.apply(answer, call.compresses),
+                    Ok(answer) => answer,
                     Err(status) => return self.end(stream, &call, status),
                 };
                 self.tally.of(call.method.path()).send(1, answer.len());
                 call.answer = Some(AnswerSize { bytes: answer.len() - PREFIX_BYTES, ..size });
+                let answer = self.compressor.apply(answer, call.compresses);
                 self.send(stream, call.begin_answer(), answer);
                 self.end(stream, &call, Status::OK);
             }
@@ -492,8 +493,9 @@ impl GrpcConnection {
     pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         let (_, stream) = ids::split(id.0);
         let Some(call) = self.calls.get_mut(stream) else { return };
-        let message = self.compressor.apply(methods::item(item), call.compresses);
+        let message = methods::item(item);
         self.tally.of(call.method.path()).send(1, message.len());
+        let message = self.compressor.apply(message, call.compresses);
         call.record_queued(message.len() as u64, bytes);
         let (fields, is_done) = (call.begin_answer(), call.answered());
         self.send(stream, fields, message);

@@ -78,10 +78,7 @@ pub fn shape(call: &Call) -> Shape {
         Call::Concurrency(requested) => return concurrency_request(requested),
         Call::Http { path } => return Shape::Page(path.clone()),
         Call::Foreign { what } => panic!("`{what}` is not an etcd request"),
-        Call::Snapshot { .. } => {
-            let message = StreamMessage::Snapshot(pb::SnapshotRequest {});
-            return Shape::Stream(StreamKind::Snapshot, Box::new(message));
-        }
+        Call::Snapshot { .. } => return snapshot_request(),
         &Call::LeaseKeepAlive { id } => {
             let message = StreamMessage::KeepAlive(pb::LeaseKeepAliveRequest { id });
             return Shape::Stream(StreamKind::KeepAlive, Box::new(message));
@@ -92,6 +89,10 @@ pub fn shape(call: &Call) -> Shape {
         }
     };
     Shape::Unary(Box::new(request))
+}
+
+fn snapshot_request() -> Shape {
+    Shape::Stream(StreamKind::Snapshot, Box::new(StreamMessage::Snapshot(pb::SnapshotRequest {})))
 }
 
 fn concurrency_request(requested: &ConcurrencyCall) -> Shape {

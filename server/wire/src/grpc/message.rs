@@ -300,7 +300,7 @@ mod tests {
             assert_eq!(sent.first[0], flag);
             let (mut messages, mut received) = (Messages::default(), Vec::new());
             for part in std::iter::once(sent.first).chain(sent.later.into_iter().flatten()) {
-                messages.feed(part, |it| received.push(it)).unwrap();
+                messages.feed(part, |it, _| received.push(it)).unwrap();
             }
             assert!(received == [message.encode_to_vec()]);
         }

@@ -440,9 +440,7 @@ impl fmt::Display for Request {
                 urls.iter().try_for_each(|urls| write!(f, " urls={}", setting_text(urls)))
             }
             Request::MemberRemove { member } => write!(f, "member-remove {member}"),
-            Request::MemberUpdate { member, urls } => {
-                write!(f, "member-update {member} urls={}", setting_text(urls))
-            }
+            Request::MemberUpdate { member, urls } => write_update(f, member, urls),
             Request::MemberPromote { member } => write!(f, "member-promote {member}"),
             Request::MemberList { serializable: true } => f.write_str("member-list serializable"),
             Request::MemberList { serializable: false } => f.write_str("member-list"),
@@ -562,6 +560,10 @@ fn write_concurrency(f: &mut fmt::Formatter<'_>, requested: &ConcurrencyCall) ->
         write!(f, " {}", word(value))?;
     }
     write_number(f, "lease", requested.contender().map_or(0, |contender| contender.lease))
+}
+
+fn write_update(f: &mut fmt::Formatter<'_>, member: &str, urls: &str) -> fmt::Result {
+    write!(f, "member-update {member} urls={}", setting_text(urls))
 }
 
 fn write_downgrade(

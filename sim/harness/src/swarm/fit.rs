@@ -69,7 +69,8 @@ impl Swarm {
         given.nemeses = given.nemeses.into_iter().filter_map(|it| self.fit_nemesis(it)).collect();
         given.options = given.options.into_iter().filter_map(|it| self.fit(it)).collect();
         given.acts = given.acts.into_iter().filter_map(|it| self.fit(it)).collect();
-        let mut needs = given.acts.iter().flat_map(|it| statement_needs(it, VOCABULARY));
+        let needs = given.acts.iter().flat_map(|it| statement_needs(it, VOCABULARY));
+        let mut needs = needs.chain(given.needs.iter().copied());
         let has_flags = given.acts.is_empty() || given.flags.len() == count;
         (has_flags && needs.all(|need| self.has(need))).then_some(given)
     }

@@ -1,5 +1,5 @@
-//! The habits of gRPC's clients: deadlines, compression, metadata, growing windows, pings and health
-//! checks; and mistakes, which must cost only their own call.
+//! The habits of gRPC's clients: deadlines, compression, metadata, growing windows, pings and
+//! health checks; and mistakes, which must cost only their own call.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -20,35 +20,49 @@ use crate::seed::Draw;
 const FIRST_WINDOW_BYTES: u32 = 16 << 10;
 
 const CHECK: &str = "/grpc.health.v1.Health/Check";
+const LIST: &str = "/grpc.health.v1.Health/List";
 const WATCH: &str = "/grpc.health.v1.Health/Watch";
 /// Any method will do that no checker counts.
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
+/// What precedes the status in a list of one, whose service has the empty name.
+const SERVER_ENTRY: &[u8] = b"\x0a\x06\x0a\0\x12\x02";
 const EMPTY: &[u8] = &[0; PREFIX_BYTES];
 
-/// A call that is no operation of the history, and the code that it must end with.
+/// A call that is no operation of the history, and the codes that releases end it with.
 #[derive(Debug)]
 struct Aside {
     path: &'static str,
     field: Option<(&'static str, &'static str)>,
     body: &'static [u8],
-    code: Code,
+    codes: &'static [Code],
 }
 
-const fn aside(path: &'static str, body: &'static [u8], code: Code) -> Aside {
-    Aside { path, field: None, body, code }
+const fn aside(path: &'static str, body: &'static [u8], codes: &'static [Code]) -> Aside {
+    Aside { path, field: None, body, codes }
+}
+
+const fn with(name: &'static str, value: &'static str, codes: &'static [Code]) -> Aside {
+    Aside { field: Some((name, value)), ..aside(STATUS, EMPTY, codes) }
 }
 
 const ASIDES: &[Aside] = &[
-    aside(CHECK, EMPTY, Code::Ok),
-    aside(CHECK, b"\0\0\0\0\x04\x0a\x02kv", Code::NotFound),
-    aside("/etcdserverpb.KV/Scan", EMPTY, Code::Unimplemented),
-    aside("/grpc.reflection.v2.Reflection/List", EMPTY, Code::Unimplemented),
-    // A field of an unknown wire type; a length over the limit; a compression that was not named.
-    aside(CHECK, b"\0\0\0\0\x01\x0f", Code::Internal),
-    aside(STATUS, b"\0\x10\0\0\0", Code::ResourceExhausted),
-    aside(STATUS, b"\x01\0\0\0\x01\0", Code::Internal),
-    Aside { field: Some(("grpc-encoding", "snappy")), ..aside(STATUS, EMPTY, Code::Unimplemented) },
-    Aside { field: Some(("grpc-timeout", "5s")), ..aside(STATUS, EMPTY, Code::Internal) },
+    aside(CHECK, EMPTY, &[Code::Ok]),
+    aside(CHECK, b"\0\0\0\0\x04\x0a\x02kv", &[Code::NotFound]),
+    aside(LIST, EMPTY, &[Code::Ok, Code::Unimplemented]),
+    aside("/etcdserverpb.KV/Scan", EMPTY, &[Code::Unimplemented]),
+    aside("/etcdserverpb.KV/100%25", EMPTY, &[Code::Unimplemented]),
+    aside("/grpc.reflection.v2.Reflection/List", EMPTY, &[Code::Unimplemented]),
+    // No message, half of one, and a field of an unknown wire type.
+    aside(STATUS, b"", &[Code::Unknown, Code::Internal]),
+    aside(STATUS, b"\0\0\0\0\x02\x08", &[Code::Unknown, Code::Internal]),
+    aside(CHECK, b"\0\0\0\0\x01\x0f", &[Code::Internal]),
+    // A length over the limit, and compressions that were not named.
+    aside(STATUS, b"\0\x10\0\0\0", &[Code::ResourceExhausted]),
+    aside(STATUS, b"\x01\0\0\0\x01\0", &[Code::Internal]),
+    aside(STATUS, b"\x02\0\0\0\x01\0", &[Code::Internal]),
+    with("grpc-encoding", "snappy", &[Code::Unimplemented]),
+    with("grpc-timeout", "5s", &[Code::Internal]),
+    with("grpc-timeout", "123456789S", &[Code::Internal]),
 ];
 
 /// What a connection does around its calls.
@@ -197,7 +211,9 @@ impl Habits {
                 check_health(message)?;
             }
             ChannelEvent::Message { stream, message, .. } if self.asides.contains_key(stream) => {
-                check_health(message)?;
+                let listed =
+                    message.strip_prefix(SERVER_ENTRY).filter(|_| self.asides[stream].path == LIST);
+                check_health(listed.unwrap_or(message))?;
             }
             ChannelEvent::Ended { stream, .. } if is_health(stream) => {}
             ChannelEvent::Ended { stream, ending } => match self.asides.remove(stream) {
@@ -240,8 +256,8 @@ fn check_health(message: &[u8]) -> Result<(), String> {
 fn check_ending(aside: &Aside, ending: &Ending) -> Result<(), String> {
     match ending {
         Ending::Unprocessed => Ok(()),
-        Ending::Done if aside.code == Code::Ok => Ok(()),
-        Ending::Failed(code, _) if *code == aside.code => Ok(()),
+        Ending::Done if aside.codes.contains(&Code::Ok) => Ok(()),
+        Ending::Failed(code, _) if aside.codes.contains(code) => Ok(()),
         _ => Err(format!("{aside:?} ends as {ending:?}")),
     }
 }

@@ -4,13 +4,25 @@
 //! Everything here is valid by RFC 9112, RFC 9113, RFC 6455 and gRPC's protocol, or is a mistake
 //! whose answer is the same in every release. `scenarios/operations/http` holds etcd to it too.
 
-pub(super) mod framing;
+mod framing;
 pub(super) mod grpc;
 pub(super) mod http;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
 use crate::seed::{Draw, Stream};
+
+/// The units of `grpc-timeout`, in nanoseconds.
+const UNITS: [(u128, char); 6] = [
+    (1, 'n'),
+    (1_000, 'u'),
+    (1_000_000, 'm'),
+    (1_000_000_000, 'S'),
+    (60_000_000_000, 'M'),
+    (3_600_000_000_000, 'H'),
+];
 
 /// What one connection draws its habits from.
 #[derive(Debug)]
@@ -46,13 +58,12 @@ impl Dialect {
         parts
     }
 
-    /// A `grpc-timeout` that ends a little before the client gives up, so that the member's timer
-    /// ends the call. It has at most eight digits.
+    /// A `grpc-timeout` a little short of what is `left`, so that the member's timer ends the call,
+    /// unless a coarse unit rounds it up. It has at most eight digits.
     fn timeout(&mut self, left: Duration) -> String {
         let nanos = (left - left / 32).as_nanos().max(1);
-        let units = [(1, 'n'), (1_000, 'u'), (1_000_000, 'm'), (1_000_000_000, 'S')];
-        let fits = units.into_iter().filter(|(unit, _)| nanos / unit < 99_999_999);
-        let fits: Vec<_> = fits.chain([(60_000_000_000, 'M'), (3_600_000_000_000, 'H')]).collect();
+        let fits: Vec<_> =
+            UNITS.into_iter().filter(|(unit, _)| nanos / unit < 99_999_999).collect();
         let (unit, letter) = fits[self.stream.by_rank(fits.len() as u64) as usize];
         format!("{}{letter}", nanos.div_ceil(unit))
     }

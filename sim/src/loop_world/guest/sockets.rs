@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use bytes::BytesMut;
 use detcd::member::io::Credentials;
 use detcd::time::Now;
-use detcd_wire::client::PortRole;
+use detcd_wire::client::{MetricsRequest, PortRole};
 use detcd_wire::node::PEER_KEEP_ALIVE;
 use detcd_wire::node::{EOF, Node, Port};
 use detsim_kernel::net::{CloseReason, SocketId};
@@ -185,9 +185,11 @@ impl Sockets {
                 kernel.consume(*id, (unread - input.len()) as u64);
                 *is_starved = input.len() == unread && node.wants_read(number);
             }
-            if let Some(request) = node.take_metrics_request(number) {
-                // What a real process adds is about its memory and its command line.
-                node.provide_metrics(number, request, "", now);
+            // What a real process adds is about its memory, its command line and its threads.
+            match node.take_metrics_request(number) {
+                Some(MetricsRequest::Profile(_)) => node.profiled(number, &Ok(Vec::new())),
+                Some(request) => node.provide_metrics(number, request, "", now),
+                None => {}
             }
             if *is_ended && node.wants_read(number) {
                 break EOF;

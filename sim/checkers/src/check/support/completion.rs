@@ -37,6 +37,7 @@ pub(in crate::check) fn is_proposal(call: &Call) -> bool {
     match call {
         Call::Authenticate { .. } | Call::Auth(_) | Call::AlarmList => true,
         Call::LeaseKeepAlive { .. } | Call::Defragment | Call::MoveLeader { .. } => false,
+        Call::Txn(txn) => !is_read_only(txn),
         call => !call.is_read(),
     }
 }

@@ -15,6 +15,7 @@ mod table;
 use std::time::Duration;
 
 use super::{Scale, read};
+use crate::capability::Capability;
 use crate::language::ast::{Flag, Named, Statement};
 use crate::seed::{Draw, Streams};
 
@@ -62,6 +63,8 @@ pub struct SwarmProfile {
 pub struct ProfileLines {
     /// Options; later ones override earlier ones.
     pub options: Vec<Statement>,
+    /// What the world must have, beyond what the statements show.
+    pub needs: Vec<Capability>,
     /// Flags of all members.
     pub flags: Vec<Flag>,
     /// The workloads.
@@ -74,7 +77,7 @@ pub struct ProfileLines {
     pub acts: Vec<Statement>,
 }
 
-/// A seed's profile, if any. Subjects rotate, so about a hundred consecutive seeds cover all of them.
+/// A seed's profile, if any. Subjects rotate, so about a hundred consecutive seeds cover all.
 pub fn of(seed: u64, scale: &Scale) -> Option<&'static SwarmProfile> {
     let most = scale.profiles().map(|profile| profile.turns).max().unwrap_or(0);
     let rounds = (0..most).flat_map(|round| scale.profiles().filter(move |it| it.turns > round));
@@ -113,6 +116,7 @@ impl ProfileLines {
         match statement {
             // After the first action, all statements keep their position.
             _ if !self.acts.is_empty() => self.acts.push(statement),
+            Statement::Needs(needs) => self.needs.extend(needs),
             Statement::Option(_) => self.options.push(statement),
             Statement::Cluster { flags, .. } => self.flags = flags,
             Statement::Workload(named) => self.workloads.push(named),

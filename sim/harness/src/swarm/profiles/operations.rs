@@ -3,6 +3,9 @@
 
 use super::{LOSSES, PLAIN, SwarmProfile};
 
+/// What these profiles expect has been compared with etcd only in part.
+const SIMULATED: &str = "needs internals";
+
 /// Ends the drawn faults, and waits until the cluster may be changed.
 const HEALTHY: &str = "run 1s\nheal\nexpect all ready within=60s\nwait 6s";
 
@@ -29,6 +32,7 @@ pub const PROFILES: &[SwarmProfile] = &[
                 {|enable-distributed-tracing=true distributed-tracing-sampling-rate=500000} \
                 {|warning-apply-duration=1ms} {|feature-gates=StopGRPCServiceOnDefrag=true}",
         lines: &[
+            SIMULATED,
             "option database=pages wire=bytes dialects",
             "workload watch watchers=8 rate=30/s shared=50% invalid=10% large={1KB|64KB}",
             "workload {mixed rate=50/s value={16|4KB}|lease|election service=100% observers=4}",
@@ -45,6 +49,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         without: LOSSES,
         flags: "bcrypt-cost=4 compat-version=3.7 metrics=extensive",
         lines: &[
+            SIMULATED,
             "option wire=bytes dialects",
             FEW_WRITES,
             HEALTHY,
@@ -65,11 +70,13 @@ pub const PROFILES: &[SwarmProfile] = &[
         without: LOSSES,
         flags: "bcrypt-cost=4 strict-reconfig-check=false",
         lines: &[
+            SIMULATED,
             "option database=pages",
             FEW_WRITES,
             HEALTHY,
             "settle",
             AS_ROOT,
+            "user add robot timeout=60s\nauth status timeout=60s",
             "kill n3\nwait 6s\nmember-remove n3 via=leader timeout=60s\nwait 1s",
             "member-promote n3 via=follower; expect any",
             "member-add n3 learner via=leader timeout=60s",
@@ -97,10 +104,13 @@ pub const PROFILES: &[SwarmProfile] = &[
         sizes: &[3, 4, 5],
         without: LOSSES,
         lines: &[
+            SIMULATED,
             FEW_WRITES,
             HEALTHY,
-            "kill n3\nwait 6s",
+            // A new leader would not know what it had promised.
+            "move-leader n1 timeout=60s\nwait 1s\nkill n3\nwait 6s",
             "? start n3 wipe state=new\nexpect n3 exits code=1 log=\"already been bootstrapped\"",
+            "? start n3 wipe state=existing\nexpect n3 exits code=2 log=\"is out of range\"",
             "member-remove n3 via=leader timeout=60s\nwait 1s",
             "start n3 wipe state=existing\nexpect n3 exits code=1 log=\"member count is unequal\"",
             "member-add n3 via=leader timeout=60s\nwait 1s",
@@ -128,6 +138,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         sizes: &[3],
         without: LOSSES,
         lines: &[
+            SIMULATED,
             "option database=pages",
             FEW_WRITES,
             HEALTHY,
@@ -160,6 +171,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         without: LOSSES,
         flags: "snapshot-count={20|10000} snapshot-catchup-entries=5",
         lines: &[
+            SIMULATED,
             "option database=pages wal-segment=64KB",
             "workload mixed clients=4 rate=100/s keys={8|200} value={16|1KB}",
             HEALTHY,
@@ -170,7 +182,6 @@ pub const PROFILES: &[SwarmProfile] = &[
             "start n3\nat 200ms kill n3\nrun 250ms\nheal",
             REPLACED,
         ],
-        ..PLAIN
     },
     SwarmProfile {
         name: "a log directory that is not mounted",
@@ -180,6 +191,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         flags: "wal-dir=log snapshot-count={20|10000} snapshot-catchup-entries=5 \
                 quota-backend-bytes={-1|0|9000000000}",
         lines: &[
+            SIMULATED,
             "option database=pages",
             "workload mixed clients=4 rate=100/s",
             HEALTHY,
@@ -196,6 +208,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         without: LOSSES,
         flags: "auto-compaction-retention=0 feature-gates=InitialCorruptCheck=true",
         lines: &[
+            SIMULATED,
             "option database=pages",
             FEW_WRITES,
             HEALTHY,
@@ -212,6 +225,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         sizes: &[3],
         flags: "compat-version=3.7",
         lines: &[
+            SIMULATED,
             "option database=pages stored-values=uncached",
             "workload mixed clients=4 rate=100/s keys=60 value={16|4KB} streams=30%",
             "? workload {watch rate=30/s|lock service=100%}",
@@ -238,6 +252,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         ],
         flags: "unsafe-no-fsync=true snapshot-count=20 snapshot-catchup-entries=5",
         lines: &[
+            SIMULATED,
             "option database=pages",
             "workload mixed clients=4 rate=100/s value={16|4KB}",
             "nemesis kill targets=one,all every=500ms..2s for=100ms..2s",
@@ -253,8 +268,10 @@ pub const PROFILES: &[SwarmProfile] = &[
         without: LOSSES,
         flags: "compat-version=3.5 snapshot-count={10|50} strict-reconfig-check=false",
         lines: &[
-            "option database=pages",
-            "workload mixed clients=4 rate=50/s",
+            SIMULATED,
+            "option database=pages wire={messages|bytes}",
+            "workload mixed clients=4 rate=20/s",
+            "? workload {lease|watch rate=10/s require-leader=100%}",
             HEALTHY,
             "save saved timeout=30s\ndowngrade validate 3.4; expect any",
             "kill n3\nwait 6s\nmember-remove n3 via=leader timeout=60s\nwait 1s",
@@ -262,6 +279,8 @@ pub const PROFILES: &[SwarmProfile] = &[
             "start n3 wipe state=existing\nexpect all ready within=60s\nwait 6s",
             "member-promote n3 via=leader timeout=60s; expect any",
             "? member-update n3 urls=${n3.peer} via=leader timeout=60s",
+            "settle",
+            FEW_WRITES,
             "restart {each} compat-version=3.6\nexpect all ready within=60s\nwait 2s",
             "? wait 6s\nkill n2\nwait 6s\nmember-remove n2 via=leader timeout=60s\nwait 1s\
              \nmember-add n2 via=leader timeout=60s\nwait 1s\nstart n2 wipe state=existing\

@@ -33,7 +33,9 @@ impl VirtualDisk {
     /// so only the checksum detects it. Does nothing if there is no record.
     pub fn rot_log(&self, dir: &Path) -> Option<Damage> {
         let paths: Vec<String> = self.segments(dir).iter().map(|name| join(dir, name)).collect();
-        let records = paths.iter().flat_map(|it| self.record_ends(it).map(move |end| (it, end)));
+        // A segment's first record ends in a checksum's varint, whose highest bits nobody reads.
+        let ends = |path| self.record_ends(path).skip(1);
+        let records = paths.iter().flat_map(|it| ends(it).map(move |end| (it, end)));
         let records: Vec<(&String, u64)> = records.collect();
         if records.is_empty() {
             return None;

@@ -340,6 +340,7 @@ impl PeerConnections {
         let length = start.len() + database.map_or(0, |database| database.size_bytes as usize);
         h1::request_head(&mut request, ("POST", target, host_of(url)), &fields, length);
         request.extend_from_slice(&start);
+        self.counts.sent(message.to(), start.len());
         if database.is_some() {
             self.counts.sent_snapshots.begin(number, message.to(), context.now.monotonic);
         }
@@ -515,8 +516,7 @@ impl PeerConnections {
                     let is_over = reader.body(input, body).map_err(|error| error.to_string())?;
                     if body.len() > before {
                         *last_read = context.now.monotonic;
-                        let traffic = self.counts.traffic.entry(*from).or_default();
-                        traffic.received_bytes += (body.len() - before) as u64;
+                        self.counts.received(*from, body.len() - before);
                     }
                     while let Some(message) =
                         frames.next(body).map_err(|error| error.to_string())?

@@ -80,6 +80,18 @@ pub struct PeerCounts {
     pub received_snapshots: Transfers,
 }
 
+impl PeerCounts {
+    /// Counts bytes of raft messages from a peer, streamed or posted.
+    pub fn received(&mut self, from: MemberId, bytes: usize) {
+        self.traffic.entry(from).or_default().received_bytes += bytes as u64;
+    }
+
+    /// Likewise, to a peer.
+    pub fn sent(&mut self, to: MemberId, bytes: usize) {
+        self.traffic.entry(to).or_default().sent_bytes += bytes as u64;
+    }
+}
+
 /// All codes with Go's names, in the order of their numbers.
 const CODES: [(Code, &str); 17] = [
     (Code::Ok, "OK"),

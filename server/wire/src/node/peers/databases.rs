@@ -143,9 +143,11 @@ impl PeerConnections {
             Upload::Database(id) => (id, part),
             Upload::Begun { id, from, mut start } => {
                 start.extend_from_slice(&part);
+                let length = start.len();
                 match peer::read_snapshot(&mut start) {
                     Ok(None) if !is_last => return Upload::Begun { id, from, start },
                     Ok(Some(message)) => {
+                        self.counts.received(from, length - start.len());
                         self.counts.received_snapshots.begin(id.0, from, context.now.monotonic);
                         let line = context.disk.receive(Incoming { id, from, message });
                         context.actions.push(NodeAction::LogLine(line));

@@ -136,8 +136,9 @@ impl PeerConnections {
         }
         match request {
             RaftRequest::Stream(kind) => self.begin_stream(context, connection, kind, from),
-            RaftRequest::Message => match RaftMessage::decode(body) {
+            RaftRequest::Message => match RaftMessage::decode(body.clone()) {
                 Ok(message) => {
+                    self.counts.received(from, body.len());
                     context.inputs.push(Input::Raft { from, message });
                     self.change(context, |peers, out| peers.reached(from, out));
                     self.answer(connection, |out| h1::response(out, 204, &[], b""));

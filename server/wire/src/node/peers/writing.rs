@@ -62,7 +62,7 @@ impl PeerConnections {
         writer.write(message, &mut frame);
         unsent.write(&frame, output);
         *last_write = now;
-        self.counts.traffic.entry(*to).or_default().sent_bytes += frame.len() as u64;
+        self.counts.sent(*to, frame.len());
         self.touched.insert(stream);
         true
     }

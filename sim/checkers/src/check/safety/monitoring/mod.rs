@@ -155,7 +155,7 @@ fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
     let shown = |name: &str| (name.to_owned(), metrics.sum(name).unwrap_or(0));
     let known = |what: &str, value: u64| (what.to_owned(), value as i64);
     let has_other_leader = ![0, state.identity].contains(&state.leader);
-    let is_follower = || known("whether it follows another member", has_other_leader.into());
+    let is_follower = || known("what following that member takes", has_other_leader.into());
     let ascending = [
         (known("its commit index", state.commit), shown(COMMITTED)),
         (shown("etcd_server_proposals_applied_total"), shown(COMMITTED)),
@@ -170,7 +170,10 @@ fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
         ),
         (shown("grpc_server_handled_total"), shown("grpc_server_started_total")),
         (shown("etcd_server_has_leader"), shown("etcd_server_leader_changes_seen_total")),
-        (known("one", 1), shown(&format!("etcd_server_id{{server_id={:x}}}", state.identity))),
+        (
+            known("what its own ID gets", 1),
+            shown(&format!("etcd_server_id{{server_id={:x}}}", state.identity)),
+        ),
         (
             is_follower(),
             shown(&format!("etcd_network_peer_received_bytes_total{{From={:x}}}", state.leader)),
@@ -178,7 +181,7 @@ fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
     ];
     report.count(&["wrong-gauge"], ascending.len());
     if let Some(((low, least), (high, value))) = ascending.iter().find(|it| it.0.1 > it.1.1) {
-        let text = format!("{high} is {value}, which is less than {low}, {least}");
+        let text = format!("{high} is {value}, but {low} is {least}");
         report.safety("wrong-gauge", Evidence::of(&[page]), text);
     }
 }

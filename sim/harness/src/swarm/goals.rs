@@ -221,6 +221,17 @@ pub const GOALS: &[Goal] = &[
         subjects::snapshot_unused,
     )
     .inside(),
+    goal(
+        "short-log-refused",
+        "a member exited because its log lacked entries",
+        subjects::short_log,
+    )
+    .inside(),
+    goal(
+        "lease-asked-at-once",
+        "a lease was renewed or inspected within 100 ms of its grant",
+        subjects::lease_asked_at_once,
+    ),
     goal("start-refused", "a member refused to start with wrong flags", subjects::start_refused)
         .inside(),
     goal("restored", "a cluster served from a restored snapshot", subjects::restored)

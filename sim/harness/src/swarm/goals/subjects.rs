@@ -1,6 +1,6 @@
 //! The goals that hardly any seed reaches without a profile that exists for them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use detsim_kernel::effects::FaultEffect;
@@ -204,6 +204,26 @@ pub(super) fn snapshot_unused(it: &Evidence<'_>) -> Option<Time> {
     let is_installed =
         |member| jobs().any(|job| job.member == member && job.name.contains("install"));
     Some(jobs().find(|job| job.name.contains("receive snapshot") && !is_installed(job.member))?.at)
+}
+
+pub(super) fn short_log(it: &Evidence<'_>) -> Option<Time> {
+    Some(it.run.history.exits.iter().find(|exit| exit.reason.contains("[lastIndex("))?.at)
+}
+
+pub(super) fn lease_asked_at_once(it: &Evidence<'_>) -> Option<Time> {
+    let mut granted = BTreeMap::new();
+    it.success(|operation, reply| match reply.body {
+        Body::LeaseGrant { id, .. } => {
+            granted.insert(id, operation.completed);
+            false
+        }
+        Body::LeaseKeepAlive { id, .. } | Body::LeaseTimeToLive { id, .. } => {
+            granted.get(&id).is_some_and(|at| {
+                (*at..at.after(Duration::from_millis(100))).contains(&operation.invoked)
+            })
+        }
+        _ => false,
+    })
 }
 
 pub(super) fn start_refused(it: &Evidence<'_>) -> Option<Time> {

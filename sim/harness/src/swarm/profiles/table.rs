@@ -976,7 +976,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "a log that lost its end",
-        goal: "entries-lost-at-restart",
+        goal: "short-log-refused",
         sizes: &[3, 5],
         without: LOSSES,
         flags: "snapshot-count=10000",
@@ -1453,7 +1453,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "expiries on slow links",
-        goal: "lease-expired-unrenewed",
+        goal: "lease-expired",
         sizes: &[3],
         flags: "heartbeat-interval=100 election-timeout=1000",
         lines: &[
@@ -1465,7 +1465,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "grants at a slow leader",
-        goal: "lease-expired",
+        goal: "lease-asked-at-once",
         sizes: &[3],
         lines: &[
             "workload mixed clients=12 rate=400/s leases=60% reads=10%",

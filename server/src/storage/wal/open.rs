@@ -10,7 +10,7 @@ use super::segment::{self, SegmentName, Tail};
 use super::{Wal, WalSettings};
 use crate::message::SnapshotMark;
 use crate::planted::Defect;
-use crate::storage::disk::{Disk, File, Path, join};
+use crate::storage::disk::{Disk, File, Path, ancestors, join};
 use crate::storage::log::{HardState, LogEntry, LogImage, LogNumber};
 
 const COPY_BYTES: usize = 64 * 1024;
@@ -156,6 +156,12 @@ impl Wal {
         // before syncing the last records or the directory.
         file.sync_data().map_err(WalError::io("fdatasync", &path))?;
         disk.sync_dir(dir).map_err(WalError::io("fsync", dir))?;
+        // Or before syncing the rename that created the log, if that has seen no election since.
+        if image.hard_state.term <= 1 && image.snapshot.index == 0 {
+            for dir in ancestors(dir) {
+                disk.sync_dir(dir).map_err(WalError::io("fsync", dir))?;
+            }
+        }
         Ok(Wal {
             disk,
             dir: dir.to_owned(),

@@ -375,7 +375,7 @@ pub const PROFILES: &[SwarmProfile] = &[
             "run 5s",
             "heal",
             "expect all ready within=60s",
-            "wait 5s",
+            "wait 5s\nexpect leader within=60s",
             "login root password=root timeout=60s",
             "role grant some {read|write} m3 to=z timeout=60s",
             "? restart follower",

@@ -68,6 +68,11 @@ pub struct Wal {
     lines: Vec<LogLine>,
 }
 
+/// Makes the name of a log's directory durable, and those of the directories above it.
+fn sync_ancestors(disk: &dyn Disk, dir: &Path) -> Result<(), WalError> {
+    ancestors(dir).try_for_each(|dir| disk.sync_dir(dir).map_err(WalError::io("fsync", dir)))
+}
+
 impl Wal {
     /// Creates a log without entries.
     ///
@@ -122,9 +127,7 @@ impl Wal {
         disk.sync_dir(&building).map_err(WalError::io("fsync", &building))?;
         disk.remove_dir_all(dir).map_err(WalError::io("remove", dir))?;
         disk.rename(&building, dir).map_err(WalError::io("rename", &building))?;
-        for dir in ancestors(dir) {
-            disk.sync_dir(dir).map_err(WalError::io("fsync", dir))?;
-        }
+        sync_ancestors(&*disk, dir)?;
         tail.renamed(join(dir, &tail_name.to_string()));
         Ok(Wal {
             disk,

@@ -7,10 +7,11 @@ use super::error::WalError;
 use super::read::{Reader, Source};
 use super::replay::{self, End, LogRecord, SnapshotScan, replay};
 use super::segment::{self, SegmentName, Tail};
+use super::sync_ancestors;
 use super::{Wal, WalSettings};
 use crate::message::SnapshotMark;
 use crate::planted::Defect;
-use crate::storage::disk::{Disk, File, Path, ancestors, join};
+use crate::storage::disk::{Disk, File, Path, join};
 use crate::storage::log::{HardState, LogEntry, LogImage, LogNumber};
 
 const COPY_BYTES: usize = 64 * 1024;
@@ -158,9 +159,7 @@ impl Wal {
         disk.sync_dir(dir).map_err(WalError::io("fsync", dir))?;
         // Or before syncing the rename that created the log, if that has seen no election since.
         if image.hard_state.term <= 1 && image.snapshot.index == 0 {
-            for dir in ancestors(dir) {
-                disk.sync_dir(dir).map_err(WalError::io("fsync", dir))?;
-            }
+            sync_ancestors(&*disk, dir)?;
         }
         Ok(Wal {
             disk,

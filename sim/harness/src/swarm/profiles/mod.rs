@@ -28,7 +28,11 @@ const PLAIN: SwarmProfile =
     SwarmProfile { name: "", goal: "", turns: 1, sizes: &[], without: &[], flags: "", lines: &[] };
 
 /// Nemeses that may leave fewer members behind than a cluster began with.
-const LOSSES: &[&str] = &[
+const LOSSES: &[&str] = LOSSES_WITHOUT_SYNCS.split_at(1).1;
+
+/// The same for members that never sync, which a power loss is one more of.
+const LOSSES_WITHOUT_SYNCS: &[&str] = &[
+    "power-loss",
     "membership",
     "rot",
     "damaged-files",

@@ -1,7 +1,7 @@
 //! The profiles of long runs that are about clients of other kinds, rare flags, and what operators
 //! get wrong.
 
-use super::{LOSSES, PLAIN, SwarmProfile};
+use super::{LOSSES, LOSSES_WITHOUT_SYNCS, PLAIN, SwarmProfile};
 
 /// What these profiles expect has been compared with etcd only in part.
 const SIMULATED: &str = "needs internals";
@@ -239,17 +239,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         name: "no syncs",
         goal: "log-applied-again",
         sizes: &[1, 3],
-        without: &[
-            "membership",
-            "rot",
-            "damaged-files",
-            "lies",
-            "roll-back",
-            "lost-files",
-            "read-only",
-            "sync-error",
-            "power-loss",
-        ],
+        without: LOSSES_WITHOUT_SYNCS,
         flags: "unsafe-no-fsync=true snapshot-count=20 snapshot-catchup-entries=5",
         lines: &[
             SIMULATED,

@@ -155,7 +155,6 @@ fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
     let shown = |name: &str| (name.to_owned(), metrics.sum(name).unwrap_or(0));
     let known = |what: &str, value: u64| (what.to_owned(), value as i64);
     let has_other_leader = ![0, state.identity].contains(&state.leader);
-    let is_follower = || known("what following that member takes", has_other_leader.into());
     let ascending = [
         (known("its commit index", state.commit), shown(COMMITTED)),
         (shown("etcd_server_proposals_applied_total"), shown(COMMITTED)),
@@ -175,7 +174,7 @@ fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
             shown(&format!("etcd_server_id{{server_id={:x}}}", state.identity)),
         ),
         (
-            is_follower(),
+            known("what following that member takes", has_other_leader.into()),
             shown(&format!("etcd_network_peer_received_bytes_total{{From={:x}}}", state.leader)),
         ),
     ];

@@ -44,9 +44,10 @@ const TALLIES: [Tally; 24] = [
     exactly("grpc_server_handled_total{grpc_method=Range,grpc_code=OK}", RANGES),
     exactly("grpc_server_msg_received_total{grpc_method=Put,grpc_type=unary}", PUTS),
     exactly("grpc_server_msg_sent_total{grpc_method=Range,grpc_type=unary}", RANGES),
-    exactly("grpc_server_started_total{grpc_service=etcdserverpb.KV,grpc_method=Compact}", |it| {
-        usize::from(matches!(it.call, Call::Compact { .. }))
-    }),
+    exactly(
+        "grpc_server_started_total{grpc_service=etcdserverpb.KV,grpc_method=Compact}",
+        calls!(Call::Compact { .. }),
+    ),
     exactly("etcd_server_health_success", calls!(Call::Http { path } if is_page(path, "/health"))),
     at_least(
         "etcd_server_healthchecks_total{type=livez,status=success}",

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use internment::Intern;
 use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
 
@@ -13,10 +12,10 @@ use crate::render::html::grouped;
 use crate::render::table::{Cell, Column, Table};
 use detsim_record::{Obligations, RunRecord};
 
-/// A run's counts in little memory: `checker/rule` with those checked, and `checker/rule exemption`
-/// with those exempted.
+/// A run's counts: `checker/rule` with those checked, and `checker/rule exemption` with those
+/// exempted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counts(Box<[(Intern<String>, u64)]>);
+pub struct Counts(Vec<(String, u64)>);
 
 impl Counts {
     /// The counts of a run.
@@ -24,36 +23,36 @@ impl Counts {
         let mut counts = Vec::new();
         for (rule, obligations) in run.obligations() {
             for (exemption, count) in &obligations.exempted {
-                counts.push((Intern::new(format!("{rule} {exemption}")), *count));
+                counts.push((format!("{rule} {exemption}"), *count));
             }
-            counts.push((Intern::new(rule), obligations.checked));
+            counts.push((rule, obligations.checked));
         }
-        Counts(counts.into())
+        Counts(counts)
     }
 }
 
 /// The sums for each `checker/rule` of many runs.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Totals(BTreeMap<String, Obligations>);
 
 impl Totals {
-    /// Sums up runs. Each of `rules` is listed, even if no run counted it.
-    pub fn of<'a>(rules: &[String], runs: impl Iterator<Item = &'a Counts>) -> Totals {
-        let mut sums: BTreeMap<&str, u64> = rules.iter().map(|rule| (rule.as_str(), 0)).collect();
-        for (label, count) in runs.flat_map(|run| &run.0) {
-            *sums.entry(label).or_default() += count;
-        }
-        let mut totals: BTreeMap<String, Obligations> = BTreeMap::new();
-        for (label, count) in sums {
+    /// Adds a run.
+    pub fn add(&mut self, run: &Counts) {
+        for (label, count) in &run.0 {
             match label.split_once(' ') {
-                None => totals.entry(label.to_owned()).or_default().checked = count,
+                None => self.0.entry(label.clone()).or_default().checked += count,
                 Some((rule, exemption)) => {
-                    let exempted = &mut totals.entry(rule.to_owned()).or_default().exempted;
-                    exempted.insert(exemption.to_owned(), count);
+                    let exempted = &mut self.0.entry(rule.to_owned()).or_default().exempted;
+                    *exempted.entry(exemption.to_owned()).or_default() += count;
                 }
             }
         }
-        Totals(totals)
+    }
+
+    /// The same sums, in which each of `rules` is listed, even if no run counted it.
+    pub fn listing(&self, rules: &[String]) -> Totals {
+        let idle = rules.iter().map(|rule| (rule.clone(), Obligations::default()));
+        Totals(idle.chain(self.0.clone()).collect())
     }
 
     /// The sums by `checker/rule`.
@@ -134,11 +133,17 @@ mod tests {
         Counts::of(&RunRecord { checks: vec![check], ..RunRecord::of("swarm", 1) })
     }
 
+    fn sum(runs: &[Counts]) -> Totals {
+        let mut totals = Totals::default();
+        runs.iter().for_each(|run| totals.add(run));
+        totals
+    }
+
     #[test]
     fn a_sweep_sums_its_runs_and_names_the_rules_that_checked_nothing() {
         let rules =
             ["responsiveness/hangs", "watch/undelivered", "watch/unique"].map(str::to_owned);
-        let totals = Totals::of(&rules, [run(3, 1), run(4, 2)].iter());
+        let totals = sum(&[run(3, 1), run(4, 2)]).listing(&rules);
         assert_eq!(
             totals.by_rule()["responsiveness/hangs"].to_string(),
             "7 checked; exempted: 3 partition"
@@ -148,6 +153,6 @@ mod tests {
         assert_eq!(totals.summary(), expected);
         assert!(totals.section().0.contains("never\"><td class=\"name\">watch/unique<"));
         // A rule whose obligations were all exempted has checked nothing either.
-        assert_eq!(Totals::of(&rules[..1], [run(0, 9)].iter()).idle(), ["responsiveness/hangs"]);
+        assert_eq!(sum(&[run(0, 9)]).idle(), ["responsiveness/hangs"]);
     }
 }

@@ -106,6 +106,11 @@ impl RunSummary {
         }
     }
 
+    /// Identifies the run within a sweep, and orders runs by seed.
+    pub fn key(&self) -> (u64, u64, &str) {
+        (self.seed, self.branch, &self.scenario)
+    }
+
     /// The seed, with the branch if there is one: `7`, `7 branch 31`.
     pub fn seed_label(&self) -> String {
         match self.branch {

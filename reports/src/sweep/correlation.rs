@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use maud::{Markup, html};
 
-use super::swarm::SeedResult;
+use super::results::SeedResult;
 use crate::cells;
 use crate::render::html::grouped;
 use crate::render::table::{Cell, Column, Table};
@@ -41,35 +41,52 @@ pub struct Correlation<'a> {
     pub common: Vec<CorrelatedFeature<'a>>,
 }
 
-/// The statistically significant features of each failure.
-pub fn shared(runs: &[SeedResult]) -> Vec<Correlation<'_>> {
-    let mut passed: BTreeMap<&str, u64> = BTreeMap::new();
-    let mut failed: BTreeMap<&str, (u64, BTreeMap<&str, u64>)> = BTreeMap::new();
-    let mut healthy = 0;
-    // A seed's branches share its features, so each outcome of a seed counts once.
-    let mut seen = BTreeSet::new();
-    let independent = runs.iter().filter(|run| {
-        seen.insert((run.summary.seed, run.summary.failure())) || run.summary.branch == 0
-    });
-    for run in independent {
-        let counts = if run.summary.has_failed() {
-            let (count, counts) = failed.entry(run.summary.failure()).or_default();
-            *count += 1;
-            counts
-        } else {
-            healthy += 1;
-            &mut passed
-        };
-        for name in traits(run) {
-            *counts.entry(name).or_default() += 1;
+/// Runs that ended alike.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Sample {
+    runs: u64,
+    /// How many of them have each feature, goal and request outcome.
+    traits: BTreeMap<String, u64>,
+}
+
+/// How often passing runs, and the runs of each failure, have each trait.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Traits {
+    passed: Sample,
+    /// By signature.
+    failed: BTreeMap<String, Sample>,
+    /// The seeds and signatures of the branches that failed.
+    branches: BTreeSet<(u64, String)>,
+}
+
+impl Traits {
+    /// Adds a run. Branches share the features of their seed, which has passed, so those that
+    /// pass do not count, and those that fail alike count once.
+    pub fn add(&mut self, run: &SeedResult) {
+        let summary = &run.summary;
+        let failure = summary.has_failed().then(|| summary.failure().to_owned());
+        let is_new = |failure| self.branches.insert((summary.seed, failure));
+        if summary.branch > 0 && !failure.clone().is_some_and(is_new) {
+            return;
+        }
+        let sample = failure.map_or(&mut self.passed, |it| self.failed.entry(it).or_default());
+        sample.runs += 1;
+        let names = run.features.iter().chain(&run.goals).chain(&run.requests);
+        for name in BTreeSet::from_iter(names) {
+            *sample.traits.entry(name.clone()).or_default() += 1;
         }
     }
-    let names: BTreeSet<&str> = failed.values().flat_map(|(_, it)| it.keys().copied()).collect();
+}
+
+/// The statistically significant features of each failure.
+pub fn shared(Traits { passed, failed, .. }: &Traits) -> Vec<Correlation<'_>> {
+    let (healthy, passed) = (passed.runs, &passed.traits);
+    let names: BTreeSet<&String> = failed.values().flat_map(|it| it.traits.keys()).collect();
     // Bonferroni correction for comparing many features.
     let least = (ACCIDENT * names.len() as f64).ln();
-    let all = failed.into_iter().map(|(signature, (count, counts))| {
+    let all = failed.iter().map(|(signature, &Sample { runs: count, ref traits })| {
         let mut common: Vec<(f64, CorrelatedFeature<'_>)> = Vec::new();
-        for (name, failed) in counts {
+        for (name, &failed) in traits {
             let passed = passed.get(name).copied().unwrap_or(0);
             let evidence = evidence((failed, count), (passed, healthy));
             // Any single run has many features that others lack.
@@ -82,11 +99,6 @@ pub fn shared(runs: &[SeedResult]) -> Vec<Correlation<'_>> {
         Correlation { signature, failed: count, passed: healthy, common }
     });
     all.filter(|shared| !shared.common.is_empty()).collect()
-}
-
-fn traits(run: &SeedResult) -> BTreeSet<&str> {
-    let all = run.features.iter().chain(&run.goals).chain(&run.requests);
-    all.map(|label| label.as_str()).collect()
 }
 
 /// The negative log of the probability that this many failing runs have a feature, given its rate
@@ -103,7 +115,7 @@ fn evidence((failed, of_failed): (u64, u64), (passed, of_passed): (u64, u64)) ->
 }
 
 /// One terminal line for each failure with a correlated feature.
-pub fn summary(runs: &[SeedResult]) -> String {
+pub fn summary(runs: &Traits) -> String {
     let mut text = String::new();
     for Correlation { signature, failed, passed, common } in shared(runs) {
         let Some(first) = common.first() else { continue };
@@ -120,7 +132,7 @@ pub fn summary(runs: &[SeedResult]) -> String {
 }
 
 /// The HTML section.
-pub fn section(runs: &[SeedResult]) -> Markup {
+pub fn section(runs: &Traits) -> Markup {
     let mut table = Table::new([
         Column::text("failure"),
         Column::text("feature"),
@@ -150,25 +162,26 @@ pub fn section(runs: &[SeedResult]) -> Markup {
 
 #[cfg(test)]
 mod tests {
+    use super::super::results::Results;
     use super::*;
     use crate::run_summary::RunSummary;
     use detsim_record::samples::{healthy, stale_read};
 
     /// A run for each of a hundred seeds, of which every tenth fails.
     fn runs(features: impl Fn(u64) -> Vec<&'static str>) -> Vec<SeedResult> {
-        let run = |seed| SeedResult {
-            summary: RunSummary {
-                seed,
-                ..RunSummary::of(&if seed % 10 == 0 { stale_read() } else { healthy() })
-            },
-            features: super::super::swarm::labels(&features(seed)),
-            goals: Vec::new(),
-            requests: Vec::new(),
-            obligations: Default::default(),
-            repeated: false,
-            script: String::new(),
+        let run = |seed| {
+            let record = if seed % 10 == 0 { stale_read() } else { healthy() };
+            let features = features(seed).into_iter().map(str::to_owned).collect();
+            SeedResult {
+                features,
+                ..SeedResult::of(RunSummary { seed, ..RunSummary::of(&record) })
+            }
         };
         (0..100).map(run).collect()
+    }
+
+    fn traits(runs: Vec<SeedResult>) -> Traits {
+        Results::from_iter(runs).traits
     }
 
     #[test]
@@ -180,6 +193,7 @@ mod tests {
             features.extend((seed % 3 == 0).then_some("workload mixed"));
             features
         });
+        let runs = traits(runs);
         let shared = shared(&runs);
         assert_eq!(shared.len(), 1);
         let names: Vec<&str> = shared[0].common.iter().map(|it| it.name).collect();
@@ -196,6 +210,13 @@ mod tests {
     fn one_run_proves_nothing() {
         let mut runs = runs(|seed| if seed == 0 { vec!["nemesis pause"] } else { Vec::new() });
         runs.retain(|run| run.summary.seed % 10 != 0 || run.summary.seed == 0);
-        assert_eq!(shared(&runs), []);
+        assert_eq!(shared(&traits(runs.clone())), []);
+        // Nor do the branches of one seed.
+        let failed = runs.remove(0);
+        for branch in 1..=20 {
+            let summary = RunSummary { branch, ..failed.summary.clone() };
+            runs.push(SeedResult { summary, ..failed.clone() });
+        }
+        assert_eq!(shared(&traits(runs)), []);
     }
 }

@@ -4,6 +4,7 @@
 pub mod catalog;
 pub mod correlation;
 pub mod requests;
+pub mod results;
 pub mod swarm;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -16,11 +16,11 @@ pub struct Table<'a> {
     pub endings: Vec<&'a str>,
 }
 
-/// The covered cells (`put lease: is refused`), each with its run count and lowest-seed run.
-#[derive(Clone, Debug, Default)]
-pub struct RequestCoverage(BTreeMap<String, (u64, (u64, String))>);
+/// Goals or cells (`put lease: is refused`), each with its run count and lowest-seed run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reached(BTreeMap<String, (u64, (u64, String))>);
 
-impl RequestCoverage {
+impl Reached {
     /// Adds what a run reached.
     pub fn add(&mut self, run: &RunSummary, cells: &[impl ToString]) {
         for cell in cells {
@@ -36,6 +36,11 @@ impl RequestCoverage {
     /// How many runs reached each cell.
     pub fn counts(&self) -> BTreeMap<&str, u64> {
         self.0.iter().map(|(cell, (count, _))| (cell.as_str(), *count)).collect()
+    }
+
+    /// The seed and scenario of the last run, in seed order, that was the first to reach a cell.
+    pub(super) fn newest(&self) -> Option<(u64, &str)> {
+        self.0.values().map(|(_, (seed, scenario))| (*seed, scenario.as_str())).max()
     }
 
     /// One line for the terminal; empty if the table is.

@@ -84,13 +84,13 @@ fn time_or_none(text: &str) -> Result<Duration, String> {
 impl AutoShrinkArgs {
     /// Shrinks the shortest run of each failure from its plan in `folder`, and saves the result
     /// there. A run that cannot be shrunk is left as it is.
-    pub fn shrink(&self, mut runs: Vec<&mut RunSummary>, folder: &Folder, workers: Workers<'_>) {
+    pub fn shrink(&self, runs: &mut [RunSummary], folder: &Folder, workers: Workers<'_>) {
         if self.shrink.is_zero() || !workers.choice.is_deterministic() {
             return;
         }
-        let summaries: Vec<RunSummary> = runs.iter().map(|run| (**run).clone()).collect();
+        let failed: Vec<RunSummary> = runs.iter().filter(|it| it.has_failed()).cloned().collect();
         let is_selected = |run: &&RunSummary| run.verdict >= Verdict::Unmet;
-        let groups = summary::groups(&summaries);
+        let groups = summary::groups(&failed);
         let shortest = groups.iter().filter_map(|group| group.runs.first().copied());
         for run in shortest.filter(is_selected).take(KINDS_MAX) {
             if workers.interrupt.is_requested() {
@@ -105,7 +105,7 @@ impl AutoShrinkArgs {
                     continue;
                 }
             };
-            if let Some(run) = runs.iter_mut().find(|it| ***it == *run) {
+            if let Some(run) = runs.iter_mut().find(|it| **it == *run) {
                 run.small = Some(small);
             }
         }

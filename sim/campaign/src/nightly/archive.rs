@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use detsim_record::words::counted;
 use detsim_reports::nights::Night;
-use detsim_reports::sweep::swarm::SeedResult;
+use detsim_reports::sweep::results::SeedResult;
 use serde::{Deserialize, Serialize};
 use sled::Db;
 
@@ -20,8 +20,11 @@ use crate::folder::{copy_tree, write};
 use crate::library::shown;
 
 const NIGHTS: &str = "nights";
+const SEEDS: &str = "seeds";
 /// How the names of the database's files begin.
 const DATABASE: [&str; 4] = ["db", "conf", "blobs", "snap."];
+/// The database's cache. Runs are only written, and sled's default would keep a gigabyte of them.
+const CACHE_BYTES: u64 = 1 << 20;
 
 /// A night's file. The `night.json` of its report has this form too.
 #[derive(Serialize, Deserialize)]
@@ -123,42 +126,59 @@ impl Archive {
             self.repairs.push(format!("{file} was damaged or missing, and was restored"));
         }
         for night in in_database.into_iter().chain(in_files) {
-            self.put(&night, &[])?;
+            self.put(&night)?;
             self.nights.push(night);
         }
         self.nights.sort_by_key(|night| night.number);
         Ok(())
     }
 
-    /// Stores a night with its runs, and removes the runs of seeds before `oldest_seed`.
+    /// Stores a night, and the runs that `runs` hands to its argument. Removes the runs of seeds
+    /// before `oldest_seed`.
     ///
     /// # Errors
     ///
-    /// If the archive cannot be written.
-    pub fn keep(&self, night: &Night, runs: &[SeedResult], oldest_seed: u64) -> Result<(), Usage> {
-        let keep = || -> io::Result<()> {
-            self.put(night, runs)?;
-            let seeds = self.database.open_tree("seeds")?;
-            for key in seeds.range(..oldest_seed.to_be_bytes()).keys() {
-                seeds.remove(key?)?;
+    /// If the archive cannot be written, or `runs` fails.
+    pub fn keep(
+        &self,
+        night: &Night,
+        runs: impl FnOnce(&mut dyn FnMut(SeedResult)) -> Result<(), Usage>,
+        oldest_seed: u64,
+    ) -> Result<(), Usage> {
+        let mut written = self.put(night);
+        runs(&mut |run| {
+            if written.is_ok() {
+                written = self.put_run(run);
             }
-            Ok(self.database.flush().map(drop)?)
-        };
-        keep().map_err(|error| fail(&self.folder, &error))
+        })?;
+        let kept = written.and_then(|()| self.remove_runs(oldest_seed));
+        kept.map_err(|error| fail(&self.folder, &error))
     }
 
-    fn put(&self, night: &Night, runs: &[SeedResult]) -> io::Result<()> {
-        write(&file_of(&self.folder, night.number), serde_json::to_vec_pretty(&Stored { night })?)?;
-        let seeds = self.database.open_tree("seeds")?;
-        for run in runs {
-            let (seed, branch) = run.key();
-            let key =
-                [&seed.to_be_bytes()[..], &branch.to_be_bytes(), run.summary.scenario.as_bytes()];
-            // These would be most of the archive, and only the night's report needs them.
-            let (requests, obligations) = Default::default();
-            let kept = SeedResult { requests, obligations, ..run.clone() };
-            seeds.insert(key.concat(), serde_json::to_vec(&kept)?)?;
+    fn put_run(&self, run: SeedResult) -> io::Result<()> {
+        let (seed, branch, scenario) = run.summary.key();
+        let key = [&seed.to_be_bytes()[..], &branch.to_be_bytes(), scenario.as_bytes()].concat();
+        // These would be most of the archive, and only the night's report needs them.
+        let (requests, obligations) = Default::default();
+        let mut kept = SeedResult { requests, obligations, ..run };
+        if !kept.summary.has_failed() {
+            kept.script.clear();
+            kept.features.retain(|_| branch == 0);
         }
+        self.database.open_tree(SEEDS)?.insert(key, serde_json::to_vec(&kept)?)?;
+        Ok(())
+    }
+
+    fn remove_runs(&self, before_seed: u64) -> io::Result<()> {
+        let seeds = self.database.open_tree(SEEDS)?;
+        for key in seeds.range(..before_seed.to_be_bytes()).keys() {
+            seeds.remove(key?)?;
+        }
+        Ok(self.database.flush().map(drop)?)
+    }
+
+    fn put(&self, night: &Night) -> io::Result<()> {
+        write(&file_of(&self.folder, night.number), serde_json::to_vec_pretty(&Stored { night })?)?;
         let nights = self.database.open_tree(NIGHTS)?;
         nights.insert(night.number.to_be_bytes(), serde_json::to_vec(night)?)?;
         Ok(self.database.flush().map(drop)?)
@@ -216,7 +236,8 @@ fn database_files(folder: &Path) -> Vec<PathBuf> {
 /// Opens the database and reads its nights. Damage is `ErrorKind::InvalidData`.
 fn open_database(folder: &Path) -> io::Result<(Db, BTreeMap<u64, Night>)> {
     let open = || -> io::Result<_> {
-        let database = sled::open(folder).map_err(|error| match error {
+        let config = sled::Config::new().path(folder).cache_capacity(CACHE_BYTES);
+        let database = config.open().map_err(|error| match error {
             sled::Error::Io(error) if error.kind() != ErrorKind::UnexpectedEof => error,
             _ => ErrorKind::InvalidData.into(),
         })?;
@@ -306,13 +327,15 @@ mod tests {
         let archive = Archive::open(&location).unwrap();
         let runs =
             [("a", 6, 0), ("a", 7, 0), ("b", 7, 0), ("a", 6, 301)].map(|(name, seed, branch)| {
-                let summary = RunSummary { branch, ..RunSummary::of(&RunRecord::of(name, seed)) };
-                let (features, goals, requests, obligations, repeated, script) = Default::default();
-                SeedResult { summary, features, goals, requests, obligations, repeated, script }
+                SeedResult::of(RunSummary { branch, ..RunSummary::of(&RunRecord::of(name, seed)) })
             });
         for (number, oldest_seed, left) in [(1, 0, 4), (2, 7, 2)] {
-            archive.keep(&Night { number, ..Night::default() }, &runs, oldest_seed).unwrap();
-            assert_eq!(archive.database.open_tree("seeds").unwrap().len(), left);
+            let runs = |keep: &mut dyn FnMut(_)| {
+                runs.iter().cloned().for_each(keep);
+                Ok(())
+            };
+            archive.keep(&Night { number, ..Night::default() }, runs, oldest_seed).unwrap();
+            assert_eq!(archive.database.open_tree(SEEDS).unwrap().len(), left);
         }
         assert_eq!(Archive::read(&location).unwrap().len(), 2);
         drop(archive);

@@ -309,9 +309,8 @@ impl End<'_> {
         if let Some(archive) = &self.archive {
             let oldest = self.memory.keep_runs.and_then(|it| nights.iter().nth_back(it.get() - 1));
             let oldest_seed = oldest.map_or(0, |night| night.first_seed);
-            if let Err(Usage(what)) =
-                archive.keep(&nights[nights.len() - 1], &recorder.runs, oldest_seed)
-            {
+            let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
+            if let Err(Usage(what)) = archive.keep(&nights[nights.len() - 1], runs, oldest_seed) {
                 recorder.write_error = Some(what);
             }
         }

@@ -19,7 +19,7 @@ pub fn test(scenario: &str, world: &str) -> String {
 /// Adds the figures, the coverage and the failures of the runs.
 pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
     let (mut seeds, mut skipped) = (BTreeSet::new(), BTreeMap::new());
-    for run in recorder.runs.iter().map(|run| &run.summary) {
+    for run in &recorder.results.runs {
         night.cpu_ns += run.cpu_ns;
         let test = test(&run.scenario, &recorder.head.world);
         if run.verdict == Verdict::Skipped {
@@ -47,12 +47,11 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         list.dedup();
     }
     let all = recorder.coverage();
-    let goals = reached(&recorder.runs, &all.goals).into_iter();
-    let outcomes: BTreeSet<_> = recorder.runs.iter().flat_map(|run| &run.requests).collect();
+    let goals = reached(&recorder.results, &all.goals).into_iter();
     night.coverage = Coverage {
         goals: goals.map(|(goal, runs)| (goal.name.to_owned(), runs)).collect(),
         outcomes: (
-            outcomes.len() as u64,
+            recorder.results.requests.counts().len() as u64,
             (all.requested.requests.len() * all.requested.endings.len()) as u64,
         ),
     };
@@ -71,7 +70,7 @@ pub fn other_servers(night: &Night, earlier: &[Night]) -> Option<String> {
 /// The failures of a sweep, by name.
 pub fn failures(recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
     let mut failed: BTreeMap<String, Vec<RunSummary>> = BTreeMap::new();
-    for run in recorder.runs.iter().map(|run| &run.summary).filter(|run| run.has_failed()) {
+    for run in recorder.results.runs.iter().filter(|run| run.has_failed()) {
         failed.entry(test(&run.scenario, &recorder.head.world)).or_default().push(run.clone());
     }
     let mut failures = BTreeMap::new();

@@ -11,7 +11,7 @@ use detsim_record::{RunRecord, Verdict};
 use detsim_reports::run_summary::{RunSummary, json_line};
 use detsim_reports::summary::Colours;
 use detsim_reports::sweep::catalog::{Catalog, Entry};
-use detsim_reports::sweep::requests::{RequestCoverage, Table};
+use detsim_reports::sweep::requests::{Reached, Table};
 use detsim_reports::{command, summary};
 
 use super::demonstrations::Demonstrations;
@@ -84,7 +84,7 @@ pub struct Output {
     demonstrations: Demonstrations,
     catalog: Catalog,
     /// The runs' request coverage.
-    requested: RequestCoverage,
+    requested: Reached,
     /// The (scenario, failure) pairs already printed.
     printed: BTreeSet<(String, String)>,
     write_error: Option<String>,
@@ -109,7 +109,7 @@ impl Output {
             runs: Vec::new(),
             demonstrations: Demonstrations::default(),
             catalog: Catalog::default(),
-            requested: RequestCoverage::default(),
+            requested: Reached::default(),
             printed: BTreeSet::new(),
             write_error: None,
             remarks: Vec::new(),
@@ -170,7 +170,7 @@ impl Output {
     /// Shrinks the failures.
     pub fn shrink(&mut self, how: AutoShrinkArgs, threads: usize, interrupt: &Interrupt) {
         let workers = Workers { choice: &self.choice, threads, interrupt };
-        how.shrink(self.runs.iter_mut().collect(), &self.folder, workers);
+        how.shrink(&mut self.runs, &self.folder, workers);
     }
 
     /// Writes the reports, prints the summary, and returns the exit code.

@@ -18,7 +18,8 @@ use clap::Args;
 use detsim_record::{Finding, RunRecord, Severity, Verdict};
 use detsim_reports::obligations::Counts;
 use detsim_reports::run_summary::{RunSummary, json_line};
-use detsim_reports::sweep::swarm::{CoverageGoal, CoverageGoals, SeedResult, labels};
+use detsim_reports::sweep::results::SeedResult;
+use detsim_reports::sweep::swarm::{CoverageGoal, CoverageGoals};
 
 pub use self::recorder::SweepRecorder;
 use self::state::Head;
@@ -181,10 +182,9 @@ pub fn execute(command: &Sweep, suite: &Suite) -> Result<(SweepRecorder, Interru
     let interrupt = Interrupt::catch()?;
     run(command, suite, &mut recorder, &interrupt);
     let is_finished = !interrupt.is_requested();
-    let runs = recorder.runs.iter_mut().map(|run| &mut run.summary).collect();
     let (choice, threads) = (&suite.choice, pool::threads(options.jobs));
     let workers = Workers { choice, threads, interrupt: &interrupt };
-    options.afterwards.shrink(runs, &recorder.folder, workers);
+    options.afterwards.shrink(&mut recorder.results.runs, &recorder.folder, workers);
     recorder.log_shrunk_runs();
     if is_finished {
         recorder.finish();
@@ -209,7 +209,7 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, interrupt: 
     let folder = shown(recorder.folder.path());
     eprintln!("seeds {seeds}{part}{time}, {threads} at a time; reports in {folder}");
 
-    let done = recorder.runs.iter().map(|run| (run.summary.scenario.clone(), run.summary.seed));
+    let done = recorder.results.runs.iter().map(|run| (run.scenario.clone(), run.seed));
     let done: BTreeSet<(String, u64)> = done.collect();
     let is_left = |scenario: &str, seed| !done.contains(&(scenario.to_owned(), seed));
     let own_seeds = || seeds.iter().filter(|seed| shard.has(*seed));
@@ -261,7 +261,7 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, interrupt: 
             }
         },
     );
-    recorder.runs.sort_by_key(state::key);
+    recorder.results.sort();
 }
 
 /// Both kinds of runs, in the order of their seeds.
@@ -288,7 +288,7 @@ fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult,
         Task::Generated(Trial { seed, drawn, branch, .. }) => {
             generated = loaded(drawn.script.clone());
             let (job, script) = (Job { scenario: &generated, seed: *seed }, &generated.script);
-            (job, *branch, labels(&drawn.features), script.to_string())
+            (job, *branch, drawn.features.clone(), script.to_string())
         }
     };
     let repeated = suite.choice.is_deterministic()
@@ -304,15 +304,14 @@ fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult,
         // A branch replays from its scenario's file, which is written if it fails.
         _ => String::new(),
     };
-    let (mut goals, mut requests, mut obligations) = (Vec::new(), Vec::new(), Counts::default());
+    let mut swept = SeedResult { features, repeated, script, ..SeedResult::of(summary) };
     // Branches are many, and only those that fail count in any statistic.
-    if branch == 0 || summary.has_failed() {
-        goals = goals::reached(&record).into_iter().map(|(name, _)| name).collect();
-        requests = requests::reached(&record);
-        obligations = Counts::of(&record);
+    if branch == 0 || swept.summary.has_failed() {
+        swept.goals = goals::reached(&record).iter().map(|(name, _)| name.to_string()).collect();
+        swept.requests = requests::reached(&record).iter().map(ToString::to_string).collect();
+        swept.obligations = Counts::of(&record);
     }
-    let (goals, requests) = (labels(&goals), labels(&requests));
-    (SeedResult { summary, features, goals, requests, obligations, repeated, script }, record)
+    (swept, record)
 }
 
 /// All that runs could reach in a world.

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::run_summary::RunSummary;
-use detsim_reports::sweep::swarm::{self as report, CoverageGoals, SeedResult};
+use detsim_reports::sweep::results::{Results, SeedResult};
+use detsim_reports::sweep::swarm::{self as report, CoverageGoals};
 use detsim_reports::{command, summary};
 
 use super::state::{Head, StateFile};
@@ -31,7 +32,7 @@ pub struct SweepRecorder {
     /// The output folder.
     pub folder: Folder,
     /// The finished runs.
-    pub runs: Vec<SeedResult>,
+    pub results: Results,
     /// Why a report could not be written.
     pub write_error: Option<String>,
     /// Missing or unfinished shards of a merge.
@@ -44,15 +45,14 @@ impl SweepRecorder {
     /// Begins a sweep in the named folder, or in a new one.
     pub(super) fn begin(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
         let folder = Folder::open(out, "sweep")?;
-        Ok(SweepRecorder::new(StateFile::begin(&folder, &head)?, head, folder, Vec::new()))
+        Ok(SweepRecorder::new(StateFile::begin(&folder, &head)?, head, folder, Results::default()))
     }
 
     /// Continues the sweep in the named folder, or the newest.
     pub(super) fn resume(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
         let folder = Folder::resume(out, "sweep")?;
-        let (state, mut runs) = StateFile::resume(folder.path(), &head)?;
-        runs.iter_mut().for_each(SeedResult::forget_details);
-        Ok(SweepRecorder::new(state, head, folder, runs))
+        let (state, results) = StateFile::resume(folder.path(), &head)?;
+        Ok(SweepRecorder::new(state, head, folder, results))
     }
 
     /// Merges compatible sweeps into `folder`, counting each run once.
@@ -61,13 +61,13 @@ impl SweepRecorder {
     ///
     /// If a folder holds no sweep, or the sweeps have different options.
     pub fn merged(folders: &[PathBuf], folder: Folder) -> Result<SweepRecorder, Usage> {
-        let (state, head, runs, gaps) = StateFile::merge(folders, &folder)?;
-        Ok(SweepRecorder { gaps, ..SweepRecorder::new(state, head, folder, runs) })
+        let (state, head, results, gaps) = StateFile::merge(folders, &folder)?;
+        Ok(SweepRecorder { gaps, ..SweepRecorder::new(state, head, folder, results) })
     }
 
-    fn new(state: StateFile, head: Head, folder: Folder, runs: Vec<SeedResult>) -> SweepRecorder {
+    fn new(state: StateFile, head: Head, folder: Folder, results: Results) -> SweepRecorder {
         let (write_error, gaps, saved) = Default::default();
-        SweepRecorder { state, head, folder, runs, write_error, gaps, saved }
+        SweepRecorder { state, head, folder, results, write_error, gaps, saved }
     }
 
     /// All that the runs could reach in their world.
@@ -96,9 +96,17 @@ impl SweepRecorder {
         }
         let logged = self.state.add(&swept);
         self.note(logged);
-        swept.forget_details();
-        self.runs.push(swept);
-        &self.runs[self.runs.len() - 1].summary.command
+        self.results.add(swept);
+        self.results.runs.last().map_or("", |run| &run.command)
+    }
+
+    /// Calls `visit` with each run as it was logged. Of two calls for one run, the later wins.
+    ///
+    /// # Errors
+    ///
+    /// If the state file cannot be read.
+    pub fn logged(&self, visit: impl FnMut(SeedResult)) -> Result<(), Usage> {
+        self.state.read(visit)
     }
 
     /// Saves a failed run, and its scenario if that was generated.
@@ -131,8 +139,18 @@ impl SweepRecorder {
 
     /// Logs shrunk runs again, so that `detsim merge` sees their results.
     pub(super) fn log_shrunk_runs(&mut self) {
-        let mut shrunk = self.runs.iter().filter(|run| run.summary.small.is_some());
-        let logged = shrunk.try_for_each(|run| self.state.add(run));
+        let shrunk = self.results.runs.iter().filter(|run| run.small.is_some());
+        let (mut shrunk, mut again) = (Vec::from_iter(shrunk), Vec::new());
+        if shrunk.is_empty() {
+            return;
+        }
+        let read = self.state.read(|run| {
+            if let Some(index) = shrunk.iter().position(|it| it.key() == run.summary.key()) {
+                again.push(SeedResult { summary: shrunk.swap_remove(index).clone(), ..run });
+            }
+        });
+        self.write_error = read.err().map(|Usage(what)| what).or(self.write_error.take());
+        let logged = again.iter().try_for_each(|run| self.state.add(run));
         self.note(logged);
     }
 
@@ -145,8 +163,8 @@ impl SweepRecorder {
     /// Writes the statistics, and the page of all runs to `page`. Returns the statistics.
     pub fn write_reports(&mut self, title: &str, page: &str) -> String {
         let coverage = self.coverage();
-        let json = report::json(&self.runs, &coverage);
-        self.put(page, report::page(title, &self.runs, &coverage));
+        let json = report::json(&self.results, &coverage);
+        self.put(page, report::page(title, &self.results, &coverage));
         self.put("sweep.json", json.clone());
         json
     }
@@ -154,16 +172,15 @@ impl SweepRecorder {
     /// Writes the reports and prints the summary. Returns the worst run's exit code, or a harness
     /// error instead of success if reports or shards are missing.
     pub fn conclude(mut self, command: &Report) -> u8 {
-        let summaries: Vec<RunSummary> = self.runs.iter().map(|run| run.summary.clone()).collect();
-        let (mut title, mut cases) = ("detsim sweep".to_owned(), summaries.clone());
-        let mut code = report::worst(&self.runs).exit_code();
+        let (mut title, mut merge_case) = ("detsim sweep".to_owned(), None);
+        let mut code = report::worst(&self.results).exit_code();
         if !self.gaps.is_empty() {
             let explanation = format!("incomplete sweep: {}", self.gaps.join(", "));
             eprintln!("{explanation}");
             title = format!("{title}, {explanation}");
             code = if code == 0 { Verdict::Harness.exit_code() } else { code };
             let merge = RunSummary::of(&RunRecord::of("merge", 0));
-            cases.push(RunSummary {
+            merge_case = Some(RunSummary {
                 verdict: Verdict::Harness,
                 explanation,
                 command: String::new(),
@@ -171,21 +188,25 @@ impl SweepRecorder {
             });
         }
         let json = self.write_reports(&title, "index.html");
-        self.note(command.junit.as_ref().map_or(Ok(()), |it| write_junit(it, &cases)));
+        if let Some(path) = &command.junit {
+            let cases = [&self.results.runs[..], merge_case.as_slice()].concat();
+            self.note(write_junit(path, &cases));
+        }
+        let summaries = &self.results.runs;
         let code = with_write_error(code, self.write_error.as_deref());
         if command.json {
             println!("{json}");
             return code;
         }
-        print!("{}", summary::table(&summaries, command.look.colours()));
+        print!("{}", summary::table(summaries, command.look.colours()));
         // The goals are those of generated scenarios. For others they are only on the page.
         if summaries.iter().any(|run| run.scenario == NAME) {
-            print!("{}", report::summary(&self.runs, &self.coverage()));
+            print!("{}", report::summary(&self.results, &self.coverage()));
         }
-        let failures = summary::failures(&summaries, &shown(self.folder.path()));
+        let failures = summary::failures(summaries, &shown(self.folder.path()));
         let gap = if failures.is_empty() { "" } else { "\n" };
         println!("{gap}{failures}\n{}", shown(&self.folder.path().join("index.html")));
-        let groups = summary::groups(&summaries);
+        let groups = summary::groups(summaries);
         if let Some(first) = groups.first().and_then(|group| group.runs.first()) {
             println!("{}", first.command);
         }

@@ -2,13 +2,15 @@
 //! finished seed. It can be resumed, even after a crash in mid-line. If a seed has two lines, the
 //! later wins. A final line marks the sweep as complete.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use detsim_record::Environment;
-use detsim_reports::sweep::swarm::SeedResult;
+use detsim_reports::sweep::results::{Results, SeedResult};
 use serde::{Deserialize, Serialize};
 
 use super::{LOOP, Suite};
@@ -51,11 +53,6 @@ pub struct Head {
     /// By name: a digest of the scenario's text, and the seed that it names.
     #[serde(default)]
     scenarios: BTreeMap<String, (u64, Option<u64>)>,
-}
-
-/// What identifies a run, and orders runs by seed.
-pub fn key(run: &SeedResult) -> ((u64, u64), String) {
-    (run.key(), run.summary.scenario.clone())
 }
 
 impl Head {
@@ -136,13 +133,10 @@ impl StateFile {
     }
 
     /// Reopens a compatible sweep's file and returns its finished seeds.
-    pub(crate) fn resume(
-        folder: &Path,
-        head: &Head,
-    ) -> Result<(StateFile, Vec<SeedResult>), Usage> {
-        let path = folder.join(NAME);
-        let Done { head: then, runs: done, end, .. } =
-            read(&path).map_err(|Usage(what)| Usage(format!("--resume: {what}")))?;
+    pub(crate) fn resume(folder: &Path, head: &Head) -> Result<(StateFile, Results), Usage> {
+        let (path, mut done) = (folder.join(NAME), Distinct::default());
+        let Done { head: then, lines, .. } = read(&path, |run| done.add(run))
+            .map_err(|Usage(what)| Usage(format!("--resume: {what}")))?;
         let other = format!("it was started as shard {}, not {}", then.shard, head.shard);
         let other = (then.shard != head.shard).then_some(other);
         if let Some(difference) = then.difference(head).or(other) {
@@ -151,11 +145,11 @@ impl StateFile {
         }
         let open = || {
             let file = OpenOptions::new().append(true).open(&path)?;
-            file.set_len(end as u64)?;
+            file.set_len(lines.end)?;
             Ok(file)
         };
         let file = open().map_err(|error: io::Error| broken(&path, &error))?;
-        Ok((StateFile { file, path }, done))
+        Ok((StateFile { file, path }, done.sorted()))
     }
 
     /// Creates a state file from several compatible sweeps. Also returns their results, and
@@ -163,17 +157,21 @@ impl StateFile {
     pub(crate) fn merge(
         folders: &[PathBuf],
         into: &Folder,
-    ) -> Result<(StateFile, Head, Vec<SeedResult>, Vec<String>), Usage> {
+    ) -> Result<(StateFile, Head, Results, Vec<String>), Usage> {
         let (mut parts, mut gaps) = (Vec::new(), Vec::new());
         let mut head: Option<Head> = None;
-        let (mut runs, mut branched) = (BTreeMap::new(), BTreeSet::new());
+        let (mut runs, mut branched, mut logs) = (Distinct::default(), BTreeSet::new(), Vec::new());
         for folder in folders {
             let path = folder.join(NAME);
             if !path.is_file() {
                 let what = format!("{} is not a sweep folder: it has no {NAME}", shown(folder));
                 return Err(Usage(what));
             }
-            let done = read(&path)?;
+            let mut seeds = BTreeSet::new();
+            let done = read(&path, |run| {
+                seeds.extend((run.summary.branch > 0).then_some(run.summary.seed));
+                runs.add(run);
+            })?;
             parts.push(done.head.shard);
             gaps.extend((!done.is_finished).then(|| format!("{} was cut short", shown(folder))));
             let first = head.get_or_insert_with(|| done.head.clone());
@@ -182,26 +180,35 @@ impl StateFile {
                 return Err(Usage(format!("{path} is incompatible with the first: {difference}")));
             }
             // Each sweep numbers its branches and names their files by itself.
-            let branches = done.runs.iter().map(SeedResult::key).filter(|key| key.1 > 0);
-            let seeds: BTreeSet<u64> = branches.map(|(seed, _)| seed).collect();
             if let Some(seed) = seeds.into_iter().find(|seed| !branched.insert(*seed)) {
                 let what = format!("an earlier sweep also has branches of seed {seed}");
                 return Err(Usage(format!("{} cannot be merged: {what}", shown(folder))));
             }
-            runs.extend(done.runs.into_iter().map(|run| (key(&run), run)));
+            logs.push((path, done.lines));
         }
         let head = head.ok_or_else(|| Usage("there is nothing to merge".to_owned()))?;
         let head = Head { shard: Shard::ALL, ..head };
         let mut state = StateFile::begin(into, &head)?;
-        let runs: Vec<SeedResult> = runs.into_values().collect();
-        for run in &runs {
-            state.add(run).map_err(|error| broken(&state.path, &error))?;
+        for (path, lines) in logs {
+            state.append(&path, lines).map_err(|error| broken(&state.path, &error))?;
         }
         gaps.extend(Shard::missing(&parts).iter().map(|part| format!("shard {part} is missing")));
         if gaps.is_empty() {
             state.finish().map_err(|error| broken(&state.path, &error))?;
         }
-        Ok((state, head, runs, gaps))
+        Ok((state, head, runs.sorted(), gaps))
+    }
+
+    /// Appends these bytes of another state file.
+    fn append(&mut self, path: &Path, bytes: Range<u64>) -> io::Result<()> {
+        let mut other = File::open(path)?;
+        other.seek(SeekFrom::Start(bytes.start))?;
+        io::copy(&mut other.take(bytes.end - bytes.start), &mut self.file).map(drop)
+    }
+
+    /// Calls `visit` with each line's run, in the order of the lines.
+    pub(crate) fn read(&self, visit: impl FnMut(SeedResult)) -> Result<(), Usage> {
+        read(&self.path, visit).map(drop)
     }
 
     /// Marks the sweep as complete: all seeds are done, or the budget is spent.
@@ -215,34 +222,62 @@ impl StateFile {
     }
 }
 
-/// The contents of a state file.
+/// The runs of lines, each once.
+#[derive(Default)]
+struct Distinct {
+    results: Results,
+    /// By scenario, then by seed and branch: where the run is in the results.
+    indexes: BTreeMap<String, BTreeMap<(u64, u64), usize>>,
+}
+
+impl Distinct {
+    /// Two lines of one run differ only in their summaries.
+    fn add(&mut self, run: SeedResult) {
+        let indexes = self.indexes.entry(run.summary.scenario.clone()).or_default();
+        match indexes.entry((run.summary.seed, run.summary.branch)) {
+            Entry::Occupied(index) => self.results.runs[*index.get()] = run.summary,
+            Entry::Vacant(index) => {
+                index.insert(self.results.runs.len());
+                self.results.add(run);
+            }
+        }
+    }
+
+    fn sorted(mut self) -> Results {
+        self.results.sort();
+        self.results
+    }
+}
+
+/// A state file, apart from its runs.
 struct Done {
     head: Head,
-    runs: Vec<SeedResult>,
-    /// The offset after the last complete seed line.
-    end: usize,
+    /// The bytes of the complete seed lines.
+    lines: Range<u64>,
     is_finished: bool,
 }
 
-fn read(path: &Path) -> Result<Done, Usage> {
-    let text = std::fs::read_to_string(path).map_err(|error| broken(path, &error))?;
-    let mut lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-    let first = lines.next().unwrap_or_default();
-    let head = serde_json::from_str(first)
+/// Reads one line at a time, because a core-hour fills 400 MB.
+fn read(path: &Path, mut visit: impl FnMut(SeedResult)) -> Result<Done, Usage> {
+    let mut file = BufReader::new(File::open(path).map_err(|error| broken(path, &error))?);
+    let mut next = || {
+        let mut line = Vec::new();
+        file.read_until(b'\n', &mut line).map_err(|error| broken(path, &error))?;
+        Ok(if line.ends_with(b"\n") { line } else { Vec::new() })
+    };
+    let first = next()?;
+    let head = serde_json::from_slice(&first)
         .map_err(|error| Usage(format!("{} is not a sweep log: {error}", shown(path))))?;
-    let (mut runs, mut end) = (BTreeMap::new(), first.len());
-    for line in lines {
+    let mut lines = first.len() as u64..first.len() as u64;
+    loop {
+        let line = next()?;
         // Nothing after a torn line can be trusted.
-        let Ok(swept) = serde_json::from_str::<SeedResult>(line) else { break };
-        runs.insert(key(&swept), swept);
-        end += line.len();
+        let Ok(swept) = serde_json::from_slice(&line) else {
+            return Ok(Done { head, lines, is_finished: line == FINISHED.as_bytes() });
+        };
+        visit(swept);
+        lines.end += line.len() as u64;
     }
-    Ok(Done {
-        head,
-        runs: runs.into_values().collect(),
-        end,
-        is_finished: text[end..] == *FINISHED,
-    })
 }
 
 fn line(of: &impl Serialize) -> io::Result<String> {
@@ -289,12 +324,12 @@ mod tests {
         torn.extend_from_slice(b"{\"seed\":3,\"scen");
         std::fs::write(&path, torn).unwrap();
         let (mut state, found) = StateFile::resume(&folder, &head()).unwrap();
-        assert_eq!(found, done);
+        assert_eq!(found, Results::from_iter(done));
         assert_eq!(std::fs::read(&path).unwrap(), whole);
         let third = swept(3);
         state.add(&third).unwrap();
         let (_, found) = StateFile::resume(&folder, &head()).unwrap();
-        assert_eq!(found.last(), Some(&third));
+        assert_eq!(found.runs.last(), Some(&third.summary));
         std::fs::remove_dir_all(&folder).unwrap();
     }
 
@@ -310,8 +345,8 @@ mod tests {
         let into = Folder::open(Some(&all), "sweep").unwrap();
         let (_, _, merged, missing) =
             StateFile::merge(&[one.clone(), other.clone()], &into).unwrap();
-        assert_eq!((merged, missing), (done.to_vec(), Vec::new()));
-        assert_eq!(read(&all.join(NAME)).unwrap().runs, done);
+        assert_eq!((&merged, missing), (&Results::from_iter(done), Vec::new()));
+        assert_eq!(StateFile::resume(&all, &head()).unwrap().1, merged);
         let strange = folder("strange");
         let head = Head { faults: "1s".to_owned(), ..head() };
         StateFile::begin(&Folder::open(Some(&strange), "sweep").unwrap(), &head).unwrap();
@@ -339,11 +374,11 @@ mod tests {
         let folder = folder("later");
         let (mut state, mut run) = (begin(&folder), swept(1));
         state.add(&run).and_then(|()| state.finish()).unwrap();
-        assert!(read(&state.path).unwrap().is_finished);
+        assert!(read(&state.path, drop).unwrap().is_finished);
         run.summary.explanation = "later".to_owned();
         StateFile::resume(&folder, &head()).unwrap().0.add(&run).unwrap();
-        let done = read(&state.path).unwrap();
-        assert_eq!((done.runs, done.is_finished), (vec![run], false));
+        assert!(!read(&state.path, drop).unwrap().is_finished);
+        assert_eq!(StateFile::resume(&folder, &head()).unwrap().1, Results::from_iter([run]));
         std::fs::remove_dir_all(&folder).unwrap();
     }
 

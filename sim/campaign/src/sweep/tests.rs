@@ -11,10 +11,10 @@ pub fn swept(seed: u64) -> SeedResult {
     sweep_one(&Task::Generated(Trial::fresh(seed, &suite.swarm)), &suite, 0).0
 }
 
-fn runs_of(arguments: &[&str]) -> Vec<SeedResult> {
+fn runs_of(arguments: &[&str]) -> Vec<RunSummary> {
     let command = command(arguments);
     let suite = Suite::new(&command.suite).expect("it names nothing");
-    execute(&command, &suite).expect("its folder is new").0.runs
+    execute(&command, &suite).expect("its folder is new").0.results.runs
 }
 
 fn command(arguments: &[&str]) -> Sweep {
@@ -47,16 +47,16 @@ fn a_branch_replays_from_its_scenario_and_survives_a_resume() {
     let words = ["--seeds", "55..63", "--faults", "3s", "--branches", "30%", "-j1", "--out", &out];
     let runs = runs_of(&words);
     // Only the first branch does not depend on CPU times.
-    let branches = runs.iter().filter(|run| run.summary.branch > 0);
-    let branch = branches.min_by_key(|run| run.summary.branch).expect("some disk changes its job");
-    let parent = runs.iter().find(|run| run.key() == (branch.summary.seed, 0)).unwrap();
-    assert_ne!(branch.summary.trace_hash, parent.summary.trace_hash);
+    let branches = runs.iter().filter(|run| run.branch > 0);
+    let branch = branches.min_by_key(|run| run.branch).expect("some disk changes its job");
+    let parent = runs.iter().find(|run| run.key() == (branch.seed, 0, NAME)).unwrap();
+    assert_ne!(branch.trace_hash, parent.trace_hash);
     let log = std::fs::read_to_string(format!("{out}/sweep.jsonl")).unwrap();
     let mut logged = log.lines().filter_map(|line| serde_json::from_str::<SeedResult>(line).ok());
-    let script = logged.find(|run| run.key() == branch.key()).unwrap().script;
+    let script = logged.find(|run| run.summary.key() == branch.key()).unwrap().script;
     let script = crate::library::read(NAME, &script).unwrap();
-    let again = simulate(&loaded(script), branch.summary.seed);
-    assert_eq!(again.trace_hash, branch.summary.trace_hash);
+    let again = simulate(&loaded(script), branch.seed);
+    assert_eq!(again.trace_hash, branch.trace_hash);
     assert_eq!(runs_of(&[&words[..], &["--resume"]].concat()), runs);
     std::fs::remove_dir_all(out).unwrap();
 }

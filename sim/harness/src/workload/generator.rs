@@ -4,10 +4,22 @@
 
 use detsim_record::Blob;
 
+use crate::language::value::{Parameter, Settings, ValueType};
+
 /// Lease ids of one prefix.
 const LEASES_PER_PREFIX: i64 = 1_000_000_000_000;
 /// Lease ids of one slot.
 const LEASES_PER_SLOT: i64 = 1_000_000;
+
+/// Bounds a run's memory, in which logs, databases, buffers and the history hold some twenty copies
+/// of each value.
+pub(super) const PADDING: Parameter = Parameter {
+    name: "padding",
+    kind: ValueType::Size,
+    default: "0",
+    meaning: "bytes by which all values together are padded to their size, in equal shares for \
+              the clients, after which values are short; 0 for no limit",
+};
 
 /// Generates one slot's unique values and lease ids.
 #[derive(Clone, Debug)]
@@ -15,6 +27,8 @@ pub(super) struct ValueGenerator {
     name: String,
     values: u64,
     next_lease: i64,
+    /// What is left of its share of `PADDING`.
+    padding_bytes: usize,
 }
 
 impl ValueGenerator {
@@ -22,14 +36,26 @@ impl ValueGenerator {
     pub fn new(prefix: &str, slot: usize) -> ValueGenerator {
         let hash = prefix.bytes().fold(0, |hash, byte| (hash * 31 + i64::from(byte)) % 9_000);
         let next_lease = (hash + 1) * LEASES_PER_PREFIX + slot as i64 * LEASES_PER_SLOT + 1;
-        ValueGenerator { name: format!("{prefix}c{slot}"), values: 0, next_lease }
+        let name = format!("{prefix}c{slot}");
+        ValueGenerator { name, values: 0, next_lease, padding_bytes: usize::MAX }
     }
 
-    /// A fresh value of at least `bytes` bytes.
+    /// Limits it to the share of `PADDING` that each of so many `slots` has.
+    pub fn padded(self, settings: &Settings, slots: usize) -> ValueGenerator {
+        match settings.number(PADDING.name).expect("every parameter is set") {
+            0 => self,
+            bytes => ValueGenerator { padding_bytes: bytes as usize / slots, ..self },
+        }
+    }
+
+    /// A fresh value of at least `bytes` bytes, or a short one if too little padding is left.
     pub fn value(&mut self, bytes: usize) -> Blob {
         self.values += 1;
         let name = format!("{}-{}", self.name, self.values);
-        let mut value = vec![b'.'; bytes.max(name.len())];
+        let wanted = bytes.saturating_sub(name.len());
+        let padding = if wanted <= self.padding_bytes { wanted } else { 0 };
+        self.padding_bytes -= padding;
+        let mut value = vec![b'.'; name.len() + padding];
         value[..name.len()].copy_from_slice(name.as_bytes());
         Blob(value.into())
     }
@@ -56,6 +82,7 @@ pub(super) fn prefix_end(prefix: &Blob) -> Blob {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::language::value::Value;
 
     #[test]
     fn values_and_leases_never_repeat_and_values_have_their_size() {
@@ -80,6 +107,13 @@ mod tests {
         leases.sort_unstable();
         leases.dedup();
         assert_eq!((values.len(), leases.len()), (6, 6));
+    }
+
+    #[test]
+    fn values_are_short_once_a_share_of_the_padding_is_spent() {
+        let settings = Settings(vec![("padding".to_owned(), Value::Size(400))]);
+        let mut generator = ValueGenerator::new("m", 1).padded(&settings, 2);
+        assert_eq!([100, 100, 100, 15].map(|it| generator.value(it).0.len()), [100, 100, 5, 15]);
     }
 
     #[test]

@@ -165,3 +165,29 @@ fn a_response_without_a_length_ends_at_a_clean_close() {
         assert_eq!(result.is_ok(), why == super::EOF, "{result:?}");
     }
 }
+
+#[test]
+fn a_congested_stream_queues_a_repeated_probe_once() {
+    use detcd::{driver::peers::Stream, proto::raftpb};
+    let mut side = Side::new();
+    let stream = side.send_snapshot();
+    let (writer, unsent) = (StreamWriter::new(Stream::Message), Unsent::begin(0));
+    let connection = side.connections.connections.get_mut(&stream).expect("it is open");
+    connection.role = Role::Writer { to: PEER, writer, unsent, last_write: Monotonic::ZERO };
+    connection.output.clear();
+    // How many mebibytes wait after a probe with one entry, before which the socket may take all.
+    let mut probe = |term, is_drained| {
+        let data = Some(vec![0; 1 << 20].into());
+        let entries = vec![raftpb::Entry { index: Some(8), data, ..Default::default() }];
+        let (r#type, term) = (Some(raftpb::MessageType::MsgApp as i32), Some(term));
+        let probe = raftpb::Message { r#type, term, index: Some(7), entries, ..Default::default() };
+        let probe = RaftMessage::from_raftpb(probe).expect("it is one");
+        if is_drained {
+            side.connections.connections.get_mut(&stream).expect("it is open").output.clear();
+        }
+        assert!(side.connections.write_message(stream, &probe, Monotonic::ZERO));
+        side.connections.connections[&stream].output.len() >> 20
+    };
+    let queued = [probe(2, false), probe(2, false), probe(3, false), probe(3, true)];
+    assert_eq!(queued, [1, 1, 2, 1]);
+}

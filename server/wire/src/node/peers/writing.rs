@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use detcd::message::RaftMessage;
+use detcd::proto::raftpb::MessageType;
 use detcd::time::Monotonic;
 
 use super::{Connection, PeerConnections, Role};
@@ -11,18 +12,39 @@ use crate::h1;
 /// The maximum number of queued messages per stream. Further ones are dropped.
 const UNSENT_MAX: usize = 4096;
 
+/// A stream with more unsent bytes is congested.
+const CONGESTED_BYTES: usize = 1 << 18;
+
 /// Tracks the messages in a stream's output buffer.
 #[derive(Debug)]
 pub(super) struct Unsent {
     /// The end offset of each message, counted from the start of the stream.
     ends: VecDeque<u64>,
     written: u64,
+    /// The last append with entries, and its end offset.
+    append: Option<(Append, u64)>,
+}
+
+/// The entries of an append: a leader never replaces its own, so their term and indexes name them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Append {
+    term: u64,
+    after: u64,
+    last: u64,
+}
+
+impl Append {
+    fn of(message: &RaftMessage) -> Option<Append> {
+        let (last, ..) = message.entries().last()?;
+        let append = Append { term: message.term(), after: message.index(), last };
+        (message.kind() == MessageType::MsgApp).then_some(append)
+    }
 }
 
 impl Unsent {
     /// Starts with no messages and `waiting` bytes already in the output buffer.
     pub fn begin(waiting: usize) -> Unsent {
-        Unsent { ends: VecDeque::new(), written: waiting as u64 }
+        Unsent { ends: VecDeque::new(), written: waiting as u64, append: None }
     }
 
     /// Whether another message fits, given `waiting` bytes in the output buffer.
@@ -32,6 +54,14 @@ impl Unsent {
             self.ends.pop_front();
         }
         self.ends.len() < UNSENT_MAX
+    }
+
+    /// Whether an append still waits in a congested buffer of `waiting` bytes. Raft repeats a probe
+    /// of up to a mebibyte for each answer to a heartbeat, and a slow follower's answers come in
+    /// hundreds. The copy would arrive after the original or not at all.
+    fn holds(&self, append: Append, waiting: usize) -> bool {
+        let gone = self.written - waiting as u64;
+        waiting > CONGESTED_BYTES && self.append.is_some_and(|(it, end)| it == append && end > gone)
     }
 
     /// Appends a message to the output buffer.
@@ -58,9 +88,14 @@ impl PeerConnections {
         if !unsent.has_capacity(output.len()) {
             return false;
         }
+        let append = Append::of(message);
+        if append.is_some_and(|it| unsent.holds(it, output.len())) {
+            return true;
+        }
         let mut frame = Vec::new();
         writer.write(message, &mut frame);
         unsent.write(&frame, output);
+        unsent.append = append.map(|it| (it, unsent.written)).or(unsent.append);
         *last_write = now;
         self.counts.sent(*to, frame.len());
         self.touched.insert(stream);

@@ -227,7 +227,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         lines: &[
             SIMULATED,
             "option database=pages stored-values=uncached",
-            "workload mixed clients=4 rate=100/s keys=60 value={16|4KB} streams=30%",
+            "workload mixed clients=4 rate=100/s keys=60 value={16|4KB} padding=6MB streams=30%",
             "? workload {watch rate=30/s|lock service=100%}",
             "nemesis read-error every=300ms..1s for=200ms..1s",
             "? nemesis restart every=500ms..2s",
@@ -244,7 +244,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         lines: &[
             SIMULATED,
             "option database=pages",
-            "workload mixed clients=4 rate=100/s value={16|4KB}",
+            "workload mixed clients=4 rate=100/s value={16|4KB} padding=6MB",
             "nemesis kill targets=one,all every=500ms..2s for=100ms..2s",
             "? nemesis defragment every=500ms..2s",
             "run 6s",

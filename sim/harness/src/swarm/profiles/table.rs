@@ -36,7 +36,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         flags: "snapshot-count={10|50} snapshot-catchup-entries={1|5} max-wals=1",
         lines: &[
             "option database=pages wal-segment=64KB",
-            "workload mixed clients=4 rate={100/s|200/s} keys=8 value={16|4KB}",
+            "workload mixed clients=4 rate={100/s|200/s} keys=8 value={16|4KB} padding=6MB",
             "run 2s",
             "heal",
             "expect all ready within=60s",
@@ -86,7 +86,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         sizes: &[1, 3],
         lines: &[
             "option database={none|pages} latency=50us..200us",
-            "workload {mixed clients=8 rate=300/s keys=8 value={16|8KB}\
+            "workload {mixed clients=8 rate=300/s keys=8 value={16|8KB} padding=6MB\
              |register clients=16 rate=800/s keys=2}",
             "nemesis power-loss targets={all|all,one} every=500ms..2s for=100ms..500ms",
             "? nemesis calls what=alarm-list every=10ms..40ms",
@@ -334,7 +334,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         goal: "range-streamed",
         flags: "compat-version=3.7",
         lines: &[
-            "workload mixed clients=8 rate=200/s keys=40 streams=50% value={16|8KB}",
+            "workload mixed clients=8 rate=200/s keys=40 streams=50% value={16|8KB} padding=6MB",
             "run 5s",
         ],
         ..PLAIN
@@ -345,7 +345,11 @@ pub const PROFILES: &[SwarmProfile] = &[
         flags: "max-request-bytes=1572864",
         // A low rate, since every member keeps each value in its log and its database.
         // Beside such values, detcd runs transactions that compare values on a fork of its store.
-        lines: &["workload watch rate=1/s large=1500KB", "? workload mixed rate=20/s", "run 60s"],
+        lines: &[
+            "workload watch rate=1/s large=1500KB padding=6MB",
+            "? workload mixed rate=20/s",
+            "run 60s",
+        ],
         ..PLAIN
     },
     SwarmProfile {
@@ -790,7 +794,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         lines: &[
             // The last read takes several round trips, which must fit into the timeout.
             "option database=pages wire=bytes client-timeout=100ms latency=100us..1ms",
-            "workload mixed clients=8 rate=100/s keys=64 value=4KB",
+            "workload mixed clients=8 rate=100/s keys=64 value=4KB padding=6MB",
             "run 2s",
             "heal",
             "expect all ready within=60s",
@@ -1336,7 +1340,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         flags: "snapshot-count=200 snapshot-catchup-entries=5 max-wals=1 pre-vote=true",
         lines: &[
             "option database=pages wal-segment=64KB",
-            "workload mixed clients=4 rate=100/s keys=8 value=4KB",
+            "workload mixed clients=4 rate=100/s keys=8 value=4KB padding=6MB",
             "run 500ms",
             "heal",
             "expect all ready within=60s",

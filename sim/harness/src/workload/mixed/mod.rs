@@ -19,7 +19,7 @@ use detsim_record::{Blob, Body, Call, Operation, Outcome, Put, Range, SortOrder,
 use self::avoid::Avoid;
 use self::draft::{Draft, Next, Shares};
 use self::observed::Observed;
-use super::generator::ValueGenerator;
+use super::generator::{PADDING, ValueGenerator};
 use super::pool::{Pool, ZIPF};
 use super::{Clients, Pace, Workload, is_refusal, is_repeatable, targets};
 use crate::language::value::{Entry, Parameter, Settings, ValueType};
@@ -63,6 +63,7 @@ pub const ENTRY: Entry = Entry {
             default: "16",
             meaning: "minimum value size in bytes",
         },
+        PADDING,
         Parameter {
             name: "reads",
             kind: ValueType::Percent,
@@ -149,7 +150,7 @@ impl Mixed {
         let prefix = settings.text("prefix").expect("every parameter is set");
         let clients = number("clients") as usize;
         let slot = |slot| Slot {
-            generator: ValueGenerator::new(prefix, slot),
+            generator: ValueGenerator::new(prefix, slot).padded(settings, clients),
             observed: Observed::default(),
             swap: None,
             has_doubts: false,

@@ -14,6 +14,7 @@ use detsim_record::{Operation, Outcome, WatchMessage};
 use self::compactor::Compactor;
 use self::watcher::{Watcher, WatcherConfig};
 use self::writer::Writer;
+use super::generator::{PADDING, ValueGenerator};
 use super::pool::{Pool, ZIPF};
 use super::{Clients, Pace, Workload, targets, wake_within};
 use crate::language::value::{Entry, Parameter, Settings, ValueType};
@@ -62,6 +63,7 @@ pub const ENTRY: Entry = Entry {
             default: "8KB",
             meaning: "bytes of the largest values, which one write in sixteen has",
         },
+        PADDING,
         Parameter {
             name: "open",
             kind: ValueType::Span,
@@ -161,9 +163,10 @@ impl WatchWorkload {
         let writers = number("writers") as usize;
         let large = number("large") as usize;
         let pool = Pool::new(prefix, number("keys")).chosen(settings);
+        let values = |slot| ValueGenerator::new(prefix, slot).padded(settings, writers);
         WatchWorkload {
             pace: Pace::new(number("rate"), writers),
-            writers: (0..writers).map(|slot| Writer::new(prefix, slot, large)).collect(),
+            writers: (0..writers).map(|slot| Writer::new(values(slot), large)).collect(),
             watchers: (0..number("watchers")).map(|_| Watcher::default()).collect(),
             config: WatcherConfig {
                 open: settings.span("open").expect("every parameter is set"),

@@ -35,8 +35,8 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Some of its values have up to `large` bytes.
-    pub fn new(prefix: &str, slot: usize, large: usize) -> Writer {
-        Writer { generator: ValueGenerator::new(prefix, slot), large }
+    pub fn new(generator: ValueGenerator, large: usize) -> Writer {
+        Writer { generator, large }
     }
 
     /// The next write, which is always valid.

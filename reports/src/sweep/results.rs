@@ -1,0 +1,127 @@
+//! The results of a sweep's runs, added up as they arrive. Of each run only its summary stays in
+//! memory: the rest is ten times as large, and a night has 40,000 runs for each core-hour.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::correlation::Traits;
+use super::requests::Reached;
+use crate::obligations::{Counts, Totals};
+use crate::run_summary::RunSummary;
+
+/// The result of one seed, or of a branch of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeedResult {
+    /// Its run.
+    #[serde(rename = "outline")]
+    pub summary: RunSummary,
+    /// The names of the drawn features: `nemesis kill`.
+    pub features: Vec<String>,
+    /// The names of the goals that it reached.
+    pub goals: Vec<String>,
+    /// How its requests ended, `put lease: is refused`.
+    #[serde(default)]
+    pub requests: Vec<String>,
+    /// How many obligations each rule checked and exempted.
+    #[serde(default)]
+    pub obligations: Counts,
+    /// It ran twice, and the traces were compared.
+    pub repeated: bool,
+    /// The scenario that was drawn.
+    pub script: String,
+}
+
+impl SeedResult {
+    /// A result with nothing but its summary.
+    pub fn of(summary: RunSummary) -> SeedResult {
+        let (features, goals, requests, obligations, repeated, script) = Default::default();
+        SeedResult { summary, features, goals, requests, obligations, repeated, script }
+    }
+}
+
+/// The seeds that have drawn a feature.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct FeatureTally {
+    pub seeds: u64,
+    pub failed: u64,
+    pub cpu_ns: u64,
+}
+
+/// The runs of a sweep. The sums do not depend on the order in which seeds are added. Branches are
+/// not independent samples, so features, goals, requests and obligations leave them out.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Results {
+    /// All runs, with the branches.
+    pub runs: Vec<RunSummary>,
+    /// The goals that were reached.
+    pub goals: Reached,
+    /// The outcomes of requests that occurred.
+    pub requests: Reached,
+    pub(super) features: BTreeMap<String, FeatureTally>,
+    pub(super) obligations: Totals,
+    pub(super) traits: Traits,
+    /// How many runs were repeated and compared.
+    pub(super) repeated: u64,
+}
+
+impl Results {
+    /// Adds a run that is not among them yet.
+    pub fn add(&mut self, run: SeedResult) {
+        self.traits.add(&run);
+        self.repeated += u64::from(run.repeated);
+        let SeedResult { mut summary, features, goals, requests, obligations, .. } = run;
+        if summary.branch == 0 {
+            self.goals.add(&summary, &goals);
+            self.requests.add(&summary, &requests);
+            self.obligations.add(&obligations);
+            for feature in features {
+                let tally = self.features.entry(feature).or_default();
+                tally.seeds += 1;
+                tally.failed += u64::from(summary.has_failed());
+                tally.cpu_ns += summary.cpu_ns;
+            }
+        } else if !summary.has_failed() {
+            // They would repeat those of its seed.
+            summary.remarks = Vec::new();
+        }
+        self.runs.push(summary);
+    }
+
+    /// Orders the runs by seed.
+    pub fn sort(&mut self) {
+        self.runs.sort_unstable_by(|one, other| one.key().cmp(&other.key()));
+    }
+
+    /// The runs that are not branches.
+    pub(super) fn seeds(&self) -> impl Iterator<Item = &RunSummary> {
+        self.runs.iter().filter(|run| run.branch == 0)
+    }
+
+    /// How many runs are branches.
+    pub(super) fn branches(&self) -> u64 {
+        (self.runs.len() - self.seeds().count()) as u64
+    }
+
+    /// Seeds per core-hour, based on CPU time so far; `None` if none was measured.
+    pub(super) fn per_core_hour(&self) -> Option<u64> {
+        let cost: u64 = self.runs.iter().map(|run| run.cpu_ns).sum();
+        let hour = 3_600_000_000_000_u128 * self.seeds().count() as u128;
+        (cost > 0).then(|| (hour / u128::from(cost)) as u64)
+    }
+
+    /// The 1-based position, in seed order, of the last run that reached a new goal or request
+    /// outcome; 0 if none did.
+    pub(super) fn last_new_coverage(&self) -> usize {
+        let last = self.goals.newest().max(self.requests.newest());
+        self.seeds().filter(|run| Some((run.seed, run.scenario.as_str())) <= last).count()
+    }
+}
+
+impl FromIterator<SeedResult> for Results {
+    fn from_iter<I: IntoIterator<Item = SeedResult>>(runs: I) -> Results {
+        let mut results = Results::default();
+        runs.into_iter().for_each(|run| results.add(run));
+        results
+    }
+}

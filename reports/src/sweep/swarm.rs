@@ -122,7 +122,8 @@ pub fn page(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
         section { details {
             summary { "Coverage: goals, features and requests" }
             div.pair {
-                (goals(&reached(results, &coverage.goals), results.seeds().count())) (features(results))
+                (goals(&reached(results, &coverage.goals), results.seeds().count()))
+                (features(results))
             }
             (results.requests.section(&coverage.requested))
         } }

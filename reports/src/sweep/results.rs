@@ -85,7 +85,8 @@ impl Results {
             // They would repeat those of its seed.
             summary.remarks = Vec::new();
         }
-        self.runs.push(summary);
+        // The original lies among the freed blocks of its run, whose pages it would keep resident.
+        self.runs.push(summary.clone());
     }
 
     /// Orders the runs by seed.

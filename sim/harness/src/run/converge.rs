@@ -20,6 +20,8 @@ use crate::language::value::show_duration;
 const BEYOND: Duration = Duration::from_secs(2);
 /// The longest that workloads continue after the cluster has recovered.
 const LOOKS_ON: Duration = Duration::from_secs(12);
+/// The pause before a member that the quorum needs tries to join.
+const JOIN_AGAIN: Duration = Duration::from_secs(1);
 /// A key that no workload uses.
 const PROBE: &str = "detsim-probe";
 /// A second of probes: longer than a login or a change of permissions is under way.
@@ -41,11 +43,7 @@ impl Runner<'_> {
         self.history.survivors.clear();
         let clusters = self.clusters();
         for cluster in &clusters {
-            let leads = self.pass_until(until, &mut |runner| {
-                let mut members = cluster.clone();
-                members.retain(|member| !runner.members[*member].is_stray());
-                runner.agreed_leader(&members).is_some()
-            })?;
+            let leads = self.await_agreement(cluster, until)?;
             if leads && self.is_config_doubtful {
                 self.resolve_configuration(until)?;
             }
@@ -79,6 +77,34 @@ impl Runner<'_> {
         self.note_calm();
         self.checked.push(format!("recovery within {}", show_duration(within)));
         Ok(())
+    }
+
+    /// Waits for a leader on which the cluster agrees, and returns whether there is one. Meanwhile
+    /// it starts a new voter whose vote is needed, as a supervisor would: its addition may have
+    /// been answered after `heal`, or its only peer may have been starting when it tried to join.
+    fn await_agreement(&mut self, cluster: &[MemberIndex], until: Time) -> Result<bool, Stop> {
+        let agrees = |runner: &mut Self| {
+            let mut members = cluster.to_vec();
+            members.retain(|member| !runner.members[*member].is_stray());
+            runner.agreed_leader(&members).is_some()
+        };
+        while self.pass_until(until, &mut |it| it.needed_joiner(cluster).is_some() || agrees(it))? {
+            let Some(joiner) = self.needed_joiner(cluster) else { return Ok(true) };
+            if self.world.now() >= until {
+                break;
+            }
+            self.pass(JOIN_AGAIN)?;
+            self.restart_after_fault(joiner)?;
+        }
+        Ok(false)
+    }
+
+    /// A voter that has yet to join and is down, if those that run are no quorum.
+    fn needed_joiner(&self, cluster: &[MemberIndex]) -> Option<MemberIndex> {
+        let voters = || cluster.iter().copied().filter(|it| self.members[*it].role == Role::Voter);
+        let running = voters().filter(|it| self.members[*it].is_up).count();
+        let waits = |it: &Member| it.has_new_identity && it.is_downed && !it.is_up;
+        voters().find(|it| waits(&self.members[*it])).filter(|_| running * 2 <= voters().count())
     }
 
     /// The clusters that must recover. There is only one unless snapshots were restored. A cluster

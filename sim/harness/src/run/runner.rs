@@ -404,7 +404,7 @@ impl<'w> Runner<'w> {
     fn with_fresh_keys(&mut self, kind: &str, mut settings: Settings) -> Settings {
         let prefix = settings.0.iter_mut().find(|(name, _)| name == "prefix");
         if let Some((_, Value::Text(prefix))) = prefix
-            && matches!(kind, "append" | "wr" | "set")
+            && matches!(kind, "append" | "wr" | "set" | "election")
         {
             let numbered = (2..).map(|number| format!("{number}{prefix}"));
             let mut all = std::iter::once(prefix.clone()).chain(numbered);

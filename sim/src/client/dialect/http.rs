@@ -260,7 +260,9 @@ impl Translated {
                 is_last
             }
             Answer::Data { stream, data, is_last } => {
-                caller.send_window_update(stream, data.len() as u32);
+                // Twice what it has read, or the smallest window would need a round trip for each
+                // kibibyte of a page, and the client itself would be why its request hangs.
+                caller.send_window_update(stream, 2 * data.len() as u32);
                 h1::chunk(&mut self.bytes, &data);
                 is_last
             }

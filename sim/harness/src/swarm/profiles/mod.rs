@@ -27,6 +27,10 @@ pub(super) const SHORT_PROFILES: &[&[SwarmProfile]] = &[short::PROFILES];
 const PLAIN: SwarmProfile =
     SwarmProfile { name: "", goal: "", turns: 1, sizes: &[], without: &[], flags: "", lines: &[] };
 
+/// Waits until a healed cluster may be changed: its members have been connected for five seconds,
+/// and its leader is not so new that raft would drop the change.
+const STEADY: &str = "wait 5s\nexpect leader within=60s\nwait 1s";
+
 /// Nemeses that may leave fewer members behind than a cluster began with.
 const LOSSES: &[&str] = LOSSES_WITHOUT_SYNCS.split_at(1).1;
 

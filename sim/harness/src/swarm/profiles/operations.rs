@@ -7,7 +7,8 @@ use super::{LOSSES, LOSSES_WITHOUT_SYNCS, PLAIN, SwarmProfile};
 const SIMULATED: &str = "needs internals";
 
 /// Ends the drawn faults, and waits until the cluster may be changed.
-const HEALTHY: &str = "run 1s\nheal\nexpect all ready within=60s\nwait 6s";
+const HEALTHY: &str = "run 1s\nheal\nexpect all ready within=60s\
+                       \nwait 5s\nexpect leader within=60s\nwait 1s";
 
 const AS_ROOT: &str = "user add root password=root timeout=60s\nuser grant root root timeout=60s\
                        \nauth enable timeout=60s\nlogin root password=root timeout=60s";
@@ -93,7 +94,7 @@ pub const PROFILES: &[SwarmProfile] = &[
             "? nemesis {restart|move-leader} every=500ms..2s",
             "at 2s hash database via={each}",
             "run 4s",
-            "heal\nexpect all ready within=60s\nwait 6s\nsettle",
+            "heal\nexpect all ready within=60s\nwait 5s\nexpect leader within=60s\nwait 1s\nsettle",
             "? login root password=root timeout=60s\nauth disable timeout=60s",
         ],
         ..PLAIN
@@ -111,7 +112,8 @@ pub const PROFILES: &[SwarmProfile] = &[
             "move-leader n1 timeout=60s\nwait 1s\nkill n3\nwait 6s",
             "? start n3 wipe state=new\nexpect n3 exits code=1 log=\"already been bootstrapped\"",
             "? start n3 wipe state=existing\nexpect n3 exits code=2 log=\"is out of range\"",
-            "member-remove n3 via=leader timeout=60s\nwait 1s",
+            // A member that still looks active is removed only after five seconds of health.
+            "wait 1s\nmember-remove n3 via=leader timeout=60s\nwait 1s",
             "start n3 wipe state=existing\nexpect n3 exits code=1 log=\"member count is unequal\"",
             "member-add n3 via=leader timeout=60s\nwait 1s",
             "? start n3 wipe state={new|existing} name=other initial-cluster=n3=${n3.peer}\

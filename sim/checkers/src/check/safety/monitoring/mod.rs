@@ -125,7 +125,10 @@ fn roles<'a>(
 ) -> Vec<&'a RaftState> {
     let states =
         &internals.raft[..internals.raft.partition_point(|it| it.at <= operation.completed)];
-    let own = states.iter().rev().take_while(|it| it.at >= began).filter(|it| it.member == member);
+    let (before, since) = states.split_at(states.partition_point(|it| it.at < began));
+    // The last state of the process before is recorded at its end, which may be the same instant.
+    let ended = before.iter().rfind(|it| it.member == member).map(|it| it.incarnation);
+    let own = since.iter().rev().filter(|it| it.member == member && Some(it.incarnation) != ended);
     let during = own.clone().take_while(|it| it.at >= operation.invoked).count();
     own.take(during + 1).collect()
 }

@@ -88,6 +88,16 @@ fn a_member_without_a_leader_says_so() {
 }
 
 #[test]
+fn a_process_is_not_held_to_the_last_state_of_the_one_that_ended_as_it_began() {
+    let mut script = scraped(99, &[("etcd_network_peer_received_bytes_total{From=2}", 0)]);
+    let restarted = RaftState { incarnation: 9, ..follower(12, 2) };
+    script.internals.raft = vec![follower(1, 2), follower(5, 2), restarted];
+    assert_eq!(broken(&script), ["wrong-gauge"]);
+    script.nemesis_event(5, 0, &[FaultEvent::Started(MemberIndex(0))]);
+    assert_eq!(broken(&script), [""; 0]);
+}
+
+#[test]
 fn no_more_is_applied_than_is_committed() {
     let applied = |index| broken(&scraped(99, &[("etcd_server_proposals_applied_total", index)]));
     assert_eq!((applied(90), applied(91)), (vec![], vec!["wrong-gauge".to_owned()]));

@@ -35,6 +35,8 @@ fn is_denial(outcome: &Outcome) -> bool {
 impl Runner<'_> {
     /// Waits until all required members serve requests and have applied the same entries.
     pub(super) fn converge(&mut self, within: Option<Duration>) -> Result<(), Stop> {
+        // Recovery begins when the last restart has happened.
+        self.await_stopped(&self.servers())?;
         let within = within.unwrap_or(self.options.recovery()) + self.joining_takes;
         let until = self.world.now().after(self.time_limit(within));
         self.pass_until(until, &mut |runner| runner.requested.is_empty())?;

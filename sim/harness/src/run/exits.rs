@@ -42,6 +42,8 @@ impl Runner<'_> {
             let wipe = launch.wipe;
             self.start_process(index, launch)?;
             self.note_start(index, wipe);
+            // A graceful stop takes up to two request timeouts, so it may outlast `heal`.
+            self.note_healed();
         } else if self.members[index].is_healed && self.members[index].is_downed {
             // The error came before `heal`, which found the process still running.
             self.restart_after_fault(index)?;

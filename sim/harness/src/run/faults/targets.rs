@@ -134,14 +134,16 @@ impl Runner<'_> {
     }
 
     fn awaited_leader(&mut self) -> Result<MemberIndex, Stop> {
-        let until = self.world.now().after(self.time_limit(LEADER_WITHIN));
+        // Without pre-vote, a candidate whose log lags may spoil several elections in a row.
+        let within = LEADER_WITHIN.max(self.options.recovery());
+        let until = self.world.now().after(self.time_limit(within));
         let mut leader = None;
         self.pass_until(until, &mut |runner| {
             leader = runner.leader();
             leader.is_some()
         })?;
         leader.ok_or_else(|| {
-            self.unmet("leader", format!("no member has led for {}s", LEADER_WITHIN.as_secs()))
+            self.unmet("leader", format!("no member has led for {}s", within.as_secs()))
         })
     }
 

@@ -324,7 +324,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         flags: "max-request-bytes=98304 auto-compaction-retention=0",
         lines: &[
             "option client-window=4MB",
-            "workload watch rate=100/s keys=8 large=64KB whole=50%",
+            "workload watch rate=100/s keys=8 large=64KB padding=4MB whole=50%",
             "run 10s",
         ],
         ..PLAIN
@@ -346,7 +346,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         // A low rate, since every member keeps each value in its log and its database.
         // Beside such values, detcd runs transactions that compare values on a fork of its store.
         lines: &[
-            "workload watch rate=1/s large=1500KB padding=6MB",
+            "workload watch writers=3 rate=1/s large=1500KB padding=4500KB",
             "? workload mixed rate=20/s",
             "run 60s",
         ],
@@ -634,7 +634,7 @@ pub const PROFILES: &[SwarmProfile] = &[
             "? workload lock clients=5 locks=1",
             "run 5s",
             "heal",
-            "wait 10s",
+            "wait 4s\nexpect all ready within=60s\nwait 5s\nexpect leader within=60s\nwait 1s",
             "save saved timeout=30s",
             "wait {1s|5s}",
             "kill all",
@@ -656,7 +656,7 @@ pub const PROFILES: &[SwarmProfile] = &[
             "workload mixed clients=8 rate=200/s keys=16",
             "run 3s",
             "heal",
-            "wait 10s",
+            "wait 4s\nexpect all ready within=60s\nwait 5s\nexpect leader within=60s\nwait 1s",
             "? settle",
             "? hash via=n1",
             "save saved via=n1 timeout=30s",
@@ -682,7 +682,7 @@ pub const PROFILES: &[SwarmProfile] = &[
             "workload register clients=4 rate=20/s",
             "run 1s",
             "heal",
-            "wait 10s",
+            "wait 4s\nexpect all ready within=60s\nwait 5s\nexpect leader within=60s\nwait 1s",
             "settle",
             "save saved via=n1 timeout=30s",
             "put lost v",

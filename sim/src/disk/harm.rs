@@ -64,7 +64,14 @@ pub fn damaging_change(
             let offset = value.start as u64 + below(value.len() as u64);
             Some(Change::Flip { offset, mask: 1 << below(8) })
         }
-        FileDamage::RotIndex => one_of(&database()?.structure()),
+        FileDamage::RotIndex => {
+            let database = database()?;
+            let offsets = database.structure();
+            std::iter::from_fn(|| one_of(&offsets)).find(|change| {
+                !matches!(*change, Change::Flip { offset, mask }
+                    if database.is_rolled_back_by(offset, mask))
+            })
+        }
         FileDamage::RotMeta => {
             let at = database()?.meta_at;
             one_of(&META.map(|byte| at + byte).collect::<Vec<_>>())
@@ -216,6 +223,22 @@ mod tests {
         };
         assert!((0..40).filter(is_found).count() > 20);
         harmed(&database(1), 1, FileDamage::RotIndex);
+    }
+
+    #[test]
+    fn no_flipped_bit_leads_to_an_older_copy_of_a_leaf() {
+        let value = "v".repeat(200);
+        let row = |main| change(main, "k", Some(&value));
+        let disk = committed([(2..30).map(row).collect(), vec![row(30)], vec![row(31)]]);
+        let (bytes, before) = (disk.read_file("snap/db").unwrap(), image(&disk));
+        let database = Database::find(&bytes).unwrap();
+        let has_one = |at| (0..8).any(|bit| database.is_rolled_back_by(at, 1 << bit));
+        assert!(database.structure().into_iter().any(has_one));
+        for seed in 0..2_000 {
+            let damaged = harmed(&disk, seed, FileDamage::RotIndex);
+            let is_sound = open(&damaged).and_then(|it| it.check()).is_ok_and(|it| it.is_empty());
+            assert!(!is_sound || image(&damaged) == before, "seed {seed}");
+        }
     }
 
     #[test]

@@ -186,9 +186,8 @@ impl<'a> Database<'a> {
         rows
     }
 
-    /// The byte offsets of the headers and element tables of the buckets' branch pages, or of all
-    /// leaf pages if there is no branch page.
-    pub fn structure(&self) -> Vec<u64> {
+    /// The offsets of the buckets' branch pages, and of all leaf pages.
+    fn pages(&self) -> (Vec<usize>, Vec<usize>) {
         let mut leaves = Vec::new();
         self.walk(self.root, &mut |page| leaves.push(page));
         let buckets: Vec<Row> = leaves.iter().flat_map(|page| self.rows(*page)).collect();
@@ -198,6 +197,25 @@ impl<'a> Database<'a> {
                 branches.extend(self.walk(root, &mut |page| leaves.push(page)));
             }
         }
+        (branches, leaves)
+    }
+
+    /// Whether a flip leads the tree to an older copy of one of its leaves, which a commit has
+    /// freed. No reader can tell: pages have no checksum, and etcd stores no list of the free ones.
+    pub fn is_rolled_back_by(&self, offset: u64, mask: u8) -> bool {
+        let mut bytes = self.bytes.to_vec();
+        bytes[offset as usize] ^= mask;
+        let flipped = Database { bytes: &bytes, ..*self };
+        let (old, new) = (self.pages().1, flipped.pages().1);
+        let first_key = |page| self.rows(page).first().map(|row| &self.bytes[row.key.clone()]);
+        let first_keys = |pages: &[usize]| Vec::from_iter(pages.iter().copied().map(first_key));
+        old != new && first_keys(&old) == first_keys(&new)
+    }
+
+    /// The byte offsets of the headers and element tables of the buckets' branch pages, or of all
+    /// leaf pages if there is no branch page.
+    pub fn structure(&self) -> Vec<u64> {
+        let (branches, leaves) = self.pages();
         let is_leaf = branches.is_empty();
         let pages = if is_leaf { leaves } else { branches };
         let table = |page: usize| {

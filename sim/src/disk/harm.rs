@@ -229,11 +229,16 @@ mod tests {
     fn no_flipped_bit_leads_to_an_older_copy_of_a_leaf() {
         let value = "v".repeat(200);
         let row = |main| change(main, "k", Some(&value));
-        let disk = committed([(2..30).map(row).collect(), vec![row(30)], vec![row(31)]]);
-        let (bytes, before) = (disk.read_file("snap/db").unwrap(), image(&disk));
-        let database = Database::find(&bytes).unwrap();
-        let has_one = |at| (0..8).any(|bit| database.is_rolled_back_by(at, 1 << bit));
-        assert!(database.structure().into_iter().any(has_one));
+        // The last commit's two copies of a leaf must have page IDs that differ in one bit.
+        let has_such_a_bit = |disk: &VirtualDisk| {
+            let bytes = disk.read_file("snap/db").unwrap();
+            let database = Database::find(&bytes).unwrap();
+            let has_one = |at| (0..8).any(|bit| database.is_rolled_back_by(at, 1 << bit));
+            database.structure().into_iter().any(has_one)
+        };
+        let one_by_one = |end| committed((2..end).map(|main| vec![row(main)]));
+        let disk = (30..80).map(one_by_one).find(has_such_a_bit).unwrap();
+        let before = image(&disk);
         for seed in 0..2_000 {
             let damaged = harmed(&disk, seed, FileDamage::RotIndex);
             let is_sound = open(&damaged).and_then(|it| it.check()).is_ok_and(|it| it.is_empty());

@@ -103,6 +103,8 @@ pub struct Runner<'w> {
     pub(super) app_calls: AppCalls,
     /// The key prefixes of the workloads that write each element once.
     prefixes: BTreeSet<String>,
+    /// How many workloads of each kind have begun.
+    rounds: BTreeMap<String, u64>,
     pub(super) faults: Faults,
     /// Active faults, by member or link.
     pub(super) active_faults: ActiveFaults,
@@ -164,6 +166,7 @@ impl<'w> Runner<'w> {
             traffic: Traffic::new(options.client_timeout(), options.patient_timeout()),
             app_calls: AppCalls::default(),
             prefixes: BTreeSet::new(),
+            rounds: BTreeMap::new(),
             options,
             streams_ranges: false,
             expects_bad_flag: false,
@@ -390,7 +393,10 @@ impl<'w> Runner<'w> {
         };
         let settings = self.avoiding(named, entry).with_defaults(entry.parameters);
         let settings = self.with_fresh_keys(&named.kind, settings);
-        let workload = build(&settings);
+        let earlier = self.rounds.entry(named.kind.clone()).or_default();
+        let round = (crate::workload::ROUND.to_owned(), Value::Count(*earlier));
+        *earlier += 1;
+        let workload = build(&Settings([&settings.0[..], &[round]].concat()));
         self.omissions.begin_workload();
         let streams = self.streams.clone();
         let (traffic, mut context) = self.traffic();
@@ -404,7 +410,7 @@ impl<'w> Runner<'w> {
     fn with_fresh_keys(&mut self, kind: &str, mut settings: Settings) -> Settings {
         let prefix = settings.0.iter_mut().find(|(name, _)| name == "prefix");
         if let Some((_, Value::Text(prefix))) = prefix
-            && matches!(kind, "append" | "wr" | "set" | "election")
+            && matches!(kind, "append" | "wr" | "set")
         {
             let numbered = (2..).map(|number| format!("{number}{prefix}"));
             let mut all = std::iter::once(prefix.clone()).chain(numbered);

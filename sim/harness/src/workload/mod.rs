@@ -83,6 +83,9 @@ pub trait Clients {
     fn wake(&mut self, slot: usize, at: Time);
 }
 
+/// A setting that the runner adds: how many workloads of the same kind have begun before.
+pub const ROUND: &str = "round";
+
 /// A workload.
 pub trait Workload {
     /// How many slots it has.

@@ -244,7 +244,8 @@ fn own_history(history: &History, owners: &Owners<'_>, number: usize) -> History
     let mut own = history.clone();
     for operation in &mut own.operations {
         if owners.generation(operation) != number || owners.is_nobodys(operation) {
-            operation.call = Call::Status;
+            // It takes no time, or a watch that ended with the restore would be a call that hung.
+            (operation.call, operation.completed) = (Call::Status, operation.invoked);
             operation.outcome = Some(Outcome::Fail(ELSEWHERE.to_owned()));
         }
     }

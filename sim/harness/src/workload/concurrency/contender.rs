@@ -34,6 +34,9 @@ const NOT_LEADER: &str = "election: not leader";
 pub(super) struct ContenderConfig {
     pub recipe: Recipe,
     pub prefix: String,
+    /// Added to slots in values and lease IDs. The checkers tell writes apart by their values, so
+    /// these must differ from those of an earlier workload on the same keys.
+    pub first_author: usize,
     /// The number of locks or elections.
     pub contests: u64,
     pub ttl_s: (u64, u64),
@@ -99,7 +102,7 @@ impl Contender {
     /// A contender without a session.
     pub fn new(config: &ContenderConfig, slot: usize) -> Contender {
         Contender {
-            generator: ValueGenerator::new(&config.prefix, slot),
+            generator: ValueGenerator::new(&config.prefix, config.first_author + slot),
             stage: ContenderStep::Grant,
             name: String::new(),
             value: Blob::default(),

@@ -23,6 +23,9 @@ use super::lease::is_gone;
 use super::{Clients, Workload, targets, wake_within};
 use crate::language::value::{Entry, Parameter, Settings, ValueType};
 
+/// More than a workload has clients.
+const AUTHORS_PER_ROUND: usize = 10_000;
+
 const CLIENTS: Parameter = Parameter {
     name: "clients",
     kind: ValueType::Count,
@@ -177,6 +180,7 @@ impl ConcurrencyWorkload {
         let config = ContenderConfig {
             recipe,
             prefix: settings.text("prefix").expect("every parameter is set").to_owned(),
+            first_author: settings.number(super::ROUND).unwrap_or(0) as usize * AUTHORS_PER_ROUND,
             contests: number(contests),
             ttl_s: (ttl.0.as_secs(), ttl.1.as_secs()),
             pause: span("pause"),

@@ -240,5 +240,6 @@ fn cut_behind(before: &LogStats, now: &LogStats) -> Option<u64> {
     let is_looked_at = now.is_cut_early && now.applied > before.applied + CUT_EVERY;
     let early = is_looked_at.then(|| before.applied.min(before.covered.unwrap_or(0)));
     let saved = (now.snapshot > before.snapshot).then_some(now.snapshot);
-    early.max(saved)
+    // A saved snapshot restarts the count, though on a slow disk it is older than the database.
+    saved.or(early)
 }

@@ -89,6 +89,14 @@ fn a_log_compacted_at_snapshots_is_checked_against_them() {
 }
 
 #[test]
+fn a_snapshot_that_was_saved_late_restarts_the_count_of_a_hundred_entries() {
+    let at = |applied, snapshot, base| LogStats { base, snapshot, ..measurements(1, applied).log };
+    assert_eq!(logs([(1, at(800, 550, 600)), (2, at(910, 650, 600))]), [""; 0]);
+    assert_eq!(logs([(1, at(800, 550, 600)), (2, at(910, 550, 600))]), ["log-kept"]);
+    assert_eq!(logs([(1, at(800, 550, 599)), (2, at(910, 650, 599))]), ["log-kept"]);
+}
+
+#[test]
 fn samples_of_different_processes_are_not_compared() {
     let kept = |applied| LogStats { base: 0, ..measurements(1, applied).log };
     let first = ResourceSample { log: kept(200), ..measurements(1, 0) };

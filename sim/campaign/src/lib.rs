@@ -14,7 +14,7 @@
 //! options.report.out = Some(out.clone());
 //!
 //! let (swept, _) = sweep::execute(&options, &Suite::new(&options.suite)?)?;
-//! assert_eq!(swept.runs.iter().filter(|run| !run.summary.has_failed()).count(), 3);
+//! assert_eq!(swept.results.runs.iter().filter(|run| !run.has_failed()).count(), 3);
 //! # Ok(std::fs::remove_dir_all(out)?)
 //! # }
 //! ```

@@ -77,7 +77,7 @@ pub struct ArchiveArgs {
     /// Default: `detsim-acknowledged.txt`, if it exists.
     #[arg(long, value_name = "FILE")]
     pub acknowledged: Option<PathBuf>,
-    /// Keep the single runs of only this many nights; a core-hour adds some 50 MB to the archive.
+    /// Keep the single runs of only this many nights; a core-hour adds some 60 MB to the archive.
     /// Each night's figures and failures always stay. Default: all.
     #[arg(long, value_name = "NIGHTS")]
     pub keep_runs: Option<NonZeroUsize>,

@@ -257,7 +257,7 @@ struct Done {
     is_finished: bool,
 }
 
-/// Reads one line at a time, because a core-hour fills 400 MB.
+/// Reads one line at a time, because a core-hour fills 350 MB.
 fn read(path: &Path, mut visit: impl FnMut(SeedResult)) -> Result<Done, Usage> {
     let mut file = BufReader::new(File::open(path).map_err(|error| broken(path, &error))?);
     let mut next = || {

@@ -36,7 +36,7 @@ pub struct SuiteArgs {
     /// Number of parallel runs. Default: all cores.
     #[arg(long, short)]
     pub jobs: Option<usize>,
-    /// Time with faults in each generated scenario, unless its profile overrides it. Default: 60s,
+    /// Time with faults in each generated scenario, unless its profile overrides it. Default: 16s,
     /// and 8s for real servers in virtual time.
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub faults: Option<Duration>,

@@ -108,6 +108,9 @@ pub enum MessageClass {
     Snapshots,
 }
 
+/// How long the sender of a dropped snapshot waits for the response: etcd's `--raft-read-timeout`.
+pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// A change of the network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NetworkFault {

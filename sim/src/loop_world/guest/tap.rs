@@ -2,7 +2,6 @@
 //! traffic to the observer, applies the faults that depend on a raft message's class, and lets
 //! typed messages bypass the encoders.
 
-use detcd::config::Config;
 use detcd::driver::disk::DiskEvent;
 use detcd::driver::node::{Context, Transport};
 use detcd::id::MemberId;
@@ -20,7 +19,7 @@ use super::End;
 use super::sockets::Sockets;
 use super::typed::TypedClients;
 use super::workers::Workers;
-use crate::fault::Side;
+use crate::fault::{SNAPSHOT_TIMEOUT, Side};
 
 pub(super) struct Tap<'a> {
     pub world: &'a mut Shared,
@@ -105,8 +104,8 @@ impl Transport for Tap<'_> {
             }
             if self.world.drops_class(index, *to, kind) {
                 let status = Input::SnapshotStatus { peer: *to, delivered: false };
-                let (timeout, task) = (Config::default().raft_read_timeout, Box::new(status));
-                return self.world.kernel.schedule(host_of(index), timeout, Task::Deliver(task));
+                let task = Task::Deliver(Box::new(status));
+                return self.world.kernel.schedule(host_of(index), SNAPSHOT_TIMEOUT, task);
             }
         }
         self.wire.on_disk_event(event, node);

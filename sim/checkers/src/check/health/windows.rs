@@ -133,7 +133,8 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
                 let overlapping = cuts.iter().filter(|(_, until)| *until >= from);
                 let since = overlapping.map(|(since, _)| *since).fold(from, Time::min);
                 cuts.push((since, to));
-                (Exemption::Partition, to.after(to.since(since)).after(RETRANSMISSION))
+                let retransmitted = to.after(to.since(since)).after(RETRANSMISSION);
+                (Exemption::Partition, retransmitted.max(felt_until))
             }
             FaultKind::Link => (Exemption::DegradedLink, to.after(IN_FLIGHT)),
             FaultKind::Pause => (Exemption::Paused, to),

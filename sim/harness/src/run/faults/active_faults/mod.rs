@@ -6,7 +6,7 @@
 
 use detsim_record::{Effect, Fault, FaultEvent, FaultKind, LinkEnd, MemberIndex, Time};
 
-use crate::fault::{ClockFault, DiskFault, End, MessageClass};
+use crate::fault::{ClockFault, DiskFault, End, MessageClass, SNAPSHOT_TIMEOUT};
 use crate::fault::{EffectCounts, FaultEffect, FaultTarget};
 use crate::run::runner::Runner;
 use crate::world::World;
@@ -430,8 +430,9 @@ impl ActiveFaults {
             if lasting.what.is_momentary() {
                 lasting.over.append(&mut lasting.left);
             }
-            let felt_until = lasting.felt_until(world);
+            let busy_until = lasting.disk_busy_until(world);
             lasting.count(world);
+            let felt_until = busy_until.or(lasting.snapshot_timeout(world.now()));
             let is_over = lasting.left.is_empty();
             let effect = || lasting.effect.clone();
             match (std::mem::take(&mut lasting.is_new), is_over) {
@@ -471,15 +472,21 @@ impl ActiveFaults {
 }
 
 impl Lasting {
-    /// When an ended fault stops having an effect: disk operations that started under it keep their
+    /// When an ended disk fault stops having an effect: operations that started under it keep their
     /// latency.
-    fn felt_until(&self, world: &dyn World) -> Option<Time> {
+    fn disk_busy_until(&self, world: &dyn World) -> Option<Time> {
         let is_disk = matches!(self.what, ActiveFault::OperationTime | ActiveFault::Hang);
         let busy = self.over.iter().filter(|_| is_disk).filter_map(|(target, _)| match target {
             FaultTarget::Member(member) => world.simulation().map(|it| it.disk(*member).busy_until),
             FaultTarget::Link(..) => None,
         });
         busy.max().filter(|until| *until > world.now())
+    }
+
+    /// When a leader has given up on a snapshot that this cut dropped. Before, it sends no other.
+    fn snapshot_timeout(&self, now: Time) -> Option<Time> {
+        let is_of_snapshots = self.what == ActiveFault::Cut(MessageClass::Snapshots);
+        (is_of_snapshots && !self.effect.is_empty()).then(|| now.after(SNAPSHOT_TIMEOUT))
     }
 
     /// Adds the fault's effect on the targets for which it has ended.

@@ -95,7 +95,8 @@ exemptions! {
     Partition "partition" TIMED,
         "a link is cut",
         "what needs that link",
-        "as long after the cut as it lasted, at TCP's next retransmission";
+        "as long after the cut as it lasted, at TCP's next retransmission, or when a snapshot that \
+         it dropped has timed out";
     /// TCP delivers in order, so a late segment delays those behind it.
     DegradedLink "degraded-link" TIMED,
         "a link is slow, narrow or lossy",
@@ -165,7 +166,7 @@ exemptions! {
         "progress requests on its stream",
         "when that revision exists";
     /// A leader renews leases and reports their TTL without a quorum.
-    StaleLeader "stale-leader" &["expired-early", "resurrected"],
+    StaleLeader "stale-leader" &["expired-early", "resurrected", "wrong-ttl"],
         "a leader that may be deposed or behind answered a keep-alive or a TTL request",
         "that response",
         "with a response of the renewal's term, or one response time into a quiet period";

@@ -43,6 +43,8 @@ pub(super) struct Life<'a> {
     pub signs: Vec<LeaseObservation<'a>>,
     /// The lease id was granted only once.
     pub is_only: bool,
+    /// The TTLs in seconds with which the id was granted before.
+    pub earlier_ttls_s: Vec<i64>,
 }
 
 impl Life<'_> {
@@ -75,15 +77,17 @@ pub(super) fn lives(history: &History) -> Vec<Life<'_>> {
     let mut lives = Vec::new();
     for (id, granted) in &grants {
         let about = by_id.remove(id).unwrap_or_default();
+        let mut ttls_s = Vec::new();
         for (index, operation) in granted.iter().enumerate() {
-            let is_alone = granted[..index].iter().all(|earlier| acknowledged(earlier).is_some());
-            if let Some((_, ttl_s)) = acknowledged(operation).filter(|_| is_alone) {
-                let next = granted.get(index + 1).copied();
-                let ttl = Duration::from_secs(ttl_s.max(0) as u64);
-                let mut life = life(*id, ttl, operation, next, &about);
-                life.is_only = granted.len() == 1;
-                lives.push(life);
-            }
+            let Some((_, ttl_s)) = acknowledged(operation) else { break };
+            let next = granted.get(index + 1).copied();
+            let ttl = Duration::from_secs(ttl_s.max(0) as u64);
+            lives.push(Life {
+                is_only: granted.len() == 1,
+                earlier_ttls_s: ttls_s.clone(),
+                ..life(*id, ttl, operation, next, &about)
+            });
+            ttls_s.push(ttl_s);
         }
     }
     lives
@@ -150,6 +154,7 @@ fn life<'a>(
         ends,
         signs: about.signs.iter().copied().filter(|sign| within(sign.operation)).collect(),
         is_only: false,
+        earlier_ttls_s: Vec::new(),
     }
 }
 

@@ -173,6 +173,21 @@ fn late(life: &Life<'_>, health: &Health<'_>, report: &mut Report) {
     }
 }
 
+/// `StaleLeader`, if the leader that gave the `answer` need not have applied an earlier `change`.
+fn unaware(
+    answer: &Operation,
+    change: &Operation,
+    terms: &Terms,
+    health: &Health<'_>,
+) -> Option<Exemption> {
+    // Since 3.7 a leader renews a lease it knows without waiting to apply committed entries.
+    let is_renewal = matches!(answer.call, Call::LeaseKeepAlive { .. });
+    let has_applied = health.stable_since(answer.completed).is_ok_and(|(_, stable)| {
+        stable.max(change.completed).after(health.bounds.round()) < answer.invoked
+    });
+    terms.stale.filter(|_| (is_renewal || Terms::is_deposed(answer, change)) && !has_applied)
+}
+
 /// Checks that an ended lease does not come back.
 fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut Report) {
     let knows_all = |end: &&End<'_>| {
@@ -183,16 +198,8 @@ fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut
     let Some(end) = definite.min_by_key(|end| end.operation.completed) else { return };
     report.count(&["resurrected"], 1);
     for sign in life.signs.iter().filter(|it| it.operation.invoked > end.operation.completed) {
-        // Since 3.7 a leader renews a lease it knows without waiting to apply committed entries,
-        // so a renewal may succeed after the lease has ended.
-        let is_renewal = matches!(sign.operation.call, Call::LeaseKeepAlive { .. });
-        let has_applied = health.stable_since(sign.operation.completed).is_ok_and(|(_, stable)| {
-            stable.max(end.operation.completed).after(health.bounds.round())
-                < sign.operation.invoked
-        });
         let rule = if sign.is_of_key { "keys-outlive-lease" } else { "resurrected" };
-        let may_be_stale = is_renewal || Terms::is_deposed(sign.operation, end.operation);
-        if !report.is_owed(rule, terms.stale.filter(|_| may_be_stale && !has_applied)) {
+        if !report.is_owed(rule, unaware(sign.operation, end.operation, terms, health)) {
             continue;
         }
         let text = format!(
@@ -218,9 +225,20 @@ fn check_replies(
         let operation = sign.operation;
         let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
         let granted = life.ttl.as_secs() as i64;
-        let has_ttl =
-            matches!(reply.body, Body::LeaseKeepAlive { .. } | Body::LeaseTimeToLive { .. });
-        report.count(rules::TTLS, usize::from(has_ttl));
+        let (Body::LeaseKeepAlive { ttl_s: reported, .. }
+        | Body::LeaseTimeToLive { granted_ttl_s: reported, .. }) = reply.body
+        else {
+            continue;
+        };
+        // The answer may be about an earlier lease of this id.
+        if reported != granted
+            && life.earlier_ttls_s.contains(&reported)
+            && let Some(exemption) = unaware(operation, life.renewals[0], known.1, known.2)
+        {
+            report.is_owed("wrong-ttl", Some(exemption));
+            continue;
+        }
+        report.count(rules::TTLS, 1);
         let wrong = match &reply.body {
             Body::LeaseKeepAlive { ttl_s, .. } if *ttl_s != granted => {
                 Some(("wrong-ttl", format!("{ttl_s} s instead of {granted} s")))

@@ -317,6 +317,22 @@ fn reported_ttls_must_be_correct() {
 }
 
 #[test]
+fn a_leader_that_lags_may_renew_an_earlier_lease_of_the_same_id() {
+    let renewed = |at, ttl_s| {
+        let mut script = granted();
+        revoke(&mut script, S, 1);
+        let (call, body) =
+            (Call::LeaseGrant { id: 7, ttl_s: 90 }, Body::LeaseGrant { id: 7, ttl_s: 90 });
+        script.ok(2 * S, 2 * S + MS, call, 1, body);
+        renew(&mut script, at, ttl_s);
+        rules(&script)
+    };
+    assert_eq!(renewed(3 * S, 5), NOTHING);
+    assert_eq!(renewed(3 * S, 6), ["wrong-ttl"]);
+    assert_eq!(renewed(60 * S, 5), ["wrong-ttl"]);
+}
+
+#[test]
 fn a_deposed_leader_does_not_know_the_renewals_of_later_terms() {
     let mut script = granted();
     let renewal = renew(&mut script, 4 * S, 5);

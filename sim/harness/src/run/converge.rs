@@ -168,7 +168,8 @@ impl Runner<'_> {
         if self.traffic.is_settling() && self.world.capabilities().has(Capability::RealProcesses) {
             return Ok(());
         }
-        let until = healed.after(self.options.recovery() + self.joining_takes + BEYOND);
+        let within = Duration::from_millis(self.history.settings.recovery_within_ms);
+        let until = healed.after(within + BEYOND);
         let left = until.since(self.world.now());
         if let Some(linger) = self.options.linger().filter(|linger| *linger < left) {
             return self.pass(linger);

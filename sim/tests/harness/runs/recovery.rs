@@ -58,6 +58,18 @@ fn members_of_etcd_that_join_together_have_time_to_wait_for_each_other() {
 }
 
 #[test]
+fn a_later_heal_does_not_shorten_the_time_that_a_joining_member_had() {
+    let script = &script(
+        "option recovery=13s\ncluster n1 n2 n3 strict-reconfig-check=false\nmember n4\n\
+         start n1 n2 n3\nexpect n1 n2 n3 ready\nmember-add n4\nkill n3\ndisk n3 lose-log\n\
+         start n4 state=existing\nheal\nconverge\ncut n1 | rest\nheal\nconverge\ncheck all\n",
+    );
+    let record = run(&Setup { scenario: "test", script, seed: 1 }, &mut loop_world(script, 1));
+    assert_eq!(record.verdict, Verdict::Passed, "{:?}", record.findings);
+    assert_eq!(record.history.settings.recovery_within_ms, 29_000);
+}
+
+#[test]
 fn a_member_that_was_removed_before_it_knew_a_peer_need_not_agree_on_the_leader() {
     let script = &script(
         "cluster n1 n2 n3 strict-reconfig-check=false\nmember n4\nstart n1 n2 n3\n\

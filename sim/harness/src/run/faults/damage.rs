@@ -251,7 +251,9 @@ impl Runner<'_> {
         };
         self.joining_takes = JOIN_PER_PEER * silent as u32;
         let within = self.options.recovery() + self.joining_takes;
-        self.history.settings.recovery_within_ms = within.as_millis() as u64;
+        // A history has one deadline, which also holds for its earlier quiet periods.
+        let longest = &mut self.history.settings.recovery_within_ms;
+        *longest = (*longest).max(within.as_millis() as u64);
     }
 
     /// Starts a member that a fault took down or added, unless it has permanently failed.

@@ -13,8 +13,8 @@ use super::active_faults::ActiveFault;
 use crate::capability::Capability;
 use crate::check::bounds::JOIN_PER_PEER;
 use crate::fault::Fault;
-use crate::fault::FaultTarget;
 use crate::fault::{ClockFault, CrashPoint, CrashTrigger, DiskFault, NetworkFault};
+use crate::fault::{FaultEffect, FaultTarget};
 use crate::language::ast::Flag;
 use crate::run::member::{Damage, Role, launch};
 use crate::run::runner::{Runner, Stop};
@@ -120,6 +120,10 @@ impl Runner<'_> {
         let before = self.world.effect_counts(FaultTarget::Member(index));
         let pending = self.pending_disk_errors(index);
         self.world.inject(Fault::Disk(index, fault.clone()))?;
+        let after = self.world.effect_counts(FaultTarget::Member(index));
+        // Only a simulated disk counts its damage.
+        let has_missed =
+            self.world.simulation().is_some() && after.since(&before, FaultEffect::Damage) == 0;
         let member = &mut self.members[index];
         match fault {
             DiskFault::SyncLatency(_) | DiskFault::Bandwidth(_) | DiskFault::Hang => {}
@@ -143,7 +147,8 @@ impl Runner<'_> {
             }
             DiskFault::CorruptLogMiddle | DiskFault::Rot => {
                 member.is_intact = false;
-                member.damage = Some(Damage::Log);
+                // A member that was killed before it had a log may start, and is intact then.
+                member.damage = Some(if has_missed { Damage::Files } else { Damage::Log });
                 member.damaged = self.world.now();
             }
             DiskFault::FileDamage(harm) => {

@@ -217,7 +217,7 @@ fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut
 /// Checks the TTLs and keys that replies report for the lease.
 fn check_replies(
     life: &Life<'_>,
-    known: (&Clocks, &Terms, &Health<'_>),
+    known @ (_, terms, health): (&Clocks, &Terms, &Health<'_>),
     attachments: &BTreeSet<(i64, &Blob)>,
     report: &mut Report,
 ) {
@@ -233,18 +233,18 @@ fn check_replies(
         // The answer may be about an earlier lease of this id.
         if reported != granted
             && life.earlier_ttls_s.contains(&reported)
-            && let Some(exemption) = unaware(operation, life.renewals[0], known.1, known.2)
+            && let Some(exemption) = unaware(operation, life.renewals[0], terms, health)
         {
             report.is_owed("wrong-ttl", Some(exemption));
             continue;
         }
         report.count(rules::TTLS, 1);
         let wrong = match &reply.body {
-            Body::LeaseKeepAlive { ttl_s, .. } if *ttl_s != granted => {
-                Some(("wrong-ttl", format!("{ttl_s} s instead of {granted} s")))
+            Body::LeaseKeepAlive { .. } if reported != granted => {
+                Some(("wrong-ttl", format!("{reported} s instead of {granted} s")))
             }
-            Body::LeaseTimeToLive { granted_ttl_s, .. } if *granted_ttl_s != granted => {
-                Some(("wrong-ttl", format!("{granted_ttl_s} s granted instead of {granted} s")))
+            Body::LeaseTimeToLive { .. } if reported != granted => {
+                Some(("wrong-ttl", format!("{reported} s granted instead of {granted} s")))
             }
             Body::LeaseTimeToLive { ttl_s, .. } => remaining(life, known, operation, *ttl_s),
             _ => None,

@@ -94,7 +94,7 @@ const BANS: &[Ban] = &[
     Ban {
         rule: "independence",
         words: &["detcd"],
-        within: &["sim/checkers/", "sim/harness/", "reports/"],
+        within: &["sim/judge/", "sim/harness/", "sim/record/", "reports/"],
         except: &[],
         instead: "checkers and harness share no code with the server: use `detsim_record` types",
     },
@@ -108,7 +108,7 @@ const BANS: &[Ban] = &[
     Ban {
         rule: "prose",
         words: &["event.what"],
-        within: &["sim/checkers/", "sim/harness/src/swarm/"],
+        within: &["sim/judge/", "sim/harness/src/swarm/"],
         except: &[],
         instead: "a nemesis event's text is for humans: use its fault events, and add one if none fits",
     },
@@ -129,10 +129,10 @@ const MANIFESTS: &[(&str, &[&str])] = &[
     ("server/shell/Cargo.toml", &["detsim", "detsim-reports"]),
     // An edit to a page rebuilds none of these three, and one to the member only the first.
     ("sim/Cargo.toml", &["detsim-reports"]),
-    ("sim/checkers/Cargo.toml", &["detcd", "detcd-wire", "detsim-reports"]),
+    ("sim/judge/Cargo.toml", &["detcd", "detcd-wire", "detsim-reports"]),
     ("sim/harness/Cargo.toml", &["detcd", "detcd-wire", "detsim", "detsim-reports"]),
     ("sim/kernel/Cargo.toml", &["detcd", "detcd-wire", "detsim", "detsim-record"]),
-    ("reports/record/Cargo.toml", &["detcd", "detsim"]),
+    ("sim/record/Cargo.toml", &["detcd", "detsim"]),
     ("reports/Cargo.toml", &["detcd", "detsim"]),
 ];
 

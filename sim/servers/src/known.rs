@@ -315,9 +315,9 @@ pub fn of_etcd(release: Release) -> Vec<KnownDefect> {
 
 #[cfg(test)]
 mod tests {
-    use detsim_checkers::check::Checker;
     use detsim_harness::language::parse;
     use detsim_harness::run::VOCABULARY;
+    use detsim_judge::check::Checker;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use detcd::api::{ApiError, CallError, Code, Response};
 use detcd::member::io::StreamKind;
 use detcd_wire::capture::Opaque;
 use detcd_wire::grpc::{Ending, read_item};
-use detsim_checkers::model::Refusal;
+use detsim_judge::model::Refusal;
 use detsim_record::OpId;
 use prost::DecodeError;
 use thiserror::Error;

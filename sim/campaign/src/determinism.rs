@@ -7,6 +7,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
+use detsim_process::Scratch;
 use detsim_record::Verdict;
 use detsim_record::words::counted;
 use detsim_reports::command;
@@ -122,9 +123,11 @@ impl Twice {
 
     /// One run in a fresh process: its trace hash, and its line of JSON.
     fn once(&self, job: &Job<'_>, trace: Option<&Path>) -> Result<(String, Value), String> {
+        // The child's failure reports are not needed.
+        let out = Scratch::create().map_err(|error| error.to_string())?;
         let mut command = fresh(&self.program);
         command.args(["run", &job.scenario.name, "--seed", &job.seed.to_string(), "--json"]);
-        command.args(["--jobs", "1", "--out"]).arg(scratch(job, "out")).args(&self.world);
+        command.args(["--jobs", "1", "--out"]).arg(out.as_ref()).args(&self.world);
         if let Some(file) = trace {
             command.arg("--trace").arg(file);
         }
@@ -134,8 +137,6 @@ impl Twice {
         let line: Option<Value> = text.lines().last().and_then(|it| serde_json::from_str(it).ok());
         let hash = |line: &Value| line.get("trace_hash")?.as_str().map(str::to_owned);
         let found = line.and_then(|line| Some((hash(&line)?, line)));
-        // The child's failure reports are not needed.
-        let _ = std::fs::remove_dir_all(scratch(job, "out"));
         found.ok_or_else(|| {
             let stderr = String::from_utf8_lossy(&output.stderr);
             format!("a run in a fresh process reported no trace: {}", stderr.trim())
@@ -144,14 +145,14 @@ impl Twice {
 
     /// Repeats both runs with full traces and describes the first difference.
     fn difference(&self, job: &Job<'_>) -> String {
-        let files = [scratch(job, "trace-1"), scratch(job, "trace-2")];
+        let trace = || {
+            let folder = Scratch::create().map_err(|error| error.to_string())?;
+            self.once(job, Some(&folder.join("trace")))?;
+            std::fs::read_to_string(folder.join("trace")).map_err(|error| error.to_string())
+        };
         let mut traces = Vec::new();
-        for file in &files {
-            let lines = self
-                .once(job, Some(file))
-                .and_then(|_| std::fs::read_to_string(file).map_err(|error| error.to_string()));
-            let _ = std::fs::remove_file(file);
-            match lines {
+        for _ in 0..2 {
+            match trace() {
                 Ok(text) => traces.push(text.lines().map(str::to_owned).collect::<Vec<String>>()),
                 Err(what) => return format!("cannot get the events: {what}"),
             }
@@ -175,10 +176,4 @@ pub fn fresh(program: &Path) -> Command {
     let mut command = Command::new(program);
     command.process_group(0);
     command
-}
-
-fn scratch(job: &Job<'_>, what: &str) -> PathBuf {
-    let name = job.scenario.name.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
-    let process = std::process::id();
-    std::env::temp_dir().join(format!("detsim-{process}-{name}-{}-{what}", job.seed))
 }

@@ -7,6 +7,8 @@ mod benchmarks;
 #[cfg(test)]
 mod browser;
 #[cfg(test)]
+mod confinement;
+#[cfg(test)]
 mod demonstrations;
 #[cfg(test)]
 mod drills;

@@ -4,11 +4,13 @@
 //! reach of outgoing connections. A world reserves its block against other worlds, in any process,
 //! by holding the UDP port with the block's first number.
 
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use detsim::world::WorldError;
 use detsim_record::MemberIndex;
+use detsim_servers::Flags;
 
 /// The maximum number of members in a world.
 pub const MEMBERS_MAX: usize = 32;
@@ -27,6 +29,8 @@ pub struct Addresses {
     /// The scheme of all URLs: `http` or `https`.
     pub scheme: &'static str,
     base: u16,
+    /// The addresses at which no stranger listened when a member was first given them.
+    claimed: BTreeSet<SocketAddr>,
     _reservation: UdpSocket,
 }
 
@@ -53,6 +57,7 @@ impl Addresses {
         (base..base + PORTS).all(is_free).then_some(Addresses {
             scheme: "http",
             base,
+            claimed: BTreeSet::new(),
             _reservation,
         })
     }
@@ -88,6 +93,34 @@ impl Addresses {
             local + &chunk[address.len()..]
         });
         chunks.collect::<String>().replace("http://127.", &format!("{}://127.", self.scheme))
+    }
+
+    /// Localizes the values of flags. The name of a directory is no address.
+    pub fn localize_flags(&self, flags: &mut Flags) {
+        for (_, value) in flags.iter_mut().filter(|(name, _)| !name.ends_with("-dir")) {
+            *value = self.localize(value);
+        }
+    }
+
+    /// Fails if a URL names a port of this machine on which a stranger listens. That may be the
+    /// user's own etcd, which members and workloads would then write to.
+    pub fn claim(&mut self, url: &str) -> Result<(), WorldError> {
+        let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+        let address = rest.split('/').next().unwrap_or_default().replace("localhost", "127.0.0.1");
+        let Ok(address) = address.parse::<SocketAddr>() else { return Ok(()) };
+        let ip = address.ip().to_canonical();
+        let is_same = |it: &SocketAddr| {
+            it.port() == address.port() && (it.ip() == address.ip() || it.ip().is_unspecified())
+        };
+        let is_own = (self.base..self.base + PORTS).contains(&address.port())
+            || self.claimed.iter().any(is_same);
+        let is_local = ip.is_loopback() || ip.is_unspecified();
+        if is_local && !is_own && TcpStream::connect(address).is_ok() {
+            let why = format!("{url} is in use by a program that this run has not started");
+            return Err(WorldError::Harness(why));
+        }
+        self.claimed.insert(address);
+        Ok(())
     }
 
     /// The replacement of an IPv4 address, with or without a port.

@@ -10,7 +10,7 @@ use detsim::capability::Capability;
 use detsim_record::{Imported, MemberIndex, Outcome};
 use detsim_servers::tool;
 
-use super::{ProcessWorld, failed};
+use super::{ProcessWorld, confine, failed};
 use detsim::fault::BackupDamage;
 use detsim::world::{BackupStatus, Backups, Exit, Restore, World, WorldError, WorldEvent};
 
@@ -33,7 +33,9 @@ impl Backups for ProcessWorld {
     fn restore(&mut self, member: MemberIndex, restore: &Restore) -> Result<(), WorldError> {
         let utl = self.servers[0].utility();
         let mut restore = restore.clone();
-        restore.flags.iter_mut().for_each(|(_, value)| *value = self.addresses.localize(value));
+        self.refuse_links()?;
+        self.addresses.localize_flags(&mut restore.flags);
+        confine::move_paths(&mut restore.flags, |path| self.place_for_tool(member, path));
         let file = self.backup_file(&restore.from);
         let arguments =
             tool::restore_arguments(&self.servers[0], &file, &restore).map_err(failed)?;
@@ -54,7 +56,9 @@ impl Backups for ProcessWorld {
     ) -> Result<(), WorldError> {
         let utl = self.servers[0].utility();
         let mut command = Command::new(utl);
-        command.args(tool::defragment_arguments(data_dir));
+        self.refuse_links()?;
+        let data_dir = self.place_for_tool(member, data_dir).display().to_string();
+        command.args(tool::defragment_arguments(&data_dir));
         self.run_tool(member, command)
     }
 
@@ -93,9 +97,9 @@ impl ProcessWorld {
         }
     }
 
-    /// The path of the snapshot with this name.
+    /// The path of the snapshot with this name, which may look like a path itself.
     fn backup_file(&self, name: &str) -> PathBuf {
-        self.directory.join(format!("{name}.db"))
+        self.directory.join(format!("{}.db", name.replace('%', "%25").replace('/', "%2F")))
     }
 
     /// Runs a tool on a member's disk.

@@ -83,6 +83,7 @@ impl ProcessWorld {
     }
 
     fn copy_disk(&mut self, from: MemberIndex, to: MemberIndex) -> Result<(), WorldError> {
+        self.refuse_links()?;
         let Ok([source, target]) = self.members.get_disjoint_mut([from.0, to.0]) else {
             return Err(WorldError::Harness("copying a disk onto itself".to_owned()));
         };
@@ -93,6 +94,7 @@ impl ProcessWorld {
     }
 
     fn disk(&mut self, member: MemberIndex, fault: &DiskFault) -> Result<(), WorldError> {
+        self.refuse_links()?;
         let log = &self.members[member].log.clone();
         let damaged = match fault {
             DiskFault::Recover => return self.members[member].host.restore_capacity(),

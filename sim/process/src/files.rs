@@ -15,16 +15,28 @@ use rustix::io::Errno;
 /// The unit in which files are copied, and zeros are left out.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// A path in the temporary directory. What is there is removed on drop.
+/// A new folder in the temporary directory. It is removed on drop, with all that is in it.
 #[derive(Debug)]
 pub struct Scratch(PathBuf);
 
 impl Scratch {
-    /// A path that no other world has.
-    pub fn unique() -> Scratch {
-        static WORLDS: AtomicU32 = AtomicU32::new(0);
-        let number = WORLDS.fetch_add(1, Ordering::Relaxed);
-        Scratch(std::env::temp_dir().join(format!("detsim-{}-{number}", std::process::id())))
+    /// Creates a folder. It never takes over one that exists.
+    ///
+    /// # Errors
+    ///
+    /// If the temporary directory cannot be written.
+    pub fn create() -> io::Result<Scratch> {
+        static FOLDERS: AtomicU32 = AtomicU32::new(0);
+        let parent = std::path::absolute(std::env::temp_dir())?;
+        loop {
+            let number = FOLDERS.fetch_add(1, Ordering::Relaxed);
+            let path = parent.join(format!("detsim-{}-{number}", std::process::id()));
+            match fs::create_dir(&path) {
+                Ok(()) => return Ok(Scratch(path)),
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                Err(error) => return Err(io::Error::other(format!("{}: {error}", path.display()))),
+            }
+        }
     }
 
     /// The path of an entry.
@@ -44,6 +56,14 @@ impl Drop for Scratch {
         // Errors are ignored: leftovers stay in the temporary directory.
         let _ = fs::remove_dir_all(&self.0);
     }
+}
+
+/// A symbolic link below a folder, from which a running member may be removing entries.
+pub(crate) fn find_link(folder: &Path) -> Option<PathBuf> {
+    fs::read_dir(folder).ok()?.flatten().find_map(|entry| match entry.file_type().ok()? {
+        kind if kind.is_dir() => find_link(&entry.path()),
+        kind => kind.is_symlink().then(|| entry.path()),
+    })
 }
 
 /// Removes a directory's content, if the directory exists.
@@ -115,7 +135,7 @@ mod tests {
 
     #[test]
     fn a_copy_has_the_same_content_and_no_space_for_zeros() {
-        let scratch = Scratch::unique();
+        let scratch = Scratch::create().unwrap();
         let mut bytes = vec![0; 8 << 20];
         (bytes[0], bytes[3_000_001]) = (1, 2);
         fs::create_dir_all(scratch.join("from/wal")).unwrap();

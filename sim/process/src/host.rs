@@ -17,7 +17,7 @@ use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
 };
 
-use super::files::{copy_folder, empty};
+use super::files::{copy_folder, empty, find_link};
 use super::small_disk::SmallDisk;
 use detsim::world::{Exit, Program, WorldError};
 use detsim_servers::log;
@@ -107,9 +107,16 @@ impl Host {
         copy_folder(&disk.path(), &folder)
     }
 
-    /// The path of the data directory with this name.
-    pub fn data(&self, name: &str) -> PathBuf {
-        self.directory.join("disk").join(name)
+    /// Where a path is on the member's disk, which neither `/` nor `..` leaves.
+    pub fn data(&self, path: &str) -> PathBuf {
+        self.directory.join("disk").join(detsim::hosts::path(path))
+    }
+
+    /// A symbolic link on the member's disk, or in its place.
+    pub fn find_link(&self) -> Option<PathBuf> {
+        let disk = self.directory.join("disk");
+        let is_own = disk.read_link().ok() == self.small_disk.as_ref().map(SmallDisk::path);
+        if is_own { find_link(&disk) } else { Some(disk) }
     }
 
     /// Saves a copy of the member's disk.

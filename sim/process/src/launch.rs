@@ -1,38 +1,32 @@
 //! How a member is started: its command line.
 
-use super::{CERTIFICATES, ProcessWorld, failed};
+use super::{CERTIFICATES, ProcessWorld, confine, failed};
 use detsim::world::{Hosts, Launch, WorldError};
 use detsim_record::MemberIndex;
-use detsim_servers::{Place, Server, add_defaults, tls};
+use detsim_servers::{Flags, Place, Server, add_defaults, tls};
 
 impl ProcessWorld {
     /// A member's command line: the requested flags, mapped to this world's addresses and
     /// directories, plus defaults that keep processes from colliding.
-    pub(super) fn arguments(
+    pub(super) fn flags(
         &self,
         member: MemberIndex,
         server: &Server,
         launch: &Launch,
-    ) -> Result<Vec<String>, WorldError> {
-        let host = &self.members[member].host;
+    ) -> Result<Flags, WorldError> {
         let mut flags = server.flags(launch).map_err(failed)?;
-        for (name, value) in &mut flags {
-            *value = match name.as_str() {
-                "data-dir" | "wal-dir" if !value.is_empty() => {
-                    host.data(value).display().to_string()
-                }
-                _ => self.addresses.localize(value),
-            };
-        }
+        confine::check(&flags)?;
+        self.addresses.localize_flags(&mut flags);
         let place = Place {
             name: self.names[member].0.clone(),
-            data_dir: host.data("data").display().to_string(),
+            data_dir: "data".to_owned(),
             peer_url: self.peer_url(member),
             client_url: self.client_url(member),
         };
         let tls =
             self.sockets.tls.iter().flat_map(|_| tls::flags(&self.directory.join(CERTIFICATES)));
         add_defaults(&mut flags, place.flags().into_iter().chain(tls));
+        confine::move_paths(&mut flags, |path| self.place(member, path));
         if self.relays.is_some() {
             let (relay, behind) =
                 (self.addresses.peer(member), self.addresses.behind_relay(member));
@@ -45,6 +39,6 @@ impl ProcessWorld {
                 *value = value.replace(&relay, &behind);
             }
         }
-        Ok(detsim_servers::arguments(&flags))
+        Ok(flags)
     }
 }

@@ -15,6 +15,7 @@ mod address;
 mod apps;
 mod backups;
 mod clients;
+mod confine;
 mod damage;
 mod evidence;
 mod faults;
@@ -44,12 +45,11 @@ use detsim_record::{
 use detsim_servers::tls::{NO_HTTP, Tls};
 use detsim_servers::{Server, ServerError, log};
 
-pub use self::files::copy_folder;
+pub use self::files::{Scratch, copy_folder};
 
 use self::address::{Addresses, MEMBERS_MAX};
 use self::apps::{App, Connections};
 use self::clients::{ClientHost, Endpoint};
-use self::files::Scratch;
 use self::host::Host;
 use self::relay::{Dialers, Relays};
 use self::small_disk::SmallDisk;
@@ -210,6 +210,7 @@ impl ProcessWorld {
         } else {
             (capabilities.has(Capability::LinkFaults).then(Relays::default), None)
         };
+        let directory = Scratch::create().map_err(|it| WorldError::Harness(it.to_string()))?;
         Ok(ProcessWorld {
             relays,
             connections,
@@ -217,7 +218,7 @@ impl ProcessWorld {
             announced: String::new(),
             capabilities,
             servers,
-            directory: Arc::new(Scratch::unique()),
+            directory: Arc::new(directory),
             addresses,
             began,
             began_unix_ns: since_epoch.as_nanos() as i64,
@@ -398,7 +399,10 @@ impl Hosts for ProcessWorld {
     }
 
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
-        let of_member = || detsim_servers::check_flags(&self.servers, launch).map_err(failed);
+        let of_member = || {
+            let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
+            confine::check(&server.flags(launch).map_err(failed)?)
+        };
         launch.program.as_ref().map_or_else(of_member, |it| detsim::app::locate(it).map(drop))
     }
 
@@ -416,11 +420,14 @@ impl Hosts for ProcessWorld {
             let name = &self.names[member].0;
             return Err(WorldError::Harness(format!("{name} is already running")));
         }
+        self.refuse_links()?;
         if let Some(program) = &launch.program {
             return self.start_app(member, program);
         }
         let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
-        let arguments = self.arguments(member, server, launch)?;
+        let flags = self.flags(member, server, launch)?;
+        flags.iter().flat_map(confine::urls).try_for_each(|url| self.addresses.claim(&url))?;
+        let arguments = detsim_servers::arguments(&flags);
         let (program, version) = (server.program.clone(), server.version.clone());
         let value = |flag: &str| arguments.iter().find_map(|given| given.strip_prefix(flag));
         let listens = value("--listen-client-urls=").expect("it has a default");
@@ -438,6 +445,7 @@ impl Hosts for ProcessWorld {
         if launch.wipe {
             started.host.wipe()?;
         }
+        confine::create_log_folders(&flags)?;
         started.host.start(&program, &arguments)?;
         evidence::add_once(&mut started.servers, &version);
         started.log = log.unwrap_or_else(|| data.join("member/wal"));

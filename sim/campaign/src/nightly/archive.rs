@@ -21,8 +21,6 @@ use crate::library::shown;
 
 const NIGHTS: &str = "nights";
 const SEEDS: &str = "seeds";
-/// How the names of the database's files begin.
-const DATABASE: [&str; 4] = ["db", "conf", "blobs", "snap."];
 /// The database's cache. Runs are only written, and sled's default would keep a gigabyte of them.
 const CACHE_BYTES: u64 = 1 << 20;
 
@@ -193,10 +191,13 @@ fn lock(folder: &Path) -> io::Result<File> {
         eprintln!("waiting for another command that uses the archive in {}", shown(folder));
         lock.lock()?;
     }
-    let is_archive = folder.join(NIGHTS).is_dir()
-        || folder.join("conf").is_file()
-        || folder.join("db").is_file();
-    let is_harmless = |name: &str| [".gitignore", ".gitkeep", "lost+found"].contains(&name);
+    // A name such as `db` or `nights` does not make a folder ours, so the database's settings must.
+    let is_archive = fs::read(folder.join("conf")).is_ok_and(|it| it.starts_with(b"segment_size:"));
+    let is_harmless = |name: &str| {
+        [".gitignore", ".gitkeep", "lost+found", NIGHTS].contains(&name)
+            || name.starts_with("damaged-")
+            || is_of_database(name)
+    };
     let mut names = fs::read_dir(folder)?.flatten().map(|entry| entry.file_name());
     if !is_archive && !names.all(|name| is_harmless(&name.to_string_lossy())) {
         return Err(io::Error::other("it holds other files; name an archive or an empty folder"));
@@ -227,10 +228,16 @@ fn files(folder: &Path) -> io::Result<Files> {
     Ok(files)
 }
 
+fn is_of_database(name: &str) -> bool {
+    ["db", "conf", "blobs"].contains(&name) || name.starts_with("snap.0")
+}
+
 fn database_files(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let is_own = |name: &str| DATABASE.iter().any(|begin| name.starts_with(begin));
-    entries.filter(|it| is_own(&it.file_name().to_string_lossy())).map(|it| it.path()).collect()
+    entries
+        .filter(|it| is_of_database(&it.file_name().to_string_lossy()))
+        .map(|it| it.path())
+        .collect()
 }
 
 /// Opens the database and reads its nights. Damage is `ErrorKind::InvalidData`.
@@ -268,10 +275,10 @@ fn stored_nights(database: &Db) -> io::Result<BTreeMap<u64, Night>> {
 /// Fails unless the database has the nights that no sound file has. Opening a damaged database
 /// discards parts of it, so this opens a copy.
 fn require_copies(folder: &Path, files: &Files) -> Result<(), Usage> {
-    let copy = std::env::temp_dir().join(format!("detsim-archive-{}", std::process::id()));
-    let stored = copy_tree(folder, &copy, &[NIGHTS]).and_then(|()| open_database(&copy));
+    let copy = detsim_process::Scratch::create().map_err(|error| fail(folder, &error))?;
+    let copy = copy.as_ref();
+    let stored = copy_tree(folder, copy, &[NIGHTS]).and_then(|()| open_database(copy));
     let stored = stored.map(|(_, nights)| nights);
-    let _ = fs::remove_dir_all(&copy);
     let stored = match stored {
         Err(error) if error.kind() != ErrorKind::InvalidData => return Err(fail(folder, &error)),
         stored => stored.unwrap_or_default(),

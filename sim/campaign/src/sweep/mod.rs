@@ -11,7 +11,6 @@ mod tests;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clap::Args;
@@ -361,20 +360,15 @@ fn add_determinism_finding(record: &mut RunRecord, explanation: String) {
 
 /// The trace hash of a run in a fresh process.
 fn again(scenario: &Loaded, seed: u64, choice: &Choice) -> Result<String, String> {
-    // Neither seed nor trace tells two runs apart that are repeated at the same time.
-    static REPEATED: AtomicU64 = AtomicU64::new(0);
-    let number = REPEATED.fetch_add(1, Ordering::Relaxed);
-    let name = format!("detsim-{}-{number}.scenario", std::process::id());
-    let file = std::env::temp_dir().join(name);
     let run = || {
+        let folder = detsim_process::Scratch::create()?;
+        let file = folder.join("again.scenario");
         std::fs::write(&file, scenario.script.to_string())?;
         let options = ["--json", "--seed", &seed.to_string()];
         let mut replay = fresh(&std::env::current_exe()?);
         replay.arg("replay").arg(&file).args(options).args(choice.arguments()).output()
     };
-    let output = run();
-    let _ = std::fs::remove_file(&file);
-    let output = output.map_err(|error| error.to_string())?;
+    let output = run().map_err(|error| error.to_string())?;
     let text = String::from_utf8_lossy(&output.stdout);
     let line: Option<serde_json::Value> =
         text.lines().last().and_then(|it| serde_json::from_str(it).ok());

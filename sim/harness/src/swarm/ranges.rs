@@ -47,6 +47,7 @@ const RANGES: &[(&str, Range)] = &[
     // Members before 3.7 reject it; a dedicated profile covers it.
     ("mixed.streams", Default),
     ("mixed.value", OneOf(&["0", "16", "1KB"])),
+    ("mixed.writes", OneOf(&["anywhere"])),
     ("power-loss.busy", OneOf(&["50%", "100%"])),
     ("stall.sites", Range::Some),
     ("stall.targets", OneOf(&["all", "one,all", "leader,all"])),

@@ -19,7 +19,7 @@ use detsim_record::{Blob, Body, Call, Operation, Outcome, Put, Range, SortOrder,
 use self::avoid::Avoid;
 use self::draft::{Draft, Next, Shares};
 use self::observed::Observed;
-use super::generator::{PADDING, ValueGenerator};
+use super::generator::{PADDING, ValueGenerator, prefix_end};
 use super::pool::{Pool, ZIPF};
 use super::{Clients, Pace, Workload, is_refusal, is_repeatable, targets};
 use crate::language::value::{Entry, Parameter, Settings, ValueType};
@@ -56,6 +56,12 @@ pub const ENTRY: Entry = Entry {
             kind: ValueType::Text,
             default: "m",
             meaning: "prefix of keys and values",
+        },
+        Parameter {
+            name: "writes",
+            kind: ValueType::Words(&["prefix", ANYWHERE]),
+            default: "prefix",
+            meaning: "whether it also overwrites and deletes keys without its prefix",
         },
         Parameter {
             name: "value",
@@ -109,6 +115,9 @@ pub const ENTRY: Entry = Entry {
     ],
 };
 
+/// The value of `writes=` with which all keys are its own.
+const ANYWHERE: &str = "anywhere";
+
 /// The limit on indistinguishable writes in flight. If their outcomes are unknown, the checker has
 /// to consider every order of them.
 const FACELESS_MAX: usize = 3;
@@ -118,6 +127,8 @@ const REPEATS_MAX: u32 = 2;
 /// The workload.
 pub struct Mixed {
     pool: Pool,
+    /// What the keys that it may change begin with.
+    own: Blob,
     value_bytes: usize,
     pace: Pace,
     shares: Shares,
@@ -149,9 +160,11 @@ impl Mixed {
         let number = |name| settings.number(name).expect("every parameter is set");
         let prefix = settings.text("prefix").expect("every parameter is set");
         let clients = number("clients") as usize;
+        let writes_anywhere = settings.words("writes").iter().any(|it| it == ANYWHERE);
+        let own = Blob::text(if writes_anywhere { "" } else { prefix });
         let slot = |slot| Slot {
             generator: ValueGenerator::new(prefix, slot).padded(settings, clients),
-            observed: Observed::default(),
+            observed: Observed::of(own.clone()),
             swap: None,
             has_doubts: false,
             again: None,
@@ -171,6 +184,7 @@ impl Mixed {
             avoid: Avoid::of(settings.words("avoid")),
             streams: number("streams"),
             slots: (0..clients).map(slot).collect(),
+            own,
             leases: Vec::new(),
             anonymous_writes: 0,
         }
@@ -203,6 +217,13 @@ impl Mixed {
                 Call::Range(range)
             }
         };
+        // Only an open-ended range leaves the prefix, and no transaction deletes one.
+        if let Call::DeleteRange(delete) = &mut call
+            && *delete.range_end.0 == [0]
+        {
+            delete.key = (&delete.key).max(&self.own).clone();
+            delete.range_end = prefix_end(&self.own);
+        }
         if self.streams > 0
             && let Call::Range(range) = &mut call
             && may_be_streamed(range)

@@ -17,12 +17,19 @@ const BEHIND: u64 = 50;
 /// What a slot has seen.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Observed {
+    /// What the keys that it remembers begin with.
+    prefix: Blob,
     newest: i64,
     compacted: i64,
     kvs: BTreeMap<Blob, KeyValue>,
 }
 
 impl Observed {
+    /// A view of the keys with this prefix.
+    pub fn of(prefix: Blob) -> Observed {
+        Observed { prefix, ..Observed::default() }
+    }
+
     /// The newest revision seen; 0 at first.
     pub fn newest(&self) -> i64 {
         self.newest
@@ -112,7 +119,8 @@ impl Observed {
             self.kvs.remove(&range.key);
         }
         // A key that is known may be deleted, or attached to a lease.
-        for kv in reply.kvs.iter().filter(|kv| *kv.key.0 != *ANCHOR.as_bytes()) {
+        let is_own = |key: &[u8]| key.starts_with(&self.prefix.0) && key != ANCHOR.as_bytes();
+        for kv in reply.kvs.iter().filter(|kv| is_own(&kv.key.0)) {
             self.kvs.insert(kv.key.clone(), kv.clone());
         }
     }

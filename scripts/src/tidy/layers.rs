@@ -59,7 +59,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "bench",
         ],
     ),
-    ("sim/sandbox/src/", &["affinity", "child", "symbols", "process", "world", "apps"]),
+    ("sim/sandbox/src/", &["affinity", "child", "symbols", "cpuid", "process", "world", "apps"]),
 ];
 
 /// Reports modules that use a higher layer or are not listed.

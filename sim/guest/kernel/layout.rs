@@ -8,7 +8,7 @@ pub const PAGE: u64 = 4096;
 /// Where a position-independent program is loaded.
 pub const PROGRAM: u64 = crate::protocol::LOAD_BIAS;
 /// Where its dynamic linker is.
-pub const INTERPRETER: u64 = 0x3f00_0000;
+pub const INTERPRETER: u64 = crate::protocol::INTERPRETER_BIAS;
 /// Where its libraries are.
 pub const LIBRARIES: Range<u64> = 0x4000_0000..0x5f00_0000;
 /// The vDSO, and the code to which patched instructions jump.

@@ -6,11 +6,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::Kernel;
-use crate::abi::{MAP_ANONYMOUS, MAP_FIXED, MAP_PRIVATE, PROT_EXEC, PROT_RW, sys};
+use crate::abi::{MAP_ANONYMOUS, MAP_FIXED, MAP_PRIVATE, PROT_EXEC, PROT_RW, PROT_RWX, sys};
 use crate::calls::{STACK_BYTES, USER};
 use crate::layout::{INTERPRETER, PAGE, PROGRAM, STUBS};
 use crate::machine::entry::{Frame, register};
-use crate::machine::{host, user};
+use crate::machine::{host, patch, user};
 use crate::world::give_up;
 
 const HEADER_BYTES: u64 = 56;
@@ -119,6 +119,10 @@ impl Kernel {
         };
         let program = load(&self.program.path, PROGRAM);
         let linker = program.interpreter.as_deref().map(|path| load(path, INTERPRETER));
+        self.program.cpuid_sites.iter().for_each(|at| patch::cpuid(*at, PROT_RWX));
+        if !self.program.patches_cpuid && !self.cpu.trap_cpuid() {
+            give_up("trap CPUID on this machine".into(), Vec::new());
+        }
         write_vdso(self.patches.clock_function());
         let mut frame = Frame::default();
         frame.general[register::RIP] = linker.as_ref().unwrap_or(&program).entry;

@@ -11,7 +11,7 @@ use crate::abi::{EINTR, ETIMEDOUT, SIGSEGV, sys};
 use crate::calls::{DescriptionId, PROCESS, ThreadSignals};
 use crate::machine::entry::register::{R8, R9, R10, R11, RAX, RBX, RCX, RDI, RDX, RIP, RSI, RSP};
 use crate::machine::entry::{Cause, Frame};
-use crate::machine::{cpu, user};
+use crate::machine::{cpu, patch, user};
 use crate::protocol::{NEVER, Reply};
 use crate::random::mix;
 use crate::{Kernel, Outcome, Stop};
@@ -170,8 +170,8 @@ impl Kernel {
         let (length, results): (u64, &[u64]) = match instruction.to_le_bytes() {
             [0x0f, 0x31, ..] => (2, &[low, high]),
             [0x0f, 0x01, 0xf9, ..] => (3, &[low, high, 0]),
-            [0x0f, 0xa2, ..] => {
-                let [a, b, c, d] = cpu::cpuid(registers[RAX] as u32);
+            [0x0f | patch::HLT, 0xa2, ..] => {
+                let [a, b, c, d] = cpu::cpuid(registers[RAX] as u32, self.cpu.features);
                 (2, &[a, d, c, b].map(u64::from))
             }
             _ => return false,

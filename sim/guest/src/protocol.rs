@@ -15,6 +15,15 @@ pub const QUANTUM_NS: u64 = 250_000;
 /// Where a position-independent program is loaded.
 pub const LOAD_BIAS: u64 = 0x1000_0000;
 
+/// Where its dynamic linker is loaded.
+pub const INTERPRETER_BIAS: u64 = 0x3f00_0000;
+
+/// The encoding of the instruction `CPUID`.
+pub const CPUID: [u8; 2] = [0x0f, 0xa2];
+
+/// Follows the name of the processor in a probe's answer, if the host has CPUID faulting.
+pub const TRAPS_CPUID: &str = " traps-cpuid";
+
 /// A time that never comes.
 pub const NEVER: u64 = u64::MAX;
 
@@ -160,6 +169,10 @@ messages! {
         pub ip: u32,
         /// Every system call takes the slow path of a signal. That must not change the run.
         pub always_traps: bool,
+        /// `CPUID` is patched, and the host is not asked to trap it. That must not change the run.
+        pub patches_cpuid: bool,
+        /// The addresses to patch, in the program and its dynamic linker.
+        pub cpuid_sites: Vec<u64>,
     }
 
     /// A host's clocks during a turn.
@@ -205,6 +218,8 @@ messages! {
         pub length: u64,
         /// Of `Read` and `Load`.
         pub bytes: Vec<u8>,
+        /// Of `Load`: the offsets at which `CPUID` is to be patched, if they are mapped as code.
+        pub cpuid_sites: Vec<u64>,
         /// Of `List`: the names in order. That of a directory ends with a slash.
         pub names: Vec<String>,
     }

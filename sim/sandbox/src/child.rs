@@ -19,12 +19,16 @@ pub struct Unavailable(pub(crate) String);
 
 /// The processor features that guests see. A seed names one run only where they are the same.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cpu(String);
+pub struct Cpu {
+    name: String,
+    /// The host has CPUID faulting.
+    pub(crate) traps_cpuid: bool,
+}
 
 impl fmt::Display for Cpu {
-    /// `fixed-1`, or `host-` and a hash where the host cannot hide its own features.
+    /// `fixed-1`, or `host-` and the bits that remain where the host lacks some of its features.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.name)
     }
 }
 
@@ -71,7 +75,9 @@ pub fn probe() -> Result<Cpu, Unavailable> {
         let output = spawn(&["--probe"])?.wait_with_output();
         let output = output.map_err(|error| Unavailable(format!("wait for a guest ({error})")))?;
         if output.status.success() {
-            return Ok(Cpu(String::from_utf8_lossy(&output.stdout).into_owned()));
+            let answer = String::from_utf8_lossy(&output.stdout);
+            let name = answer.trim_end_matches(protocol::TRAPS_CPUID).to_owned();
+            return Ok(Cpu { name, traps_cpuid: answer.ends_with(protocol::TRAPS_CPUID) });
         }
         Err(Unavailable(match calls(output.stdout.get(4..).unwrap_or_default()).next() {
             Some((_, Call::Unsupported { what, .. })) => what,

@@ -8,6 +8,7 @@
 mod affinity;
 mod apps;
 mod child;
+mod cpuid;
 mod process;
 mod symbols;
 mod world;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use detsim_guest::protocol::LOAD_BIAS;
+use memchr::memmem;
 use object::{Object, ObjectKind, ObjectSection, ObjectSymbol, SymbolKind};
 
 /// A program's functions.
@@ -32,9 +33,7 @@ impl Symbols {
     fn read(bytes: &[u8]) -> Option<Symbols> {
         let file = object::File::parse(bytes).ok()?;
         let text = file.section_by_name(".text")?;
-        let table = file.sections().find(|it| it.name().is_ok_and(|it| it.ends_with(".gopclntab")));
-        let of_go = table.and_then(|table| go_functions(table.data().ok()?, text.address()));
-        let mut functions = of_go.unwrap_or_else(|| {
+        let mut functions = of_go(&file).unwrap_or_else(|| {
             let code = file.symbols().filter(|symbol| symbol.kind() == SymbolKind::Text);
             code.filter_map(|it| Some((it.address(), it.name().ok()?.to_owned()))).collect()
         });
@@ -57,6 +56,25 @@ impl Symbols {
 pub fn is_etcds(name: &str) -> bool {
     let package = name.strip_prefix("go.etcd.io/").and_then(|rest| rest.split(".(").next());
     package.is_some_and(|it| !it.ends_with("pb") && !it.contains("pb."))
+}
+
+/// The functions in a file's Go table, at the addresses for which it was linked.
+pub fn of_go(file: &object::File<'_>) -> Option<Vec<(u64, String)>> {
+    const HEADER: [u8; 8] = [0xf1, 0xff, 0xff, 0xff, 0, 0, 1, 8];
+    /// Where `text` is in the runtime's `moduledata`, which begins with the table's address.
+    const TEXT_OFFSET: usize = 22 * 8;
+    let find = |section: &str, start: [u8; 8]| {
+        let section = file.section_by_name(section)?;
+        let at = memmem::find(section.data().ok()?, &start)?;
+        Some((section.address() + at as u64, &section.data().ok()?[at..]))
+    };
+    // A C linker may merge the table into another section, and put its own code before Go's.
+    let own = file.sections().find(|it| it.name().is_ok_and(|it| it.ends_with(".gopclntab")));
+    let own = own.and_then(|it| Some((it.address(), it.data().ok()?)));
+    let (address, table) = own.or_else(|| find(".data.rel.ro", HEADER))?;
+    let text = find(".go.module", address.to_le_bytes())
+        .and_then(|(_, module)| module.get(TEXT_OFFSET..)?.first_chunk().copied());
+    go_functions(table, text.map_or(file.section_by_name(".text")?.address(), u64::from_le_bytes))
 }
 
 /// Reads the table whose layouts Go's `debug/gosym` describes: those of Go 1.2, 1.16 and 1.18 on.

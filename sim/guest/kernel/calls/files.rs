@@ -41,6 +41,7 @@ struct Inode {
     openings: u32,
     locks: Vec<Lock>,
     page_cache: Option<host::File>,
+    cpuid_sites: Vec<u64>,
 }
 
 #[derive(Default)]
@@ -63,6 +64,11 @@ impl Files {
 
     fn inode(&mut self, file: &OpenFile) -> &mut Inode {
         self.inodes.get_mut(&file.inode).expect("it is open")
+    }
+
+    /// The offsets at which `CPUID` is to be patched in a file that has a page cache.
+    pub fn cpuid_sites(&self, inode: u64) -> &[u64] {
+        &self.inodes[&inode].cpuid_sites
     }
 
     pub fn length(&mut self, file: &OpenFile) -> u64 {
@@ -217,11 +223,11 @@ impl Kernel {
     pub fn page_cache(&mut self, descriptor: u64) -> Outcome<(u64, u64)> {
         let file = *self.file(descriptor).map_err(|_| ENODEV)?;
         if self.files.inode(&file).page_cache.is_none() {
-            let content = self.on_disk(|| FileOperation::Load { handle: file.handle })?.bytes;
+            let loaded = self.on_disk(|| FileOperation::Load { handle: file.handle })?;
             let (inode, cache) = (self.files.inode(&file), host::File::anonymous());
-            cache.write_at(0, &content);
+            cache.write_at(0, &loaded.bytes);
             cache.set_length(inode.length);
-            inode.page_cache = Some(cache);
+            (inode.page_cache, inode.cpuid_sites) = (Some(cache), loaded.cpuid_sites);
         }
         Ok((file.inode, self.files.inode(&file).page_cache.as_ref().expect("it was made").0))
     }

@@ -6,10 +6,10 @@ use core::ops::Range;
 
 use crate::abi::{
     EINVAL, ENOMEM, Errno, MAP_ANONYMOUS, MAP_DENYWRITE, MAP_FIXED, MAP_FIXED_NOREPLACE,
-    MAP_POPULATE, MAP_PRIVATE, MAP_SHARED, PROT_RW, sys,
+    MAP_POPULATE, MAP_PRIVATE, MAP_SHARED, PROT_EXEC, PROT_RW, sys,
 };
 use crate::layout::{LIBRARIES, MAPPINGS, PAGE, STUBS};
-use crate::machine::{host, user};
+use crate::machine::{host, patch, user};
 use crate::random::mix;
 use crate::{Kernel, Outcome};
 
@@ -80,7 +80,7 @@ impl Memory {
 
 impl Kernel {
     pub fn mmap(&mut self, mut arguments: [u64; 6]) -> Outcome {
-        let [_, length, protection, flags, descriptor, _] = arguments;
+        let [_, length, protection, flags, descriptor, offset] = arguments;
         if flags & MAP_ANONYMOUS != 0 {
             let address = self.memory.map(arguments)?;
             // Go's heap grows in such steps. Huge pages save a tenth of the time.
@@ -98,6 +98,12 @@ impl Kernel {
         (inode, arguments[4]) = self.page_cache(descriptor)?;
         let address = self.memory.map(arguments)?;
         self.memory.of_files.push((address..address + length, inode));
+        if protection & PROT_EXEC != 0 && flags & MAP_SHARED == 0 {
+            let sites = self.files.cpuid_sites(inode).iter();
+            for at in sites.filter_map(|it| it.checked_sub(offset)).filter(|at| at + 1 < length) {
+                patch::cpuid(address + at, protection);
+            }
+        }
         Ok(address)
     }
 

@@ -8,7 +8,6 @@ use core::arch::x86_64::__cpuid_count;
 
 use super::host;
 use crate::abi::sys;
-use crate::random::mix;
 
 pub const ARCH_SET_FS: u64 = 0x1002;
 const ARCH_SET_CPUID: u64 = 0x1012;
@@ -20,30 +19,31 @@ const FEATURES_EDX: u32 = 0x0780_a111;
 
 #[derive(Default)]
 pub struct Cpu {
-    /// `CPUID` faults, and the kernel answers it.
-    is_hidden: bool,
+    /// Those of `FEATURES_ECX` that the host has.
+    pub features: u32,
     has_wrfsbase: bool,
     thread_pointer: u64,
 }
 
 impl Cpu {
-    /// Hides the host's features, where it has CPUID faulting and all of the fixed ones.
-    pub fn hide_features() -> Cpu {
-        let has_all = __cpuid_count(1, 0).ecx & FEATURES_ECX == FEATURES_ECX;
-        // SAFETY: it touches no memory, and the kernel executes no `CPUID` if it succeeds.
-        let is_hidden =
-            has_all && unsafe { host::call(sys::ARCH_PRCTL, [ARCH_SET_CPUID, 0]) }.is_ok();
-        Cpu { is_hidden, has_wrfsbase: has_wrfsbase(), thread_pointer: 0 }
+    /// Asks the host. This must come before `trap_cpuid`.
+    pub fn detect() -> Cpu {
+        let features = __cpuid_count(1, 0).ecx & FEATURES_ECX;
+        Cpu { features, has_wrfsbase: has_wrfsbase(), thread_pointer: 0 }
+    }
+
+    /// Makes `CPUID` fault. Returns false if the host cannot.
+    pub fn trap_cpuid(&self) -> bool {
+        // SAFETY: it touches no memory, and the kernel has executed its only `CPUID`.
+        unsafe { host::call(sys::ARCH_PRCTL, [ARCH_SET_CPUID, 0]) }.is_ok()
     }
 
     /// Names the features that the program sees.
     pub fn name(&self) -> String {
-        if self.is_hidden {
-            return "fixed-1".into();
+        match self.features {
+            FEATURES_ECX => "fixed-1".into(),
+            fewer => format!("host-{fewer:08x}"),
         }
-        let [basic, extended] = [1, 7].map(|leaf| __cpuid_count(leaf, 0));
-        let words = [basic.eax, basic.ecx, basic.edx, extended.ebx, extended.ecx, extended.edx];
-        format!("host-{:08x}", words.into_iter().fold(0, |hash, it| mix(hash, it.into())) as u32)
     }
 
     /// Switches to a thread's local storage. The kernel has none of its own.
@@ -68,11 +68,11 @@ fn has_wrfsbase() -> bool {
 
 /// The fixed processor's answer: `eax`, `ebx`, `ecx` and `edx`. It says that it is AMD's, because
 /// glibc reads the features only of vendors that it knows, and AMD's caches take only two leaves.
-pub fn cpuid(leaf: u32) -> [u32; 4] {
+pub fn cpuid(leaf: u32, features: u32) -> [u32; 4] {
     let [b, d, c] = [*b"Auth", *b"enti", *b"cAMD"].map(u32::from_le_bytes);
     match leaf {
         0 => [1, b, c, d],
-        1 => [0x0010_0f00, 0x0800, FEATURES_ECX, FEATURES_EDX],
+        1 => [0x0010_0f00, 0x0800, features, FEATURES_EDX],
         0x8000_0000 => [0x8000_0006, b, c, d],
         // LAHF; SYSCALL, NX and long mode.
         0x8000_0001 => [0, 0, 1, 0x2010_0800],

@@ -8,6 +8,10 @@ use super::entry::{CALL, CLOCK, GATE, HOOK, enter};
 use super::{host, user};
 use crate::abi::{MAP_ANONYMOUS, MAP_FIXED, MAP_PRIVATE, PROT_RWX, sys};
 use crate::layout::{PAGE, STUBS};
+use crate::protocol::CPUID;
+
+/// Replaces the first byte of a `CPUID`. It is privileged, and so faults as a trapped `CPUID` does.
+pub const HLT: u8 = 0xf4;
 
 /// The length of `Patches::emit_entry`'s code.
 const ENTRY_BYTES: u64 = 28;
@@ -40,6 +44,18 @@ fn divert(at: u64, to: u64) {
     let start = at / PAGE * PAGE;
     host::change_memory(sys::MPROTECT, [start, at + 5 - start, PROT_RWX]).expect("it is mapped");
     user::bytes(at, 5).copy_from_slice(&jump(&[0xe9], at, to));
+}
+
+/// Makes the `CPUID` at this address fault, in a private mapping with this protection.
+pub fn cpuid(at: u64, protection: u64) {
+    let protect = |protection| {
+        host::change_memory(sys::MPROTECT, [at / PAGE * PAGE, PAGE, protection])
+            .expect("it is mapped")
+    };
+    protect(PROT_RWX);
+    assert!(user::read::<[u8; 2]>(at) == CPUID, "the program has not changed since it was read");
+    user::write(at, HLT);
+    protect(protection);
 }
 
 impl Patches {

@@ -12,6 +12,7 @@ use detsim_kernel::Kernel;
 use detsim_kernel::disk::{Disk, File, LANES, Metadata, digest};
 
 use super::{Process, Report, Task, dns};
+use crate::cpuid;
 
 const LIBRARY_DIRECTORIES: [&str; 4] = ["lib", "lib64", "usr/lib", "usr/lib64"];
 
@@ -34,6 +35,7 @@ pub struct Files {
     disk: Disk,
     fixed: BTreeMap<String, Bytes>,
     synced_renames: Vec<&'static str>,
+    patches_cpuid: bool,
     open: BTreeMap<u32, Open>,
     opened: u32,
     /// The operations for which no lane is free, or the disk hangs, with their threads.
@@ -77,10 +79,11 @@ impl Files {
         disk: Disk,
         mut fixed: BTreeMap<String, Bytes>,
         synced_renames: Vec<&'static str>,
+        patches_cpuid: bool,
     ) -> Files {
         fixed.extend(dns::FILES.map(|(path, text)| (path.to_owned(), text.into())));
         let (open, opened, waiting, lanes) = Default::default();
-        Files { disk, fixed, synced_renames, open, opened, waiting, lanes }
+        Files { disk, fixed, synced_renames, patches_cpuid, open, opened, waiting, lanes }
     }
 
     pub fn release(&mut self, handle: u32) {
@@ -131,7 +134,11 @@ impl Files {
         };
         let Open::Fixed(bytes) = self.open.get(&handle)? else { return None };
         let rest = bytes.get(offset..).unwrap_or_default();
-        Some(content(rest[..count.min(rest.len())].to_vec()))
+        let mut reply = content(rest[..count.min(rest.len())].to_vec());
+        if self.patches_cpuid && matches!(operation, FileOperation::Load { .. }) {
+            reply.cpuid_sites = cpuid::in_library(bytes);
+        }
+        Some(reply)
     }
 
     fn file(&mut self, handle: u32) -> io::Result<&mut File> {

@@ -3,6 +3,7 @@
 #include <arpa/inet.h>
 #include <cpuid.h>
 #include <dirent.h>
+#include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <netdb.h>
@@ -170,6 +171,14 @@ static void features(void) {
     printf("%x\n", c);
 }
 
+// Prints the word with the core's number, and the bytes of CPUID where they are an operand and data.
+void core(void) {
+    unsigned a, b, c, d, operand, data;
+    asm volatile("mov $0xa20f, %0; jmp 2f; 1: .byte 0x0f, 0xa2; 2: movzwl 1b(%%rip), %1" : "=r"(operand), "=r"(data));
+    __cpuid(1, a, b, c, d);
+    printf("%x %x %x\n", b, operand, data);
+}
+
 __attribute__((noinline)) void spin_for_ever(void) { for (volatile int going = 1; going;) {} }
 
 int main(int count, char **arguments) {
@@ -187,6 +196,8 @@ int main(int count, char **arguments) {
     CASE("server", server());
     CASE("client", client(arguments[2]));
     CASE("features", features());
+    CASE("core", core());
+    CASE("library", ((void (*)(void))dlsym(dlopen("/guest.so", RTLD_NOW), "core"))());
     CASE("spin", spin_for_ever());
     CASE("unknown", syscall(SYS_io_uring_setup, 0, 0));
     CASE("fork", fork());

@@ -26,7 +26,8 @@ use detsim_servers::tls::Tls;
 
 use self::files::Files;
 use self::sockets::Sockets;
-use crate::child::{Child, Unavailable};
+use crate::child::{Child, Unavailable, probe};
+use crate::cpuid;
 
 /// The kernel's tokens of a guest's sockets are below this.
 pub const TOKENS: u32 = 1 << 31;
@@ -64,6 +65,8 @@ pub struct Command {
     pub synced_renames: Vec<&'static str>,
     /// See `Program::always_traps`.
     pub always_traps: bool,
+    /// It runs as on a host without CPUID faulting, even if this one has it.
+    pub patches_cpuid: bool,
     /// It reports the traffic on the connections that it dials.
     pub is_tapped: bool,
 }
@@ -145,15 +148,26 @@ impl Process {
             files,
             synced_renames,
             always_traps,
+            patches_cpuid,
             is_tapped,
         } = command;
+        let patches_cpuid = patches_cpuid || !probe()?.traps_cpuid;
+        let cpuid_sites = if patches_cpuid { cpuid::in_program(&program) } else { Vec::new() };
         let mut child = Child::start()?;
         // So that a run does not depend on where the binary is.
         arguments.insert(0, name.unwrap_or_else(|| "guest".to_owned()));
         let (path, ip) = (program.display().to_string(), address_of(host).to_bits());
         child.post(&protocol::Event::Seed { seed });
         child.post(&protocol::Event::Boot {
-            program: Program { path, arguments, environment, ip, always_traps },
+            program: Program {
+                path,
+                arguments,
+                environment,
+                ip,
+                always_traps,
+                patches_cpuid,
+                cpuid_sites,
+            },
         });
         kernel.spawn(host);
         let mut process = Process {
@@ -165,7 +179,7 @@ impl Process {
             has_news: false,
             step_at: Time::NEVER,
             sockets: Sockets::new(is_tapped),
-            files: Files::new(kernel.disk(host).mount(), files, synced_renames),
+            files: Files::new(kernel.disk(host).mount(), files, synced_renames, patches_cpuid),
         };
         process.arm(kernel);
         Ok(process)

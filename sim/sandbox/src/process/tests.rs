@@ -31,7 +31,7 @@ fn compile(name: &str, options: &[&str]) -> Option<PathBuf> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/process/guest.c");
     let mut cc = std::process::Command::new("cc");
     cc.args(["-w", "-O1", "-fno-omit-frame-pointer", "-pthread", "-o"]).arg(&program).arg(source);
-    cc.args(options).output().unwrap().status.success().then_some(program)
+    cc.args(options).arg("-ldl").output().unwrap().status.success().then_some(program)
 }
 
 static DYNAMIC: LazyLock<PathBuf> = LazyLock::new(|| compile("dynamic", &[]).unwrap());
@@ -185,6 +185,44 @@ fn etcds_own_tools_save_and_restore_a_backup_from_a_seed() {
 fn patching_calls_does_not_change_a_run() {
     need_sandbox!();
     assert_eq!(race(3, &DYNAMIC, true), race(3, &DYNAMIC, false));
+}
+
+/// Asserts that a run without CPUID faulting is the usual one on each core. Returns its output.
+fn on_each_core(arguments: &str, command: &Command) -> String {
+    use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+    let run = |patches_cpuid| {
+        let mut hosts = Hosts::new(1);
+        let host = hosts.start_command(arguments, Command { patches_cpuid, ..command.clone() });
+        let printed = hosts.output(host).to_owned();
+        let memory = hosts.guests[host.0].process.as_mut().unwrap().memory_hash().unwrap();
+        (printed, hosts.kernel.hash(), memory)
+    };
+    let (usual, allowed) = (run(false), sched_getaffinity(None).unwrap());
+    for core in (0..CpuSet::MAX_CPU).filter(|it| allowed.is_set(*it)) {
+        let mut only = CpuSet::new();
+        only.set(core);
+        sched_setaffinity(None, &only).unwrap();
+        assert_eq!(run(true), usual, "{} {arguments} on core {core}", command.program.display());
+    }
+    sched_setaffinity(None, &allowed).unwrap();
+    usual.0
+}
+
+#[test]
+fn without_cpuid_faulting_a_run_is_the_same_on_every_core() {
+    need_sandbox!();
+    let of = |program: &Path| Command { program: program.to_owned(), ..Command::default() };
+    let stripped = compile("stripped", &["-static", "-s"]);
+    for program in [&*DYNAMIC].into_iter().chain(&stripped) {
+        on_each_core("race", &of(program));
+        assert_eq!(on_each_core("core", &of(program)), "800 a20f a20f\n");
+    }
+    let library = std::fs::read(compile("library", &["-shared", "-fPIC", "-s"]).unwrap()).unwrap();
+    let files = [("guest.so".to_owned(), library.into())].into();
+    assert_eq!(on_each_core("library", &Command { files, ..of(&DYNAMIC) }), "800 a20f a20f\n");
+    if let Some(etcd) = scripts::peers::etcd("a Go program on every core") {
+        on_each_core("--version", &of(&etcd));
+    }
 }
 
 #[test]

@@ -140,6 +140,7 @@ fn case(text: &mut String, run: &RunSummary) {
         Some(element) => {
             let kind = attribute(run.failure());
             let mut body = run.explanation.clone();
+            body.extend(run.also.iter().map(|other| format!("\nalso {other}")));
             if !run.consequences.is_empty() {
                 let all = detsim_record::diagnosis::list(&run.consequences, usize::MAX);
                 body = format!("{body}\nconsequences: {all}");

@@ -33,6 +33,9 @@ pub struct RunSummary {
     /// The other violated rules, with their numbers of findings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub consequences: Vec<(String, u64)>,
+    /// The signatures of the other violated assertions of applications.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub also: Vec<String>,
     /// Parts of the scenario that never took effect, though the run passed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
@@ -79,9 +82,9 @@ pub fn app_goals<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> BTreeMap
 impl RunSummary {
     /// The summary of a run, with no page.
     pub fn of(run: &RunRecord) -> RunSummary {
-        let (explanation, consequences) = match Diagnosis::of(run) {
-            Some(diagnosis) => (diagnosis.sentence, diagnosis.consequences),
-            None => (run.reason.clone(), Vec::new()),
+        let (explanation, consequences, also) = match Diagnosis::of(run) {
+            Some(diagnosis) => (diagnosis.sentence, diagnosis.consequences, diagnosis.also),
+            None => (run.reason.clone(), Vec::new(), Vec::new()),
         };
         let goals = run.history.app_goals().into_iter();
         RunSummary {
@@ -94,6 +97,7 @@ impl RunSummary {
             signature: signature(run),
             explanation,
             consequences,
+            also,
             remarks: run.remarks.clone(),
             app_goals: goals.map(|(goal, is_reached)| (goal.to_owned(), is_reached)).collect(),
             trace_hash: run.trace_hash,
@@ -122,6 +126,18 @@ impl RunSummary {
     /// Whether the verdict is worse than a pass.
     pub fn has_failed(&self) -> bool {
         self.verdict > Verdict::Passed
+    }
+
+    /// The run once for each of its failures, so that acknowledging one hides no other.
+    pub fn by_failure(&self) -> Vec<RunSummary> {
+        let own = RunSummary { also: Vec::new(), ..self.clone() };
+        let others = self.also.iter().map(|signature| RunSummary {
+            signature: signature.clone(),
+            explanation: format!("It was violated in a run that also has {}.", self.failure()),
+            small: None,
+            ..own.clone()
+        });
+        std::iter::once(own.clone()).chain(others).collect()
     }
 
     /// The key that failures are grouped by: the signature, or the verdict if there is none.
@@ -157,6 +173,9 @@ struct Line<'a> {
     /// The failure in one sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     sentence: Option<String>,
+    /// The signatures of the other violated assertions of applications.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    also: Vec<String>,
     trace_hash: Option<String>,
     simulated_s: f64,
     cpu_s: f64,
@@ -185,6 +204,7 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
         signature: signature(run),
         reason: Some(run.reason.clone()).filter(|it| !it.is_empty()),
         sentence: Diagnosis::of(run).map(|it| it.sentence),
+        also: Diagnosis::of(run).map(|it| it.also).unwrap_or_default(),
         trace_hash: run.trace_hash.map(|hash| format!("{hash:016x}")),
         simulated_s: run.simulated_ns as f64 / 1e9,
         cpu_s: run.cpu_ns as f64 / 1e9,

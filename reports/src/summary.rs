@@ -222,6 +222,13 @@ pub fn failures(runs: &[RunSummary], folder: &str) -> String {
         if !first.consequences.is_empty() {
             let _ = writeln!(text, "  consequences: {}", diagnosis::list(&first.consequences, 3));
         }
+        let mut named = BTreeSet::new();
+        for run in &group.runs {
+            for other in run.also.iter().filter(|it| named.insert(*it)) {
+                let (scenario, seed) = (&run.scenario, run.seed_label());
+                let _ = writeln!(text, "  also {other}, in {scenario} with seed {seed}");
+            }
+        }
         if let Some(page) = &first.page {
             let _ = writeln!(text, "  {folder}/{page}");
         }

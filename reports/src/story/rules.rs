@@ -21,7 +21,7 @@ pub fn rules(run: &RunRecord) -> Vec<Rule<'_>> {
         let is_alike = |rule: &&mut Rule<'_>| {
             rule.is_expected == is_expected && rule.found[0].1.signature() == finding.signature()
         };
-        match rules.iter_mut().find(is_alike) {
+        match rules.iter_mut().find(is_alike).filter(|_| !finding.is_assertion()) {
             Some(rule) => rule.found.push((index, finding)),
             None => {
                 let count = run.count(finding);

@@ -56,7 +56,7 @@ pub fn findings(run: &RunRecord, detail: Detail) -> String {
     let Some(diagnosis) = Diagnosis::of(run).or_else(|| Diagnosis::expected(run)) else {
         return String::new();
     };
-    let Diagnosis { finding, signature, sentence, evidence, consequences } = diagnosis;
+    let Diagnosis { finding, signature, sentence, evidence, consequences, also } = diagnosis;
     let word = if run.findings.is_empty() { "expected" } else { "found" };
     let mut text = format!("{sentence}\n\n{word} {signature}{}\n", when(run, finding));
     let (chars, operations) = detail.capacity();
@@ -72,10 +72,12 @@ pub fn findings(run: &RunRecord, detail: Detail) -> String {
         let more = words::counted(finding.operations.len() - operations, "more operations");
         let _ = writeln!(text, "  and {more}");
     }
+    text.extend(also.iter().map(|other| format!("{word} {other}\n")));
     if detail == Detail::Verbose {
         for rule in &rules(run)[1..] {
             let (_, first) = rule.found[0];
-            let word = if rule.is_expected { "expected" } else { "consequence" };
+            let word = if first.is_assertion() { "also" } else { "consequence" };
+            let word = if rule.is_expected { "expected" } else { word };
             let explanation = names.replace_ids(&first.explanation);
             let _ =
                 writeln!(text, "{word} {}{}\n  {explanation}", first.signature(), when(run, first));

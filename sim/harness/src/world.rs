@@ -207,6 +207,10 @@ pub enum AppEvent {
     Watched(CallId, detsim_record::WatchMessage),
     /// Some of its calls go unrecorded, for this reason: `it uses TLS`.
     Unread(String),
+    /// It has connected to the application on this host.
+    Dialed(MemberIndex),
+    /// It has sent a request of etcd's API to the application on this host.
+    Proxied(MemberIndex),
     /// It has written a claim, at this time at the earliest.
     Claimed(Time, Claim),
     /// It does what ends the run as an error: `floods its output`.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Read;
+use std::io::{Read, Seek};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender};
 
@@ -15,7 +15,7 @@ use detsim_record::{MemberIndex, Time};
 use crate::relay::Overheard;
 use crate::{CERTIFICATES, ProcessWorld};
 
-/// How much of a file is read at a time. It is more than an application may write in a second.
+/// How much of a file is read at a time.
 const READ_BYTES_MAX: u64 = 16 << 20;
 
 /// An application's output.
@@ -109,15 +109,19 @@ impl ProcessWorld {
         let since = std::mem::replace(read_at, before);
         let now = || Time::ZERO.after(self.began.elapsed());
         for (stream, file) in files.iter_mut() {
-            let mut bytes = Vec::new();
-            // What was read before an error is in `bytes`, and the rest is read next time.
-            let _ = file.take(READ_BYTES_MAX).read_to_end(&mut bytes);
-            if !bytes.is_empty() {
+            // Up to the present end, which a process that keeps writing cannot put off.
+            let end = file.metadata().map_or(0, |it| it.len());
+            let unread = end.saturating_sub(file.stream_position().unwrap_or(0));
+            for _ in 0..unread.div_ceil(READ_BYTES_MAX) {
+                let mut bytes = Vec::new();
+                // What was read before an error is in `bytes`, and the rest is read next time.
+                let _ = file.take(READ_BYTES_MAX).read_to_end(&mut bytes);
                 events.extend(output.write(*stream, &bytes, (since, now())));
             }
         }
         if !member.host.is_running() && !std::mem::take(files).is_empty() {
-            events.extend(output.end_process((since, now())));
+            let has_succeeded = member.host.exit().is_some_and(|exit| exit.code == 0);
+            events.extend(output.end_process((since, now()), has_succeeded));
         }
         let of_host = |event| WorldEvent::App { host: Some(host), event };
         self.waiting.extend(events.into_iter().map(of_host));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClientId, History, MemberIndex, Operation, ProcessExit, Time};
+use super::{ClientId, Finding, History, MemberIndex, Operation, ProcessExit, Time};
 
 /// An application whose calls are in the history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +17,12 @@ pub struct App {
     pub clients: BTreeSet<ClientId>,
     /// Why some of its calls are not in the history, if some are not: `it uses TLS`.
     pub unread: Option<String>,
+    /// The hosts of the other applications that it calls. Those calls are not in the history.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub callees: BTreeSet<MemberIndex>,
+    /// The first of them to which it was seen to send a request of etcd's API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<MemberIndex>,
     /// What it has claimed, in order.
     pub claims: Vec<TimedClaim>,
 }
@@ -93,6 +99,16 @@ impl Assertion {
         }
     }
 
+    /// Explains that this evaluation has violated it in the named application.
+    pub fn violation(&self, app: &str) -> String {
+        let how = if self.kind == AssertionKind::Unreachable { "is reached" } else { "fails" };
+        let mut text = format!("\"{}\" {how} in {app}", self.message);
+        for (joint, part) in [(" at ", &self.location), (", with ", &self.details)] {
+            text.extend([joint, part].into_iter().filter(|_| !part.is_empty()));
+        }
+        text
+    }
+
     /// If it asks something of some run, whether this evaluation provides that.
     fn is_reached(&self) -> Option<bool> {
         match self.kind {
@@ -100,6 +116,14 @@ impl Assertion {
             AssertionKind::Always | AssertionKind::Reachable => Some(self.holds.is_some()),
             AssertionKind::AlwaysOrUnreachable | AssertionKind::Unreachable => None,
         }
+    }
+}
+
+impl Finding {
+    /// Whether it is a violated assertion of an application. Each of those is a failure of its own,
+    /// and neither a repetition nor a consequence of another.
+    pub fn is_assertion(&self) -> bool {
+        self.checker == "app" && matches!(&*self.rule, "always" | "unreachable")
     }
 }
 
@@ -182,13 +206,26 @@ impl History {
         self.operations.iter().filter(|it| self.app_of(it.client).is_none())
     }
 
+    /// The assertion that a finding is about. Several may have been violated at one instant.
+    pub fn assertion_of(&self, finding: &Finding) -> Option<&Assertion> {
+        let app = self.app_on(*finding.members.first()?)?;
+        let then = app.assertions().filter(|(at, it)| *at == finding.at && it.is_violated());
+        let is_meant =
+            |it: &&Assertion| finding.explanation.starts_with(&it.violation(self.app_name(app)));
+        then.map(|(_, it)| it).find(is_meant)
+    }
+
     /// The assertions that some run must satisfy, by message, and whether this run has.
     pub fn app_goals(&self) -> BTreeMap<&str, bool> {
-        let mut goals = BTreeMap::new();
+        let (mut by_kind, mut goals) = (BTreeMap::new(), BTreeMap::new());
         for (_, assertion) in self.apps.iter().flat_map(App::assertions) {
             if let Some(is_reached) = assertion.is_reached() {
-                *goals.entry(&*assertion.message).or_default() |= is_reached;
+                *by_kind.entry((&*assertion.message, assertion.kind)).or_insert(false) |=
+                    is_reached;
             }
+        }
+        for ((message, _), is_reached) in by_kind {
+            *goals.entry(message).or_insert(true) &= is_reached;
         }
         goals
     }

@@ -124,11 +124,12 @@ pub struct CheckReport {
 
 impl CheckReport {
     /// Adds a finding. Only the earliest few of a rule are kept, and the others are counted.
+    /// Applications' assertions are all kept.
     pub fn add(&mut self, finding: Finding) {
         const KEPT_MAX: usize = 5;
         let alike = self.findings.iter_mut().filter(|it| it.rule == finding.rule);
         let alike: Vec<&mut Finding> = alike.collect();
-        if alike.len() < KEPT_MAX {
+        if alike.len() < KEPT_MAX || finding.is_assertion() {
             self.findings.push(finding);
             return;
         }

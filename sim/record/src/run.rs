@@ -184,6 +184,9 @@ impl RunRecord {
 
     /// How often a finding's rule was violated, including the findings that were not kept.
     pub fn count(&self, finding: &Finding) -> u64 {
+        if finding.is_assertion() {
+            return 1;
+        }
         let is_alike = |it: &&Finding| (&it.checker, &it.rule) == (&finding.checker, &finding.rule);
         let kept = self.findings.iter().chain(&self.expected).filter(is_alike).count();
         let reports = self.checks.iter().filter(|it| it.checker == finding.checker);

@@ -1,63 +1,112 @@
-//! The lines in which an application makes claims. Each is a JSON object with one member: the
-//! assertions that Antithesis' SDKs write locally, and two events of our own.
+//! The claims in a line of an application's output. Each is a JSON object with one member: the
+//! assertions that Antithesis' SDKs write locally, and two events of our own. Other text may share
+//! their line, as a progress message without a newline does.
 
-use detsim_record::{Assertion, AssertionKind, Claim, Holding};
-use serde::Deserialize;
+use detsim_record::{Assertion, AssertionKind, Claim};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
+use thiserror::Error;
+
+use super::json::{self, Members};
 
 /// The Go SDK fails this assertion of its own in a program without cgo, which only its own platform
 /// needs.
 const ABOUT_THE_BUILD: &str = "Go application under test compiled with CGO enabled";
 
-#[derive(Deserialize)]
-struct Written {
-    message: String,
-    display_type: AssertionKind,
-    /// False in a line that only declares it.
-    #[serde(default = "yes")]
-    hit: bool,
-    condition: Option<bool>,
-    #[serde(default)]
-    location: Value,
-    #[serde(default)]
-    details: Value,
+const ASSERT: &str = "antithesis_assert";
+const ACQUIRE: &str = "detsim_acquire";
+const RELEASE: &str = "detsim_release";
+/// A hint for the SDKs' own platform, which claims nothing.
+const GUIDANCE: &str = "antithesis_guidance";
+
+/// Why something that is meant to be a claim cannot be read.
+#[derive(Debug, Error)]
+pub enum Flaw {
+    #[error("it is cut off")]
+    CutOff,
+    #[error("{0}")]
+    Malformed(String),
 }
 
-const fn yes() -> bool {
-    true
+/// The claims of a line in order, and its other text.
+pub fn read(mut line: &str) -> (Vec<Result<Claim, Flaw>>, String) {
+    let (mut claims, mut other) = (Vec::new(), String::new());
+    while let Some((before, name, content)) = find(line) {
+        other += before.trim_end().strip_suffix('{').unwrap_or(before);
+        let Some((members, length)) = json::object(content) else {
+            claims.push(Err(Flaw::CutOff));
+            return (claims, other);
+        };
+        let (content, after) = content.split_at(length);
+        let holding = || serde_json::from_str(content).map_err(|error| error.to_string());
+        let claim = match name {
+            GUIDANCE => Ok(None),
+            ASSERT => assertion(&members),
+            ACQUIRE => holding().map(Claim::Acquire).map(Some),
+            RELEASE => holding().map(Claim::Release).map(Some),
+            _ => Err(format!("expected `{ACQUIRE}` or `{RELEASE}`")),
+        };
+        claims.extend(claim.map_err(Flaw::Malformed).transpose());
+        line = after.trim_start().strip_prefix('}').unwrap_or(after);
+    }
+    (claims, other + line)
 }
 
-/// The claim that a line makes, if it makes one. Fails if it is meant to, and cannot be read.
-pub fn read(line: &str) -> Result<Option<Claim>, String> {
-    let name = line.trim_start().strip_prefix('{').and_then(|it| it.split('"').nth(1));
-    let Some(name) = name.filter(|it| *it == "antithesis_assert" || it.starts_with("detsim_"))
-    else {
-        return Ok(None);
-    };
-    let text = |error: serde_json::Error| error.to_string();
-    let content = serde_json::from_str::<Value>(line).map_err(text)?[name].take();
-    if content["message"] == ABOUT_THE_BUILD {
+/// The text before the first claim's name, that name, and the text from its content on.
+fn find(line: &str) -> Option<(&str, &str, &str)> {
+    line.match_indices('"').find_map(|(at, _)| {
+        let (before, (name, after)) = (&line[..at], line[at + 1..].split_once('"')?);
+        let is_meant = [ASSERT, ACQUIRE, RELEASE, GUIDANCE].contains(&name)
+            || name.starts_with("detsim_") && before.trim() == "{";
+        is_meant.then_some((before, name, after.trim_start().strip_prefix(':')?.trim_start()))
+    })
+}
+
+fn field<T: DeserializeOwned>(members: &Members<'_>, name: &str) -> Result<T, String> {
+    let text = members.get(name).ok_or_else(|| format!("missing field `{name}`"))?;
+    serde_json::from_str(text).map_err(|error| format!("`{name}`: {error}"))
+}
+
+fn assertion(members: &Members<'_>) -> Result<Option<Claim>, String> {
+    let as_written = || members.get("message")?.strip_prefix('"')?.strip_suffix('"');
+    let message: String =
+        field(members, "message").or_else(|why| as_written().map(str::to_owned).ok_or(why))?;
+    if message == ABOUT_THE_BUILD {
         return Ok(None);
     }
-    Ok(Some(match name {
-        "antithesis_assert" => assertion(Written::deserialize(content).map_err(text)?)?,
-        "detsim_acquire" => Claim::Acquire(Holding::deserialize(content).map_err(text)?),
-        "detsim_release" => Claim::Release(Holding::deserialize(content).map_err(text)?),
-        _ => return Err("expected `detsim_acquire` or `detsim_release`".to_owned()),
-    }))
-}
-
-fn assertion(written: Written) -> Result<Claim, String> {
-    let Written { message, display_type: kind, hit, condition, location, details } = written;
-    let is_unconditional = matches!(kind, AssertionKind::Reachable | AssertionKind::Unreachable);
-    let condition = condition.or((is_unconditional || !hit).then_some(true));
-    let holds = Some(condition.ok_or("missing field `condition`")?).filter(|_| hit);
+    let kind = field(members, "display_type")?;
+    let holds = match members.get("condition") {
+        // The line only declares it.
+        _ if members.contains_key("hit") && !field::<bool>(members, "hit")? => None,
+        Some(it) => Some(truth(it).ok_or("`condition` is neither true nor false")?),
+        None if matches!(kind, AssertionKind::Reachable | AssertionKind::Unreachable) => Some(true),
+        None => return Err("missing field `condition`".to_owned()),
+    };
     // The folders of the machine that built the program say nothing.
+    let location: Value = field(members, "location").unwrap_or_default();
     let file = location["file"].as_str().and_then(|it| it.rsplit('/').next());
     let location =
         file.filter(|it| !it.is_empty()).map(|it| format!("{it}:{}", location["begin_line"]));
-    let is_empty = details.is_null() || details.as_object().is_some_and(|it| it.is_empty());
-    let details = if is_empty { String::new() } else { details.to_string() };
+    let details = match field::<Value>(members, "details") {
+        Ok(it) if it.is_null() || it.as_object().is_some_and(|it| it.is_empty()) => String::new(),
+        Ok(details) => details.to_string(),
+        Err(_) => members.get("details").copied().unwrap_or_default().to_owned(),
+    };
     let location = location.unwrap_or_default();
-    Ok(Claim::Assertion(Box::new(Assertion { kind, message, holds, location, details })))
+    Ok(Some(Claim::Assertion(Box::new(Assertion { kind, message, holds, location, details }))))
+}
+
+/// Whether a condition holds. Python's SDK writes any value as it is, and judges it as Python does.
+fn truth(text: &str) -> Option<bool> {
+    let inside = |open, close| text.strip_prefix::<char>(open)?.strip_suffix::<char>(close);
+    match text {
+        "true" => Some(true),
+        "false" | "null" => Some(false),
+        // It is true to Python, but more likely a violation that was quoted by mistake.
+        _ if text.eq_ignore_ascii_case("\"false\"") => None,
+        _ => {
+            let items = inside('[', ']').or(inside('{', '}')).map(str::trim).or(inside('"', '"'));
+            items.map(|it| !it.is_empty()).or_else(|| Some(text.parse::<f64>().ok()? != 0.0))
+        }
+    }
 }

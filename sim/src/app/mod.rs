@@ -2,6 +2,7 @@
 //! are read by [`crate::client::tap`].
 
 mod claims;
+mod json;
 mod output;
 
 use std::path::{Path, PathBuf};

@@ -4,20 +4,21 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::words::cut;
-use detsim_record::{Claim, Holding, LogEvent, LogLevel, MemberLog, Time};
+use detsim_record::{AssertionKind, Claim, Holding, LogEvent, LogLevel, MemberLog, Time};
 
-use super::claims;
+use super::claims::{self, Flaw};
 use crate::hosts::LogTail;
 use crate::world::AppEvent;
 
-/// An application that writes more than this in a second floods its output.
+/// An application that writes more than this in a second floods its output. What is discarded does
+/// not count: an SDK may write a line each time that an assertion holds.
 const BYTES_PER_SECOND_MAX: usize = 8 << 20;
 /// What a write or a line counts beyond its bytes, so that many small ones are a flood too.
 const OVERHEAD_BYTES: usize = 64;
 /// The log keeps this many characters of a line.
 const LINE_CHARS_MAX: usize = 2_000;
 /// The log breaks a line that has no end after this many bytes.
-const LINE_BYTES_MAX: usize = 1 << 20;
+const LINE_BYTES_MAX: usize = 4 << 20;
 
 /// Where a process writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +41,7 @@ pub struct Output {
     second: (Time, usize),
     has_failed: bool,
     /// The assertions that were reported, with their conditions. A repetition tells nothing.
-    asserted: BTreeSet<(String, Option<bool>)>,
+    asserted: BTreeSet<(AssertionKind, String, Option<bool>)>,
     /// What the current process holds.
     held: BTreeSet<Holding>,
 }
@@ -56,31 +57,34 @@ impl Output {
         if when.1 >= self.second.0.after(Duration::from_secs(1)) {
             self.second = (when.1, 0);
         }
-        let ends = bytes.iter().filter(|byte| **byte == b'\n').count();
-        self.second.1 += bytes.len() + OVERHEAD_BYTES * ends.max(1);
-        if self.has_failed || self.second.1 > BYTES_PER_SECOND_MAX {
-            let limit = BYTES_PER_SECOND_MAX >> 20;
-            let why =
-                format!("floods its output: more than {limit} MB or 100,000 lines in a second");
-            return Vec::from_iter(self.fail(why));
-        }
         let mut events = Vec::new();
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            if self.has_failed {
+                break;
+            }
             let partial = &mut self.partial[stream as usize];
             partial.extend_from_slice(part);
             if part.ends_with(b"\n") || partial.len() > LINE_BYTES_MAX {
-                events.extend(self.end_line(stream, when));
+                events.extend(self.end_line(stream, when, true));
+            } else if stream != Stream::Sdk {
+                self.second.1 += OVERHEAD_BYTES;
+            }
+            if self.second.1 > BYTES_PER_SECOND_MAX {
+                let limit = BYTES_PER_SECOND_MAX >> 20;
+                let why =
+                    format!("floods its output: more than {limit} MB or 100,000 lines in a second");
+                events.extend(self.fail(why));
             }
         }
         events
     }
 
-    /// The process has ended between two times, and holds nothing any more.
-    pub fn end_process(&mut self, when: (Time, Time)) -> Vec<AppEvent> {
-        // A claim that a kill has cut off was never made.
-        self.partial.iter_mut().filter(|it| it.starts_with(b"{")).for_each(Vec::clear);
+    /// The process has ended between two times, and holds nothing any more. If it has succeeded,
+    /// it has written all that it meant to.
+    pub fn end_process(&mut self, when: (Time, Time), has_succeeded: bool) -> Vec<AppEvent> {
         let streams = [Stream::Out, Stream::Error, Stream::Sdk].into_iter();
-        let mut events: Vec<_> = streams.filter_map(|it| self.end_line(it, when)).collect();
+        let mut events: Vec<_> =
+            streams.flat_map(|it| self.end_line(it, when, has_succeeded)).collect();
         let held = std::mem::take(&mut self.held).into_iter();
         events.extend(held.map(|it| AppEvent::Claimed(when.0, Claim::Release(it))));
         events
@@ -90,23 +94,35 @@ impl Output {
         (!std::mem::replace(&mut self.has_failed, true)).then_some(AppEvent::Misbehaved(why))
     }
 
-    fn end_line(&mut self, stream: Stream, (earliest, now): (Time, Time)) -> Option<AppEvent> {
-        let line = std::mem::take(&mut self.partial[stream as usize]);
-        let line = String::from_utf8_lossy(&line);
+    fn end_line(&mut self, stream: Stream, when: (Time, Time), is_whole: bool) -> Vec<AppEvent> {
+        let bytes = std::mem::take(&mut self.partial[stream as usize]);
+        let (line, (earliest, now)) = (String::from_utf8_lossy(&bytes), when);
         let line = line.trim_end();
-        match claims::read(line) {
-            Ok(None) if line.is_empty() || stream == Stream::Sdk => None,
-            Ok(None) => {
-                self.log.write(now, (LogLevel::Info, cut(line, LINE_CHARS_MAX)));
-                None
-            }
-            Ok(Some(claim)) => {
-                let (level, text) = self.note(&claim)?;
-                self.log.write(now, (level, cut(&format!("{OURS}{text}"), LINE_CHARS_MAX)));
-                Some(AppEvent::Claimed(earliest, claim))
-            }
-            Err(why) => self.fail(format!("has written `{}`: {why}", cut(line, 200))),
+        let ((claims, other), mut events) = (claims::read(line), Vec::new());
+        let is_text = stream != Stream::Sdk && (line.is_empty() || !other.trim().is_empty());
+        if is_text && !line.is_empty() {
+            self.log.write(now, (LogLevel::Info, cut(&other, LINE_CHARS_MAX)));
         }
+        for claim in claims {
+            match claim {
+                Ok(claim) => {
+                    let Some((level, text)) = self.note(&claim) else { continue };
+                    self.log.write(now, (level, cut(&format!("{OURS}{text}"), LINE_CHARS_MAX)));
+                    events.push(AppEvent::Claimed(earliest, claim));
+                }
+                // A claim that a kill has cut off was never made.
+                Err(Flaw::CutOff) if !is_whole => {}
+                Err(flaw) => {
+                    // The reason comes first, because reports shorten the message.
+                    let why = format!("has written a bad claim ({flaw}): `{}`", cut(line, 200));
+                    events.extend(self.fail(why));
+                }
+            }
+        }
+        if is_text || !events.is_empty() {
+            self.second.1 += bytes.len() + OVERHEAD_BYTES;
+        }
+        events
     }
 
     /// Notes a claim, and words it for the log; `None` if it tells nothing new.
@@ -118,7 +134,7 @@ impl Output {
             Claim::Acquire(it) => self.held.insert(it.clone()).then(|| of("acquires", it)),
             Claim::Release(it) => self.held.remove(it).then(|| of("releases", it)),
             Claim::Assertion(it) => {
-                self.asserted.insert((it.message.clone(), it.holds)).then(|| {
+                self.asserted.insert((it.kind, it.message.clone(), it.holds)).then(|| {
                     let (level, how) = match it.holds {
                         _ if it.is_violated() => (LogLevel::Error, "is violated"),
                         Some(true) => (LogLevel::Info, "holds"),
@@ -167,7 +183,7 @@ mod tests {
         let mut output = Output::default();
         let parts = text.as_bytes().chunks(7);
         let events: Vec<_> = parts.flat_map(|it| output.write(Stream::Out, it, NOW)).collect();
-        [events, output.end_process(NOW)].concat()
+        [events, output.end_process(NOW, false)].concat()
     }
 
     #[test]
@@ -188,6 +204,64 @@ mod tests {
         assert_eq!(written(&[true, true, false, false].map(line).concat()).len(), 2);
     }
 
+    fn always(rest: &str) -> String {
+        let content = format!(r#""display_type": "Always", "message": "m", "condition": {rest}"#);
+        format!("{{\"antithesis_assert\": {{{content}}}}}")
+    }
+
+    /// Whether each assertion in a text is violated.
+    fn violations(text: &str) -> Vec<bool> {
+        let is_violated = |event| match event {
+            AppEvent::Claimed(_, Claim::Assertion(it)) => it.is_violated(),
+            other => panic!("{text}: {other:?}"),
+        };
+        written(text).into_iter().map(is_violated).collect()
+    }
+
+    #[test]
+    fn a_violation_is_read_whatever_surrounds_it() {
+        let bad = always("false");
+        for text in [
+            bad.clone(),
+            format!("working on \"x...{bad} done\n"),
+            format!("{}\n{bad}\n", bad.replace("Always", "Sometimes")),
+            format!("{}{bad}\n", always("true")),
+            format!("{bad}{}", &bad[..40]),
+            bad.replacen('{', "{\"time\": 1, ", 1),
+        ] {
+            assert_eq!(violations(&text).last(), Some(&true), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_process_that_succeeds_must_finish_its_claim() {
+        let mut output = Output::default();
+        output.write(Stream::Sdk, &always("false").as_bytes()[..40], NOW);
+        assert!(matches!(output.end_process(NOW, true)[..], [AppEvent::Misbehaved(_)]));
+    }
+
+    #[test]
+    fn conditions_and_details_may_be_any_value_of_python() {
+        let deep = "[".repeat(200) + &"]".repeat(200);
+        for value in ["[1]", "2", "NaN", "-Infinity", r#"{"k": "\udcff"}"#, r#""\"},""#, &deep] {
+            assert_eq!(violations(&always(value)), [false], "{value}");
+            assert_eq!(violations(&always(&format!("false, \"details\": {value}"))), [true]);
+        }
+        for value in ["null", "0", "-0.0", "\"\"", "[]", "{}"] {
+            assert_eq!(violations(&always(value)), [true], "{value}");
+        }
+    }
+
+    #[test]
+    fn what_is_discarded_is_no_flood() {
+        let guidance = format!("{{\"antithesis_guidance\":{{\"id\":\"{}\"}}}}", "m".repeat(300));
+        let text = format!("{guidance}\n{}\n", always("true")).repeat(30_000) + &always("false");
+        for stream in [Stream::Out, Stream::Sdk] {
+            let events = Output::default().write(stream, format!("{text}\n").as_bytes(), NOW);
+            assert!(matches!(events[..], [AppEvent::Claimed(..), AppEvent::Claimed(..)]));
+        }
+    }
+
     #[test]
     fn a_misspelt_claim_and_a_flood_are_errors() {
         for (text, error) in [
@@ -197,6 +271,8 @@ mod tests {
                 "{\"antithesis_assert\":{\"display_type\":\"Always\",\"message\":\"\"}}\n",
                 "`condition`",
             ),
+            (&always("False"), "neither true nor false"),
+            (&always("\"false\""), "neither true nor false"),
             (&"y\n".repeat(200_000), "floods its output"),
         ] {
             let events = written(text);

@@ -278,8 +278,10 @@ fn replay_known(
         summary.command = command::line(words.iter().flatten().map(String::as_str));
         let kept = recorder.folder.keep(&name, &record, &mut summary);
         recorder.note(kept);
-        let again = tally::failure(&summary, &failure.test, 0, &recorder.folder);
-        night.failures.insert(failure_name(summary.failure(), &failure.test), again);
+        for summary in summary.by_failure() {
+            let again = tally::failure(&summary, &failure.test, 0, &recorder.folder);
+            night.failures.insert(failure_name(summary.failure(), &failure.test), again);
+        }
     }
 }
 

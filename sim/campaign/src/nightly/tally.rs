@@ -71,7 +71,10 @@ pub fn other_servers(night: &Night, earlier: &[Night]) -> Option<String> {
 pub fn failures(recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
     let mut failed: BTreeMap<String, Vec<RunSummary>> = BTreeMap::new();
     for run in recorder.results.runs.iter().filter(|run| run.has_failed()) {
-        failed.entry(test(&run.scenario, &recorder.head.world)).or_default().push(run.clone());
+        failed
+            .entry(test(&run.scenario, &recorder.head.world))
+            .or_default()
+            .extend(run.by_failure());
     }
     let mut failures = BTreeMap::new();
     for (test, runs) in &failed {

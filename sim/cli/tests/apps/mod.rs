@@ -93,6 +93,59 @@ fn two_holders_and_a_violated_assertion_are_findings() {
     }
 }
 
+#[test]
+fn every_violated_assertion_is_named() {
+    let workdir = Workdir::new("many-assertions");
+    let line = |number| {
+        let content = format!(r#""display_type":"Always","message":"m{number}","condition":false"#);
+        format!("working...{{\"antithesis_assert\":{{{content}}}}}")
+    };
+    // More than the process world reads at a time comes first, and no newline comes last.
+    let guidance = format!("{{\"antithesis_guidance\":{{\"id\":\"{}\"}}}}\n", "m".repeat(1000));
+    let lines: Vec<String> = (0..8).map(line).collect();
+    std::fs::write(workdir.0.join("f"), guidance.repeat(18_000) + &lines.join("\n")).unwrap();
+    let scenario = "cluster n1\napp a cmd=\"cat f\" files=f\nstart all\nstart a\n\
+                    expect a exits code=0\ncheck all\n";
+    let names_all = |text: &str| {
+        assert!((0..8).all(|it| text.contains(&format!("app/always (m{it})"))), "{text}");
+        assert!(!text.contains("times, first"), "{text}");
+    };
+    for options in worlds("many-assertions").into_iter().chain(["--json".to_owned()]) {
+        let Some(printed) = printed(&workdir, scenario, &options) else { return };
+        names_all(&printed);
+    }
+    names_all(&text(&workdir.run(&["replay", "it.scenario", "--seed", "1"]).stdout));
+    let known = "app/always (m0) in it.scenario # known\n";
+    std::fs::write(workdir.0.join("detsim-acknowledged.txt"), known).unwrap();
+    let night = workdir.run(&["nightly", "it.scenario", "--seeds", "1", "--shrink", "0s"]);
+    assert!(text(&night.stdout).contains("red, 7 failures"), "{night:?}");
+}
+
+#[test]
+fn calls_between_applications_are_reported_as_not_checked() {
+    let find = |name| scripts::peers::tool("proxied", name, &scripts::peers::minor());
+    let Some((etcd, etcdctl)) = find("etcd").zip(find("etcdctl")) else { return };
+    let (workdir, etcd, etcdctl) = (Workdir::new("proxied"), etcd.display(), etcdctl.display());
+    let scenario = |scheme: &str| {
+        let proxy = "${p.host}:${p.port}";
+        format!(
+            "cluster n1\n\
+             app p cmd=\"{etcd} grpc-proxy start --endpoints=${{endpoints}} \
+             --listen-addr={proxy}\"\n\
+             app w cmd=\"{etcdctl} --endpoints={scheme}://{proxy} watch k\" restart=1s\n\
+             start all\nexpect all ready\nstart p\nwait 1s\nstart w\nwait 1s\nput k v\ncheck all\n"
+        )
+    };
+    let unchecked = "the calls of w to p, which is no member";
+    for options in worlds("proxied") {
+        assert_prints(&workdir, &scenario("http"), &format!("{options} --json"), unchecked);
+    }
+    assert_prints(&workdir, &scenario("http"), "", "through p, whose answers are not checked");
+    // A client that speaks another protocol has done nothing to remark on.
+    let Some(printed) = printed(&workdir, &scenario("https"), "--json") else { return };
+    assert!(printed.contains(unchecked) && !printed.contains("at line 3"), "{printed}");
+}
+
 /// A scenario in which `etcdctl` writes beside a workload, and whose last expectation is wrong.
 fn with_etcdctl(test: &str, arguments: &str) -> Option<String> {
     let etcdctl = scripts::peers::tool(test, "etcdctl", &scripts::peers::minor())?;

@@ -35,6 +35,8 @@ pub struct Diagnosis<'a> {
     pub evidence: String,
     /// The other violated rules with their numbers of findings, in order of precedence.
     pub consequences: Vec<(String, u64)>,
+    /// The signatures of the other violated assertions of applications.
+    pub also: Vec<String>,
 }
 
 impl<'a> Diagnosis<'a> {
@@ -51,7 +53,9 @@ impl<'a> Diagnosis<'a> {
     fn among(run: &'a RunRecord, findings: &'a [Finding]) -> Option<Diagnosis<'a>> {
         let (finding, others) = findings.split_first()?;
         let mut consequences: Vec<(String, u64)> = Vec::new();
-        for other in others {
+        let assertions = others.iter().filter(|it| it.is_assertion());
+        let also = assertions.map(|it| signature(run, it)).collect();
+        for other in others.iter().filter(|it| !it.is_assertion()) {
             let name = other.signature();
             if name != finding.signature() && consequences.iter().all(|(it, _)| *it != name) {
                 consequences.push((name, run.count(other)));
@@ -62,7 +66,7 @@ impl<'a> Diagnosis<'a> {
         let evidence = names.replace_ids(&finding.explanation).into_owned();
         let evidence = if sentence.contains(&evidence) { String::new() } else { evidence };
         let signature = signature(run, finding);
-        Some(Diagnosis { finding, signature, sentence, evidence, consequences })
+        Some(Diagnosis { finding, signature, sentence, evidence, consequences, also })
     }
 }
 

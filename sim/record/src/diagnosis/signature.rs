@@ -11,7 +11,10 @@ pub fn signature(run: &RunRecord, finding: &Finding) -> String {
     let detail = match name.as_str() {
         "replicas/replica-divergence" => onset(&run.internals, finding).map(str::to_owned),
         "authorization/not-allowed" => request(&run.history, finding).map(str::to_owned),
-        "app/always" | "app/unreachable" | "app/two-holders" => claimed(&run.history, finding),
+        "app/two-holders" => held(&run.history, finding),
+        _ if finding.is_assertion() => {
+            run.history.assertion_of(finding).map(|it| it.message.clone())
+        }
         _ => exit(&run.history, finding).map(|exit| shape(&exit.reason)),
     };
     match detail.filter(|it| !it.is_empty()) {
@@ -51,15 +54,12 @@ fn request(history: &History, finding: &Finding) -> Option<&'static str> {
     })
 }
 
-/// The message of the assertion that a finding is about, or the name of what has two holders.
-fn claimed(history: &History, finding: &Finding) -> Option<String> {
+/// The name of what has two holders.
+fn held(history: &History, finding: &Finding) -> Option<String> {
     let claims = &history.app_on(*finding.members.first()?)?.claims;
     let mut then = claims.iter().filter(|it| it.latest == finding.at).map(|it| &it.claim);
-    then.find_map(|claim| match (claim, &*finding.rule) {
-        (Claim::Acquire(holding), "two-holders") => Some(holding.name.clone()),
-        (Claim::Assertion(it), "always" | "unreachable") if it.is_violated() => {
-            Some(it.message.clone())
-        }
+    then.find_map(|claim| match claim {
+        Claim::Acquire(holding) => Some(holding.name.clone()),
         _ => None,
     })
 }

@@ -49,6 +49,8 @@ pub struct WithApps<W> {
     apps: BTreeMap<MemberIndex, AppHost>,
     /// By the application's host, and the guest's number for the socket.
     taps: Taps<(MemberIndex, u32)>,
+    /// The connections between applications, each until it shows a call of etcd's API.
+    between_apps: Taps<(MemberIndex, u32)>,
     /// Events that `advance` has not returned yet.
     happened: VecDeque<WorldEvent>,
     hashes_memory: bool,
@@ -61,6 +63,8 @@ struct AppHost {
     process: Option<Process>,
     output: Output,
     exit: Option<Exit>,
+    /// Its process has exited with code 0, and is not reaped yet.
+    has_succeeded: bool,
 }
 
 impl<W: OnKernel> WithApps<W> {
@@ -80,6 +84,7 @@ impl<W: OnKernel> WithApps<W> {
             tls,
             apps,
             taps,
+            between_apps: Taps::default(),
             happened,
             hashes_memory,
             cpu_time,
@@ -170,6 +175,7 @@ impl<W: OnKernel> WithApps<W> {
             Report::Synced | Report::Stalled(..) => return,
             Report::Exited(status) => {
                 self.inner.kernel().kill(host_of(host));
+                self.app(host).has_succeeded = status == Ok(0);
                 self.reap(host);
                 let exit = Command::exit(status, || self.app(host).output.last_words());
                 self.app(host).exit = Some(exit.clone());
@@ -192,12 +198,24 @@ impl<W: OnKernel> WithApps<W> {
                 let member = MemberIndex(peer - 1);
                 if !self.apps.contains_key(&member) {
                     self.taps.open(name, member);
+                } else if member != name.0 {
+                    self.between_apps.open(name, member);
+                    return vec![AppEvent::Dialed(member)];
                 }
                 Vec::new()
             }
-            Traffic::Sent(bytes) => self.taps.sent(&name, &bytes),
+            Traffic::Sent(bytes) => match self.between_apps.sent(&name, &bytes).first() {
+                Some(AppEvent::Invoked(_, proxy, _)) => {
+                    self.between_apps.close(&name);
+                    vec![AppEvent::Proxied(*proxy)]
+                }
+                _ => self.taps.sent(&name, &bytes),
+            },
             Traffic::Received(bytes) => self.taps.received(&name, &bytes),
-            Traffic::Closed => self.taps.close(&name),
+            Traffic::Closed => {
+                self.between_apps.close(&name);
+                self.taps.close(&name)
+            }
         }
     }
 
@@ -213,7 +231,9 @@ impl<W: OnKernel> WithApps<W> {
         self.cpu_time += process.cpu_time();
         let now = self.inner.now();
         let mut events = self.taps.close_all(|(owner, _)| *owner == host);
-        events.extend(self.app(host).output.end_process((now, now)));
+        self.between_apps.close_all(|(owner, _)| *owner == host);
+        let app = self.app(host);
+        events.extend(app.output.end_process((now, now), std::mem::take(&mut app.has_succeeded)));
         self.tell(host, events);
     }
 

@@ -91,6 +91,8 @@ impl Runner<'_> {
                 history.watched.push(Watched { op: open[&name], at: now, message });
             }
             AppEvent::Unread(why) => _ = app.unread.get_or_insert(why),
+            AppEvent::Dialed(callee) => _ = app.callees.insert(callee),
+            AppEvent::Proxied(proxy) => _ = app.proxy.get_or_insert(proxy),
             AppEvent::Claimed(earliest, claim) => {
                 app.claims.push(TimedClaim { earliest, latest: now, claim });
             }

@@ -31,6 +31,14 @@ impl Runner<'_> {
         self.note_host(host, Member { app, ..Member::new(name, Vec::new(), Role::Outside) });
         let index = self.app_index(Some(host));
         self.history.apps[index].line = self.line;
+        if self.world.simulation().is_none() {
+            // Only a simulation sees connections between applications, so the command must tell.
+            let (command, mut callees) = (settings.text("cmd").unwrap_or_default(), self.apps());
+            let is_named =
+                |it: MemberIndex| command.contains(&format!("${{{}.", self.members[it].name));
+            callees.retain(|it| *it != host && is_named(*it));
+            self.history.apps[index].callees.extend(callees);
+        }
         Ok(self.world.check_flags(&launch(&*self.world, &self.members, host, &[], false))?)
     }
 
@@ -104,6 +112,11 @@ impl Runner<'_> {
                 _ if let Some(why) = &app.unread => {
                     format!("has calls that cannot be read, so much is not checked: {why}")
                 }
+                _ if let Some(proxy) = app.proxy => {
+                    let proxy = &self.members[proxy].name;
+                    format!("calls etcd through {proxy}, whose answers are not checked")
+                }
+                _ if !app.callees.is_empty() && member.launch.is_some() => continue,
                 _ if !app.clients.is_empty() || !app.claims.is_empty() => continue,
                 // The scenario has asked what became of it.
                 Some(exit) if exit.expected && restart(member).is_none() => continue,

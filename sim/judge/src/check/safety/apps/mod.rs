@@ -17,6 +17,7 @@ use crate::check::report::{Evidence, Report};
 /// Checks every application.
 pub(in crate::check) fn check(history: &History) -> CheckReport {
     let mut report = Report::new(Checker::App);
+    unread_calls(history, &mut report);
     assertions(history, &mut report);
     holders(history, &mut report);
     for exit in &history.exits {
@@ -36,25 +37,31 @@ fn evidence(apps: &[&App], at: Time) -> Evidence {
     Evidence::internal(apps.iter().filter_map(|app| app.host).collect(), at)
 }
 
+fn unread_calls(history: &History, report: &mut Report) {
+    for app in &history.apps {
+        for callee in &app.callees {
+            let (from, to) = (history.app_name(app), &history.members[callee.0].0);
+            report.not_checked(format!("the calls of {from} to {to}, which is no member"));
+        }
+    }
+}
+
 fn assertions(history: &History, report: &mut Report) {
     let all = history.apps.iter().flat_map(|app| app.assertions().map(move |it| (it, app)));
     let mut all: Vec<_> = all.collect();
     all.sort_by_key(|((at, _), _)| *at);
     let (mut evaluated, mut violated) = (BTreeSet::new(), BTreeSet::new());
     for ((at, assertion), app) in all {
-        let (rule, how) = match assertion.kind {
-            AssertionKind::Always | AssertionKind::AlwaysOrUnreachable => ("always", "fails"),
-            AssertionKind::Unreachable => ("unreachable", "is reached"),
+        let rule = match assertion.kind {
+            AssertionKind::Always | AssertionKind::AlwaysOrUnreachable => "always",
+            AssertionKind::Unreachable => "unreachable",
             AssertionKind::Sometimes | AssertionKind::Reachable => continue,
         };
-        if assertion.holds.is_some() && evaluated.insert(&assertion.message) {
+        if assertion.holds.is_some() && evaluated.insert((rule, &assertion.message)) {
             report.count(&[rule], 1);
         }
-        if assertion.is_violated() && violated.insert(&assertion.message) {
-            let mut text = format!("\"{}\" {how} in {}", assertion.message, history.app_name(app));
-            for (joint, part) in [(" at ", &assertion.location), (", with ", &assertion.details)] {
-                text.extend([joint, part].into_iter().filter(|_| !part.is_empty()));
-            }
+        if assertion.is_violated() && violated.insert((rule, &assertion.message)) {
+            let text = assertion.violation(history.app_name(app));
             report.safety(rule, evidence(&[app], at), text);
         }
     }

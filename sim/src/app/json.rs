@@ -1,0 +1,34 @@
+//! Takes a JSON object apart without reading its values. Python writes some that are not JSON, such
+//! as `NaN` and lone surrogates, and one of those must not make the others unreadable.
+
+use std::collections::BTreeMap;
+
+/// The text of each member's value, by its name.
+pub type Members<'a> = BTreeMap<&'a str, &'a str>;
+
+/// The members of the object with which a text begins, and its length. `None` if it has no end.
+pub fn object(text: &str) -> Option<(Members<'_>, usize)> {
+    let (mut members, mut name, mut start) = (Members::new(), None, 1);
+    let (mut depth, mut is_quoted) = (0_usize, false);
+    let mut bytes = text.bytes().enumerate().skip(1);
+    while let Some((at, byte)) = bytes.next() {
+        match byte {
+            b'"' => is_quoted = !is_quoted,
+            b'\\' => _ = bytes.next(),
+            _ if is_quoted => {}
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' if depth > 0 => depth -= 1,
+            b':' if name.is_none() => (name, start) = (Some(text[start..at].trim()), at + 1),
+            b',' | b'}' if depth == 0 => {
+                members
+                    .extend(name.take().map(|it| (it.trim_matches('"'), text[start..at].trim())));
+                start = at + 1;
+                if byte == b'}' {
+                    return Some((members, start));
+                }
+            }
+            _ => {}
+        }
+    }
+    None
+}

@@ -112,7 +112,7 @@ fn counts(runs: &[&RunSummary]) -> String {
 /// The JUnit element for a verdict; `None` for a pass.
 const fn element(verdict: Verdict) -> Option<&'static str> {
     match verdict {
-        Verdict::Passed => None,
+        Verdict::Passed | Verdict::Accepted => None,
         Verdict::Skipped => Some("skipped"),
         Verdict::Undecided
         | Verdict::Unmet

@@ -125,7 +125,7 @@ impl RunSummary {
 
     /// Whether the verdict is worse than a pass.
     pub fn has_failed(&self) -> bool {
-        self.verdict > Verdict::Passed
+        self.verdict > Verdict::Accepted
     }
 
     /// The run once for each of its failures, so that acknowledging one hides no other.
@@ -213,7 +213,7 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
         obligations: run.obligations(),
         not_checked: &run.not_checked,
         remarks: &run.remarks,
-        command: (run.verdict > Verdict::Passed).then_some(command),
+        command: (run.verdict > Verdict::Accepted).then_some(command),
     };
     serde_json::to_string(&line).expect("a line is plain data")
 }

@@ -163,6 +163,7 @@ const fn colour(verdict: Verdict) -> u8 {
     match verdict {
         Verdict::Skipped => 2,
         Verdict::Passed => 32,
+        Verdict::Accepted => 36,
         Verdict::Undecided => 33,
         Verdict::Unmet | Verdict::Liveness | Verdict::Crash | Verdict::Safety => 31,
         Verdict::Harness => 35,

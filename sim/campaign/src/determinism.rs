@@ -53,7 +53,7 @@ pub fn check(campaign: &Campaign<'_>, is_json: bool) -> Result<u8, Usage> {
             Compared::Equal { hash, verdict, command } => {
                 equal += 1;
                 worst = worst.max(verdict);
-                if verdict > Verdict::Passed {
+                if verdict > Verdict::Accepted {
                     failed.push((verdict, command));
                 }
                 if is_json {

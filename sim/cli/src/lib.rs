@@ -357,7 +357,7 @@ fn replay(command: Replay) -> Result<u8, Usage> {
     if explain::is_record(named) {
         print!("{}", unlike(&explain::read_record(named)?, &record));
     }
-    if record.verdict > Verdict::Passed {
+    if record.verdict > Verdict::Accepted {
         println!("{again}");
     }
     Ok(record.verdict.exit_code())

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Certainty, CheckReport, Clock, Environment, Evidence, Finding, History, Internals, Obligations,
-    OpId, Operation, PerMember, RaftState, Severity, Source,
+    Certainty, CheckReport, Clock, Environment, Evidence, Finding, History, Internals, Label,
+    Obligations, OpId, Operation, PerMember, RaftState, Severity, Source,
 };
 
 /// The result of a run, ordered by severity; the worst of many runs determines the exit code.
@@ -18,6 +18,9 @@ pub enum Verdict {
     Skipped,
     /// Everything that was expected was seen, and nothing else was found.
     Passed,
+    /// The whole script ran, and every violation has the label of a known defect that the user
+    /// accepted.
+    Accepted,
     /// A checker reached its search limit, or the cluster was too damaged to require recovery.
     Undecided,
     /// The harness is wrong, or a run was not deterministic.
@@ -33,10 +36,15 @@ pub enum Verdict {
 }
 
 impl Verdict {
+    /// Whether the run was carried out and has no violation but those that the user accepted.
+    pub const fn is_green(self) -> bool {
+        matches!(self, Verdict::Passed | Verdict::Accepted)
+    }
+
     /// The exit code of the command line.
     pub const fn exit_code(self) -> u8 {
         match self {
-            Verdict::Skipped | Verdict::Passed => 0,
+            Verdict::Skipped | Verdict::Passed | Verdict::Accepted => 0,
             Verdict::Safety => 1,
             Verdict::Liveness => 3,
             Verdict::Crash => 4,
@@ -51,6 +59,7 @@ impl Verdict {
         match self {
             Verdict::Skipped => "skipped",
             Verdict::Passed => "passed",
+            Verdict::Accepted => "accepted",
             Verdict::Undecided => "undecided",
             Verdict::Unmet => "unmet",
             Verdict::Liveness => "liveness",
@@ -96,6 +105,16 @@ pub struct RunRecord {
     pub findings: Vec<Finding>,
     /// Findings that the scenario expects.
     pub expected: Vec<Finding>,
+    /// The known defects that explain findings; one finding may have several labels. An accepted
+    /// finding is only here. Any other is also in `findings`, and fails the run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub labels: Vec<Label>,
+    /// Which requests were avoided or what was worked around, and for which defect, in sentences.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub avoided: Vec<String>,
+    /// The script ran, but no expectation was evaluated and no checker had anything to check.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_vacuous: bool,
     /// Why the run was skipped or is undecided; empty otherwise.
     pub reason: String,
     /// Parts of a passing scenario that had no effect, such as a `nemesis kill` that never fired.
@@ -219,6 +238,9 @@ impl RunRecord {
             signature: String::new(),
             findings: Vec::new(),
             expected: Vec::new(),
+            labels: Vec::new(),
+            avoided: Vec::new(),
+            is_vacuous: false,
             reason: String::new(),
             remarks: Vec::new(),
             trace_hash: None,

@@ -123,7 +123,7 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
                 Err(error) => write_error = Some(format!("{file}: {error}")),
             }
         }
-        progress.done(record.verdict > Verdict::Passed);
+        progress.done(record.verdict > Verdict::Accepted);
         runs.push(run_summary);
     })?;
     println!("What clients saw with seeds {}, in {clock} time.", command.seeds);

@@ -213,7 +213,10 @@ fn conclude(
     }
     let worst = findings.iter().map(|finding| Verdict::from(finding.severity)).max();
     let verdict = worst.unwrap_or(least).max(least);
-    let remarks = omitted(&mut runner, verdict, &reports);
+    let judged = reports.iter().map(|report| report.checked.len()).sum();
+    let judged = runner.checkers.is_some().then_some(judged);
+    let is_vacuous = verdict == Verdict::Passed && runner.omissions.is_vacuous(judged);
+    let remarks = omitted(&mut runner, verdict, judged);
     let mut not_checked = std::mem::take(&mut runner.not_checked);
     not_checked.extend(gather(|report| &report.not_checked));
     let mut record = RunRecord {
@@ -223,6 +226,7 @@ fn conclude(
         expected,
         reason,
         remarks,
+        is_vacuous,
         trace_hash: runner.world.simulation().map(|it| it.trace_hash()),
         simulated_ns: simulated.0,
         operations: runner.history.operations.len() as u64,
@@ -254,12 +258,10 @@ fn check(runner: &Runner<'_>, internals: &Internals) -> Vec<CheckReport> {
 }
 
 /// Remarks on the parts of its script that a passing run did not test.
-fn omitted(runner: &mut Runner<'_>, verdict: Verdict, reports: &[CheckReport]) -> Vec<String> {
-    if verdict != Verdict::Passed {
+fn omitted(runner: &mut Runner<'_>, verdict: Verdict, judged: Option<usize>) -> Vec<String> {
+    if !verdict.is_green() {
         return Vec::new();
     }
-    let judged = reports.iter().map(|report| report.checked.len()).sum();
-    let judged = runner.checkers.is_some().then_some(judged);
     runner.note_idle_apps();
     let mut omissions = std::mem::take(&mut runner.omissions);
     for branch in runner.branches.drain(..) {

@@ -162,7 +162,15 @@ pub const OPTIONS: &[Parameter] = &[
         name: "reproduce",
         kind: ValueType::Text,
         default: "",
-        meaning: "known defects of etcd that are not worked around: `14370,18667`, or `all`",
+        meaning: "known defects of etcd that are neither avoided nor accepted: `14370,18667`, or \
+                  `all`",
+    },
+    Parameter {
+        name: "accept",
+        kind: ValueType::Text,
+        default: "",
+        meaning: "known defects of etcd whose findings do not fail the run: `15247,20418`; \
+                  `unfixed` stands for those that no patch of the server's minor version fixes",
     },
     Parameter {
         name: "until",
@@ -389,6 +397,14 @@ impl Options {
     pub fn reproduces(&self, defect: &str) -> bool {
         self.reproduced().any(|name| name == defect || name == Options::ALL)
     }
+
+    /// The names of the known defects whose findings do not fail the run, unless it reproduces them.
+    pub fn accepted(&self) -> impl Iterator<Item = &str> {
+        self.settings.text("accept").into_iter().flat_map(|names| names.split_terminator(','))
+    }
+
+    /// In `option accept=`, the defects that no patch of the server's minor version fixes.
+    pub const UNFIXED: &str = "unfixed";
 
     /// When the run ends at the latest.
     pub fn until(&self) -> Option<Duration> {

@@ -63,6 +63,11 @@ impl Omissions {
         self.awaited.retain(|(whose, _)| *whose != member);
     }
 
+    /// Whether the run tested nothing. `judged` is as for `remarks`.
+    pub fn is_vacuous(&self, judged: Option<usize>) -> bool {
+        !self.has_expected && judged.unwrap_or(0) == 0
+    }
+
     /// Returns the remarks. `unanswered` lists the workloads without a successful operation;
     /// `judged` is the number of `checked` lines, if checkers ran.
     pub fn remarks(self, unanswered: &[&str], judged: Option<usize>) -> Vec<String> {

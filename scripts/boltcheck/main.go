@@ -1,7 +1,6 @@
 // Command boltcheck reads and writes database files with bbolt itself.
 //
 //	boltcheck read FILE                      checks a file and prints its rows
-//	boltcheck check FILE                     fails with the first inconsistency in a file
 //	boltcheck write [-page N] [-synced] FILE modifies or creates a file with the transactions on
 //	                                         standard input, one per line: a list of rows
 //
@@ -19,7 +18,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"syscall"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -27,10 +25,6 @@ import (
 
 // Fail quickly if another process has the file open.
 const lockTimeout = time.Second
-
-// Corruption can make bbolt loop forever, or for billions of iterations. This CPU limit turns that
-// into a failure.
-const processorSecondsMax = 2
 
 type row struct {
 	Bucket string  `json:"bucket"`
@@ -61,8 +55,6 @@ func run(args []string) error {
 		switch {
 		case args[0] == "read" && flags.NArg() == 1:
 			return view(flags.Arg(0), read)
-		case args[0] == "check" && flags.NArg() == 1:
-			return view(flags.Arg(0), check)
 		case args[0] == "write" && flags.NArg() == 1:
 			return write(flags.Arg(0), &bbolt.Options{
 				PageSize: *page, NoFreelistSync: !*synced, FreelistType: freelist,
@@ -70,15 +62,11 @@ func run(args []string) error {
 			})
 		}
 	}
-	return errors.New("usage: boltcheck read|check|write [-page N] [-synced] [-ordered] FILE")
+	return errors.New("usage: boltcheck read|write [-page N] [-synced] [-ordered] FILE")
 }
 
 // view calls look in a read transaction on the file.
 func view(path string, look func(*bbolt.Tx) error) error {
-	limit := syscall.Rlimit{Cur: processorSecondsMax, Max: processorSecondsMax}
-	if err := syscall.Setrlimit(syscall.RLIMIT_CPU, &limit); err != nil {
-		return err
-	}
 	db, err := bbolt.Open(path, 0, &bbolt.Options{
 		ReadOnly: true, PreLoadFreelist: true, Timeout: lockTimeout,
 	})

@@ -37,12 +37,6 @@ defects! {
     BackendBufferDup "backend.buffer_dup";
     /// A stored value keeps its offset when its leaf page is rewritten elsewhere.
     BackendStaleOffset "backend.stale_offset";
-    /// B09: a defragmented copy replaces a database that a snapshot installed in the meantime.
-    SnapDefragRace "snap.defrag_race";
-    /// B10: an incoming snapshot deletes the one that is about to be installed.
-    SnapGcPending "snap.gc_pending";
-    /// B11: a member that recovers from a snapshot's database keeps reading the old database.
-    SnapStaleTx "snap.stale_tx";
     /// B13: members with no waiting client skip a transaction's ranges, and so miss the error that
     /// makes it fail on another member.
     ApplySkipRangeRemote "apply.skip_range_remote";
@@ -68,8 +62,6 @@ defects! {
     SnapTmpUsed "snap.tmp_used";
     /// B25: the consistent index covers an alarm request that is not in the log yet.
     WalCiAhead "wal.ci_ahead";
-    /// B16: raft messages addressed to another member ID are accepted.
-    RaftAcceptForeignTo "raft.accept_foreign_to";
     /// B27: votes and acknowledgements are sent before term, vote and entries are durable.
     RaftSendBeforePersist "raft.send_before_persist";
     /// B80: a leader proposes a configuration change before its term has committed anything.
@@ -98,8 +90,6 @@ defects! {
     RaftTransferLearner "raft.transfer_learner";
     /// B83: a pre-candidate still recognizes the leader that it is trying to replace.
     RaftPrecandVotes "raft.precand_votes";
-    /// B84: vote requests with an older term are dropped, so candidates never learn the newer term.
-    RaftPrevoteDeadlock "raft.prevote_deadlock";
     /// B74: a learner with no known progress counts as ready for promotion.
     MemberPromoteUnstarted "member.promote_unstarted";
     /// B71: a promotion is applied to raft but not to the member list.
@@ -204,12 +194,6 @@ defects! {
     AuthNoCi "auth.no_ci";
     /// B68: a restart resets the auth revision.
     AuthRevCheck "auth.rev_check";
-    /// B69: puts in transactions skip the permission checks for `prev_kv` and leases.
-    AuthNestedTxn "auth.nested_txn";
-    /// B69: permission to read one key allows watching all keys from it on.
-    AuthOpenRangeWatch "auth.open_range_watch";
-    /// B69: a lease's keys are listed without a permission check.
-    AuthTtlKeys "auth.ttl_keys";
     /// An error reaches the client with its text, but with the code `Unknown`.
     ApiLostCode "api.lost_code";
     /// B56: members of different versions disagree on whether an expiry's revoke is permitted.
@@ -222,8 +206,6 @@ defects! {
     BootNoToken "boot.no_token";
     /// B103: puts in nested transactions do not count against the quota.
     QuotaNested "quota.nested";
-    /// B30: a snapshot install panics if there is a watcher of a future revision.
-    WatchFuturePanic "watch.future_panic";
     /// B38: a watch may begin with a negative revision.
     WatchNegRev "watch.neg_rev";
     /// The directory is not synced after snapshot files are created (etcd #22340).
@@ -240,8 +222,6 @@ defects! {
     RangeCountLimited "range.count_limited";
     /// Ranges in a transaction do not see its earlier puts.
     TxnStaleRange "txn.stale_range";
-    /// B101: a failing read-only transaction causes a panic.
-    TxnRoErrorPanic "txn.ro_error_panic";
     /// B103: transactions that need no space are rejected when the quota is exhausted.
     QuotaBlocksReads "quota.blocks_reads";
     /// A revoked lease's keys are deleted only on the leader.
@@ -260,8 +240,6 @@ defects! {
     AuthRevokeUnsaved "auth.revoke_unsaved";
     /// A user's tokens stay valid after a password change or the user's deletion.
     AuthTokensKept "auth.tokens_kept";
-    /// Any authenticated user may compact (CVE-2026-33413).
-    AuthOpenCompaction "auth.open_compaction";
     /// A watcher whose stream is full loses the event that did not fit.
     WatchVictimLost "watch.victim_lost";
     /// Events read from history lack their previous values.

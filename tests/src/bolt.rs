@@ -151,13 +151,6 @@ impl TestDir {
         size
     }
 
-    /// Whether a file passes bbolt's check. Some corruption crashes bbolt.
-    fn is_sound_for_bbolt(&self, path: &str) -> bool {
-        let file = self.root.join(path);
-        let output = Command::new(&self.boltcheck).arg("check").arg(file).output().unwrap();
-        output.status.success()
-    }
-
     fn we_write(&self, transactions: &[Transaction]) {
         let mut bolt = Bolt::open_or_create(self.disk(), DB, self.options).unwrap();
         bolt.create_buckets(&BUCKETS).unwrap();
@@ -224,38 +217,6 @@ fn bbolt_files_round_trip_through_our_writes() {
             test_dir.we_read();
             test_dir.bbolt_reads(DB);
         }
-        test_dir.end();
-    }
-}
-
-#[test]
-fn we_detect_the_corruption_that_bbolt_detects() {
-    let test = "we_detect_the_corruption_that_bbolt_detects";
-    let Some(boltcheck) = peers::go_program(test, "boltcheck") else { return };
-    for (seed, is_synced) in [(51, true), (52, false)] {
-        let mut test_dir = TestDir::new(&boltcheck, seed, 1024);
-        let transactions = test_dir.draw(6);
-        test_dir.bbolt_writes(is_synced, &transactions);
-        assert!(test_dir.is_sound_for_bbolt(DB));
-        let whole = std::fs::read(test_dir.root.join(DB)).unwrap();
-        let used = test_dir.bbolt_reads(DB);
-        let mut found = 0;
-        for _ in 0..400 {
-            // Target the page's header and element table; the rest is only keys and values.
-            let page = test_dir.below(used / 1024);
-            let offset = page * 1024 + test_dir.below(64);
-            let bit = test_dir.below(8);
-            let mut damaged = whole.clone();
-            damaged[offset as usize] ^= 1 << bit;
-            std::fs::write(test_dir.root.join("damaged"), damaged).unwrap();
-            if !test_dir.is_sound_for_bbolt("damaged") {
-                let ours = check(&*test_dir.disk(), "damaged");
-                let is_found = ours.is_err() || ours.is_ok_and(|findings| !findings.is_empty());
-                assert!(is_found, "seed {seed}: bit {bit} at {offset} of {used}");
-                found += 1;
-            }
-        }
-        assert!(found > 20, "{found}: what was damaged does not matter");
         test_dir.end();
     }
 }

@@ -63,7 +63,7 @@ pub struct Proposal {
 pub struct Unreadable(String);
 
 impl From<Unreadable> for Stop {
-    /// etcd panics at such an entry.
+    /// A member cannot skip a committed entry.
     fn from(Unreadable(reason): Unreadable) -> Stop {
         Stop { exit_code: 2, reason }
     }

@@ -53,9 +53,6 @@ impl State {
                 Some(Op::RequestRange(range)) => {
                     self.auth.may_read(caller, &range.key, &range.range_end)?;
                 }
-                Some(Op::RequestPut(put)) if self.store.defect().is(Defect::AuthNestedTxn) => {
-                    self.auth.may_write(caller, &put.key, b"")?;
-                }
                 Some(Op::RequestPut(put)) => self.allows_put(put, caller)?,
                 Some(Op::RequestDeleteRange(delete)) => self.allows_delete(delete, caller)?,
                 Some(Op::RequestTxn(nested)) => self.allows_txn(nested, caller)?,

@@ -25,7 +25,7 @@ pub struct Trust {
     pub roots: Arc<Roots>,
     /// The allowed names.
     pub names: Names,
-    /// Revoked certificates. etcd checks only those of clients.
+    /// Revoked certificates.
     pub revoked: Revoked,
 }
 

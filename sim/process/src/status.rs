@@ -55,7 +55,7 @@ impl ProcessWorld {
         let mut outcome = self.call_status(member);
         let has_timed_out = outcome == Outcome::Fail("context deadline exceeded".to_owned());
         if has_timed_out && matches!(self.clients.credentials, Credentials::Token(_)) {
-            // A member waits for a token's index, which a restored cluster may never reach.
+            // The token may be out of date.
             let token = std::mem::replace(&mut self.clients.credentials, Credentials::None);
             outcome = self.call_status(member);
             self.clients.credentials = token;

@@ -283,7 +283,7 @@ pub const DEFECTS: &[Defect] = &[
     },
     Defect {
         name: "removed",
-        what: "a removed member crashes on the next request instead of shutting down gracefully",
+        what: "a removed member may crash instead of shutting down gracefully",
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         bypasses: &[

@@ -307,8 +307,7 @@ impl Clients {
         let frame = match (shape, std::mem::replace(&mut call.is_begun, true)) {
             (Shape::Stream(_, message), true) => ClientFrame::Message(pending.call, message),
             (shape, _) => {
-                // As in etcd's client: a member waits for a token's index, which a restored
-                // cluster may never reach.
+                // As in etcd's client, a login carries no earlier token.
                 let is_login =
                     matches!(&shape, Shape::Unary(it) if matches!(**it, Request::Authenticate(_)));
                 let credentials = match pending.credentials.as_ref().unwrap_or(&self.credentials) {

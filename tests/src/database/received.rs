@@ -1,5 +1,4 @@
-//! etcd installs a snapshot in the form that detcd sends to a lagging follower. Up to 3.6, etcd
-//! crashes on a snapshot that lacks the membership in v2 store format.
+//! etcd installs a snapshot in the form that detcd sends to a lagging follower.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

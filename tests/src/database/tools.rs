@@ -48,7 +48,6 @@ fn snapshot_status_matches_etcdutl() {
 
 #[test]
 fn etcdutl_hashes_our_keys_as_we_do() {
-    // No leases: etcdutl has no lessor, and panics on keys that have one.
     for (minor, compat) in &MINORS[1..] {
         let test = "etcdutl_hashes_our_keys_as_we_do";
         let Some(etcdutl) = peers::tool(test, "etcdutl", minor) else { continue };

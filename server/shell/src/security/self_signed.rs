@@ -98,7 +98,7 @@ pub fn make_missing(config: &Config, log: &mut Log) -> io::Result<()> {
         let checks = config.flags.is_on(&format!("{callers}cert-auth"))
             || !config.flags.text(&format!("{prefix}trusted-ca-file")).is_empty();
         if made.is_some() && checks && port.uses_tls(config) {
-            // etcd would start and silently skip client verification.
+            // The flags promise a verification that cannot be made.
             return Err(io::Error::other(format!(
                 "--{prefix}auto-tls generates certificates that cannot be verified: omit \
                  --{callers}cert-auth and --{prefix}trusted-ca-file, or provide certificates"

@@ -11,7 +11,6 @@ use crate::member::cluster::reconfigure::parse_urls;
 use crate::member::io::Credentials;
 use crate::member::server::ReadWaiter;
 use crate::member::services::concurrency::keys_of;
-use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 
@@ -77,9 +76,6 @@ impl Server {
             | Request::Auth(_)
             | Request::Authenticate(_) => Ok(()),
             Request::Alarm(alarm) if alarm.action == AlarmAction::Get as i32 => {
-                auth.require_user(&self.caller_of(credentials)?)
-            }
-            Request::Compact(_) if self.config.defect().is(Defect::AuthOpenCompaction) => {
                 auth.require_user(&self.caller_of(credentials)?)
             }
             Request::LeaseGrant(_)
@@ -160,7 +156,7 @@ impl Server {
         key: &[u8],
         range_end: &[u8],
     ) -> Result<(), ApiError> {
-        self.state.auth.may_read(&self.caller_of(credentials)?, key, range_end)
+        self.state.auth.may_read(&self.caller_of(credentials)?, key, &request.range_end)
     }
 
     /// Checks the permissions for a new watcher.
@@ -174,9 +170,6 @@ impl Server {
         }
         // An empty key means the smallest key.
         let key = if request.key.is_empty() { b"\0" } else { &request.key[..] };
-        let is_open =
-            self.config.defect().is(Defect::AuthOpenRangeWatch) && &request.range_end[..] == b"\0";
-        let range_end = if is_open { b"" } else { &request.range_end[..] };
         self.state.auth.may_read(&self.caller_of(credentials)?, key, range_end)
     }
 

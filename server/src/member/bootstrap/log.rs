@@ -28,7 +28,7 @@ pub fn encode_metadata(member: MemberId, cluster: ClusterId) -> Bytes {
 ///
 /// # Errors
 ///
-/// If the metadata cannot be decoded, at which etcd panics.
+/// If the metadata cannot be decoded.
 pub fn restart(metadata: &[u8]) -> Result<(MemberId, ClusterId), Stop> {
     let metadata = Metadata::decode(metadata).map_err(|_| unreadable("metadata"))?;
     let member = metadata.node_id.unwrap_or_default();
@@ -161,7 +161,7 @@ pub fn force_new_cluster(
     let others = ids.into_iter().filter(|id| *id != identity.member);
     changes.extend(others.map(MemberChange::Remove));
     if last < commit && !changes.is_empty() {
-        // etcd leaves a gap before the appended entries, and raft panics.
+        // Appending would leave a gap in the log.
         let (first, count) = (image.snapshot.index, changes.len() as u64);
         let reason = format!(
             "{:x} state.commit {} is out of range [{first}, {}]",

@@ -339,9 +339,6 @@ impl Server {
         let Some(result) = result else {
             return self.start_work(WorkWaiter::Client(id), Job::Txn(txn), out);
         };
-        if result.is_err() && self.config.defect().is(Defect::TxnRoErrorPanic) {
-            return self.panic("unexpected error during txn".to_owned());
-        }
         let header = Some(self.header(store.revision()));
         self.reply(id, result.map(|it| Response::Txn(pb::TxnResponse { header, ..it })), out);
     }

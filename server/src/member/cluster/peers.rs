@@ -137,8 +137,7 @@ impl Server {
         message: RaftMessage,
         out: &mut Outputs,
     ) {
-        let is_foreign =
-            message.to() != self.id() && !self.config.defect().is(Defect::RaftAcceptForeignTo);
+        let is_foreign = message.to() != self.id();
         // A snapshot is accepted only with its database, as `Input::SnapshotArrived`.
         if is_foreign || message.snapshot_index() > 0 {
             return;

@@ -357,8 +357,7 @@ impl Server {
     ) {
         let Some(snapshot) = message.snapshot() else { return };
         let defect = self.config.defect();
-        let is_racing = self.waiting.tasks.is_defragmenting() && !defect.is(Defect::SnapDefragRace);
-        let is_busy = self.consensus.is_installing() || is_racing;
+        let is_busy = self.consensus.is_installing() || self.waiting.tasks.is_defragmenting();
         let is_foreign = message.to() != self.id() || self.state.membership.is_removed(from);
         if !self.persistence.has_database() || is_busy || is_foreign {
             return;

@@ -516,8 +516,7 @@ impl Server {
         caller: &Caller,
         response: pb::LeaseTimeToLiveResponse,
     ) -> Result<Response, ApiError> {
-        let is_open = self.config.defect().is(Defect::AuthTtlKeys);
-        if !is_open && self.state.auth.require_root(caller).is_err() {
+        if self.state.auth.require_root(caller).is_err() {
             for key in &response.keys {
                 self.state.auth.may_read(caller, key, b"")?;
             }

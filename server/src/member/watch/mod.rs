@@ -389,11 +389,6 @@ impl WatchHub {
         let slots: Vec<Slot> = self.watchers.slots().collect();
         for slot in slots {
             let watcher = self.watchers.get_mut(slot);
-            assert!(
-                watcher.next <= notified + 1 || !self.settings.defect.is(Defect::WatchFuturePanic),
-                "watcher minimum revision {} should not exceed current revision {notified}",
-                watcher.next
-            );
             if watcher.sync_state == SyncState::Synced {
                 let notified = if forgets { 0 } else { notified };
                 watcher.next = watcher.next.max(notified.saturating_add(1));

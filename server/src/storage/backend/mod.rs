@@ -39,7 +39,7 @@ use super::schema::{DatabaseImage, HashScope};
 use crate::config::{CompatVersion, V2DataPolicy};
 use crate::id::CallId;
 use crate::message::SnapshotMark;
-use crate::planted::{Defect, Planted, Stash};
+use crate::planted::{Defect, Planted};
 use crate::report::LogLine;
 use files::{DATABASE, NewFile};
 
@@ -84,8 +84,6 @@ pub struct Backend {
     /// The last write that was committed.
     committed: DatabaseNumber,
     defect: Planted,
-    /// For a planted defect: a defragmented copy that has not replaced the database yet.
-    copied: Stash<Option<String>>,
     lines: Vec<LogLine>,
 }
 
@@ -97,7 +95,6 @@ impl Backend {
     /// If the transaction cannot be written or synced, or a defragmented copy cannot replace the
     /// database first.
     pub fn commit(&mut self, mut writes: Vec<DatabaseWrite>) -> Result<DatabaseReceipt, Failure> {
-        self.settle_copy()?;
         let mut last = writes.pop().expect("there is something to commit");
         let first = writes.first().unwrap_or(&last).number;
         assert!(self.committed < first && first <= last.number, "writes are committed in order");
@@ -274,9 +271,6 @@ impl Backend {
                 true => self.disk.rename(from, &path).map_err(Cause::io("rename", &*path))?,
                 false => replace(&*self.disk, dir, from, &path)?,
             }
-            if self.defect.is(Defect::SnapGcPending) {
-                files::remove_orphans(&*self.disk, dir, index, &mut self.lines)?;
-            }
         } else {
             files::remove(&*self.disk, file.path())?;
         }
@@ -306,7 +300,6 @@ impl Backend {
         let open = self.received.remove(&index);
         let taken = take_received(&self.disk, &self.engine, &self.layout.snap_dir, index, open);
         self.database = taken.map_err(Failure::panic("failed to open snapshot backend"))?;
-        self.settle_copy()?;
         self.release(index)
     }
 
@@ -334,11 +327,7 @@ impl Backend {
         if let Err(error) = defragment::copy(&*self.disk, &self.layout, database, &copy, lines) {
             return Ok(DatabaseAnswer::Failed(error.to_string()));
         }
-        if self.defect.is(Defect::SnapDefragRace) {
-            self.copied.update(|it| *it = Some(copy));
-        } else {
-            self.take_copy(&copy)?;
-        }
+        self.take_copy(&copy)?;
         Ok(DatabaseAnswer::Defragmented(self.size()))
     }
 
@@ -352,11 +341,6 @@ impl Backend {
         }
         self.database = taken;
         Ok(())
-    }
-
-    /// For a planted defect: makes the delayed switch to a copy, at the next commit or install.
-    fn settle_copy(&mut self) -> Result<(), Failure> {
-        self.copied.take().map_or(Ok(()), |copy| self.take_copy(&copy))
     }
 
     /// Takes the log lines produced since the last call.

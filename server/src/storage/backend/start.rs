@@ -10,7 +10,7 @@ use super::files::{self, Chosen, DATABASE};
 use super::{Backend, Layout, LogStore, defragment, replace, take_received};
 use crate::config::CompatVersion;
 use crate::membership::Membership;
-use crate::planted::{Defect, Planted, Stash};
+use crate::planted::{Defect, Planted};
 use crate::report::{Level, LogLine};
 use crate::storage::database::DatabaseNumber;
 use crate::storage::disk::{Disk, Path, join};
@@ -81,7 +81,7 @@ fn begin(
     let mut image = read(&*database)?;
     if mark.index > 0 {
         let index = mark.index;
-        let start = Recovery { disk, engine, layout: &layout, existed, index, defect };
+        let start = Recovery { disk, engine, layout: &layout, existed, index };
         (database, image) = start.recover(database, image, lines)?;
     } else if has_log {
         let text = "No snapshot found. Recovering WAL from scratch!";
@@ -121,7 +121,6 @@ fn begin(
         building: 0,
         committed: DatabaseNumber(0),
         defect,
-        copied: Stash::default(),
         lines: Vec::new(),
     };
     Ok(Opened { store, log, backend, database: image, v2_members })
@@ -269,7 +268,6 @@ struct Recovery<'a> {
     existed: bool,
     /// The snapshot's index.
     index: u64,
-    defect: Planted,
 }
 
 impl Recovery<'_> {
@@ -303,10 +301,7 @@ impl Recovery<'_> {
             }
             let failed = "failed to recover v3 backend from snapshot";
             let database = taken.map_err(Failure::panic(failed))?;
-            let image = match self.defect.is(Defect::SnapStaleTx) {
-                true => image,
-                false => read(&*database)?,
-            };
+            let image = read(&*database)?;
             (database, image)
         };
         let consistent = consistent_index(&image)?;

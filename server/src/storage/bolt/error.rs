@@ -1,5 +1,4 @@
-//! Database errors. Messages match bbolt's where it has one. Where bbolt would panic or read past
-//! its mapping, the message is ours and names the page.
+//! Database errors. Messages match bbolt's where it has one. The others name the page.
 
 use std::io;
 

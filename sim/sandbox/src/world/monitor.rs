@@ -123,8 +123,8 @@ impl Monitor {
         let Outcome::Ok(Reply { header, body: Body::Status { leader, raft_applied_index, .. } }) =
             outcome
         else {
-            // etcd 3.6 tells only root, and a restored member waits for ever for an old token's
-            // index. A server that refuses both ways is left alone until it changes again.
+            // etcd 3.6 tells only root, and a token may be out of date.
+            // A server that refuses both ways is left alone until it changes again.
             let is_refused =
                 matches!(outcome, Outcome::Fail(why) if why.starts_with("etcdserver: "));
             self.is_due |= !(is_refused && self.has_failed);

@@ -319,9 +319,6 @@ impl Consensus {
         let mut message = message.0;
         self.check_form(&message)?;
         self.check_fatal(&message).map_err(Refusal::Fatal)?;
-        if self.defect.is(Defect::RaftPrevoteDeadlock) && self.is_of_older_vote(&message) {
-            return Ok(());
-        }
         self.misinterpret(&mut message);
         self.note_responder(&message);
         if message.msg_type == MessageType::MsgReadIndex && self.is_leader() {

@@ -37,11 +37,6 @@ impl Consensus {
         }
     }
 
-    /// Whether a message is a pre-vote request for an older term.
-    pub(super) fn is_of_older_vote(&self, message: &Message) -> bool {
-        message.msg_type == MessageType::MsgRequestPreVote && message.term < self.term()
-    }
-
     /// Makes raft misinterpret an incoming message.
     pub(super) fn misinterpret(&mut self, message: &mut Message) {
         let raft = &mut self.node.raft;

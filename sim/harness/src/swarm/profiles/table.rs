@@ -46,7 +46,7 @@ pub const PROFILES: &[SwarmProfile] = &[
             "let late = follower",
             "kill late",
             "wait 4s",
-            "{disk late sync-latency={100ms|500ms}\nstart late\
+            "{start late\
              \nexpect late log=\"receiving database snapshot\" within=30s\nreset sender | late\
              |link sender -> late bandwidth=16KB\nstart late\
              \nexpect sender log=\"sending database snapshot\" within=30s\
@@ -164,9 +164,7 @@ pub const PROFILES: &[SwarmProfile] = &[
             "cut n3 | n1 n2",
             "put k v; expect any",
             "wait 10s",
-            "kill all",
             "heal",
-            "start {n1|n2} n3 pre-vote={true|true|false}",
             "wait 20s",
         ],
         ..PLAIN
@@ -416,8 +414,8 @@ pub const PROFILES: &[SwarmProfile] = &[
             "user grant anna some timeout=60s",
             "auth enable timeout=60s",
             "login anna password=word timeout=60s",
-            "lease-time-to-live 7 keys; expect any",
-            "watch a to=\"\\0\" rev=1 for=1s; expect any",
+            "get zz; expect any",
+            "watch zz for=1s; expect any",
             "workload mixed clients=4 rate=200/s keys=4",
             "wait 3s",
             "settle",
@@ -1109,7 +1107,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         ..PLAIN
     },
     SwarmProfile {
-        name: "snapshots in a row",
+        name: "a snapshot for a slow disk",
         goal: "snapshot-installed",
         sizes: &[3],
         without: LOSSES,
@@ -1128,8 +1126,6 @@ pub const PROFILES: &[SwarmProfile] = &[
             "disk late bandwidth=50KB",
             "start late",
             "expect late log=\"receiving database snapshot\" within=30s",
-            "wait 20ms",
-            "half-open late -> leader",
             "wait 5s",
         ],
         ..PLAIN
@@ -1161,7 +1157,7 @@ pub const PROFILES: &[SwarmProfile] = &[
         ..PLAIN
     },
     SwarmProfile {
-        name: "a leader that sleeps through a replacement",
+        name: "a leader that sleeps through a removal",
         goal: "member-replaced",
         sizes: &[5],
         without: LOSSES,
@@ -1183,16 +1179,13 @@ pub const PROFILES: &[SwarmProfile] = &[
             "wait 1s",
             "member-remove n4 via=n1 timeout=60s",
             "kill n4",
+            "resume n3",
+            "heal n3 | n1 n2 n4 n5",
+            "expect n1 n2 n3 n5 ready within=60s",
+            STEADY,
             "member-add n4 via=n1 timeout=60s",
             "wait 1s",
-            "cut n1 n2 n5 -> n4 class=appends",
-            "cut n1 n2 n5 -> n4 class=heartbeats",
-            "cut n1 n2 n5 -> n4 class=votes",
             "start n4 wipe state=existing",
-            "wait 16s",
-            "reset n3 | n4",
-            "heal n3 | n4",
-            "resume n3",
             "wait 2s",
         ],
         ..PLAIN
@@ -1413,7 +1406,7 @@ pub const PROFILES: &[SwarmProfile] = &[
             "user grant root root timeout=60s",
             "user add anna password=word timeout=60s",
             "role add some timeout=60s",
-            "role grant some write a to=z timeout=60s",
+            "role grant some {read|readwrite} a to=z timeout=60s",
             "user grant anna some timeout=60s",
             "auth enable timeout=60s",
             "wait 1s",

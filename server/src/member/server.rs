@@ -804,6 +804,10 @@ impl Server {
         if self.ending.leaves_by().is_some() {
             return Err(ApiError::Stopped);
         }
+        // The rest are rules for clients' calls. A health check reads directly, also at a learner.
+        if options.credentials == Credentials::Process {
+            return Ok(());
+        }
         if self.state.membership.cluster_version().is_none() {
             return Err(ApiError::NotCapable);
         }

@@ -172,6 +172,11 @@ impl Change {
         matches!(&self.0, Layout::Plain(plain) if matches!(plain.value, Kept::Memory(None)))
     }
 
+    /// Whether it is a put that created its key.
+    pub fn is_create(&self) -> bool {
+        !self.is_delete() && self.head().create_revision == self.revision().main
+    }
+
     /// The digest of its pair.
     pub(super) fn digest(&self) -> u64 {
         match &self.0 {

@@ -100,9 +100,11 @@ impl Watcher {
         (self.wants_prev_kv, self.fragment) == (other.wants_prev_kv, other.fragment)
     }
 
-    /// The previous version of a changed key, if it wants that. It is absent if compacted.
+    /// The previous version of a changed key, if it wants that. It is absent if compacted, and for
+    /// a new key, even one that the same transaction has deleted.
     fn previous<'h>(&self, change: &Change, history: &'h impl Changes) -> Option<&'h Change> {
-        self.wants_prev_kv.then(|| history.kv_at(change.key(), change.revision().main - 1))?
+        let has_one = self.wants_prev_kv && !change.is_create();
+        has_one.then(|| history.kv_at(change.key(), change.revision().main - 1))?
     }
 
     /// The changes whose values go into the event for a change.

@@ -433,6 +433,7 @@ impl Client {
         self.known = self.known.max(change.revision().main);
         let before = change.revision().main - 1;
         let previous = tape.last(change.key(), before).filter(|put| !put.is_delete());
+        let previous = previous.filter(|_| change.kv().version != 1);
         match (&event.prev_kv, self.request.prev_kv) {
             (Some(actual), true) => assert_eq!(Some(actual), previous.map(|put| put.kv()).as_ref()),
             (Some(_), false) => panic!("nobody asked for the previous value"),

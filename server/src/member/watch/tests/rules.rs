@@ -205,6 +205,22 @@ fn events_keep_the_order_of_execution_and_previous_values() {
 }
 
 #[test]
+fn a_key_that_is_deleted_and_put_in_one_revision_is_new() {
+    check(
+        "write a=1
+         open 1
+         create 1 key=a prev
+         < 1 id=0 rev=2 created
+         write -a a=2
+         < 1 id=0 rev=3 -a@3(was 1@2) a=2@3/1/3
+         create 1 key=a start=3 prev
+         < 1 id=1 rev=3 created
+         advance 100
+         < 1 id=1 rev=3 -a@3(was 1@2) a=2@3/1/3",
+    );
+}
+
+#[test]
 fn a_delete_at_the_compact_revision_is_still_sent() {
     check(
         "write a=1

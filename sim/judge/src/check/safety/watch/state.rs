@@ -408,20 +408,21 @@ impl<'a, 'r> WatchState<'a, 'r> {
     }
 
     /// Checks `prev_kv`. It may be missing only if the key was absent or its previous version may
-    /// have been compacted.
+    /// have been compacted. A new key has none, even if the same transaction has deleted it.
     fn previous(&mut self, event: &Event, watched: &Watched, timeline: &Timeline) {
         if !self.watch.prev_kv || self.has_diverged {
             return;
         }
         let revision = event.kv.mod_revision;
-        let before = timeline.get_at(&event.kv.key, revision - 1);
+        let is_new = !event.is_delete && event.kv.version == 1;
+        let before = timeline.get_at(&event.kv.key, revision - 1).filter(|_| !is_new);
         let may_be_compacted = revision - 1 < timeline.compact_revision_by(watched.at);
         let fits = |before: Option<&KeyValue>| match &event.prev_kv {
             Some(found) => before.is_some_and(|before| is_consistent_with(before, found)),
             // An imported history may lack compactions.
             None => before.is_none() || may_be_compacted || has_gaps(&event.kv),
         };
-        if !fits(before) && !earlier(timeline, &event.kv.key, revision - 1).any(fits) {
+        if !fits(before) && (is_new || !earlier(timeline, &event.kv.key, revision - 1).any(fits)) {
             let show = |kv: Option<&KeyValue>| {
                 kv.map_or_else(|| "nothing".to_owned(), describe::key_value)
             };

@@ -410,6 +410,27 @@ fn a_doubtful_change_need_not_be_delivered() {
     assert_eq!(later(true), ["reliable"]);
 }
 
+#[test]
+fn a_key_that_its_transaction_has_deleted_is_put_without_a_previous_value() {
+    let old = kv("b", "4", 3, 5, 2);
+    for (prev_kv, broken) in [(None, vec![]), (Some(old.clone()), vec!["prev-kv"])] {
+        let (mut script, key, range_end) = (store(), Blob::text("b"), Blob::text("\0"));
+        let delete = DeleteRange { key: key.clone(), range_end, ..DeleteRange::default() };
+        let put = Put { key, value: Blob::text("6"), ..Put::default() };
+        let success = vec![TxnOp::DeleteRange(delete), TxnOp::Put(put)];
+        let responses = vec![
+            TxnOpReply::DeleteRange { revision: 7, deleted: 1, prev_kvs: Vec::new() },
+            TxnOpReply::Put { revision: 7, prev_kv: None },
+        ];
+        let call = Call::Txn(Box::new(Txn { success, ..Txn::default() }));
+        script.ok(55, 56, call, 7, Body::Txn(TxnReply { succeeded: true, responses }));
+        let gone = Event { prev_kv: Some(old.clone()), ..deleted("b", 7) };
+        let events = batch(&[gone, Event { prev_kv, ..event(kv("b", "6", 7, 7, 1)) }]);
+        let wants = Watch { prev_kv: true, start_revision: 7, ..all() };
+        assert_eq!(rules(watch(script, wants, with_created(vec![events]))), broken);
+    }
+}
+
 /// A doubtful change need not count in the version or `prev_kv` of the key's next event either.
 #[test]
 fn a_doubtful_change_need_not_be_the_previous_value() {

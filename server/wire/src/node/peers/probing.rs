@@ -20,6 +20,13 @@ use crate::node::metrics::Histogram;
 const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The round-trip time of a peer that answers is sampled once in so many `LOG_INTERVAL`s, and that
+/// of any other in each.
+const HEALTHY_INTERVALS: u32 = 6;
+
+/// A probe counts for one part in so many of the average round-trip time.
+const SMOOTHING: u32 = 8;
+
 /// The probe timeout.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -38,11 +45,15 @@ pub struct Probe {
     sent_at: Monotonic,
 }
 
-/// The result of the latest probe.
-#[derive(Debug)]
+/// What the probes of one round tripper have found.
+#[derive(Debug, Default)]
 struct Health {
+    /// The moving average of those that were answered; zero before the first.
     round_trip: Duration,
-    result: Result<(), String>,
+    /// Why the latest one failed, if it did.
+    error: Option<String>,
+    /// How many `LOG_INTERVAL`s are left until the next sample.
+    intervals_left: u32,
     /// The difference between the peer's clock and the local one.
     drift: Duration,
 }
@@ -53,7 +64,7 @@ pub struct Prober {
     next_at: Monotonic,
     next_warning_at: Monotonic,
     health: BTreeMap<(MemberId, usize), Health>,
-    /// Round-trip times, by peer.
+    /// Samples of the average round-trip time, by peer.
     pub round_trips: BTreeMap<MemberId, Histogram>,
 }
 
@@ -64,24 +75,29 @@ impl Prober {
     }
 
     fn record_result(&mut self, probe: Probe, now: Now, answer: Result<Timestamp, String>) {
-        let round_trip = match answer {
-            Ok(_) => now.monotonic.since(probe.sent_at),
-            Err(_) => Duration::ZERO,
-        };
-        let round_trips = self.round_trips.entry(probe.peer);
-        let round_trips =
-            round_trips.or_insert_with(|| Histogram::new(Duration::from_micros(100), 16));
-        round_trips.add(round_trip);
+        let health = self.health.entry((probe.peer, probe.way)).or_default();
+        health.error = answer.as_ref().err().cloned();
+        let Ok(there) = answer else { return };
+        let took = now.monotonic.since(probe.sent_at);
+        let before = if health.round_trip.is_zero() { took } else { health.round_trip };
+        health.round_trip = (before * (SMOOTHING - 1) + took) / SMOOTHING;
         // Assume that the peer read its clock halfway through the round trip.
-        let here = now.wall.unix_nanos() - (round_trip / 2).as_nanos() as i64;
-        let drift = match &answer {
-            Ok(there) => Duration::from_nanos(
-                (there.as_nanosecond() - i128::from(here)).unsigned_abs() as u64,
-            ),
-            Err(_) => Duration::ZERO,
-        };
-        let health = Health { round_trip, result: answer.map(drop), drift };
-        self.health.insert((probe.peer, probe.way), health);
+        let here = now.wall.unix_nanos() - (took / 2).as_nanos() as i64;
+        let drift = (there.as_nanosecond() - i128::from(here)).unsigned_abs();
+        health.drift = Duration::from_nanos(drift as u64);
+    }
+
+    /// Ends a `LOG_INTERVAL`. Alerts on the histogram's tail are tuned to etcd, which samples
+    /// averages and not single probes.
+    fn sample(&mut self) {
+        for ((peer, _), health) in &mut self.health {
+            health.intervals_left = health.intervals_left.saturating_sub(1);
+            if health.intervals_left == 0 {
+                health.intervals_left = if health.error.is_none() { HEALTHY_INTERVALS } else { 1 };
+                let empty = || Histogram::new(Duration::from_micros(100), 16);
+                self.round_trips.entry(*peer).or_insert_with(empty).add(health.round_trip);
+            }
+        }
     }
 
     fn warnings(&self) -> Vec<LogLine> {
@@ -94,7 +110,7 @@ impl Prober {
                     .with("remote-peer-id", peer.to_string())
                     .with("rtt", round_trip)
             };
-            if let Err(error) = &health.result {
+            if let Some(error) = &health.error {
                 lines.push(about("prober detected unhealthy status").with("error", &**error));
             }
             if health.drift > DRIFT_MAX {
@@ -129,6 +145,7 @@ impl PeerConnections {
         }
         if self.prober.next_warning_at <= now {
             self.prober.next_warning_at = now.after(LOG_INTERVAL);
+            self.prober.sample();
             context.actions.extend(self.prober.warnings().into_iter().map(NodeAction::LogLine));
         }
     }
@@ -181,6 +198,23 @@ mod tests {
         assert_eq!(logged.len(), 2, "{logged:?}");
         assert!(logged[0].contains("high clock drift") && logged[0].contains("3s"), "{logged:?}");
         assert!(logged[1].contains("unhealthy") && logged[1].contains("refused"), "{logged:?}");
-        assert_eq!(prober.round_trips.len(), 3);
+    }
+
+    #[test]
+    fn the_histogram_samples_an_average_that_failures_leave_alone() {
+        let mut prober = Prober::default();
+        let probe = Probe { peer: MemberId(1), way: 0, sent_at: Monotonic::ZERO };
+        let mut expected = Histogram::new(Duration::from_micros(100), 16);
+        // Each row lasts a minute.
+        for (took, answer, samples, average_ms) in [
+            (1, Ok(Timestamp::UNIX_EPOCH), 2, 1000),
+            (3, Ok(Timestamp::UNIX_EPOCH), 2, 1250),
+            (5, Err("i/o timeout".to_owned()), 12, 1250),
+        ] {
+            prober.record_result(probe, at(took), answer);
+            (0..12).for_each(|_| prober.sample());
+            (0..samples).for_each(|_| expected.add(Duration::from_millis(average_ms)));
+            assert_eq!(format!("{:?}", prober.round_trips[&probe.peer]), format!("{expected:?}"));
+        }
     }
 }

@@ -121,17 +121,22 @@ impl fmt::Display for Version {
 }
 
 /// The etcd version that the member reports, and emulates where versions differ.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
 pub enum CompatVersion {
     V3_5,
-    #[default]
     V3_6,
     V3_7,
 }
 
+impl Default for CompatVersion {
+    fn default() -> CompatVersion {
+        CompatVersion::NEWEST
+    }
+}
+
 impl CompatVersion {
-    /// The version that a process uses without `--compat-version`.
+    /// The version of every member, real or simulated, without `--compat-version`.
     pub const NEWEST: CompatVersion = CompatVersion::V3_7;
 
     /// The reported server version, `X.Y.Z`: the release that `scripts/peers.sh` compares with.

@@ -212,7 +212,7 @@ impl Default for Config {
             signer: None,
             auth_token_ttl: Duration::from_secs(300),
             bcrypt_cost: 10,
-            compat: CompatVersion::V3_6,
+            compat: CompatVersion::default(),
             flags: Settings::default(),
             direct_follower_reads: true,
             resident_value_bytes_max: RESIDENT_VALUE_BYTES_MAX,

@@ -128,9 +128,6 @@ fn requested_version(arguments: &[String], environment: &[(String, String)]) -> 
         };
         found.extend(value.map(|value| ("compat-version".to_owned(), value)));
     }
-    if found.is_empty() {
-        return CompatVersion::NEWEST;
-    }
     // An invalid version is reported later, in argument order.
     compat_version(&found).unwrap_or_default()
 }

@@ -188,8 +188,9 @@ fn configure(
 fn compat_version(flags: &[(String, String)]) -> Result<CompatVersion, ConfigError> {
     let given = flags.iter().rev().find(|(name, _)| name == "compat-version");
     Ok(match given.map(|(_, text)| text.as_str()) {
+        None => CompatVersion::default(),
         Some("3.5") => CompatVersion::V3_5,
-        None | Some("3.6") => CompatVersion::V3_6,
+        Some("3.6") => CompatVersion::V3_6,
         Some("3.7") => CompatVersion::V3_7,
         Some(other) => {
             let text = invalid("compat-version", ValueKind::Text, other, "invalid value");

@@ -156,7 +156,7 @@ impl Server {
         key: &[u8],
         range_end: &[u8],
     ) -> Result<(), ApiError> {
-        self.state.auth.may_read(&self.caller_of(credentials)?, key, &request.range_end)
+        self.state.auth.may_read(&self.caller_of(credentials)?, key, range_end)
     }
 
     /// Checks the permissions for a new watcher.
@@ -170,7 +170,7 @@ impl Server {
         }
         // An empty key means the smallest key.
         let key = if request.key.is_empty() { b"\0" } else { &request.key[..] };
-        self.state.auth.may_read(&self.caller_of(credentials)?, key, range_end)
+        self.state.auth.may_read(&self.caller_of(credentials)?, key, &request.range_end)
     }
 
     /// Whether a lease may be renewed.

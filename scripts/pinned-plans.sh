@@ -24,7 +24,8 @@ fi
 
 found=
 for plan in *.plan; do
-    said=$("$detsim" replay "$plan" --server "etcd=$tools/bin/etcd" --hash-memory 2>&1) || true
+    said=$("$detsim" replay "$plan" --server "etcd=$tools/bin/etcd" --hash-memory \
+        --accept unfixed 2>&1) || true
     if grep -q 'cannot be the same run.*host-' <<<"$said"; then
         skip "this processor lacks features that guests are to see"
     fi

@@ -9,6 +9,7 @@ use maud::{Markup, html};
 use crate::cells;
 use crate::render::html::{address, document, measurements};
 use crate::render::table::{Column, Table};
+use crate::tally::Tally;
 use detsim_record::Imported;
 use detsim_record::words::counted;
 
@@ -26,6 +27,8 @@ pub struct Report {
     pub warnings: Vec<String>,
     /// The runs, for each way to restore it.
     pub restores: Vec<Restores>,
+    /// All runs, if there were any.
+    pub tally: Option<Tally>,
     /// Whether it is usable.
     pub conclusion: Conclusion,
 }
@@ -191,7 +194,7 @@ impl Restores {
         ms.sort_unstable();
         Some(format!(
             "time from the restore until all members served: median {} ms, max {} ms, on \
-             simulated disks",
+             simulated disks; this is no estimate of your recovery time",
             ms.get(ms.len() / 2)?,
             ms.last()?
         ))
@@ -249,6 +252,7 @@ impl Report {
                 let _ = writeln!(text, "    {signature} in {}", counted(*runs, "runs"));
             }
         }
+        text.extend(self.tally.iter().map(|it| format!("\n{}\n", it.lines().join("\n"))));
         let gap = if self.content.is_some() { "\n" } else { "" };
         let _ = writeln!(text, "{gap}{}", self.verdict());
         if let Conclusion::NotUsable(flaw) = &self.conclusion {
@@ -277,6 +281,7 @@ impl Report {
                 }
                 @for warning in &self.warnings { p.explanation.undecided { "Warning: " (warning) } }
                 @for restores in &self.restores { (restores.section()) }
+                @if let Some(tally) = &self.tally { (tally.section()) }
                 @if let Some(content) = &self.content { (content.section()) }
             }
         };

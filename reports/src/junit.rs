@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use crate::run_summary::RunSummary;
+use crate::tally::Tally;
 use detsim_record::Verdict;
 use detsim_record::words::seconds;
 
@@ -21,18 +22,34 @@ pub fn xml(runs: &[RunSummary]) -> String {
     for ((scenario, world), runs) in &suites {
         let name = attribute(scenario);
         let _ = writeln!(text, "  <testsuite name=\"{name}\" {}>", counts(runs));
-        let world = attribute(world);
-        let _ = writeln!(
-            text,
-            "    <properties><property name=\"world\" value=\"{world}\"/></properties>"
-        );
+        let tally = Tally::of(runs.iter().copied());
+        text.push_str(&properties(Some(world), &tally));
         for run in runs {
             case(&mut text, run);
         }
+        text.push_str(&output(&tally));
         text.push_str("  </testsuite>\n");
     }
     text.push_str("</testsuites>\n");
     text
+}
+
+/// A suite's tally for programs. JUnit itself counts accepted runs as passed, and undecided ones as
+/// failed.
+fn properties(world: Option<&str>, tally: &Tally) -> String {
+    let mut all = Vec::from_iter(world.map(|it| ("world", it.to_owned())));
+    all.extend(tally.servers.iter().map(|it| ("server", it.clone())));
+    all.extend(tally.counts().map(|(name, count)| (name, count.to_string())));
+    let mut text = String::from("    <properties>\n");
+    for (name, value) in all {
+        let _ = writeln!(text, "      <property name=\"{name}\" value=\"{}\"/>", attribute(&value));
+    }
+    text + "    </properties>\n"
+}
+
+/// A suite's tally for people.
+fn output(tally: &Tally) -> String {
+    format!("    <system-out>{}</system-out>\n", content(&tally.lines().join("\n")))
 }
 
 /// The result of a `Case`.
@@ -63,7 +80,7 @@ pub struct Case<'a> {
 }
 
 /// A document with one suite of `cases`.
-pub fn suite(name: &str, cases: &[Case<'_>]) -> String {
+pub fn suite(name: &str, cases: &[Case<'_>], tally: &Tally) -> String {
     let count =
         |predicate: fn(&CaseResult) -> bool| cases.iter().filter(|it| predicate(&it.state)).count();
     let counts = format!(
@@ -76,6 +93,7 @@ pub fn suite(name: &str, cases: &[Case<'_>]) -> String {
     let mut text = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n  <testsuite {counts}>\n"
     );
+    text.push_str(&properties(None, tally));
     for Case { class, name, state } in cases {
         let (class, name) = (attribute(class), attribute(name));
         let _ = write!(text, "    <testcase classname=\"{class}\" name=\"{name}\"");
@@ -92,6 +110,7 @@ pub fn suite(name: &str, cases: &[Case<'_>]) -> String {
             ),
         };
     }
+    text.push_str(&output(tally));
     text.push_str("  </testsuite>\n</testsuites>\n");
     text
 }

@@ -17,6 +17,7 @@ pub mod sizing;
 pub mod story;
 pub mod summary;
 pub mod sweep;
+pub mod tally;
 
 pub use maud::Markup;
 pub use render::table;

@@ -2,12 +2,13 @@
 //! a run as one line of JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::command;
 use detsim_record::diagnosis::{self, Diagnosis};
-use detsim_record::{Obligations, RunRecord, Verdict};
+use detsim_record::{Obligations, RunRecord, ServerBinary, Verdict};
 
 /// A run without its history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +27,21 @@ pub struct RunSummary {
     pub servers: Vec<String>,
     /// The verdict.
     pub verdict: Verdict,
+    /// The run's own verdict, if its command demanded more and made it undecided.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overruled: Option<Verdict>,
+    /// It checked nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_vacuous: bool,
+    /// The names in its `option accept=`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accepts: Vec<String>,
+    /// The known defects that it met.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub defects: Vec<DefectMet>,
+    /// Which requests it avoided, and for which defects.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub avoided: Vec<String>,
     /// The primary finding's [`signature`]; empty when there is none.
     pub signature: String,
     /// The failure in one sentence, or why the run was skipped or undecided; may be empty.
@@ -59,6 +75,60 @@ pub struct RunSummary {
     pub small: Option<ShrunkRun>,
 }
 
+/// A known defect that a run met.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DefectMet {
+    /// Whether the user accepted it.
+    pub is_accepted: bool,
+    /// Its name: `13766`.
+    pub name: String,
+    /// What goes wrong, with etcd's issue.
+    pub what: String,
+    /// The release that fixes it, if any.
+    pub fixed_in: Option<String>,
+}
+
+impl DefectMet {
+    /// The defects of a run's labels, each once.
+    fn all(run: &RunRecord) -> Vec<DefectMet> {
+        // A finding may have been accepted by another label, or expected.
+        let labels = run.labels.iter().filter(|it| it.is_accepted || !run.findings.is_empty());
+        let defects = labels.map(|label| DefectMet {
+            is_accepted: label.is_accepted,
+            name: label.defect.clone(),
+            what: label.what.clone(),
+            fixed_in: label.fixed_in.clone(),
+        });
+        BTreeSet::from_iter(defects).into_iter().collect()
+    }
+}
+
+impl fmt::Display for DefectMet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let word = if self.is_accepted { "accepted" } else { "failed by" };
+        write!(f, "{word} known defect {}: {}; ", self.name, self.what)?;
+        match &self.fixed_in {
+            Some(release) => write!(f, "fixed in etcd {release}"),
+            None => write!(f, "not fixed yet"),
+        }
+    }
+}
+
+/// The words that introduce a run's remarks.
+pub(crate) const fn before_remark(run: &RunRecord) -> &'static str {
+    if run.verdict.is_green() { "passed, but" } else { "remark:" }
+}
+
+/// For each known defect that a run met, a line with the rules that it broke.
+pub(crate) fn defect_lines(run: &RunRecord) -> Vec<String> {
+    let line = |defect: DefectMet| {
+        let labels = run.labels.iter().filter(|it| it.defect == defect.name);
+        let rules: BTreeSet<String> = labels.map(|it| it.finding.signature()).collect();
+        format!("{defect} ({})", Vec::from_iter(rules).join(", "))
+    };
+    DefectMet::all(run).into_iter().map(line).collect()
+}
+
 /// A shrunk run with the same failure as the original.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShrunkRun {
@@ -82,17 +152,24 @@ pub fn app_goals<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> BTreeMap
 impl RunSummary {
     /// The summary of a run, with no page.
     pub fn of(run: &RunRecord) -> RunSummary {
-        let (explanation, consequences, also) = match Diagnosis::of(run) {
+        let (mut explanation, consequences, also) = match Diagnosis::of(run) {
             Some(diagnosis) => (diagnosis.sentence, diagnosis.consequences, diagnosis.also),
             None => (run.reason.clone(), Vec::new(), Vec::new()),
         };
+        let labels = run.labels.iter().filter(|it| Some(&it.finding) == run.primary());
+        explanation.extend(labels.map(|label| format!(" {label}")));
         let goals = run.history.app_goals().into_iter();
         RunSummary {
             scenario: run.scenario.clone(),
             seed: run.seed,
             branch: 0,
             world: run.world.clone(),
-            servers: run.evidence.servers.clone(),
+            servers: real_servers(run),
+            overruled: None,
+            is_vacuous: run.is_vacuous,
+            accepts: run.accepts.clone(),
+            defects: DefectMet::all(run),
+            avoided: run.avoided.clone(),
             verdict: run.verdict,
             signature: signature(run),
             explanation,
@@ -108,6 +185,36 @@ impl RunSummary {
             page: None,
             small: None,
         }
+    }
+
+    /// What a [`json_line`] says of a run's result, without its times.
+    pub fn of_json_line(line: &str) -> Option<RunSummary> {
+        let serde_json::Value::Object(fields) = serde_json::from_str(line).ok()? else {
+            return None;
+        };
+        fields.get("verdict")?;
+        let mut all = serde_json::to_value(RunSummary::of(&RunRecord::of("", 0))).ok()?;
+        for (name, value) in fields {
+            match name.as_str() {
+                "trace_hash" => {
+                    all[name] =
+                        value.as_str().and_then(|it| u64::from_str_radix(it, 16).ok()).into();
+                }
+                "reason" | "sentence" => all["explanation"] = value,
+                _ => all[name] = value,
+            }
+        }
+        serde_json::from_value(all).ok()
+    }
+
+    /// Its servers, real or simulated.
+    pub fn tested(&self) -> Vec<String> {
+        or_simulated(self.servers.clone(), &self.world)
+    }
+
+    /// Whether it never began, whatever its command made of that.
+    pub fn was_skipped(&self) -> bool {
+        self.overruled.unwrap_or(self.verdict) == Verdict::Skipped
     }
 
     /// Identifies the run within a sweep, and orders runs by seed.
@@ -146,10 +253,26 @@ impl RunSummary {
     }
 }
 
-/// The real servers of many runs, each once: `detcd 0.1.0, etcd 3.6.18`. `None` if there are none.
-pub fn servers(runs: &[RunSummary]) -> Option<String> {
-    let all: BTreeSet<&str> = runs.iter().flat_map(|run| &run.servers).map(|it| &**it).collect();
-    (!all.is_empty()).then(|| Vec::from_iter(all).join(", "))
+/// The real servers of a run, also if its world could not be made.
+fn real_servers(run: &RunRecord) -> Vec<String> {
+    if !run.evidence.servers.is_empty() {
+        return run.evidence.servers.clone();
+    }
+    run.environment.iter().flat_map(|it| &it.servers).map(ServerBinary::release).collect()
+}
+
+/// A world without real servers has the detcd that is built with this crate, of the same version.
+fn or_simulated(mut servers: Vec<String>, world: &str) -> Vec<String> {
+    if servers.is_empty() && !world.is_empty() {
+        servers.push(format!("detcd {} (simulated)", env!("CARGO_PKG_VERSION")));
+    }
+    servers
+}
+
+/// A run's servers, real or simulated. An imported history names none.
+pub(crate) fn tested(run: &RunRecord) -> Vec<String> {
+    let real = real_servers(run);
+    if run.source.is_some() { real } else { or_simulated(real, &run.world) }
 }
 
 /// The [`diagnosis::signature`] of a run's primary finding; empty if it has none.
@@ -163,9 +286,16 @@ struct Line<'a> {
     scenario: &'a str,
     seed: u64,
     world: &'a str,
-    #[serde(skip_serializing_if = "<[String]>::is_empty")]
-    servers: &'a [String],
+    servers: Vec<String>,
     verdict: Verdict,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_vacuous: bool,
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    accepts: &'a [String],
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    defects: Vec<DefectMet>,
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    avoided: &'a [String],
     signature: String,
     /// Why the run was skipped or is undecided.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -199,7 +329,11 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
         scenario: &run.scenario,
         seed: run.seed,
         world: &run.world,
-        servers: &run.evidence.servers,
+        servers: tested(run),
+        is_vacuous: run.is_vacuous,
+        accepts: &run.accepts,
+        defects: DefectMet::all(run),
+        avoided: &run.avoided,
         verdict: run.verdict,
         signature: signature(run),
         reason: Some(run.reason.clone()).filter(|it| !it.is_empty()),

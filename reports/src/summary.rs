@@ -7,6 +7,7 @@ use std::fmt::Write;
 use crate::cells;
 use crate::render::table::{Cell, Column, Table};
 use crate::run_summary::RunSummary;
+use crate::tally::{Counted, Tally, remarks};
 use detsim_record::Verdict;
 use detsim_record::diagnosis;
 use detsim_record::words::seconds;
@@ -43,7 +44,7 @@ impl<'a> Totals<'a> {
         if run.signature.is_empty() && !run.explanation.is_empty() {
             self.reasons.insert(&run.explanation);
         }
-        if run.verdict == Verdict::Passed {
+        if run.verdict.is_green() {
             self.passed.push(run);
         }
     }
@@ -93,26 +94,6 @@ pub(crate) fn verdicts(counts: &BTreeMap<Verdict, u64>) -> String {
     shown.collect::<Vec<String>>().join(", ")
 }
 
-/// The remarks common to all passing runs. A fault that one seed schedules too late fires with
-/// another, so only what no run exercised is worth reporting.
-pub(crate) fn remarks<'a>(passed: &[&'a RunSummary]) -> Vec<&'a str> {
-    let Some((first, others)) = passed.split_first() else { return Vec::new() };
-    let of_all = |remark: &&String| others.iter().all(|run| run.remarks.contains(remark));
-    first.remarks.iter().filter(of_all).map(String::as_str).collect()
-}
-
-/// How many runs prove less than they seem to: those that were skipped, and those that passed with
-/// a remark.
-pub fn inconclusive(runs: &[RunSummary]) -> usize {
-    let mut passed: BTreeMap<(&str, &str), Vec<&RunSummary>> = BTreeMap::new();
-    for run in runs.iter().filter(|run| run.verdict == Verdict::Passed) {
-        passed.entry((&run.scenario, &run.world)).or_default().push(run);
-    }
-    let remarked = passed.values().filter(|runs| !remarks(runs).is_empty()).map(Vec::len);
-    let skipped = runs.iter().filter(|run| run.verdict == Verdict::Skipped).count();
-    remarked.sum::<usize>() + skipped
-}
-
 /// What the durations of runs are: `simulated`, or `elapsed` if any ran in real time.
 pub(crate) fn clock<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> &'static str {
     // A world that could not be made has no trace, and no time has passed in it.
@@ -122,6 +103,11 @@ pub(crate) fn clock<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> &'sta
 
 /// A table of runs, with totals.
 pub fn table(runs: &[RunSummary], colours: Colours) -> String {
+    renamed_table(runs, &Tally::of(runs), colours)
+}
+
+/// The same for runs that were renamed to share rows. `tally` has their real names.
+pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> String {
     let mut rows: BTreeMap<(&str, &str), Totals<'_>> = BTreeMap::new();
     let mut all = Totals::default();
     for run in runs {
@@ -141,14 +127,15 @@ pub fn table(runs: &[RunSummary], colours: Colours) -> String {
     for ((scenario, world), measurements) in &rows {
         table.row(measurements.cells([scenario, world, &measurements.seeds()], colours));
         measurements.reasons.iter().take(3).for_each(|reason| table.note(*reason));
-        for remark in remarks(&measurements.passed) {
-            table.note(format!("passed, but {remark}"));
+        for Counted { item, runs, seed, .. } in remarks(&measurements.passed) {
+            table.note(match measurements.runs() {
+                all if all == runs => format!("passed, but {item}"),
+                all => format!("passed, but {item} ({runs} of {all} runs, first seed {seed})"),
+            });
         }
     }
     table.row(all.cells(["all", "", ""], colours));
-    if let Some(servers) = crate::run_summary::servers(runs) {
-        table.note(format!("real servers: {servers}"));
-    }
+    tally.server_lines().into_iter().for_each(|line| table.note(line));
     let goals = crate::run_summary::app_goals(runs);
     if !goals.is_empty() {
         let never: Vec<&&str> = goals.keys().filter(|goal| goals[**goal] == 0).collect();
@@ -177,7 +164,8 @@ pub struct Group<'a> {
     pub name: &'a str,
     /// The worst verdict among them.
     pub verdict: Verdict,
-    /// Sorted by operation count, so the easiest run to debug comes first.
+    /// Sorted by operation count, so the easiest run to debug comes first; but those with a known
+    /// defect come last, so that it cannot hide a new one.
     pub runs: Vec<&'a RunSummary>,
 }
 
@@ -193,7 +181,10 @@ pub fn groups(runs: &[RunSummary]) -> Vec<Group<'_>> {
     }
     let mut groups: Vec<Group<'_>> = groups.into_values().collect();
     for group in &mut groups {
-        group.runs.sort_by_key(|run| (run.operations, &run.scenario, run.seed));
+        group.runs.sort_by_key(|run| {
+            let is_known = run.defects.iter().any(|defect| !defect.is_accepted);
+            (is_known, run.operations, &run.scenario, run.seed)
+        });
     }
     groups.sort_by_key(|group| std::cmp::Reverse((group.verdict, group.runs.len())));
     groups
@@ -219,6 +210,13 @@ pub fn failures(runs: &[RunSummary], folder: &str) -> String {
         let _ = writeln!(text, "{} in {count} of {of}", name.trim_end());
         if !first.explanation.is_empty() {
             let _ = writeln!(text, "  {}", first.explanation);
+        }
+        // Each scenario falls short for a reason of its own.
+        let mut told = BTreeSet::from([&first.scenario]);
+        for run in
+            group.runs.iter().filter(|it| it.overruled.is_some() && told.insert(&it.scenario))
+        {
+            let _ = writeln!(text, "  {}: {}", run.scenario, run.explanation);
         }
         if !first.consequences.is_empty() {
             let _ = writeln!(text, "  consequences: {}", diagnosis::list(&first.consequences, 3));
@@ -281,7 +279,8 @@ quiet     loop   1..3      3  1 undecided, 2 passed                     6       
   a checker reached its search limit
 all                        5  2 safety, 1 undecided, 2 passed         912         54.0   0.50
 ";
-        assert_eq!(text, expected);
+        let version = env!("CARGO_PKG_VERSION");
+        assert_eq!(text, format!("{expected}  server: detcd {version} (simulated)\n"));
     }
 
     #[test]
@@ -295,17 +294,14 @@ all                        5  2 safety, 1 undecided, 2 passed         912       
     }
 
     #[test]
-    fn only_remarks_common_to_all_runs_are_shown() {
+    fn a_remark_of_some_runs_is_shown_with_a_seed() {
         let mut runs: Vec<RunSummary> =
             (1..=2).map(|seed| run("quiet", seed, &healthy())).collect();
         runs[0].remarks = vec!["it was late".to_owned(), "nobody judged it".to_owned()];
         runs[1].remarks = vec!["nobody judged it".to_owned()];
         let text = table(&runs, Colours::None);
         assert_eq!(text.lines().nth(2), Some("  passed, but nobody judged it"));
-        assert!(!text.contains("it was late"), "another seed was in time");
-        runs.push(RunSummary { verdict: Verdict::Skipped, ..run("other", 1, &healthy()) });
-        runs.push(run("sound", 1, &healthy()));
-        assert_eq!(inconclusive(&runs), 3);
+        assert!(text.contains("it was late (1 of 2 runs, first seed 1)"), "{text}");
     }
 
     #[test]

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::tally::Tally;
 use detsim_record::words::counted;
 use detsim_record::{Environment, Verdict};
 
@@ -53,6 +54,9 @@ pub struct Night {
     /// The acknowledged failures, with the reasons given. `None` in the oldest archives.
     #[serde(default)]
     pub acknowledged: Option<BTreeMap<String, String>>,
+    /// The servers, verdicts, known defects and remarks of the runs.
+    #[serde(default)]
+    pub tally: Tally,
     /// What the runs reached.
     #[serde(default)]
     pub coverage: Coverage,
@@ -118,6 +122,9 @@ pub fn failure_name(signature: &str, test: &str) -> String {
     // That would begin a comment.
     name.replace(" #", " \\#")
 }
+
+/// The gap of a night whose runs were all skipped.
+pub const NOTHING_RAN: &str = "no scenario could run";
 
 /// The message for a night that missed its planted defect.
 const BLIND: &str = "the harness did not find its planted defect";
@@ -253,7 +260,8 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
 pub fn verdict(nights: &[Night]) -> Verdict {
     let red = failure_histories(nights).into_iter().filter(|it| it.is_red);
     let faults = nights.last().into_iter().flat_map(Night::harness_faults);
-    let verdicts = red.map(|it| it.failure.verdict).chain(faults.map(|_| Verdict::Harness));
+    let of_fault = |it| if it == NOTHING_RAN { Verdict::Undecided } else { Verdict::Harness };
+    let verdicts = red.map(|it| it.failure.verdict).chain(faults.map(of_fault));
     verdicts.max().unwrap_or(Verdict::Passed)
 }
 

@@ -25,6 +25,7 @@ impl Report<'_> {
                 p.rest { (self.extent()) }
             }
             main {
+                (self.tonight().tally.section())
                 section {
                     h2 { "Failed runs by night" }
                     (self.failures_plot(&nights))

@@ -186,6 +186,7 @@ impl<'a> Report<'a> {
     pub fn text(&self, format: Format) -> String {
         let mut text = format.heading(1, &self.heading()).trim_start().to_owned();
         let _ = writeln!(text, "{}", self.extent());
+        text.push_str(&format.list(crate::tally::HEADING, &self.tonight().tally.lines()));
         text.push_str(&self.trend(format));
         text.push_str(&format.list("What changed", &changes(self.nights)));
         for it in self.open() {
@@ -308,7 +309,7 @@ impl<'a> Report<'a> {
             let state = if *runs > 0 { Passed } else { Skipped("no run reached it".to_owned()) };
             cases.push(case("goals", goal.as_str(), state));
         }
-        junit::suite("detsim nightly", &cases)
+        junit::suite("detsim nightly", &cases, &night.tally)
     }
 
     /// GitHub Actions annotations, one per line.

@@ -7,7 +7,9 @@ use maud::{Markup, html};
 
 use crate::render::html::{self, grouped, unescape};
 use crate::render::table::{Cell, Column, Table};
+use crate::run_summary::{before_remark, defect_lines, tested};
 use crate::story::{Band, Event, MemberState, Rule, Story, rules};
+use crate::tally::precautions;
 use crate::{cells, obligations};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::names::Names;
@@ -40,8 +42,9 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
     if run.source.is_some() {
         measurements.splice(..3, [("format", run.world.clone())]);
     }
-    if !run.evidence.servers.is_empty() {
-        measurements.insert(2, ("servers", run.evidence.servers.join(", ")));
+    let servers = tested(run);
+    if !servers.is_empty() {
+        measurements.insert(2, ("servers", servers.join(", ")));
     }
     if let Some(cpu) = run.environment.as_ref().and_then(|it| it.cpu.clone()) {
         measurements.push(("cpu features", cpu));
@@ -61,7 +64,8 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
             h1 { (run.scenario) }
             (html::measurements(&measurements))
             p.command { code id="command" { (command) } button type="button" id="copy" { "copy" } }
-            @for remark in &run.remarks { p.reason { "passed, but " (remark) } }
+            @for remark in &run.remarks { p.reason { (before_remark(run)) " " (remark) } }
+            @for line in precautions(&run.accepts, &run.avoided) { p.rest { (line) } }
             @if !run.reason.is_empty() { p.reason { (run.reason) } }
         }
     }
@@ -114,7 +118,7 @@ pub fn event(event: &Event) -> Markup {
 pub fn findings(run: &RunRecord, story: &Story) -> Markup {
     html! {
         section.findings {
-            @if run.findings.is_empty() {
+            @if run.findings.is_empty() && run.labels.is_empty() {
                 p.nothing {
                     @if run.expected.is_empty() { "Nothing was found." }
                     @else { "Only expected findings." }
@@ -122,6 +126,13 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
             }
             @if let Some(diagnosis) = Diagnosis::of(run).or_else(|| Diagnosis::expected(run)) {
                 p.sentence { (diagnosis.sentence) }
+            }
+            @for line in defect_lines(run) { p.sentence { (line) } }
+            @for label in run.labels.iter().filter(|label| label.is_accepted).take(AGAIN_MAX) {
+                p.rest {
+                    "Accepted as " (label.defect) " at " (words::moment(run, label.finding.at)) ": "
+                    (story.names.replace_ids(&label.finding.explanation))
+                }
             }
             @for (number, rule) in rules(run).iter().enumerate() {
                 @if number == 1 && !rule.is_expected { p.rest { "Its consequences:" } }

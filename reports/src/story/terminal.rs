@@ -3,6 +3,8 @@
 use std::fmt::Write;
 
 use super::{Story, rules};
+use crate::run_summary::{before_remark, defect_lines, tested};
+use crate::tally::precautions;
 use detsim_record::diagnosis::{self, Diagnosis};
 use detsim_record::names::Names;
 use detsim_record::words;
@@ -34,7 +36,8 @@ const CONSEQUENCES_MAX: usize = 3;
 /// Renders a run for the terminal.
 pub fn render(run: &RunRecord, detail: Detail) -> String {
     let (name, verdict) = (&run.scenario, run.verdict.name());
-    let (seed, world, servers) = (run.seed, &run.world, run.evidence.with_servers());
+    let (seed, world, servers) = (run.seed, &run.world, tested(run).join(" and "));
+    let servers = if servers.is_empty() { servers } else { format!(" with {servers}") };
     let mut text = format!("{name} with seed {seed} in the {world} world{servers}: {verdict}");
     let is_expected = run.findings.is_empty() && !run.expected.is_empty();
     text.push_str(if is_expected { ", with a finding that it expects\n" } else { "\n" });
@@ -42,6 +45,7 @@ pub fn render(run: &RunRecord, detail: Detail) -> String {
         let _ = writeln!(text, "{}", run.reason);
     }
     text.push_str(&findings(run, detail));
+    text.extend(defect_lines(run).into_iter().map(|line| line + "\n"));
     let _ = write!(text, "\nwhat happened\n{}", Story::of(run).text());
     let _ = writeln!(text, " {:>9} s  the end\n", seconds(run.history.ended.0, 3));
     checks(&mut text, run, detail);
@@ -121,8 +125,9 @@ fn checks(text: &mut String, run: &RunRecord, detail: Detail) {
             run.not_checked.len()
         );
     }
+    text.extend(precautions(&run.accepts, &run.avoided).into_iter().map(|line| line + "\n"));
     for remark in &run.remarks {
-        let _ = writeln!(text, "passed, but {remark}");
+        let _ = writeln!(text, "{} {remark}", before_remark(run));
     }
 }
 

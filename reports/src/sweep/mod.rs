@@ -17,6 +17,7 @@ use crate::render::html::{self, address, document, grouped, script};
 use crate::render::table::{Cell, Column, Table};
 use crate::run_summary::RunSummary;
 use crate::summary::{Group, clock, groups, verdicts};
+use crate::tally::Tally;
 use detsim_record::Verdict;
 use detsim_record::words::seconds;
 
@@ -48,8 +49,8 @@ fn body(
     html! {
         (header(title, runs, measurements))
         main {
-            (failures(runs)) (app_goals(runs)) (second) (scenarios(runs, catalog)) (slowest(runs))
-            (last)
+            (failures(runs)) (Tally::of(runs).section()) (app_goals(runs)) (second)
+            (scenarios(runs, catalog)) (slowest(runs)) (last)
         }
         (script(&[SCRIPT]))
     }
@@ -82,7 +83,8 @@ fn header(title: &str, runs: &[RunSummary], more: &[(&str, String)]) -> Markup {
         (clock(runs), format!("{} s", seconds(sum(|run| run.simulated_ns), 1))),
         ("cpu", format!("{} s", seconds(sum(|run| run.cpu_ns), 2))),
     ];
-    measurements.extend(crate::run_summary::servers(runs).map(|servers| ("servers", servers)));
+    let servers: BTreeSet<String> = runs.iter().flat_map(RunSummary::tested).collect();
+    measurements.extend(servers.into_iter().map(|server| ("server", server)));
     html! {
         header {
             h1 { (title) }
@@ -185,7 +187,7 @@ fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
             seconds(sum(|run| run.cpu_ns), 2),
         ];
         table.row_with_class((worst == Verdict::Passed).then_some("all-passed"), row);
-        let quiet = runs.iter().filter(|run| run.signature.is_empty());
+        let quiet = runs.iter().filter(|run| run.signature.is_empty() || run.overruled.is_some());
         let reasons: BTreeSet<&str> = quiet.map(|run| run.explanation.as_str()).collect();
         reasons.into_iter().filter(|it| !it.is_empty()).take(3).for_each(|it| table.note(it));
     }

@@ -93,6 +93,7 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> String {
         "learned_until_seed_number": results.last_new_coverage(),
         "repeated": results.repeated,
         "verdicts": verdicts,
+        "tally": crate::tally::Tally::of(&results.runs),
         "signatures": signatures,
         "goals": goals,
         "goals_never_reached": never.collect::<Vec<&str>>(),

@@ -108,7 +108,7 @@ pub fn with_tls(root: &Path, stages: &mut Stages) {
     for (name, server) in [("TLS detcd", detcd())].into_iter().chain(etcd) {
         let mut run = detsim(root, Scope::Full);
         run.args(["run", "--seed", "1", "--strict", "--tls", "--world", "process"]);
-        stages.command(name, run.args(["--server", &server]).args(OVER_TLS));
+        stages.command(name, run.args(["--accept", "unfixed", "--server", &server]).args(OVER_TLS));
     }
 }
 
@@ -158,7 +158,7 @@ pub fn with_peers(root: &Path, scope: Scope, stages: &mut Stages) {
 fn with_servers(root: &Path, servers: &[&str], scenarios: &[&str]) -> Command {
     // Real processes wait more than they work, so an optimised harness would gain nothing.
     let mut run = detsim(root, Scope::Change);
-    run.args(["run", "--seed", "1", "--jobs", "8", "--world", "process"]);
+    run.args(["run", "--seed", "1", "--jobs", "8", "--world", "process", "--accept", "unfixed"]);
     run.args(servers.iter().flat_map(|server| ["--server", server]));
     run.args(scenarios);
     run

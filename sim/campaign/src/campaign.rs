@@ -13,7 +13,7 @@ use crate::library::{Loaded, registry};
 use crate::progress::{self, Goal, Progress};
 use crate::seeds::Seeds;
 use crate::worlds::Choice;
-use crate::{Usage, binary, header, pool};
+use crate::{Usage, accept, binary, header, pool};
 use detsim::run::{self, Setup};
 use detsim::world::{Simulation, WorldError};
 
@@ -147,7 +147,8 @@ pub fn inspect<T: Default>(
     keep: Keep,
     look: impl FnOnce(&dyn Simulation, usize) -> T,
 ) -> (RunRecord, T) {
-    let script = &job.scenario.script;
+    let choice = choice.of(&job.scenario.name);
+    let script = &*choice.accepted.add_to(&job.scenario.script);
     let setup = Setup { scenario: &job.scenario.name, script, seed: job.seed };
     let began = thread_cpu_time();
     // The world outlives a panic of the harness, so that what its members left is not lost.
@@ -184,6 +185,8 @@ pub fn inspect<T: Default>(
         guests = world.simulation().map_or(guests, Simulation::guest_cpu_time);
     }
     record.cpu_ns = (thread_cpu_time().saturating_sub(began) + guests).as_nanos() as u64;
+    record.accepts = accept::of_script(script);
+    record.remarks.extend(choice.replacement.clone());
     record.binary = binary::digest().to_owned();
     choice.kind().name.clone_into(&mut record.world);
     record.environment = choice.environment().cloned();

@@ -5,21 +5,23 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use serde_json::Value;
-
 use detsim_process::Scratch;
 use detsim_record::Verdict;
 use detsim_record::words::counted;
 use detsim_reports::command;
+use detsim_reports::run_summary::RunSummary;
+use detsim_reports::tally::Tally;
 
 use crate::Usage;
 use crate::campaign::{Campaign, Job};
+use crate::demands::Gate;
+use crate::output::overruled;
 use crate::worlds::Choice;
 use detsim::trace::first_difference;
 
 /// The result of comparing two runs of a job.
 enum Compared {
-    Equal { hash: String, verdict: Verdict, command: String },
+    Equal(Box<RunSummary>),
     Differ { hashes: [String; 2], event: String },
     Broken(String),
 }
@@ -27,8 +29,7 @@ enum Compared {
 /// How jobs are run in fresh processes.
 struct Twice {
     program: PathBuf,
-    /// The options that select the world.
-    world: Vec<String>,
+    choice: Choice,
 }
 
 /// Checks all jobs of a campaign.
@@ -36,63 +37,70 @@ struct Twice {
 /// # Errors
 ///
 /// If the world is not deterministic, or this program cannot find its own executable.
-pub fn check(campaign: &Campaign<'_>, is_json: bool) -> Result<u8, Usage> {
+pub fn check(campaign: &Campaign<'_>, gate: &Gate, is_json: bool) -> Result<u8, Usage> {
     campaign.choice.require_deterministic("--check-determinism")?;
-    let world = campaign.choice.hashing_memory().arguments();
     let program = std::env::current_exe()
         .map_err(|error| Usage(format!("cannot locate this executable: {error}")))?;
-    let twice = Twice { program, world };
-    let mut worst = Verdict::Skipped;
-    let mut failed: Vec<(Verdict, String)> = Vec::new();
-    let (mut equal, mut all) = (0, 0);
+    let twice = Twice { program, choice: campaign.choice.hashing_memory() };
+    let (mut runs, mut failed) = (Vec::new(), Vec::new());
     let interrupt = campaign.each(|job| twice.compare(job), &mut |job, compared, progress| {
-        let (scenario, seed) = (&job.scenario.name, job.seed);
-        all += 1;
-        progress.done(!matches!(compared, Compared::Equal { .. }));
-        progress.suspend(|| match compared {
-            Compared::Equal { hash, verdict, command } => {
-                equal += 1;
-                worst = worst.max(verdict);
-                if verdict > Verdict::Accepted {
-                    failed.push((verdict, command));
-                }
-                if is_json {
-                    let line = serde_json::json!({
-                        "scenario": scenario, "seed": seed, "deterministic": true,
-                        "trace_hash": hash, "verdict": verdict.name()
-                    });
-                    println!("{line}");
-                }
-            }
-            Compared::Differ { hashes, event } => {
-                worst = worst.max(Verdict::Harness);
-                failed.push((Verdict::Harness, check_command(job, &campaign.choice)));
-                if is_json {
-                    let line = serde_json::json!({
-                        "scenario": scenario, "seed": seed, "deterministic": false,
-                        "trace_hashes": hashes, "first_difference": event
-                    });
-                    println!("{line}");
-                } else {
-                    let [one, other] = hashes;
-                    println!("{scenario} with seed {seed}: traces {one} and {other}\n{event}");
-                }
-            }
-            Compared::Broken(what) => {
-                worst = worst.max(Verdict::Harness);
-                eprintln!("{scenario} with seed {seed}: {what}");
-            }
-        });
+        progress.done(!matches!(compared, Compared::Equal(_)));
+        progress.suspend(|| compared.print(job, is_json));
+        match compared {
+            Compared::Equal(run) => runs.push(*run),
+            _ => failed.push((Verdict::Harness, check_command(job, &campaign.choice))),
+        }
     })?;
-    if !is_json {
-        println!("{equal} of {} repeated event for event", counted(all, "runs"));
-    }
+    let (unequal, all) = (failed.len() as u64, counted(runs.len() + failed.len(), "runs"));
+    let own = runs.iter().filter(|run| run.has_failed());
+    failed.extend(own.map(|run| (run.verdict, run.command.clone())));
+    let worst = gate.judge(&mut runs, &campaign.choice);
+    eprint!("{}", overruled(&runs));
     // Print the worst failure's command last, where it is easy to copy.
     failed.sort_by_key(|(verdict, _)| *verdict);
     if !is_json {
+        let equal = runs.iter().filter(|run| !run.was_skipped()).count();
+        let mut tally = Tally::of(&runs);
+        tally.failed += unequal;
+        println!("{}\n{equal} of {all} repeated event for event", tally.lines().join("\n"));
         failed.iter().for_each(|(_, command)| println!("{command}"));
     }
-    Ok(interrupt.code(worst.exit_code()))
+    Ok(interrupt.code(failed.last().map_or(worst, |(it, _)| worst.max(*it)).exit_code()))
+}
+
+impl Compared {
+    fn print(&self, job: &Job<'_>, is_json: bool) {
+        let (scenario, seed) = (&job.scenario.name, job.seed);
+        match self {
+            Compared::Equal(run) if is_json => {
+                let line = serde_json::json!({
+                    "scenario": scenario, "seed": seed, "servers": run.servers,
+                    "deterministic": (!run.was_skipped()).then_some(true),
+                    "trace_hash": hash(run), "verdict": run.verdict, "explanation": run.explanation
+                });
+                println!("{line}");
+            }
+            Compared::Equal(run) if run.was_skipped() => {
+                println!("{scenario} with seed {seed} was skipped: {}", run.explanation);
+            }
+            Compared::Equal(_) => {}
+            Compared::Differ { hashes, event } if is_json => {
+                let line = serde_json::json!({
+                    "scenario": scenario, "seed": seed, "deterministic": false,
+                    "trace_hashes": hashes, "first_difference": event
+                });
+                println!("{line}");
+            }
+            Compared::Differ { hashes: [one, other], event } => {
+                println!("{scenario} with seed {seed}: traces {one} and {other}\n{event}");
+            }
+            Compared::Broken(what) => eprintln!("{scenario} with seed {seed}: {what}"),
+        }
+    }
+}
+
+fn hash(run: &RunSummary) -> String {
+    run.trace_hash.map_or_else(|| "none".to_owned(), |hash| format!("{hash:016x}"))
 }
 
 /// The command that checks one job again.
@@ -106,37 +114,36 @@ fn check_command(job: &Job<'_>, choice: &Choice) -> String {
 impl Twice {
     fn compare(&self, job: &Job<'_>) -> Compared {
         let pair = self.once(job, None).and_then(|one| Ok((one, self.once(job, None)?)));
-        let ((one, line), (other, _)) = match pair {
-            Ok(pair) => pair,
-            Err(what) => return Compared::Broken(what),
-        };
-        if one == other {
-            let verdict =
-                line.get("verdict").cloned().and_then(|it| serde_json::from_value(it).ok());
-            let command =
-                line.get("command").and_then(Value::as_str).unwrap_or_default().to_owned();
-            let verdict = verdict.unwrap_or(Verdict::Harness);
-            return Compared::Equal { hash: one, verdict, command };
+        match pair {
+            Ok((one, other)) if one.trace_hash == other.trace_hash => {
+                Compared::Equal(Box::new(one))
+            }
+            Ok((one, other)) => {
+                Compared::Differ { event: self.difference(job), hashes: [hash(&one), hash(&other)] }
+            }
+            Err(what) => Compared::Broken(what),
         }
-        Compared::Differ { event: self.difference(job), hashes: [one, other] }
     }
 
-    /// One run in a fresh process: its trace hash, and its line of JSON.
-    fn once(&self, job: &Job<'_>, trace: Option<&Path>) -> Result<(String, Value), String> {
+    /// One run in a fresh process.
+    fn once(&self, job: &Job<'_>, trace: Option<&Path>) -> Result<RunSummary, String> {
         // The child's failure reports are not needed.
         let out = Scratch::create().map_err(|error| error.to_string())?;
         let mut command = fresh(&self.program);
         command.args(["run", &job.scenario.name, "--seed", &job.seed.to_string(), "--json"]);
-        command.args(["--jobs", "1", "--out"]).arg(out.as_ref()).args(&self.world);
+        command.args(["--jobs", "1", "--out"]).arg(out.as_ref());
+        // The arguments have all that is accepted, and no other file may add to it.
+        command
+            .args(self.choice.of(&job.scenario.name).arguments())
+            .arg("--acknowledged=/dev/null");
         if let Some(file) = trace {
             command.arg("--trace").arg(file);
         }
         let output =
             command.output().map_err(|error| format!("{}: {error}", self.program.display()))?;
         let text = String::from_utf8_lossy(&output.stdout);
-        let line: Option<Value> = text.lines().last().and_then(|it| serde_json::from_str(it).ok());
-        let hash = |line: &Value| line.get("trace_hash")?.as_str().map(str::to_owned);
-        let found = line.and_then(|line| Some((hash(&line)?, line)));
+        let found = text.lines().last().and_then(RunSummary::of_json_line);
+        let found = found.filter(|run| run.trace_hash.is_some() || run.was_skipped());
         found.ok_or_else(|| {
             let stderr = String::from_utf8_lossy(&output.stderr);
             format!("a run in a fresh process reported no trace: {}", stderr.trim())

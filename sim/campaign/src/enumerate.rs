@@ -18,11 +18,13 @@ use detsim_record::words::counted;
 use detsim_record::{FaultEvent, FaultKind, MemberIndex, NemesisEvent, RunRecord, Time, Verdict};
 use detsim_reports::command;
 use detsim_reports::run_summary::RunSummary;
+use detsim_reports::tally::Tally;
 
 use crate::campaign::{Campaign, Job, Keep, Series, inspect, run_in};
+use crate::demands::{DemandArgs, Demands};
 use crate::folder::Folder;
 use crate::library::{Library, Loaded, shown};
-use crate::output::{program, with_write_error};
+use crate::output::{overruled, program, with_write_error};
 use crate::seeds::Seeds;
 use crate::worlds::{Choice, WorldArgs};
 use crate::{Usage, pool};
@@ -45,6 +47,8 @@ pub struct Enumerate {
     pub seed: u64,
     #[command(flatten)]
     pub world: WorldArgs,
+    #[command(flatten)]
+    pub demands: DemandArgs,
     /// Members to crash. Default: all.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub members: Vec<String>,
@@ -168,6 +172,8 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     }
     let choice = Choice::of_plan(&scenario, &command.world)?;
     choice.require_deterministic("enumerate")?;
+    let gate =
+        Demands::new(&command.demands, [&scenario.name])?.less(&command.world.defects.file)?;
     let whole = uninterrupted(&scenario, command, &choice)?;
     let operations = operations(&scenario, command, &choice)?;
     let listed: Vec<String> =
@@ -188,7 +194,7 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     let campaign = Campaign { series, budget: None, threads, choice };
     let folder = Folder::open(command.out.as_deref(), "enumerate")?;
     let mut failures = Failures { folder, by_kind: BTreeMap::new(), write_error: None };
-    let (mut worst, mut healed, mut done, mut skipped) = (Verdict::Passed, 0, 0, Vec::new());
+    let (mut healed, mut runs) = (0, Vec::new());
     let began = Instant::now();
     let reference = Uninterrupted::new(&whole);
     let compared = |job: &Job<'_>| {
@@ -199,23 +205,16 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     let named = points.iter().map(|point| (point.scenario.name.as_str(), point));
     let named: BTreeMap<&str, &Point<'_>> = named.collect();
     let interrupt = campaign.each(compared, &mut |job, record, progress| {
-        done += 1;
-        worst = worst.max(record.verdict);
-        match record.verdict {
-            Verdict::Skipped => skipped.push(record.reason.clone()),
-            _ => healed += usize::from(!has_crashed(&record)),
-        }
+        healed += usize::from(record.verdict != Verdict::Skipped && !has_crashed(&record));
+        runs.push(RunSummary { scenario: scenario.name.clone(), ..RunSummary::of(&record) });
         let alone = || named[&*job.scenario.name].command(command, &campaign.choice);
         progress.done(failures.keep(&record, alone));
     })?;
     let seconds = began.elapsed().as_secs_f64().max(0.001);
     let failed = failures.print();
-    let (passed, rate) = (done - failed - skipped.len(), done as f64 / seconds);
-    let digits = usize::from(rate < 10.0);
-    println!("{passed} of {} passed, {rate:.digits$} per second", counted(done, "crash points"));
-    if let Some(reason) = skipped.first() {
-        println!("{} skipped, the first because {reason}", skipped.len());
-    }
+    let worst = gate.judge(&mut runs, &campaign.choice);
+    let worst = if points.is_empty() { Verdict::Undecided } else { worst };
+    print_summary(&runs, seconds);
     if interrupt.is_requested() {
         println!("interrupted: the scenario has {}", counted(points.len(), "points"));
     }
@@ -224,7 +223,17 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     }
     failures.print_replay();
     let code = with_write_error(worst.exit_code(), failures.write_error.as_deref());
-    Ok(Enumerated { points: done, failed, exit_code: interrupt.code(code) })
+    Ok(Enumerated { points: runs.len(), failed, exit_code: interrupt.code(code) })
+}
+
+fn print_summary(runs: &[RunSummary], seconds: f64) {
+    let (tally, rate) = (Tally::of(runs), runs.len() as f64 / seconds);
+    println!("{}{}", overruled(runs), tally.lines().join("\n"));
+    if let Some(run) = runs.iter().find(|run| run.verdict == Verdict::Skipped) {
+        println!("{} skipped, the first because {}", tally.skipped, run.explanation);
+    }
+    let (all, digits) = (counted(runs.len(), "crash points"), usize::from(rate < 10.0));
+    println!("{} of {all} passed, {rate:.digits$} per second", tally.passed);
 }
 
 /// The nemesis event that ended the point's crash point: the crash, or the heal that disarmed it.
@@ -258,6 +267,8 @@ fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
     }
     let until = end(record).map_or(Time::NEVER, |event| event.at);
     let found = reference.compare(record, until);
+    // The comparison is a check, also of a script that has none.
+    record.is_vacuous = false;
     record.findings.extend(found);
     detsim_record::diagnosis::rank(record);
 }
@@ -269,7 +280,7 @@ fn uninterrupted(
     choice: &Choice,
 ) -> Result<RunRecord, Usage> {
     let record = run_in(choice, scenario, command.seed);
-    if record.verdict != Verdict::Passed {
+    if !record.verdict.is_green() {
         let why = match record.reason.as_str() {
             "" => record.signature.clone(),
             reason => reason.to_owned(),
@@ -418,6 +429,7 @@ mod tests {
             scenario: "a/b".to_owned(),
             seed: 1,
             world: WorldArgs::default(),
+            demands: DemandArgs::default(),
             members: Vec::new(),
             ending: CrashKind::ALL.to_vec(),
             every: 1,

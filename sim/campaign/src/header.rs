@@ -47,7 +47,12 @@ fn comments(environment: &Environment) -> Vec<String> {
 /// With the comment that cannot be read, and what was expected.
 pub fn read(story: &[String]) -> Result<Option<Environment>, String> {
     let after = |mark: &'static str| story.iter().filter_map(move |line| line.strip_prefix(mark));
-    let Some(given) = after(WORLD).next() else { return Ok(None) };
+    let Some(given) = after(WORLD).next() else {
+        return match after(SERVER).find(|given| server(given).is_some()) {
+            Some(given) => Err(format!("`# {SERVER}{given}` needs a line like `# {WORLD}sandbox`")),
+            None => Ok(None),
+        };
+    };
     let mut environment = world(given).ok_or_else(|| {
         format!("expected `# {WORLD}NAME [cpu=SET] [tls] [hash-memory]`, found `# {WORLD}{given}`")
     })?;

@@ -19,8 +19,11 @@
 //! # }
 //! ```
 
+pub mod accept;
+pub mod acknowledged;
 pub mod binary;
 pub mod campaign;
+pub mod demands;
 pub mod determinism;
 pub mod drill;
 pub mod enumerate;

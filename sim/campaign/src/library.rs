@@ -13,7 +13,7 @@ use detsim_record::words::counted;
 use detsim_reports::page;
 use serde::Deserialize;
 
-use crate::{Usage, header};
+use crate::{Usage, accept, header};
 use detsim::capability::Capability;
 use detsim::language::ast::{Expect, Statement};
 use detsim::language::{Script, SyntaxError, refuse_idle};
@@ -79,6 +79,17 @@ impl Loaded {
     pub fn needs(&self) -> Vec<Capability> {
         let needs = detsim::language::needs(&self.script, registry().vocabulary());
         needs.map(|need| need.capability).collect()
+    }
+
+    /// Whether it is built into this program, and not the user's own.
+    pub(crate) fn is_shipped(&self) -> bool {
+        let mut namesakes = EMBEDDED.iter().filter(|(path, _)| name_of(path) == self.name);
+        namesakes.any(|(_, text)| read("", text).is_ok_and(|script| script == self.script))
+    }
+
+    /// Whether one of these words is its name or its path, and not just its group.
+    pub(crate) fn is_named_in(&self, sought: &[String]) -> bool {
+        sought.iter().any(|it| *it == self.name || name_of(it) == self.name)
     }
 
     /// Whether it passes only with a finding.
@@ -278,6 +289,9 @@ fn load(name: &str, file: &str, text: &str) -> Result<Loaded, Usage> {
     let script = read(file, text)?;
     refuse_idle(file, &script, registry().vocabulary())
         .map_err(|errors| syntax_errors(file, &errors))?;
+    for defect in accept::of_script(&script) {
+        accept::require_known(&format!("{file}: `option accept=`"), &defect)?;
+    }
     Ok(Loaded::new(name, script))
 }
 
@@ -321,6 +335,12 @@ fn syntax_errors(name: &str, errors: &[SyntaxError]) -> Usage {
 pub fn shown(path: &Path) -> String {
     let here = std::env::current_dir().unwrap_or_default();
     path.strip_prefix(&here).unwrap_or(path).display().to_string()
+}
+
+/// A scenario's name, however its file's path was typed.
+pub(crate) fn tidy_path(name: &str) -> String {
+    let parts = Path::new(name).components();
+    shown(&parts.filter(|it| *it != std::path::Component::CurDir).collect::<PathBuf>())
 }
 
 #[cfg(test)]

@@ -1,11 +1,14 @@
 //! `detsim merge`: combines the shards of a sweep or of a night.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
 
 use super::{nightly, sweep};
 use crate::Usage;
+use crate::acknowledged::{Acknowledgements, FileArgs};
+use crate::demands::{DemandArgs, Demands};
 use crate::folder::{Folder, copy_tree};
 use crate::library::shown;
 
@@ -17,6 +20,10 @@ pub struct Merge {
     folders: Vec<PathBuf>,
     #[command(flatten)]
     report: sweep::Report,
+    #[command(flatten)]
+    demands: DemandArgs,
+    #[command(flatten)]
+    file: FileArgs,
     #[command(flatten, next_help_heading = "For the shards of a night")]
     memory: nightly::ArchiveArgs,
 }
@@ -31,7 +38,9 @@ pub fn merge(command: &Merge) -> Result<u8, Usage> {
         return Err(Usage(format!("{} is not a sweep's output folder", shown(other))));
     }
     let folder = Folder::open(command.report.out.as_deref(), "sweep")?;
-    let recorder = sweep::SweepRecorder::merged(&command.folders, folder)?;
+    let mut recorder = sweep::SweepRecorder::merged(&command.folders, folder)?;
+    let scenarios = BTreeSet::from_iter(recorder.results.runs.iter().map(|run| &run.scenario));
+    recorder.head.demands.add(Demands::new(&command.demands, scenarios)?);
     // What is left are the files of failed runs.
     let own = [&sweep::OWN_FILES[..], &nightly::OWN_FILES].concat();
     let into = recorder.folder.path();
@@ -44,7 +53,9 @@ pub fn merge(command: &Merge) -> Result<u8, Usage> {
         copy_tree(&from, &into, &own).map_err(fail)?;
     }
     if command.folders.iter().any(|folder| nightly::is_shard(folder)) {
-        return nightly::merge(&command.folders, recorder, &command.memory, &command.report);
+        let known = Acknowledgements::read(&command.file)?;
+        return nightly::merge(&command.folders, recorder, known, &command.memory, &command.report);
     }
-    Ok(recorder.conclude(&command.report))
+    let gate = recorder.head.demands.clone().less(&command.file)?;
+    Ok(recorder.conclude(&command.report, &gate))
 }

@@ -85,11 +85,13 @@ impl AutoShrinkArgs {
     /// Shrinks the shortest run of each failure from its plan in `folder`, and saves the result
     /// there. A run that cannot be shrunk is left as it is.
     pub fn shrink(&self, runs: &mut [RunSummary], folder: &Folder, workers: Workers<'_>) {
-        if self.shrink.is_zero() || !workers.choice.is_deterministic() {
+        if self.shrink.is_zero() {
             return;
         }
         let failed: Vec<RunSummary> = runs.iter().filter(|it| it.has_failed()).cloned().collect();
-        let is_selected = |run: &&RunSummary| run.verdict >= Verdict::Unmet;
+        let is_selected = |run: &&RunSummary| {
+            run.verdict >= Verdict::Unmet && workers.choice.of(&run.scenario).is_deterministic()
+        };
         let groups = summary::groups(&failed);
         let shortest = groups.iter().filter_map(|group| group.runs.first().copied());
         for run in shortest.filter(is_selected).take(KINDS_MAX) {
@@ -221,6 +223,10 @@ pub fn shrink_run(
     budget: Duration,
     workers: Workers<'_>,
 ) -> Result<Shrunk, Usage> {
+    // Without its `option accept=`, a new failure could shrink to an accepted one of the same rule.
+    let mut choice = workers.choice.of(&loaded.name).clone();
+    choice.accepted.0.extend(record.accepts.iter().cloned());
+    let workers = Workers { choice: &choice, ..workers };
     let goal = Goal { runs: None, time: Some(budget), least: 0 };
     let mut runs = Runs {
         name: &loaded.name,
@@ -238,8 +244,9 @@ pub fn shrink_run(
         Some((_, record)) => (attempt.script, record),
         None => (loaded.script.clone(), record),
     };
-    let shrunk = shrink::shrink(&script, registry().vocabulary(), record, &mut runs);
+    let mut shrunk = shrink::shrink(&script, registry().vocabulary(), record, &mut runs);
     runs.progress.end();
+    shrunk.script = choice.accepted.add_to(&shrunk.script).into_owned();
     Ok(shrunk)
 }
 

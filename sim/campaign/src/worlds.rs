@@ -1,5 +1,6 @@
 //! The worlds, and the choice of one with its servers.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -20,7 +21,9 @@ use detsim_servers::known::DEFECTS;
 use detsim_servers::tls::Tls;
 use detsim_servers::{Server, ServerError};
 
-use crate::library::{Loaded, read};
+use crate::accept::{AcceptArgs, Accepted};
+use crate::library::{Loaded, read, tidy_path};
+use crate::sweep::LOOP;
 use crate::{Usage, header};
 
 /// A kind of world. All else follows from its capabilities.
@@ -173,8 +176,8 @@ fn names(is_meant: fn(&WorldKind) -> bool) -> String {
 /// Options that select the world.
 #[derive(Args, Clone, Debug, Default)]
 pub struct WorldArgs {
-    /// The world: loop, sandbox, process, turmoil or madsim. Default: loop; for one plan or record,
-    /// its own.
+    /// The world: loop, sandbox, process, turmoil or madsim. Default: the one that a file names
+    /// with `# World:`, or else loop.
     #[arg(long, value_name = "WORLD")]
     pub world: Option<String>,
     /// The binary for a world of real servers: `etcd=/path/to/etcd`, `detcd=/path/to/detcd`, or a
@@ -189,6 +192,8 @@ pub struct WorldArgs {
     /// The trace hash also covers the memory of real servers, as in a check of determinism.
     #[arg(long, hide = true)]
     pub hash_memory: bool,
+    #[command(flatten)]
+    pub defects: AcceptArgs,
 }
 
 /// Which world runs take place in, and with which servers. The default is the loop world.
@@ -198,11 +203,18 @@ pub struct Choice {
     servers: Vec<Server>,
     environment: Option<Environment>,
     audience: Option<Audience>,
+    /// The known defects of these servers that all runs accept.
+    pub(crate) accepted: Accepted,
+    /// A remark for the runs of a file whose own world or server the options have replaced.
+    pub(crate) replacement: Option<String>,
+    /// The choices of the scenarios that name their own worlds, by their names.
+    own: BTreeMap<String, Choice>,
 }
 
 impl Default for Choice {
     fn default() -> Choice {
-        Choice { kind: &WORLDS[0], servers: Vec::new(), environment: None, audience: None }
+        let (servers, environment, audience, accepted, replacement, own) = Default::default();
+        Choice { kind: &WORLDS[0], servers, environment, audience, accepted, replacement, own }
     }
 }
 
@@ -215,6 +227,54 @@ impl Choice {
     /// the world cannot work on this machine.
     pub fn new(options: &WorldArgs) -> Result<Choice, Usage> {
         Choice::completed(options, &Environment::default())
+    }
+
+    /// For each scenario what [`Choice::of_plan`] chooses, and for generated ones, if there are
+    /// any, what the options say.
+    ///
+    /// # Errors
+    ///
+    /// As [`Choice::of_plan`].
+    pub fn of_each(
+        scenarios: &[Loaded],
+        generates: bool,
+        options: &WorldArgs,
+    ) -> Result<Choice, Usage> {
+        if options.world.is_none() {
+            require_one_program(scenarios)?;
+        }
+        let mut own = BTreeMap::new();
+        for scenario in scenarios.iter().filter(|it| header::read(&it.story) != Ok(None)) {
+            own.insert(scenario.name.clone(), Choice::of_plan(scenario, options)?);
+        }
+        let others = match own.values().next() {
+            // `--server` then needs no `--world`.
+            Some(first) if !generates && own.len() == scenarios.len() => first.clone(),
+            _ => Choice::new(options)?,
+        };
+        Ok(Choice { own, ..others })
+    }
+
+    /// The choice for the scenario with this name.
+    pub fn of(&self, scenario: &str) -> &Choice {
+        self.own.get(scenario).unwrap_or(self)
+    }
+
+    /// The name of a world without real servers, or the kinds of servers: `etcd`, `etcd and detcd
+    /// in the sandbox world`. Paths and versions may change.
+    pub fn label(&self) -> String {
+        let Some(environment) = self.environment() else { return LOOP.to_owned() };
+        let names: Vec<&str> = environment.servers.iter().map(|it| it.name.as_str()).collect();
+        match self.is_deterministic() {
+            true if names.is_empty() => environment.world.clone(),
+            true => format!("{} in the {} world", names.join(" and "), environment.world),
+            false => names.join(" and "),
+        }
+    }
+
+    /// A scenario with its kind of server, as acknowledgements name it.
+    pub fn test(&self, scenario: &str) -> String {
+        test_name(&tidy_path(scenario), &self.of(scenario).label())
     }
 
     /// The world that a plan ran in, as far as the options do not say otherwise. If that is this
@@ -239,12 +299,32 @@ impl Choice {
             return Err(wrong(format!("{what} --world {world}")));
         }
         let options = WorldArgs { world: Some(world.to_owned()), ..options.clone() };
-        let choice = Choice::completed(&options, &then)?;
+        let mut choice = Choice::completed(&options, &then)?;
+        choice.replacement = choice.replacement_of(&then);
         let now = choice.environment().filter(|now| now.world == then.world);
         if let Some(change) = now.and_then(|now| now.change_since(&then)) {
             eprintln!("this cannot be the same run as in {}: {change}", plan.name);
+        } else if let Some(replacement) = &choice.replacement {
+            eprintln!("{}: {replacement}", plan.name);
         }
         Ok(choice)
+    }
+
+    /// Says so if this is not the world or the release that a file names.
+    fn replacement_of(&self, named: &Environment) -> Option<String> {
+        let meant: Vec<String> = named.servers.iter().map(ServerBinary::release).collect();
+        let used: Vec<String> = self.servers.iter().map(|it| it.version.clone()).collect();
+        // `etcd 3.6` stands for any of its patches.
+        let is_met = meant.iter().enumerate().all(|(index, meant)| {
+            used.get(index).is_some_and(|it| format!("{it}.").starts_with(&format!("{meant}.")))
+        });
+        let describe = |world: &str, servers: &[String]| match servers {
+            [] => format!("the {world} world"),
+            _ => format!("{} in the {world} world", servers.join(" and ")),
+        };
+        let (meant, used) = (describe(&named.world, &meant), describe(self.kind.name, &used));
+        (!is_met || named.world != self.kind.name)
+            .then(|| format!("the file names {meant}, and the options chose {used}"))
     }
 
     /// The choice of the options, with what they leave open from an earlier run.
@@ -254,6 +334,7 @@ impl Choice {
         kind.admit("--server", !options.server.is_empty(), WorldKind::has_servers)?;
         kind.admit("--tls", options.tls, WorldKind::has_servers)?;
         kind.admit("--hash-memory", options.hash_memory, WorldKind::simulates_servers)?;
+        let accepted = Accepted::new(&options.defects)?;
         let cpu = (kind.probe)(kind.name)?;
         if !kind.has_servers() {
             let named = Environment { world: kind.name.to_owned(), ..Environment::default() };
@@ -279,7 +360,7 @@ impl Choice {
             has_tls,
             hashes_memory: options.hash_memory || then.hashes_memory && kind.simulates_servers(),
         };
-        Ok(Choice { kind, servers, environment: Some(environment), audience: None })
+        Ok(Choice { kind, servers, environment: Some(environment), accepted, ..Choice::default() })
     }
 
     /// The kind of world.
@@ -313,7 +394,7 @@ impl Choice {
     /// With the worlds that are.
     pub fn require_deterministic(&self, what: &str) -> Result<(), Usage> {
         if self.is_deterministic() {
-            return Ok(());
+            return self.own.values().try_for_each(|own| own.require_deterministic(what));
         }
         let (world, others) = (self.kind.name, names(|kind| kind.has(Capability::VirtualTime)));
         let why = format!("runs in the {world} world are not deterministic");
@@ -325,7 +406,8 @@ impl Choice {
     pub fn hashing_memory(&self) -> Choice {
         let hashes_memory = self.kind.simulates_servers();
         let environment = self.environment.clone().map(|it| Environment { hashes_memory, ..it });
-        Choice { environment, ..self.clone() }
+        let own = self.own.iter().map(|(name, own)| (name.clone(), own.hashing_memory())).collect();
+        Choice { environment, own, ..self.clone() }
     }
 
     /// The same world, before a user who watches its runs in real time.
@@ -337,13 +419,17 @@ impl Choice {
     /// The command-line options that select this world, whatever a plan says.
     pub fn arguments(&self) -> Vec<String> {
         let plain = || vec!["--world".to_owned(), self.kind.name.to_owned()];
-        self.environment().map_or_else(plain, Environment::arguments)
+        let mut arguments = self.environment().map_or_else(plain, Environment::arguments);
+        arguments
+            .extend(self.accepted.argument().into_iter().flat_map(|it| ["--accept".into(), it]));
+        arguments
     }
 
     /// The fewest options that select this world for a scenario.
     pub fn arguments_for(&self, scenario: &Loaded) -> Vec<String> {
-        let is_default = self.environment.is_none() && header::read(&scenario.story) == Ok(None);
-        if is_default { Vec::new() } else { self.arguments() }
+        let own = self.of(&scenario.name);
+        let is_default = own.environment.is_none() && header::read(&scenario.story) == Ok(None);
+        if is_default { Vec::new() } else { own.arguments() }
     }
 
     /// What generates scenarios that the world and its servers can run.
@@ -363,7 +449,9 @@ impl Choice {
             let launch = Launch { flags, ..Launch::default() };
             servers.iter().all(|server| server.flags(&launch).is_ok())
         });
-        Ok(Swarm { takes, defects, ..Swarm::new(self.kind.scale(), capabilities) })
+        let has_etcd = self.servers.iter().any(|server| server.release.is_some());
+        let accept = self.accepted.of_generated().filter(|_| has_etcd);
+        Ok(Swarm { takes, accept, defects, ..Swarm::new(self.kind.scale(), capabilities) })
     }
 
     /// A fresh world for a scenario.
@@ -385,6 +473,24 @@ impl Choice {
             simulation.hash_memory();
         }
         Ok(world)
+    }
+}
+
+/// A scenario's name as a test, in a world with this [`Choice::label`].
+pub(crate) fn test_name(scenario: &str, label: &str) -> String {
+    if label == LOOP { scenario.to_owned() } else { format!("{scenario} on {label}") }
+}
+
+/// Each world on another simulator has its own program. Two would hand the command back and forth.
+fn require_one_program(scenarios: &[Loaded]) -> Result<(), Usage> {
+    let named = scenarios.iter().filter_map(|it| header::read(&it.story).ok()?);
+    let kinds = named.filter_map(|it| WorldKind::named(&it.world).ok());
+    let hosted = kinds.filter(|it| it.name != LOOP && !it.has_servers()).map(|it| it.name);
+    match Vec::from_iter(BTreeSet::from_iter(hosted))[..] {
+        [one, other, ..] => {
+            Err(Usage(format!("files of the {one} and {other} worlds need a command each")))
+        }
+        _ => Ok(()),
     }
 }
 

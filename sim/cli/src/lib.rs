@@ -3,7 +3,7 @@
 //! A program that calls [`main`] with a registry of its own is a `detsim` that also knows its
 //! workloads, nemeses and checkers, in every command.
 //!
-//! Exit codes: 0 all passed, 1 safety violation, 2 usage, 3 liveness, 4 crash, 5 harness error or
+//! Exit codes: 0 all green, 1 safety violation, 2 usage, 3 liveness, 4 crash, 5 harness error or
 //! nondeterminism, 6 undecided, 7 unmet expectation, 8 unusable backup, 130 interrupted without
 //! findings. With many runs, the worst `Verdict` decides.
 
@@ -17,6 +17,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use detsim::run::Registry;
 use detsim_campaign::campaign;
+use detsim_campaign::demands::{DemandArgs, Demands};
 use detsim_campaign::worlds::{self, Provider, WorldArgs};
 use detsim_campaign::{
     Named, USAGE, Usage, binary, drill, enumerate, evidence, interrupt, library, merge, nightly,
@@ -152,6 +153,8 @@ struct Replay {
     seed: Option<u64>,
     #[command(flatten)]
     world: WorldArgs,
+    #[command(flatten)]
+    demands: DemandArgs,
     /// Also explain every consequence, and list what was and was not checked.
     #[arg(long, short, conflicts_with = "json")]
     verbose: bool,
@@ -339,7 +342,9 @@ fn replay(command: Replay) -> Result<u8, Usage> {
         Some(_) => campaign::Keep::Trace,
         None => campaign::Keep::Nothing,
     };
-    let (record, trace) = campaign::run_one(&job, choice, keep);
+    let gate =
+        Demands::new(&command.demands, [&job.scenario.name])?.less(&command.world.defects.file)?;
+    let (mut record, trace) = campaign::run_one(&job, choice, keep);
     if let Some(file) = &command.trace {
         run::write_trace(file, &trace)?;
     }
@@ -347,6 +352,7 @@ fn replay(command: Replay) -> Result<u8, Usage> {
     if let Err(Usage(what)) = evidence::keep_replay(&record, &again) {
         eprintln!("{what}");
     }
+    gate.judge_one(&mut record, choice);
     if command.json {
         println!("{}", json_line(&record, &again));
         return Ok(record.verdict.exit_code());

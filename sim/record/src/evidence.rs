@@ -86,16 +86,6 @@ pub fn file_stem(name: &MemberName, member: MemberIndex) -> String {
     format!("{}.{member}", name.0.replace(|it| !is_plain(it), "_"))
 }
 
-impl Evidence {
-    /// What follows the world's name in a sentence: ` with etcd 3.6.18`; empty without servers.
-    pub fn with_servers(&self) -> String {
-        match self.servers.as_slice() {
-            [] => String::new(),
-            servers => format!(" with {}", servers.join(" and ")),
-        }
-    }
-}
-
 impl Directory {
     /// Where it is.
     pub fn path(&self) -> &Path {

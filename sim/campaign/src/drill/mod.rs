@@ -18,9 +18,11 @@ use detsim_record::{Finding, Imported, RunRecord, Time, Verdict};
 use detsim_reports::command;
 use detsim_reports::drill::{Conclusion, Content, Failure, Flaw, Report, Restores};
 use detsim_reports::run_summary::RunSummary;
+use detsim_reports::tally::Tally;
 
 use self::file::Integrity;
 use crate::campaign::simulate;
+use crate::demands::{DemandArgs, Demands};
 use crate::folder::Folder;
 use crate::interrupt::Interrupt;
 use crate::library::{Loaded, read, shown};
@@ -53,6 +55,9 @@ pub struct Drill {
     /// Number of parallel runs. Default: one per core, as far as the available memory allows.
     #[arg(long, short)]
     pub jobs: Option<usize>,
+    /// Treat each run that has a remark as undecided.
+    #[arg(long)]
+    pub strict: bool,
     /// Where scenarios and pages go: an empty folder. Default: a new one under `reports/out/drill`
     /// in the project, and `detsim-out/drill` elsewhere.
     #[arg(long, value_name = "DIR")]
@@ -126,7 +131,10 @@ pub fn drill(command: &Drill) -> Result<Drilled, Usage> {
         Err(flaw) => {
             let (content, warnings, restores) = Default::default();
             let conclusion = Conclusion::NotUsable(flaw);
-            (Report { file: named, content, warnings, restores, conclusion }, BAD_BACKUP)
+            (
+                Report { file: named, content, warnings, restores, tally: None, conclusion },
+                BAD_BACKUP,
+            )
         }
     };
     print!("{}", report.text(&shown(folder.path())));
@@ -247,24 +255,27 @@ fn restore(command: &Drill, backup: Backup, folder: &Folder) -> Result<(Report, 
     let all = command.seeds.iter().flat_map(|seed| scenarios.iter().map(move |it| (seed, it)));
     let count = command.seeds.count().map(|seeds| seeds * RestoreMode::ALL.len() as u64);
     let goal = Goal { runs: count, time: None, least: 0 };
+    let demands =
+        Demands::new(&DemandArgs { strict: command.strict, ..DemandArgs::default() }, [])?;
     let work = |(seed, (mode, scenario)): (u64, &(RestoreMode, Loaded))| {
-        Run::of(*mode, simulate(scenario, seed), command.seeds.first, folder)
+        Run::of(*mode, simulate(scenario, seed), command.seeds.first, &demands, folder)
     };
     let (pool, mut runs) = ((jobs(command, &backup.content), None), Vec::new());
     progress::follow(pool, goal, &interrupt, all, work, &mut |run, progress| {
-        progress.done(run.as_ref().is_ok_and(|run| run.failure.is_some()));
+        progress.done(run.as_ref().is_ok_and(|run| run.summary.has_failed()));
         runs.push(run);
     });
     let runs = runs.into_iter().collect::<io::Result<Vec<Run>>>().map_err(unwritten)?;
     let (conclusion, code) = conclude(&runs, &interrupt);
     let restores = RestoreMode::ALL.map(|mode| tally(mode, &runs)).to_vec();
+    let tally = Some(Tally::of(runs.iter().map(|run| &run.summary)));
     let Backup { content, warnings, .. } = backup;
-    Ok((Report { file, content: Some(content), warnings, restores, conclusion }, code))
+    Ok((Report { file, content: Some(content), warnings, restores, tally, conclusion }, code))
 }
 
 /// Whether the runs prove the backup usable, and the exit code.
 fn conclude(runs: &[Run], interrupt: &Interrupt) -> (Conclusion, u8) {
-    let failures: Vec<&RunSummary> = runs.iter().filter_map(|run| run.failure.as_ref()).collect();
+    let failures: Vec<&RunSummary> = runs.iter().filter_map(Run::failure).collect();
     let Some(worst) = failures.iter().max_by_key(|failure| failure.verdict) else {
         let unproved = Conclusion::Unproved("the drill was interrupted".to_owned());
         let conclusion = if interrupt.is_requested() { unproved } else { Conclusion::Usable };
@@ -323,16 +334,21 @@ struct Run {
     serves_after_ns: Option<u64>,
     /// The signatures of its findings that do not count against the backup.
     of_old_clients: BTreeSet<String>,
-    failure: Option<RunSummary>,
+    summary: RunSummary,
     page: Option<String>,
 }
 
 impl Run {
+    fn failure(&self) -> Option<&RunSummary> {
+        Some(&self.summary).filter(|run| run.has_failed())
+    }
+
     /// Writes the run's page if it failed, or has the `first` seed.
     fn of(
         mode: RestoreMode,
         mut record: RunRecord,
         first: u64,
+        demands: &Demands,
         folder: &Folder,
     ) -> io::Result<Run> {
         let past = record.findings.iter().filter(|finding| !mode.counts(finding));
@@ -343,9 +359,13 @@ impl Run {
             diagnosis::rank(&mut record);
         }
         let is_excused = record.findings.first().is_some_and(|finding| !mode.counts(finding));
-        let failure = Some(RunSummary::of(&record)).filter(|run| run.has_failed() && !is_excused);
+        let mut summary = RunSummary::of(&record);
+        if is_excused {
+            summary.verdict = Verdict::Passed;
+        }
+        demands.enforce(std::slice::from_mut(&mut summary), |_| Some(String::new()));
         let seed = record.seed.to_string();
-        let is_shown = failure.is_some() || record.seed == first;
+        let is_shown = summary.has_failed() || record.seed == first;
         let page = is_shown.then(|| format!("{}-{seed}.html", mode.name()));
         if let Some(file) = &page {
             let program = output::program();
@@ -357,7 +377,7 @@ impl Run {
             has_served: !record.internals.ready.is_empty(),
             serves_after_ns: serves_after(&record),
             of_old_clients,
-            failure,
+            summary,
             page,
         })
     }
@@ -373,7 +393,7 @@ fn tally(mode: RestoreMode, runs: &[Run]) -> Restores {
         for signature in &run.of_old_clients {
             *tally.of_old_clients.entry(signature.clone()).or_default() += 1;
         }
-        if let (Some(failure), Some(page)) = (&run.failure, run.page.clone()) {
+        if let (Some(failure), Some(page)) = (run.failure(), run.page.clone()) {
             let first = Failure { runs: 0, explanation: failure.explanation.clone(), page };
             tally.failures.entry(failure.failure().to_owned()).or_insert(first).runs += 1;
             tally.failed += 1;

@@ -3,7 +3,6 @@
 //! A night has two halves. The first runs seeds and replays earlier failures; the second adds the
 //! runs up, judges them and archives them. Shards do the first, and `detsim merge` the second.
 
-mod acknowledged;
 mod archive;
 mod tally;
 
@@ -19,9 +18,9 @@ use detsim_reports::nights::{self, FailureStatus, Format, Night, Report, failure
 use detsim_reports::run_summary::RunSummary;
 use serde::{Deserialize, Serialize};
 
-use self::acknowledged::Acknowledgements;
 use self::archive::Archive;
 use super::sweep::{self, Suite, SuiteArgs, Sweep, SweepRecorder};
+use crate::acknowledged::Acknowledgements;
 use crate::campaign::{run_in, simulate};
 use crate::folder::{self, Folder};
 use crate::interrupt::Interrupt;
@@ -73,10 +72,6 @@ pub struct ArchiveArgs {
     /// The archive of nights, created if missing. Keep it between nightly runs.
     #[arg(long, value_name = "DIR", default_value = "detsim-archive")]
     pub archive: PathBuf,
-    /// The failures that do not make a night red, one per line. Keep it under version control.
-    /// Default: `detsim-acknowledged.txt`, if it exists.
-    #[arg(long, value_name = "FILE")]
-    pub acknowledged: Option<PathBuf>,
     /// Keep the single runs of only this many nights; a core-hour adds some 60 MB to the archive.
     /// Each night's figures and failures always stay. Default: all.
     #[arg(long, value_name = "NIGHTS")]
@@ -100,7 +95,7 @@ struct Shard {
 /// empty.
 pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
     let suite = Suite::new(&command.suite)?;
-    let known = Acknowledgements::read(command.memory.acknowledged.as_deref())?;
+    let known = Acknowledgements::read(&command.suite.world.defects.file)?;
     let (location, shard) = (&command.memory.archive, command.suite.shard);
     let archive = shard.is_none().then(|| Archive::open(location)).transpose()?;
     let earlier =
@@ -140,11 +135,11 @@ pub fn is_shard(folder: &Path) -> bool {
 pub fn merge(
     folders: &[PathBuf],
     recorder: SweepRecorder,
+    known: Acknowledgements,
     memory: &ArchiveArgs,
     report: &sweep::Report,
 ) -> Result<u8, Usage> {
     let mut night = join(folders, &recorder.folder)?;
-    let known = Acknowledgements::read(memory.acknowledged.as_deref())?;
     let archive = Archive::open(&memory.archive)?;
     let mut earlier = archive.nights.clone();
     let is_same =
@@ -242,7 +237,6 @@ fn replay_known(
     interrupt: &Interrupt,
     night: &mut Night,
 ) {
-    let world = suite.world();
     let tonight = tally::failures(recorder);
     for known in nights::failure_histories(earlier) {
         if known.state == FailureStatus::Resolved
@@ -252,9 +246,11 @@ fn replay_known(
             continue;
         }
         let (failure, predicate) =
-            (known.failure, |name| tally::test(name, &world) == known.failure.test);
+            (known.failure, |name| suite.choice.test(name) == known.failure.test);
         let scenario = match suite.scenarios.iter().find(|it| predicate(&it.name)) {
             Some(scenario) => scenario.clone(),
+            // A run that only fell short of the demands has left no plan.
+            None if failure.verdict == Verdict::Undecided && failure.plan.is_empty() => continue,
             None if suite.generates && predicate(sweep::NAME) => {
                 match read(known.name, &failure.plan) {
                     Ok(script) => sweep::loaded(script),
@@ -303,6 +299,8 @@ impl End<'_> {
         mut recorder: SweepRecorder,
         options: &sweep::Report,
     ) -> u8 {
+        // A night acknowledges an untested scenario as it does any failure.
+        recorder.head.demands.enforce(&mut recorder.results.runs, |_| Some(String::new()));
         tally::add_runs(&mut night, &recorder);
         night.remarks.extend(tally::other_servers(&night, &nights));
         night.acknowledged = Some(self.known.reasons());

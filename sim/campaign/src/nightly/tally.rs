@@ -3,33 +3,29 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::Verdict;
-use detsim_reports::nights::{Coverage, Failure, Night, failure_name};
+use detsim_reports::nights::{Coverage, Failure, NOTHING_RAN, Night, failure_name};
 use detsim_reports::run_summary::RunSummary;
 use detsim_reports::summary;
 use detsim_reports::sweep::swarm::reached;
+use detsim_reports::tally::Tally;
 
 use crate::folder::Folder;
 use crate::sweep::{self, SweepRecorder};
-
-/// A scenario's name as a test. `world` is that of `Suite::world`.
-pub fn test(scenario: &str, world: &str) -> String {
-    if world == sweep::LOOP { scenario.to_owned() } else { format!("{scenario} on {world}") }
-}
 
 /// Adds the figures, the coverage and the failures of the runs.
 pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
     let (mut seeds, mut skipped) = (BTreeSet::new(), BTreeMap::new());
     for run in &recorder.results.runs {
         night.cpu_ns += run.cpu_ns;
-        let test = test(&run.scenario, &recorder.head.world);
+        let test = recorder.head.test(&run.scenario);
         if run.verdict == Verdict::Skipped {
             skipped.entry(test.clone()).or_insert((0, &run.explanation)).0 += 1;
         }
-        *night.tests.entry(test).or_default() +=
-            u64::from(run.branch == 0 && run.verdict != Verdict::Skipped);
+        *night.tests.entry(test).or_default() += u64::from(run.branch == 0 && !run.was_skipped());
         seeds.extend((!recorder.head.has_own_seed(&run.scenario)).then_some(run.seed));
     }
     night.environment.clone_from(&recorder.head.environment);
+    night.tally = Tally::of(&recorder.results.runs);
     night.seeds = seeds.len() as u64;
     night.next_seed = night.next_seed.max(seeds.last().map_or(0, |last| last + 1));
     for (test, (runs, why)) in skipped {
@@ -41,7 +37,7 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         night.remarks.push(format!("{test} was skipped{often}: {why}"));
     }
     night.gaps.extend(recorder.gaps.iter().cloned());
-    night.gaps.extend((night.runs() == 0).then(|| "no scenario could run".to_owned()));
+    night.gaps.extend((night.runs() == 0).then(|| NOTHING_RAN.to_owned()));
     for list in [&mut night.gaps, &mut night.remarks] {
         list.sort();
         list.dedup();
@@ -71,10 +67,7 @@ pub fn other_servers(night: &Night, earlier: &[Night]) -> Option<String> {
 pub fn failures(recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
     let mut failed: BTreeMap<String, Vec<RunSummary>> = BTreeMap::new();
     for run in recorder.results.runs.iter().filter(|run| run.has_failed()) {
-        failed
-            .entry(test(&run.scenario, &recorder.head.world))
-            .or_default()
-            .extend(run.by_failure());
+        failed.entry(recorder.head.test(&run.scenario)).or_default().extend(run.by_failure());
     }
     let mut failures = BTreeMap::new();
     for (test, runs) in &failed {

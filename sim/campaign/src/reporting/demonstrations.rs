@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::io;
 
+use detsim_record::RunRecord;
 use detsim_record::diagnosis::Diagnosis;
-use detsim_record::{RunRecord, Verdict};
 use detsim_reports::run_summary::RunSummary;
 use detsim_reports::sweep::catalog::Found;
 
@@ -41,7 +41,7 @@ impl Demonstrations {
         folder: &mut Folder,
     ) -> io::Result<()> {
         let is_first = self.0.get(&loaded.name).is_none_or(|known| record.seed < known.seed);
-        let is_shown = record.verdict == Verdict::Passed && is_first && loaded.expects_finding();
+        let is_shown = record.verdict.is_green() && is_first && loaded.expects_finding();
         let diagnosis = if is_shown { Diagnosis::expected(record) } else { None };
         let Some(Diagnosis { signature, sentence, .. }) = diagnosis else { return Ok(()) };
         let file = format!("{}.html", folder.name(record));

@@ -12,12 +12,14 @@ use detsim_reports::run_summary::{RunSummary, json_line};
 use detsim_reports::summary::Colours;
 use detsim_reports::sweep::catalog::{Catalog, Entry};
 use detsim_reports::sweep::requests::{Reached, Table};
+use detsim_reports::tally::Tally;
 use detsim_reports::{command, summary};
 
 use super::demonstrations::Demonstrations;
 use super::folder::{Folder, write_junit};
 use super::progress::Progress;
 use crate::HARNESS;
+use crate::demands::Gate;
 use crate::interrupt::Interrupt;
 use crate::library::{Loaded, shown};
 use crate::shrink::{AutoShrinkArgs, Workers};
@@ -26,6 +28,9 @@ use detsim::requests;
 
 /// Maximum number of scenarios that get a row each by default.
 const ROWS_MAX: usize = 40;
+
+/// The file with the verdict and the tally of all runs.
+const SUMMARY: &str = "summary.json";
 
 /// Colour options.
 #[derive(Args, Clone, Copy, Debug)]
@@ -89,8 +94,6 @@ pub struct Output {
     printed: BTreeSet<(String, String)>,
     write_error: Option<String>,
     remarks: Vec<String>,
-    /// Skipped runs, and passes with a remark, count as undecided.
-    is_strict: bool,
 }
 
 impl Output {
@@ -113,13 +116,7 @@ impl Output {
             printed: BTreeSet::new(),
             write_error: None,
             remarks: Vec::new(),
-            is_strict: false,
         }
-    }
-
-    /// Runs that were skipped, or passed with a remark, fail as undecided ones do.
-    pub fn set_strict(&mut self) {
-        self.is_strict = true;
     }
 
     /// Adds a line to print after the table.
@@ -174,10 +171,11 @@ impl Output {
     }
 
     /// Writes the reports, prints the summary, and returns the exit code.
-    pub fn conclude(mut self) -> u8 {
+    pub fn conclude(mut self, gate: &Gate) -> u8 {
         // Runs arrived in completion order.
         self.runs
             .sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
+        let verdict = gate.judge(&mut self.runs, &self.choice);
         // Request coverage is meaningful only across many scenarios.
         let table = if self.is_long() { request_table() } else { Table::default() };
         self.catalog.found = self.demonstrations.found();
@@ -194,14 +192,15 @@ impl Output {
         {
             self.write_error = Some(format!("{}: {error}", shown(path)));
         }
-        let worst = self.runs.iter().max_by_key(|run| run.verdict);
-        let mut verdict = worst.map_or(Verdict::Skipped, |run| run.verdict);
-        let unproved = summary::inconclusive(&self.runs);
-        if self.is_strict && unproved > 0 {
-            verdict = verdict.max(Verdict::Undecided);
+        let tally = Tally::of(&self.runs);
+        let json = serde_json::json!({ "verdict": verdict, "tally": tally });
+        if let Err(error) = self.folder.put(SUMMARY, format!("{json:#}\n")) {
+            self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
         }
         let rows = match self.form {
-            OutputFormat::Table(colours) => Some(summary::table(&self.rows(), colours)),
+            OutputFormat::Table(colours) => {
+                Some(summary::renamed_table(&self.rows(), &tally, colours))
+            }
             OutputFormat::Rows(colours) => Some(summary::table(&self.runs, colours)),
             OutputFormat::Json => None,
         };
@@ -227,10 +226,8 @@ impl Output {
                     println!("{}", first.command);
                 }
             }
-            if self.is_strict && unproved > 0 && failures.is_empty() {
-                let all = counted(self.runs.len(), "runs");
-                println!("{unproved} of {all} skipped or passed with a remark (--strict)");
-            }
+        } else {
+            eprint!("{}", overruled(&self.runs));
         }
         with_write_error(verdict.exit_code(), self.write_error.as_deref())
     }
@@ -274,6 +271,7 @@ impl Output {
         let row = |run: &RunSummary| {
             let counted = folder(&run.scenario).map(|it| format!("{it} ({})", counts[&it]));
             let mut row = run.clone();
+            row.remarks.iter_mut().for_each(|it| *it = format!("in {}, {it}", run.scenario));
             row.scenario = counted.unwrap_or(row.scenario);
             if run.verdict == Verdict::Skipped {
                 // `skipped` says it once for all rows.
@@ -283,6 +281,13 @@ impl Output {
         };
         self.runs.iter().map(row).collect()
     }
+}
+
+/// A line for each scenario with runs that fall short of their command's demands.
+pub fn overruled(runs: &[RunSummary]) -> String {
+    let mut told = BTreeSet::new();
+    let firsts = runs.iter().filter(|run| run.overruled.is_some() && told.insert(&run.scenario));
+    firsts.map(|run| at_once(run) + "\n").collect()
 }
 
 /// All requests by all outcomes.

@@ -154,8 +154,9 @@ pub fn sweep(command: &Sweep) -> Result<u8, Usage> {
     if command.check_determinism > 0 {
         suite.choice.require_deterministic("--check-determinism")?;
     }
+    let gate = suite.demands.clone().less(&command.suite.world.defects.file)?;
     let (recorder, interrupt) = execute(command, &suite)?;
-    let code = recorder.conclude(&command.report);
+    let code = recorder.conclude(&command.report, &gate);
     if interrupt.is_requested() {
         eprintln!("interrupted: not all seeds were run; add `--resume` to the command to go on");
     }
@@ -233,10 +234,7 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, interrupt: 
         let (swept, record) = sweep_one(&task, suite, command.check_determinism);
         match &task {
             Task::Generated(trial) => pool::lock(&explorer).observe(trial, &record),
-            Task::Given(job) if record.verdict == Verdict::Skipped => {
-                suite.skip(&job.scenario.name)
-            }
-            Task::Given(_) => {}
+            Task::Given(job) => suite.observe(job.scenario, record.verdict),
         }
         let selected = swept.summary.has_failed() || command.report.json;
         (swept, selected.then(|| Box::new(record)))
@@ -290,11 +288,13 @@ fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult,
             (job, *branch, drawn.features.clone(), script.to_string())
         }
     };
-    let repeated = suite.choice.is_deterministic()
+    let choice = suite.choice.of(&job.scenario.name);
+    let repeated = choice.is_deterministic()
         && Streams::new(job.seed).stream("check-determinism").chance_per_10k(check_per_10k);
-    let choice = if repeated { &suite.choice.hashing_memory() } else { &suite.choice };
+    let choice = if repeated { &choice.hashing_memory() } else { choice };
     let mut record = run_in(choice, job.scenario, job.seed);
-    if repeated && record.trace_hash.is_some() {
+    let repeated = repeated && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
+    if repeated {
         compare(&mut record, job.scenario, choice);
     }
     let mut summary = RunSummary { branch, ..RunSummary::of(&record) };

@@ -12,6 +12,7 @@ use detsim_reports::{command, summary};
 
 use super::state::{Head, StateFile};
 use super::{LOOP, NAME, Report, coverage};
+use crate::demands::Gate;
 use crate::folder::{Folder, write_junit};
 use crate::library::shown;
 use crate::output::{self, with_write_error};
@@ -171,8 +172,9 @@ impl SweepRecorder {
 
     /// Writes the reports and prints the summary. Returns the worst run's exit code, or a harness
     /// error instead of success if reports or shards are missing.
-    pub fn conclude(mut self, command: &Report) -> u8 {
+    pub fn conclude(mut self, command: &Report, gate: &Gate) -> u8 {
         let (mut title, mut merge_case) = ("detsim sweep".to_owned(), None);
+        gate.judge_tests(&mut self.results.runs, |scenario| self.head.test(scenario));
         let mut code = report::worst(&self.results).exit_code();
         if !self.gaps.is_empty() {
             let explanation = format!("incomplete sweep: {}", self.gaps.join(", "));
@@ -195,6 +197,7 @@ impl SweepRecorder {
         let summaries = &self.results.runs;
         let code = with_write_error(code, self.write_error.as_deref());
         if command.json {
+            eprint!("{}", output::overruled(summaries));
             println!("{json}");
             return code;
         }

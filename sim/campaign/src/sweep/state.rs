@@ -14,9 +14,11 @@ use detsim_reports::sweep::results::{Results, SeedResult};
 use serde::{Deserialize, Serialize};
 
 use super::{LOOP, Suite};
+use crate::demands::Demands;
 use crate::folder::Folder;
 use crate::library::shown;
 use crate::shard::Shard;
+use crate::worlds::test_name;
 use crate::{Usage, binary};
 use detsim::disk::digest;
 use detsim::run::planned_seed;
@@ -41,10 +43,19 @@ pub struct Head {
     /// The known defects that are not worked around.
     #[serde(default)]
     reproduce: Option<String>,
+    /// The known defects that are accepted.
+    #[serde(default)]
+    accept: Option<String>,
+    /// What is demanded of the runs, also after a merge. It changes none of them.
+    #[serde(default)]
+    pub demands: Demands,
+    /// `world` and `environment` of the scenarios that have others.
+    #[serde(default)]
+    own_worlds: BTreeMap<String, (String, Option<Environment>)>,
     /// The shard of the seeds.
     #[serde(default)]
     shard: Shard,
-    /// As `Suite::world`.
+    /// As `Choice::label`.
     #[serde(default)]
     pub world: String,
     /// The real servers and their world, if any.
@@ -67,6 +78,9 @@ impl Head {
             faults,
             check_determinism,
             reproduce,
+            accept: None,
+            demands: Demands::default(),
+            own_worlds: BTreeMap::new(),
             shard,
             world,
             environment,
@@ -76,13 +90,34 @@ impl Head {
 
     /// Sets the scenarios and their world.
     pub fn of(mut self, suite: &Suite) -> Head {
+        self.demands = suite.demands.clone();
+        self.accept = suite.choice.accepted.argument();
         for scenario in &suite.scenarios {
+            let own = suite.choice.of(&scenario.name);
+            if own.environment() != suite.choice.environment() {
+                let world = (own.label(), own.environment().cloned());
+                self.own_worlds.insert(scenario.name.clone(), world);
+                self.accept = self.accept.or(own.accepted.argument());
+            }
             let text = digest(scenario.script.to_string().as_bytes());
             self.scenarios.insert(scenario.name.clone(), (text, planned_seed(&scenario.script)));
         }
         self.scenarios.extend(suite.generates.then(|| (super::NAME.to_owned(), (0, None))));
         self.reproduce.clone_from(&suite.swarm.reproduce);
-        Head { world: suite.world(), environment: suite.choice.environment().cloned(), ..self }
+        Head {
+            world: suite.choice.label(),
+            environment: suite.choice.environment().cloned(),
+            ..self
+        }
+    }
+
+    /// As `Choice::test`.
+    pub fn test(&self, scenario: &str) -> String {
+        test_name(scenario, self.own_worlds.get(scenario).map_or(&self.world, |(label, _)| label))
+    }
+
+    fn environment_of(&self, scenario: &str) -> Option<&Environment> {
+        self.own_worlds.get(scenario).map_or(&self.environment, |(_, own)| own).as_ref()
     }
 
     /// Whether a scenario names its seed, which is then not one of the sweep's.
@@ -100,9 +135,15 @@ impl Head {
             return Some(format!("the scenario {name} was added, removed or changed"));
         }
         let reproduced = |head: &Head| head.reproduce.clone().unwrap_or_else(|| "none".to_owned());
+        let accepted = |head: &Head| head.accept.clone().unwrap_or_else(|| "unset".to_owned());
+        let moved = |name: &String| match (self.test(name), now.test(name)) {
+            (then, now) if then != now => Some(format!("it ran {then}, not {now}")),
+            _ => now.environment_of(name)?.change_since(self.environment_of(name)?),
+        };
         let options = [
             ("--reproduce", &reproduced(self), &reproduced(now)),
             ("the world of", &self.world, &now.world),
+            ("--accept", &accepted(self), &accepted(now)),
             ("--faults", &self.faults, &now.faults),
             ("--check-determinism", &self.check_determinism, &now.check_determinism),
         ];
@@ -110,6 +151,7 @@ impl Head {
         other
             .map(|(option, then, now)| format!("it was started with {option} {then}, not {now}"))
             .or_else(|| now.environment.as_ref()?.change_since(self.environment.as_ref()?))
+            .or_else(|| self.scenarios.keys().find_map(moved))
     }
 }
 
@@ -179,6 +221,7 @@ impl StateFile {
                 let path = shown(&path);
                 return Err(Usage(format!("{path} is incompatible with the first: {difference}")));
             }
+            first.demands.add(done.head.demands);
             // Each sweep numbers its branches and names their files by itself.
             if let Some(seed) = seeds.into_iter().find(|seed| !branched.insert(*seed)) {
                 let what = format!("an earlier sweep also has branches of seed {seed}");

@@ -1,15 +1,17 @@
 //! What a sweep or a night runs, and where: generated scenarios, the user's, or both.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
 use clap::Args;
+use detsim_record::Verdict;
 use detsim_servers::Server;
 
 use super::{NAME, branch_share};
 use crate::campaign::Job;
-use crate::library::{Library, Loaded};
+use crate::demands::{DemandArgs, Demands};
+use crate::library::{Library, Loaded, tidy_path};
 use crate::shard::Shard;
 use crate::shrink::AutoShrinkArgs;
 use crate::worlds::{Choice, WorldArgs};
@@ -18,8 +20,12 @@ use detsim::capability::Capability;
 use detsim::run::{Options, planned_seed};
 use detsim::swarm::Swarm;
 
-/// The `Suite::world` of the loop world.
+/// The `Choice::label` of the loop world.
 pub const LOOP: &str = "loop";
+
+/// A scenario that is skipped with this many seeds, and runs with none, is left as untested. Skips
+/// take no time, so a night of them would fill the disk.
+const SKIPS_MAX: u32 = 1_000;
 
 /// The options that sweeps and nights have in common.
 #[derive(Args, Clone, Debug)]
@@ -29,6 +35,8 @@ pub struct SuiteArgs {
     pub scenarios: Vec<String>,
     #[command(flatten)]
     pub world: WorldArgs,
+    #[command(flatten)]
+    pub demands: DemandArgs,
     /// Run one shard of the seeds, for one of several machines: `3/8`. `auto` reads it from a Slurm
     /// array, `auto/8` also from an indexed Kubernetes job. `detsim merge` joins the shards.
     #[arg(long, value_name = "I/N")]
@@ -61,8 +69,10 @@ pub struct Suite {
     pub choice: Choice,
     /// What generates scenarios for it.
     pub swarm: Swarm,
-    /// The scenarios that the world has skipped. More seeds would change nothing.
-    skipped: Mutex<BTreeSet<String>>,
+    /// What is demanded of the runs.
+    pub demands: Demands,
+    /// How often each scenario was skipped; `None` once it has run.
+    skips: Mutex<BTreeMap<String, Option<u32>>>,
 }
 
 impl Suite {
@@ -81,32 +91,21 @@ impl Suite {
         scenarios.iter_mut().for_each(|it| it.name = tidy_path(&it.name));
         scenarios.sort_by(|one, other| one.name.cmp(&other.name));
         scenarios.dedup_by(|one, other| one.name == other.name);
-        let choice = Choice::new(&options.world)?;
+        let demands = Demands::of(&options.demands, &scenarios, &named)?;
+        let choice = Choice::of_each(&scenarios, generates, &options.world)?;
         let mut swarm = choice.swarm()?;
         swarm.faults = options.faults.unwrap_or(swarm.faults);
         if let Some(names) = &options.reproduce {
             require_known(names, &choice, generates)?;
             swarm.reproduce = Some(names.clone());
         }
-        let suite = Suite { generates, scenarios, choice, swarm, skipped: Mutex::default() };
+        let suite = Suite { generates, scenarios, choice, swarm, demands, skips: Mutex::default() };
         if options.branches > 0
             && !(generates && suite.swarm.capabilities.has(Capability::Internals))
         {
             return Err(Usage("--branches needs generated scenarios in the loop world".to_owned()));
         }
         Ok(suite)
-    }
-
-    /// The name of a world without real servers, or the kinds of servers: `etcd`, `etcd and detcd
-    /// in the sandbox world`. Paths and versions may change.
-    pub fn world(&self) -> String {
-        let Some(environment) = self.choice.environment() else { return LOOP.to_owned() };
-        let names: Vec<&str> = environment.servers.iter().map(|it| it.name.as_str()).collect();
-        match self.choice.is_deterministic() {
-            true if names.is_empty() => environment.world.clone(),
-            true => format!("{} in the {} world", names.join(" and "), environment.world),
-            false => names.join(" and "),
-        }
     }
 
     /// The runs of the scenarios that name their seed.
@@ -118,15 +117,21 @@ impl Suite {
 
     /// The runs of the other scenarios with a seed, unless they are known to be skipped.
     pub fn with_seed(&self, seed: u64) -> Vec<Job<'_>> {
-        let skipped = pool::lock(&self.skipped);
-        let is_open =
-            |it: &&Loaded| planned_seed(&it.script).is_none() && !skipped.contains(&it.name);
+        let skips = pool::lock(&self.skips);
+        let may_run = |name: &str| skips.get(name).copied().flatten().unwrap_or(0) < SKIPS_MAX;
+        let is_open = |it: &&Loaded| planned_seed(&it.script).is_none() && may_run(&it.name);
         self.scenarios.iter().filter(is_open).map(|scenario| Job { scenario, seed }).collect()
     }
 
-    /// Notes that the world has skipped a scenario.
-    pub fn skip(&self, scenario: &str) {
-        pool::lock(&self.skipped).insert(scenario.to_owned());
+    /// Notes a run's verdict. A seed draws options and flags, so one skip seldom speaks for all.
+    pub fn observe(&self, scenario: &Loaded, verdict: Verdict) {
+        let world = self.choice.of(&scenario.name).kind();
+        let mut skips = pool::lock(&self.skips);
+        let count = skips.entry(scenario.name.clone()).or_insert(Some(0));
+        *count = count.filter(|_| verdict == Verdict::Skipped).map(|count| {
+            let is_certain = scenario.needs().into_iter().any(|need| !world.has(need));
+            if is_certain { SKIPS_MAX } else { count + 1 }
+        });
     }
 }
 
@@ -142,10 +147,4 @@ fn require_known(names: &str, choice: &Choice, generates: bool) -> Result<(), Us
         None => return Ok(()),
     };
     Err(Usage(format!("--reproduce: {what}")))
-}
-
-fn tidy_path(name: &str) -> String {
-    let parts = std::path::Path::new(name).components();
-    let path: std::path::PathBuf = parts.filter(|it| *it != std::path::Component::CurDir).collect();
-    crate::library::shown(&path)
 }

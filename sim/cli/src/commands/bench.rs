@@ -17,12 +17,14 @@ use detsim::language::budget::{MAX, RequestClass};
 use detsim::language::value::Value;
 use detsim::run::budgets::{Outage, Requests, longest_outage, period, show_measured};
 use detsim_campaign::campaign::{Campaign, Series};
+use detsim_campaign::demands::{DemandArgs, Demands};
 use detsim_campaign::folder::Folder;
 use detsim_campaign::library::{Library, Loaded, shown};
 use detsim_campaign::output::{replay_command, with_write_error};
 use detsim_campaign::seeds::{self, Seeds};
 use detsim_campaign::worlds::{Choice, WorldArgs};
 use detsim_campaign::{Usage, pool};
+use detsim_reports::tally::Tally;
 
 /// The command line.
 #[derive(Args, Debug)]
@@ -41,6 +43,8 @@ pub struct Bench {
     jobs: Option<usize>,
     #[command(flatten)]
     world: WorldArgs,
+    #[command(flatten)]
+    demands: DemandArgs,
     /// The folder for the pages: an empty one. Default: a new one under `reports/out/bench` in the
     /// project, and `detsim-out/bench` elsewhere.
     #[arg(long, value_name = "DIR")]
@@ -87,15 +91,17 @@ pub(crate) fn bench(command: &Bench) -> Result<u8, Usage> {
 }
 
 fn scenarios(command: &Bench) -> Result<u8, Usage> {
-    let choice = Choice::new(&command.world)?;
     let mut scenarios = Library::find().select(&command.scenarios)?;
+    let choice = Choice::of_each(&scenarios, false, &command.world)?;
+    let demands = Demands::of(&command.demands, &scenarios, &command.scenarios)?;
+    let gate = demands.less(&command.world.defects.file)?;
     for Loaded { script, .. } in &mut scenarios {
         // An exceeded budget would end the run, and the measurement with it.
         script
             .lines
             .retain(|it| !matches!(it.statement, Some(Statement::Expect(Expect::Budget(_)))));
     }
-    let (threads, clock) = match choice.is_deterministic() {
+    let (threads, clock) = match scenarios.iter().all(|it| choice.of(&it.name).is_deterministic()) {
         true => (pool::threads(command.jobs), "simulated"),
         false => (command.jobs.unwrap_or(1), "real"),
     };
@@ -124,17 +130,19 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
             }
         }
         progress.done(record.verdict > Verdict::Accepted);
-        runs.push(run_summary);
+        // A measurement needs no check.
+        runs.push(RunSummary { is_vacuous: false, ..run_summary });
     })?;
     println!("What clients saw with seeds {}, in {clock} time.", command.seeds);
     for (name, measurements) in &measurements {
         println!("\n{name}\n{}{}", measurements.table(), measurements.footnote);
     }
+    let worst = gate.judge(&mut runs, &campaign.choice).exit_code();
+    println!("\n{}", Tally::of(&runs).lines().join("\n"));
     let failures = summary::failures(&runs, &shown(folder.path()));
     if !failures.is_empty() {
         print!("\n{failures}");
     }
-    let worst = runs.iter().map(|run| run.verdict).max().map_or(0, Verdict::exit_code);
     Ok(interrupt.code(with_write_error(worst, write_error.as_deref())))
 }
 

@@ -8,6 +8,7 @@ use detsim_reports::run_summary::json_line;
 
 use super::planted;
 use detsim_campaign::campaign::{self, Campaign, Keep, Series};
+use detsim_campaign::demands::{DemandArgs, Demands, Gate};
 use detsim_campaign::folder::{self, Folder};
 use detsim_campaign::library::{Library, shown};
 use detsim_campaign::output::{ColourArgs, Output, OutputFormat, replay_command};
@@ -47,6 +48,8 @@ pub struct RunArgs {
     jobs: Option<usize>,
     #[command(flatten)]
     world: WorldArgs,
+    #[command(flatten)]
+    demands: DemandArgs,
     /// Run every seed twice in fresh processes and compare the traces.
     #[arg(long)]
     check_determinism: bool,
@@ -67,9 +70,6 @@ pub struct RunArgs {
     /// Write the verdicts to this file as JUnit XML.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Treat runs that were skipped, or passed with a remark, as undecided.
-    #[arg(long)]
-    strict: bool,
     /// Write the event trace of a single run to this file, one event per line.
     #[arg(long, value_name = "FILE", hide = true)]
     trace: Option<PathBuf>,
@@ -78,14 +78,18 @@ pub struct RunArgs {
 /// Runs the selected scenarios.
 pub(crate) fn run(command: Run) -> Result<u8, Usage> {
     let Run { scenarios: selected, how } = command;
-    let choice = Choice::new(&how.world)?;
     let mut scenarios = Library::find().select(&selected)?;
     let named = scenarios.len();
     if selected.is_empty() {
         // These are meant to fail; `detsim planted` runs them.
         scenarios.retain(|scenario| !scenario.name.starts_with("planted/"));
     }
+    if scenarios.is_empty() {
+        return Err(Usage("the folder `scenarios` has nothing to run: name a scenario".to_owned()));
+    }
     let left_out = named - scenarios.len();
+    let gate = Demands::of(&how.demands, &scenarios, &selected)?.less(&how.world.defects.file)?;
+    let choice = Choice::of_each(&scenarios, false, &how.world)?;
     let (seeds, budget) = how.extent();
     let series = scenarios.iter().map(|scenario| {
         // A plan reproduces its run only with its own seed. Override that only if the user named
@@ -98,10 +102,10 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
     let threads = pool::threads(how.jobs);
     let campaign = Campaign { series, budget, threads, choice };
     if how.check_determinism {
-        return determinism::check(&campaign, how.json);
+        return determinism::check(&campaign, &gate, how.json);
     }
     if let Some(file) = &how.trace {
-        return trace_only(&campaign, file, how.json);
+        return trace_only(&campaign, &gate, file, how.json);
     }
     let folder = Folder::open(how.out.as_deref(), "run")?;
     if campaign.count() != Some(1) {
@@ -113,9 +117,6 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
         (false, false) => OutputFormat::Table(how.look.colours()),
     };
     let mut output = Output::new(form, folder, how.junit, campaign.choice.clone());
-    if how.strict {
-        output.set_strict();
-    }
     let interrupt = campaign
         .run(&mut |job, record, progress| output.finished(job.scenario, &record, progress))?;
     if !how.json {
@@ -137,7 +138,7 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
         };
         output.remark(format!("each scenario ran with {each}; `--budget 10m` runs more"));
     }
-    Ok(interrupt.code(output.conclude()))
+    Ok(interrupt.code(output.conclude(&gate)))
 }
 
 impl Run {
@@ -177,17 +178,23 @@ fn announcement(campaign: &Campaign<'_>, seeds: Seeds, folder: &Path) -> String 
 }
 
 /// Runs the only job and writes its trace.
-fn trace_only(campaign: &Campaign<'_>, file: &Path, is_json: bool) -> Result<u8, Usage> {
+fn trace_only(
+    campaign: &Campaign<'_>,
+    gate: &Gate,
+    file: &Path,
+    is_json: bool,
+) -> Result<u8, Usage> {
     let ([series], Some(1)) = (campaign.series.as_slice(), campaign.count()) else {
         return Err(Usage("--trace needs one scenario and one seed".to_owned()));
     };
     let job = campaign::Job { scenario: series.scenario, seed: series.seeds.first };
-    let (record, trace) = campaign::run_one(&job, &campaign.choice, Keep::Trace);
+    let (mut record, trace) = campaign::run_one(&job, &campaign.choice, Keep::Trace);
     write_trace(file, &trace)?;
     if is_json {
         let command = replay_command(job.scenario, &record, &campaign.choice);
         println!("{}", json_line(&record, &command));
     }
+    gate.judge_one(&mut record, &campaign.choice);
     Ok(record.verdict.exit_code())
 }
 

@@ -6,12 +6,14 @@ use std::time::Duration;
 use clap::Args;
 use detsim::language::ast::{Line, Statement};
 use detsim_campaign::Usage;
+use detsim_campaign::accept::AcceptArgs;
 use detsim_campaign::campaign::run_in;
+use detsim_campaign::demands::{DemandArgs, Demands};
 use detsim_campaign::evidence::keep_run;
 use detsim_campaign::folder::Folder;
 use detsim_campaign::interrupt::Interrupt;
 use detsim_campaign::library::{Library, Loaded};
-use detsim_campaign::output::replay_command;
+use detsim_campaign::output::{overruled, replay_command};
 use detsim_campaign::worlds::{Audience, Choice, WorldArgs};
 use detsim_record::words::seconds;
 use detsim_record::{Time, Verdict};
@@ -35,6 +37,10 @@ pub struct Serve {
     /// Members and clients use mutual TLS. It needs a build with `--features tls`.
     #[arg(long)]
     tls: bool,
+    #[command(flatten)]
+    defects: AcceptArgs,
+    #[command(flatten)]
+    demands: DemandArgs,
     /// Where the page and the record go: an empty folder. Default: a new one under
     /// `reports/out/serve` in the project, and `detsim-out/serve` elsewhere.
     #[arg(long, value_name = "DIR")]
@@ -43,9 +49,11 @@ pub struct Serve {
 
 /// Plays the scenario until an interrupt, and checks what has happened until then.
 pub(crate) fn serve(command: Serve) -> Result<u8, Usage> {
-    let Serve { scenario, seed, server, tls, out } = command;
-    let world = WorldArgs { world: Some("process".to_owned()), server, tls, hash_memory: false };
+    let Serve { scenario, seed, server, tls, defects, demands, out } = command;
+    let world =
+        WorldArgs { world: Some("process".to_owned()), server, tls, hash_memory: false, defects };
     let (choice, scenario) = (Choice::new(&world)?, endless(Library::find().one(&scenario)?));
+    let gate = Demands::new(&demands, [&scenario.name])?.less(&world.defects.file)?;
     let mut folder = Folder::open(out.as_deref(), "serve")?;
     let interrupt = Interrupt::catch()?.shared();
     let announce = |at: Time, what: &str| println!("{:>8} s  {what}", seconds(at.0, 3));
@@ -60,7 +68,10 @@ pub(crate) fn serve(command: Serve) -> Result<u8, Usage> {
     let command = command.replacen(" --world process", "", 1);
     let mut summary = RunSummary { command, ..RunSummary::of(&record) };
     println!("{}", keep_run(&mut folder, &record, &mut summary)?);
-    Ok(record.verdict.exit_code())
+    let runs = &mut [summary];
+    let verdict = gate.judge(runs, &choice);
+    print!("{}", overruled(runs));
+    Ok(verdict.exit_code())
 }
 
 /// The scenario with a wait at its end, and with all checkers unless it names some.

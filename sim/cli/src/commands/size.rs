@@ -275,7 +275,7 @@ pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
         let scenario = &load((setting, fault), seed).expect("a seed changes only a duration");
         let (record, _) = run_one(&Job { scenario, seed }, &choice, Keep::Nothing);
         match record.verdict {
-            Verdict::Passed => {
+            Verdict::Passed | Verdict::Accepted => {
                 Ok(Some(Run { setting, fault, seed, measurements: Measurements::of(&record) }))
             }
             // The process world cannot simulate a power loss.
@@ -305,6 +305,10 @@ pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
     }
     folder.put_page(|command| report.page(command))?;
     let worst = failed.values().map(|(_, run)| run.verdict).max();
+    if worst.is_none() && report.runs.is_empty() && !interrupt.is_requested() {
+        eprintln!("every run was skipped");
+        return Ok(Verdict::Undecided.exit_code());
+    }
     Ok(interrupt.code(worst.map_or(0, Verdict::exit_code)))
 }
 

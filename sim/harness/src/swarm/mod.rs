@@ -104,6 +104,8 @@ pub struct Swarm {
     pub faults: Duration,
     /// The known defects of the servers that are not worked around, as for `option reproduce=`.
     pub reproduce: Option<String>,
+    /// The `option accept=` of every scenario.
+    pub accept: Option<String>,
     /// All their known defects.
     pub defects: Vec<KnownDefect>,
     /// What their world can do.
@@ -120,6 +122,7 @@ impl Swarm {
             scale,
             faults: scale.faults,
             reproduce: None,
+            accept: None,
             defects: Vec::new(),
             capabilities,
             takes,
@@ -145,6 +148,7 @@ impl Swarm {
         let wire = if has_bytes { "bytes" } else { Options::draw_wire(streams) };
         statements.extend(self.fit(Statement::Option(options(streams, &timing, wire, self.scale))));
         statements.extend(given.options.into_iter().chain(habits));
+        statements.extend(self.accept.clone().map(|it| option("accept", Value::Text(it))));
         statements.extend(self.reproduce.clone().map(|it| option("reproduce", Value::Text(it))));
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
         let spares = if nemeses.iter().any(|it| it.kind == "membership") { SPARE } else { 0 };

@@ -1,10 +1,11 @@
 //! The file in which a team acknowledges failures: one failure per line, named as the reports name
-//! it, and after a `#` the reason. It is only read.
+//! it, and after a `#` the reason. A line `accept NAMES` accepts known defects. It is only read.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use clap::Args;
 use detsim_reports::nights::{FailureStatus, Night, failure_histories};
 
 use crate::Usage;
@@ -14,6 +15,19 @@ use detsim::language::nearest;
 /// The file that is read unless another is named. It need not exist.
 const USUAL: &str = "detsim-acknowledged.txt";
 
+/// Begins a line that accepts known defects.
+const ACCEPT: &str = "accept ";
+
+/// The option that names the file.
+#[derive(Args, Clone, Debug, Default)]
+pub struct FileArgs {
+    /// A file with a line for each accepted defect (`accept 15247`), each scenario that may test
+    /// nothing, and each failure that does not make a night red. Keep it under version control.
+    /// Default: `detsim-acknowledged.txt`, if it exists.
+    #[arg(long, visible_alias = "accept-file", value_name = "FILE")]
+    pub acknowledged: Option<PathBuf>,
+}
+
 /// The file's content.
 #[derive(Debug)]
 pub struct Acknowledgements {
@@ -21,6 +35,8 @@ pub struct Acknowledgements {
     pub file: PathBuf,
     /// Each entry's line number, failure and reason.
     lines: Vec<(usize, String, String)>,
+    /// The lines that accept defects, in the same form.
+    accepts: Vec<(usize, String, String)>,
 }
 
 impl Acknowledgements {
@@ -29,7 +45,8 @@ impl Acknowledgements {
     /// # Errors
     ///
     /// If a named file is missing, or a file cannot be read.
-    pub fn read(named: Option<&Path>) -> Result<Acknowledgements, Usage> {
+    pub fn read(options: &FileArgs) -> Result<Acknowledgements, Usage> {
+        let named = options.acknowledged.as_deref();
         let file = named.unwrap_or(Path::new(USUAL));
         match std::fs::read(file) {
             Ok(bytes) => Ok(Acknowledgements::parse(file, &String::from_utf8_lossy(&bytes))),
@@ -47,7 +64,15 @@ impl Acknowledgements {
             let (name, reason) = line.split_once(" #").unwrap_or((&line, ""));
             (!name.is_empty()).then(|| (number, name.trim().to_owned(), reason.trim().to_owned()))
         });
-        Acknowledgements { file: file.to_owned(), lines: lines.collect() }
+        let (accepts, lines) = lines.partition(|(_, name, _)| name.starts_with(ACCEPT));
+        Acknowledgements { file: file.to_owned(), lines, accepts }
+    }
+
+    /// The names of the accepted defects, each with its line number.
+    pub fn accepted(&self) -> impl Iterator<Item = (usize, &str)> {
+        self.accepts.iter().flat_map(|(number, line, _)| {
+            line[ACCEPT.len()..].split(',').map(|name| (*number, name.trim()))
+        })
     }
 
     /// The reasons, by failure.

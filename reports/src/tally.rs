@@ -1,0 +1,166 @@
+//! What every summary says of its runs, in any format: the servers, the verdicts, the known defects
+//! that were met, the requests that were avoided, and the remarks.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use maud::{Markup, html};
+use serde::{Deserialize, Serialize};
+
+use crate::run_summary::{DefectMet, RunSummary};
+use detsim_record::Verdict;
+use detsim_record::words::counted;
+
+/// What a tally is called in a report.
+pub(crate) const HEADING: &str = "What was tested";
+/// How many remarks of a scenario are spelled out. Generated scenarios have thousands.
+const REMARKS_MAX: usize = 5;
+
+/// Runs, added up.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tally {
+    /// The servers with their versions: `etcd 3.6.18`, `detcd 0.1.0 (simulated)`.
+    pub servers: BTreeSet<String>,
+    /// The number of runs that passed.
+    pub passed: u64,
+    /// Of those whose only violations are of accepted defects.
+    pub accepted: u64,
+    /// Of those that are undecided.
+    pub undecided: u64,
+    /// Of those that were skipped.
+    pub skipped: u64,
+    /// Of all others.
+    pub failed: u64,
+    /// What any run was told to accept: names of defects, or `unfixed`.
+    pub accepts: BTreeSet<String>,
+    /// The known defects that were met; first those that failed runs.
+    pub defects: Vec<Counted<DefectMet>>,
+    /// Which requests were avoided, and for which defects.
+    pub avoided: BTreeSet<String>,
+    /// Each scenario's most frequent remarks, and one that stands for its others.
+    pub remarks: Vec<Counted<String>>,
+}
+
+/// Something that some runs have, and the first of those runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counted<T> {
+    /// What they have.
+    pub item: T,
+    /// Their number.
+    pub runs: u64,
+    /// The scenario of the first.
+    pub scenario: String,
+    /// Its seed.
+    pub seed: u64,
+}
+
+impl<T> Counted<T> {
+    fn of(item: T, runs: &[&RunSummary]) -> Option<Counted<T>> {
+        // A seed alone does not replay a branch.
+        let first = runs.iter().min_by_key(|run| (run.branch > 0, run.key()))?;
+        let (scenario, seed) = (first.scenario.clone(), first.seed);
+        Some(Counted { item, runs: runs.len() as u64, scenario, seed })
+    }
+}
+
+impl<T: fmt::Display> fmt::Display for Counted<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Counted { item, runs, scenario, seed } = self;
+        write!(f, "{item} ({}, first {scenario} with seed {seed})", counted(runs, "runs"))
+    }
+}
+
+/// The runs by each of their items.
+fn by_item<'a, T: Ord>(
+    runs: &[&'a RunSummary],
+    items: fn(&RunSummary) -> &[T],
+) -> BTreeMap<&'a T, Vec<&'a RunSummary>> {
+    let mut groups: BTreeMap<&T, Vec<&RunSummary>> = BTreeMap::new();
+    for run in runs {
+        for item in BTreeSet::from_iter(items(run)) {
+            groups.entry(item).or_default().push(run);
+        }
+    }
+    groups
+}
+
+/// The remarks of one scenario's runs, the most frequent first.
+pub(crate) fn remarks(runs: &[&RunSummary]) -> Vec<Counted<String>> {
+    let mut all = Vec::from_iter(by_item(runs, |run| run.remarks.as_slice()));
+    all.sort_by_key(|(_, runs)| Reverse(runs.len()));
+    let (shown, rest) = all.split_at(all.len().min(REMARKS_MAX));
+    let is_left_out = |remark: &String| shown.iter().all(|(it, _)| *it != remark);
+    let others = runs.iter().copied().filter(|run| run.remarks.iter().any(is_left_out));
+    let more = format!("`detsim replay` shows {}", counted(rest.len(), "more remarks"));
+    let shown = shown.iter().filter_map(|(remark, runs)| Counted::of((*remark).clone(), runs));
+    shown.chain(Counted::of(more, &Vec::from_iter(others))).collect()
+}
+
+impl Tally {
+    /// Adds runs up, in any order.
+    pub fn of<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> Tally {
+        let (runs, mut tally) = (Vec::from_iter(runs), Tally::default());
+        for run in &runs {
+            match run.verdict {
+                Verdict::Passed => tally.passed += 1,
+                Verdict::Accepted => tally.accepted += 1,
+                Verdict::Undecided => tally.undecided += 1,
+                Verdict::Skipped => tally.skipped += 1,
+                _ => tally.failed += 1,
+            }
+            tally.servers.extend(run.tested());
+            tally.accepts.extend(run.accepts.iter().cloned());
+            tally.avoided.extend(run.avoided.iter().cloned());
+        }
+        let defects = by_item(&runs, |run| run.defects.as_slice()).into_iter();
+        tally.defects = defects.filter_map(|(it, runs)| Counted::of(it.clone(), &runs)).collect();
+        let scenarios = by_item(&runs, |run| std::slice::from_ref(&run.scenario));
+        tally.remarks = scenarios.values().flat_map(|runs| remarks(runs)).collect();
+        tally
+    }
+
+    /// The numbers of runs, with their names.
+    pub(crate) fn counts(&self) -> [(&'static str, u64); 5] {
+        [
+            ("passed", self.passed),
+            ("accepted", self.accepted),
+            ("undecided", self.undecided),
+            ("skipped", self.skipped),
+            ("failed", self.failed),
+        ]
+    }
+
+    /// Lines on the servers and their known defects.
+    pub(crate) fn server_lines(&self) -> Vec<String> {
+        let servers = self.servers.iter().map(|it| format!("server: {it}"));
+        let defects = self.defects.iter().map(ToString::to_string);
+        servers.chain(defects).chain(precautions(&self.accepts, &self.avoided)).collect()
+    }
+
+    /// All of it, in lines.
+    pub fn lines(&self) -> Vec<String> {
+        let counts = self.counts().map(|(name, count)| format!("{count} {name}")).join(", ");
+        let remarks = self.remarks.iter().map(|it| format!("remark: {it}"));
+        std::iter::once(counts).chain(self.server_lines()).chain(remarks).collect()
+    }
+
+    /// All of it, for a page.
+    pub(crate) fn section(&self) -> Markup {
+        html! { section { h2 { (HEADING) } ul { @for line in self.lines() { li { (line) } } } } }
+    }
+}
+
+/// Lines on what runs were told to accept, and on what they avoided.
+pub(crate) fn precautions<'a>(
+    accepts: impl IntoIterator<Item = &'a String>,
+    avoided: impl IntoIterator<Item = &'a String>,
+) -> Vec<String> {
+    let explained = accepts.into_iter().map(|name| match name.as_str() {
+        "unfixed" => "unfixed (the known defects that no patch of this minor version fixes)",
+        name => name,
+    });
+    let names = Vec::from_iter(explained).join(", ");
+    let accepts = (!names.is_empty()).then(|| format!("accepting: {names}"));
+    accepts.into_iter().chain(avoided.into_iter().map(|it| format!("avoided: {it}"))).collect()
+}

@@ -1,0 +1,102 @@
+//! The known defects that a command accepts. They are added to each script's `option accept=`, so
+//! that its plan has the same verdict wherever it is replayed.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use clap::Args;
+use detsim::language::ast::{Line, Statement};
+use detsim::language::value::{Settings, Value};
+use detsim::language::{Script, did_you_mean};
+use detsim::run::Options;
+use detsim_servers::known::DEFECTS;
+
+use crate::Usage;
+use crate::acknowledged::{Acknowledgements, FileArgs};
+use crate::library::shown;
+
+/// In `--accept`, it takes back what generated scenarios accept by default.
+const NONE: &str = "none";
+
+/// The options that accept defects.
+#[derive(Args, Clone, Debug, Default)]
+pub struct AcceptArgs {
+    /// Known defects of etcd whose findings do not fail a run: `15247,20418`. `unfixed` stands for
+    /// those that no patch of the server's minor version fixes. Generated scenarios accept those
+    /// unless this has the word `none`.
+    #[arg(long, value_name = "DEFECTS", value_delimiter = ',')]
+    pub accept: Vec<String>,
+    #[command(flatten)]
+    pub file: FileArgs,
+}
+
+/// The words of `--accept`, and those of the file.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Accepted(pub BTreeSet<String>);
+
+impl Accepted {
+    pub fn new(options: &AcceptArgs) -> Result<Accepted, Usage> {
+        let file = Acknowledgements::read(&options.file)?;
+        let given = options.accept.iter().map(|name| ("--accept".to_owned(), name.as_str()));
+        let kept = file.accepted().map(|(line, it)| (format!("{}:{line}", shown(&file.file)), it));
+        let mut words = BTreeSet::new();
+        for (location, word) in given.chain(kept) {
+            if word != NONE {
+                require_known(&location, word)?;
+            }
+            words.insert(word.to_owned());
+        }
+        Ok(Accepted(words))
+    }
+
+    fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(String::as_str).filter(|word| *word != NONE)
+    }
+
+    /// The value of `--accept` that says the same.
+    pub fn argument(&self) -> Option<String> {
+        joined(self.0.iter().map(String::as_str))
+    }
+
+    /// The `option accept=` of generated scenarios.
+    pub fn of_generated(&self) -> Option<String> {
+        joined(self.names().chain((!self.0.contains(NONE)).then_some(Options::UNFIXED)))
+    }
+
+    /// A script that accepts these defects beside its own.
+    pub fn add_to<'a>(&self, script: &'a Script) -> Cow<'a, Script> {
+        let own = of_script(script);
+        let is_new = self.names().any(|name| own.iter().all(|it| it != name));
+        let all = joined(self.names().chain(own.iter().map(String::as_str)));
+        let Some(all) = all.filter(|_| is_new) else { return Cow::Borrowed(script) };
+        let option = Statement::Option(Settings(vec![("accept".to_owned(), Value::Text(all))]));
+        let is_option = |line: &Line| matches!(line.statement, Some(Statement::Option(_)));
+        let Some(last) = script.lines.iter().rposition(is_option) else {
+            return Cow::Owned(script.before_cluster(option));
+        };
+        // The last setting wins.
+        let mut script = script.clone();
+        script.lines.insert(last + 1, Line { statement: Some(option), ..Line::default() });
+        Cow::Owned(script)
+    }
+}
+
+fn joined<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
+    let names = BTreeSet::from_iter(names);
+    (!names.is_empty()).then(|| Vec::from_iter(names).join(","))
+}
+
+/// The names in a script's `option accept=`, which no seed changes.
+pub(crate) fn of_script(script: &Script) -> Vec<String> {
+    Options::of(script, 0).accepted().map(str::to_owned).collect()
+}
+
+/// Fails unless a defect of some release has this name, so that one list serves all releases.
+pub(crate) fn require_known(location: &str, name: &str) -> Result<(), Usage> {
+    let known = || DEFECTS.iter().map(|it| it.name).chain([Options::UNFIXED]);
+    if known().any(|it| it == name) {
+        return Ok(());
+    }
+    let meant = did_you_mean(name, known());
+    Err(Usage(format!("{location}: no known defect is named `{name}`{meant}")))
+}

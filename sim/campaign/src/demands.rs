@@ -1,0 +1,173 @@
+//! Nothing is green by not running. A run's verdict says what happened in it; its command may
+//! demand more, and then counts the run as undecided in every report.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use detsim::language::did_you_mean;
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::nights::failure_name;
+use detsim_reports::run_summary::RunSummary;
+use serde::{Deserialize, Serialize};
+
+use crate::Usage;
+use crate::acknowledged::{Acknowledgements, FileArgs};
+use crate::library::{Loaded, shown, tidy_path};
+use crate::worlds::Choice;
+
+/// The signature of the runs of a scenario that was always skipped, or checked nothing.
+const UNTESTED: &str = "untested";
+/// That of runs which only `--strict` objects to.
+const STRICT: &str = "strict";
+
+/// What a command demands of its runs.
+#[derive(Args, Clone, Debug, Default)]
+pub struct DemandArgs {
+    /// Treat each run that was skipped, met an accepted defect or has a remark as undecided.
+    #[arg(long)]
+    pub strict: bool,
+    /// Scenarios that may be skipped or check nothing. Any other that does so is undecided, if you
+    /// name it or keep it in a folder.
+    #[arg(long, value_name = "SCENARIOS", value_delimiter = ',')]
+    pub allow_untested: Vec<String>,
+}
+
+/// The demands on the runs of some scenarios. By default, each must test something.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Demands {
+    is_strict: bool,
+    /// The scenarios that need not test anything.
+    excused: BTreeSet<String>,
+}
+
+impl Demands {
+    /// Those of the options, for scenarios with these names.
+    ///
+    /// # Errors
+    ///
+    /// If the options name another scenario.
+    pub fn new<'a>(
+        options: &DemandArgs,
+        names: impl IntoIterator<Item = &'a String>,
+    ) -> Result<Demands, Usage> {
+        let excused: BTreeSet<_> = options.allow_untested.iter().map(|it| tidy_path(it)).collect();
+        let names: BTreeSet<_> = names.into_iter().map(|it| tidy_path(it)).collect();
+        if let Some(name) = excused.difference(&names).next() {
+            let meant = did_you_mean(name, names.iter().map(String::as_str));
+            return Err(Usage(format!(
+                "--allow-untested: `{name}` is not among the scenarios{meant}"
+            )));
+        }
+        Ok(Demands { is_strict: options.strict, excused })
+    }
+
+    /// Like [`Demands::new`], for the scenarios that the words in `sought` have selected. The
+    /// shipped ones are written for several worlds, so only those that are sought by name must run.
+    ///
+    /// # Errors
+    ///
+    /// As [`Demands::new`].
+    pub fn of(
+        options: &DemandArgs,
+        scenarios: &[Loaded],
+        sought: &[String],
+    ) -> Result<Demands, Usage> {
+        let mut demands = Demands::new(options, scenarios.iter().map(|it| &it.name))?;
+        let incidental = scenarios.iter().filter(|it| !it.is_named_in(sought) && it.is_shipped());
+        demands.excused.extend(incidental.map(|it| it.name.clone()));
+        Ok(demands)
+    }
+
+    /// Adds the options of another command on the same runs.
+    pub(crate) fn add(&mut self, other: Demands) {
+        self.is_strict |= other.is_strict;
+        self.excused.extend(other.excused);
+    }
+
+    /// Makes the runs undecided that fall short. `advice` says how to acknowledge that a scenario
+    /// tests nothing, or `None` if that has been done.
+    pub(crate) fn enforce(&self, runs: &mut [RunSummary], advice: impl Fn(&str) -> Option<String>) {
+        let is_empty = |run: &RunSummary| run.was_skipped() || run.is_vacuous && !run.has_failed();
+        let tested = runs.iter().filter(|run| !is_empty(run)).map(|run| &run.scenario);
+        let tested: BTreeSet<String> = BTreeSet::from_iter(tested).into_iter().cloned().collect();
+        let has_any_run = runs.iter().any(|run| !run.was_skipped());
+        for run in runs.iter_mut().filter(|run| !run.has_failed()) {
+            let Some(what) = shortfall(run) else { continue };
+            if self.is_strict {
+                overrule(run, STRICT, format!("{what}. That does not satisfy --strict."));
+                run.command.extend((!run.command.is_empty()).then_some(" --strict"));
+            } else if !has_any_run {
+                overrule(run, UNTESTED, format!("{what}. Nothing else ran."));
+            } else if !tested.contains(&run.scenario)
+                && !self.excused.contains(&tidy_path(&run.scenario))
+                && let Some(advice) = advice(&run.scenario)
+            {
+                overrule(run, UNTESTED, format!("{what}.{advice}"));
+            }
+        }
+    }
+
+    /// These demands, less what a file acknowledges.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read.
+    pub fn less(self, file: &FileArgs) -> Result<Gate, Usage> {
+        Ok(Gate { demands: self, known: Acknowledgements::read(file)? })
+    }
+}
+
+/// Why a run that has not failed is less than a plain pass.
+fn shortfall(run: &RunSummary) -> Option<String> {
+    let defects = || Vec::from_iter(run.defects.iter().map(|it| it.name.as_str())).join(", ");
+    Some(match run.verdict {
+        Verdict::Skipped => format!("The run was skipped: {}", run.explanation),
+        Verdict::Accepted => format!("The run met an accepted defect: {}", defects()),
+        _ if !run.remarks.is_empty() => format!("Nothing failed, but {}", run.remarks.join("; ")),
+        _ if run.is_vacuous => "The run checked nothing".to_owned(),
+        _ => return None,
+    })
+}
+
+fn overrule(run: &mut RunSummary, signature: &str, explanation: String) {
+    run.overruled = Some(std::mem::replace(&mut run.verdict, Verdict::Undecided));
+    (run.signature, run.explanation) = (signature.to_owned(), explanation);
+}
+
+/// Demands with the acknowledgements: what stands between runs and their command's exit code.
+#[derive(Debug)]
+pub struct Gate {
+    demands: Demands,
+    known: Acknowledgements,
+}
+
+impl Gate {
+    /// Makes the runs undecided that fall short, and returns the worst verdict.
+    pub fn judge(&self, runs: &mut [RunSummary], choice: &Choice) -> Verdict {
+        self.judge_tests(runs, |scenario| choice.test(scenario))
+    }
+
+    /// The same, given what [`Choice::test`] said.
+    pub(crate) fn judge_tests(
+        &self,
+        runs: &mut [RunSummary],
+        test: impl Fn(&str) -> String,
+    ) -> Verdict {
+        let (reasons, file) = (self.known.reasons(), shown(&self.known.file));
+        self.demands.enforce(runs, |scenario| {
+            let line = failure_name(UNTESTED, &test(scenario));
+            let how = format!("`--allow-untested {scenario}`, or the line `{line}` in {file}");
+            (!reasons.contains_key(&line)).then(|| format!(" Acknowledge that with {how}."))
+        });
+        runs.iter().map(|run| run.verdict).max().unwrap_or(Verdict::Skipped)
+    }
+
+    /// Makes a command's only run undecided if it falls short.
+    pub fn judge_one(&self, record: &mut RunRecord, choice: &Choice) {
+        let mut run = RunSummary::of(record);
+        self.judge(std::slice::from_mut(&mut run), choice);
+        if run.overruled.is_some() {
+            (record.verdict, record.reason) = (run.verdict, run.explanation);
+        }
+    }
+}

@@ -198,6 +198,19 @@ fn answers_that_are_not_read() -> Client {
     })
 }
 
+/// Writes that wait for room keep their requests.
+fn writes_whose_answers_are_not_read() -> Client {
+    let put = pb::PutRequest { value: vec![7; 16_000].into(), prev_kv: true, ..Default::default() };
+    let message = detcd_wire::grpc::framed(&put);
+    repeat(Client::http2(), 20_000, |client| {
+        let stream = client.call("/etcdserverpb.KV/Put");
+        client.frame(0, END_STREAM, stream, &message);
+        client.answer(vec![7; MESSAGE_MAX].into());
+        client.server.drained(Monotonic::ZERO, &mut client.inputs);
+        !client.server.is_over()
+    })
+}
+
 /// Values that the member holds anyway are not copied for a stalled client.
 fn answers_with_the_same_value() -> Client {
     let value = Bytes::from(vec![7; MESSAGE_MAX]);
@@ -276,7 +289,7 @@ fn memory_per_connection_is_bounded() {
     assert!(ALLOCATOR.allocated() - silent.before < 4 * KIB);
     drop(silent);
     type Attack = fn() -> Client;
-    let attacks: [(Attack, usize); 13] = [
+    let attacks: [(Attack, usize); 14] = [
         (header_fields_without_end, 40 * MIB),
         (calls_without_end, 80 * MIB),
         (calls_that_are_given_up, 100 * KIB),
@@ -284,6 +297,7 @@ fn memory_per_connection_is_bounded() {
         (refusals_that_are_longer_than_what_they_refuse, 4 * MIB),
         (messages_that_are_not_finished, 48 * MIB),
         (answers_that_are_not_read, 48 * MIB),
+        (writes_whose_answers_are_not_read, 112 * MIB),
         (answers_with_the_same_value, MIB),
         (json_that_is_not_read, MIB),
         (pages_that_are_not_read, 8 * MIB),

@@ -4,12 +4,13 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use detcd::api::{ApiError, Code};
+use detcd::api::{ApiError, Code, Request};
 use detcd::id::{RequestId, StreamId};
 use detcd::member::io::{CallOptions, Credentials, Input, StreamKind};
 use detcd::time::Monotonic;
 use prost::DecodeError;
 
+use super::backlog::{self, Claim};
 use super::health::Question;
 use super::message::Messages;
 use super::methods::Method;
@@ -53,9 +54,15 @@ pub(super) struct Call {
     pub question: Option<Question>,
     /// When the call began.
     pub began_at: Monotonic,
-    /// The request of a unary call, for the log of slow ones.
+    /// The request of a unary call, for a later start and for the log of slow ones.
     pub request: Option<Bytes>,
-    /// Its response, likewise.
+    /// The same, from its arrival until the connection starts or delays it.
+    pub arrived: Option<Box<Request>>,
+    /// Whether the member may be asked again.
+    pub is_repeatable: bool,
+    /// The room for its answer. `Calls` keeps the sum.
+    pub claim: Claim,
+    /// Its response, for the log.
     pub answer: Option<AnswerSize>,
     /// The call was passed to the member, or its health request was answered.
     pub is_dispatched: bool,
@@ -114,6 +121,9 @@ impl Call {
             question: None,
             began_at: now,
             request: None,
+            arrived: None,
+            is_repeatable: false,
+            claim: Claim::default(),
             answer: None,
             is_dispatched: false,
             compresses,
@@ -200,9 +210,38 @@ impl Call {
         std::mem::take(&mut self.messages.inflated)
     }
 
-    /// Buffered bytes of an incomplete message.
+    /// Buffered bytes of an incomplete message, and of a request that waits.
     pub fn unfinished(&self) -> usize {
-        self.messages.unfinished()
+        let waiting = self.request.as_ref().filter(|_| self.claim.is_waiting);
+        self.messages.unfinished() + waiting.map_or(0, Bytes::len)
+    }
+
+    /// Passes the request of a unary call to the member.
+    pub fn start(&mut self, id: u64, request: Box<Request>) -> Input {
+        self.is_dispatched = true;
+        self.is_repeatable = backlog::is_repeatable(&request);
+        let options = match self.is_repeatable {
+            true => self.options.clone(),
+            false => std::mem::take(&mut self.options),
+        };
+        Input::Request { id: RequestId(id), request, options }
+    }
+
+    /// Makes a unary call wait until an answer of `bytes` has room.
+    pub fn delay(&mut self, bytes: usize) {
+        self.is_dispatched = false;
+        self.claim = Claim { bytes, is_waiting: true };
+        // The request must not pin the receive buffer meanwhile.
+        self.request = self.request.as_deref().map(Bytes::copy_from_slice);
+    }
+
+    /// Starts a call that was delayed.
+    pub fn resume(&mut self, id: u64) -> Input {
+        let (Method::Unary(method), Some(message)) = (self.method, self.request.clone()) else {
+            unreachable!("only a unary call with a request is delayed")
+        };
+        self.claim.is_waiting = false;
+        self.start(id, Box::new((method.decode)(message).expect("it was decoded before")))
     }
 
     /// Checks at half-close that the request is complete. Codes and messages match grpc-go.
@@ -213,7 +252,7 @@ impl Call {
         let (code, text) = match self.method {
             method if is_truncated && !method.is_stream() => (Code::Unknown, "unexpected EOF"),
             _ if is_truncated => (Code::Internal, "unexpected EOF"),
-            _ if self.is_dispatched => return Ok(()),
+            _ if self.is_dispatched || self.request.is_some() => return Ok(()),
             method if method.is_stream() => (Code::Internal, NO_REQUEST),
             _ => (Code::Unknown, "EOF"),
         };
@@ -229,13 +268,10 @@ impl Call {
 
     fn message(&mut self, message: Bytes, id: u64, inputs: &mut Vec<Input>) -> Result<(), Status> {
         match self.method {
-            Method::Unary(_) if self.is_dispatched => {}
+            Method::Unary(_) if self.request.is_some() => {}
             Method::Unary(method) => {
                 let request = Box::new((method.decode)(message.clone()).map_err(unreadable)?);
-                self.request = Some(message);
-                let options = std::mem::take(&mut self.options);
-                self.is_dispatched = true;
-                inputs.push(Input::Request { id: RequestId(id), request, options });
+                (self.request, self.arrived) = (Some(message), Some(request));
             }
             // Requests after the first are ignored, as in etcd.
             Method::Streaming(method) if method.has_single_request && self.is_dispatched => {}

@@ -2,24 +2,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detcd::member::io::Input;
 use detcd::time::Monotonic;
 
+use super::backlog::Backlog;
 use super::call::Call;
 use super::health::Question;
+use crate::ids;
 
 /// Open calls by stream id. Deadlines are indexed separately, so calls without one add no cost and
 /// only the earliest is ever checked.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Calls {
     /// Boxed, because the tree shifts its values whenever the oldest call ends.
     calls: BTreeMap<u32, Box<Call>>,
     /// Deadlines, and the streams of their calls.
     deadlines: BTreeSet<(Monotonic, u32)>,
-    /// Buffered bytes of incomplete messages.
+    /// Buffered bytes of incomplete messages, and of requests that wait.
     pub unfinished: usize,
+    /// The room that the calls have, or wait for.
+    pub backlog: Backlog,
 }
 
 impl Calls {
+    pub fn new(backlog: Backlog) -> Calls {
+        Calls { calls: BTreeMap::new(), deadlines: BTreeSet::new(), unfinished: 0, backlog }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.calls.is_empty()
     }
@@ -30,6 +39,7 @@ impl Calls {
 
     pub fn insert(&mut self, stream: u32, call: Box<Call>) {
         self.unfinished += call.unfinished();
+        self.backlog.add(stream, call.claim);
         self.deadlines.extend(call.deadline.map(|at| (at, stream)));
         let replaced = self.calls.insert(stream, call);
         assert!(replaced.is_none(), "a stream carries one call");
@@ -38,12 +48,38 @@ impl Calls {
     pub fn remove(&mut self, stream: u32) -> Option<Box<Call>> {
         let call = self.calls.remove(&stream)?;
         self.unfinished -= call.unfinished();
+        self.backlog.remove(stream, call.claim);
         if let Some(at) = call.deadline {
             let was_indexed = self.deadlines.remove(&(at, stream));
             assert!(was_indexed, "a call keeps its deadline");
         }
         assert!(self.unfinished == 0 || !self.is_empty(), "buffered bytes have a call");
         Some(call)
+    }
+
+    /// Starts or delays the request that has arrived on a stream, behind `unsent` bytes of answers.
+    pub fn admit(&mut self, stream: u32, id: u64, unsent: usize) -> Option<Input> {
+        let call = self.calls.get_mut(&stream)?;
+        let request = call.arrived.take()?;
+        let claim = self.backlog.claim(&request, unsent);
+        self.backlog.add(stream, claim);
+        if claim.is_waiting {
+            self.unfinished -= call.unfinished();
+            call.delay(claim.bytes);
+            self.unfinished += call.unfinished();
+            return None;
+        }
+        call.claim = claim;
+        Some(call.start(id, request))
+    }
+
+    /// Starts the delayed calls of a connection that have room behind `unsent` bytes of answers.
+    pub fn resume(&mut self, connection: u32, unsent: usize, inputs: &mut Vec<Input>) {
+        while let Some(stream) = self.backlog.next(unsent) {
+            let mut call = self.remove(stream).expect("only an open call waits");
+            inputs.push(call.resume(ids::join(connection, stream)));
+            self.insert(stream, call);
+        }
     }
 
     /// The streams that watch the health of the server.

@@ -1,6 +1,7 @@
 //! gRPC on the client port: decodes received bytes into member inputs and encodes member outputs.
 //! Sources: contract-api.md, sections 1, 7 and 9.
 
+mod backlog;
 mod broadcast;
 mod call;
 mod calls;
@@ -30,6 +31,7 @@ use detcd::id::{RequestId, StreamId};
 use detcd::member::io::{Credentials, Input, Recipient, StreamItem};
 use detcd::time::Monotonic;
 
+use self::backlog::Backlog;
 pub use self::broadcast::{Broadcasts, SharedResponses};
 pub use self::call::STREAM_WINDOW;
 pub(crate) use self::call::bearer;
@@ -67,8 +69,8 @@ const OVERHEAD_BYTES: usize = 512 * 1024;
 /// Cap on concurrent calls per connection, even if the flags allow more.
 pub const STREAMS_MAX: u32 = 1 << 17;
 
-/// Limit on a connection's incomplete requests, and separately on its unread responses, in
-/// multiples of the maximum message size. Calls fail beyond it.
+/// Limit on a connection's incomplete and waiting requests, beyond which calls fail, and on its
+/// unsent responses, beyond which lists wait; in multiples of the maximum message size.
 const KEPT_MESSAGES_MAX: usize = 512;
 
 /// After it has decompressed so many bytes, a connection waits for the node's next step. One read
@@ -106,6 +108,10 @@ pub struct GrpcSettings {
 }
 
 impl GrpcSettings {
+    fn kept_max(&self) -> usize {
+        KEPT_MESSAGES_MAX.saturating_mul(self.message_bytes)
+    }
+
     /// Reads the server's flags.
     pub fn of(config: &Config) -> GrpcSettings {
         let flags = &config.flags;
@@ -174,7 +180,7 @@ impl GrpcConnection {
             settings,
             caller,
             http: h2::Connection::new(limits),
-            calls: Calls::default(),
+            calls: Calls::new(Backlog::new(settings.message_bytes, settings.kept_max())),
             bridge: None,
             compressor: Compressor::default(),
             inflated: 0,
@@ -241,6 +247,7 @@ impl GrpcConnection {
         }
         self.handle(&mut events, now, inputs);
         self.events = events;
+        self.calls.resume(self.number, self.http.unsent_bytes(), inputs);
         self.time_calls(now);
     }
 
@@ -412,9 +419,9 @@ impl GrpcConnection {
         self.tally.of(call.method.path()).add(&std::mem::take(&mut call.counts));
         let unfinished = call.unfinished();
         self.calls.unfinished = self.calls.unfinished + unfinished - before;
-        if self.calls.unfinished > self.kept_max() {
-            let text = "grpc: too many unfinished messages on a connection";
-            taken = Err(Status::new(Code::ResourceExhausted, text));
+        inputs.extend(self.calls.admit(stream, id, self.http.unsent_bytes()));
+        if self.calls.unfinished > self.settings.kept_max() {
+            taken = Err(Status::too_much_kept());
         }
         match taken {
             Ok(Taken::More) => {}
@@ -450,10 +457,6 @@ impl GrpcConnection {
         self.send(stream, fields, response);
     }
 
-    fn kept_max(&self) -> usize {
-        KEPT_MESSAGES_MAX * self.settings.message_bytes
-    }
-
     /// Ends a half-closed, fully answered stream with status OK.
     fn finish_stream(&mut self, stream: u32, inputs: &mut Vec<Input>) {
         let id = self.id(stream);
@@ -462,31 +465,31 @@ impl GrpcConnection {
         self.end(stream, &call, Status::OK);
     }
 
-    /// Answers a request.
+    /// Answers a request, or delays a read whose answer has no room.
     pub fn reply(&mut self, id: RequestId, result: Result<Answer, CallError>) {
         let (_, stream) = ids::split(id.0);
         let Some(mut call) = self.calls.remove(stream) else { return };
-        match result {
-            Ok(_) if self.http.unsent_bytes() > self.kept_max() => {
-                let text = "grpc: the client does not read its responses";
-                self.end(stream, &call, Status::new(Code::Unavailable, text));
+        let (size, answer) = match result {
+            Ok(answer) => answer.framed(),
+            Err(error) => return self.end(stream, &call, Status::of(&error, self.settings.compat)),
+        };
+        let answer = match answer.checked() {
+            Ok(answer) => answer,
+            Err(status) => return self.end(stream, &call, status),
+        };
+        let unsent = self.http.unsent_bytes();
+        if call.is_repeatable && !self.calls.backlog.takes(answer.len(), call.claim, unsent) {
+            call.delay(answer.len());
+            if self.calls.unfinished + call.unfinished() > self.settings.kept_max() {
+                return self.end(stream, &call, Status::too_much_kept());
             }
-            Ok(answer) => {
-                let (size, answer) = answer.framed();
-                let answer = match answer.checked() {
-                    Ok(answer) => answer,
-                    Err(status) => return self.end(stream, &call, status),
-                };
-                self.tally.of(call.method.path()).send(1, answer.len());
-                call.answer = Some(AnswerSize { bytes: answer.len() - PREFIX_BYTES, ..size });
-                let answer = self.compressor.apply(answer, call.compresses);
-                self.send(stream, call.begin_answer(), answer);
-                self.end(stream, &call, Status::OK);
-            }
-            Err(error) => {
-                self.end(stream, &call, Status::of(&error, self.settings.compat));
-            }
+            return self.calls.insert(stream, call);
         }
+        self.tally.of(call.method.path()).send(1, answer.len());
+        call.answer = Some(AnswerSize { bytes: answer.len() - PREFIX_BYTES, ..size });
+        let answer = self.compressor.apply(answer, call.compresses);
+        self.send(stream, call.begin_answer(), answer);
+        self.end(stream, &call, Status::OK);
     }
 
     /// Sends a message on a stream.

@@ -18,6 +18,11 @@ pub struct Status {
 }
 
 impl Status {
+    /// A connection has too many bytes of requests that are incomplete or wait.
+    pub(super) fn too_much_kept() -> Status {
+        Status::new(Code::ResourceExhausted, "grpc: too many unfinished messages on a connection")
+    }
+
     /// The status of a successful call.
     pub const OK: Status = Status { code: Code::Ok, message: Cow::Borrowed("") };
 

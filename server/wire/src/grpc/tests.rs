@@ -5,6 +5,7 @@ use std::time::Duration;
 use detcd::api::{ApiError, Request, Response};
 use detcd::member::io::{CallOptions, StreamKind, StreamMessage};
 use detcd::proto::etcdserverpb as pb;
+use detcd::proto::mvccpb::KeyValue;
 use detcd::time::Monotonic;
 use prost::Message;
 
@@ -74,6 +75,40 @@ impl Client {
                 _ => format!("{kind:?} {}", payload.len()),
             });
         received.collect()
+    }
+
+    fn ask(&mut self, stream: u32, method: &str, request: &impl Message) {
+        self.begin(stream, &format!("/etcdserverpb.KV/{method}"), &[("token", "t")]);
+        self.send(stream, request);
+        self.finish(stream);
+    }
+
+    /// Answers all that the member was asked with a value of `bytes`. Returns how many that was.
+    fn answer(&mut self, bytes: usize) -> usize {
+        let kvs = vec![KeyValue { value: vec![0; bytes].into(), ..Default::default() }];
+        let answer = Response::Range(pb::RangeResponse { kvs, ..Default::default() });
+        let inputs = self.inputs();
+        for input in &inputs {
+            let Input::Request { id, options, .. } = input else { panic!("{input:?}") };
+            assert_eq!(options.credentials, Credentials::Token("t".into()));
+            self.server.reply(*id, Ok(answer.clone().into()));
+        }
+        inputs.len()
+    }
+
+    /// Reads until nothing is left, and calls `answer` meanwhile. Returns the sum of its results.
+    fn read_all(&mut self, bytes: usize) -> usize {
+        self.send_bytes(&frame(Kind::Settings, 0, 0, &[0, 4, 0x40, 0, 0, 0]));
+        self.send_bytes(&frame(Kind::WindowUpdate, 0, 0, &[0x40, 0, 0, 0]));
+        let mut asked = 0;
+        while !self.hear().is_empty() {
+            asked += self.answer(bytes);
+        }
+        asked
+    }
+
+    fn count(&self, code: Code) -> usize {
+        self.server.handled.iter().filter(|it| it.1 == code).count()
     }
 
     fn inputs(&mut self) -> Vec<Input> {
@@ -275,8 +310,7 @@ fn pings_during_a_response_are_not_strikes() {
     client.begin(1, "/etcdserverpb.KV/Range", &[]);
     client.send(1, &pb::RangeRequest::default());
     client.finish(1);
-    let kv =
-        detcd::proto::mvccpb::KeyValue { value: vec![0; 200_000].into(), ..Default::default() };
+    let kv = KeyValue { value: vec![0; 200_000].into(), ..Default::default() };
     let answer = pb::RangeResponse { kvs: vec![kv], ..Default::default() };
     client.server.reply(RequestId(id(1)), Ok(Response::Range(answer).into()));
     let mut sent = 0;
@@ -349,4 +383,35 @@ fn a_transaction_of_too_many_operations_is_refused_undecoded() {
     }
     assert!(client.inputs().is_empty());
     assert!(client.hear().concat().contains(ApiError::TooManyOps.text()));
+}
+
+#[test]
+fn lists_without_room_wait_while_small_calls_pass_them() {
+    let mut client = client();
+    (0..40).for_each(|at| client.ask(2 * at + 1, "Range", &pb::RangeRequest::default()));
+    assert_eq!((client.answer(100_000), client.count(Code::Ok)), (40, 6));
+    client.ask(101, "Put", &pb::PutRequest::default());
+    client.ask(103, "Put", &pb::PutRequest { prev_kv: true, ..Default::default() });
+    client.ask(105, "Range", &pb::RangeRequest::default());
+    assert_eq!((client.answer(500), client.count(Code::Ok)), (3, 9));
+    client.send_bytes(&frame(Kind::ResetStream, 0, 79, &[0, 0, 0, 8]));
+    client.hear();
+    assert!(client.inputs().is_empty(), "the client has not read enough");
+    assert_eq!(client.read_all(100_000), 33, "each is repeated once, unless it was cancelled");
+    assert_eq!(client.count(Code::Ok), 42);
+}
+
+#[test]
+fn a_write_waits_before_it_is_applied_and_is_then_answered_whatever_is_unsent() {
+    let mut client = client();
+    let all = pb::DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: true };
+    (0..40).for_each(|at| client.ask(2 * at + 1, "DeleteRange", &all));
+    assert_eq!((client.answer(100_000), client.count(Code::Ok)), (17, 17));
+    client.ask(101, "Put", &pb::PutRequest::default());
+    client.begin(103, "/etcdserverpb.KV/Put", &[("grpc-timeout", "1S")]);
+    client.send(103, &pb::PutRequest::default());
+    client.server.tick(Monotonic::ZERO.after(SECOND), &mut client.inputs);
+    assert!(client.inputs().is_empty());
+    assert_eq!(client.read_all(100_000), 24, "none is applied twice, or after its deadline");
+    assert_eq!((client.count(Code::Ok), client.count(Code::DeadlineExceeded)), (41, 1));
 }

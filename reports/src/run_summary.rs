@@ -395,6 +395,7 @@ mod tests {
             run.findings[0].members = vec![MemberIndex(1)];
             let (at, reason) = (run.findings[0].at, reason.to_owned());
             run.history.exits.push(ProcessExit {
+                requested: false,
                 at,
                 member: MemberIndex(1),
                 code: 101,

@@ -211,6 +211,7 @@ impl Measured {
             completed: Time::NEVER,
             outcome: None,
             login: None,
+            sequence: Default::default(),
         });
     }
 

@@ -87,7 +87,7 @@ impl Cluster {
             WorldEvent::Failed(error) => panic!("{error}"),
             WorldEvent::App { .. }
             | WorldEvent::Asked(_)
-            | WorldEvent::Found(_)
+            | WorldEvent::AppFailed(_)
             | WorldEvent::Restored { .. }
             | WorldEvent::Crashed { .. }
             | WorldEvent::Interrupted

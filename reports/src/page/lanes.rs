@@ -107,6 +107,7 @@ mod tests {
             completed: Time(to),
             outcome: (to > 0).then(|| Outcome::Fail(String::new())),
             login: None,
+            sequence: Default::default(),
         }
     }
 

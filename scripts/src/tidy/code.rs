@@ -106,6 +106,13 @@ const BANS: &[Ban] = &[
         instead: "the kernel knows no guest: move the code to the guest",
     },
     Ban {
+        rule: "judgement",
+        words: &["Severity", "Verdict", "diagnosis"],
+        within: &["sim/harness/src/run/", "sim/harness/src/workload/", "sim/harness/src/world.rs"],
+        except: &[],
+        instead: "the runner only records: add a fact to the record, and a rule to sim/judge",
+    },
+    Ban {
         rule: "prose",
         words: &["event.what"],
         within: &["sim/judge/", "sim/harness/src/swarm/"],

@@ -29,7 +29,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "driver",
         ],
     ),
-    ("sim/judge/src/", &["model", "objects", "check", "import"]),
+    ("sim/judge/src/", &["model", "objects", "check", "defects", "verdict", "import"]),
     (
         "sim/harness/src/",
         &[

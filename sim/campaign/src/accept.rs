@@ -5,11 +5,11 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use clap::Args;
+use detsim::defects::DEFECTS;
 use detsim::language::ast::{Line, Statement};
 use detsim::language::value::{Settings, Value};
 use detsim::language::{Script, did_you_mean};
 use detsim::run::Options;
-use detsim_servers::known::DEFECTS;
 
 use crate::Usage;
 use crate::acknowledged::{Acknowledgements, FileArgs};

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use clap::Args;
 use detsim::capability::Capability;
+use detsim::defects::DEFECTS;
 use detsim::hosts::OnKernel;
 use detsim::language::Script;
 use detsim::language::ast::Flag;
@@ -17,7 +18,6 @@ pub use detsim_process::Audience;
 use detsim_process::ProcessWorld;
 use detsim_record::{Environment, ServerBinary};
 use detsim_sandbox::{SandboxWorld, WithApps};
-use detsim_servers::known::DEFECTS;
 use detsim_servers::tls::Tls;
 use detsim_servers::{Server, ServerError};
 

@@ -12,5 +12,5 @@ pub mod swarm;
 pub mod workload;
 pub mod world;
 
-use detsim_judge::{check, model};
+use detsim_judge::{check, defects, model};
 use detsim_kernel::seed;

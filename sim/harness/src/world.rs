@@ -12,12 +12,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use detsim_record::{
-    Call, Claim, Evidence, ExitCause, FaultKind, Finding, Imported, Internals, MemberIndex,
-    MemberName, NemesisEvent, OpId, Outcome, Time,
+    Call, Claim, Evidence, Imported, Internals, MemberIndex, MemberName, NemesisEvent, OpId,
+    Outcome, Release, Time,
 };
 use thiserror::Error;
 
 use crate::capability::{Capabilities, Capability};
+use crate::defects::{self, Defect};
 use crate::fault::{BackupDamage, DiskFault, EffectCounts, Fault, FaultTarget, LinkQuality};
 use crate::language::apps::CERTIFICATES;
 use crate::language::ast::Action;
@@ -37,60 +38,6 @@ pub enum WorldError {
     /// The harness itself failed.
     #[error("{0}")]
     Harness(String),
-}
-
-/// A known bug in a world's servers that would mask other bugs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KnownDefect {
-    /// What `option reproduce=` calls it: the number of its issue, if it has one.
-    pub name: &'static str,
-    /// How runs work around the bug.
-    pub bypass: Bypass,
-    /// A description of the bug, with a reference.
-    pub what: &'static str,
-}
-
-/// How runs work around a known defect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bypass {
-    /// Workloads avoid triggering it, through this value of their `avoid` parameter.
-    Avoid(&'static str),
-    /// These symptoms are tolerated.
-    Allow(Symptoms),
-    /// The same, for a defect that leaves wrong data. Any later answer may follow from that, so a
-    /// run with these symptoms has all violations after the triggers tolerated.
-    Corrupt(Symptoms),
-    /// Members may exit with this message.
-    Exit(&'static str),
-    /// The same, but only a process whose exit may have this cause.
-    ExitAfter(ExitCause, &'static str),
-    /// The server does not sync the directory after it renames a file whose name ends so. A world
-    /// with power losses does that for it.
-    SyncRename(&'static str),
-}
-
-/// How a known defect shows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Symptoms {
-    /// Findings, by their names in the scenario language.
-    pub findings: &'static [&'static str],
-    /// What must have happened before the first of them, in this order.
-    pub after: &'static [Trigger],
-}
-
-/// What a known defect needs in order to show.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trigger {
-    /// A fault of one of these kinds began.
-    Fault(&'static [FaultKind]),
-    /// A member's process ended.
-    Exit,
-    /// A member's process ended, in a cluster that may be down to one member.
-    LoneExit,
-    /// A client asked for a compaction.
-    Compaction,
-    /// A client asked for a defragmentation.
-    Defragmentation,
 }
 
 /// An application's program, with the variables of its command replaced.
@@ -262,8 +209,8 @@ pub enum WorldEvent {
     },
     /// An application asks for what an `at` line could do now.
     Asked(Box<Action>),
-    /// An application has failed, which ends the script.
-    Found(Box<Finding>),
+    /// An application has failed with this message, which ends the script.
+    AppFailed(String),
     /// The world cannot go on, as when a guest makes a system call that it lacks. The run ends at
     /// once, and the world is not advanced again.
     Failed(WorldError),
@@ -356,8 +303,14 @@ pub trait Hosts {
     fn client_url(&self, member: MemberIndex) -> String {
         format!("http://{}:2379", host_address(member))
     }
-    /// The known server defects that runs work around, unless a script says otherwise.
-    fn known_defects(&self) -> Vec<KnownDefect>;
+    /// The release of each real server that `server=N` can select; `None` for one that is not etcd.
+    fn releases(&self) -> Vec<Option<Release>> {
+        Vec::new()
+    }
+    /// The known defects of those releases.
+    fn known_defects(&self) -> Vec<&'static Defect> {
+        defects::of_releases(&self.releases().into_iter().flatten().collect::<Vec<_>>())
+    }
     /// Checks, before anything starts, that the server of a launch has its flags, or that its
     /// program exists.
     ///

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use detsim::language::{Script, refuse_idle};
-use detsim::record::{RunRecord, Severity, Verdict, diagnosis};
+use detsim::record::{Deviation, Observed, RunRecord, Verdict};
 use detsim::run::{self, Registry, Setup};
 use detsim::trace::first_difference;
 use detsim::world::{Hosts, World};
@@ -12,7 +12,7 @@ use detsim_reports::{page, story};
 
 use crate::cluster::Cluster;
 use crate::simulator::Simulator;
-use crate::world::{HostedWorld, finding};
+use crate::world::HostedWorld;
 
 /// The environment variable that replaces a test's seeds by one.
 const SEED: &str = "DETSIM_SEED";
@@ -171,8 +171,14 @@ impl<S: Simulator> Test<S> {
             let mut record = run::run(&Setup { scenario: self.name(), script, seed }, &mut world);
             if record.verdict == Verdict::Passed && !world.is_finished() {
                 let what = "the scenario ended before all clients had returned".to_owned();
-                record.findings.push(finding("unfinished", Severity::Unmet, what, world.now()));
-                diagnosis::rank(&mut record);
+                let (at, event) = (world.now(), Observed::ApplicationUnfinished);
+                record.execution.deviations.push(Deviation {
+                    at,
+                    event,
+                    what,
+                    operations: Vec::new(),
+                });
+                record = detsim::judge(record, &[]);
             }
             record.evidence = world.evidence();
             (record, world.simulation().expect("it is simulated").trace())

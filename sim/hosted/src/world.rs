@@ -9,10 +9,10 @@ use detsim::capability::Capabilities;
 use detsim::fault::{EffectCounts, Fault, FaultTarget, LinkQuality};
 use detsim::language::Script;
 use detsim::loop_world::{self, LoopWorld};
-use detsim::record::{Call, Evidence, Finding, MemberIndex, MemberName, OpId, Severity, Time};
+use detsim::record::{Call, Evidence, MemberIndex, MemberName, OpId, Time};
 use detsim::world::{
-    Backups, Clients, Faults, Hosts, KnownDefect, Launch, LoginScope, MemberStatus, Simulation,
-    World, WorldError, WorldEvent, host_address,
+    Backups, Clients, Faults, Hosts, Launch, LoginScope, MemberStatus, Simulation, World,
+    WorldError, WorldEvent, host_address,
 };
 use detsim_kernel::net::SocketId;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -41,11 +41,6 @@ pub struct HostedWorld<S: Simulator> {
     /// When the simulator takes its next step.
     due: Time,
     has_failed: bool,
-}
-
-/// A finding about the application.
-pub(crate) fn finding(rule: &str, severity: Severity, explanation: String, at: Time) -> Finding {
-    Finding::without_evidence(("application", rule), severity, explanation, at)
 }
 
 impl<S: Simulator> HostedWorld<S> {
@@ -83,7 +78,7 @@ impl<S: Simulator> HostedWorld<S> {
     }
 
     /// Lets the simulator take a step. Returns the application's first failure.
-    fn step(&mut self) -> Option<Finding> {
+    fn step(&mut self) -> Option<String> {
         self.pipes.send(&mut self.inner);
         for (socket, bytes) in self.inner.take_answers() {
             match (self.answers.get(&socket), bytes) {
@@ -98,8 +93,7 @@ impl<S: Simulator> HostedWorld<S> {
         let stepped = self.simulator.step();
         self.cluster.apply_changes(self.simulator.sim());
         self.due = Time::ZERO.after(self.simulator.elapsed()).max(self.due.after(STEP));
-        let what = stepped.err().filter(|_| !std::mem::replace(&mut self.has_failed, true))?;
-        Some(finding("failed", Severity::Safety, what, self.now()))
+        stepped.err().filter(|_| !std::mem::replace(&mut self.has_failed, true))
     }
 
     /// Handles a report. Returns what the runner must see before the next.
@@ -151,7 +145,7 @@ impl<S: Simulator> World for HostedWorld<S> {
                 return event;
             }
             if let Some(failure) = self.step() {
-                return WorldEvent::Found(Box::new(failure));
+                return WorldEvent::AppFailed(failure);
             }
         }
     }
@@ -172,10 +166,6 @@ impl<S: Simulator> World for HostedWorld<S> {
 impl<S: Simulator> Hosts for HostedWorld<S> {
     fn members(&self) -> &[MemberName] {
         self.inner.members()
-    }
-
-    fn known_defects(&self) -> Vec<KnownDefect> {
-        self.inner.known_defects()
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {

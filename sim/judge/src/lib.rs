@@ -1,6 +1,11 @@
-//! Judges histories. Knows the record of a run, but neither the server nor the simulator.
+//! Judges runs. [`judge`] is a function of a run's record, and this crate knows neither the server
+//! nor the simulator.
 
 pub mod check;
+pub mod defects;
 pub mod import;
 pub mod model;
 pub mod objects;
+mod verdict;
+
+pub use verdict::{Check, judge, rules};

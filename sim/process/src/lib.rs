@@ -36,11 +36,12 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use detsim::capability::{Capabilities, Capability};
 use detsim::client;
 use detsim::world::{
-    Backups, Clients, Hosts, KnownDefect, Launch, LoginScope, MemberStatus, Simulation, World,
-    WorldError, WorldEvent,
+    Backups, Clients, Hosts, Launch, LoginScope, MemberStatus, Simulation, World, WorldError,
+    WorldEvent,
 };
 use detsim_record::{
-    Call, Evidence, MemberIndex, MemberName, NemesisEvent, OpId, PerMember, Time, file_stem,
+    Call, Evidence, MemberIndex, MemberName, NemesisEvent, OpId, PerMember, Release, Time,
+    file_stem,
 };
 use detsim_servers::tls::{NO_HTTP, Tls};
 use detsim_servers::{Server, ServerError, log};
@@ -394,8 +395,8 @@ impl Hosts for ProcessWorld {
         format!("{}://{}", self.addresses.scheme, self.addresses.client(member))
     }
 
-    fn known_defects(&self) -> Vec<KnownDefect> {
-        self.servers.iter().flat_map(Server::known_defects).collect()
+    fn releases(&self) -> Vec<Option<Release>> {
+        self.servers.iter().map(|server| server.release).collect()
     }
 
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {

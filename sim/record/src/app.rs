@@ -184,7 +184,7 @@ impl History {
     /// Whether an application has come to its own end on this host at this time, which is no fault.
     pub fn is_app_done(&self, host: MemberIndex, at: Time) -> bool {
         let is_success = |it: &ProcessExit| (it.member, it.at, it.code) == (host, at, 0);
-        self.app_on(host).is_some() && self.exits.iter().any(is_success)
+        self.app_on(host).is_some() && self.own_exits().any(is_success)
     }
 
     /// An application's name.

@@ -55,6 +55,12 @@ impl Finding {
         Finding { checker, rule, severity, explanation, operations, members, at }
     }
 
+    /// Whether a scenario means this finding by a name: its checker, its rule, or `checker/rule`.
+    pub fn is_named(&self, name: &str) -> bool {
+        let both = Some((self.checker.as_str(), self.rule.as_str()));
+        self.checker == name || self.rule == name || name.split_once('/') == both
+    }
+
     /// `checker/rule`, which identifies a failure and is preserved by shrinking.
     pub fn signature(&self) -> String {
         format!("{}/{}", self.checker, self.rule)
@@ -138,6 +144,11 @@ impl CheckReport {
         if let Some(latest) = latest.filter(|it| finding.at < it.at) {
             *latest = finding;
         }
+    }
+
+    /// Keeps only the findings that `add` would have kept.
+    pub fn abridge(&mut self) {
+        std::mem::take(&mut self.findings).into_iter().for_each(|finding| self.add(finding));
     }
 
     /// Adds the same checker's report on another part of the run.

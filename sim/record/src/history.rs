@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     App, Call, Effect, FaultEvent, FaultKind, MemberIndex, NemesisEvent, Outcome, Reply,
-    WatchMessage,
+    ServerProcess, WatchMessage,
 };
 
 /// Nanoseconds since the run began.
@@ -77,9 +77,52 @@ pub struct Operation {
     /// itself. All other clients share the latest login of the script.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<OpId>,
+    /// The order of its invocation and completion among those with the same time.
+    #[serde(default)]
+    pub sequence: Sequence,
+}
+
+/// How many operations had been invoked at an operation's invocation, itself included, and at its
+/// completion. Both are 0 if that is not known: then events with the same time are concurrent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sequence(pub u32, pub u32);
+
+/// An invocation or a completion in the order of a history: its time, and its part of a
+/// [`Sequence`]. Virtual time stands still between an answer and the client's next request, so time
+/// alone does not order them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Moment {
+    /// Its time.
+    pub at: Time,
+    number: u32,
+}
+
+impl Moment {
+    /// Later than everything.
+    pub const NEVER: Moment = Moment { at: Time::NEVER, number: u32::MAX };
+
+    /// The first moment at a time.
+    pub const fn first(at: Time) -> Moment {
+        Moment { at, number: 0 }
+    }
 }
 
 impl Operation {
+    /// The moment of its invocation.
+    pub const fn invocation(&self) -> Moment {
+        Moment { at: self.invoked, number: self.sequence.0 }
+    }
+
+    /// The moment of its completion.
+    pub const fn completion(&self) -> Moment {
+        Moment { at: self.completed, number: self.sequence.1 }
+    }
+
+    /// Whether it completed before another was invoked (Herlihy and Wing 1990, section 2.2).
+    pub fn precedes(&self, other: &Operation) -> bool {
+        self.completion() < other.invocation()
+    }
+
     /// Its reply, if it has succeeded.
     pub fn reply(&self) -> Option<&Reply> {
         if let Some(Outcome::Ok(reply)) = &self.outcome { Some(reply) } else { None }
@@ -97,9 +140,9 @@ pub struct Watched {
     pub message: WatchMessage,
 }
 
-/// A member's process exited on its own. A kill, power loss or stop caused by the harness is an
-/// nemesis event, not an exit.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A process exited, on its own or because it was asked to stop. A kill or a power loss is only a
+/// nemesis event.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessExit {
     /// When.
     pub at: Time,
@@ -111,11 +154,23 @@ pub struct ProcessExit {
     pub reason: String,
     /// The process panicked, which is a bug whatever the scenario expects.
     pub panicked: bool,
-    /// The scenario expects it, or it is a known bug of the server.
+    /// The process had been sent SIGTERM.
+    #[serde(default)]
+    pub requested: bool,
+    /// The scenario expects it.
     pub expected: bool,
     /// What had happened to the member that may make a correct process exit.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<ExitCause>,
+}
+
+impl ProcessExit {
+    /// Whether the process stopped as it was asked to: with success, or by the signal itself, which
+    /// etcd raises again when it has shut down.
+    pub const fn is_orderly_stop(&self) -> bool {
+        const BY_SIGTERM: i32 = 128 + 15;
+        self.requested && matches!(self.code, 0 | BY_SIGTERM)
+    }
 }
 
 /// Something that makes a correct process exit. It excuses only an exit that matches it.
@@ -141,18 +196,18 @@ pub enum ExitCause {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {
-    /// `--max-txn-ops`.
+    /// The largest `--max-txn-ops` of any process.
     pub max_txn_ops: usize,
-    /// `--max-learners`.
+    /// The largest `--max-learners` of any process.
     pub max_learners: usize,
-    /// `--election-timeout`.
+    /// The longest `--election-timeout` of any process.
     pub election_timeout_ms: u64,
     /// The shortest TTL that a lease can have: 1.5 election timeouts, rounded up.
     pub lease_ttl_min_s: i64,
     /// After healing, every operation through a survivor must succeed once this has passed, and
     /// every watch must have delivered what was written before.
     pub recovery_within_ms: u64,
-    /// `--quota-backend-bytes`: a database of this size takes no writes.
+    /// The smallest `--quota-backend-bytes` of any process: such a database takes no writes.
     pub quota_bytes: u64,
     /// The smallest `--max-request-bytes` of any member.
     pub max_request_bytes: u64,
@@ -221,7 +276,10 @@ pub struct History {
     /// What happened to the cluster, in order.
     #[serde(rename = "incidents")]
     pub nemesis_events: Vec<NemesisEvent>,
-    /// Processes that exited on their own, in order.
+    /// The servers that were started, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub processes: Vec<ServerProcess>,
+    /// The exits of servers and applications, in order.
     #[serde(default)]
     pub exits: Vec<ProcessExit>,
     /// Clusters restored from snapshots, in order. The original cluster is not listed.
@@ -256,6 +314,42 @@ impl History {
     /// The number of the operation that is invoked next.
     pub fn next_op(&self) -> OpId {
         OpId(u32::try_from(self.operations.len()).expect("fewer than four billion"))
+    }
+
+    /// Records that a client invokes a call, and returns the operation's number.
+    pub fn invoke(&mut self, client: ClientId, member: MemberIndex, call: Call, at: Time) -> OpId {
+        let id = self.next_op();
+        self.operations.push(Operation {
+            id,
+            client,
+            member,
+            invoked: at,
+            call,
+            completed: Time::NEVER,
+            outcome: None,
+            login: None,
+            sequence: Sequence(id.0 + 1, u32::MAX),
+        });
+        id
+    }
+
+    /// Records an operation's outcome.
+    ///
+    /// # Panics
+    ///
+    /// If it has one already.
+    pub fn complete(&mut self, op: OpId, outcome: Outcome, at: Time) -> &mut Operation {
+        let invoked_so_far = self.next_op().0;
+        let operation = &mut self.operations[op.0 as usize];
+        assert!(operation.outcome.is_none(), "operation {} ended twice", op.0);
+        (operation.completed, operation.outcome) = (at, Some(outcome));
+        operation.sequence.1 = invoked_so_far;
+        operation
+    }
+
+    /// The exits other than orderly stops, in order.
+    pub fn own_exits(&self) -> impl DoubleEndedIterator<Item = &ProcessExit> {
+        self.exits.iter().filter(|exit| !exit.is_orderly_stop())
     }
 
     /// Whether, between two times, the cluster lost what raft needs to keep acknowledged writes:

@@ -484,4 +484,7 @@ pub struct Internals {
     /// Answers to Status, in order. They stand in for `applied` if that is not recorded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub statuses: Vec<StatusSample>,
+    /// When real servers logged that they had installed a leader's snapshot, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub installs: Vec<(MemberIndex, Time)>,
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Certainty, CheckReport, Clock, Environment, Evidence, Finding, History, Internals, Label,
-    Obligations, OpId, Operation, PerMember, RaftState, Severity, Source,
+    Certainty, CheckReport, Clock, Environment, Evidence, Execution, Finding, History, Internals,
+    Label, Obligations, OpId, Operation, PerMember, Policy, RaftState, Severity, Source,
 };
 
 /// The result of a run, ordered by severity; the worst of many runs determines the exit code.
@@ -14,14 +14,14 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// The world cannot express the scenario.
+    /// The world cannot express the scenario, and no process was started.
     Skipped,
     /// Everything that was expected was seen, and nothing else was found.
     Passed,
     /// The whole script ran, and every violation has the label of a known defect that the user
     /// accepted.
     Accepted,
-    /// A checker reached its search limit, or the cluster was too damaged to require recovery.
+    /// Nothing was found, but a part of the script did not run, or a checker reached its limit.
     Undecided,
     /// The harness is wrong, or a run was not deterministic.
     Harness,
@@ -145,6 +145,12 @@ pub struct RunRecord {
     /// Set if the history was imported from a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<Source>,
+    /// What the script asks to check and to tolerate.
+    #[serde(default)]
+    pub policy: Policy,
+    /// How the script was carried out.
+    #[serde(default)]
+    pub execution: Execution,
     /// Black-box observations.
     pub history: History,
     /// White-box observations.
@@ -257,6 +263,8 @@ impl RunRecord {
             checks: Vec::new(),
             certainty: None,
             source: None,
+            policy: Policy::default(),
+            execution: Execution::default(),
             history: History::default(),
             internals: Internals::default(),
             evidence: Evidence::default(),

@@ -48,6 +48,7 @@ impl History {
             completed: Time::NEVER,
             outcome: None,
             login: None,
+            sequence: Default::default(),
         });
         self.reach(at);
         id

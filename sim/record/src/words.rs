@@ -545,6 +545,7 @@ mod tests {
                 completed: at,
                 outcome: end,
                 login: None,
+                sequence: Default::default(),
             })
         };
         let saw = |kvs: Vec<KeyValue>| {

@@ -1,9 +1,7 @@
-//! What worlds know about real `etcd` and `detcd` binaries: their releases, flags, logs, tools and
-//! known defects.
+//! What worlds know about real `etcd` and `detcd` binaries: their releases, flags, logs and tools.
 
 mod ask;
 mod flags;
-pub mod known;
 pub mod log;
 mod obtain;
 mod server;
@@ -19,7 +17,8 @@ use thiserror::Error;
 
 pub use self::flags::{Flags, Place, add_defaults, arguments, check_flags};
 pub use self::obtain::{is_release, obtain};
-pub use self::server::{Release, Server, choose, identify};
+pub use self::server::{Server, choose, identify};
+pub use detsim_record::Release;
 
 /// Takes from a world's capabilities what these servers, or their tools, cannot do.
 pub fn limit(capabilities: &mut Capabilities, servers: &[Server]) {

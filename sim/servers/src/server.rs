@@ -1,41 +1,17 @@
 //! A server's binary: which program and release it is.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use detsim_harness::language::flags::SERVER;
-use detsim_harness::world::{KnownDefect, Launch};
+use detsim_harness::world::Launch;
+use detsim_record::Release;
 use sha2::{Digest, Sha256};
 
-use crate::{ServerError, known};
-
-/// A release of etcd 3.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Release {
-    /// The `6` of 3.6.18.
-    pub minor: u32,
-    /// The `18` of 3.6.18.
-    pub patch: u32,
-}
-
-impl Release {
-    /// Reads `3.6.18`. A pre-release, `3.7.0-rc.1`, counts as the release that it leads to.
-    pub fn parse(text: &str) -> Option<Release> {
-        let (minor, rest) = text.strip_prefix("3.")?.split_once('.')?;
-        let patch = rest.split(['-', '+']).next()?;
-        Some(Release { minor: minor.parse().ok()?, patch: patch.parse().ok()? })
-    }
-}
-
-impl fmt::Display for Release {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "3.{}.{}", self.minor, self.patch)
-    }
-}
+use crate::ServerError;
 
 /// A server's binary.
 #[derive(Clone, Debug)]
@@ -110,11 +86,6 @@ impl Server {
     /// Whether it has the method `RangeStream`, which came with etcd 3.7.
     pub fn streams_ranges(&self) -> bool {
         self.release.is_none_or(|release| release.minor >= 7)
-    }
-
-    /// The server's known defects.
-    pub fn known_defects(&self) -> Vec<KnownDefect> {
-        self.release.map(known::of_etcd).unwrap_or_default()
     }
 }
 

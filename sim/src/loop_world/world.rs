@@ -12,8 +12,8 @@ use crate::capability::Capabilities;
 use crate::hosts::OnKernel;
 use crate::seed::RandomSource;
 use crate::world::{
-    Backups, Clients, DiskState, Hosts, KnownDefect, Launch, LoginScope, MemberStatus, Simulation,
-    World, WorldError, WorldEvent,
+    Backups, Clients, DiskState, Hosts, Launch, LoginScope, MemberStatus, Simulation, World,
+    WorldError, WorldEvent,
 };
 
 impl World for LoopWorld {
@@ -78,10 +78,6 @@ impl OnKernel for LoopWorld {
 impl Hosts for LoopWorld {
     fn members(&self) -> &[MemberName] {
         &self.names
-    }
-
-    fn known_defects(&self) -> Vec<KnownDefect> {
-        Vec::new()
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {

@@ -217,6 +217,7 @@ fn add(record: &mut RunRecord, member: usize, call: Call, invoked: Time, takes: 
         completed,
         outcome,
         login: None,
+        sequence: Default::default(),
     });
 }
 

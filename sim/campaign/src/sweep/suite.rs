@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clap::Args;
 use detsim_record::Verdict;
-use detsim_servers::Server;
 
 use super::{NAME, branch_share};
 use crate::campaign::Job;
@@ -137,7 +136,8 @@ impl Suite {
 
 /// Fails unless `--reproduce` can have an effect with each of its names.
 fn require_known(names: &str, choice: &Choice, generates: bool) -> Result<(), Usage> {
-    let defects = choice.servers().iter().flat_map(Server::known_defects);
+    let releases: Vec<_> = choice.servers().iter().filter_map(|it| it.release).collect();
+    let defects = detsim::defects::of_releases(&releases).into_iter();
     let known: BTreeSet<&str> = defects.map(|defect| defect.name).collect();
     let unknown = names.split(',').find(|name| *name != Options::ALL && !known.contains(name));
     let what = match unknown {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
-    Blob, Body, Call, MemberIndex, Outcome, PerMember, Put, QuietPeriod, Range, Reply, Severity,
+    Blob, Body, Call, MemberIndex, Observed, Outcome, PerMember, Put, QuietPeriod, Range, Reply,
     Time,
 };
 
@@ -77,7 +77,7 @@ impl Runner<'_> {
             self.hashes(cluster)?;
         }
         self.note_calm();
-        self.checked.push(format!("recovery within {}", show_duration(within)));
+        self.execution.met.push(format!("recovery within {}", show_duration(within)));
         Ok(())
     }
 
@@ -131,7 +131,7 @@ impl Runner<'_> {
         if clusters.is_empty() { vec![all().collect()] } else { clusters }
     }
 
-    /// Reports a failed recovery: a finding if recovery was possible, otherwise undecided.
+    /// Records a failed recovery with the members that could have recovered, if there are any.
     fn not_recovered(
         &mut self,
         missing: &str,
@@ -145,9 +145,9 @@ impl Runner<'_> {
                 let names: Vec<&str> =
                     survivors.iter().map(|member| self.members[*member].name.as_str()).collect();
                 let proof = format!("; {} are intact, can talk and are a quorum", names.join(", "));
-                self.report_finding(Severity::Liveness, ("converge", "stuck"), what + &proof)
+                self.observe(Observed::NoRecovery(survivors), what + &proof)
             }
-            Err(why) => Stop::Undecided(format!("{what}; it need not recover: {why}")),
+            Err(why) => Stop::CutShort(format!("{what}; it need not recover: {why}")),
         }
     }
 
@@ -250,7 +250,7 @@ impl Runner<'_> {
             denials = if is_denial(&ended.outcome) { denials + 1 } else { 0 };
             if denials == DENIALS_MAX {
                 let why = format!("`converge` writes the key `{PROBE}`, and its client may not");
-                return Err(Stop::Undecided(format!("{why}: `login` as a user who may, first")));
+                return Err(Stop::CutShort(format!("{why}: `login` as a user who may, first")));
             }
             match &ended.outcome {
                 Outcome::Ok(_) => break,

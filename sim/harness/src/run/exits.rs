@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use detsim_record::{Call, ExitCause, MemberIndex, PerMember, ProcessExit, Severity};
+use detsim_record::{Call, ExitCause, MemberIndex, Observed, PerMember, ProcessExit};
 
 use super::faults::active_faults::ActiveFault;
 use super::member::Role;
 use super::runner::{Runner, Stop};
 use crate::check::{Exemption, bounds, exits};
-use crate::world::{Bypass, Exit, KnownDefect};
+use crate::world::Exit;
 
 /// How long a process takes to check its flags and files.
 const STARTUP: Duration = Duration::from_secs(1);
@@ -32,11 +32,22 @@ impl Runner<'_> {
             true if exit.code == 0 => format!("{} exits code=0", member.name),
             _ => format!("{} exits code={} {}", member.name, exit.code, exit.reason),
         };
-        match member.is_app() {
-            true if !was_requested => self.app_exited(index, exit),
-            false if !was_requested || exit.code == RUST_PANIC => self.record_exit(index, exit),
-            _ => {}
+        let mut recorded = ProcessExit {
+            at: self.world.now(),
+            member: index,
+            code: exit.code,
+            reason: exit.reason.clone(),
+            requested: was_requested,
+            ..ProcessExit::default()
+        };
+        if !recorded.is_orderly_stop() {
+            member.exit = Some(self.history.exits.len());
+            match member.is_app() {
+                true => self.app_exited(&mut recorded),
+                false => self.server_exited(&mut recorded),
+            }
         }
+        self.history.exits.push(recorded);
         self.nemesis_event(vec![index], what.trim_end().to_owned());
         if let (true, Some(launch)) = (was_requested, self.members[index].restart.take()) {
             let wipe = launch.wipe;
@@ -52,15 +63,16 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Records an unrequested exit or a panic, with the causes that `check::exits` judges.
-    fn record_exit(&mut self, index: MemberIndex, exit: &Exit) {
+    /// Adds to a server's exit the causes that `check::exits` judges, and notes what it means for
+    /// the member.
+    fn server_exited(&mut self, exit: &mut ProcessExit) {
+        let index = exit.member;
         let pending = self.pending_disk_errors(index);
         self.active_faults.failed(index, &pending);
         // Use the log: a removed member that was not ready yet exits with another reason.
         let is_removed = self.world.log_contains(index, REMOVED);
         // A new member may adopt a removed member's id if a stale peer still lists it at this URL.
         let is_mistaken = is_removed && !self.members[index].is_leaving && self.was_removed(index);
-        let defects = self.bypassed_defects();
         let member = &mut self.members[index];
         if is_removed && member.is_leaving {
             // A removal with an unknown outcome may take effect after the member list was read.
@@ -80,29 +92,11 @@ impl Runner<'_> {
         );
         causes.extend((is_early || has_left).then_some(ExitCause::Joining));
         causes.dedup();
-        let is_known = |defect: &KnownDefect| match defect.bypass {
-            Bypass::Exit(reason) => exit.reason.contains(reason),
-            Bypass::ExitAfter(cause, reason) => {
-                causes.contains(&cause) && exit.reason.contains(reason)
-            }
-            _ => false,
-        };
-        let known = defects.into_iter().find(is_known);
-        self.not_checked.extend(known.map(|defect| format!("known and found: {}", defect.what)));
-        let exit = ProcessExit {
-            at: self.world.now(),
-            member: index,
-            code: exit.code,
-            reason: exit.reason.clone(),
-            panicked: exit.code == RUST_PANIC,
-            expected: known.is_some(),
-            causes,
-        };
-        let is_misreported =
-            known.is_some_and(|it| matches!(it.bypass, Bypass::ExitAfter(ExitCause::IoError, _)));
-        member.is_downed |= is_misreported || exits::exemption(&exit) == Some(Exemption::DiskError);
-        member.exit = Some(self.history.exits.len());
-        self.history.exits.push(exit);
+        (exit.causes, exit.panicked) = (causes, exit.code == RUST_PANIC);
+        // Old releases report a failed read in other words.
+        let is_of_disk = exit.causes.contains(&ExitCause::IoError)
+            || exits::exemption(exit) == Some(Exemption::DiskError);
+        member.is_downed |= is_of_disk && !exit.requested;
     }
 
     /// Whether the removal of this host's last member id was requested; true if the id is unknown.
@@ -126,7 +120,7 @@ impl Runner<'_> {
         let name = &self.members[stuck].name;
         let within = bounds::STOP.as_secs();
         let what = format!("{name} did not stop within {within}s of being asked");
-        Err(self.report_finding(Severity::Liveness, ("process", "does-not-stop"), what))
+        Err(self.observe(Observed::StillRunning(stuck), what))
     }
 
     /// Waits until processes that were just started serve or exit, and for exits that are under

@@ -27,25 +27,26 @@ pub fn expects_bad_flag(script: &Script) -> bool {
 }
 
 /// The first statement with a flag that the server lacks, whichever value is drawn. If members
-/// choose their servers or versions, only their starts can tell.
+/// choose their servers or versions, only their starts can tell more than that a server is missing.
 fn lacking_flag(script: &Script, world: &dyn World) -> Option<String> {
     let flags = || {
         script.statements().flat_map(|(line, statement)| {
             flags_of(statement).iter().map(move |flag| (line, statement, flag))
         })
     };
-    if flags().any(|(.., flag)| [SERVER, "compat-version"].contains(&flag.name.as_str())) {
-        return None;
-    }
+    let is_choice = |flag: &Flag| [SERVER, "compat-version"].contains(&flag.name.as_str());
+    let has_choices = flags().any(|(.., flag)| is_choice(flag));
     let is_verbatim = expects_bad_flag(script);
-    flags().find_map(|(line, statement, flag)| {
-        let errors = flag.choices.iter().map(|value| {
-            let flags = vec![(flag.name.clone(), value.clone())];
-            world.check_flags(&Launch { flags, is_verbatim, ..Launch::default() }).err()
-        });
-        let error = errors.collect::<Option<Vec<_>>>()?.pop()?;
-        Some(format!("`{statement}` at line {line}: {error}"))
-    })
+    flags().filter(|(.., flag)| !has_choices || flag.name == SERVER).find_map(
+        |(line, statement, flag)| {
+            let errors = flag.choices.iter().map(|value| {
+                let flags = vec![(flag.name.clone(), value.clone())];
+                world.check_flags(&Launch { flags, is_verbatim, ..Launch::default() }).err()
+            });
+            let error = errors.collect::<Option<Vec<_>>>()?.pop()?;
+            Some(format!("`{statement}` at line {line}: {error}"))
+        },
+    )
 }
 
 fn flags_of(statement: &Statement) -> &[Flag] {

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use detsim_record::Policy;
+
 use super::VOCABULARY;
 use crate::capability::Capability;
 use crate::check::Exemption;
@@ -391,7 +393,7 @@ impl Options {
     }
 
     /// In `option reproduce=`, every defect.
-    pub const ALL: &str = "all";
+    pub const ALL: &str = Policy::ALL;
 
     /// Whether the run must not work around the known defect with this name.
     pub fn reproduces(&self, defect: &str) -> bool {
@@ -404,7 +406,7 @@ impl Options {
     }
 
     /// In `option accept=`, the defects that no patch of the server's minor version fixes.
-    pub const UNFIXED: &str = "unfixed";
+    pub const UNFIXED: &str = Policy::UNFIXED;
 
     /// When the run ends at the latest.
     pub fn until(&self) -> Option<Duration> {

@@ -1,7 +1,8 @@
 //! The workloads, nemeses and checkers that scripts can name: the built-in ones, and a program's
 //! own.
 
-use detsim_record::{CheckReport, History, Internals};
+use detsim_judge::Check;
+use detsim_record::{CheckReport, History, Internals, RunRecord};
 use thiserror::Error;
 
 use super::OPTIONS;
@@ -10,10 +11,6 @@ use crate::check::Checker;
 use crate::language::value::Entry;
 use crate::language::{Script, SyntaxError, Vocabulary, parse};
 use crate::workload::{self, Build};
-
-/// Checks a run's history, and its internals in worlds that show them. It adds its findings to the
-/// report, which has its name, and says there what it has checked.
-pub type Check = fn(&History, Option<&Internals>, &mut CheckReport);
 
 const CHECKER_NAMES: [&str; Checker::ALL.len()] = {
     let mut names = [""; Checker::ALL.len()];
@@ -153,15 +150,15 @@ impl Registry {
         self.checkers.iter().map(|(name, _)| *name)
     }
 
-    /// Runs those of them whose names are selected.
-    pub fn check(
-        &self,
-        history: &History,
-        internals: Option<&Internals>,
-        is_selected: impl Fn(&str) -> bool,
-    ) -> Vec<CheckReport> {
-        let selected = self.checkers.iter().filter(|(name, _)| is_selected(name));
-        let reports = selected.map(|(name, check)| {
+    /// Judges a record, also with those checkers.
+    #[must_use]
+    pub fn judge(&self, record: RunRecord) -> RunRecord {
+        detsim_judge::judge(record, self.checkers)
+    }
+
+    /// Runs those checkers alone, on a history that comes without a script.
+    pub fn check(&self, history: &History, internals: Option<&Internals>) -> Vec<CheckReport> {
+        let reports = self.checkers.iter().map(|(name, check)| {
             let mut report = CheckReport { checker: (*name).to_owned(), ..CheckReport::default() };
             check(history, internals, &mut report);
             report

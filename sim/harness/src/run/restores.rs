@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use detsim_record::{Call, MemberIndex, OpId, Outcome, PerMember, Restored, Severity};
+use detsim_record::{Call, MemberIndex, Observed, OpId, Outcome, PerMember, Restored};
 
 use super::faults::active_faults::ActiveFault;
 use super::member::{Role, expand, launch, listed};
@@ -49,7 +49,7 @@ pub struct Origin {
 impl Runner<'_> {
     /// Restores data directories from a snapshot. Returns the statement with targets resolved.
     pub(super) fn restore(&mut self, restore: &ast::Restore) -> Result<ast::Restore, Stop> {
-        self.omissions.expects();
+        self.execution.has_expectations = true;
         let members = self.idle_hosts(&restore.targets)?;
         let concrete = ast::Restore { targets: self.named(&members), ..restore.clone() };
         let from = restore.settings.text("from").unwrap_or_default();
@@ -149,11 +149,7 @@ impl Runner<'_> {
                          because something is there",
                         exit.reason
                     );
-                    return Err(self.report_finding(
-                        Severity::Safety,
-                        ("restore", "refusal"),
-                        what,
-                    ));
+                    return Err(self.observe(Observed::RestoreFailedAgain(member), what));
                 }
             }
         }

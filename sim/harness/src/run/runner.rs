@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use detsim_record::{Finding, History, MemberIndex, MemberName, OpId, Severity, Time};
+use detsim_record::{Deviation, Execution, History, MemberIndex, MemberName, Observed, OpId, Time};
 
 use super::apps::AppCalls;
 use super::faults::actions::Faults;
@@ -23,9 +23,9 @@ use super::traffic::{ClientContext, Traffic};
 use crate::capability::Capability;
 use crate::fault::DiskFault;
 use crate::language::ast::{Branch, Flag, Named, Statement, Target};
-use crate::language::value::{Entry, Settings, Value, ValueType};
+use crate::language::value::{Settings, Value};
 use crate::seed::{Draw, Stream, Streams};
-use crate::world::{Backups, Bypass, World, WorldError, WorldEvent};
+use crate::world::{Backups, World, WorldError, WorldEvent};
 
 /// The polling interval for conditions.
 const POLL: Duration = Duration::from_millis(20);
@@ -35,14 +35,14 @@ const DELIVERY: Duration = Duration::from_secs(2);
 /// Why a script is not executed any further.
 #[derive(Debug)]
 pub enum Stop {
-    /// A finding invalidates the rest of the script.
+    /// A deviation invalidates the rest of the script.
     Failed,
     /// The run reached its `until=` time.
     Ended,
     /// The world does not support a statement.
-    Skipped(String),
+    Unsupported(String),
     /// A condition could be neither proved nor refuted.
-    Undecided(String),
+    CutShort(String),
     /// A statement is impossible in the current state.
     Impossible(String),
     /// An error in the harness.
@@ -54,7 +54,7 @@ pub enum Stop {
 impl From<WorldError> for Stop {
     fn from(error: WorldError) -> Stop {
         match error {
-            WorldError::Unsupported { .. } => Stop::Skipped(error.to_string()),
+            WorldError::Unsupported { .. } => Stop::Unsupported(error.to_string()),
             WorldError::Harness(what) => Stop::Harness(what),
         }
     }
@@ -65,7 +65,9 @@ fn require_range_stream(flags: &mut Vec<Flag>) -> Result<(), Stop> {
     match flags.iter().find(|flag| flag.name == "compat-version").map(|flag| &*flag.choices[0]) {
         None => flags.push(Flag::new("compat-version", "3.7")),
         Some(old @ ("3.5" | "3.6")) => {
-            return Err(Stop::Skipped(format!("`streams=` needs RangeStream, and {old} has none")));
+            return Err(Stop::Unsupported(format!(
+                "`streams=` needs RangeStream, and {old} has none"
+            )));
         }
         Some(_) => {}
     }
@@ -131,17 +133,10 @@ pub struct Runner<'w> {
     pub(super) line: u32,
     pub(super) plan: Plan,
     pub(super) omissions: Omissions,
-    pub(super) findings: Vec<Finding>,
-    /// Findings that make the run pass.
-    pub(super) expected: Vec<String>,
-    /// The texts of the `expect checked` statements.
-    pub(super) expected_checks: Vec<String>,
-    /// Findings that do not fail the run.
-    pub(super) allowed: Vec<String>,
-    /// Names of checkers to run, if any.
-    pub(super) checkers: Option<Vec<String>>,
-    pub(super) checked: Vec<String>,
-    pub(super) not_checked: Vec<String>,
+    /// What was seen of the script's conditions so far.
+    pub(super) execution: Execution,
+    /// The values of the workloads' `avoid=`.
+    pub(super) avoided: BTreeSet<String>,
     /// How much the run keeps in memory.
     pub(super) kept: MemoryUsage,
 }
@@ -193,24 +188,20 @@ impl<'w> Runner<'w> {
             line: 0,
             plan: Plan::default(),
             omissions: Omissions::default(),
-            findings: Vec::new(),
-            expected: Vec::new(),
-            expected_checks: Vec::new(),
-            allowed: Vec::new(),
-            checkers: None,
-            checked: Vec::new(),
-            not_checked: Vec::new(),
+            execution: Execution::default(),
+            avoided: BTreeSet::new(),
             kept: MemoryUsage::default(),
         }
     }
 
     /// Executes a statement and writes what it did into the plan.
     pub(super) fn execute(&mut self, statement: &Statement) -> Result<(), Stop> {
-        self.omissions.reach(statement);
+        self.execution.has_expectations |=
+            matches!(statement, Statement::Expect(_) | Statement::Converge { .. });
         match statement {
             // These go in the plan's header.
             Statement::Seed(_) | Statement::Option(_) => return Ok(()),
-            Statement::Needs(_) => {}
+            Statement::Needs(_) | Statement::Allow(_) => {}
             Statement::From(branch) => self.branch_at(branch),
             Statement::Cluster { members, sizes, flags } => {
                 self.create_cluster(members, sizes, flags)?;
@@ -234,11 +225,7 @@ impl<'w> Runner<'w> {
             Statement::Wait(time) => self.pass(*time)?,
             Statement::Settle => self.settle()?,
             Statement::Converge { within } => self.converge(*within)?,
-            Statement::Check { checkers } => {
-                self.settle()?;
-                self.select(checkers);
-            }
-            Statement::Allow(what) => self.allowed.push(what.clone()),
+            Statement::Check { .. } => self.settle()?,
             Statement::Expect(expect) => {
                 let concrete = self.expect(expect)?;
                 self.note_vacuous(&concrete)?;
@@ -273,15 +260,6 @@ impl<'w> Runner<'w> {
         Ok(())
     }
 
-    /// Selects checkers to run at the end.
-    pub(super) fn select(&mut self, checkers: &[String]) {
-        let selected = self.checkers.get_or_insert_default();
-        match checkers {
-            [] => selected.push("all".to_owned()),
-            some => selected.extend(some.iter().cloned()),
-        }
-    }
-
     /// Creates the initial members.
     fn create_cluster(
         &mut self,
@@ -302,26 +280,9 @@ impl<'w> Runner<'w> {
             self.add_member(name, &flags, Role::Voter)?;
         }
         self.founders = size;
-        for flag in &flags {
-            let number: Option<u64> = flag.choices[0].parse().ok();
-            match (flag.name.as_str(), number) {
-                ("max-txn-ops", Some(count)) => self.history.settings.max_txn_ops = count as usize,
-                ("max-learners", Some(count)) => {
-                    self.history.settings.max_learners = count as usize;
-                }
-                ("election-timeout", Some(ms)) => {
-                    self.history.settings.election_timeout_ms = ms;
-                    self.history.settings.lease_ttl_min_s = (ms * 3).div_ceil(2000) as i64;
-                }
-                ("quota-backend-bytes", Some(bytes @ 1..)) => {
-                    self.history.settings.quota_bytes = bytes;
-                }
-                ("snapshot-count", Some(_)) if self.keeps_whole_logs() => {
-                    let what = "snapshots of the log: simulated members keep their whole log";
-                    self.not_checked.push(what.to_owned());
-                }
-                _ => {}
-            }
+        if self.keeps_whole_logs() && flags.iter().any(|flag| flag.name == "snapshot-count") {
+            let what = "snapshots of the log: simulated members keep their whole log";
+            self.execution.limits.push(what.to_owned());
         }
         self.plan.push(Statement::Cluster { members: members.to_vec(), sizes: Vec::new(), flags });
         Ok(())
@@ -397,7 +358,7 @@ impl<'w> Runner<'w> {
         let round = (crate::workload::ROUND.to_owned(), Value::Count(*earlier));
         *earlier += 1;
         let workload = build(&Settings([&settings.0[..], &[round]].concat()));
-        self.omissions.begin_workload();
+        self.execution.has_workloads = true;
         let streams = self.streams.clone();
         let (traffic, mut context) = self.traffic();
         traffic.add(&named.kind, workload, &streams, &mut context);
@@ -416,30 +377,6 @@ impl<'w> Runner<'w> {
             let mut all = std::iter::once(prefix.clone()).chain(numbered);
             let fresh = all.find(|it| self.prefixes.insert(it.clone()));
             *prefix = fresh.expect("numbers do not end");
-        }
-        settings
-    }
-
-    /// The workload's settings, plus `avoid=` for known defects of the world's servers.
-    fn avoiding(&mut self, named: &Named, entry: &Entry) -> Settings {
-        let mut settings = named.settings.clone();
-        let avoidable = entry.parameters.iter().find(|parameter| parameter.name == "avoid");
-        let (Some(parameter), false) = (avoidable, settings.has("avoid")) else { return settings };
-        let ValueType::Words(words) = parameter.kind else { return settings };
-        let mut avoided = Vec::new();
-        for defect in self.bypassed_defects() {
-            let Bypass::Avoid(word) = defect.bypass else { continue };
-            if !words.contains(&word) || avoided.iter().any(|it| it == word) {
-                continue;
-            }
-            avoided.push(word.to_owned());
-            let note = format!("known and avoided: {}", defect.what);
-            if !self.not_checked.contains(&note) {
-                self.not_checked.push(note);
-            }
-        }
-        if !avoided.is_empty() {
-            settings.0.push(("avoid".to_owned(), Value::Words(avoided)));
         }
         settings
     }
@@ -511,9 +448,8 @@ impl<'w> Runner<'w> {
             WorldEvent::Crashed { member } if self.restore_crashed(member) => {}
             WorldEvent::Crashed { member } => self.crashed(member),
             WorldEvent::Asked(action) => self.do_asked(&action)?,
-            WorldEvent::Found(finding) => {
-                self.findings.push(*finding);
-                return Err(Stop::Failed);
+            WorldEvent::AppFailed(what) => {
+                return Err(self.observe(Observed::ApplicationFailed, what));
             }
             WorldEvent::Failed(error) => return Err(error.into()),
             WorldEvent::Interrupted => return Err(Stop::Ended),
@@ -522,7 +458,7 @@ impl<'w> Runner<'w> {
         self.kept.requested(&self.history.operations);
         if self.kept.exceeds_limit() && !self.traffic.is_settling() {
             let what = format!("clients: they end when a run keeps {KEPT_MAX_GB} GB in memory");
-            self.not_checked.push(what);
+            self.execution.limits.push(what);
             self.begin_settling();
         }
         self.restart_due_members()?;
@@ -561,33 +497,21 @@ impl<'w> Runner<'w> {
         traffic.settle(&mut context);
     }
 
-    /// Records a finding made by the runner.
-    pub(super) fn report_finding(
-        &mut self,
-        severity: Severity,
-        finding: (&str, &str),
-        what: String,
-    ) -> Stop {
-        self.report_finding_with(severity, finding, what, Vec::new())
+    /// Records that something did not happen as a statement required.
+    pub(super) fn observe(&mut self, event: Observed, what: String) -> Stop {
+        self.observe_in(event, what, None)
     }
 
-    /// Records a finding made by the runner, with the operations that prove it.
-    pub(super) fn report_finding_with(
+    /// The same, with the operation that shows it, and from when.
+    pub(super) fn observe_in(
         &mut self,
-        severity: Severity,
-        (checker, rule): (&str, &str),
-        explanation: String,
-        operations: Vec<OpId>,
+        event: Observed,
+        what: String,
+        shown: Option<(OpId, Time)>,
     ) -> Stop {
-        self.findings.push(Finding {
-            checker: checker.to_owned(),
-            rule: rule.to_owned(),
-            severity,
-            explanation,
-            operations,
-            members: Vec::new(),
-            at: self.world.now(),
-        });
+        let at = shown.map_or(self.world.now(), |(_, at)| at);
+        let operations = shown.iter().map(|(op, _)| *op).collect();
+        self.execution.deviations.push(Deviation { at, event, what, operations });
         Stop::Failed
     }
 }

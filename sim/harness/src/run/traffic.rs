@@ -208,12 +208,10 @@ impl Traffic {
 
     /// Records an operation's outcome and notifies its workload.
     pub fn completed(&mut self, op: OpId, outcome: Outcome, context: &mut ClientContext<'_>) {
-        let record = &mut context.history.operations[op.0 as usize];
-        assert!(record.outcome.is_none(), "operation {} ended twice", op.0);
+        let record = context.history.complete(op, outcome, context.world.now());
         // Workloads extend the history while they read the operation, so it is taken out meanwhile.
         let call = std::mem::replace(&mut record.call, Call::LeaseLeases);
-        let (completed, outcome) = (context.world.now(), Some(outcome));
-        let ended = Operation { call, completed, outcome, ..*record };
+        let ended = Operation { call, outcome: record.outcome.take(), ..*record };
         self.notify(&ended, context);
         context.history.operations[op.0 as usize] = ended;
     }
@@ -292,17 +290,8 @@ impl Traffic {
 
     /// Records a synthetic successful operation of the script's client.
     pub fn note(&mut self, call: Call, at: Time, body: Body, context: ClientContext<'_>) {
-        let id = context.history.next_op();
-        context.history.operations.push(Operation {
-            id,
-            client: self.script,
-            member: MemberIndex(0),
-            invoked: at,
-            call,
-            completed: at,
-            outcome: Some(Outcome::Ok(Reply { header: Header::default(), body })),
-            login: None,
-        });
+        let op = context.history.invoke(self.script, MemberIndex(0), call, at);
+        context.history.complete(op, Outcome::Ok(Reply { header: Header::default(), body }), at);
     }
 
     /// Stops workloads from invoking new operations.
@@ -385,10 +374,7 @@ fn invoke(
     client_table.pending.insert(id, owner);
     let invoked = context.world.now();
     context.world.invoke(id, member, &call, timeout);
-    let (completed, outcome, login) = (Time::NEVER, None, None);
-    let operation = Operation { id, client, member, invoked, call, completed, outcome, login };
-    context.history.operations.push(operation);
-    id
+    context.history.invoke(client, member, call, invoked)
 }
 
 /// What a workload sees.

@@ -5,13 +5,13 @@ use std::time::Duration;
 use super::profiles::ProfileLines;
 use super::{SPARE, Swarm, lines};
 use crate::capability::Capability;
+use crate::defects::Workaround;
 use crate::fault::CrashTrigger;
 use crate::language::ast::{Flag, Named, Statement};
 use crate::language::value::{Entry, Settings, Value};
 use crate::language::{CRASH_TRIGGERS, flags, statement_needs};
 use crate::run::{Options, VOCABULARY, nemesis};
 use crate::workload::mixed::avoid::{ANCHOR, EMPTY_STORE};
-use crate::world::Bypass;
 
 /// The options that say how simulated members are built.
 const OF_MEMBERS: [&str; 8] = [
@@ -93,7 +93,7 @@ impl Swarm {
     pub(super) fn anchor(&self, flags: &[String], nemeses: &[Named]) -> Option<Statement> {
         let reproduced = || self.reproduce.iter().flat_map(|names| names.split(','));
         let is_avoided = self.defects.iter().any(|defect| {
-            defect.bypass == Bypass::Avoid(EMPTY_STORE)
+            defect.workaround == Some(Workaround::Avoid(EMPTY_STORE))
                 && !reproduced().any(|name| [defect.name, Options::ALL].contains(&name))
         });
         let checks = |flag: &String| CORRUPTION_CHECKS.iter().any(|it| flag.contains(it));

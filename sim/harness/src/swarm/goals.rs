@@ -335,7 +335,7 @@ fn installed(it: &Evidence<'_>) -> Option<Time> {
 }
 
 fn disk_ended(it: &Evidence<'_>) -> Option<Time> {
-    Some(it.run.history.exits.iter().find(|exit| exits::exemption(exit).is_some())?.at)
+    Some(it.run.history.own_exits().find(|exit| exits::exemption(exit).is_some())?.at)
 }
 
 fn conf_change(it: &Evidence<'_>) -> Option<Time> {

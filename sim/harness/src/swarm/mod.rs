@@ -20,12 +20,12 @@ use std::time::Duration;
 
 use crate::capability::{Capabilities, Capability};
 use crate::check::bounds;
+use crate::defects::Defect;
 use crate::language::ast::{Action, Flag, Line, Named, StartAction, Statement, Target};
 use crate::language::value::{Entry, Settings, Value, show_duration};
 use crate::language::{Script, parse};
 use crate::run::{Options, VOCABULARY};
 use crate::seed::{Draw, Streams};
-use crate::world::KnownDefect;
 
 use self::fit::Stage;
 use self::profiles::{ProfileLines, SwarmProfile};
@@ -107,7 +107,7 @@ pub struct Swarm {
     /// The `option accept=` of every scenario.
     pub accept: Option<String>,
     /// All their known defects.
-    pub defects: Vec<KnownDefect>,
+    pub defects: Vec<&'static Defect>,
     /// What their world can do.
     pub capabilities: Capabilities,
     /// Whether its servers take a flag.

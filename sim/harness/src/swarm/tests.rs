@@ -205,9 +205,10 @@ fn short_runs_are_short_and_most_have_stalls() {
 
 #[test]
 fn a_store_that_must_not_be_empty_gets_a_key_where_hashes_are_compared() {
-    let bypass = crate::world::Bypass::Avoid("empty-store");
-    let avoiding = Swarm { defects: vec![KnownDefect { name: "a", bypass, what: "" }], ..short() };
-    let reproducing = Swarm { reproduce: Some("b,a".to_owned()), ..avoiding.clone() };
+    let defects = crate::defects::DEFECTS.iter().filter(|it| it.name == "empty-hash").collect();
+    let avoiding = Swarm { defects, ..short() };
+    let reproducing =
+        Swarm { reproduce: Some("previous,empty-hash".to_owned()), ..avoiding.clone() };
     let text = |swarm: &Swarm, seed| swarm.draw(seed).script.to_string();
     for seed in 0..100 {
         let drawn = text(&avoiding, seed);

@@ -342,6 +342,7 @@ impl Clients for Fixture {
             completed: Time::NEVER,
             outcome: None,
             login: None,
+            sequence: Default::default(),
         });
         let after = self.on_the_way();
         self.schedule(after, Due::Arrive(id));

@@ -21,7 +21,7 @@ mod safety;
 #[cfg(test)]
 mod script;
 mod selection;
-mod support;
+pub(crate) mod support;
 mod white_box;
 
 use std::cell::OnceCell;
@@ -51,8 +51,20 @@ pub use support::attribution::attribute_entries;
 pub use support::completion::is_no_space_error;
 pub(crate) use support::unrecorded::{CREATED_EARLIER, ENDLESS_TTL_S};
 
-/// Runs the selected checkers, each once, in the order of `Checker::ALL`.
+/// Runs the selected checkers, each once, in the order of `Checker::ALL`. A report has the first
+/// few findings of each rule, and counts the others.
 pub fn all(
+    history: &History,
+    internals: Option<&Internals>,
+    selection: &Selection,
+) -> Vec<CheckReport> {
+    let mut reports = unabridged(history, internals, selection);
+    reports.iter_mut().for_each(CheckReport::abridge);
+    reports
+}
+
+/// Like [`all`], with every finding.
+pub(crate) fn unabridged(
     history: &History,
     internals: Option<&Internals>,
     selection: &Selection,
@@ -61,7 +73,7 @@ pub fn all(
     if internals.is_some_and(|it| it.discarded.is_some())
         && !selection.withheld().contains(&exemption)
     {
-        let mut reports = all(history, None, selection);
+        let mut reports = unabridged(history, None, selection);
         let mut raft = Report::new(Checker::Raft);
         exemption.definition().rules.iter().for_each(|rule| raft.exempt(rule, exemption));
         if let Some(report) = reports.iter_mut().find(|it| it.checker == Checker::Raft.name()) {

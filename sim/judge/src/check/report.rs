@@ -84,7 +84,7 @@ impl Report {
         self.report.not_checked.push(what);
     }
 
-    /// Records a finding; of one rule, only the first few are kept.
+    /// Records a finding.
     pub fn find(
         &mut self,
         severity: Severity,
@@ -93,7 +93,7 @@ impl Report {
         explanation: String,
     ) {
         debug_assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);
-        self.report.add(Finding {
+        self.report.findings.push(Finding {
             checker: self.checker.name().to_owned(),
             rule: rule.to_owned(),
             severity,

@@ -57,6 +57,7 @@ impl Script {
             completed: Time::NEVER,
             outcome: None,
             login: None,
+            sequence: Default::default(),
         });
         self.history.ended = self.history.ended.max(us(at));
         id

@@ -26,7 +26,7 @@ mod unsupported;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use detsim_record::{History, Internals, Outcome, RunRecord};
+use detsim_record::{History, Internals, Outcome, RunRecord, Verdict};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use thiserror::Error;
@@ -96,6 +96,8 @@ pub enum Evidence {
         /// Where each operation stands in the files; empty if they number the operations.
         locations: Vec<String>,
     },
+    /// The whole record of a run, which is judged as that run was.
+    Run(Box<RunRecord>),
     /// Operations on another database, with the values they returned.
     Values(objects::History),
 }
@@ -105,6 +107,7 @@ impl Evidence {
     pub fn operations(&self) -> usize {
         match self {
             Evidence::Recorded { history, .. } => history.operations.len(),
+            Evidence::Run(run) => run.history.operations.len(),
             Evidence::Values(history) => history.operations.len(),
         }
     }
@@ -116,6 +119,7 @@ impl Evidence {
                 let is_known = |it: &Outcome| !matches!(it, Outcome::Unknown(_));
                 history.operations.iter().filter_map(|it| it.outcome.as_ref()).any(is_known)
             }
+            Evidence::Run(run) => !run.is_vacuous && run.verdict != Verdict::Skipped,
             Evidence::Values(history) => history.operations.iter().any(|it| it.end == End::Done),
         }
     }
@@ -241,6 +245,11 @@ fn ours(path: &Path, text: &str) -> Result<Imported, ImportError> {
     let (history, internals) = match serde_json::from_str(text).map_err(broken)? {
         Shape { history: Some(_), .. } => {
             let record = RunRecord::from_json(text).map_err(broken)?;
+            // Older records, and those of imported histories, say nothing of a script.
+            if !record.policy.checkers.is_empty() || record.execution != Default::default() {
+                let evidence = Evidence::Run(Box::new(record));
+                return Ok(Imported::of("detsim", vec![Part { of: String::new(), evidence }]));
+            }
             (record.history, Some(record.internals))
         }
         Shape { operations: Some(_), .. } => (History::from_json(text).map_err(broken)?, None),

@@ -5,26 +5,26 @@ const END: usize = 0;
 
 /// A call or a return.
 #[derive(Clone, Copy)]
-struct ListEntry {
+struct ListEntry<T> {
     previous: u32,
     next: u32,
     item: u32,
     is_return: bool,
-    at: u64,
+    at: T,
 }
 
 /// The calls and returns of operations that are not placed yet.
-pub struct Calls {
-    nodes: Vec<ListEntry>,
+pub struct Calls<T = u64> {
+    nodes: Vec<ListEntry<T>>,
     /// The nodes of each operation's call and return.
     ends: Vec<(u32, u32)>,
 }
 
-impl Calls {
+impl<T: Copy + Ord> Calls<T> {
     /// Builds the list from invocation and return times. At equal times calls come before returns,
-    /// since intervals are closed.
-    pub fn new(intervals: impl Iterator<Item = (u64, u64)>) -> Calls {
-        let mut events: Vec<(u64, bool, u32)> = Vec::new();
+    /// since intervals are closed. `never` is later than all of them.
+    pub fn new(intervals: impl Iterator<Item = (T, T)>, never: T) -> Calls<T> {
+        let mut events: Vec<(T, bool, u32)> = Vec::new();
         for (item, (invoked, returned)) in (0..).zip(intervals) {
             events.push((invoked, false, item));
             events.push((returned, true, item));
@@ -33,7 +33,7 @@ impl Calls {
         let count = events.len() as u32 + 1;
         let mut nodes = Vec::with_capacity(count as usize);
         let (previous, next) = (count - 1, 1 % count);
-        nodes.push(ListEntry { previous, next, item: u32::MAX, is_return: true, at: u64::MAX });
+        nodes.push(ListEntry { previous, next, item: u32::MAX, is_return: true, at: never });
         let mut ends = vec![(0, 0); events.len() / 2];
         for (index, &(at, is_return, item)) in (0..).zip(&events) {
             let next = (index + 2) % count;
@@ -45,7 +45,7 @@ impl Calls {
     }
 
     /// Collects the operations that can come next, and returns the earliest of their return times.
-    pub fn next(&self, into: &mut Vec<u32>) -> u64 {
+    pub fn next(&self, into: &mut Vec<u32>) -> T {
         into.clear();
         let mut node = &self.nodes[self.nodes[END].next as usize];
         while !node.is_return {

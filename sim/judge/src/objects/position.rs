@@ -80,7 +80,10 @@ impl<'a> Position<'a> {
         });
         Position {
             supply,
-            calls: Calls::new(machine.required.iter().map(|item| (item.invoked, item.returned))),
+            calls: Calls::new(
+                machine.required.iter().map(|item| (item.invoked, item.returned)),
+                u64::MAX,
+            ),
             left: machine.required.len(),
             cells,
             changes: Vec::new(),

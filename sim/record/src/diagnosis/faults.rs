@@ -93,7 +93,7 @@ fn struck<'a>(history: &History, event: &'a NemesisEvent, now: Time) -> Option<S
     let one =
         |phrase, member: &MemberIndex| Struck { phrase, members: [*member].into(), links: &[] };
     let has_exited = |member: &MemberIndex| {
-        history.exits.iter().any(|it| (it.at, it.member) == (event.at, *member))
+        history.own_exits().any(|it| (it.at, it.member) == (event.at, *member))
     };
     let is_damaged = |member: &MemberIndex| {
         event.faults().any(|it| it.kind == FaultKind::Damage && it.members.contains(member))

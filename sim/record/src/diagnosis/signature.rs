@@ -67,7 +67,7 @@ fn held(history: &History, finding: &Finding) -> Option<String> {
 /// The exit that a finding is about, if any.
 pub(super) fn exit<'a>(history: &'a History, finding: &Finding) -> Option<&'a ProcessExit> {
     let is_found = |it: &&ProcessExit| it.at == finding.at && finding.members.contains(&it.member);
-    history.exits.iter().find(is_found).filter(|_| matches!(&*finding.checker, "process" | "app"))
+    history.own_exits().find(is_found).filter(|_| matches!(&*finding.checker, "process" | "app"))
 }
 
 /// A message's plain words and source files. Names, numbers and folders differ between runs, builds

@@ -9,12 +9,12 @@ use detsim::fault::{EffectCounts, Fault, FaultTarget, LinkQuality};
 use detsim::hosts::{self, OnKernel, host_of};
 use detsim::seed::RandomSource;
 use detsim::world::{
-    Backups, Clients, DiskState, Faults, Hosts, KnownDefect, Launch, LoginScope, MemberStatus,
-    Simulation, World, WorldError, WorldEvent,
+    Backups, Clients, DiskState, Faults, Hosts, Launch, LoginScope, MemberStatus, Simulation,
+    World, WorldError, WorldEvent,
 };
 use detsim_guest::protocol::Event;
 use detsim_kernel::{HostId, Kernel};
-use detsim_record::{Call, Evidence, Internals, MemberIndex, MemberName, OpId, Time};
+use detsim_record::{Call, Evidence, Internals, MemberIndex, MemberName, OpId, Release, Time};
 
 use super::WithApps;
 use crate::process::{Process, SIGTERM};
@@ -111,8 +111,8 @@ impl<W: OnKernel> Hosts for WithApps<W> {
         self.inner.client_url(member)
     }
 
-    fn known_defects(&self) -> Vec<KnownDefect> {
-        self.inner.known_defects()
+    fn releases(&self) -> Vec<Option<Release>> {
+        self.inner.releases()
     }
 
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {

@@ -6,11 +6,13 @@ use std::time::Duration;
 use detsim::fault::{LinkQuality, Stall};
 use detsim::hosts::{self, host_of};
 use detsim::world::{
-    Exit, Hosts, KnownDefect, Launch, MemberStatus, World, WorldError, WorldEvent, host_address,
+    Exit, Hosts, Launch, MemberStatus, World, WorldError, WorldEvent, host_address,
 };
 use detsim_kernel::HostId;
-use detsim_record::{Evidence, MemberIndex, MemberName, PerMember, RaftState, StatusSample, Time};
-use detsim_servers::{Place, Server, add_defaults, log, tls, tool};
+use detsim_record::{
+    Evidence, MemberIndex, MemberName, PerMember, RaftState, Release, StatusSample, Time,
+};
+use detsim_servers::{Place, add_defaults, log, tls, tool};
 use rand_chacha::rand_core::RngCore;
 
 use super::clients::socket_of;
@@ -66,8 +68,8 @@ impl Hosts for SandboxWorld {
         self.with_scheme(&format!("http://{}:2379", host_address(member)))
     }
 
-    fn known_defects(&self) -> Vec<KnownDefect> {
-        self.servers.iter().flat_map(Server::known_defects).collect()
+    fn releases(&self) -> Vec<Option<Release>> {
+        self.servers.iter().map(|server| server.release).collect()
     }
 
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
@@ -267,6 +269,7 @@ impl SandboxWorld {
                 monitor.changed(&mut self.kernel);
             } else if let Some(index) = log::installed_snapshot(&line) {
                 monitor.installed(index);
+                self.observer.installed(now, member);
             } else if line.contains(" at term ")
                 && let Some(next) = log::role(&log::parse(&line), *role, (member, incarnation))
             {

@@ -17,13 +17,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use detsim::capability::{Capabilities, Capability};
 use detsim::client::Clients;
+use detsim::defects::Workaround;
 use detsim::fault::LinkQuality;
 use detsim::hosts::{self, CLIENTS, NEEDS_APPS, OnKernel, host_of};
 use detsim::language::Script;
 use detsim::run::Options;
 use detsim::seed::RandomSource;
 use detsim::world::{
-    self, Backups, Bypass, DiskState, Hosts, LoginScope, Simulation, World, WorldError, WorldEvent,
+    self, Backups, DiskState, Hosts, LoginScope, Simulation, World, WorldError, WorldEvent,
 };
 use detsim_guest::protocol;
 use detsim_kernel::{HostId, Monotonic, Settings};
@@ -83,7 +84,7 @@ pub struct SandboxWorld {
     backups: BTreeMap<String, Bytes>,
     /// Events that `advance` has not returned yet.
     happened: VecDeque<WorldEvent>,
-    /// How known defects are worked around: see `Bypass::SyncRename`.
+    /// How known defects are worked around: see `Workaround::SyncRename`.
     synced_renames: Vec<&'static str>,
     hashes_memory: bool,
     /// The processor time of the guests that have ended.
@@ -114,7 +115,7 @@ impl SandboxWorld {
         let mut world = SandboxWorld::empty(servers, seed, link, window_bytes);
         world.clients.clients.follow(&options, seed);
         for defect in world.known_defects().iter().filter(|it| !options.reproduces(it.name)) {
-            if let Bypass::SyncRename(ending) = defect.bypass {
+            if let Some(Workaround::SyncRename(ending)) = defect.workaround {
                 world.synced_renames.push(ending);
             }
         }

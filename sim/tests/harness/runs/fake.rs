@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use detsim_record::{
     Blob, Body, Call, Evidence, Header, Internals, KeyValue, MemberEntry, MemberIndex, MemberName,
-    OpId, Outcome, PerMember, RangeReply, Reply, Time, TxnReply,
+    OpId, Outcome, PerMember, RangeReply, Release, Reply, Time, TxnReply,
 };
 
 use detsim::capability::Capabilities;
@@ -15,8 +15,8 @@ use detsim::fault::{
 };
 use detsim::seed::{RandomSource, Streams};
 use detsim::world::{
-    Backups, Clients, DiskState, Exit, Faults, Hosts, KnownDefect, Launch, MemberStatus,
-    Simulation, World, WorldError, WorldEvent,
+    Backups, Clients, DiskState, Exit, Faults, Hosts, Launch, MemberStatus, Simulation, World,
+    WorldError, WorldEvent,
 };
 
 /// A stub member.
@@ -47,8 +47,8 @@ pub struct FakeWorld {
     pub leaves: bool,
     /// The member id that all members report.
     pub identity: Option<u64>,
-    /// Known server defects.
-    pub known: Vec<KnownDefect>,
+    /// The release of etcd that its members claim to be.
+    pub release: Option<Release>,
     /// No member ever leads.
     pub is_leaderless: bool,
     /// Members that never become ready.
@@ -203,8 +203,8 @@ impl Hosts for FakeWorld {
         &self.names
     }
 
-    fn known_defects(&self) -> Vec<KnownDefect> {
-        self.known.clone()
+    fn releases(&self) -> Vec<Option<Release>> {
+        vec![self.release]
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {

@@ -114,6 +114,7 @@ fn operation(operation: &objects::Operation, id: OpId, clock: Clock) -> Operatio
             End::Unknown => None,
         },
         login: None,
+        sequence: Default::default(),
     }
 }
 

@@ -89,7 +89,7 @@ fn judge(path: &Path, imported: Imported, pages: &mut Pages<'_>) -> Result<Verdi
         worst = worst.max(record.verdict);
         match record.verdict {
             Verdict::Passed if is_keyed => {}
-            Verdict::Passed => print_checks(&record),
+            Verdict::Passed | Verdict::Accepted | Verdict::Skipped => print_checks(&record),
             _ => {
                 print_checks(&record);
                 note.iter().for_each(|note| println!("note         {note}"));
@@ -135,9 +135,10 @@ fn verdict(
     let Part { of, evidence } = part;
     let (mut reason, mut note) = ("a checker reached its search limit".to_owned(), None);
     let (history, internals, checks, source) = match evidence {
+        Evidence::Run(run) => return (registry().judge(*run), None),
         Evidence::Recorded { history, internals, checkers, locations } => {
             let mut checks = check::all(&history, internals.as_deref(), &Selection::of(checkers));
-            checks.extend(registry().check(&history, internals.as_deref(), |_| true));
+            checks.extend(registry().check(&history, internals.as_deref()));
             let source = locate(&history, &mut checks, locations);
             (*history, internals, checks, source)
         }

@@ -26,26 +26,27 @@ const BELOW: Parameter = Parameter {
     meaning: "exclusive upper bound on the term",
 };
 
-/// Sources of findings other than checkers: expectations, `converge`, and process exits.
-const OTHER_FINDERS: [&str; 3] = ["expect", "converge", "process"];
-
 impl Scope {
-    /// Parses a checker, a rule, or `checker/rule`. There is no fixed list of rules, so a single
-    /// word is rejected only if it looks like a misspelt checker.
+    /// Parses a checker, a rule, or `checker/rule`. The rules of a checker that is not built in are
+    /// not known, so any passes after its name.
     pub(super) fn finding(&self, cursor: &mut Cursor) -> Parsed<String> {
+        const WANTED: &str = "a checker, a rule, or `checker/rule`";
         let column = cursor.column();
-        let named = cursor.free("a checker, a rule, or `checker/rule`")?;
-        let finders = || self.vocabulary.checkers.iter().copied().chain(OTHER_FINDERS);
-        let (first, is_checker) = match named.split_once('/') {
-            Some((checker, _)) => (checker, true),
-            None => (named.as_str(), false),
+        let named = cursor.free(WANTED)?;
+        let built_in = detsim_judge::rules;
+        let checkers = self.vocabulary.checkers.iter().copied().chain(built_in().map(|it| it.0));
+        let (word, known): (&str, Vec<&str>) = match named.split_once('/') {
+            Some((checker, rule)) if built_in().any(|it| it.0 == checker) => {
+                (rule, built_in().filter(|it| it.0 == checker).map(|it| it.1).collect())
+            }
+            Some((checker, _)) => (checker, checkers.collect()),
+            None => (&named, checkers.chain(built_in().map(|it| it.1)).collect()),
         };
-        let suggestion = nearest(first, finders());
-        if finders().any(|finder| finder == first) || (!is_checker && suggestion.is_none()) {
+        if known.contains(&word) {
             return Ok(named);
         }
-        let expected = vec!["a checker, a rule, or `checker/rule`".to_owned()];
-        Err((column, Problem::Unexpected { expected, found: first.to_owned(), suggestion }))
+        let (expected, suggestion) = (vec![WANTED.to_owned()], nearest(word, known));
+        Err((column, Problem::Unexpected { expected, found: word.to_owned(), suggestion }))
     }
 
     pub(super) fn expect(&self, cursor: &mut Cursor) -> Parsed<Expect> {

@@ -188,7 +188,7 @@ fn expectations_round_trip() {
         "members n1 n2 n4 via=n1 within=2s",
         "term below=20",
         "reads-succeed",
-        "finding divergence",
+        "finding replica-divergence",
     ] {
         same(&format!("expect {expect}"));
     }

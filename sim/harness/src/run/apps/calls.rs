@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{
-    App, Call, ClientId, MemberIndex, OpId, Operation, Outcome, Time, TimedClaim, Watched,
-};
+use detsim_record::{App, Call, ClientId, MemberIndex, OpId, Outcome, TimedClaim, Watched};
 
 use crate::run::runner::{Runner, Stop};
 use crate::world::{AppEvent, CallId};
@@ -62,29 +60,15 @@ impl Runner<'_> {
             AppEvent::Invoked(name, member, call) => {
                 let client = idle.pop_first().unwrap_or_else(|| self.traffic.new_client());
                 app.clients.insert(client);
-                let id = history.next_op();
-                let (invoked, completed, outcome) = (now, Time::NEVER, None);
-                let operation = Operation {
-                    id,
-                    client,
-                    member,
-                    invoked,
-                    call,
-                    completed,
-                    outcome,
-                    login: None,
-                };
-                history.operations.push(operation);
-                open.insert(name, id);
+                open.insert(name, history.invoke(client, member, call, now));
             }
             AppEvent::Completed(name, outcome) => {
                 let op = open.remove(&name).expect("a call completes once");
-                let operation = &mut history.operations[op.0 as usize];
                 if !matches!(outcome, Outcome::Unknown(_)) {
-                    idle.insert(operation.client);
+                    idle.insert(history.operations[op.0 as usize].client);
                 }
                 self.kept.answered(&outcome);
-                (operation.completed, operation.outcome) = (now, Some(outcome));
+                history.complete(op, outcome, now);
             }
             AppEvent::Watched(name, message) => {
                 self.kept.watched(&message);

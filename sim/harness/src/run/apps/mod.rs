@@ -13,7 +13,6 @@ use super::runner::{Runner, Stop};
 use crate::fault::Fault;
 use crate::language::ast::Statement;
 use crate::language::value::Settings;
-use crate::world::Exit;
 
 /// How long an application may take to handle SIGTERM when clients end.
 const GRACE: Duration = Duration::from_secs(5);
@@ -59,22 +58,15 @@ impl Runner<'_> {
         (Statement::App { name, settings }, self.history.app_on(host).map_or(0, |app| app.line))
     }
 
-    /// Records an exit that was not asked for, and restarts the application if it says so.
-    pub(super) fn app_exited(&mut self, host: MemberIndex, exit: &Exit) {
-        let (at, member) = (self.world.now(), &mut self.members[host]);
-        let restart = restart(member);
-        member.is_downed = restart.is_some();
-        self.returning.extend(restart.map(|delay| (at.after(delay), host)));
-        member.exit = Some(self.history.exits.len());
-        self.history.exits.push(ProcessExit {
-            at,
-            member: host,
-            code: exit.code,
-            reason: exit.reason.clone(),
-            panicked: false,
-            expected: restart.is_some(),
-            causes: Vec::new(),
-        });
+    /// Handles an exit other than an orderly stop. An application with `restart=` is expected to
+    /// exit by itself, and is started again.
+    pub(super) fn app_exited(&mut self, exit: &mut ProcessExit) {
+        let member = &mut self.members[exit.member];
+        if !exit.requested {
+            let restart = restart(member);
+            (member.is_downed, exit.expected) = (restart.is_some(), restart.is_some());
+            self.returning.extend(restart.map(|delay| (exit.at.after(delay), exit.member)));
+        }
     }
 
     /// Ends the applications, as a supervisor would: SIGTERM, and later SIGKILL.
@@ -107,8 +99,8 @@ impl Runner<'_> {
     pub(super) fn note_idle_apps(&mut self) {
         for host in self.apps() {
             let app = self.history.app_on(host).expect("it was declared");
-            let (member, exits) = (&self.members[host], &self.history.exits);
-            let why = match exits.iter().rfind(|exit| exit.member == host) {
+            let member = &self.members[host];
+            let why = match self.history.own_exits().rfind(|exit| exit.member == host) {
                 _ if let Some(why) = &app.unread => {
                     format!("has calls that cannot be read, so much is not checked: {why}")
                 }

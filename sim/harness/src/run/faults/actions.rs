@@ -13,8 +13,9 @@ use crate::fault::{DiskFault, End, LinkQuality, NetworkFault, StallSites};
 use crate::language::USUAL;
 use crate::language::ast::{Action, Address, Direction, Sides, StartAction, Target, Targets};
 use crate::language::flags::OWN_NAME;
-use crate::language::value::{Settings, duration};
+use crate::language::value::Settings;
 use crate::run::member::{Role, expand, launch};
+use crate::run::processes;
 use crate::run::runner::{Runner, Stop};
 use crate::world::{Launch, WorldError};
 
@@ -435,19 +436,11 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Records what a starting member's flags mean for the checkers' bounds and for other members.
+    /// Records a starting server's flags, and what they mean for other members.
     fn note_flags(&mut self, index: MemberIndex, launch: &Launch) {
-        let number = |flag: &str| launch.flag(flag)?.parse().ok().filter(|number| *number > 0);
-        let settings = &mut self.history.settings;
-        for (flag, least) in [
-            ("max-request-bytes", &mut settings.max_request_bytes),
-            ("compaction-batch-limit", &mut settings.compaction_batch_limit),
-            ("auth-token-ttl", &mut settings.auth_token_ttl_s),
-        ] {
-            *least = number(flag).map_or(*least, |number: u64| number.min(*least));
+        if launch.program.is_none() {
+            processes::record(&mut self.history, &*self.world, index, launch);
         }
-        let sleep = launch.flag("compaction-sleep-interval").and_then(duration).unwrap_or_default();
-        settings.compaction_sleep_ms = settings.compaction_sleep_ms.max(sleep.as_millis() as u64);
         if launch.flag("force-new-cluster") == Some("true") {
             self.active_faults.forced(index);
             let generation = self.members[index].generation;

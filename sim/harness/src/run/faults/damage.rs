@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use detsim_record::{MemberIndex, PerMember, Severity, Time};
+use detsim_record::{MemberIndex, Observed, PerMember, Time};
 
 use super::active_faults::ActiveFault;
 use crate::capability::Capability;
@@ -281,7 +281,7 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Reports members that serve from a detectably corrupt log. A member that serves after damage
+    /// Records members that serve from a detectably corrupt log. A member that serves after damage
     /// to other files is treated, and checked, as intact.
     pub(in crate::run) fn find_accepted_damage(&mut self) {
         for index in self.members.indices() {
@@ -300,7 +300,7 @@ impl Runner<'_> {
                 }
                 let name = &self.members[index].name;
                 let what = format!("{name} serves from a log that was damaged");
-                self.report_finding(Severity::Safety, ("disk", "damage-accepted"), what);
+                self.observe(Observed::ServedFromDamagedLog(index), what);
             }
         }
     }

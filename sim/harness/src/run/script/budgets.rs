@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use detsim_record::event_latencies;
-use detsim_record::{Call, History, OpId, Operation, Outcome, Severity, Time};
+use detsim_record::{Call, History, Observed, OpId, Operation, Outcome, Time};
 
 use crate::language::budget::{Budget, Limit, MAX, RequestClass};
 use crate::language::value::{Value, show_duration};
@@ -238,10 +238,10 @@ impl Runner<'_> {
         };
         let Measured { is_within, mut text, evidence } = measured;
         if is_within {
-            self.checked.push(format!("`expect {budget}` holds: {text}"));
+            self.execution.met.push(format!("`expect {budget}` holds: {text}"));
             return Ok(());
         }
-        let rule = match budget.limit {
+        let kind = match budget.limit {
             Limit::Latency { .. } => "latency",
             Limit::Outage { .. } => "outage",
             Limit::Errors { .. } => "errors",
@@ -253,12 +253,8 @@ impl Runner<'_> {
             text += &format!(" (clients wait out `client-timeout={timeout}` before they retry)");
         }
         let what = format!("`expect {budget}` does not hold: {text}");
-        let operations = evidence.iter().map(|(op, _)| *op).collect();
-        let stop = self.report_finding_with(Severity::Unmet, ("expect", rule), what, operations);
-        if let (Some(finding), Some((_, at))) = (self.findings.last_mut(), evidence) {
-            finding.at = at.min(now);
-        }
-        Err(stop)
+        let shown = evidence.map(|(op, at)| (op, at.min(now)));
+        Err(self.observe_in(Observed::Unmet(kind.to_owned()), what, shown))
     }
 }
 
@@ -288,6 +284,7 @@ mod tests {
                 _ => None,
             },
             login: None,
+            sequence: Default::default(),
         };
         History { operations: (0..).zip(puts).map(operation).collect(), ..History::default() }
     }

@@ -1,9 +1,9 @@
-//! `expect`: waits for a condition to become or stay true, and records a finding if it does not.
+//! `expect`: waits for a condition to become or stay true, and records it if it does not.
 
 use std::time::Duration;
 
 use detsim_record::{
-    Blob, Body, Call, KeyValue, MemberIndex, Outcome, PerMember, Range, Reply, Severity,
+    Blob, Body, Call, KeyValue, MemberIndex, Observed, Outcome, PerMember, Range, Reply,
 };
 
 use crate::check::availability::unexplained_failure;
@@ -26,8 +26,8 @@ type Data = (i64, Vec<KeyValue>);
 
 impl Runner<'_> {
     /// Records an unmet expectation.
-    pub(in crate::run) fn unmet(&mut self, rule: &str, what: String) -> Stop {
-        self.report_finding(Severity::Unmet, ("expect", rule), what)
+    pub(in crate::run) fn unmet(&mut self, kind: &str, what: String) -> Stop {
+        self.observe(Observed::Unmet(kind.to_owned()), what)
     }
 
     /// Waits for a condition. Returns it with targets resolved.
@@ -103,8 +103,8 @@ impl Runner<'_> {
             Expect::TermBelow(term) => self.expect_term_below(*term)?,
             Expect::ReadsSucceed => self.expect_reads_succeed()?,
             Expect::Budget(budget) => self.expect_budget(budget)?,
-            Expect::Finding(what) => self.expected.push(what.clone()),
-            Expect::Checked(what) => self.expected_checks.push(what.clone()),
+            // The judge decides these.
+            Expect::Finding(_) | Expect::Checked(_) => {}
         }
         Ok(concrete)
     }
@@ -165,7 +165,7 @@ impl Runner<'_> {
     fn becoming(
         &mut self,
         within: Duration,
-        rule: &str,
+        kind: &str,
         what: &str,
         mut holds: impl FnMut(&mut Self) -> bool,
     ) -> Result<(), Stop> {
@@ -175,14 +175,14 @@ impl Runner<'_> {
         }
         let within = show_duration(within);
         let what = format!("`expect {what}` does not hold within {within}: {}", self.state());
-        Err(self.unmet(rule, what))
+        Err(self.unmet(kind, what))
     }
 
     /// Checks that the condition keeps holding for `time`.
     fn lasting(
         &mut self,
         time: Duration,
-        rule: &str,
+        kind: &str,
         what: &str,
         mut holds: impl FnMut(&mut Self) -> bool,
     ) -> Result<(), Stop> {
@@ -191,7 +191,7 @@ impl Runner<'_> {
             return Ok(());
         }
         let what = format!("`expect {what}` does not hold any more: {}", self.state());
-        Err(self.unmet(rule, what))
+        Err(self.unmet(kind, what))
     }
 
     /// The members' states in a few words, for explanations.

@@ -37,7 +37,7 @@ impl Runner<'_> {
         targets: &[Target],
         expect: &[Answer],
     ) -> Result<Targets, Stop> {
-        self.omissions.expects();
+        self.execution.has_expectations = true;
         let members = self.idle_hosts(targets)?;
         let named = self.named(&members);
         let given =
@@ -77,7 +77,7 @@ impl Runner<'_> {
 
     /// Checks the status of a saved snapshot.
     pub(in crate::run) fn inspect(&mut self, backup: &str, expect: &[Answer]) -> Result<(), Stop> {
-        self.omissions.expects();
+        self.execution.has_expectations = true;
         let given = Statement::Inspect { backup: backup.to_owned(), expect: expect.to_vec() };
         let status = self.backups()?.backup_status(backup)?;
         let actual = match &status {

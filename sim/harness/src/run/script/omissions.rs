@@ -1,5 +1,5 @@
 //! Tracks the parts of a script that had no effect in a passing run: a nemesis that never fired,
-//! clients that got no response, an unchecked history. Such a run tested less than intended.
+//! clients that got no response. Such a run tested less than intended.
 
 use std::fmt::Display;
 
@@ -10,10 +10,6 @@ use crate::language::ast::{Action, Statement};
 /// The omissions so far.
 #[derive(Debug, Default)]
 pub struct Omissions {
-    /// At least one expectation was evaluated.
-    has_expected: bool,
-    /// A workload was started.
-    has_clients: bool,
     /// Traps that have not fired: the member, and the statement's text.
     awaited: Vec<(MemberIndex, String)>,
     /// Stalls in named functions, which a member may never call.
@@ -22,23 +18,6 @@ pub struct Omissions {
 }
 
 impl Omissions {
-    /// Records that a statement was reached.
-    pub fn reach(&mut self, given: &Statement) {
-        if matches!(given, Statement::Expect(_) | Statement::Converge { .. }) {
-            self.expects();
-        }
-    }
-
-    /// Records that an expectation was evaluated.
-    pub fn expects(&mut self) {
-        self.has_expected = true;
-    }
-
-    /// A workload begins.
-    pub fn begin_workload(&mut self) {
-        self.has_clients = true;
-    }
-
     /// Records that a statement was not carried out.
     pub fn leave_out(&mut self, given: &dyn Display, why: &str) {
         let remark = format!("`{given}` {why}");
@@ -63,14 +42,8 @@ impl Omissions {
         self.awaited.retain(|(whose, _)| *whose != member);
     }
 
-    /// Whether the run tested nothing. `judged` is as for `remarks`.
-    pub fn is_vacuous(&self, judged: Option<usize>) -> bool {
-        !self.has_expected && judged.unwrap_or(0) == 0
-    }
-
-    /// Returns the remarks. `unanswered` lists the workloads without a successful operation;
-    /// `judged` is the number of `checked` lines, if checkers ran.
-    pub fn remarks(self, unanswered: &[&str], judged: Option<usize>) -> Vec<String> {
+    /// Returns the remarks. `unanswered` lists the workloads without a successful operation.
+    pub fn remarks(self, unanswered: &[&str]) -> Vec<String> {
         let mut remarks = self.left_out;
         for (_, given) in self.awaited {
             let remark = format!("`{given}` never happened");
@@ -79,17 +52,6 @@ impl Omissions {
             }
         }
         remarks.extend(unanswered.iter().map(|kind| format!("`workload {kind}` got no answer")));
-        let of_checks = match judged {
-            None if !self.has_expected => {
-                "nothing was tested: end the scenario with `check all`, or say what to `expect`"
-            }
-            None if self.has_clients => {
-                "the history was not checked: end the scenario with `check all`"
-            }
-            Some(0) if !self.has_expected => "its checkers had nothing to check",
-            _ => return remarks,
-        };
-        remarks.push(of_checks.to_owned());
         remarks
     }
 }

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use detsim_record::{
-    AlarmEntry, Blob, Body, Call, KeyValue, MemberEntry, MemberIndex, OpId, Outcome, PerMember,
-    Reply, Severity, TxnOpReply, TxnReply, WatchMessage,
+    AlarmEntry, Blob, Body, Call, KeyValue, MemberEntry, MemberIndex, Observed, OpId, Outcome,
+    PerMember, Reply, TxnOpReply, TxnReply, WatchMessage,
 };
 
 use super::calls::{LookupResult, lookup};
@@ -44,7 +44,7 @@ impl Runner<'_> {
             }
             (None, _) => self.any_ready(None),
         };
-        self.omissions.expects();
+        self.execution.has_expectations = true;
         let mut concrete = operation.clone();
         concrete.via = Some(Target::Name(self.members[via].name.clone()));
         if let Request::MoveLeader { to } = &operation.request {
@@ -86,13 +86,8 @@ impl Runner<'_> {
             if let Err(found) = compared {
                 let hint = hint(&found);
                 let what = format!("`{concrete}`: expected {answer}, found {found}{hint}");
-                let operations = ended.op.into_iter().collect();
-                return Err(self.report_finding_with(
-                    Severity::Unmet,
-                    ("expect", "answer"),
-                    what,
-                    operations,
-                ));
+                let shown = ended.op.map(|op| (op, self.world.now()));
+                return Err(self.observe_in(Observed::Unmet("answer".to_owned()), what, shown));
             }
         }
         Ok(concrete)

@@ -57,6 +57,7 @@ fn operation(run: &mut RunRecord, times: (u64, u64), call: Call, outcome: Outcom
         completed: ms(times.1),
         outcome: Some(outcome),
         login: None,
+        sequence: Default::default(),
     });
     id
 }

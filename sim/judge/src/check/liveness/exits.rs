@@ -1,5 +1,6 @@
-//! A process must not exit by itself, unless the scenario expects it or the exit matches a cause
-//! that the harness has made: the error that was injected, and no other. A panic is never excused.
+//! A process must neither exit by itself nor fail while it stops, unless the scenario expects it or
+//! the exit matches a cause that the harness has made: the error that was injected, and no other.
+//! A panic is never excused.
 
 use detsim_record::{CheckReport, ExitCause, FaultEvent, History, ProcessExit, Severity};
 
@@ -53,11 +54,14 @@ pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> Chec
     let started =
         fault_events.filter(|fault_event| matches!(fault_event, FaultEvent::Started(_))).count();
     report.count(&["panic"], started);
-    report.count(&["unexpected-exit"], started.saturating_sub(history.exits.len()));
-    for exit in history.exits.iter().filter(|exit| history.app_on(exit.member).is_none()) {
+    report.count(&["unexpected-exit"], started.saturating_sub(history.own_exits().count()));
+    for exit in history.own_exits().filter(|exit| history.app_on(exit.member).is_none()) {
         let exemption = exemption(exit).filter(|it| !withheld.contains(it) && !exit.panicked);
         let (rule, how) = match report.is_owed("unexpected-exit", exemption) {
             _ if exit.panicked => ("panic", "panics"),
+            true if !exit.expected && exit.requested => {
+                ("unexpected-exit", "fails while it stops,")
+            }
             true if !exit.expected => ("unexpected-exit", "exits by itself"),
             _ => continue,
         };
@@ -106,6 +110,7 @@ mod tests {
             code: 2,
             reason: reason.to_owned(),
             panicked: false,
+            requested: false,
             expected: false,
             causes: vec![cause],
         })

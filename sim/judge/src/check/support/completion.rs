@@ -5,35 +5,35 @@ use detsim_record::{Body, Call, History, Operation, Outcome, Reply};
 use crate::model::{Refusal, is_read_only, is_serializable};
 
 /// A write at the limit of its quota is applied and then refused with this text.
-pub(in crate::check) const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+pub(crate) const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 /// The refusal of a request above `--max-request-bytes`.
-pub(in crate::check) const TOO_LARGE: &str = "etcdserver: request is too large";
+pub(crate) const TOO_LARGE: &str = "etcdserver: request is too large";
 
 /// The refusal of a token that has expired or was revoked.
-pub(in crate::check) const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
+pub(crate) const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
 
 /// The error for a request without permission.
-pub(in crate::check) const DENIED: &str = "etcdserver: permission denied";
+pub(crate) const DENIED: &str = "etcdserver: permission denied";
 
 /// The error for a request authenticated before users or roles changed.
-pub(in crate::check) const OLD: &str = "etcdserver: revision of auth store is old";
+pub(crate) const OLD: &str = "etcdserver: revision of auth store is old";
 
 /// Whether the client gave up before any response.
-pub(in crate::check) fn is_client_timeout(outcome: &Outcome) -> bool {
+pub(crate) fn is_client_timeout(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text)
         if text.starts_with("context deadline exceeded"))
 }
 
 /// Whether the client or the member gave up.
-pub(in crate::check) fn is_timeout(outcome: &Outcome) -> bool {
+pub(crate) fn is_timeout(outcome: &Outcome) -> bool {
     is_client_timeout(outcome)
         || matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text)
             if text.starts_with("etcdserver: request timed out"))
 }
 
 /// Whether the request goes through the raft log.
-pub(in crate::check) fn is_proposal(call: &Call) -> bool {
+pub(crate) fn is_proposal(call: &Call) -> bool {
     match call {
         Call::Authenticate { .. } | Call::Auth(_) | Call::AlarmList => true,
         Call::LeaseKeepAlive { .. } | Call::Defragment | Call::MoveLeader { .. } => false,
@@ -49,7 +49,7 @@ pub fn is_no_space_error(outcome: &Outcome) -> bool {
 
 /// How an operation ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::check) enum Completion<'a> {
+pub(crate) enum Completion<'a> {
     /// The operation succeeded.
     Answered(&'a Reply),
     /// The request was invalid, in itself or in the state at that moment.
@@ -61,7 +61,7 @@ pub(in crate::check) enum Completion<'a> {
 }
 
 /// How the operation ended.
-pub(in crate::check) fn completion(operation: &Operation) -> Completion<'_> {
+pub(crate) fn completion(operation: &Operation) -> Completion<'_> {
     match &operation.outcome {
         Some(Outcome::Ok(reply)) => Completion::Answered(reply),
         Some(Outcome::Fail(text)) => match Refusal::from_text(text) {
@@ -74,7 +74,7 @@ pub(in crate::check) fn completion(operation: &Operation) -> Completion<'_> {
 }
 
 /// Whether the request may change keys or leases.
-pub(in crate::check) fn is_write(call: &Call) -> bool {
+pub(crate) fn is_write(call: &Call) -> bool {
     match call {
         Call::Put(_)
         | Call::DeleteRange(_)
@@ -87,7 +87,7 @@ pub(in crate::check) fn is_write(call: &Call) -> bool {
 }
 
 /// Whether the request is a linearizable read: neither a write nor served from local state.
-pub(in crate::check) fn is_linearizable_read(call: &Call) -> bool {
+pub(crate) fn is_linearizable_read(call: &Call) -> bool {
     match call {
         Call::Range(range) => !range.serializable,
         Call::Txn(txn) => is_read_only(txn) && !is_serializable(txn),
@@ -96,7 +96,7 @@ pub(in crate::check) fn is_linearizable_read(call: &Call) -> bool {
 }
 
 /// Whether the request is answered from whatever state the member has.
-pub(in crate::check) fn is_serializable_read(call: &Call) -> bool {
+pub(crate) fn is_serializable_read(call: &Call) -> bool {
     match call {
         Call::Range(range) => range.serializable,
         Call::Txn(txn) => is_serializable(txn),
@@ -105,7 +105,7 @@ pub(in crate::check) fn is_serializable_read(call: &Call) -> bool {
 }
 
 /// Whether all replies that carry a cluster id carry the same one.
-pub(in crate::check) fn is_one_cluster(history: &History) -> bool {
+pub(crate) fn is_one_cluster(history: &History) -> bool {
     let mut clusters = history.operations.iter().filter_map(|operation| match &operation.outcome {
         Some(Outcome::Ok(reply)) => Some(reply.header.cluster_id).filter(|id| *id != 0),
         _ => None,
@@ -114,7 +114,7 @@ pub(in crate::check) fn is_one_cluster(history: &History) -> bool {
 }
 
 /// The request with the server-chosen lease id filled in; `None` if that id is unknown.
-pub(in crate::check) fn resolved(operation: &Operation) -> Option<Call> {
+pub(crate) fn resolved(operation: &Operation) -> Option<Call> {
     match (&operation.call, completion(operation)) {
         (&Call::LeaseGrant { id: 0, ttl_s }, Completion::Answered(reply)) => match reply.body {
             Body::LeaseGrant { id, .. } => Some(Call::LeaseGrant { id, ttl_s }),

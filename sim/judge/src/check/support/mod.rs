@@ -4,12 +4,12 @@
 pub(super) mod agreement;
 pub(super) mod ascending;
 pub(super) mod attribution;
-pub(super) mod completion;
+pub(crate) mod completion;
 pub(super) mod concurrency;
 mod contrast;
 pub(super) mod describe;
 pub(super) mod generations;
 pub(super) mod processes;
 pub(super) mod replay;
-pub(super) mod steps;
+pub(crate) mod steps;
 pub(super) mod unrecorded;

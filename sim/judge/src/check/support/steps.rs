@@ -15,7 +15,7 @@ use crate::model::Span;
 
 /// One step of an answered operation, with the revision in its header.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::check) enum Step<'a> {
+pub(crate) enum Step<'a> {
     Range { range: &'a Range, reply: &'a RangeReply, revision: i64 },
     Put { put: &'a Put, prev_kv: Option<&'a KeyValue>, revision: i64 },
     Delete { delete: &'a DeleteRange, deleted: i64, prev_kvs: &'a [KeyValue], revision: i64 },
@@ -50,9 +50,26 @@ impl<'a> Step<'a> {
     }
 }
 
+/// The ranges of a request, in whichever branch.
+pub(crate) fn ranges(call: &Call) -> Vec<&Range> {
+    fn of_txn(txn: &Txn) -> Vec<&Range> {
+        let nested = txn.success.iter().chain(&txn.failure).flat_map(|op| match op {
+            TxnOp::Range(range) => vec![range],
+            TxnOp::Txn(txn) => of_txn(txn),
+            TxnOp::Put(_) | TxnOp::DeleteRange(_) => Vec::new(),
+        });
+        nested.collect()
+    }
+    match call {
+        Call::Range(range) => vec![range],
+        Call::Txn(txn) => of_txn(txn),
+        _ => Vec::new(),
+    }
+}
+
 /// Steps in order. Most operations have only one, which needs no allocation.
 #[derive(Clone, Debug, Default)]
-pub(in crate::check) struct Steps<'a> {
+pub(crate) struct Steps<'a> {
     first: Option<Step<'a>>,
     rest: Vec<Step<'a>>,
 }
@@ -82,7 +99,7 @@ impl<'a> IntoIterator for Steps<'a> {
 
 /// All that an answered operation did.
 #[derive(Clone, Debug, Default)]
-pub(in crate::check) struct Taken<'a> {
+pub(crate) struct Taken<'a> {
     /// The steps, in execution order.
     pub steps: Steps<'a>,
     /// The comparisons that held in the state before the operation.
@@ -90,7 +107,7 @@ pub(in crate::check) struct Taken<'a> {
 }
 
 /// What an operation did; nothing when it has no steps, or its reply is of another kind.
-pub(in crate::check) fn taken<'a>(call: &'a Call, reply: &'a Reply) -> Taken<'a> {
+pub(crate) fn taken<'a>(call: &'a Call, reply: &'a Reply) -> Taken<'a> {
     let mut taken = Taken::default();
     let revision = reply.header.revision;
     match (call, &reply.body) {
@@ -141,7 +158,7 @@ impl<'a> Taken<'a> {
 }
 
 /// The mod revision that a successful comparison implies for its key; 0 if the key is absent.
-pub(in crate::check) fn compared_version(compare: &Compare) -> Option<i64> {
+pub(crate) fn compared_version(compare: &Compare) -> Option<i64> {
     if compare.operator != Operator::Equal || !compare.range_end.is_empty() {
         return None;
     }
@@ -153,7 +170,7 @@ pub(in crate::check) fn compared_version(compare: &Compare) -> Option<i64> {
 }
 
 /// Whether a range reply lists every current key of its span, so that the others are absent.
-pub(in crate::check) fn is_whole(range: &Range, reply: &RangeReply) -> bool {
+pub(crate) fn is_whole(range: &Range, reply: &RangeReply) -> bool {
     let filters = [
         range.min_mod_revision,
         range.max_mod_revision,
@@ -165,7 +182,7 @@ pub(in crate::check) fn is_whole(range: &Range, reply: &RangeReply) -> bool {
 }
 
 /// The first pair whose key an earlier one has too.
-pub(in crate::check) fn repeated(kvs: &[KeyValue]) -> Option<&KeyValue> {
+pub(crate) fn repeated(kvs: &[KeyValue]) -> Option<&KeyValue> {
     if kvs.is_sorted_by(|one, next| one.key < next.key) {
         return None;
     }
@@ -174,7 +191,7 @@ pub(in crate::check) fn repeated(kvs: &[KeyValue]) -> Option<&KeyValue> {
 }
 
 /// Whether a transaction's reply shows that it changed a key.
-pub(in crate::check) fn has_changes(reply: &TxnReply) -> bool {
+pub(crate) fn has_changes(reply: &TxnReply) -> bool {
     reply.responses.iter().any(|response| match response {
         TxnOpReply::Range { .. } => false,
         TxnOpReply::Put { .. } => true,
@@ -185,7 +202,7 @@ pub(in crate::check) fn has_changes(reply: &TxnReply) -> bool {
 
 /// A put that an operation asked for, in one of its branches.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::check) struct Attempt<'a> {
+pub(crate) struct Attempt<'a> {
     pub put: &'a Put,
     /// The branch's number, in depth-first order; 0 is the outermost success branch.
     pub branch: usize,
@@ -194,14 +211,14 @@ pub(in crate::check) struct Attempt<'a> {
 }
 
 /// All puts of a request, in all branches.
-pub(in crate::check) fn attempts(call: &Call) -> Vec<Attempt<'_>> {
+pub(crate) fn attempts(call: &Call) -> Vec<Attempt<'_>> {
     let mut found = Vec::new();
     each_attempt(call, &mut |attempt| found.push(attempt));
     found
 }
 
 /// Like `attempts`, but without allocating, for passes over all operations.
-pub(in crate::check) fn each_attempt<'a>(call: &'a Call, visit: &mut impl FnMut(Attempt<'a>)) {
+pub(crate) fn each_attempt<'a>(call: &'a Call, visit: &mut impl FnMut(Attempt<'a>)) {
     fn walk<'a>(txn: &'a Txn, branches: &mut usize, visit: &mut impl FnMut(Attempt<'a>)) {
         for (ops, guards) in [(&txn.success, &txn.compare[..]), (&txn.failure, &[])] {
             let branch = *branches;
@@ -223,7 +240,7 @@ pub(in crate::check) fn each_attempt<'a>(call: &'a Call, visit: &mut impl FnMut(
 }
 
 /// The bytes of keys and values in each part of a request, in all branches.
-pub(in crate::check) fn payloads(call: &Call) -> Vec<usize> {
+pub(crate) fn payloads(call: &Call) -> Vec<usize> {
     fn walk(txn: &Txn, parts: &mut Vec<usize>) {
         for compare in &txn.compare {
             let value = if let Target::Value(value) = &compare.target { value.0.len() } else { 0 };
@@ -254,7 +271,7 @@ pub(in crate::check) fn payloads(call: &Call) -> Vec<usize> {
 }
 
 /// The spans of keys that a request may delete, in all branches.
-pub(in crate::check) fn deletions(call: &Call) -> Vec<&DeleteRange> {
+pub(crate) fn deletions(call: &Call) -> Vec<&DeleteRange> {
     fn walk<'a>(ops: &'a [TxnOp], found: &mut Vec<&'a DeleteRange>) {
         for op in ops {
             match op {
@@ -280,13 +297,13 @@ pub(in crate::check) fn deletions(call: &Call) -> Vec<&DeleteRange> {
 }
 
 /// Whether the operation certainly had no effect.
-pub(in crate::check) fn had_no_effect(operation: &Operation) -> bool {
+pub(crate) fn had_no_effect(operation: &Operation) -> bool {
     matches!(completion(operation), Completion::Failed | Completion::Refused(_))
 }
 
 /// Keys that may be deleted: a delete request covers them, or they were put with a lease.
 #[derive(Clone, Debug, Default)]
-pub(in crate::check) struct DeletableKeys<'a> {
+pub(crate) struct DeletableKeys<'a> {
     deleted: BTreeSet<(&'a Blob, &'a Blob)>,
     leased: BTreeSet<&'a Blob>,
 }
@@ -315,7 +332,7 @@ impl<'a> DeletableKeys<'a> {
 }
 
 /// Whether replies record all revisions and versions. Imported histories may not.
-pub(in crate::check) fn is_recorded(history: &History) -> bool {
+pub(crate) fn is_recorded(history: &History) -> bool {
     history.operations.iter().all(|operation| match &operation.outcome {
         Some(Outcome::Ok(reply)) => !is_partial(&reply.body),
         _ => true,
@@ -323,19 +340,19 @@ pub(in crate::check) fn is_recorded(history: &History) -> bool {
 }
 
 /// The elements of a value that is a list: `[3 1 4]`.
-pub(in crate::check) fn list(value: &Blob) -> Option<Vec<&[u8]>> {
+pub(crate) fn list(value: &Blob) -> Option<Vec<&[u8]>> {
     Some(items(value)?.collect())
 }
 
 /// Like `list`, but without allocating.
-pub(in crate::check) fn items(value: &Blob) -> Option<impl Iterator<Item = &[u8]>> {
+pub(crate) fn items(value: &Blob) -> Option<impl Iterator<Item = &[u8]>> {
     let inner = value.0.strip_prefix(b"[")?.strip_suffix(b"]")?;
     Some(inner.split(|byte| *byte == b' ').filter(|element| !element.is_empty()))
 }
 
 /// Keys that hold append-only lists: nothing may delete them, and every put writes a list, guarded
 /// by the version that was read.
-pub(in crate::check) fn growing_lists<'a>(
+pub(crate) fn growing_lists<'a>(
     history: &'a History,
     mortal: &DeletableKeys<'_>,
 ) -> BTreeSet<&'a Blob> {

@@ -151,6 +151,7 @@ impl Report<'_> {
             completed: if matches!(outcome, Outcome::Unknown(_)) { Time::NEVER } else { last },
             outcome: Some(outcome),
             login: None,
+            sequence: Default::default(),
         };
         self.operations.push((operation, location(path, record), Vec::new()));
         Ok(())
@@ -183,6 +184,7 @@ impl Report<'_> {
                     completed,
                     outcome: None,
                     login: None,
+                    sequence: Default::default(),
                 };
                 self.operations.push((operation, location(path, record), messages));
             }

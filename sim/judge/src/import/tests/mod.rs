@@ -32,6 +32,7 @@ fn not_understood(text: &str) -> String {
 fn rules(imported: &Imported) -> Vec<(String, Vec<String>)> {
     let found = imported.parts.iter().map(|part| {
         let rules = match &part.evidence {
+            Evidence::Run(_) => unreachable!("these histories have no script"),
             Evidence::Recorded { history, checkers, .. } => {
                 let reports = check::all(history, None, &Selection::of(checkers));
                 assert!(reports.iter().all(|report| !report.undecided), "{reports:?}");

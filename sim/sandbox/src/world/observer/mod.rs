@@ -37,6 +37,7 @@ pub struct Observer {
     clusters: BTreeMap<(MemberIndex, u32), u64>,
     ready: Vec<Ready>,
     statuses: Vec<StatusSample>,
+    installs: Vec<(MemberIndex, Time)>,
     /// The processes that have served.
     served: BTreeSet<(MemberIndex, u32)>,
 }
@@ -81,6 +82,11 @@ impl Observer {
         }
     }
 
+    /// A member's server has logged that it has installed a leader's snapshot.
+    pub fn installed(&mut self, at: Time, member: MemberIndex) {
+        self.installs.push((member, at));
+    }
+
     /// A member's server has answered the monitor.
     pub fn answered(&mut self, status: StatusSample) {
         self.serves(status.at, status.member);
@@ -108,6 +114,7 @@ impl Observer {
             identities,
             is_inferred: true,
             statuses: self.statuses,
+            installs: self.installs,
             ..Internals::default()
         }
     }

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use detsim_record::words;
-use detsim_record::{Blob, CheckReport, ClientId, History, Operation, Time};
+use detsim_record::{Blob, CheckReport, ClientId, History, Moment, Operation};
 
 use self::graph::{EdgeReason, Graph, Kinds, OutEdge};
 use self::nodes::{Read, Vertex, nodes, version_name};
@@ -223,17 +223,17 @@ impl<'a> Dependencies<'_, 'a> {
     }
 
     /// Completion time and index of each answered operation.
-    fn returned(&self) -> Vec<(Time, usize)> {
+    fn returned(&self) -> Vec<(Moment, usize)> {
         let over = self.nodes.iter().enumerate().filter(|(_, node)| node.is_over);
         let known = over.filter(|(_, node)| node.is_known());
-        known.map(|(index, node)| (node.operation.completed, index)).collect()
+        known.map(|(index, node)| (node.operation.completion(), index)).collect()
     }
 
     /// Invocation time and index of each operation that must respect real-time order.
-    fn invoked(&self) -> Vec<(Time, usize)> {
+    fn invoked(&self) -> Vec<(Moment, usize)> {
         let current = self.nodes.iter().enumerate().filter(|(_, node)| node.is_current);
         let known = current.filter(|(_, node)| node.is_known());
-        known.map(|(index, node)| (node.operation.invoked, index)).collect()
+        known.map(|(index, node)| (node.operation.invocation(), index)).collect()
     }
 }
 

@@ -2,7 +2,7 @@
 //! the revision that they wrote or read at. If every dependency points forward there is no cycle;
 //! otherwise the full cycle search runs.
 
-use detsim_record::{Call, Outcome, Time};
+use detsim_record::{Call, Moment, Outcome};
 
 use super::Dependencies;
 use super::nodes::Vertex;
@@ -47,13 +47,13 @@ impl Order {
 
 /// Each operation's rank: by revision, with the write first, then by invocation time.
 fn ranks(nodes: &[Vertex<'_>]) -> Vec<usize> {
-    let mut order: Vec<(i64, bool, Time, usize)> = nodes
+    let mut order: Vec<(i64, bool, Moment, usize)> = nodes
         .iter()
         .enumerate()
         .filter(|(_, node)| node.is_known())
         .map(|(index, node)| {
             let revision = revision(node);
-            (revision, node.writes.is_empty(), node.operation.invoked, index)
+            (revision, node.writes.is_empty(), node.operation.invocation(), index)
         })
         .collect();
     order.sort_unstable();

@@ -20,13 +20,14 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
     unread_calls(history, &mut report);
     assertions(history, &mut report);
     holders(history, &mut report);
-    for exit in &history.exits {
+    for exit in history.own_exits() {
         let Some(app) = history.app_on(exit.member) else { continue };
         report.count(&["exit"], 1);
         if exit.code != 0 && !exit.expected {
             let (name, line, code) = (history.app_name(app), app.line, exit.code);
             let last = if exit.reason.is_empty() { "no output" } else { &exit.reason };
-            let text = format!("{name} (line {line}) exits with code {code}: {last}");
+            let when = if exit.requested { " after SIGTERM" } else { "" };
+            let text = format!("{name} (line {line}) exits with code {code}{when}: {last}");
             report.find(Severity::Crash, "exit", evidence(&[app], exit.at), text);
         }
     }

@@ -208,11 +208,11 @@ enum Moment<'a> {
 /// Visits invocations in time order, each after all replies that arrived before it.
 fn replay<'a>(answered: &[Answered<'a>], mut visit: impl FnMut(Moment<'a>)) {
     let (mut by_start, mut by_end) = (answered.to_vec(), answered.to_vec());
-    by_start.sort_by_cached_key(|(operation, _)| operation.invoked);
-    by_end.sort_by_cached_key(|(operation, _)| operation.completed);
+    by_start.sort_by_cached_key(|(operation, _)| operation.invocation());
+    by_end.sort_by_cached_key(|(operation, _)| operation.completion());
     let mut ended = by_end.into_iter().peekable();
     for (operation, header) in by_start {
-        while let Some(earlier) = ended.next_if(|(e, _)| e.completed < operation.invoked) {
+        while let Some(earlier) = ended.next_if(|(e, _)| e.precedes(operation)) {
             visit(Moment::Arrived(earlier));
         }
         visit(Moment::Requested((operation, header)));

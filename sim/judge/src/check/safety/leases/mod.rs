@@ -197,7 +197,7 @@ fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut
     let definite = life.ends.iter().filter(|end| end.is_definite).filter(knows_all);
     let Some(end) = definite.min_by_key(|end| end.operation.completed) else { return };
     report.count(&["resurrected"], 1);
-    for sign in life.signs.iter().filter(|it| it.operation.invoked > end.operation.completed) {
+    for sign in life.signs.iter().filter(|it| end.operation.precedes(it.operation)) {
         let rule = if sign.is_of_key { "keys-outlive-lease" } else { "resurrected" };
         if !report.is_owed(rule, unaware(sign.operation, end.operation, terms, health)) {
             continue;

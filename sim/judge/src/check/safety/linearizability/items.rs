@@ -1,10 +1,10 @@
 //! The search's input: required operations, with their intervals and the revisions that their
 //! replies allow, and optional operations, which may or may not have taken effect.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use detsim_record::{Body, Call, History, Operation, Put, Reply, Time, TxnOp, UNRECORDED};
+use detsim_record::{Body, Call, History, Moment, Operation, Put, Reply, Time, TxnOp, UNRECORDED};
 
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::agreement::Disagreement;
@@ -13,6 +13,7 @@ use crate::check::support::completion::{
 };
 use crate::check::support::describe;
 use crate::check::support::steps::has_changes;
+use crate::check::support::steps::ranges;
 use crate::check::support::unrecorded::ENDLESS_TTL_S;
 use crate::model::{Model, Refusal};
 
@@ -30,16 +31,16 @@ pub(super) enum Claim<'a> {
 /// An operation to place.
 #[derive(Clone, Debug)]
 pub(super) struct Item<'a> {
-    /// The operation; `None` for the expiry of a lease.
+    /// The operation; `None` for the expiry of a lease or an automatic compaction.
     pub operation: Option<&'a Operation>,
     /// The request.
     pub call: Call,
     /// The observed outcome.
     pub claim: Claim<'a>,
     /// The earliest time at which the operation can take effect.
-    pub invoked: Time,
+    pub invoked: Moment,
     /// The latest time at which the operation can take effect.
-    pub returned: Time,
+    pub returned: Moment,
     /// The expected time of the effect: for an expiry, the last renewal plus the TTL.
     pub due: Time,
     /// The lowest and highest revision that the store can have had just before the operation.
@@ -127,14 +128,34 @@ pub(super) fn items(history: &History) -> Items<'_> {
                     && let Some(call) = resolved(operation)
                 {
                     items.expiry(operation, &kept);
-                    items.optional.push(optional(Some(operation), call, operation.invoked));
+                    items.optional.push(optional(Some(operation), call, operation.invocation()));
                 }
             }
         }
     }
+    if let Some(since) = history.automatic_compaction_since() {
+        let compact = |revision| Call::Compact { revision, physical: false };
+        let shown = shown_compactions(history).into_iter();
+        items.optional.extend(shown.map(|it| optional(None, compact(it), Moment::first(since))));
+    }
     items.required.sort_by_cached_key(|item| item.invoked);
     items.optional.sort_by_cached_key(|item| item.invoked);
     items
+}
+
+/// The revisions of the compactions that would explain what clients were told. A server that
+/// compacts by itself leaves no operation in the history.
+fn shown_compactions(history: &History) -> BTreeSet<i64> {
+    let cancellations = history.watched.iter().map(|it| it.message.compact_revision);
+    let mut shown: BTreeSet<i64> = cancellations.collect();
+    for operation in &history.operations {
+        match &operation.call {
+            _ if completion(operation) != Completion::Refused(Refusal::Compacted) => {}
+            Call::Compact { revision, .. } => shown.extend([(*revision).max(1)]),
+            call => shown.extend(ranges(call).iter().map(|it| it.revision.saturating_add(1))),
+        }
+    }
+    shown.split_off(&1)
 }
 
 impl Items<'_> {
@@ -147,7 +168,7 @@ impl Items<'_> {
                 kept.get(&id).map_or(operation.invoked, |kept| operation.invoked.max(*kept));
             let due = since.after(Duration::from_secs(u64::try_from(ttl_s).unwrap_or(0)));
             let call = Call::LeaseRevoke { id };
-            self.optional.push(Item { due, ..optional(None, call, operation.invoked) });
+            self.optional.push(Item { due, ..optional(None, call, operation.invocation()) });
         }
     }
 }
@@ -168,13 +189,21 @@ fn kept_alive(history: &History) -> BTreeMap<i64, Time> {
 
 fn required<'a>(operation: &'a Operation, claim: Claim<'a>, met: (i64, i64)) -> Item<'a> {
     let call = resolved(operation).unwrap_or_else(|| operation.call.clone());
-    let (invoked, returned) = (operation.invoked, operation.completed);
-    Item { operation: Some(operation), call, claim, invoked, returned, due: invoked, met }
+    let (invoked, returned) = (operation.invocation(), operation.completion());
+    Item { operation: Some(operation), call, claim, invoked, returned, due: invoked.at, met }
 }
 
-fn optional(operation: Option<&Operation>, call: Call, invoked: Time) -> Item<'_> {
+fn optional(operation: Option<&Operation>, call: Call, invoked: Moment) -> Item<'_> {
     let met = (i64::MIN, i64::MAX);
-    Item { operation, call, claim: Claim::None, invoked, returned: Time::NEVER, due: invoked, met }
+    Item {
+        operation,
+        call,
+        claim: Claim::None,
+        invoked,
+        returned: Moment::NEVER,
+        due: invoked.at,
+        met,
+    }
 }
 
 fn impossible(operation: &Operation, text: &str) -> Violation {

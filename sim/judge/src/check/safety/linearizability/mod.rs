@@ -16,7 +16,7 @@ mod timeline;
 mod witness;
 
 use detsim_record::words::counted;
-use detsim_record::{Call, CheckReport, History, Internals, LongestOrder, Operation, Time};
+use detsim_record::{Call, CheckReport, History, Internals, LongestOrder, Moment, Operation, Time};
 
 pub(in crate::check) use timeline::{Basis, Timeline};
 
@@ -212,7 +212,7 @@ fn timeline(
     order: &[usize],
 ) -> Timeline {
     let mut timeline = Timeline::new(Model::new(&history.settings), Basis::Search);
-    let mut earliest = Time::ZERO;
+    let mut earliest = Moment::default();
     let mut certain = Time::ZERO;
     for &index in order {
         let item = match index.checked_sub(items.required.len()) {
@@ -227,9 +227,9 @@ fn timeline(
             "an order that was found explains every reply in its interval"
         );
         if matches!(item.claim, Claim::Reply(_)) && item.met.0 == item.met.1 {
-            certain = certain.max(item.invoked);
+            certain = certain.max(item.invoked.at);
         }
-        timeline.note(certain, item.invoked);
+        timeline.note(certain, item.invoked.at);
         let revision = timeline.model.revision();
         let is_optional = index >= items.required.len();
         if is_optional && revision > before && !observed.shows(revision) {
@@ -238,8 +238,11 @@ fn timeline(
     }
     for item in &items.optional {
         if let Call::Compact { revision, .. } = item.call {
-            timeline.note_possible_compaction(revision, item.invoked);
+            timeline.note_possible_compaction(revision, item.invoked.at);
         }
+    }
+    if let Some(since) = history.automatic_compaction_since() {
+        timeline.note_possible_compaction(timeline.model.revision(), since);
     }
     timeline
 }

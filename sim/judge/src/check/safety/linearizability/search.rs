@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{Blob, LongestOrder, Time};
+use detsim_record::{Blob, LongestOrder, Moment};
 
 use super::items::{Claim, Item, Items, puts, resource, touches};
 use super::observed::Observed;
@@ -94,7 +94,7 @@ struct Search<'a> {
     observed: Option<&'a Observed>,
     model: Model,
     /// Calls and returns of the unplaced required items.
-    calls: Calls,
+    calls: Calls<Moment>,
     /// Required items, sorted by the highest revision at which they can run.
     by_due: Vec<usize>,
     /// All before this in `by_due` are placed.
@@ -118,7 +118,7 @@ impl<'a> Search<'a> {
     fn new(items: &'a Items<'a>, model: Model, observed: Option<&'a Observed>) -> Search<'a> {
         let count = items.required.len();
         debug_assert!(items.required.iter().all(|item| !matches!(item.claim, Claim::None)));
-        let intervals = items.required.iter().map(|item| (item.invoked.0, item.returned.0));
+        let intervals = items.required.iter().map(|item| (item.invoked, item.returned));
         let mut by_due: Vec<usize> = (0..count).collect();
         by_due.sort_by_key(|&item| items.required[item].met.1);
         let mut putters: BTreeMap<&Blob, Vec<usize>> = BTreeMap::new();
@@ -131,7 +131,7 @@ impl<'a> Search<'a> {
             items,
             observed,
             model,
-            calls: Calls::new(intervals),
+            calls: Calls::new(intervals, Moment::NEVER),
             by_due,
             due: 0,
             is_placed: vec![false; count + items.optional.len()],
@@ -233,10 +233,10 @@ impl<'a> Search<'a> {
     }
 
     /// The required items that real time allows next, and the earliest of their return times.
-    fn callable(&self) -> (Vec<usize>, Time) {
+    fn callable(&self) -> (Vec<usize>, Moment) {
         let mut items = Vec::new();
         let until = self.calls.next(&mut items);
-        (items.into_iter().map(|item| item as usize).collect(), Time(until))
+        (items.into_iter().map(|item| item as usize).collect(), until)
     }
 
     /// Places matching items that change nothing, until none is left.
@@ -338,7 +338,7 @@ impl<'a> Search<'a> {
     fn optional_continuations(
         &mut self,
         objecting: &[usize],
-        until: Time,
+        until: Moment,
         steps: &mut u64,
     ) -> Vec<usize> {
         let next_revision = self.model.revision() + 1;
@@ -375,7 +375,7 @@ impl<'a> Search<'a> {
     }
 
     /// Optional items that take no revision and change a resource that a `wanting` item uses.
-    fn quiet_helpers(&mut self, wanting: &[usize], until: Time, steps: &mut u64) -> Vec<usize> {
+    fn quiet_helpers(&mut self, wanting: &[usize], until: Moment, steps: &mut u64) -> Vec<usize> {
         if wanting.is_empty() {
             return Vec::new();
         }
@@ -395,17 +395,17 @@ impl<'a> Search<'a> {
 
     /// An optional item's priority; higher is tried sooner. Overdue lease expiries come first, by
     /// deadline; then operations, most recently invoked first; then expiries that are not yet due.
-    fn likelihood(&self, item: usize, until: Time) -> (u8, u64) {
+    fn likelihood(&self, item: usize, until: Moment) -> (u8, u64) {
         let item = self.item(item);
         match item.operation {
-            None if item.due <= until => (2, u64::MAX - item.due.0),
+            None if item.due <= until.at => (2, u64::MAX - item.due.0),
             None => (0, u64::MAX - item.due.0),
-            Some(_) => (1, item.invoked.0),
+            Some(_) => (1, item.invoked.at.0),
         }
     }
 
     /// Like `effect`, but a refused item gives `Contradicts` and an unavailable one `Nothing`.
-    fn optional_effect(&mut self, item: usize, until: Time, steps: &mut u64) -> Effect {
+    fn optional_effect(&mut self, item: usize, until: Moment, steps: &mut u64) -> Effect {
         if self.is_placed[item] || self.item(item).invoked > until {
             return Effect::Nothing;
         }

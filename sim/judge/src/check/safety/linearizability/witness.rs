@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 
 use detsim_record::words;
 use detsim_record::{
-    Body, Call, Command, Committed, History, Internals, OpId, Operation, Reply, Time,
+    Body, Call, Command, Committed, History, Internals, Moment, OpId, Operation, Reply,
 };
 
 use super::timeline::{Basis, Timeline};
@@ -88,8 +88,8 @@ struct Placed {
     gap: usize,
     is_entry: bool,
     op: OpId,
-    invoked: Time,
-    returned: Time,
+    invoked: Moment,
+    returned: Moment,
 }
 
 /// An operation to place in a gap: a read, or a request refused without an entry.
@@ -112,9 +112,9 @@ struct Pass<'a> {
     timeline: Timeline,
     violations: Vec<Violation>,
     /// For each gap, the earliest return time among the operations of later entries.
-    latest: Vec<Time>,
+    latest: Vec<Moment>,
     /// The latest invocation time among the operations of applied entries.
-    earliest: Time,
+    earliest: Moment,
     /// Reads, by the revision that they claim, the next one last.
     reads: Vec<UnloggedOp<'a>>,
     /// Refused requests by invocation, the next one last.
@@ -142,10 +142,10 @@ impl UnloggedOp<'_> {
 
 impl<'a> Pass<'a> {
     fn new(history: &'a History, entries: &'a [Committed], replay: Replay<'a>) -> Pass<'a> {
-        let mut latest = vec![Time::NEVER; entries.len() + 1];
+        let mut latest = vec![Moment::NEVER; entries.len() + 1];
         for (position, entry) in entries.iter().enumerate().rev() {
             let returned =
-                entry.op.map_or(Time::NEVER, |op| returned(&history.operations[op.0 as usize]));
+                entry.op.map_or(Moment::NEVER, |op| returned(&history.operations[op.0 as usize]));
             latest[position] = latest[position + 1].min(returned);
         }
         Pass {
@@ -155,7 +155,7 @@ impl<'a> Pass<'a> {
             timeline: Timeline::new(Model::new(&history.settings), Basis::Log),
             violations: Vec::new(),
             latest,
-            earliest: Time::ZERO,
+            earliest: Moment::default(),
             reads: Vec::new(),
             refused: Vec::new(),
             open: Vec::new(),
@@ -235,11 +235,12 @@ impl<'a> Pass<'a> {
                 _ => {}
             }
         }
-        let by =
-            |unlogged: &UnloggedOp<'_>| Reverse((unlogged.revision(), unlogged.operation.invoked));
+        let by = |unlogged: &UnloggedOp<'_>| {
+            Reverse((unlogged.revision(), unlogged.operation.invocation()))
+        };
         self.reads.sort_by_key(by);
         self.refused.sort_by_key(by);
-        self.by_return.sort_by_cached_key(|operation| operation.completed);
+        self.by_return.sort_by_cached_key(|operation| operation.completion());
     }
 
     fn refused_without_reason(&mut self, operation: &Operation, refusal: Refusal) {
@@ -256,7 +257,7 @@ impl<'a> Pass<'a> {
             gap,
             is_entry,
             op: operation.id,
-            invoked: operation.invoked,
+            invoked: operation.invocation(),
             returned: returned(operation),
         });
     }
@@ -271,7 +272,7 @@ impl<'a> Pass<'a> {
         }
         if let Some(op) = entry.op {
             let operation = self.operation(op);
-            self.earliest = self.earliest.max(operation.invoked);
+            self.earliest = self.earliest.max(operation.invocation());
             self.push(operation, position, true);
             self.outcome_fits(operation, entry, result);
         } else if let Command::Client(call) = &entry.command
@@ -283,7 +284,7 @@ impl<'a> Pass<'a> {
             let evidence = Evidence::internal(Vec::new(), entry.at);
             self.violations.push(Violation { rule: "unowed-write", evidence, explanation });
         }
-        self.timeline.note(self.earliest, self.earliest);
+        self.timeline.note(self.earliest.at, self.earliest.at);
     }
 
     fn outcome_fits(
@@ -358,16 +359,16 @@ impl<'a> Pass<'a> {
             self.open.push((unlogged, None));
         }
         while let Some(unlogged) =
-            self.refused.pop_if(|unlogged| unlogged.operation.invoked <= latest)
+            self.refused.pop_if(|unlogged| unlogged.operation.invocation() <= latest)
         {
             self.open.push((unlogged, None));
         }
         if self.open.len() > before {
-            self.open.sort_by_key(|(unlogged, _)| unlogged.operation.invoked);
+            self.open.sort_by_key(|(unlogged, _)| unlogged.operation.invocation());
         }
         for (unlogged, mut mismatch) in std::mem::take(&mut self.open) {
             let operation = unlogged.operation;
-            if operation.invoked <= latest.min(self.first_return()) {
+            if operation.invocation() <= latest.min(self.first_return()) {
                 mismatch = self.mismatch(unlogged);
                 if mismatch.is_none() {
                     self.place_in_gap(operation, gap);
@@ -375,7 +376,7 @@ impl<'a> Pass<'a> {
                 }
             }
             match unlogged.claim {
-                Claim::Refusal(refusal) if operation.completed < self.earliest => {
+                Claim::Refusal(refusal) if operation.completion() < self.earliest => {
                     self.is_settled[operation.id.0 as usize] = true;
                     self.refused_without_reason(operation, refusal);
                 }
@@ -385,14 +386,14 @@ impl<'a> Pass<'a> {
     }
 
     /// The earliest return time among unsettled unlogged operations.
-    fn first_return(&mut self) -> Time {
+    fn first_return(&mut self) -> Moment {
         while let Some(operation) = self.by_return.get(self.next_return) {
             if !self.is_settled[operation.id.0 as usize] {
-                return operation.completed;
+                return operation.completion();
             }
             self.next_return += 1;
         }
-        Time::NEVER
+        Moment::NEVER
     }
 
     /// Places an unlogged operation in this gap.
@@ -495,7 +496,7 @@ impl<'a> Pass<'a> {
         let is_read = |it: &Operation| {
             self.entry_of[it.id.0 as usize].is_none() && is_linearizable_read(&it.call)
         };
-        let gap = words::duration(first.invoked.0 - second.returned.0);
+        let gap = words::duration(first.invoked.at.0 - second.returned.at.0);
         let late_text = describe::operation(late);
         let early_text = describe::operation(early);
         let (rule, text) = match (is_read(early), is_read(late)) {
@@ -536,9 +537,9 @@ fn is_without_effect(body: &Body) -> bool {
 
 /// The time by which an operation must have taken effect. A failed operation has no effect, so its
 /// entry may be applied arbitrarily late.
-fn returned(operation: &Operation) -> Time {
+fn returned(operation: &Operation) -> Moment {
     match completion(operation) {
-        Completion::Unknown | Completion::Failed => Time::NEVER,
-        Completion::Answered(_) | Completion::Refused(_) => operation.completed,
+        Completion::Unknown | Completion::Failed => Moment::NEVER,
+        Completion::Answered(_) | Completion::Refused(_) => operation.completion(),
     }
 }

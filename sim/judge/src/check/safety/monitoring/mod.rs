@@ -47,7 +47,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
                 continue;
             };
             let scrape = (page, &**metrics);
-            if let Some(last) = last.filter(|(it, _)| began <= it.invoked && precedes(it, page)) {
+            if let Some(last) = last.filter(|(it, _)| began <= it.invoked && it.precedes(page)) {
                 counters(last, scrape, &mut report);
             }
             last = Some(scrape);
@@ -67,10 +67,6 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         report.not_checked("monitoring: who leads, because the world shows no internals");
     }
     report.finish()
-}
-
-fn precedes(one: &Operation, other: &Operation) -> bool {
-    one.completed < other.invoked
 }
 
 /// Whether the header of a call's response has the member's own revision.
@@ -106,7 +102,7 @@ fn revision<'a>(
     report.count(&["revision-gauge"], 1);
     let contradicts = |it: &'a Operation| {
         let told = it.reply()?.header.revision;
-        (precedes(it, page) && told > shown || precedes(page, it) && told < shown)
+        (it.precedes(page) && told > shown || page.precedes(it) && told < shown)
             .then_some((it, told))
     };
     if let Some((operation, told)) = answered.find_map(contradicts) {

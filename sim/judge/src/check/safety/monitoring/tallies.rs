@@ -3,7 +3,7 @@
 
 use detsim_record::{Body, Call, History, MemberIndex, Operation, Time};
 
-use super::{Scrape, precedes};
+use super::Scrape;
 use crate::check::report::{Evidence, Report};
 
 /// Series, and what an operation adds to their sum if it succeeds.
@@ -120,8 +120,8 @@ impl<'a> Tallies<'a> {
         report.count(&["calls-miscounted"], 1);
         let (mut least, mut most) = ([0; TALLIES.len()], [0; TALLIES.len()]);
         for (it, adds) in self.added.iter().filter(|it| it.0.completed >= began) {
-            let is_certain = it.invoked >= began && precedes(it, page) && it.reply().is_some();
-            for (index, amount) in adds.iter().enumerate().filter(|_| !precedes(page, it)) {
+            let is_certain = it.invoked >= began && it.precedes(page) && it.reply().is_some();
+            for (index, amount) in adds.iter().enumerate().filter(|_| !page.precedes(it)) {
                 most[index] += amount;
                 least[index] += if is_certain { *amount } else { 0 };
             }

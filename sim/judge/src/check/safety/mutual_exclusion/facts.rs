@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
     Blob, Body, Call, Compare, History, KeyValue, Operation, Operator, Range, Reply, SortOrder,
-    SortTarget, Target, Time, Txn, TxnOp, TxnOpReply,
+    SortTarget, Target, Txn, TxnOp, TxnOpReply,
 };
 
 use super::{ContestKind, prefix_of};
@@ -55,7 +55,7 @@ pub(super) struct Facts<'a> {
     /// Acknowledged operations that entered a contest, with their tokens.
     pub entered: Vec<(&'a Operation, i64)>,
     /// When answers about contests arrived, and their revisions.
-    pub seen: Vec<(Time, i64, &'a Operation)>,
+    pub seen: Vec<(i64, &'a Operation)>,
     /// Revisions at which a contender's key was absent.
     absent: BTreeMap<Blob, Vec<Shown<'a>>>,
     indices: BTreeMap<(Blob, i64), usize>,
@@ -163,7 +163,7 @@ impl<'a> Facts<'a> {
     }
 
     fn see(&mut self, operation: &'a Operation, revision: i64) {
-        self.seen.push((operation.completed, revision, operation));
+        self.seen.push((revision, operation));
     }
 
     fn answered(&mut self, operation: &'a Operation, reply: &'a Reply) {

@@ -18,7 +18,7 @@ mod services;
 mod tests;
 
 use detsim_record::words::counted;
-use detsim_record::{Blob, CheckReport, History, Operation, Time};
+use detsim_record::{Blob, CheckReport, History, Operation};
 
 use self::facts::{Facts, Tenure, Vacancy};
 use crate::check::Checker;
@@ -217,16 +217,14 @@ fn shared(facts: &Facts<'_>, rules: &Rules, report: &mut Report) {
 
 /// Checks that a new token exceeds the revision of every reply received before it was requested.
 fn grows(facts: &Facts<'_>, rules: &Rules, report: &mut Report) {
-    let mut seen: Vec<(Time, i64, &Operation)> = facts.seen.clone();
-    seen.sort_by_key(|(completed, ..)| *completed);
+    let mut seen: Vec<(i64, &Operation)> = facts.seen.clone();
+    seen.sort_by_key(|(_, by)| by.completion());
     let mut newest: Option<(i64, &Operation)> = None;
     let mut seen = seen.into_iter().peekable();
     let mut entered: Vec<(&Operation, i64)> = facts.entered.clone();
-    entered.sort_by_key(|(operation, _)| operation.invoked);
+    entered.sort_by_key(|(operation, _)| operation.invocation());
     for (operation, token) in entered {
-        while let Some((_, revision, by)) =
-            seen.next_if(|(completed, ..)| *completed < operation.invoked)
-        {
+        while let Some((revision, by)) = seen.next_if(|(_, by)| by.precedes(operation)) {
             if newest.is_none_or(|(newest, _)| revision > newest) {
                 newest = Some((revision, by));
             }

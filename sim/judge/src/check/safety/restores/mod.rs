@@ -77,7 +77,7 @@ fn stale(
     let generation = owners.generation(save);
     let reported = history.operations.iter().filter(|operation| {
         operation.member == save.member
-            && operation.completed < save.invoked
+            && operation.precedes(save)
             && owners.generation(operation) == generation
     });
     let newest = reported.filter_map(|operation| Some((reported_revision(operation)?, operation)));

@@ -101,7 +101,7 @@ impl<'a> Elements<'a> {
             shown.push(set.recent[at].1);
         }
         for &number in &shown[from..] {
-            if operation.completed < firsts[number].completed {
+            if operation.completion() < firsts[number].completion() {
                 firsts[number] = operation;
             }
         }
@@ -212,7 +212,7 @@ fn follow<'a>(
                 break;
             }
             // An element that becomes known exactly at the read's invocation may be missing.
-            if (range.keys_only && item.is_some()) || known.by.completed >= operation.invoked {
+            if (range.keys_only && item.is_some()) || !known.by.precedes(operation) {
                 continue;
             }
             match shown[*number] == at {

@@ -7,7 +7,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use detsim_record::{Blob, Time};
+use detsim_record::{Blob, Moment};
 
 /// Step budget of the shortest-cycle search; once it is spent, the best cycle so far is used.
 const STEPS_MAX: usize = 2_000_000;
@@ -93,8 +93,8 @@ impl<'a> Graph<'a> {
     }
 
     /// Adds real-time edges: an operation precedes every operation invoked after it returned.
-    pub fn order(&mut self, returned: &[(Time, usize)], invoked: &[(Time, usize)]) {
-        let mut moments: Vec<Time> = returned.iter().map(|(at, _)| *at).collect();
+    pub fn order(&mut self, returned: &[(Moment, usize)], invoked: &[(Moment, usize)]) {
+        let mut moments: Vec<Moment> = returned.iter().map(|(at, _)| *at).collect();
         moments.sort_unstable();
         moments.dedup();
         let first = self.edges.len();

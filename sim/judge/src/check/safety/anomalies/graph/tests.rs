@@ -94,7 +94,7 @@ fn real_time_edges_lead_to_exactly_the_operations_invoked_later() {
             })
             .collect();
         let mut graph = Graph::new(NODES);
-        let at = |time: u64| Time(time);
+        let at = |time: u64| Moment::first(detsim_record::Time(time));
         let invoked: Vec<_> =
             times.iter().enumerate().map(|(node, (from, _))| (at(*from), node)).collect();
         let returned: Vec<_> =

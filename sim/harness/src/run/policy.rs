@@ -1,0 +1,41 @@
+//! Collects what a script asks of the judge.
+
+use detsim_record::Policy;
+
+use super::Options;
+use crate::language::Script;
+use crate::language::ast::{Expect, Statement};
+
+/// The policy of a script of which so many statements were `executed`. Its checkers apply however
+/// far it came, but a finding is required only once its `expect` was reached.
+pub fn of(script: &Script, executed: usize, options: &Options) -> Policy {
+    let mut policy = Policy {
+        withheld: options.withheld().iter().map(|it| it.name().to_owned()).collect(),
+        accepted: options.accepted().map(str::to_owned).collect(),
+        reproduced: options.reproduced().map(str::to_owned).collect(),
+        ..Policy::default()
+    };
+    for (position, step) in script.steps().iter().enumerate() {
+        let is_reached = position < executed;
+        match step.statement {
+            Statement::Check { checkers } if checkers.is_empty() => {
+                policy.checkers.push(Policy::ALL.to_owned());
+            }
+            Statement::Check { checkers } => policy.checkers.extend_from_slice(checkers),
+            Statement::Allow(name) => policy.allowed.push(name.clone()),
+            Statement::Expect(Expect::Finding(name)) if is_reached => {
+                policy.expected.push(name.clone());
+            }
+            Statement::Expect(Expect::Checked(what)) if is_reached => {
+                policy.expected_checks.push(what.clone());
+            }
+            _ => {}
+        }
+    }
+    policy
+}
+
+/// Whether a statement has its effect even if the script stops before it.
+pub fn is_for_judge(statement: &Statement) -> bool {
+    matches!(statement, Statement::Check { .. } | Statement::Allow(_))
+}

@@ -1,0 +1,60 @@
+//! Records each server process with its release and flags. Checkers go by the flags that processes
+//! really had, whichever statement gave them.
+
+use detsim_record::{History, MemberIndex, ServerProcess, Settings};
+
+use crate::language::flags::SERVER;
+use crate::language::value::duration;
+use crate::world::{Launch, World};
+
+/// Records that a server starts now, and widens the history's settings to cover its flags.
+pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, launch: &Launch) {
+    let (started, flags) = (world.now(), launch.flags.clone());
+    let mut process = ServerProcess { member, started, release: None, flags };
+    let server = process.number(SERVER).unwrap_or(1) as usize;
+    process.release = world.releases().get(server - 1).copied().flatten();
+    let own = settings(&process, history.settings.recovery_within_ms);
+    history.settings = match history.processes.is_empty() {
+        true => own,
+        false => covering(&history.settings, &own),
+    };
+    history.processes.push(process);
+}
+
+/// The settings of a cluster whose processes all have these flags.
+fn settings(process: &ServerProcess, recovery_within_ms: u64) -> Settings {
+    let default = Settings::default();
+    let number = |flag, default| process.number(flag).unwrap_or(default);
+    let count =
+        |flag, default| process.flag(flag).and_then(|it| it.parse().ok()).unwrap_or(default);
+    let election_timeout_ms = number("election-timeout", default.election_timeout_ms);
+    let sleep = process.flag("compaction-sleep-interval").and_then(duration).unwrap_or_default();
+    Settings {
+        max_txn_ops: count("max-txn-ops", default.max_txn_ops),
+        max_learners: count("max-learners", default.max_learners),
+        election_timeout_ms,
+        lease_ttl_min_s: election_timeout_ms.saturating_mul(3).div_ceil(2000) as i64,
+        recovery_within_ms,
+        quota_bytes: number("quota-backend-bytes", default.quota_bytes),
+        max_request_bytes: number("max-request-bytes", default.max_request_bytes),
+        compaction_batch_limit: number("compaction-batch-limit", default.compaction_batch_limit),
+        compaction_sleep_ms: default.compaction_sleep_ms.max(sleep.as_millis() as u64),
+        auth_token_ttl_s: number("auth-token-ttl", default.auth_token_ttl_s),
+    }
+}
+
+/// The settings that allow what either of two allows.
+fn covering(one: &Settings, other: &Settings) -> Settings {
+    Settings {
+        max_txn_ops: one.max_txn_ops.max(other.max_txn_ops),
+        max_learners: one.max_learners.max(other.max_learners),
+        election_timeout_ms: one.election_timeout_ms.max(other.election_timeout_ms),
+        lease_ttl_min_s: one.lease_ttl_min_s,
+        recovery_within_ms: one.recovery_within_ms,
+        quota_bytes: one.quota_bytes.min(other.quota_bytes),
+        max_request_bytes: one.max_request_bytes.min(other.max_request_bytes),
+        compaction_batch_limit: one.compaction_batch_limit.min(other.compaction_batch_limit),
+        compaction_sleep_ms: one.compaction_sleep_ms.max(other.compaction_sleep_ms),
+        auth_token_ttl_s: one.auth_token_ttl_s.min(other.auth_token_ttl_s),
+    }
+}

@@ -1,0 +1,372 @@
+//! What one finding must show to be taken for a known defect. Each test looks at the finding's own
+//! members, operations, watch or lease, so that an unrelated fault explains nothing.
+
+use std::time::Duration;
+
+use detsim_record::{
+    Body, Call, ExitCause, FaultEvent, FaultKind, Finding, KeyValue, LastingFault, MemberIndex,
+    Operation, RaftRole, RunRecord, Time, Watch, Watched, lasting_faults,
+};
+
+use super::Defect;
+use crate::check::support::completion::{Completion, completion, is_write};
+use crate::check::support::steps::{Step, attempts, ranges, taken};
+use crate::model::Refusal;
+
+/// How long after its answer a member may still be applying or saving a request. etcd commits its
+/// database ten times as often.
+const IN_PROGRESS: Duration = Duration::from_secs(1);
+/// etcd's longest TTL in seconds (`MaxLeaseTTL`).
+const TTL_MAX_S: i64 = 9_000_000_000;
+
+/// A finding that is compared with a defect.
+pub(super) struct Case<'a> {
+    pub run: &'a RunRecord,
+    pub finding: &'a Finding,
+    pub defect: &'a Defect,
+}
+
+/// Whether a member may have been working on a request at a time.
+fn is_in_progress(operation: &Operation, at: Time) -> bool {
+    (operation.invoked..=operation.completed.after(IN_PROGRESS)).contains(&at)
+}
+
+impl<'a> Case<'a> {
+    /// The operations that the finding cites.
+    fn cited(&self) -> impl Iterator<Item = &'a Operation> {
+        self.finding
+            .operations
+            .iter()
+            .filter_map(|it| self.run.history.operations.get(it.0 as usize))
+    }
+
+    /// All operations that were invoked by the time of the finding.
+    fn earlier(&self) -> impl Iterator<Item = &'a Operation> {
+        self.run.history.operations.iter().take_while(|it| it.invoked <= self.finding.at)
+    }
+
+    fn fault_events(&self) -> impl Iterator<Item = (Time, &'a FaultEvent)> {
+        let events = self.run.history.nemesis_events.iter();
+        events.flat_map(|event| event.fault_events.iter().map(|it| (event.at, it)))
+    }
+
+    /// Whether a member ran a release with the defect just before a time.
+    fn is_affected(&self, member: MemberIndex, at: Time) -> bool {
+        let process = self.run.history.process_at(member, at.before(Duration::from_nanos(1)));
+        process.and_then(|it| self.defect.range_of(it.release?)).is_some()
+    }
+
+    /// Whether faults took away data that raft relies on, which explains any loss by itself.
+    fn is_data_destroyed(&self, since: Time) -> bool {
+        self.run.history.has_lost_quorum_data(since, Time::NEVER)
+    }
+
+    /// When the finding's members ended other than by an orderly stop, and kept their disks. A
+    /// finding of the log has the time of the write that is lost, which is before the crash.
+    fn crashes(&self) -> impl Iterator<Item = (MemberIndex, Time)> {
+        self.fault_events().filter_map(|(at, event)| {
+            let FaultEvent::Ended(member) = *event else { return None };
+            let mut exits = self.run.history.exits.iter();
+            let is_crash = self.finding.members.contains(&member)
+                && at <= self.finding.at.after(IN_PROGRESS)
+                && self.is_affected(member, at)
+                && !exits.any(|it| (it.member, it.at) == (member, at) && it.is_orderly_stop())
+                && !self.is_data_destroyed(at);
+            is_crash.then_some((member, at))
+        })
+    }
+
+    fn was_writing(&self, at: Time) -> bool {
+        self.earlier().any(|it| is_write(&it.call) && is_in_progress(it, at))
+    }
+
+    pub fn crashed_during_a_write(&self) -> bool {
+        self.crashes().any(|(_, at)| at <= self.finding.at && self.was_writing(at))
+    }
+
+    pub fn crashed_alone_after_a_write(&self) -> bool {
+        self.crashes().any(|(member, at)| {
+            let history = &self.run.history;
+            let peers = MemberIndex::below(history.members.len())
+                .filter(|it| *it != member && history.process_at(*it, at).is_some());
+            let removals = self.earlier().filter(|it| matches!(it.call, Call::MemberRemove { .. }));
+            peers.count() <= removals.count() && self.was_writing(at)
+        })
+    }
+
+    pub fn crashed_during_a_defragmentation(&self) -> bool {
+        self.crashes().any(|(member, at)| {
+            let mut own = self.earlier().filter(|it| it.member == member);
+            own.any(|it| it.call == Call::Defragment && is_in_progress(it, at))
+        })
+    }
+
+    /// The compactions that may have happened by the time of the finding: when, and at which
+    /// revision. Only the log shows those that a server made by itself.
+    fn compactions(&self) -> impl Iterator<Item = (Time, i64)> {
+        let logged = self.run.internals.committed.iter().filter_map(|it| match &it.command {
+            detsim_record::Command::Client(call) if it.op.is_none() => Some((it.at, call)),
+            _ => None,
+        });
+        let requested =
+            self.earlier().filter(|it| !matches!(completion(it), Completion::Refused(_)));
+        requested.map(|it| (it.invoked, &it.call)).chain(logged).filter_map(|(at, call)| match call
+        {
+            Call::Compact { revision, .. } if at <= self.finding.at => Some((at, *revision)),
+            _ => None,
+        })
+    }
+
+    /// The same, without those at a revision that is known to have deleted nothing.
+    fn compacted_deletions(&self) -> impl Iterator<Item = (Time, i64)> {
+        self.compactions().filter(|(_, revision)| {
+            let mut replies = self.earlier().filter_map(Operation::reply);
+            !replies
+                .any(|it| it.header.revision == *revision && matches!(it.body, Body::Put { .. }))
+        })
+    }
+
+    pub fn crashed_after_compacting_a_deletion(&self) -> bool {
+        self.crashes().any(|(_, crashed)| {
+            self.compacted_deletions()
+                .any(|(at, _)| (at..=at.after(IN_PROGRESS)).contains(&crashed))
+        })
+    }
+
+    /// A transaction that writes was refused over a range's revision, by a member that has peers.
+    pub fn follows_a_failed_write_with_a_range(&self) -> bool {
+        let is_refused = |it: &Operation| {
+            matches!(
+                completion(it),
+                Completion::Refused(Refusal::Compacted | Refusal::FutureRevision)
+            )
+        };
+        self.earlier().filter(|it| is_write(&it.call) && is_refused(it)).any(|txn| {
+            ranges(&txn.call).iter().any(|range| range.revision > 0)
+                && self
+                    .run
+                    .history
+                    .processes
+                    .iter()
+                    .any(|it| it.member != txn.member && self.is_affected(it.member, txn.completed))
+                && !self.is_data_destroyed(txn.invoked)
+        })
+    }
+
+    /// A run that does not reproduce this defect works around it.
+    pub fn lost_power_after_a_snapshot(&self) -> bool {
+        let installs = &self.run.internals.installs;
+        self.run.policy.reproduces(self.defect.name)
+            && self.crashes().any(|(member, at)| {
+                self.fault_events().any(|it| it == (at, &FaultEvent::PowerLost(member)))
+                    && installs.iter().any(|it| it.0 == member && it.1 <= at)
+            })
+    }
+
+    /// Whether a leader was held up by a fault until it was replaced, at some time between `since`
+    /// and the finding.
+    fn was_leader_replaced(&self, since: Time) -> bool {
+        use FaultKind::{Disk, Hang, Pause, Stall};
+        let mut faults = lasting_faults(&self.run.history.nemesis_events);
+        faults.retain(|it| matches!(it.fault.kind, Pause | Hang | Disk | Stall));
+        faults.retain(|it| it.from <= self.finding.at && since <= it.felt_until);
+        !self.is_data_destroyed(since)
+            && faults.iter().any(|fault| {
+                let mut members = fault.fault.members.iter();
+                members.any(|it| self.is_affected(*it, fault.to) && self.was_replaced(*it, fault))
+            })
+    }
+
+    /// Whether another leader was elected during a fault while a member still took itself for one.
+    /// Where roles are not recorded, the term in other members' replies must have risen meanwhile.
+    fn was_replaced(&self, member: MemberIndex, fault: &LastingFault<'_>) -> bool {
+        let (states, until) = (&self.run.internals.raft, fault.felt_until.min(self.finding.at));
+        if states.is_empty() {
+            let term_by = |at: Time| {
+                let others = self.earlier().filter(|it| it.member != member && it.completed <= at);
+                others.filter_map(|it| Some(it.reply()?.header.raft_term)).max()
+            };
+            return term_by(fault.from) < term_by(until);
+        }
+        let own = || states.iter().filter(|it| it.member == member);
+        let before = own().rfind(|it| it.at <= fault.from);
+        let during = |at: Time| (fault.from..=until).contains(&at);
+        let mut led = before.into_iter().chain(own().filter(|it| during(it.at)));
+        led.find(|it| it.role == RaftRole::Leader).is_some_and(|old| {
+            let mut leaders = states.iter().filter(|it| it.role == RaftRole::Leader);
+            leaders.any(|new| new.member != member && new.term > old.term && new.at <= until)
+        })
+    }
+
+    pub fn leader_was_replaced_during_the_lease(&self) -> bool {
+        let lease = |operation: &Operation| match operation.reply()?.body {
+            Body::LeaseGrant { id, .. } | Body::LeaseKeepAlive { id, .. } => Some(id),
+            _ => None,
+        };
+        let Some(renewal) = self.cited().next() else { return false };
+        let grants = self.earlier().filter(|it| matches!(it.call, Call::LeaseGrant { .. }));
+        let grant = grants.filter(|it| it.id <= renewal.id && lease(it) == lease(renewal)).last();
+        // The old leader revokes only what has expired on its own clock.
+        grant.is_some_and(|grant| match grant.reply().map(|it| &it.body) {
+            Some(&Body::LeaseGrant { ttl_s, .. }) => {
+                self.finding.at.since(grant.invoked).as_secs() as i64 >= ttl_s
+                    && self.was_leader_replaced(grant.invoked)
+            }
+            _ => false,
+        })
+    }
+
+    pub fn leader_was_replaced_before_the_read(&self) -> bool {
+        let first = self.cited().map(|it| it.invoked).min();
+        first.is_some_and(|first| self.was_leader_replaced(first.before(IN_PROGRESS)))
+    }
+
+    pub fn ttl_is_endless(&self) -> bool {
+        let mut bodies = self.cited().filter_map(|it| Some(&it.reply()?.body));
+        bodies.any(|it| matches!(it, Body::LeaseTimeToLive { ttl_s: TTL_MAX_S.., .. }))
+    }
+
+    pub fn keys_only_range_lacks_a_lease(&self) -> bool {
+        let lacks_lease = |kv: &KeyValue| {
+            let mut puts = self.earlier().flat_map(|it| attempts(&it.call));
+            kv.lease == 0 && puts.any(|it| it.put.key == kv.key && it.put.lease != 0)
+        };
+        let affected = self.cited().filter(|it| self.is_affected(it.member, it.completed));
+        affected.filter_map(|it| Some(taken(&it.call, it.reply()?))).any(|taken| {
+            let mut steps = taken.steps.iter().map(Step::kvs);
+            steps.any(|(kvs, is_keys_only)| is_keys_only && kvs.iter().any(lacks_lease))
+        })
+    }
+
+    pub fn exited_with(&self, cause: Option<ExitCause>, reason: &str) -> bool {
+        self.run.history.own_exits().any(|exit| {
+            (exit.at, &[exit.member][..]) == (self.finding.at, &self.finding.members[..])
+                && self.is_affected(exit.member, exit.at)
+                && cause.is_none_or(|cause| exit.causes.contains(&cause))
+                && exit.reason.contains(reason)
+        })
+    }
+
+    /// The watch that the finding is about, if its member has the defect.
+    pub fn watch(&self) -> Option<(&'a Operation, &'a Watch)> {
+        let watches = self.cited().filter_map(|it| match &it.call {
+            Call::Watch(watch) => Some((it, watch)),
+            _ => None,
+        });
+        watches.last().filter(|(it, _)| self.is_affected(it.member, self.finding.at))
+    }
+
+    /// What that watch had received by the time of the finding.
+    fn received(&self) -> impl Iterator<Item = &'a Watched> {
+        let op = self.watch().map(|(operation, _)| operation.id);
+        let all = self.run.history.watched.iter().take_while(|it| it.at <= self.finding.at);
+        all.filter(move |it| Some(it.op) == op)
+    }
+
+    /// Whether a message that the finding is about passes a test. A finding about an informer has
+    /// the time of its watch's end, so there it can be any message.
+    fn has_message(&self, test: impl Fn(&Watched) -> bool) -> bool {
+        let is_timed = self.finding.checker == "watch";
+        self.received().filter(|it| !is_timed || it.at == self.finding.at).any(test)
+    }
+
+    /// Whether the watch, or another that has shared its stream, passes a test.
+    fn stream_has(&self, test: fn(&Watch) -> bool) -> bool {
+        let Some((operation, watch)) = self.watch() else { return false };
+        let shares = |other: &Watch| watch.stream != 0 && other.stream == watch.stream;
+        let mut beside = self.earlier().filter(|it| it.member == operation.member);
+        test(watch)
+            || beside.any(|it| matches!(&it.call, Call::Watch(it) if shares(it) && test(it)))
+    }
+
+    /// An application's requests for progress are not recorded.
+    pub fn stream_requests_progress(&self) -> bool {
+        let is_of_app = |(it, _): (&Operation, _)| self.run.history.app_of(it.client).is_some();
+        self.stream_has(|watch| watch.request_progress_ms > 0)
+            || self.watch().is_some_and(is_of_app)
+    }
+
+    /// Whether a fault was active on the watch's member, or on a link of it, while it was open.
+    fn was_watch_disturbed(&self) -> bool {
+        let Some((operation, _)) = self.watch() else { return false };
+        let end = Some(operation.member);
+        lasting_faults(&self.run.history.nemesis_events).iter().any(|it| {
+            let is_hit = it.fault.members.contains(&operation.member)
+                || it.fault.links.iter().any(|link| link.0 == end || link.1 == end);
+            is_hit && it.from <= self.finding.at && operation.invoked <= it.felt_until
+        })
+    }
+
+    /// Whether the watch's member installed a snapshot while it was open. A member logs that when
+    /// it has finished, after its watchers have noticed. Where installs are not recorded, a fault
+    /// must have let it fall behind.
+    pub fn watch_saw_a_snapshot(&self) -> bool {
+        let Some((operation, _)) = self.watch() else { return false };
+        if !self.run.internals.is_inferred {
+            return self.was_watch_disturbed();
+        }
+        let open = operation.invoked..=self.finding.at.after(IN_PROGRESS);
+        let mut installs = self.run.internals.installs.iter();
+        installs.any(|(member, at)| *member == operation.member && open.contains(at))
+    }
+
+    /// The revisions of the watch's events, in the order in which they came.
+    fn revisions(&self) -> impl Iterator<Item = i64> {
+        self.received().flat_map(|it| it.message.events.iter().map(|event| event.kv.mod_revision))
+    }
+
+    pub fn watch_repeats_an_event(&self) -> bool {
+        let mut seen = std::collections::BTreeSet::new();
+        let mut events = self.received().flat_map(|it| it.message.events.iter());
+        events.any(|it| !seen.insert((it.kv.mod_revision, &it.kv.key)))
+    }
+
+    /// The watch began in the future, and was sent progress from before its start or, after a
+    /// snapshot, such an event.
+    pub fn future_watch_began_early(&self) -> bool {
+        let Some((_, &Watch { start_revision: start, .. })) = self.watch() else { return false };
+        let has_event =
+            |it: &Watched| it.message.events.iter().any(|it| it.kv.mod_revision < start);
+        self.received().next().is_some_and(|created| created.message.revision + 1 < start)
+            && (self.has_message(|it| it.message.progress && it.message.revision + 1 < start)
+                || self.has_message(has_event) && self.watch_saw_a_snapshot())
+    }
+
+    /// The first revision that the watch had to deliver.
+    fn start(&self) -> Option<i64> {
+        match self.watch()?.1.start_revision {
+            0 => Some(self.received().next()?.message.revision + 1),
+            start => Some(start),
+        }
+    }
+
+    pub fn starved_watch_was_compacted(&self) -> bool {
+        let Some(((operation, _), start)) = self.watch().zip(self.start()) else { return false };
+        (self.stream_has(|watch| watch.drain_bytes_per_s > 0) || self.was_watch_disturbed())
+            && self.compactions().any(|(at, revision)| at >= operation.invoked && revision > start)
+    }
+
+    /// The watch was due to go on at a compacted deletion, and was sent no deletion there.
+    pub fn watch_missed_a_compacted_deletion(&self) -> bool {
+        let Some(start) = self.start() else { return false };
+        self.compacted_deletions().any(|(_, revision)| {
+            let mut events = self.received().flat_map(|it| it.message.events.iter());
+            (revision == start || self.revisions().any(|it| it + 1 == revision))
+                && !events.any(|it| it.is_delete && it.kv.mod_revision == revision)
+        })
+    }
+
+    pub fn watch_was_cancelled_as_compacted(&self) -> bool {
+        self.has_message(|it| {
+            let is_real = |(_, revision)| revision == it.message.compact_revision;
+            it.message.canceled && self.compactions().any(is_real)
+        })
+    }
+
+    /// The finding is about a response without previous values, and no earlier one had any.
+    pub fn first_events_lack_previous_values(&self) -> bool {
+        let has_previous = |it: &&Watched| it.message.events.iter().any(|it| it.prev_kv.is_some());
+        let first = self.received().find(has_previous).map_or(Time::NEVER, |it| it.at);
+        self.has_message(|it| it.at <= first && !it.message.events.is_empty() && !has_previous(&it))
+    }
+}

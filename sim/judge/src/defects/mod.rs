@@ -1,0 +1,102 @@
+//! Known defects of etcd's releases. A known defect is a label, not a pardon: a finding that has
+//! its evidence still fails the run, unless the user has accepted that defect.
+
+mod catalog;
+mod evidence;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use detsim_record::{Finding, Label, Policy, Release, RunRecord};
+
+pub use self::catalog::{DEFECTS, NEWEST_MINOR};
+use self::evidence::Case;
+
+/// A bug of some releases.
+#[derive(Clone, Copy, Debug)]
+pub struct Defect {
+    /// What `option accept=` and `reproduce=` call it: the number of its issue, if it has one.
+    pub name: &'static str,
+    /// What goes wrong.
+    pub what: &'static str,
+    /// The releases that have it, by minor version in ascending order.
+    pub releases: &'static [Affected],
+    /// The pull requests that fixed it, as the changelogs name them.
+    pub fix: &'static str,
+    /// How runs keep clear of it, so that it does not mask other bugs.
+    pub workaround: Option<Workaround>,
+    /// The checkers and rules whose findings it can cause.
+    symptoms: &'static [&'static str],
+    /// Whether one such finding has its evidence.
+    evidence: fn(&Case<'_>) -> bool,
+}
+
+/// The patches of one minor version that have a bug.
+#[derive(Clone, Copy, Debug)]
+pub struct Affected {
+    /// The first release with the bug.
+    pub first: Release,
+    /// The first patch without it, if there is one.
+    pub fixed: Option<u32>,
+}
+
+/// How runs keep clear of a known defect, unless they reproduce it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Workaround {
+    /// Workloads leave out some requests, through this value of their `avoid` parameter.
+    Avoid(&'static str),
+    /// The server does not sync the directory after it renames a file whose name ends so. A world
+    /// with power losses does that for it.
+    SyncRename(&'static str),
+}
+
+impl Defect {
+    /// The range that holds a release, if that has the defect. A minor version that is newer than
+    /// the catalog is taken to have what the newest one has not fixed.
+    fn range_of(&self, release: Release) -> Option<&Affected> {
+        let release = release.min(Release { minor: NEWEST_MINOR, patch: u32::MAX });
+        self.releases.iter().find(|it| {
+            let is_unfixed = it.fixed.is_none_or(|fixed| release.patch < fixed);
+            release.minor == it.first.minor && release >= it.first && is_unfixed
+        })
+    }
+
+    /// The first release without the defect after one that has it, if there is any.
+    fn fixed_after(&self, release: Release) -> Option<Release> {
+        (release.minor..=NEWEST_MINOR).find_map(|minor| {
+            let range = self.range_of(release.max(Release { minor, patch: 0 }));
+            Some(Release { minor, patch: range.map_or(Some(0), |it| it.fixed)? })
+        })
+    }
+}
+
+/// The known defects that any of these releases has.
+pub fn of_releases(releases: &[Release]) -> Vec<&'static Defect> {
+    let is_present = |it: &&Defect| releases.iter().any(|release| it.range_of(*release).is_some());
+    DEFECTS.iter().filter(is_present).collect()
+}
+
+/// A label for each known defect that a finding has the evidence of.
+pub(crate) fn labels(run: &RunRecord, finding: &Finding) -> Vec<Label> {
+    let started = run.history.processes.iter().filter(|it| it.started <= finding.at);
+    let releases: BTreeSet<Release> = started.filter_map(|it| it.release).collect();
+    let label = |defect: &Defect| {
+        let release = *releases.iter().find(|it| defect.range_of(**it).is_some())?;
+        let is_symptom = defect.symptoms.iter().any(|name| finding.is_named(name));
+        if !is_symptom || !(defect.evidence)(&Case { run, finding, defect }) {
+            return None;
+        }
+        let is_unfixed = defect.range_of(release)?.fixed.is_none();
+        let accepts = |name: &String| name == defect.name || name == Policy::UNFIXED && is_unfixed;
+        Some(Label {
+            defect: defect.name.to_owned(),
+            what: defect.what.to_owned(),
+            fixed_in: defect.fixed_after(release).map(|it| it.to_string()),
+            is_accepted: run.policy.accepted.iter().any(accepts)
+                && !run.policy.reproduces(defect.name),
+            finding: finding.clone(),
+        })
+    };
+    DEFECTS.iter().filter_map(label).collect()
+}

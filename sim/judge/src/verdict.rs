@@ -1,0 +1,220 @@
+//! The verdict on a run: the only place that turns its record into findings and decides which of
+//! them count.
+//!
+//! A violation outranks undecided, which outranks passed, as in Jepsen's checkers. A run that ended
+//! early is checked up to there, and is at best undecided.
+
+use detsim_record::{
+    CheckReport, Deviation, Ending, Finding, History, Internals, Label, Observed, Policy,
+    RunRecord, Severity, Verdict, diagnosis,
+};
+
+use crate::check::{self, Checker, Exemption, Selection};
+use crate::defects;
+
+/// Checks a run's history, and its internals in worlds that show them. It adds its findings to the
+/// report, which has its name, and says there what it has checked.
+pub type Check = fn(&History, Option<&Internals>, &mut CheckReport);
+
+const EXPECT: &str = "expect";
+/// The kinds of conditions that a script can state.
+const EXPECTATIONS: &[&[&str]] = &[
+    &["answer", "exits", "exit-code", "exit-log", "running", "ready", "log", "no-log"],
+    &["leader", "no-leader", "same-data", "different-data", "cluster-id", "members", "term"],
+    &["reads", "latency", "outage", "errors", "throughput", "unmeasured"],
+    &["restore", "backup", "defragment", "possible"],
+];
+const STUCK: (&str, &str) = ("converge", "stuck");
+const DOES_NOT_STOP: (&str, &str) = ("process", "does-not-stop");
+const DAMAGE_ACCEPTED: (&str, &str) = ("disk", "damage-accepted");
+const RESTORE_REFUSAL: (&str, &str) = ("restore", "refusal");
+const FAILED: (&str, &str) = ("application", "failed");
+const UNFINISHED: (&str, &str) = ("application", "unfinished");
+
+/// How many accepted findings of one defect a record keeps.
+const ACCEPTED_KEPT_MAX: usize = 5;
+
+/// Every built-in rule that a script can expect or allow, as `(checker, rule)`.
+pub fn rules() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let of_checkers = Checker::ALL.iter().flat_map(|it| it.rules().map(|rule| (it.name(), rule)));
+    let expectations = EXPECTATIONS.iter().copied().flatten().map(|rule| (EXPECT, *rule));
+    let others = [STUCK, DOES_NOT_STOP, DAMAGE_ACCEPTED, RESTORE_REFUSAL, FAILED, UNFINISHED];
+    of_checkers.chain(expectations).chain(others)
+}
+
+/// Returns the record with its findings, labels, reports and verdict. These depend only on its
+/// `policy`, `execution`, `history` and `internals`, and replace those of any earlier judgement.
+/// `own` are the checkers that are not built in, by name.
+#[must_use]
+pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
+    let has_begun = !matches!(run.execution.ending, Ending::NotBegun(_));
+    run.checks = if has_begun { reports(&run, own) } else { Vec::new() };
+    run.labels = take_accepted(&mut run);
+    run.checks.iter_mut().for_each(CheckReport::abridge);
+    (run.checked, run.not_checked) = coverage(&run);
+
+    let observed = run.execution.deviations.iter().map(finding);
+    let found = run.checks.iter().flat_map(|report| report.findings.iter().cloned());
+    (run.expected, run.findings) = observed.chain(found).partition(|it| is_meant(&run.policy, it));
+    let of_ending = findings_of_ending(&run);
+    run.findings.extend(of_ending);
+    (run.verdict, run.reason) = best_verdict(&run);
+    diagnosis::rank(&mut run);
+
+    let labels: Vec<Label> = run.findings.iter().flat_map(|it| defects::labels(&run, it)).collect();
+    run.labels.splice(..0, labels.into_iter().map(|it| Label { is_accepted: false, ..it }));
+    let has_checked = run.checks.iter().any(|report| !report.checked.is_empty());
+    run.is_vacuous = run.verdict.is_green() && !run.execution.has_expectations && !has_checked;
+    run.remarks = if run.verdict.is_green() { remarks(&run) } else { Vec::new() };
+    run
+}
+
+/// Runs the script's checkers. Exits and the claims of applications are checked in every run.
+fn reports(run: &RunRecord, own: &[(&str, Check)]) -> Vec<CheckReport> {
+    let Policy { checkers: names, withheld, .. } = &run.policy;
+    let is_selected = |name: &str| names.iter().any(|it| it == Policy::ALL || it == name);
+    let mut checkers = Checker::ALL.to_vec();
+    checkers.retain(|it| matches!(it, Checker::Process | Checker::App) || is_selected(it.name()));
+    let withheld = withheld.iter().filter_map(|name| Exemption::named(name)).collect();
+    let selection = Selection::of(&checkers).without(withheld);
+    let internals = (run.internals != Internals::default()).then_some(&run.internals);
+    let mut reports = check::unabridged(&run.history, internals, &selection);
+    let named = |name: &str| CheckReport { checker: name.to_owned(), ..CheckReport::default() };
+    for (name, check) in own.iter().filter(|(name, _)| is_selected(name)) {
+        let mut report = named(name);
+        check(&run.history, internals, &mut report);
+        reports.push(report);
+    }
+    // A saved record may come from a program with other checkers of its own.
+    for name in names.iter().filter(|it| *it != Policy::ALL && it.parse::<Checker>().is_err()) {
+        if reports.iter().all(|it| it.checker != *name) {
+            let not_checked = vec!["anything: this program does not have that checker".to_owned()];
+            reports.push(CheckReport { not_checked, undecided: true, ..named(name) });
+        }
+    }
+    reports
+}
+
+/// Takes the findings that accepted defects explain out of the reports, and returns their labels.
+/// Each finding is decided alone, so the reports must still have all of them.
+fn take_accepted(run: &mut RunRecord) -> Vec<Label> {
+    let mut kept: Vec<Label> = Vec::new();
+    if run.policy.accepted.is_empty() {
+        return kept;
+    }
+    let mut reports = std::mem::take(&mut run.checks);
+    for report in &mut reports {
+        report.findings.retain(|finding| {
+            let labels = defects::labels(run, finding);
+            // One defect can look like another, so all that match must be accepted.
+            let is_accepted = !labels.is_empty()
+                && labels.iter().all(|it| it.is_accepted)
+                && !is_meant(&run.policy, finding);
+            for label in labels.into_iter().filter(|_| is_accepted) {
+                let alike = kept.iter().filter(|it| it.defect == label.defect).count();
+                kept.extend((alike < ACCEPTED_KEPT_MAX).then_some(label));
+            }
+            !is_accepted
+        });
+    }
+    run.checks = reports;
+    kept
+}
+
+/// Whether the script expects or allows a finding.
+fn is_meant(policy: &Policy, finding: &Finding) -> bool {
+    policy.expected.iter().chain(&policy.allowed).any(|name| finding.is_named(name))
+}
+
+/// The finding that a deviation of the runner amounts to.
+fn finding(deviation: &Deviation) -> Finding {
+    let Deviation { at, event, what, operations } = deviation;
+    let (rule, severity, members) = match event {
+        Observed::Unmet(kind) => ((EXPECT, kind.as_str()), Severity::Unmet, Vec::new()),
+        Observed::NoRecovery(survivors) => (STUCK, Severity::Liveness, survivors.clone()),
+        Observed::StillRunning(it) => (DOES_NOT_STOP, Severity::Liveness, vec![*it]),
+        Observed::ServedFromDamagedLog(it) => (DAMAGE_ACCEPTED, Severity::Safety, vec![*it]),
+        Observed::RestoreFailedAgain(it) => (RESTORE_REFUSAL, Severity::Safety, vec![*it]),
+        Observed::ApplicationFailed => (FAILED, Severity::Safety, Vec::new()),
+        Observed::ApplicationUnfinished => (UNFINISHED, Severity::Unmet, Vec::new()),
+    };
+    debug_assert!(rules().any(|known| known == rule), "{rule:?} is not among the rules");
+    let finding = Finding::without_evidence(rule, severity, what.clone(), *at);
+    Finding { operations: operations.clone(), members, ..finding }
+}
+
+/// The harness's error, or what a completed script expected of the judge in vain. No script can
+/// allow these.
+fn findings_of_ending(run: &RunRecord) -> Vec<Finding> {
+    let at = run.history.ended;
+    let unmet = |rule, text| Finding::without_evidence((EXPECT, rule), Severity::Unmet, text, at);
+    let mut findings = Vec::new();
+    match &run.execution.ending {
+        Ending::NotBegun(_) | Ending::CutShort(_) => {}
+        Ending::HarnessError(what) => {
+            let rule = ("harness", "script");
+            findings.push(Finding::without_evidence(rule, Severity::Harness, what.clone(), at));
+        }
+        Ending::Completed => {
+            for name in &run.policy.expected {
+                if !run.expected.iter().any(|finding| finding.is_named(name)) {
+                    let text = format!("expected to find {name}, and did not");
+                    findings.push(unmet("finding", text));
+                }
+            }
+            for what in &run.policy.expected_checks {
+                if !run.checked.iter().any(|checked| checked.contains(what.as_str())) {
+                    let text =
+                        format!("expected to check {what:?}, and there was nothing to check");
+                    findings.push(unmet("checked", text));
+                }
+            }
+        }
+    }
+    findings
+}
+
+/// The verdict unless a finding makes it worse, and the reason if that is skipped or undecided.
+fn best_verdict(run: &RunRecord) -> (Verdict, String) {
+    match (&run.execution.ending, run.checks.iter().find(|report| report.undecided)) {
+        _ if !run.findings.is_empty() => (Verdict::Undecided, String::new()),
+        (Ending::NotBegun(why), _) => (Verdict::Skipped, why.clone()),
+        (Ending::CutShort(why), _) => (Verdict::Undecided, why.clone()),
+        (_, Some(report)) => {
+            (Verdict::Undecided, format!("the checker `{}` could not decide", report.checker))
+        }
+        _ if !run.labels.is_empty() => (Verdict::Accepted, String::new()),
+        _ => (Verdict::Passed, String::new()),
+    }
+}
+
+/// What was checked and what was not, in words.
+fn coverage(run: &RunRecord) -> (Vec<String>, Vec<String>) {
+    let (mut checked, mut not_checked) = (run.execution.met.clone(), run.execution.limits.clone());
+    if let Ending::CutShort(why) = &run.execution.ending {
+        not_checked.push(format!("the rest of the script: {why}"));
+    }
+    if run.policy.checkers.is_empty() {
+        not_checked.push("the history: the scenario does not say `check`".to_owned());
+    }
+    for report in &run.checks {
+        checked.extend(report.checked.iter().map(|what| report.named(what)));
+        not_checked.extend(report.not_checked.iter().map(|what| report.named(what)));
+    }
+    (checked, not_checked)
+}
+
+/// Says where a green run tested less than its script intends.
+fn remarks(run: &RunRecord) -> Vec<String> {
+    let of_checks = match (run.policy.checkers.is_empty(), run.is_vacuous) {
+        (true, true) => {
+            Some("nothing was tested: end the scenario with `check all`, or say what to `expect`")
+        }
+        (true, false) if run.execution.has_workloads => {
+            Some("the history was not checked: end the scenario with `check all`")
+        }
+        (false, true) => Some("its checkers had nothing to check"),
+        (_, false) => None,
+    };
+    run.execution.omissions.iter().cloned().chain(of_checks.map(str::to_owned)).collect()
+}

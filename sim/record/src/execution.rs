@@ -1,0 +1,106 @@
+//! What a script asked of the judge, and what the runner saw while it carried the script out. These
+//! are facts: the judge alone decides which of them are findings.
+
+use serde::{Deserialize, Serialize};
+
+use super::{MemberIndex, OpId, Time};
+
+/// What the user has asked to check and to tolerate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Policy {
+    /// The names in `check` statements; `all` stands for every checker.
+    pub checkers: Vec<String>,
+    /// The exemptions in `option without-exemption=`.
+    pub withheld: Vec<String>,
+    /// The checkers and rules in `expect finding` statements.
+    pub expected: Vec<String>,
+    /// The checkers and rules in `allow finding` statements.
+    pub allowed: Vec<String>,
+    /// The texts of `expect checked` statements.
+    pub expected_checks: Vec<String>,
+    /// The known defects in `option accept=`.
+    pub accepted: Vec<String>,
+    /// The known defects in `option reproduce=`.
+    pub reproduced: Vec<String>,
+}
+
+impl Policy {
+    /// In `checkers` and `reproduced`, every one.
+    pub const ALL: &str = "all";
+    /// In `accepted`, the defects that no patch of the server's minor version fixes.
+    pub const UNFIXED: &str = "unfixed";
+
+    /// Whether the known defect with this name is neither avoided nor accepted.
+    pub fn reproduces(&self, defect: &str) -> bool {
+        self.reproduced.iter().any(|name| name == defect || name == Policy::ALL)
+    }
+}
+
+/// How a script was carried out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Execution {
+    /// How far it came.
+    pub ending: Ending,
+    /// What did not happen as a statement required, in order.
+    pub deviations: Vec<Deviation>,
+    /// At least one expectation was evaluated.
+    pub has_expectations: bool,
+    /// At least one workload was started.
+    pub has_workloads: bool,
+    /// The budgets and recovery deadlines that were met, in words.
+    pub met: Vec<String>,
+    /// What the run cannot show because of how it was set up, in words.
+    pub limits: Vec<String>,
+    /// The statements that had no effect, in words.
+    pub omissions: Vec<String>,
+}
+
+/// How far a script came.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Ending {
+    /// It ran to its end, or to the time at which the user asked it to end.
+    #[default]
+    Completed,
+    /// The world cannot do what it needs, for this reason, and no process was started.
+    NotBegun(String),
+    /// A part of it did not run, for this reason.
+    CutShort(String),
+    /// The harness failed with this error.
+    HarnessError(String),
+}
+
+/// Something that did not happen as a statement required.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deviation {
+    /// When it showed.
+    pub at: Time,
+    /// What happened.
+    pub event: Observed,
+    /// The same in a sentence, with values. No verdict depends on it.
+    pub what: String,
+    /// The operations that show it.
+    pub operations: Vec<OpId>,
+}
+
+/// The kinds of deviations.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Observed {
+    /// A condition of the script did not hold. This is its kind: `ready`, `answer`, `latency`.
+    Unmet(String),
+    /// The time of a `converge` passed, although these voters were a connected, intact quorum.
+    NoRecovery(Vec<MemberIndex>),
+    /// A process still ran when the time for a graceful stop had passed.
+    StillRunning(MemberIndex),
+    /// A member served after a fault had changed a record of its WAL.
+    ServedFromDamagedLog(MemberIndex),
+    /// After a restore was killed, the next one failed, and not over the files that were left.
+    RestoreFailedAgain(MemberIndex),
+    /// A test on turmoil or madsim panicked or returned an error.
+    ApplicationFailed,
+    /// Such a test had not returned when the script ended.
+    ApplicationUnfinished,
+}

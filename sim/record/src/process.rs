@@ -1,0 +1,74 @@
+//! The server processes of a run: which release each was, and which flags it had.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{History, MemberIndex, Time};
+
+/// A release of etcd 3.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Release {
+    /// The `6` of 3.6.18.
+    pub minor: u32,
+    /// The `18` of 3.6.18.
+    pub patch: u32,
+}
+
+impl Release {
+    /// Reads `3.6.18`. A pre-release, `3.7.0-rc.1`, counts as the release that it leads to.
+    pub fn parse(text: &str) -> Option<Release> {
+        let (minor, rest) = text.strip_prefix("3.")?.split_once('.')?;
+        let patch = rest.split(['-', '+']).next()?;
+        Some(Release { minor: minor.parse().ok()?, patch: patch.parse().ok()? })
+    }
+}
+
+impl fmt::Display for Release {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "3.{}.{}", self.minor, self.patch)
+    }
+}
+
+/// One start of a server. Its position in `History::processes` identifies it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerProcess {
+    /// Its member.
+    pub member: MemberIndex,
+    /// When it was started.
+    pub started: Time,
+    /// Its release of etcd; `None` for our own server.
+    pub release: Option<Release>,
+    /// Its flags by name, without dashes.
+    pub flags: Vec<(String, String)>,
+}
+
+impl ServerProcess {
+    /// The value of a flag, if it was given.
+    pub fn flag(&self, name: &str) -> Option<&str> {
+        self.flags.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// The value of a flag, if it is a number other than 0, which stands for etcd's default.
+    pub fn number(&self, name: &str) -> Option<u64> {
+        self.flag(name)?.parse().ok().filter(|number| *number > 0)
+    }
+
+    /// Whether it compacts the history of keys by itself when it leads.
+    pub fn compacts_automatically(&self) -> bool {
+        let retention = self.flag("auto-compaction-retention");
+        retention.is_some_and(|it| it.contains(|digit| matches!(digit, '1'..='9')))
+    }
+}
+
+impl History {
+    /// The last process that a member had started by a time.
+    pub fn process_at(&self, member: MemberIndex, at: Time) -> Option<&ServerProcess> {
+        self.processes.iter().rfind(|it| it.member == member && it.started <= at)
+    }
+
+    /// From when a server may have compacted by itself, if any was told to.
+    pub fn automatic_compaction_since(&self) -> Option<Time> {
+        self.processes.iter().find(|it| it.compacts_automatically()).map(|it| it.started)
+    }
+}

@@ -72,15 +72,15 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
 /// Runs the script's checkers. Exits and the claims of applications are checked in every run.
 fn reports(run: &RunRecord, own: &[(&str, Check)]) -> Vec<CheckReport> {
     let Policy { checkers: names, withheld, .. } = &run.policy;
-    let is_selected = |name: &str| names.iter().any(|it| it == Policy::ALL || it == name);
     let mut checkers = Checker::ALL.to_vec();
-    checkers.retain(|it| matches!(it, Checker::Process | Checker::App) || is_selected(it.name()));
+    checkers
+        .retain(|it| matches!(it, Checker::Process | Checker::App) || run.policy.checks(it.name()));
     let withheld = withheld.iter().filter_map(|name| Exemption::named(name)).collect();
     let selection = Selection::of(&checkers).without(withheld);
     let internals = (run.internals != Internals::default()).then_some(&run.internals);
     let mut reports = check::unabridged(&run.history, internals, &selection);
     let named = |name: &str| CheckReport { checker: name.to_owned(), ..CheckReport::default() };
-    for (name, check) in own.iter().filter(|(name, _)| is_selected(name)) {
+    for (name, check) in own.iter().filter(|(name, _)| run.policy.checks(name)) {
         let mut report = named(name);
         check(&run.history, internals, &mut report);
         reports.push(report);

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use detsim::capability::Capability;
 use detsim::fault::{
-    DiskFault, EffectCounts, Fault, FaultTarget, LinkQuality, MessageClass, NetworkFault,
+    DiskFault, EffectCounts, Fault, FaultEffect, FaultTarget, LinkQuality, MessageClass,
+    NetworkFault,
 };
 use detsim::world::{Faults, World, WorldError};
 use detsim_record::MemberIndex;
@@ -47,6 +48,7 @@ impl Faults for ProcessWorld {
     fn effect_counts(&self, target: FaultTarget) -> EffectCounts {
         match (target, &self.relays) {
             (FaultTarget::Link(from, to), Some(relays)) => relays.effect_counts((from, to)),
+            (FaultTarget::Member(member), _) => self.members[member].effects,
             _ => EffectCounts::default(),
         }
     }
@@ -108,11 +110,14 @@ impl ProcessWorld {
             DiskFault::CorruptLogMiddle | DiskFault::Rot => damage::corrupt_middle(log),
             DiskFault::Lose(missing) => damage::lose_segments(log, *missing),
             DiskFault::FileDamage(harm) => damage::harm(&self.members[member].snap, *harm),
-            DiskFault::Remember => self.members[member].host.remember().map(|()| true),
+            DiskFault::Remember => self.members[member].host.remember().map(|()| false),
             DiskFault::RollBack => self.members[member].host.roll_back().map(|()| true),
             _ => return Err(self.unsupported(Capability::DiskFaults)),
         };
         let harness = |error| WorldError::Harness(format!("{}: {error}", log.display()));
-        damaged.map(|_| ()).map_err(harness)
+        if damaged.map_err(harness)? {
+            self.members[member].effects.add(FaultEffect::Damage);
+        }
+        Ok(())
     }
 }

@@ -127,6 +127,8 @@ struct Member {
     snap: PathBuf,
     /// The member ID that the process reported in a status response.
     identity: Option<u64>,
+    /// What faults have done to its files.
+    effects: detsim::fault::EffectCounts,
     /// The versions of the servers that it has run.
     servers: Vec<String>,
 }
@@ -312,7 +314,15 @@ impl ProcessWorld {
         let address = self.addresses.client(member).parse().ok();
         self.sockets.endpoints.extend([Endpoint { address, generation: 0 }; 2]);
         let (log, snap) = (host.data("data/member/wal"), host.data("data/member/snap"));
-        self.members.push(Member { host, app, log, snap, identity: None, servers: Vec::new() });
+        self.members.push(Member {
+            host,
+            app,
+            log,
+            snap,
+            identity: None,
+            effects: Default::default(),
+            servers: Vec::new(),
+        });
         self.names.push(name.clone());
         Ok(member)
     }

@@ -31,6 +31,11 @@ impl Policy {
     /// In `accepted`, the defects that no patch of the server's minor version fixes.
     pub const UNFIXED: &str = "unfixed";
 
+    /// Whether the script asks for the checker with this name.
+    pub fn checks(&self, checker: &str) -> bool {
+        self.checkers.iter().any(|name| name == checker || name == Policy::ALL)
+    }
+
     /// Whether the known defect with this name is neither avoided nor accepted.
     pub fn reproduces(&self, defect: &str) -> bool {
         self.reproduced.iter().any(|name| name == defect || name == Policy::ALL)

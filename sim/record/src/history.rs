@@ -261,6 +261,31 @@ pub struct QuietPeriod {
     pub survivors: Vec<MemberIndex>,
 }
 
+/// A time in which the runner waited for the cluster, and would have gone on waiting until a
+/// deadline. So an obligation that was met in it counts as checked, although it was not due yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wait {
+    /// What it waited for.
+    pub what: Awaited,
+    /// When it began.
+    pub from: Time,
+    /// When it ended.
+    pub until: Time,
+}
+
+/// What the runner waits for before a run ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Awaited {
+    /// A stretch in which the survivors keep one leader and fail no request. Only that stretch is
+    /// recorded.
+    Service,
+    /// The open watches catch up, after the last request of the workloads.
+    Delivery,
+    /// Abandoned leases expire. The runner lists the leases until they have.
+    Expiry,
+}
+
 /// Everything seen from outside. A black-box verdict rests on this alone.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct History {
@@ -306,6 +331,9 @@ pub struct History {
     /// they form a connected quorum, since recovery is not required otherwise.
     #[serde(default)]
     pub survivors: Vec<MemberIndex>,
+    /// What the runner waited for, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<Wait>,
     /// When the run ended.
     pub ended: Time,
 }
@@ -345,6 +373,12 @@ impl History {
         (operation.completed, operation.outcome) = (at, Some(outcome));
         operation.sequence.1 = invoked_so_far;
         operation
+    }
+
+    /// The waits of a kind that lie within a quiet period.
+    pub fn waits_in(&self, period: &QuietPeriod, what: Awaited) -> impl Iterator<Item = &Wait> {
+        let (from, until) = (period.healed, period.until);
+        self.waits.iter().filter(move |it| it.what == what && from <= it.from && it.until <= until)
     }
 
     /// The exits other than orderly stops, in order.

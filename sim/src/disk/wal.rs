@@ -21,11 +21,12 @@ impl VirtualDisk {
         Some(Damage { path, offset })
     }
 
-    /// Flips a bit in the middle half of the data of the newest log segment in `dir`.
+    /// Like `rot_log`, for a record in the middle half of the newest segment.
     pub fn corrupt_log_middle(&self, dir: &Path) -> Option<Damage> {
         let path = join(dir, &self.segments(dir).pop()?);
         let (_, used) = self.extent(&path)?;
-        let offset = used / 4 + self.draw((used / 2).max(1));
+        let within = used / 4 + self.draw((used / 2).max(1));
+        let offset = self.record_ends(&path).skip(1).find(|end| *end > within)? - 1;
         self.rot(&path, offset).then_some(Damage { path, offset })
     }
 
@@ -117,16 +118,19 @@ mod tests {
         let disk = disk();
         disk.create_dir_all("wal").unwrap();
         assert_eq!(disk.tear_log_tail("wal"), None);
+        let records = [&112_u64.to_le_bytes()[..], &[7; 112]].concat().repeat(25);
         for name in ["wal/0-0.wal", "wal/1-1.wal"] {
             let mut file = disk.create(name).unwrap();
             file.set_len(64_000_000).unwrap();
-            file.write_at(0, &[7; 3000]).unwrap();
+            file.write_at(0, &records).unwrap();
         }
         let flipped = disk.corrupt_log_middle("wal").unwrap();
         assert_eq!(flipped.path, "wal/1-1.wal");
         let bytes = disk.read_file("wal/1-1.wal").unwrap();
-        let changed: Vec<u64> = (0..3000).filter(|at| bytes[*at as usize] != 7).collect();
+        let changed: Vec<u64> =
+            (0..3000).filter(|at| bytes[*at as usize] != records[*at as usize]).collect();
         assert_eq!(changed, [flipped.offset]);
+        assert_eq!(flipped.offset % 120, 119, "the last byte of a record, which is never padding");
         let torn = disk.tear_log_tail("wal").unwrap();
         assert_eq!(torn.offset % 512, 0);
         let bytes = disk.read_file("wal/1-1.wal").unwrap();

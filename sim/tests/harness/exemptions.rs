@@ -126,6 +126,13 @@ fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) 
             renewal.invoked = last_event.after(TOO_LONG);
             renewal.completed = renewal.invoked.after(INSTANT);
         }
+        // The lease is gone before even the successor's deadline.
+        Exemption::DeposedRenewal => {
+            let renewed = operations[waived.operations[0].0 as usize].completed;
+            let end = &mut operations[excused.expect("a request")];
+            end.invoked = renewed.after(Duration::from_secs(26));
+            end.completed = end.invoked.after(INSTANT);
+        }
         _ => change_cause(exemption, record),
     }
 }

@@ -12,6 +12,7 @@ use detsim_record::{
 
 use super::member::{Member, Role};
 use super::runner::{Runner, Stop};
+use super::script::scripted::Ended;
 use crate::capability::Capability;
 use crate::check::{Health, is_no_space_error};
 use crate::language::value::show_duration;
@@ -27,7 +28,12 @@ const PROBE: &str = "detsim-probe";
 /// A second of probes: longer than a login or a change of permissions is under way.
 const DENIALS_MAX: u32 = 20;
 
-fn is_denial(outcome: &Outcome) -> bool {
+/// The linearizable read with which a member is probed.
+pub(super) fn probe_read() -> Call {
+    Call::Range(Range { key: Blob::text(PROBE), ..Range::default() })
+}
+
+pub(super) fn is_denial(outcome: &Outcome) -> bool {
     const DENIALS: [&str; 2] = ["etcdserver: permission denied", "etcdserver: user name is empty"];
     matches!(outcome, Outcome::Fail(text) if DENIALS.contains(&text.as_str()))
 }
@@ -111,7 +117,7 @@ impl Runner<'_> {
 
     /// The clusters that must recover. There is only one unless snapshots were restored. A cluster
     /// that lost its quorum to a restore is excluded.
-    fn clusters(&self) -> Vec<Vec<MemberIndex>> {
+    pub(super) fn clusters(&self) -> Vec<Vec<MemberIndex>> {
         let all = || self.servers().into_iter();
         if self.history.restored.is_empty() {
             return vec![all().collect()];
@@ -159,20 +165,21 @@ impl Runner<'_> {
     }
 
     /// Runs the workloads past the recovery deadline, so that checkers can verify that later
-    /// requests are answered. Only in simulated worlds, where this costs no real time.
+    /// requests are answered, or with `linger` until the cluster serves steadily. Only in simulated
+    /// worlds, where this costs no real time.
     fn run_past_deadline(&mut self, clusters: &[Vec<MemberIndex>]) -> Result<(), Stop> {
         let (Some(healed), Some(_)) = (self.history.healed, self.world.simulation()) else {
             return Ok(());
         };
-        // Real servers are costly even when idle, and without clients there is little to verify.
-        if self.traffic.is_settling() && self.world.capabilities().has(Capability::RealProcesses) {
-            return Ok(());
-        }
-        let within = Duration::from_millis(self.history.settings.recovery_within_ms);
-        let until = healed.after(within + BEYOND);
+        let due = healed.after(self.recovery_bound());
+        let until = due.after(BEYOND);
         let left = until.since(self.world.now());
-        if let Some(linger) = self.options.linger().filter(|linger| *linger < left) {
-            return self.pass(linger);
+        // Real servers are costly even when idle, and without clients there is little to verify.
+        let is_idle =
+            self.traffic.is_settling() && self.world.capabilities().has(Capability::RealProcesses);
+        let linger = self.options.linger().or(is_idle.then(|| self.election() * 2));
+        if let Some(linger) = linger.filter(|linger| *linger < left) {
+            return self.await_service(&self.history.survivors.clone(), linger, due).map(drop);
         }
         // Even with a distant deadline, running the clients longer shows nothing new.
         self.pass(left.min(LOOKS_ON))?;
@@ -192,8 +199,7 @@ impl Runner<'_> {
     fn resolve_configuration(&mut self, until: Time) -> Result<(), Stop> {
         while self.is_config_doubtful && self.world.now() < until {
             let Some(leader) = self.leader() else { return Ok(()) };
-            let left = until.since(self.world.now()).max(Duration::from_millis(1));
-            let ended = self.ask(leader, Call::MemberList { linearizable: true }, left)?;
+            let ended = self.attempt(leader, Call::MemberList { linearizable: true }, until)?;
             if let Outcome::Ok(Reply { body: Body::Members { members, .. }, .. }) = &ended.outcome {
                 self.learn_members(leader, members);
                 for member in self.members.indices() {
@@ -207,7 +213,7 @@ impl Runner<'_> {
     }
 
     /// The voters that must serve, or the reason why the cluster need not recover.
-    fn survivors(&self, cluster: &[MemberIndex]) -> Result<Vec<MemberIndex>, String> {
+    pub(super) fn survivors(&self, cluster: &[MemberIndex]) -> Result<Vec<MemberIndex>, String> {
         if !self.is_config_known || self.is_config_doubtful {
             return Err("the cluster's configuration is not known for certain".to_owned());
         }
@@ -230,10 +236,21 @@ impl Runner<'_> {
         ))
     }
 
+    /// How long a probe waits for its answer. It is then sent again, since a member that loses
+    /// power never answers.
+    pub(super) fn probe_timeout(&self) -> Duration {
+        self.time_limit(BEYOND + self.election() * 3)
+    }
+
+    /// Sends a probe once, and waits for it no longer than `until`.
+    fn attempt(&mut self, member: MemberIndex, call: Call, until: Time) -> Result<Ended, Stop> {
+        let left = until.since(self.world.now()).max(Duration::from_millis(1));
+        self.ask(member, call, left.min(self.probe_timeout()))
+    }
+
     /// Does one write, then a linearizable read through every healthy voter. Returns what failed,
     /// if anything.
     fn probe(&mut self, cluster: &[MemberIndex], until: Time) -> Result<Option<String>, Stop> {
-        let value = Blob::text(&format!("at {}", self.world.now().0));
         let mut denials = 0;
         loop {
             let Some(leader) = self.leader_among(cluster) else {
@@ -244,9 +261,9 @@ impl Runner<'_> {
                 self.pass(Duration::from_millis(50))?;
                 continue;
             };
-            let put = Put { key: Blob::text(PROBE), value: value.clone(), ..Put::default() };
-            let left = until.since(self.world.now()).max(Duration::from_millis(1));
-            let ended = self.ask(leader, Call::Put(put), left)?;
+            let value = Blob::text(&format!("at {}", self.world.now().0));
+            let put = Put { key: Blob::text(PROBE), value, ..Put::default() };
+            let ended = self.attempt(leader, Call::Put(put), until)?;
             denials = if is_denial(&ended.outcome) { denials + 1 } else { 0 };
             if denials == DENIALS_MAX {
                 let why = format!("`converge` writes the key `{PROBE}`, and its client may not");
@@ -269,9 +286,7 @@ impl Runner<'_> {
                 continue;
             }
             while self.members[index].role == Role::Voter {
-                let range = Range { key: Blob::text(PROBE), ..Range::default() };
-                let left = until.since(self.world.now()).max(Duration::from_millis(1));
-                let ended = self.ask(index, Call::Range(range), left)?;
+                let ended = self.attempt(index, probe_read(), until)?;
                 if matches!(ended.outcome, Outcome::Ok(_)) {
                     break;
                 }
@@ -302,7 +317,7 @@ impl Runner<'_> {
     }
 
     /// Whether all running members of a cluster have applied the same entries.
-    fn is_level(&mut self, cluster: &[MemberIndex]) -> bool {
+    pub(super) fn is_level(&mut self, cluster: &[MemberIndex]) -> bool {
         let mut applied = None;
         for index in self.applying(cluster) {
             let status = self.world.status(index);

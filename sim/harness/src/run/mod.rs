@@ -16,6 +16,7 @@ mod options;
 mod plan;
 mod policy;
 mod processes;
+mod quiesce;
 mod registry;
 mod restores;
 mod runner;
@@ -23,7 +24,7 @@ mod script;
 mod traffic;
 mod workarounds;
 
-use detsim_record::{Ending, Execution, Internals, Observed, RunRecord};
+use detsim_record::{Ending, Execution, Internals, Observed, Policy, RunRecord};
 
 use crate::capability::Capability;
 use crate::check;
@@ -104,7 +105,8 @@ fn record(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunR
     }
     let rest = &setup.script.steps()[executed..];
     let plan = std::mem::take(&mut runner.plan).finish(setup.script, &head, rest);
-    let ending = shut_down(&mut runner, stop, rest);
+    let policy = policy::of(setup.script, executed, &options);
+    let ending = shut_down(&mut runner, stop, rest, &policy);
     let internals = end_history(&mut runner);
     RunRecord {
         world: runner.world.name().to_owned(),
@@ -112,7 +114,7 @@ fn record(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunR
         simulated_ns: runner.history.ended.0,
         operations: runner.history.operations.len() as u64,
         plan: plan.to_string(),
-        policy: policy::of(setup.script, executed, &options),
+        policy,
         avoided: runner.workarounds(),
         execution: execution(&mut runner, ending),
         history: runner.history,
@@ -151,9 +153,17 @@ fn execute(script: &Script, runner: &mut Runner<'_>) -> (Option<Stop>, usize) {
 
 /// Lets what is under way complete, if the world can go on, and says how far the script came.
 /// `rest` begins with the statement at which it stopped.
-fn shut_down(runner: &mut Runner<'_>, stop: Option<Stop>, rest: &[Step<'_>]) -> Ending {
+fn shut_down(
+    runner: &mut Runner<'_>,
+    stop: Option<Stop>,
+    rest: &[Step<'_>],
+    policy: &Policy,
+) -> Ending {
     let settled = match stop {
-        None => runner.settle().and_then(|()| runner.await_starts()),
+        None => runner
+            .settle()
+            .and_then(|()| runner.await_starts())
+            .and_then(|()| runner.quiesce(policy)),
         Some(Stop::Failed | Stop::Ended | Stop::CutShort(_)) => runner.settle(),
         Some(_) => Ok(()),
     };
@@ -180,8 +190,8 @@ fn shut_down(runner: &mut Runner<'_>, stop: Option<Stop>, rest: &[Step<'_>]) -> 
 /// internals.
 fn end_history(runner: &mut Runner<'_>) -> Internals {
     runner.history.ended = runner.world.now();
-    // The last quiet period is checked as the end of the run.
-    let healed = runner.history.healed;
+    // The quiet period of a last `converge` lasts to the end of the run.
+    let healed = runner.history.healed.filter(|_| !runner.history.survivors.is_empty());
     runner.history.quiet_periods.retain(|quiet_periods| Some(quiet_periods.healed) != healed);
     runner.history.unended = runner.active_faults.active_effects(runner.world);
     let mut internals = runner.world.simulation_mut().map(|it| it.internals()).unwrap_or_default();

@@ -151,8 +151,8 @@ pub const OPTIONS: &[Parameter] = &[
         name: "linger",
         kind: ValueType::Duration,
         default: "",
-        meaning: "the longest that `converge` goes on once the cluster serves again; if that ends \
-                  it before recovery is due, the rules that apply from then on check nothing",
+        meaning: "`converge` ends once the cluster has served for this long without a failed \
+                  request or a change of leader, instead of going on until recovery is due",
     },
     Parameter {
         name: "without-exemption",

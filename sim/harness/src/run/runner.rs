@@ -29,8 +29,6 @@ use crate::world::{Backups, World, WorldError, WorldEvent};
 
 /// The polling interval for conditions.
 const POLL: Duration = Duration::from_millis(20);
-/// How long watches may take to deliver after the last operation.
-const DELIVERY: Duration = Duration::from_secs(2);
 
 /// Why a script is not executed any further.
 #[derive(Debug)]
@@ -129,6 +127,8 @@ pub struct Runner<'w> {
     pub(super) last_generation: usize,
     /// The previous cluster of each voter whose disk was overwritten by a restore.
     pub(super) taken: Vec<usize>,
+    /// When a request of the script last failed as the script expected.
+    pub(super) last_expected_error: Time,
     /// The line of the statement that is being executed.
     pub(super) line: u32,
     pub(super) plan: Plan,
@@ -185,6 +185,7 @@ impl<'w> Runner<'w> {
             origins: Vec::new(),
             last_generation: 0,
             taken: Vec::new(),
+            last_expected_error: Time::ZERO,
             line: 0,
             plan: Plan::default(),
             omissions: Omissions::default(),
@@ -482,7 +483,7 @@ impl<'w> Runner<'w> {
         if !self.traffic.has_watches() {
             return Ok(());
         }
-        self.pass(DELIVERY)?;
+        self.await_delivery()?;
         self.traffic.close_watches(&mut *self.world);
         let until = self.world.now().after(Duration::from_secs(60));
         if self.pass_until(until, &mut |runner| !runner.traffic.has_watches())? {

@@ -147,7 +147,7 @@ exemptions! {
           "progress-unanswered", "not-converged", "not-listed-again", "expired-late"],
         "a fault is active or recent, or a member is not one of the survivors",
         "recovery, the delivery of events and the expiry of leases",
-        "one recovery bound after healing";
+        "one recovery bound after healing, or when the run has waited and seen the obligation met";
     /// etcd refuses writes above `--quota-backend-bytes` until the alarm is disarmed.
     Quota "quota" &["not-serving"],
         "enough was put to fill the database",
@@ -170,6 +170,11 @@ exemptions! {
         "a leader that may be deposed or behind answered a keep-alive or a TTL request",
         "that response",
         "with a response of the renewal's term, or one response time into a quiet period";
+    /// Renewals are not replicated, so a new leader counts a lease's TTL from its own election.
+    DeposedRenewal "deposed-renewal" &["expired-early"],
+        "a leader acknowledged a keep-alive after its successor had been elected",
+        "as much of that renewal's TTL as had passed since the election",
+        "with a renewal by the successor";
     /// A leader revokes expired leases in nobody's name until it has applied `auth enable`.
     ExpiryInFlight "expiry-in-flight" &["expiry-refused"],
         "the expiry of a lease was in flight when authentication was enabled",

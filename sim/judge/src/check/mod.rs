@@ -15,6 +15,7 @@ mod health;
 mod liveness;
 #[cfg(test)]
 mod mutants;
+pub mod pending;
 mod report;
 mod rules;
 mod safety;

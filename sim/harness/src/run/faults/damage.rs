@@ -96,7 +96,11 @@ impl Runner<'_> {
         let due: Vec<MemberIndex> =
             self.returning.extract_if(.., is_due).map(|(_, member)| member).collect();
         for member in due {
+            let was_down = !self.members[member].is_up;
             self.restart_after_fault(member)?;
+            if was_down && !self.members[member].is_app() {
+                self.note_healed();
+            }
         }
         Ok(())
     }
@@ -121,9 +125,7 @@ impl Runner<'_> {
         let pending = self.pending_disk_errors(index);
         self.world.inject(Fault::Disk(index, fault.clone()))?;
         let after = self.world.effect_counts(FaultTarget::Member(index));
-        // Only a simulated disk counts its damage.
-        let has_missed =
-            self.world.simulation().is_some() && after.since(&before, FaultEffect::Damage) == 0;
+        let has_missed = after.since(&before, FaultEffect::Damage) == 0;
         let member = &mut self.members[index];
         match fault {
             DiskFault::SyncLatency(_) | DiskFault::Bandwidth(_) | DiskFault::Hang => {}

@@ -90,6 +90,9 @@ impl Runner<'_> {
                 return Err(self.observe_in(Observed::Unmet("answer".to_owned()), what, shown));
             }
         }
+        if !matches!(ended.outcome, Outcome::Ok(_)) {
+            self.last_expected_error = self.world.now();
+        }
         Ok(concrete)
     }
 

@@ -22,7 +22,7 @@ use super::exemptions::Exemption;
 /// The health of one cluster.
 pub struct Health<'a> {
     history: &'a History,
-    internals: Option<&'a Internals>,
+    pub(super) internals: Option<&'a Internals>,
     /// The time bounds that hold where no exemption does.
     pub(super) bounds: Bounds,
     /// The exemptions that the run does without.

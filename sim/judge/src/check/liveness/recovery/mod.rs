@@ -2,18 +2,21 @@
 //! member succeed, none stays unanswered, there is a leader, the term is stable, and every survivor
 //! applies the committed entries. This holds in each quiet period of a run.
 //!
+//! The runner ends a period early once the cluster has served steadily for a while. The rules are
+//! then checked on that stretch.
+//!
 //! Nothing is required if the survivors are not a connected quorum; the history then lists none.
 
 mod space;
 #[cfg(test)]
 mod tests;
 
-use std::cell::LazyCell;
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome, QuietPeriod, RaftRole,
-    RaftState, Severity, StatusSample, Time,
+    Awaited, Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome, QuietPeriod,
+    RaftRole, RaftState, Severity, StatusSample, Time, Wait,
 };
 
 use self::space::SpaceEstimate;
@@ -48,6 +51,10 @@ pub(in crate::check) fn check(
     for period in health.quiet_periods() {
         let recovery = Recovery { history, health, period, due: period.healed.after(within) };
         if recovery.due > period.until {
+            if let Some(steady) = history.waits_in(period, Awaited::Service).last() {
+                recovery.early(steady, internals, &mut report);
+                continue;
+            }
             OF_PERIODS.iter().for_each(|rule| report.exempt(rule, Exemption::Unhealed));
             report.not_checked(format!(
                 "recovery: the run ended {} ms after healing, before the bound of {} ms",
@@ -72,7 +79,7 @@ pub(in crate::check) fn check(
             ),
         }
     }
-    report.summarize("not-serving", "operations required to succeed after recovery was due");
+    report.summarize("not-serving", "operations required to succeed after recovery");
     report.summarize("no-leader", "quiet periods required to have a leader");
     report.summarize("lagging", "survivors required to reach the committed index");
     report.finish()
@@ -85,35 +92,26 @@ fn operations(
     health: &Health<'_>,
     report: &mut Report,
 ) {
-    // Computed only after a quota error, because it scans the whole history.
-    let space = LazyCell::new(|| SpaceEstimate::of(history, internals));
-    let may_be_full = |at: Time| space.bytes_at(at) >= history.settings.quota_bytes;
+    let service = Service::of(history, internals, health);
     for operation in history.own_operations() {
         let Operation { call, invoked, completed, .. } = operation;
-        let (Some(outcome), Some(_)) = (&operation.outcome, health.bounds.response(call)) else {
+        if operation.outcome.is_none() || health.bounds.response(call).is_none() {
             continue;
-        };
+        }
         let period = health.quiet_period(operation.member, *invoked).filter(|period| {
-            period.healed.after(health.bounds.recovery()) <= *invoked && *completed <= period.until
+            let is_due = period.healed.after(health.bounds.recovery()) <= *invoked;
+            let is_steady = |it: &Wait| it.from <= *invoked && *completed <= it.until;
+            is_due && *completed <= period.until
+                || history.waits_in(period, Awaited::Service).any(is_steady)
+                    && failure(operation, health).is_none()
         });
         let Some(period) = period else {
             report.exempt("not-serving", Exemption::Unhealed);
             continue;
         };
-        let failure = failure(operation, health);
-        let cause = match failure {
-            None => None,
-            Some(_) if is_no_space_error(outcome) => {
-                may_be_full(*invoked).then_some(Exemption::Quota)
-            }
-            Some(_) if matches!(call, Call::MoveLeader { .. }) => Some(Exemption::LeaderTransfer),
-            Some(_) => health.competing_change(operation).or_else(|| {
-                let is_impatient = completed.since(*invoked) < health.bounds.patience(call);
-                (is_client_timeout(outcome) && is_impatient).then_some(Exemption::ClientTimeout)
-            }),
-        };
-        if report.is_owed("not-serving", cause.and_then(|cause| health.grant(cause)))
-            && let Some(reason) = failure
+        let failure = service.failure(operation);
+        if report.is_owed("not-serving", failure.and_then(|(_, exemption)| exemption))
+            && let Some((reason, _)) = failure
         {
             let text = format!(
                 "{} through {}, {} ms after healing, ends with {reason:?}",
@@ -123,6 +121,45 @@ fn operations(
             );
             report.find(Severity::Liveness, "not-serving", Evidence::of(&[operation]), text);
         }
+    }
+}
+
+/// Tells which requests a recovered cluster has failed to serve.
+pub(in crate::check) struct Service<'a> {
+    history: &'a History,
+    internals: Option<&'a Internals>,
+    health: &'a Health<'a>,
+    /// Computed only after a quota error, because it scans the whole history.
+    space: OnceCell<SpaceEstimate>,
+}
+
+impl<'a> Service<'a> {
+    pub fn of(
+        history: &'a History,
+        internals: Option<&'a Internals>,
+        health: &'a Health<'a>,
+    ) -> Service<'a> {
+        Service { history, internals, health, space: OnceCell::new() }
+    }
+
+    /// The error of a request that was not served, and the exemption for that, if there is one.
+    pub fn failure(&self, operation: &'a Operation) -> Option<(&'a str, Option<Exemption>)> {
+        let (Operation { call, invoked, completed, .. }, health) = (operation, self.health);
+        health.bounds.response(call)?;
+        let (reason, outcome) = (failure(operation, health)?, operation.outcome.as_ref()?);
+        let cause = if is_no_space_error(outcome) {
+            let space = self.space.get_or_init(|| SpaceEstimate::of(self.history, self.internals));
+            (space.bytes_at(*invoked) >= self.history.settings.quota_bytes)
+                .then_some(Exemption::Quota)
+        } else if matches!(call, Call::MoveLeader { .. }) {
+            Some(Exemption::LeaderTransfer)
+        } else {
+            health.competing_change(operation).or_else(|| {
+                let is_impatient = completed.since(*invoked) < health.bounds.patience(call);
+                (is_client_timeout(outcome) && is_impatient).then_some(Exemption::ClientTimeout)
+            })
+        };
+        Some((reason, cause.and_then(|cause| health.grant(cause))))
     }
 }
 
@@ -147,7 +184,7 @@ fn failure<'a>(operation: &'a Operation, health: &Health<'_>) -> Option<&'a str>
     (!is_answer).then_some(text)
 }
 
-/// One quiet period that outlasts the recovery bound.
+/// One quiet period.
 struct Recovery<'a> {
     history: &'a History,
     health: &'a Health<'a>,
@@ -163,6 +200,25 @@ impl Recovery<'_> {
 
     fn has_happened(&self, at: Time) -> bool {
         at <= self.period.until
+    }
+
+    /// Checks a period that ended before recovery was due, by the stretch in which it was `steady`.
+    fn early(&self, steady: &Wait, internals: Option<&Internals>, report: &mut Report) {
+        Recovery { due: steady.from, ..*self }.unanswered(report);
+        let Some(internals) = internals else { return };
+        let period = &QuietPeriod { until: steady.until, ..self.period.clone() };
+        Recovery { period, due: steady.from, ..*self }.leadership(&internals.raft, report);
+        let applied_by = |member: MemberIndex, at: Time| {
+            let applied = internals.applied.iter().rfind(|it| it.member == member && it.at <= at);
+            let told = || internals.statuses.iter().rfind(|it| it.member == member && it.at <= at);
+            applied.map(|it| it.index).or_else(|| Some(told()?.applied))
+        };
+        let survivors = || self.period.survivors.iter().copied();
+        let furthest = survivors().filter_map(|it| applied_by(it, steady.from)).max();
+        for member in survivors() {
+            let has_caught_up = applied_by(member, self.period.until) >= furthest.or(Some(1));
+            report.is_owed("lagging", (!has_caught_up).then_some(Exemption::Unhealed));
+        }
     }
 
     /// No operation waits for longer than the recovery bound once recovery is due, and earlier ones

@@ -235,12 +235,14 @@ impl<'a> Judge<'a> {
     /// Checks that, after healing, a cache holds every change acknowledged long enough ago.
     fn converged(&mut self, operation: &Operation, cache: &Cache<'a>, due: Result<Due, Exemption>) {
         let Some(timeline) = self.timeline else { return };
-        let (true, Ok(due)) = (self.report.is_owed("not-converged", due.err()), due) else {
-            return;
-        };
         let span = Span::new(&cache.keys.0, &cache.keys.1);
-        let missing = timeline.model.changes_between(cache.known + 1, due.revision);
-        if let Some(change) = missing.iter().find(|change| span.holds(&change.kv.key)) {
+        let missing = due.ok().and_then(|due| {
+            let changes = timeline.model.changes_between(cache.known + 1, due.revision);
+            changes.iter().find(|change| span.holds(&change.kv.key))
+        });
+        if self.report.is_owed("not-converged", Due::exemption(due, missing.is_some()))
+            && let (Ok(due), Some(change)) = (due, missing)
+        {
             let text = format!(
                 "{} is at revision {} at the end of the healed run, and has not seen the change of \
                  {:?} at revision {}",

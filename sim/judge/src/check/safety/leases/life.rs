@@ -37,8 +37,10 @@ pub(super) struct Life<'a> {
     pub renewals: Vec<&'a Operation>,
     /// Invocation and completion times of unacknowledged renewals, which may have taken effect.
     doubtful: Vec<(Time, Time)>,
-    /// Invocation times of the revokes that may have taken effect.
-    pub revokes: Vec<Time>,
+    /// The revokes that may have ended this grant, and not an earlier one of its id.
+    pub revokes: Vec<&'a Operation>,
+    /// When its id may have been granted again.
+    pub until: Time,
     pub ends: Vec<End<'a>>,
     pub signs: Vec<LeaseObservation<'a>>,
     /// The lease id was granted only once.
@@ -136,6 +138,7 @@ fn life<'a>(
 ) -> Life<'a> {
     let until = next.map_or(Time::NEVER, |next| next.invoked);
     let within = |op: &Operation| op.invoked >= grant.completed && op.completed <= until;
+    let is_spent = |revoke: &Operation| revoke.reply().is_some() && revoke.precedes(grant);
     let mut renewals = vec![grant];
     renewals.extend(about.renewals.iter().copied().filter(|op| within(op)));
     let mut ends: Vec<End<'a>> =
@@ -150,7 +153,8 @@ fn life<'a>(
         ttl,
         renewals,
         doubtful: about.doubtful.iter().map(|op| (op.invoked, op.completed)).collect(),
-        revokes: about.revokes.iter().map(|op| op.invoked).collect(),
+        revokes: about.revokes.iter().copied().filter(|op| !is_spent(op)).collect(),
+        until,
         ends,
         signs: about.signs.iter().copied().filter(|sign| within(sign.operation)).collect(),
         is_only: false,

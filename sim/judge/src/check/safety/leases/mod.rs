@@ -2,14 +2,15 @@
 //! renewal; it expires within a bound once a leader can serve; it never comes back; its keys are
 //! deleted with it in one revision; and its reported TTL is correct.
 //!
-//! The verdict depends only on the history. A renewal counts from its invocation for the earliest
-//! expiry, and from its completion for the latest. An end is definite only if the reply went
-//! through the log or waited for it: a TTL of -1 only means that the lease has expired on the
-//! leader's clock, which a leader change may undo.
+//! Each grant is a lease of its own, and each leader has its own deadline for it (`terms`).
+//! A renewal counts from its invocation for the earliest expiry, and from its completion for the
+//! latest. An end is definite only if the reply went through the log or waited for it: a TTL of -1
+//! only means that the lease has expired on the leader's clock, which a leader change may undo.
 //!
 //! Not checked: expiry while no leader can serve, and leases whose grant was not acknowledged.
 
 mod clocks;
+mod expiry;
 mod keys;
 mod life;
 mod terms;
@@ -19,16 +20,16 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, FaultKind, History, Operation, Outcome, Severity, Txn, TxnOp,
+    Blob, Body, Call, CheckReport, FaultKind, History, Operation, Outcome, Time, Txn, TxnOp,
     lasting_faults,
 };
 
 use self::clocks::Clocks;
+pub use self::expiry::abandoned_leases;
 use self::keys::Keys;
 use self::life::{End, LeaseObservation, Life};
 use self::terms::Terms;
 use crate::check::Checker;
-use crate::check::bounds::CLOCK_RESOLUTION;
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
@@ -57,17 +58,14 @@ pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckRe
         renewals += life.renewals.len();
         ends += life.ends.len();
         early(life, &clocks, &terms, &mut report);
-        late(life, health, &mut report);
         resurrected(life, &terms, health, &mut report);
         check_replies(life, (&clocks, &terms, health), &attachments, &mut report);
     }
+    expiry::check(history, &lives, health, &mut report);
     report.note(lives.len(), "leases");
     report.note(renewals, "acknowledged grants and renewals that leases must outlast");
     report.note(ends, "answers that a lease is gone");
-    report.summarize(
-        "expired-late",
-        "answers that a lease exists, checked against its expiry deadline",
-    );
+    report.summarize("expired-late", "answers about a lease, checked against its expiry deadline");
     if health.stable_since(history.ended).is_err() && health.quiet_periods().is_empty() {
         report.not_checked(
             "whether leases end in time: the run did not end healed, with a quorum that can serve",
@@ -110,19 +108,37 @@ fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
     report.count(&["grant-unseen"], answers.filter(|it| is_of_new_leader(it)).count());
     for end in &life.ends {
         let operation = end.operation;
-        if life.revokes.iter().any(|&invoked| invoked <= operation.completed) {
+        if life
+            .revokes
+            .iter()
+            .any(|it| !operation.precedes(it) && !terms.was_applied_before(it, life.renewals[0]))
+        {
             continue;
         }
         let before = life.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
         let newest = before.clone().max_by_key(|op| op.invoked);
-        let last = before.filter(|op| terms.is_known(op, operation)).max_by_key(|op| op.invoked);
-        // An earlier renewal that the leader must know still holds.
-        let is_stale = last.map(|op| op.id) != newest.map(|op| op.id);
-        report.is_owed("expired-early", terms.stale.filter(|_| is_stale));
-        let Some(last) = last else { continue };
-        let ttl = clocks.at_least(life.ttl, last.invoked, operation.completed);
-        let lasts_until = last.invoked.after(ttl);
-        if operation.completed < lasts_until {
+        let known = || before.clone().filter(|op| terms.is_known(op, operation));
+        let outlasts = |since: Time| {
+            operation.completed < since.after(clocks.at_least(life.ttl, since, operation.completed))
+        };
+        let broken = known().filter(|op| outlasts(op.invoked) && outlasts(terms.counts_from(op)));
+        let broken = broken.max_by_key(|op| op.invoked);
+        let exemption = match newest {
+            _ if broken.is_some() => None,
+            _ if known().any(|op| outlasts(op.invoked)) => Some(Exemption::DeposedRenewal),
+            Some(newest) if !terms.is_known(newest, operation) => terms.stale,
+            _ => None,
+        };
+        if exemption == Some(Exemption::DeposedRenewal) {
+            report.not_checked(format!(
+                "the last TTL of lease {}: it ended early, as etcd allows when a leader that was \
+                 already replaced has acknowledged the renewal (`deposed-renewal`)",
+                life.id
+            ));
+        }
+        if report.is_owed("expired-early", exemption)
+            && let Some(last) = broken
+        {
             let text = format!(
                 "lease {} was gone {} ms after {} was invoked, which gave it {} s: {} {}",
                 life.id,
@@ -138,37 +154,6 @@ fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
             let is_unseen = is_unknown && is_of_new_leader(operation);
             let rule = if is_unseen { "grant-unseen" } else { "expired-early" };
             report.safety(rule, Evidence::of(&[last, operation]), text);
-        }
-    }
-}
-
-/// Checks that an unrenewed lease expires once a leader serves.
-fn late(life: &Life<'_>, health: &Health<'_>, report: &mut Report) {
-    let bounds = &health.bounds;
-    let lasts = life.ttl + CLOCK_RESOLUTION + bounds.lease_extension() + bounds.lease_removal();
-    for sign in &life.signs {
-        let requested = sign.operation.invoked;
-        let stable = health.stable_since(sign.operation.completed);
-        let (true, Ok((healed, stable))) = (report.is_owed("expired-late", stable.err()), stable)
-        else {
-            continue;
-        };
-        let renewed = life.last_renewal_before(sign.operation, healed, bounds.request_timeout());
-        let Some(renewed) = renewed else { continue };
-        let by = renewed.max(stable).after(lasts);
-        if requested > by {
-            let text = format!(
-                "lease {} of {} s cannot have been renewed after {} ms, yet {} {}, {} ms after it \
-                 had to be gone",
-                life.id,
-                life.ttl.as_secs(),
-                renewed.0 / 1_000_000,
-                describe::operation(sign.operation),
-                sign.what,
-                requested.since(by).as_millis()
-            );
-            let evidence = Evidence::of(&[sign.operation]);
-            report.find(Severity::Liveness, "expired-late", evidence, text);
         }
     }
 }
@@ -278,9 +263,11 @@ fn remaining(
         return Some(("ttl-too-long", format!("{ttl_s} s remain of {} s", life.ttl.as_secs())));
     }
     let before = life.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
-    let last = before.filter(|op| terms.is_known(op, operation)).max_by_key(|op| op.invoked)?;
-    let ttl = clocks.at_least(life.ttl, last.invoked, operation.completed);
-    let least = last.invoked.after(ttl).since(operation.completed);
+    let last =
+        before.filter(|op| terms.is_known(op, operation)).max_by_key(|op| terms.counts_from(op))?;
+    let since = terms.counts_from(last);
+    let ttl = clocks.at_least(life.ttl, since, operation.completed);
+    let least = since.after(ttl).since(operation.completed);
     (ttl_s + 1 < least.as_secs() as i64).then(|| {
         let text = format!(
             "{ttl_s} s remain, although {} left at least {} ms",

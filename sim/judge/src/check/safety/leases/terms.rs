@@ -1,9 +1,12 @@
 //! Which renewals a leader must know. A leader answers keep-alive and time-to-live requests without
 //! a quorum, so a deposed leader may still answer, unaware of later terms.
+//!
+//! Each leader has its own deadline for a lease: a whole TTL from its election, moved by the
+//! renewals that it serves itself. Renewals are not replicated.
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Call, History, Operation, Outcome, Time};
+use detsim_record::{Call, Command, History, OpId, Operation, Outcome, RaftRole, Time};
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
@@ -15,6 +18,12 @@ pub(super) struct Terms {
     agreed: BTreeMap<u64, Time>,
     /// The same for writes alone.
     written: BTreeMap<u64, Time>,
+    /// When the leader of each term was elected, if roles are recorded.
+    elected: Option<BTreeMap<u64, Time>>,
+    /// When the revokes in the log were first applied, if that is recorded.
+    applied: BTreeMap<OpId, Time>,
+    /// Whether the exemption for a deposed leader's renewals is granted.
+    allows_deposed: bool,
     /// The highest term in any reply.
     newest: u64,
     /// The exemption for what a leader need not know, unless the run does without it.
@@ -33,7 +42,17 @@ impl Terms {
     pub fn of(history: &History, health: &Health<'_>) -> Terms {
         let stale = health.grant(Exemption::StaleLeader);
         let (agreed, written) = Default::default();
-        let mut terms = Terms { agreed, written, newest: 0, stale };
+        let allows_deposed = health.grant(Exemption::DeposedRenewal).is_some();
+        let elected = health.internals.map(|internals| {
+            let leaders = internals.raft.iter().rev().filter(|it| it.role == RaftRole::Leader);
+            leaders.map(|it| (it.term, it.at)).collect()
+        });
+        let log = health.internals.iter().filter(|it| !it.is_inferred).flat_map(|it| &it.committed);
+        let revokes =
+            log.filter(|it| matches!(it.command, Command::Client(Call::LeaseRevoke { .. })));
+        let applied = revokes.filter_map(|it| Some((it.op?, it.at))).collect();
+        let mut terms =
+            Terms { agreed, written, elected, applied, allows_deposed, newest: 0, stale };
         for operation in &history.operations {
             let term = term(operation);
             terms.newest = terms.newest.max(term);
@@ -48,6 +67,27 @@ impl Terms {
             }
         }
         terms
+    }
+
+    /// Whether the log shows that a revoke had had its effect when a grant was requested.
+    pub fn was_applied_before(&self, revoke: &Operation, grant: &Operation) -> bool {
+        self.applied.get(&revoke.id).is_some_and(|at| *at < grant.invoked)
+    }
+
+    /// From when a grant or renewal gives its TTL under every later leader. That is its invocation,
+    /// unless a deposed leader has served it: the successor counts from its own election. Without
+    /// recorded roles, the election may have come right after the old term's last quorum.
+    pub fn counts_from(&self, renewal: &Operation) -> Time {
+        let served = term(renewal);
+        if !self.allows_deposed || !matches!(renewal.call, Call::LeaseKeepAlive { .. }) {
+            return renewal.invoked;
+        }
+        let last_quorum = self.agreed.range(..=served).map(|(_, at)| *at).max().unwrap_or_default();
+        let replaced = match &self.elected {
+            Some(elected) => elected.range(served + 1..).map(|(_, at)| *at).min(),
+            None => (served < self.newest).then_some(last_quorum),
+        };
+        replaced.map_or(renewal.invoked, |at| at.max(last_quorum).min(renewal.invoked))
     }
 
     /// Whether the member that served `answer` must have known of an earlier grant or renewal.

@@ -1,9 +1,10 @@
 //! What a watch must have delivered, and by when: in each quiet period, everything that was
-//! acknowledged one recovery bound before the watch or the period ended.
+//! acknowledged one recovery bound before the watch or the period ended. A watch that the
+//! runner has waited for may meet that obligation early.
 
 use std::collections::BTreeMap;
 
-use detsim_record::{History, MemberIndex, Operation, Outcome, QuietPeriod, Time, Watch};
+use detsim_record::{Awaited, History, MemberIndex, Operation, Outcome, QuietPeriod, Time, Watch};
 
 use super::watches;
 use crate::check::exemptions::Exemption;
@@ -18,6 +19,15 @@ pub(in crate::check) struct Due {
     pub revision: i64,
     /// When it must have arrived.
     pub until: Time,
+    /// The runner stopped waiting before the deadline, because the watch seemed to have caught up.
+    is_early: bool,
+}
+
+impl Due {
+    /// Why a watch that `lacks` a change, or does not, is not held to a deadline.
+    pub fn exemption(due: Result<Due, Exemption>, lacks: bool) -> Option<Exemption> {
+        due.map_or_else(Some, |due| (due.is_early && lacks).then_some(Exemption::Unhealed))
+    }
 }
 
 /// The deadlines of a history's watches.
@@ -48,8 +58,8 @@ impl<'a> Deliveries<'a> {
         Deliveries { history, health, acknowledged: Acknowledged::of(history), streams }
     }
 
-    /// A watch's deadline in each quiet period in which it was open for a whole recovery bound, or
-    /// why it has none. Only the watch of an application has no item.
+    /// A watch's deadline in each quiet period in which it was open for a whole recovery bound or
+    /// was waited for, or why it has none. Only the watch of an application has no item.
     pub fn of_watch(&self, operation: &Operation, watch: &Watch) -> Vec<Result<Due, Exemption>> {
         if self.history.app_of(operation.client).is_some() {
             return Vec::new();
@@ -57,16 +67,24 @@ impl<'a> Deliveries<'a> {
         let within = self.health.bounds.recovery();
         let due = |period: &QuietPeriod| {
             let until = operation.completed.min(period.until);
-            let is_open = operation.invoked.max(period.healed).after(within) <= until;
-            (is_open && period.survivors.contains(&operation.member)).then(|| {
-                let since = until.before(within);
-                let dead = self.health.dead_connection(operation, until);
-                let due = Due { since, revision: self.acknowledged.by(since), until };
-                dead.or(self.slow_reader(operation, watch)).map_or(Ok(due), Err)
+            let is_early = until < operation.invoked.max(period.healed).after(within);
+            let mut waits = self.history.waits_in(period, Awaited::Delivery);
+            let since = match is_early {
+                true => waits.find(|it| operation.invoked <= it.from && it.until <= until)?.from,
+                false => until.before(within),
+            };
+            period.survivors.contains(&operation.member).then(|| {
+                let due = Due { since, revision: self.acknowledged.by(since), until, is_early };
+                self.exemption(operation, watch, until).map_or(Ok(due), Err)
             })
         };
         let all: Vec<_> = self.health.quiet_periods().iter().filter_map(due).collect();
         if all.is_empty() { vec![Err(Exemption::Unhealed)] } else { all }
+    }
+
+    /// Why a watch need not have delivered anything by a time, though its member serves.
+    pub fn exemption(&self, operation: &Operation, watch: &Watch, by: Time) -> Option<Exemption> {
+        self.health.dead_connection(operation, by).or(self.slow_reader(operation, watch))
     }
 
     /// The same deadline for the watch's progress requests, or why they have none.
@@ -78,6 +96,9 @@ impl<'a> Deliveries<'a> {
     ) -> Result<Due, Exemption> {
         let stream = self.streams.get(&(operation.member, watch.stream));
         let start = stream.map_or(watch.start_revision, |stream| stream.start_revision);
+        if due.is_early {
+            return Err(Exemption::Unhealed);
+        }
         let is_ahead = start > due.revision;
         self.health.grant(Exemption::FutureRevision).filter(|_| is_ahead).map_or(Ok(due), Err)
     }

@@ -69,7 +69,7 @@ pub(in crate::check) fn check(
                 continue;
             }
             if timeline.is_some()
-                && report.is_owed("undelivered", due.err())
+                && report.is_owed("undelivered", Due::exemption(due, missing.is_some()))
                 && let (Ok(due), Some(missing)) = (due, missing)
             {
                 undelivered(history, operation, (missing, due), &mut report);
@@ -118,7 +118,7 @@ fn watches(history: &History) -> impl Iterator<Item = (&Operation, &Watch)> {
 
 /// The revision up to which a message shows all events delivered, if any. The last revision of a
 /// fragment may be incomplete.
-pub(super) fn delivered_up_to(message: &WatchMessage) -> Option<i64> {
+pub(in crate::check) fn delivered_up_to(message: &WatchMessage) -> Option<i64> {
     match message.events.last() {
         Some(event) => Some(event.kv.mod_revision - i64::from(message.fragment)),
         None => message.progress.then_some(message.revision),

@@ -1,0 +1,196 @@
+//! Runs on until nothing is pending: the survivors serve steadily, the watches have caught up, and
+//! abandoned leases have expired. Each wait lasts at most until its rule's deadline has passed, so
+//! a healthy run stays short, and the record of a stuck one shows the violation.
+//!
+//! Only simulated worlds wait like this, since it costs them no real time.
+
+use std::time::Duration;
+
+use detsim_record::{
+    Awaited, Body, Call, MemberIndex, Observed, Operation, Outcome, Policy, QuietPeriod, Reply,
+    Time, Wait,
+};
+
+use super::converge::{is_denial, probe_read};
+use super::member::Role;
+use super::runner::{Runner, Stop};
+use crate::check::{Checker, pending};
+
+/// How long watches stay open after the last operation at least, to show events that are not due.
+const DELIVERY: Duration = Duration::from_secs(2);
+/// How often the runner looks at watches and leases. etcd looks for expired leases this often.
+const POLL: Duration = Duration::from_millis(500);
+/// The refusal of every read while a `CORRUPT` alarm is raised.
+const CORRUPT: &str = "etcdserver: corrupt cluster";
+
+/// How a wait for steady service has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Service {
+    Steady,
+    /// The cluster refuses the script's client, so its probes show nothing.
+    Refused,
+    /// The deadline has passed. The rules of `recovery` judge what happened after it.
+    Unsteady,
+    /// The same, and this survivor did not answer the last probe.
+    Unanswered(MemberIndex),
+}
+
+impl Runner<'_> {
+    /// Ends a script that has run to its end, waiting for what its checkers need.
+    pub(super) fn quiesce(&mut self, policy: &Policy) -> Result<(), Stop> {
+        let is_last = |it: &QuietPeriod| Some(it.healed) == self.history.healed;
+        if self.history.quiet_periods.last().is_some_and(is_last) {
+            return self.await_expiries(policy);
+        }
+        // Those of an earlier `converge` say nothing about the faults since.
+        self.history.survivors.clear();
+        let (quorums, healed) = (self.quorums(), self.undisturbed_since());
+        let due = self.world.now().after(self.recovery_bound());
+        for quorum in quorums.iter().filter(|_| policy.checks(Checker::Recovery.name())) {
+            match self.await_service(quorum, self.election() * 2, due)? {
+                Service::Refused => return Ok(()),
+                Service::Unanswered(member) => {
+                    let (state, name) = (self.state(), &self.members[member.0].name);
+                    let what = format!("no linearizable read succeeds through {name}: {state}");
+                    return Err(self.observe(Observed::NoRecovery(quorum.clone()), what));
+                }
+                Service::Steady | Service::Unsteady => {}
+            }
+            self.pass_until(due, &mut |runner| runner.is_level(quorum))?;
+        }
+        if !quorums.is_empty() && quorums == self.quorums() {
+            self.await_expiries(policy)?;
+            let (until, survivors) = (self.world.now(), quorums.concat());
+            self.history.quiet_periods.push(QuietPeriod { healed, until, survivors });
+        }
+        Ok(())
+    }
+
+    /// The survivors of each cluster that must make progress now. None while a fault is active.
+    fn quorums(&self) -> Vec<Vec<MemberIndex>> {
+        if self.world.simulation().is_none() || self.faults.any && self.history.healed.is_none() {
+            return Vec::new();
+        }
+        self.clusters().iter().filter_map(|cluster| self.survivors(cluster).ok()).collect()
+    }
+
+    /// From when a script without `converge` has left the cluster alone. A run that had no fault to
+    /// recover from may have overloaded it on purpose, so there that is when its clients stopped.
+    fn undisturbed_since(&self) -> Time {
+        let history = &self.history;
+        let is_server = |host: &MemberIndex| history.app_on(*host).is_none();
+        let event = history.nemesis_events.iter().rfind(|it| it.members.iter().any(is_server));
+        let requests = history.operations.iter().filter(|it| is_administrative(it));
+        let times =
+            requests.map(|it| it.completed.min(self.world.now())).chain(event.map(|it| it.at));
+        let last = times.fold(self.last_expected_error, Time::max);
+        let stopped = || history.waits.last().map(|it| it.from).filter(|from| *from >= last);
+        history.healed.or_else(stopped).unwrap_or(self.world.now()).max(last)
+    }
+
+    pub(super) fn election(&self) -> Duration {
+        Duration::from_millis(self.history.settings.election_timeout_ms)
+    }
+
+    pub(super) fn recovery_bound(&self) -> Duration {
+        Duration::from_millis(self.history.settings.recovery_within_ms)
+    }
+
+    fn note_wait(&mut self, what: Awaited, from: Time) {
+        self.history.waits.push(Wait { what, from, until: self.world.now() });
+    }
+
+    /// Waits for a stretch of time in which each survivor answers a read, no request to one fails,
+    /// and none changes its term or leader. The last stretch that is tried begins after `due`.
+    pub(super) fn await_service(
+        &mut self,
+        survivors: &[MemberIndex],
+        stretch: Duration,
+        due: Time,
+    ) -> Result<Service, Stop> {
+        loop {
+            let mut survivors = survivors.to_vec();
+            survivors.retain(|it| self.is_awake(*it) && self.members[*it].role == Role::Voter);
+            let (from, before) = (self.world.now(), self.leadership(&survivors));
+            let mut unanswered = None;
+            for &member in &survivors {
+                match self.ask(member, probe_read(), self.probe_timeout())?.outcome {
+                    Outcome::Ok(_) => {}
+                    Outcome::Fail(text) if text == CORRUPT => return Ok(Service::Refused),
+                    outcome if is_denial(&outcome) => return Ok(Service::Refused),
+                    Outcome::Fail(_) | Outcome::Unknown(_) => unanswered = Some(member),
+                }
+            }
+            self.pass(stretch.max(Duration::from_millis(50)))?;
+            if unanswered.is_none()
+                && before == self.leadership(&survivors)
+                && !pending::has_failed_request(&self.history, &survivors, from)
+            {
+                self.note_wait(Awaited::Service, from);
+                return Ok(Service::Steady);
+            }
+            if from >= due {
+                return Ok(unanswered.map_or(Service::Unsteady, Service::Unanswered));
+            }
+        }
+    }
+
+    /// The term and the leader of each of these members.
+    fn leadership(&mut self, members: &[MemberIndex]) -> Vec<(u64, Option<MemberIndex>)> {
+        let statuses = members.iter().map(|member| self.world.status(*member));
+        statuses.map(|it| (it.term, it.leader)).collect()
+    }
+
+    /// Waits until the survivors' watches have every acknowledged change. No request is under way.
+    pub(super) fn await_delivery(&mut self) -> Result<(), Stop> {
+        let from = self.world.now();
+        self.pass(DELIVERY)?;
+        let survivors = self.quorums().concat();
+        if survivors.is_empty() {
+            return Ok(());
+        }
+        let due = from.after(self.recovery_bound());
+        while self.world.now() <= due
+            && pending::has_lagging_watch(&self.history, &survivors, self.world.now())
+        {
+            self.pass(POLL)?;
+        }
+        self.note_wait(Awaited::Delivery, from);
+        Ok(())
+    }
+
+    /// Lists the leases until those that were about to expire are gone.
+    fn await_expiries(&mut self, policy: &Policy) -> Result<(), Stop> {
+        if self.world.simulation().is_none() || !policy.checks(Checker::Leases.name()) {
+            return Ok(());
+        }
+        let from = self.world.now();
+        let (abandoned, due) = pending::abandoned_leases(&self.history, from);
+        if abandoned.is_empty() {
+            return Ok(());
+        }
+        loop {
+            let is_last = self.world.now() > due;
+            let member = self.leader().unwrap_or_else(|| self.any_ready(None));
+            let is_over = match self.ask(member, Call::LeaseLeases, self.probe_timeout())?.outcome {
+                Outcome::Ok(Reply { body: Body::LeaseLeases { ids }, .. }) => {
+                    !ids.iter().any(|id| abandoned.contains(id))
+                }
+                outcome => is_denial(&outcome),
+            };
+            if is_over || is_last {
+                self.note_wait(Awaited::Expiry, from);
+                return Ok(());
+            }
+            self.pass(POLL)?;
+        }
+    }
+}
+
+/// Whether an operation may interrupt the service of other clients by design.
+fn is_administrative(operation: &Operation) -> bool {
+    use Call::{AlarmDisarm, AlarmRaise, Auth, Defragment, MoveLeader};
+    let call = &operation.call;
+    call.is_membership_change()
+        || matches!(call, MoveLeader { .. } | Auth(_) | AlarmRaise(_) | AlarmDisarm(_) | Defragment)
+}

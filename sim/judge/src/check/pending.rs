@@ -1,0 +1,69 @@
+//! What a cluster still owes while a run is under way. The runner goes on until nothing is pending
+//! or a deadline has passed, and the rules then judge the record.
+//!
+//! These answers come from the history alone and make no finding. A wrong one costs time, or leaves
+//! an obligation counted as `unhealed`.
+
+use detsim_record::{Blob, Call, History, MemberIndex, Operation, Time, Watch};
+
+use super::Health;
+use super::liveness::recovery::Service;
+pub use super::safety::leases::abandoned_leases;
+use super::safety::watch::{Deliveries, delivered_up_to};
+use super::support::steps::{Step, taken};
+use crate::model::Span;
+
+/// Whether a request that a survivor got from `since` on has failed, and no exemption covers that.
+pub fn has_failed_request(history: &History, survivors: &[MemberIndex], since: Time) -> bool {
+    let recent = history.operations.iter().rev().take_while(|it| it.invoked >= since);
+    let own =
+        recent.filter(|it| survivors.contains(&it.member) && history.app_of(it.client).is_none());
+    let mut errors = own.filter(|it| it.outcome.is_some() && it.reply().is_none()).peekable();
+    if errors.peek().is_none() {
+        return false;
+    }
+    let health = Health::of(history, None, &[]);
+    let service = Service::of(history, None, &health);
+    errors.any(|it| matches!(service.failure(it), Some((_, None))))
+}
+
+/// Whether an open watch on a survivor lacks an acknowledged change, and no exemption covers that.
+pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], now: Time) -> bool {
+    let health = Health::of(history, None, &[]);
+    let deliveries = Deliveries::of(history, &health);
+    let mut open = history.own_operations().filter(|it| it.outcome.is_none());
+    open.any(|operation| {
+        let Call::Watch(watch) = &operation.call else { return false };
+        survivors.contains(&operation.member)
+            && deliveries.exemption(operation, watch, now).is_none()
+            && next_revision(history, operation, watch)
+                .is_some_and(|next| history.operations.iter().any(|it| changes(it, watch, next)))
+    })
+}
+
+/// The first revision that a watch may still have to deliver; `None` unless it is established.
+fn next_revision(history: &History, operation: &Operation, watch: &Watch) -> Option<i64> {
+    let received = history.watched.iter().rev().filter(|it| it.op == operation.id);
+    let mut messages = received.map(|it| &it.message).take_while(|it| !it.canceled);
+    messages.find_map(|message| match (message.created, watch.start_revision) {
+        (true, 0) => Some(message.revision + 1),
+        (true, start) => Some(start),
+        (false, start) => Some(start.max(delivered_up_to(message)? + 1)),
+    })
+}
+
+/// Whether an operation's reply shows a change that a watch wants, at revision `next` or later.
+fn changes(operation: &Operation, watch: &Watch, next: i64) -> bool {
+    let Some(reply) = operation.reply().filter(|it| it.header.revision >= next) else {
+        return false;
+    };
+    let holds = |key: &Blob| Span::new(&watch.key, &watch.range_end).holds(key);
+    taken(&operation.call, reply).steps.iter().any(|step| match step {
+        Step::Put { put, .. } => !watch.no_put && holds(&put.key),
+        Step::Delete { delete, deleted: 1.., prev_kvs, .. } if !watch.no_delete => {
+            delete.range_end.is_empty() && holds(&delete.key)
+                || prev_kvs.iter().any(|it| holds(&it.key))
+        }
+        Step::Delete { .. } | Step::Range { .. } => false,
+    })
+}

@@ -1,0 +1,105 @@
+//! A lease that nobody renews expires once a leader serves.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use detsim_record::{Awaited, Body, History, Operation, Severity, Time};
+
+use super::life::{self, LeaseObservation, Life};
+use crate::check::bounds::{Bounds, CLOCK_RESOLUTION};
+use crate::check::health::Health;
+use crate::check::report::{Evidence, Report};
+use crate::check::support::describe;
+
+/// A run waits for the leases whose TTL ends within this time.
+const AWAITED: Duration = Duration::from_secs(5);
+
+/// The IDs of the leases that a run should wait for at its end, and a time after which any of them
+/// that still exists is late.
+pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
+    let mut lives = life::lives(history);
+    lives.retain(|life| is_awaited(life, history, now));
+    let Some(longest) = lives.iter().max_by_key(|life| life.ttl) else {
+        return (BTreeSet::new(), now);
+    };
+    let bounds = Bounds::of(history, None);
+    let settled = now.after(bounds.recovery().max(bounds.request_timeout()));
+    (lives.iter().map(|life| life.id).collect(), settled.after(lasts(longest, &bounds)))
+}
+
+/// Whether nobody has seen a lease end, and it is about to. A new leader may have renewed it when
+/// the faults ended.
+fn is_awaited(life: &Life<'_>, history: &History, now: Time) -> bool {
+    let renewed = life.renewals.iter().map(|it| it.completed).chain(history.healed).max();
+    life.until == Time::NEVER
+        && !life.ends.iter().any(|end| end.is_definite)
+        && renewed.is_some_and(|at| at.after(life.ttl) <= now.after(AWAITED))
+}
+
+/// The longest that a lease exists after a renewal under a working leader.
+fn lasts(life: &Life<'_>, bounds: &Bounds) -> Duration {
+    life.ttl + CLOCK_RESOLUTION + bounds.lease_extension() + bounds.lease_removal()
+}
+
+/// The last list of leases that the runner got while it waited for them, and when it began to wait.
+fn last_list(history: &History) -> Option<(Time, &Operation, BTreeSet<i64>)> {
+    let wait = history.waits.iter().rfind(|it| it.what == Awaited::Expiry)?;
+    let mut during = history.operations.iter().rev().filter(|it| it.invoked >= wait.from);
+    during.find_map(|operation| match &operation.reply()?.body {
+        Body::LeaseLeases { ids } => Some((wait.from, operation, ids.iter().copied().collect())),
+        _ => None,
+    })
+}
+
+/// Checks each answer that shows a lease, and the list at the end of the run.
+pub(super) fn check(
+    history: &History,
+    lives: &[Life<'_>],
+    health: &Health<'_>,
+    report: &mut Report,
+) {
+    for life in lives {
+        life.signs.iter().for_each(|sign| check_sign(life, sign, health, report));
+    }
+    let Some((from, operation, listed)) = last_list(history) else { return };
+    let sign = LeaseObservation { operation, what: "lists it", is_of_key: false };
+    for life in lives.iter().filter(|life| is_awaited(life, history, from)) {
+        match listed.contains(&life.id) {
+            true => check_sign(life, &sign, health, report),
+            false => report.count(&["expired-late"], 1),
+        }
+    }
+}
+
+/// Checks that a lease could still exist when an answer showed it.
+fn check_sign(
+    life: &Life<'_>,
+    sign: &LeaseObservation<'_>,
+    health: &Health<'_>,
+    report: &mut Report,
+) {
+    let bounds = &health.bounds;
+    let requested = sign.operation.invoked;
+    let stable = health.stable_since(sign.operation.completed);
+    let (true, Ok((healed, stable))) = (report.is_owed("expired-late", stable.err()), stable)
+    else {
+        return;
+    };
+    let renewed = life.last_renewal_before(sign.operation, healed, bounds.request_timeout());
+    let Some(renewed) = renewed else { return };
+    let by = renewed.max(stable).after(lasts(life, bounds));
+    if requested > by {
+        let text = format!(
+            "lease {} of {} s cannot have been renewed after {} ms, yet {} {}, {} ms after it \
+                 had to be gone",
+            life.id,
+            life.ttl.as_secs(),
+            renewed.0 / 1_000_000,
+            describe::operation(sign.operation),
+            sign.what,
+            requested.since(by).as_millis()
+        );
+        let evidence = Evidence::of(&[sign.operation]);
+        report.find(Severity::Liveness, "expired-late", evidence, text);
+    }
+}

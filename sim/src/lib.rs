@@ -46,7 +46,7 @@ pub use detcd::planted::IS_BUILT_IN as HAS_PLANTED_DEFECTS;
 pub use detsim_harness::{
     capability, certainty, fault, language, run, shrink, swarm, workload, world,
 };
-pub use detsim_judge::{check, defects, import, judge, model, objects};
+pub use detsim_judge::{check, defects, import, invariance, judge, model, objects};
 pub use detsim_kernel::{seed, trace};
 pub use detsim_record as record;
 pub use loop_world::loop_world;

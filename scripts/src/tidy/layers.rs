@@ -29,7 +29,10 @@ const LAYERS: &[(&str, &[&str])] = &[
             "driver",
         ],
     ),
-    ("sim/judge/src/", &["model", "objects", "check", "defects", "verdict", "import"]),
+    (
+        "sim/judge/src/",
+        &["model", "objects", "check", "defects", "verdict", "invariance", "import"],
+    ),
     (
         "sim/harness/src/",
         &[

@@ -21,6 +21,8 @@ mod histories;
 #[cfg(test)]
 mod nights;
 #[cfg(test)]
+mod verdicts;
+#[cfg(test)]
 mod wording;
 #[cfg(test)]
 mod worlds;

@@ -4,6 +4,7 @@
 pub mod check;
 pub mod defects;
 pub mod import;
+pub mod invariance;
 pub mod model;
 pub mod objects;
 mod verdict;

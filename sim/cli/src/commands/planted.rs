@@ -57,11 +57,12 @@ pub(crate) fn require_defects() -> Result<(), Usage> {
     }
 }
 
-/// Searches for every defect. Succeeds if all are found and all control runs pass.
+/// Searches for every defect. Succeeds if all are found, also when something unrelated is added to
+/// their records, and all control runs pass.
 pub(crate) fn test(selected: &[String], budget: Duration) -> Result<u8, Usage> {
     require_defects()?;
     let scenarios = chosen(selected)?;
-    let (mut found, mut silent) = (0, 0);
+    let (mut found, mut silent, mut hidden) = (0, 0, 0);
     let mut shares = MARKS.map(|mark| (mark, 0, 0));
     for scenario in &scenarios {
         let defect = defect_of(scenario)?;
@@ -73,6 +74,10 @@ pub(crate) fn test(selected: &[String], budget: Duration) -> Result<u8, Usage> {
             *of += 1;
         }
         print_search(scenario, &defect, &search);
+        for change in search.found.iter().flat_map(detsim::invariance::hidden_by) {
+            println!("{:32} HIDDEN by {change}", scenario.name);
+            hidden += 1;
+        }
         let seeds = search.seeds.clamp(QUIET_SEEDS, 4 * QUIET_SEEDS);
         let mut is_silent = true;
         for (what, quiet) in [("trigger", untriggered(scenario)?), ("defect", sound(scenario)?)] {
@@ -84,7 +89,7 @@ pub(crate) fn test(selected: &[String], budget: Duration) -> Result<u8, Usage> {
     }
     let shares = shares.map(|(mark, found, of)| format!("{mark} {found} of {of}"));
     println!("found {found} of {}: {}", scenarios.len(), shares.join(", "));
-    Ok(u8::from(found < scenarios.len() || silent < scenarios.len()))
+    Ok(u8::from(found < scenarios.len() || silent < scenarios.len() || hidden > 0))
 }
 
 /// Finds every defect, shrinks the failing run within the budget `each`, and reports size and time.

@@ -20,7 +20,7 @@ mod report;
 mod rules;
 mod safety;
 #[cfg(test)]
-mod script;
+pub(crate) mod script;
 mod selection;
 pub(crate) mod support;
 mod white_box;

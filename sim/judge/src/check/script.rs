@@ -9,18 +9,18 @@ use detsim_record::{
 
 /// A history with its log.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Script {
+pub(crate) struct Script {
     pub history: History,
     pub internals: Internals,
 }
 
 /// Microseconds since the run began.
-pub(super) fn us(at: u64) -> Time {
+pub(crate) fn us(at: u64) -> Time {
     Time(at * 1_000)
 }
 
 /// The first member's raft state, with this leader from `at` on.
-pub(super) fn follower(at: u64, leader: u64) -> RaftState {
+pub(crate) fn follower(at: u64, leader: u64) -> RaftState {
     RaftState {
         at: us(at),
         cluster: 1,
@@ -183,40 +183,40 @@ impl Script {
 }
 
 /// The start of a fault on a member.
-pub(super) fn begins(id: u32, kind: FaultKind, member: usize) -> FaultEvent {
+pub(crate) fn begins(id: u32, kind: FaultKind, member: usize) -> FaultEvent {
     let (members, links, rate_ppm) = (vec![MemberIndex(member)], Vec::new(), None);
     FaultEvent::Begins(Fault { id, kind, members, links, rate_ppm })
 }
 
 /// The start of a fault that makes a member's clocks run fast by `ppm`.
-pub(super) fn drifts(id: u32, member: usize, ppm: i32) -> FaultEvent {
+pub(crate) fn drifts(id: u32, member: usize, ppm: i32) -> FaultEvent {
     let (kind, members, links) = (FaultKind::Clock, vec![MemberIndex(member)], Vec::new());
     FaultEvent::Begins(Fault { id, kind, members, links, rate_ppm: Some(ppm) })
 }
 
 /// The end of a fault.
-pub(super) fn ends(fault: u32) -> FaultEvent {
+pub(crate) fn ends(fault: u32) -> FaultEvent {
     FaultEvent::ends(fault, Effect::new())
 }
 
 /// A put.
-pub(super) fn put(key: &str, value: &str) -> Call {
+pub(crate) fn put(key: &str, value: &str) -> Call {
     Call::Put(Put { key: Blob::text(key), value: Blob::text(value), ..Put::default() })
 }
 
 /// A get of one key.
-pub(super) fn get(key: &str) -> Call {
+pub(crate) fn get(key: &str) -> Call {
     Call::Range(Range { key: Blob::text(key), ..Range::default() })
 }
 
 /// A range's body with at most one key.
-pub(super) fn found_one(found: Option<KeyValue>) -> Body {
+pub(crate) fn found_one(found: Option<KeyValue>) -> Body {
     let count = i64::from(found.is_some());
     Body::Range(RangeReply { kvs: found.into_iter().collect(), more: false, count })
 }
 
 /// A key with its counters.
-pub(super) fn kv(key: &str, value: &str, create: i64, modified: i64, version: i64) -> KeyValue {
+pub(crate) fn kv(key: &str, value: &str, create: i64, modified: i64, version: i64) -> KeyValue {
     KeyValue {
         key: Blob::text(key),
         value: Blob::text(value),

@@ -1,1 +1,135 @@
-//! Tests.
+//! The catalog, and labels on histories with and without a defect's evidence.
+
+use detsim_record::{
+    Blob, Body, Call, FaultEvent, FaultKind, MemberIndex, ProcessExit, RaftRole, RaftState,
+    ServerProcess, Verdict, Watch, WatchMessage,
+};
+
+use super::*;
+use crate::check::script::{Script, begins, ends, follower, us};
+
+const S: u64 = 1_000_000;
+
+fn release(text: &str) -> Release {
+    Release::parse(text).unwrap()
+}
+
+/// Judges a history of three members of a release by one checker, accepting one defect.
+fn judged(script: Script, (version, checker, defect): (&str, &str, &str)) -> RunRecord {
+    let mut run =
+        RunRecord { history: script.history, internals: script.internals, ..RunRecord::of("", 1) };
+    let process =
+        |member| ServerProcess { member, release: Release::parse(version), ..Default::default() };
+    run.history.processes = MemberIndex::below(3).map(process).collect();
+    (run.policy.checkers, run.policy.accepted) = (vec![checker.into()], vec![defect.into()]);
+    crate::judge(run, &[])
+}
+
+#[test]
+fn a_skipped_entry_needs_a_crash_of_that_member_during_a_write() {
+    let verdict = |member, at, requested| {
+        let mut script = Script::new();
+        script.put(10, 20, "a", "1", 2);
+        script.nemesis_event(at, member, &[FaultEvent::Ended(MemberIndex(member))]);
+        let exit = ProcessExit {
+            at: us(at),
+            member: MemberIndex(member),
+            requested,
+            ..Default::default()
+        };
+        script.history.exits.extend(requested.then_some(exit));
+        script.get(9 * S, 9 * S + 1, "a", None, 1);
+        judged(script, ("3.5.0", "linearizability", "13766")).verdict
+    };
+    assert_eq!(verdict(0, 30, false), Verdict::Accepted);
+    assert_eq!(verdict(1, 30, false), Verdict::Safety);
+    assert_eq!(verdict(0, 5 * S, false), Verdict::Safety);
+    assert_eq!(verdict(0, 30, true), Verdict::Safety);
+}
+
+#[test]
+fn an_early_expiry_needs_a_leader_that_was_paused_until_it_was_replaced() {
+    let verdict = |paused, resumed| {
+        let mut script = Script::new();
+        let (id, ttl_s) = (7, 5);
+        script.ok(1, 2, Call::LeaseGrant { id, ttl_s }, 1, Body::LeaseGrant { id, ttl_s });
+        script.nemesis_event(S, paused, &[begins(0, FaultKind::Pause, paused)]);
+        script.nemesis_event(resumed, paused, &[ends(0)]);
+        for (at, ttl_s) in [(4 * S, 5), (7 * S, 0)] {
+            script.ok(
+                at,
+                at + 1,
+                Call::LeaseKeepAlive { id },
+                1,
+                Body::LeaseKeepAlive { id, ttl_s },
+            );
+        }
+        let leads = |at, member, term| RaftState {
+            member: MemberIndex(member),
+            term,
+            role: RaftRole::Leader,
+            ..follower(at, 1)
+        };
+        script.internals.raft = vec![leads(0, 1, 1), leads(3 * S, 0, 2)];
+        judged(script, ("3.7.5", "leases", "unfixed")).verdict
+    };
+    assert_eq!(verdict(1, 6 * S), Verdict::Accepted);
+    assert_eq!(verdict(2, 6 * S), Verdict::Safety);
+    assert_eq!(verdict(1, 2 * S), Verdict::Safety);
+}
+
+#[test]
+fn many_accepted_findings_hide_no_other_of_their_rule() {
+    let verdict = |last_start| {
+        let mut script = Script::new();
+        script.put(1, 2, "a", "1", 2);
+        for (at, start_revision) in (10..).zip([50; 9].into_iter().chain([last_start])) {
+            let watch = Watch { key: Blob::text("a"), start_revision, ..Watch::default() };
+            let op = script.invoke(at, Call::Watch(watch));
+            let message = || WatchMessage { revision: 2, ..WatchMessage::default() };
+            script.watched(op, at, WatchMessage { created: true, ..message() });
+            script.watched(op, at, WatchMessage { progress: true, ..message() });
+        }
+        judged(script, ("3.6.0", "watch", "20221")).verdict
+    };
+    assert_eq!([verdict(50), verdict(1)], [Verdict::Accepted, Verdict::Safety]);
+}
+
+#[test]
+fn a_defect_is_known_from_its_first_release_until_its_fix() {
+    let has = |text| of_releases(&[release(text)]).iter().any(|it| it.name == "20418");
+    assert!(["3.4.20", "3.4.41", "3.5.0", "3.5.27", "3.6.8"].into_iter().all(has));
+    assert!(!["3.4.19", "3.4.42", "3.5.28", "3.6.9", "3.7.0", "3.8.0"].into_iter().any(has));
+}
+
+#[test]
+fn the_fix_may_be_in_a_later_minor_version() {
+    let fix = |name, of| DEFECTS.iter().find(|it| it.name == name)?.fixed_after(release(of));
+    assert_eq!(fix("20418", "3.4.20"), Release::parse("3.4.42"));
+    assert_eq!(fix("20707", "3.4.20"), Release::parse("3.5.24"));
+    assert_eq!(fix("18667", "3.5.0"), Release::parse("3.7.0"));
+    assert_eq!([fix("15247", "3.5.0"), fix("15247", "3.8.0")], [None, None]);
+}
+
+#[test]
+fn symptoms_name_rules_that_exist() {
+    for name in DEFECTS.iter().flat_map(|defect| defect.symptoms) {
+        let is_it = |(checker, rule)| [checker, rule, &format!("{checker}/{rule}")].contains(name);
+        assert!(crate::rules().any(is_it), "{name}");
+    }
+}
+
+#[test]
+fn the_guide_has_the_table() {
+    let span = |it: &Affected| match it.fixed {
+        Some(fixed) => format!("{} to 3.{}.{}", it.first, it.first.minor, fixed - 1),
+        None => format!("3.{}", it.first.minor),
+    };
+    let guide = include_str!("../../../../docs/real-etcd.md");
+    for Defect { name, what, releases, fix, .. } in DEFECTS {
+        let what = what.split(" (etcd-io").next().unwrap();
+        let releases = releases.iter().map(span).collect::<Vec<_>>().join(", ");
+        let row = format!("| `{name}` | {what} | {releases} | {fix} |");
+        assert!(guide.contains(&row), "{row}");
+    }
+}

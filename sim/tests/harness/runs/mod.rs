@@ -298,7 +298,7 @@ fn an_unsupported_scenario_is_skipped_with_a_reason() {
 }
 
 #[test]
-fn a_world_that_meets_what_it_lacks_skips_the_run_at_once() {
+fn a_world_that_meets_what_it_lacks_leaves_the_run_undecided() {
     let text = "cluster n1\nstart n1\nworkload register\nrun 2s\n";
     let ended_ns = run_text(text).simulated_ns;
     // During a statement, and while the last operations complete.
@@ -307,7 +307,7 @@ fn a_world_that_meets_what_it_lacks_skips_the_run_at_once() {
         let error = WorldError::Unsupported { world: "loop", what: "fork".to_owned() };
         world.fail_at(Time(at_ns), error);
         let record = run_in(text, 1, &mut world);
-        assert_eq!((record.verdict, record.simulated_ns), (Verdict::Skipped, at_ns));
+        assert_eq!((record.verdict, record.simulated_ns), (Verdict::Undecided, at_ns));
         assert_eq!((&*record.reason, record.findings.len()), ("the loop world cannot fork", 0));
     }
 }
@@ -349,6 +349,33 @@ fn an_expected_finding_passes_and_its_absence_fails() {
     let record = run_text(text);
     assert_eq!(record.verdict, Verdict::Unmet);
     assert_eq!(finding(&record).0, "expect/finding");
+}
+
+#[test]
+fn a_script_that_stops_at_an_allowed_finding_does_not_pass() {
+    let text = "cluster n1\nstart n1\nallow finding expect/answer\nget k; expect value=v\n";
+    assert_eq!(run_text(text).verdict, Verdict::Passed);
+    let record = run_text(&format!("{text}put k v\n"));
+    assert_eq!(
+        (record.verdict, &*record.reason),
+        (Verdict::Undecided, "it stopped before `put k v`")
+    );
+}
+
+#[test]
+fn a_misspelt_rule_is_an_error() {
+    for name in ["linearizability/stale-raed", "stale-raed", "leases/stale-read", "harness"] {
+        let text = format!("cluster n1\nallow finding {name}\n");
+        assert!(detsim::run::Registry::BUILT_IN.parse("", &text).is_err(), "{name}");
+    }
+}
+
+#[test]
+fn a_cluster_that_does_not_recover_is_found_without_converge() {
+    let mut world = FakeWorld::new(1);
+    world.is_leaderless = true;
+    let record = run_in("cluster n1 n2 n3\nstart all\npause n1\nheal\ncheck all\n", 1, &mut world);
+    assert_eq!(record.signature, "converge/stuck");
 }
 
 #[test]

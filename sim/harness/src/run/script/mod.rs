@@ -8,6 +8,6 @@ mod hints;
 mod immediate;
 pub(super) mod offline;
 pub(super) mod omissions;
-mod scripted;
+pub(super) mod scripted;
 
 pub use hints::HINTS;

@@ -171,14 +171,20 @@ impl<'a> Health<'a> {
         if stable <= at { Ok((healed, stable)) } else { Err(cause) }
     }
 
-    /// When the last member was started, in a run without any fault.
+    /// When the last member was started, in a run without any fault since its first request.
     fn faultless_since(&self) -> Option<Time> {
-        let nemesis_events = &self.history.nemesis_events;
-        let mut fault_events = nemesis_events.iter().flat_map(|event| &event.fault_events);
-        let is_faultless = self.history.healed.is_none()
-            && fault_events.all(|fault_event| {
-                matches!(fault_event, FaultEvent::Started(_) | FaultEvent::Wiped(_))
-            });
+        let History { nemesis_events, operations, healed, .. } = self.history;
+        let first = operations.first().map_or(Time::ZERO, |first| first.invoked);
+        let later = nemesis_events.iter().filter(|event| event.at >= first);
+        let mut fault_events = later.flat_map(|event| &event.fault_events);
+        let has_lasted = |it: &Window| {
+            it.operation.is_none()
+                && it.until > first
+                && (it.exemption != Exemption::MemberDown || it.from > Time::ZERO)
+        };
+        let is_faultless = healed.is_none_or(|healed| healed < first)
+            && fault_events.all(|it| matches!(it, FaultEvent::Started(_) | FaultEvent::Wiped(_)))
+            && !self.windows.iter().any(has_lasted);
         is_faultless.then(|| nemesis_events.last().map_or(Time::ZERO, |last| last.at))
     }
 

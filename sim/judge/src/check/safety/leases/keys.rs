@@ -106,11 +106,12 @@ impl<'a> Keys<'a> {
     /// Checks that each lease ended at a single revision, and that none of its keys outlived it.
     pub fn check(&self, lives: &[Life<'_>], report: &mut Report) {
         let mut ends = 0;
-        for life in lives.iter().filter(|life| life.is_only) {
-            let Some(ended) = self.ended.get(&life.id) else { continue };
-            let Some(first) = ended.iter().min_by_key(|ended| ended.revision) else { continue };
+        for life in lives {
+            let ended = self.ended.get(&life.id).map_or(&[][..], Vec::as_slice);
+            let ended = ended.iter().filter(|it| life.revisions.contains(&it.revision));
+            let Some(first) = ended.clone().min_by_key(|ended| ended.revision) else { continue };
             ends += 1;
-            let Some(last) = ended.iter().max_by_key(|ended| ended.revision) else { continue };
+            let Some(last) = ended.max_by_key(|ended| ended.revision) else { continue };
             if last.revision != first.revision {
                 let text = format!(
                     "lease {} ended at two revisions, {} and {}: {}; {}",
@@ -120,7 +121,8 @@ impl<'a> Keys<'a> {
                 report.safety("partial-revoke", evidence, text);
             }
             let present = self.present.get(&life.id).map_or(&[][..], Vec::as_slice);
-            for present in present.iter().filter(|present| present.revision >= first.revision) {
+            let after = first.revision..life.revisions.end;
+            for present in present.iter().filter(|present| after.contains(&present.revision)) {
                 let text = format!(
                     "lease {} ended at revision {} ({}), yet {} shows its key {:?} at revision {}",
                     life.id,

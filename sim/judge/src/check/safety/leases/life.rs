@@ -43,8 +43,8 @@ pub(super) struct Life<'a> {
     pub until: Time,
     pub ends: Vec<End<'a>>,
     pub signs: Vec<LeaseObservation<'a>>,
-    /// The lease id was granted only once.
-    pub is_only: bool,
+    /// The revisions at which its id means this grant and no other. Empty if they are not known.
+    pub revisions: std::ops::Range<i64>,
     /// The TTLs in seconds with which the id was granted before.
     pub earlier_ttls_s: Vec<i64>,
 }
@@ -85,7 +85,7 @@ pub(super) fn lives(history: &History) -> Vec<Life<'_>> {
             let next = granted.get(index + 1).copied();
             let ttl = Duration::from_secs(ttl_s.max(0) as u64);
             lives.push(Life {
-                is_only: granted.len() == 1,
+                revisions: revisions(granted, index),
                 earlier_ttls_s: ttls_s.clone(),
                 ..life(*id, ttl, operation, next, &about)
             });
@@ -93,6 +93,18 @@ pub(super) fn lives(history: &History) -> Vec<Life<'_>> {
         }
     }
     lives
+}
+
+/// The revisions between one of an id's grants and the next. A grant makes no revision, so the one
+/// in its header may belong to either lease.
+fn revisions(granted: &[&Operation], index: usize) -> std::ops::Range<i64> {
+    let revision = |grant: &&Operation| grant.reply().map(|reply| reply.header.revision);
+    let all: Option<Vec<i64>> = granted.iter().map(revision).collect();
+    let Some(all) = all.filter(|_| granted.is_sorted_by(|one, next| one.precedes(next))) else {
+        return 0..0;
+    };
+    let first = if index == 0 { i64::MIN } else { all[index] + 1 };
+    first..all.get(index + 1).copied().unwrap_or(i64::MAX)
 }
 
 /// Grants that were acknowledged or may have taken effect, by lease id, in invocation order.
@@ -106,6 +118,7 @@ fn grants(history: &History) -> BTreeMap<i64, Vec<&Operation>> {
             _ => {}
         }
     }
+    grants.values_mut().for_each(|granted| granted.sort_by_key(|it| it.invocation()));
     grants
 }
 
@@ -157,7 +170,7 @@ fn life<'a>(
         until,
         ends,
         signs: about.signs.iter().copied().filter(|sign| within(sign.operation)).collect(),
-        is_only: false,
+        revisions: 0..0,
         earlier_ttls_s: Vec::new(),
     }
 }

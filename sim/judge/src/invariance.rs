@@ -1,0 +1,127 @@
+//! Tests the judge by what must not matter: a record that fails must still fail when something
+//! unrelated is added to it. This is metamorphic testing (Chen, Cheung and Yiu 1998).
+
+use detsim_record::{
+    Body, Call, ClientId, Effect, Ending, Fault, FaultEvent, FaultKind, Header, History,
+    MemberIndex, NemesisEvent, Outcome, Policy, ProcessExit, Reply, RunRecord, Time,
+};
+
+use crate::check::Checker;
+use crate::verdict::judge;
+
+type Change = fn(&mut RunRecord);
+
+const CHANGES: [(&str, Change); 7] = [
+    ("saving the record", save),
+    ("an unrelated pause", pause),
+    ("a graceful restart", restart),
+    ("an earlier lease of the same ID", reuse_lease_ids),
+    ("a late unsupported call", cut_short),
+    ("more checks", |run| run.policy.checkers.push(Policy::ALL.to_owned())),
+    ("equal timestamps", close_gaps),
+];
+
+/// An ID that no fault of a run has.
+const FAULT: u32 = u32::MAX;
+
+/// The changes, in words, after which a judged record has lost its primary finding. Empty if the
+/// judge is right, or the record has no finding.
+pub fn hidden_by(run: &RunRecord) -> Vec<&'static str> {
+    let hides = |change: &Change| {
+        let mut changed = run.clone();
+        change(&mut changed);
+        !judge(changed, &[]).findings.iter().any(|it| it.is_named(&run.signature))
+    };
+    let hiding = CHANGES.iter().filter(|(_, change)| run.primary().is_some() && hides(change));
+    hiding.map(|(name, _)| *name).collect()
+}
+
+fn save(run: &mut RunRecord) {
+    *run = RunRecord::from_json(&run.to_json()).expect("a record can be read back");
+}
+
+fn cut_short(run: &mut RunRecord) {
+    run.execution.ending = Ending::CutShort("a system call is not supported".to_owned());
+}
+
+/// Inserts events about the first process right after its start, before it serves.
+fn after_first_start(history: &mut History, events: fn(MemberIndex) -> Vec<FaultEvent>) {
+    let Some(first) = history.processes.first() else { return };
+    let (member, at) = (first.member, first.started);
+    let events = events(member).into_iter().map(|it| NemesisEvent {
+        fault_events: vec![it],
+        ..NemesisEvent::plain(at, vec![member], "added")
+    });
+    let mut all = history.nemesis_events.iter();
+    let start = all.position(|it| it.fault_events.contains(&FaultEvent::Started(member)));
+    let after = start.map_or(0, |start| start + 1);
+    history.nemesis_events.splice(after..after, events);
+}
+
+fn fault(kind: FaultKind, member: MemberIndex) -> Fault {
+    Fault { id: FAULT, kind, members: vec![member], links: Vec::new(), rate_ppm: None }
+}
+
+fn pause(run: &mut RunRecord) {
+    after_first_start(&mut run.history, |member| {
+        vec![
+            FaultEvent::Begins(fault(FaultKind::Pause, member)),
+            FaultEvent::ends(FAULT, Effect::new()),
+        ]
+    });
+}
+
+fn restart(run: &mut RunRecord) {
+    let history = &mut run.history;
+    after_first_start(history, |member| {
+        let stop =
+            FaultEvent::Happens { fault: fault(FaultKind::Stop, member), effect: Effect::new() };
+        vec![stop, FaultEvent::Ended(member), FaultEvent::Started(member)]
+    });
+    let Some(first) = history.processes.first().cloned() else { return };
+    let (at, member) = (first.started, first.member);
+    history.exits.insert(0, ProcessExit { at, member, requested: true, ..ProcessExit::default() });
+    history.processes.insert(0, first);
+}
+
+/// Grants and revokes each lease once before the run. These calls are in no log, which would take
+/// the order of effects from other checkers, so this is only done for a finding about leases.
+fn reuse_lease_ids(run: &mut RunRecord) {
+    if !run.primary().is_some_and(|it| it.is_named(Checker::Leases.name())) {
+        return;
+    }
+    let history = &mut run.history;
+    let granted = history.operations.iter().filter_map(|it| match *it.reply()? {
+        Reply { header, body: Body::LeaseGrant { id, ttl_s } } => {
+            Some((it.member, header, id, ttl_s))
+        }
+        _ => None,
+    });
+    for (member, header, id, ttl_s) in granted.collect::<Vec<_>>() {
+        let grant = (Call::LeaseGrant { id, ttl_s }, Body::LeaseGrant { id, ttl_s });
+        for (call, body) in [grant, (Call::LeaseRevoke { id }, Body::LeaseRevoke)] {
+            let op = history.invoke(ClientId(u32::MAX), member, call, Time::ZERO);
+            let header = Header { revision: 1, raft_term: 1, ..header };
+            history.complete(op, Outcome::Ok(Reply { header, body }), Time::ZERO);
+        }
+    }
+}
+
+/// Moves each answer about keys to the time of the next invocation, unless another event that
+/// could change their order lies between.
+fn close_gaps(run: &mut RunRecord) {
+    let History { operations, nemesis_events, .. } = &mut run.history;
+    let invocations: Vec<Time> = operations.iter().map(|it| it.invoked).collect();
+    for operation in operations.iter_mut().filter(|it| it.reply().is_some()) {
+        let is_of_keys = matches!(
+            operation.call,
+            Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)
+        );
+        if let Some(&next) = invocations.get(operation.sequence.1 as usize)
+            && is_of_keys
+            && !nemesis_events.iter().any(|it| (operation.completed..=next).contains(&it.at))
+        {
+            operation.completed = next;
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! A sweep of fixed seeds passes, and every rule checks something in it. A rule that has nothing to
+//! check cannot fail, so only these counts show that it has stopped working.
+
+use std::collections::BTreeMap;
+
+use detsim::capability::Capabilities;
+use detsim::check::Checker;
+use detsim::loop_world;
+use detsim::run::{Setup, run};
+use detsim::swarm::{LONG, Swarm};
+use detsim_record::Verdict;
+
+/// Each profile twice.
+const SEEDS: u64 = 212;
+
+/// Rules that must check something in 80 % of the seeds whose script has these words.
+const USUAL: [(&str, &str); 8] = [
+    ("recovery/not-serving", ""),
+    ("recovery/unanswered", ""),
+    ("recovery/no-leader", ""),
+    ("recovery/election-storm", ""),
+    ("recovery/lagging", ""),
+    ("watch/undelivered", "workload watch"),
+    ("leases/expired-late", "workload lease"),
+    ("informers/not-converged", "workload kubernetes"),
+];
+
+/// Rules that need what these seeds do not have. All others must check something in one of them.
+const IDLE: &[&str] = &[];
+
+#[test]
+fn every_rule_reaches_its_floor_in_a_sweep() {
+    let swarm = Swarm::new(&LONG, Capabilities::of(loop_world::CAPABILITIES));
+    let mut scripts = Vec::new();
+    let mut checking: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for seed in 1..=SEEDS {
+        let script = &swarm.draw(seed).script;
+        let record = run(&Setup { scenario: "swarm", script, seed }, &mut loop_world(script, seed));
+        assert_eq!(
+            record.verdict,
+            Verdict::Passed,
+            "{script}{}{:?}",
+            record.reason,
+            record.findings
+        );
+        for (rule, _) in record.obligations().into_iter().filter(|(_, it)| it.checked > 0) {
+            checking.entry(rule).or_default().push(scripts.len());
+        }
+        scripts.push(script.to_string());
+    }
+    let checkers = Checker::ALL.iter().filter(|it| **it != Checker::App);
+    let rules = checkers.flat_map(|it| it.rules().map(|rule| format!("{}/{rule}", it.name())));
+    let idle = rules.filter(|rule| !checking.contains_key(rule) && !IDLE.contains(&rule.as_str()));
+    assert_eq!(idle.collect::<Vec<_>>(), [""; 0]);
+    for (rule, words) in USUAL {
+        let seeds = scripts.iter().filter(|script| script.contains(words)).count();
+        let checked = checking[rule].iter().filter(|it| scripts[**it].contains(words)).count();
+        assert!(seeds > 0 && checked * 5 >= seeds * 4, "{rule} checks {checked} of {seeds} seeds");
+    }
+}

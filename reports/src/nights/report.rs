@@ -130,7 +130,9 @@ impl<'a> Report<'a> {
         let often = match it.failure.runs {
             _ if !it.state.is_seen() => String::new(),
             0 => ", in the replay of an earlier run".to_owned(),
-            failed if failed > tonight.runs_of(&it.failure.test) => format!(", in {failed} runs"),
+            failed if failed > tonight.runs_of(&it.failure.test) => {
+                format!(", in {}", counted(failed, "runs"))
+            }
             failed => format!(", in {failed} of {runs}"),
         };
         let acknowledged = match tonight.reason(it.name) {

@@ -9,6 +9,8 @@ mod browser;
 #[cfg(test)]
 mod confinement;
 #[cfg(test)]
+mod demands;
+#[cfg(test)]
 mod demonstrations;
 #[cfg(test)]
 mod drills;
@@ -164,7 +166,7 @@ fn the_seed_option_overrides_the_seed_of_a_plan() {
 #[test]
 fn a_report_that_cannot_be_written_fails_the_command() {
     let workdir = Workdir::new("unwritable");
-    std::fs::write(workdir.0.join("it"), "cluster n1\nstart all\nput k v\n").unwrap();
+    std::fs::write(workdir.0.join("it"), "cluster n1\nstart all\nput k v\ncheck all\n").unwrap();
     let at_once = workdir.run(&["run", "it", "--seed", "1", "--out", "it/below"]);
     assert_eq!(at_once.status.code(), Some(2));
     assert!(text(&at_once.stderr).starts_with("cannot write reports to it/below: "));

@@ -26,6 +26,8 @@ fn a_long_run_ends_with_the_showcase_and_says_what_it_skipped() {
     for number in 0..40 {
         write(&format!("real-{number}.scenario"), "needs real-processes\ncluster n1\nstart all\n");
     }
+    let untested = Vec::from_iter((0..40).map(|number| format!("untested in real-{number}")));
+    workdir.write("detsim-acknowledged.txt", &untested.join("\n"));
     let wipe = "cluster n1\nstart n1\nput k v\nkill n1\nstart n1 wipe\nput k w\n\
                 expect finding linearizability\ncheck linearizability\n";
     write("a.scenario", &format!("# Showcase: 2.\n{wipe}"));

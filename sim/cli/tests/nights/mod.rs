@@ -18,17 +18,17 @@ fn team(name: &str) -> Workdir {
 }
 
 impl Workdir {
-    fn write(&self, file: &str, content: &str) {
+    pub(super) fn write(&self, file: &str, content: &str) {
         fs::write(self.0.join(file), content).unwrap();
     }
 
-    fn read(&self, file: &str) -> String {
+    pub(super) fn read(&self, file: &str) -> String {
         fs::read_to_string(self.0.join(file)).unwrap()
     }
 
     /// Runs a command line, and checks its exit code and that it prints each of `parts`.
     #[track_caller]
-    fn check(&self, line: &str, code: i32, parts: &[&str]) -> String {
+    pub(super) fn check(&self, line: &str, code: i32, parts: &[&str]) -> String {
         let output = self.run(&line.split(' ').collect::<Vec<_>>());
         let printed = text(&output.stdout) + &text(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "{printed}");
@@ -135,7 +135,11 @@ fn an_archive_of_the_oldest_format_is_continued_and_its_plans_are_replayed() {
 fn a_night_in_which_every_scenario_is_skipped_is_red_and_ends_at_once() {
     let workdir = Workdir::new("night-skipped");
     workdir.write("real.scenario", &format!("needs real-processes\n{PASSES}"));
-    workdir.check("nightly real.scenario --budget 1h", 5, &["red, no scenario could run"]);
+    workdir.check(
+        "nightly real.scenario --budget 1h",
+        6,
+        &["Night 1: red", "no scenario could run"],
+    );
 }
 
 #[test]

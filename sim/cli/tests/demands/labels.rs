@@ -1,0 +1,83 @@
+//! How made-up runs with labels of known defects are reported, in every format.
+
+use detsim_campaign::acknowledged::FileArgs;
+use detsim_campaign::demands::{DemandArgs, Demands};
+use detsim_campaign::worlds::Choice;
+use detsim_record::samples::stale_read;
+use detsim_record::{Label, RunRecord, Verdict};
+use detsim_reports::nights::{Format, Night, Report};
+use detsim_reports::run_summary::{RunSummary, json_line};
+use detsim_reports::summary::{self, Colours};
+use detsim_reports::sweep::catalog::Catalog;
+use detsim_reports::tally::Tally;
+use detsim_reports::{Markup, junit, page, story, sweep};
+
+/// The server, the defect, the release with its fix, and the avoided requests.
+const FACTS: [&str; 4] = ["etcd 3.6.0", "20418", "3.6.9", "Odd ranges were left out"];
+
+fn labelled(seed: u64, is_accepted: bool) -> RunRecord {
+    let mut run = RunRecord { seed, avoided: vec![FACTS[3].to_owned()], ..stale_read() };
+    run.evidence.servers = vec![FACTS[0].to_owned()];
+    run.labels.push(Label {
+        defect: FACTS[1].to_owned(),
+        what: "reads are stale".to_owned(),
+        fixed_in: Some(FACTS[2].to_owned()),
+        is_accepted,
+        finding: run.findings[0].clone(),
+    });
+    if is_accepted {
+        (run.verdict, run.findings, run.signature) = (Verdict::Accepted, vec![], String::new());
+    }
+    run
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    let text = text.replace('\\', "");
+    parts.iter().for_each(|part| assert!(text.contains(part), "no {part:?} in:\n{text}"));
+}
+
+#[test]
+fn a_run_names_its_defect_and_the_release_with_the_fix() {
+    for (run, word) in [(labelled(1, false), "failed by"), (labelled(1, true), "accepted")] {
+        assert_has(&json_line(&run, ""), &FACTS);
+        for text in [story::render(&run, story::Detail::Brief), page::page(&run)] {
+            assert_has(&text, &FACTS);
+            assert_has(&text, &[&format!("{word} known defect 20418")]);
+            assert!(!text.contains("Nothing was found"));
+        }
+    }
+}
+
+#[test]
+fn every_summary_counts_accepted_runs_by_defect() {
+    let passed = RunRecord { verdict: Verdict::Passed, labels: Vec::new(), ..labelled(1, true) };
+    let runs = [passed, labelled(5, true), labelled(3, true)].map(|it| RunSummary::of(&it));
+    let nights = &[Night { number: 1, tally: Tally::of(&runs), ..Night::default() }];
+    let night = Report { nights, shard: None, file: "", warnings: Vec::new(), goals: &[] };
+    for text in [
+        summary::table(&runs, Colours::None),
+        sweep::index("", &runs, &Catalog::default(), &Markup::default()),
+        junit::xml(&runs),
+        night.text(Format::Plain),
+        night.text(Format::Markdown),
+        night.page(""),
+        night.junit(),
+    ] {
+        assert_has(&text, &FACTS);
+        assert_has(&text, &["1 passed", "2 accepted", "(2 runs, first ", " with seed 3)"]);
+    }
+    assert_has(&night.json(), &[&FACTS[..], &["\"accepted\": 2", "\"seed\": 3"]].concat());
+    for (strict, verdict) in [(false, Verdict::Accepted), (true, Verdict::Undecided)] {
+        let demands = Demands::new(&DemandArgs { strict, ..DemandArgs::default() }, []).unwrap();
+        let gate = demands.less(&FileArgs::default()).unwrap();
+        assert_eq!(gate.judge(&mut runs.clone(), &Choice::default()), verdict);
+    }
+}
+
+#[test]
+fn a_known_defect_does_not_stand_for_a_new_failure_of_the_same_rule() {
+    let runs = [labelled(1, false), stale_read()].map(|it| RunSummary::of(&it));
+    assert_has(&summary::failures(&runs[..1], ""), &["known defect 20418", "etcd 3.6.9"]);
+    assert!(!summary::failures(&runs, "").contains("20418"));
+}

@@ -1,0 +1,161 @@
+//! Green means checked: scenarios that test nothing, `--strict`, `--accept`, and files' own worlds.
+
+mod labels;
+
+use super::{Workdir, skip, text};
+
+const PASSES: &str = "cluster n1\nstart all\nput k v\nget k; expect value=v\ncheck all\n";
+const CHECKS_NOTHING: &str = "cluster n1\nstart all\nworkload register\nrun 1s\nkill all\n\
+                              start n1 wipe\nrun 1s\n";
+/// Whether its nemesis fires in time depends on the seed.
+const SOMETIMES_IDLE: &str = "cluster n1\nstart all\nput k v\n\
+                              nemesis pause every=100ms..4s for=10ms\nrun 2s\ncheck all\n";
+/// The commands for many seeds of the folder `ci`.
+const MANY: [&str; 3] = ["run ci --seeds 1..8", "sweep ci --seeds 1..8", "nightly ci --seeds 8"];
+
+fn skipped() -> String {
+    format!("needs real-processes\n{PASSES}")
+}
+
+/// A folder `ci` with `it.scenario`, beside one that passes.
+fn team(name: &str, scenario: &str) -> Workdir {
+    let workdir = Workdir::new(name);
+    std::fs::create_dir(workdir.0.join("ci")).unwrap();
+    workdir.write("ci/good.scenario", PASSES);
+    workdir.write("ci/it.scenario", scenario);
+    workdir
+}
+
+#[test]
+fn a_kept_scenario_that_tests_nothing_is_undecided_until_it_is_acknowledged() {
+    for (scenario, why) in [(&*skipped(), "was skipped"), (CHECKS_NOTHING, "nothing was tested")] {
+        for command in MANY {
+            let (workdir, line) = (team("untested", scenario), "untested in ci/it.scenario");
+            workdir.check(&format!("{command} --allow-untested ./ci/it.scenario"), 0, &[]);
+            workdir.check(
+                &format!("{command} --allow-untested ci/ti.scenario"),
+                2,
+                &["did you mean"],
+            );
+            workdir.check(command, 6, &[why, line, "server: detcd "]);
+            workdir.write("detsim-acknowledged.txt", line);
+            workdir.check(command, 0, &[]);
+            workdir.check(&format!("{command} --strict"), 6, &["--strict"]);
+        }
+    }
+}
+
+#[test]
+fn a_command_in_which_nothing_ran_is_undecided_whatever_is_acknowledged() {
+    let workdir = team("nothing-ran", &skipped());
+    workdir.write("detsim-acknowledged.txt", "untested in ci/it.scenario");
+    for command in ["run", "replay --seed 1", "sweep", "nightly --seeds 2", "bench"] {
+        workdir.check(&format!("{command} ci/it.scenario"), 6, &["was skipped"]);
+    }
+    workdir.check("run ci/it.scenario --seed 1 --json --junit it.xml --out out", 6, &["untested"]);
+    assert!(workdir.read("it.xml").contains("<failure type=\"untested\""));
+    assert!(workdir.read("out/summary.json").contains("\"undecided\": 1"));
+}
+
+#[test]
+fn only_a_shipped_scenario_that_is_not_named_may_be_skipped() {
+    let workdir = team("shipped", &skipped());
+    workdir.check("run ci/good.scenario mixed --seed 1", 0, &[" skipped"]);
+    workdir.check("run ci/good.scenario process/servers-exchanged --seed 1", 6, &["untested"]);
+    std::fs::rename(workdir.0.join("ci"), workdir.0.join("scenarios")).unwrap();
+    workdir.check("--seed 1", 6, &["untested in it"]);
+}
+
+#[test]
+fn a_remark_of_some_seeds_is_shown_and_fails_a_strict_command() {
+    let workdir = team("strict", SOMETIMES_IDLE);
+    workdir.check(MANY[0], 0, &[" of 8 runs, first seed "]);
+    for command in MANY {
+        workdir.check(command, 0, &["never fired"]);
+        workdir.check(&format!("{command} --strict"), 6, &["never fired"]);
+    }
+    let printed = workdir.check("run ci --seeds 1..8 --strict", 6, &[]);
+    let replay = printed.lines().find_map(|line| line.split_once(" replay ")).unwrap().1;
+    workdir.check(&format!("replay {replay}"), 6, &["--strict"]);
+    workdir.check("merge detsim-out/sweep/1", 0, &[]);
+    workdir.check("merge detsim-out/sweep/1 --strict", 6, &[]);
+    workdir.check("merge detsim-out/sweep/2", 6, &[]);
+}
+
+#[test]
+fn a_skipped_seed_does_not_drop_the_others() {
+    let workdir = team("some-skips", &format!("option database=none,pages\n{PASSES}save monday\n"));
+    let printed = workdir.check("sweep ci/it.scenario --seeds 1..20 -j1 --json", 0, &[]);
+    let count = |verdict| printed.matches(&format!("\"verdict\":\"{verdict}\"")).count();
+    assert!(count("skipped") > 1 && count("passed") + count("skipped") == 20, "{printed}");
+}
+
+#[test]
+fn a_skipped_run_does_not_count_as_repeated() {
+    let workdir = team("skipped-twice", &skipped());
+    let command = "run ci --seed 1 --check-determinism";
+    let parts = ["ci/it.scenario with seed 1 was skipped", "1 of 2 runs repeated"];
+    workdir.check(command, 6, &parts);
+    workdir.check(&format!("{command} --allow-untested ci/it.scenario"), 0, &parts);
+}
+
+#[test]
+fn an_unknown_defect_is_an_error_wherever_it_is_accepted() {
+    let workdir = team("unknown-defect", &format!("option accept=15247,unfxied\n{PASSES}"));
+    workdir.check("run ci", 2, &["ci/it.scenario: `option accept=`", "did you mean `unfixed`?"]);
+    workdir.check("sweep --accept 13767", 2, &["--accept: ", "did you mean `13766`?"]);
+    workdir.write("known", "# ours\naccept 15247, quiet-wacth  # why\n");
+    workdir.check("run ci/good.scenario --accept-file known", 2, &["known:2: ", "`quiet-watch`?"]);
+}
+
+/// The path of an etcd, if the sandbox can run it here.
+fn sandboxed_etcd(workdir: &Workdir, test: &str) -> Option<String> {
+    let etcd = scripts::peers::etcd(test)?.display().to_string();
+    let server = format!("etcd={etcd}");
+    let refusal =
+        text(&workdir.run(&["sweep", "--show=1", "--world=sandbox", "--server", &server]).stderr);
+    if refusal.contains("--world process") {
+        skip(refusal.trim());
+        return None;
+    }
+    Some(etcd)
+}
+
+#[test]
+fn plans_and_generated_scenarios_say_what_is_accepted() {
+    let fails = PASSES.replace("value=v", "value=w");
+    let workdir = team("accepts", &format!("option accept=20418\n{fails}"));
+    let Some(etcd) = sandboxed_etcd(&workdir, "accepts") else { return };
+    let world = format!("--world sandbox --server etcd={etcd}");
+    workdir.check(&format!("sweep --show 1 {world}"), 0, &["option accept=unfixed\n"]);
+    let shown = workdir.check(&format!("sweep --show 1 --accept none {world}"), 0, &[]);
+    assert!(!shown.contains("accept="), "{shown}");
+
+    workdir.write("detsim-acknowledged.txt", "accept 15247");
+    let command =
+        format!("run ci/it.scenario --seed 1 --accept 13766 --shrink 5s --out out {world}");
+    workdir.check(&command, 7, &["accepting: 13766, 15247, 20418", "--accept 13766,15247\n"]);
+    workdir.write("detsim-acknowledged.txt", "");
+    for file in ["it-1.plan", "it-1-small.scenario"] {
+        workdir.check(&format!("replay out/{file}"), 7, &["accepting: 13766, 15247, 20418"]);
+    }
+}
+
+#[test]
+fn a_file_runs_on_its_own_server_unless_the_options_replace_it_aloud() {
+    let workdir = team("own-world", &format!("# Server: etcd 3.6\n{PASSES}"));
+    workdir.check("run ci", 2, &["needs a line like `# World: sandbox`"]);
+    workdir.write("ci/it.scenario", &format!("# World: sandbox\n# Server: etcd 3.6\n{PASSES}"));
+    let remark = "names etcd 3.6 in the sandbox world, and the options chose the loop world";
+    workdir.check("run ci --world loop --strict", 6, &[remark]);
+
+    let Some(etcd) = sandboxed_etcd(&workdir, "own-world") else { return };
+    let release = detsim_servers::Server::identify(etcd.as_ref()).unwrap().version;
+    let header = format!("# World: sandbox\n# Server: {release} path={etcd}\nseed 1\n");
+    workdir.write("ci/it.scenario", &(header + &skipped()));
+    for command in MANY.into_iter().chain(["run ci --seed 1 --check-determinism"]) {
+        workdir.check(command, 0, &[&format!("server: {release}\n"), " (simulated)\n"]);
+    }
+    let night = workdir.read("detsim-out/sweep/2/night.json");
+    assert!(night.contains("\"ci/it.scenario on etcd in the sandbox world\": 1"), "{night}");
+}

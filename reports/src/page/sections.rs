@@ -65,7 +65,7 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
             (html::measurements(&measurements))
             p.command { code id="command" { (command) } button type="button" id="copy" { "copy" } }
             @for remark in &run.remarks { p.reason { (before_remark(run)) " " (remark) } }
-            @for line in precautions(&run.accepts, &run.avoided) { p.rest { (line) } }
+            @for line in precautions(&run.policy.accepted, &run.avoided) { p.rest { (line) } }
             @if !run.reason.is_empty() { p.reason { (run.reason) } }
         }
     }

@@ -125,7 +125,9 @@ fn checks(text: &mut String, run: &RunRecord, detail: Detail) {
             run.not_checked.len()
         );
     }
-    text.extend(precautions(&run.accepts, &run.avoided).into_iter().map(|line| line + "\n"));
+    text.extend(
+        precautions(&run.policy.accepted, &run.avoided).into_iter().map(|line| line + "\n"),
+    );
     for remark in &run.remarks {
         let _ = writeln!(text, "{} {remark}", before_remark(run));
     }

@@ -185,7 +185,6 @@ pub fn inspect<T: Default>(
         guests = world.simulation().map_or(guests, Simulation::guest_cpu_time);
     }
     record.cpu_ns = (thread_cpu_time().saturating_sub(began) + guests).as_nanos() as u64;
-    record.accepts = accept::of_script(script);
     record.remarks.extend(choice.replacement.clone());
     record.binary = binary::digest().to_owned();
     choice.kind().name.clone_into(&mut record.world);

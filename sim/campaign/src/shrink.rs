@@ -225,7 +225,7 @@ pub fn shrink_run(
 ) -> Result<Shrunk, Usage> {
     // Without its `option accept=`, a new failure could shrink to an accepted one of the same rule.
     let mut choice = workers.choice.of(&loaded.name).clone();
-    choice.accepted.0.extend(record.accepts.iter().cloned());
+    choice.accepted.0.extend(record.policy.accepted.iter().cloned());
     let workers = Workers { choice: &choice, ..workers };
     let goal = Goal { runs: None, time: Some(budget), least: 0 };
     let mut runs = Runs {

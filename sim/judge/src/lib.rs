@@ -9,4 +9,4 @@ pub mod model;
 pub mod objects;
 mod verdict;
 
-pub use verdict::{Check, judge, rules};
+pub use verdict::{Check, is_allowed, judge, rules};

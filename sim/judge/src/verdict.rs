@@ -121,6 +121,11 @@ fn take_accepted(run: &mut RunRecord) -> Vec<Label> {
     kept
 }
 
+/// Whether the script has an `allow finding` for what the runner has seen, so that it can go on.
+pub fn is_allowed(policy: &Policy, deviation: &Deviation) -> bool {
+    policy.allowed.iter().any(|name| finding(deviation).is_named(name))
+}
+
 /// Whether the script expects or allows a finding.
 fn is_meant(policy: &Policy, finding: &Finding) -> bool {
     policy.expected.iter().chain(&policy.allowed).any(|name| finding.is_named(name))

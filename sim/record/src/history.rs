@@ -263,10 +263,12 @@ pub struct QuietPeriod {
 
 /// A time in which the runner waited for the cluster, and would have gone on waiting until a
 /// deadline. So an obligation that was met in it counts as checked, although it was not due yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wait {
     /// What it waited for.
     pub what: Awaited,
+    /// The members of which it expected that.
+    pub members: Vec<MemberIndex>,
     /// When it began.
     pub from: Time,
     /// When it ended.

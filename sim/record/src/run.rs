@@ -97,9 +97,6 @@ pub struct RunRecord {
     /// Digest of the binary that ran it; empty if unknown.
     #[serde(default)]
     pub binary: String,
-    /// The names in its `option accept=`, whether or not it met those defects.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub accepts: Vec<String>,
     /// The verdict.
     pub verdict: Verdict,
     /// Checker and rule of the primary finding, preserved by shrinking; empty without a finding.
@@ -243,7 +240,6 @@ impl RunRecord {
             world: String::new(),
             environment: None,
             binary: String::new(),
-            accepts: Vec::new(),
             verdict: Verdict::Passed,
             signature: String::new(),
             findings: Vec::new(),

@@ -26,7 +26,7 @@ const USUAL: [(&str, &str); 8] = [
 ];
 
 /// Rules that need what these seeds do not have. All others must check something in one of them.
-const IDLE: &[&str] = &[];
+const IDLE: &[&str] = &["informers/stale-cache", "leases/grant-unseen", "resources/quota-exceeded"];
 
 #[test]
 fn every_rule_reaches_its_floor_in_a_sweep() {

@@ -39,6 +39,7 @@ fn verdicts_are_right_on_simulated_members_and_on_etcd() {
             ("revoke-hides-lease", (1, "leases/expired-early")),
             ("power-loss-hits-probe", (0, "passed")),
             ("quota-set-by-restart", (0, "passed")),
+            ("limit-set-by-restart", (0, "passed")),
             ("forced-cluster-compacts", (0, "passed")),
             ("late-expiry-without-converge", (0, "passed")),
         ] {

@@ -225,12 +225,17 @@ impl Runner<'_> {
         };
         let fine: Vec<MemberIndex> = voters.iter().copied().filter(fine).collect();
         let talking = largest_connected(&fine, |one, other| health.are_connected(one, other, now));
-        if talking.len() > voters.len() / 2 {
+        // A restored cluster also counts on the founders that were never restored into it.
+        let generation = cluster.first().map_or(0, |member| self.members[*member].generation);
+        let restored = generation.checked_sub(1).map(|at| &self.history.restored[at]);
+        let absent =
+            restored.map_or(0, |it| (it.founders as usize).saturating_sub(it.entered.len()));
+        if talking.len() > (voters.len() + absent) / 2 {
             return Ok(talking);
         }
         Err(format!(
             "voters: {}; running with intact disks: {}; of these, connected: {}",
-            voters.len(),
+            voters.len() + absent,
             fine.len(),
             talking.len()
         ))

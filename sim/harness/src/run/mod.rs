@@ -132,6 +132,14 @@ fn execute(script: &Script, runner: &mut Runner<'_>) -> (Option<Stop>, usize) {
         runner.plan.reach(step);
         runner.line = step.number;
         let Err(stop) = runner.execute(step.statement) else { continue };
+        if let (Stop::Failed, Statement::Expect(_) | Statement::Operation(_)) =
+            (&stop, step.statement)
+            && let Some(deviation) = runner.execution.deviations.last()
+            && detsim_judge::is_allowed(&policy::of(script, executed, &runner.options), deviation)
+        {
+            runner.plan.push(step.statement.clone());
+            continue;
+        }
         let location = step.location().map(|location| format!("{location}: ")).unwrap_or_default();
         let locate = |what: String| format!("{location}`{}`: {what}", step.statement);
         let stop = match stop {

@@ -14,6 +14,7 @@ use detsim_record::{
 use super::converge::{is_denial, probe_read};
 use super::member::Role;
 use super::runner::{Runner, Stop};
+use super::traffic::LOGGED_OUT;
 use crate::check::{Checker, pending};
 
 /// How long watches stay open after the last operation at least, to show events that are not due.
@@ -52,7 +53,7 @@ impl Runner<'_> {
                 Service::Unanswered(member) => {
                     let (state, name) = (self.state(), &self.members[member.0].name);
                     let what = format!("no linearizable read succeeds through {name}: {state}");
-                    return Err(self.observe(Observed::NoRecovery(quorum.clone()), what));
+                    self.observe(Observed::NoRecovery(quorum.clone()), what);
                 }
                 Service::Steady | Service::Unsteady => {}
             }
@@ -96,8 +97,8 @@ impl Runner<'_> {
         Duration::from_millis(self.history.settings.recovery_within_ms)
     }
 
-    fn note_wait(&mut self, what: Awaited, from: Time) {
-        self.history.waits.push(Wait { what, from, until: self.world.now() });
+    fn note_wait(&mut self, what: Awaited, members: Vec<MemberIndex>, from: Time) {
+        self.history.waits.push(Wait { what, members, from, until: self.world.now() });
     }
 
     /// Waits for a stretch of time in which each survivor answers a read, no request to one fails,
@@ -116,6 +117,8 @@ impl Runner<'_> {
             for &member in &survivors {
                 match self.ask(member, probe_read(), self.probe_timeout())?.outcome {
                     Outcome::Ok(_) => {}
+                    // The rules decide whether the member had to know the token.
+                    Outcome::Fail(text) if text.contains(LOGGED_OUT) => {}
                     Outcome::Fail(text) if text == CORRUPT => return Ok(Service::Refused),
                     outcome if is_denial(&outcome) => return Ok(Service::Refused),
                     Outcome::Fail(_) | Outcome::Unknown(_) => unanswered = Some(member),
@@ -126,7 +129,7 @@ impl Runner<'_> {
                 && before == self.leadership(&survivors)
                 && !pending::has_failed_request(&self.history, &survivors, from)
             {
-                self.note_wait(Awaited::Service, from);
+                self.note_wait(Awaited::Service, survivors, from);
                 return Ok(Service::Steady);
             }
             if from >= due {
@@ -149,13 +152,15 @@ impl Runner<'_> {
         if survivors.is_empty() {
             return Ok(());
         }
+        // A restart may have outlasted the last request.
+        let from = from.max(self.history.healed.unwrap_or_default());
         let due = from.after(self.recovery_bound());
         while self.world.now() <= due
             && pending::has_lagging_watch(&self.history, &survivors, self.world.now())
         {
             self.pass(POLL)?;
         }
-        self.note_wait(Awaited::Delivery, from);
+        self.note_wait(Awaited::Delivery, survivors, from);
         Ok(())
     }
 
@@ -179,7 +184,7 @@ impl Runner<'_> {
                 outcome => is_denial(&outcome),
             };
             if is_over || is_last {
-                self.note_wait(Awaited::Expiry, from);
+                self.note_wait(Awaited::Expiry, vec![member], from);
                 return Ok(());
             }
             self.pass(POLL)?;

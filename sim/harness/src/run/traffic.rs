@@ -49,7 +49,7 @@ struct Login {
 }
 
 /// The error for an invalid token. Clients then log in again, as etcd's own clients do.
-const LOGGED_OUT: &str = "invalid auth token";
+pub const LOGGED_OUT: &str = "invalid auth token";
 
 /// One slot in so many is patient.
 const PATIENT_ONE_IN: u64 = 4;

@@ -37,8 +37,8 @@ use self::safety::{
     mutual_exclusion, reads, restores, set_full, watch,
 };
 use self::support::concurrency::Expanded;
-use self::support::generations;
 use self::support::generations::Generation;
+use self::support::{generations, limits};
 use self::white_box::{flags, membership, raft, replicas, resources};
 
 pub use exemptions::{Definition, Exemption};
@@ -82,8 +82,12 @@ pub(crate) fn unabridged(
         }
         return reports;
     }
-    let Some(expanded) = Expanded::of(history, internals) else {
-        return of_each_cluster(history, internals, selection);
+    let modelled = limits::without_local_refusals(history);
+    let expanded = Expanded::of(modelled.as_ref().unwrap_or(history), internals);
+    let (seen, inside) = match (&expanded, &modelled) {
+        (Some(expanded), _) => (&expanded.history, expanded.internals.as_ref()),
+        (None, Some(modelled)) => (modelled, internals),
+        (None, None) => return of_each_cluster(history, internals, selection),
     };
     // Whether a member answers, and how, is about the requests of clients alone.
     let is_of_clients = |it| {
@@ -94,8 +98,10 @@ pub(crate) fn unabridged(
     };
     let of_clients = of_each_cluster(history, internals, &selection.only(is_of_clients));
     let of_keys = selection.only(|checker| !is_of_clients(checker));
-    let mut reports = of_each_cluster(&expanded.history, expanded.internals.as_ref(), &of_keys);
-    reports.iter_mut().for_each(|report| expanded.attribute(report));
+    let mut reports = of_each_cluster(seen, inside, &of_keys);
+    if let Some(expanded) = &expanded {
+        reports.iter_mut().for_each(|report| expanded.attribute(report));
+    }
     reports.extend(of_clients);
     reports.sort_by_key(|report| Checker::ALL.iter().position(|it| it.name() == report.checker));
     reports

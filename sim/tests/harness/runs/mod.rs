@@ -352,10 +352,11 @@ fn an_expected_finding_passes_and_its_absence_fails() {
 }
 
 #[test]
-fn a_script_that_stops_at_an_allowed_finding_does_not_pass() {
+fn a_script_goes_on_after_an_allowed_expectation_and_does_not_pass_if_it_stops() {
     let text = "cluster n1\nstart n1\nallow finding expect/answer\nget k; expect value=v\n";
     assert_eq!(run_text(text).verdict, Verdict::Passed);
-    let record = run_text(&format!("{text}put k v\n"));
+    assert_eq!(run_text(&format!("{text}put k v\n")).operations, 2);
+    let record = run_text(&format!("{}put k v\n", text.replace("allow", "expect")));
     assert_eq!(
         (record.verdict, &*record.reason),
         (Verdict::Undecided, "it stopped before `put k v`")

@@ -21,7 +21,7 @@ use super::exemptions::Exemption;
 
 /// The health of one cluster.
 pub struct Health<'a> {
-    history: &'a History,
+    pub(super) history: &'a History,
     pub(super) internals: Option<&'a Internals>,
     /// The time bounds that hold where no exemption does.
     pub(super) bounds: Bounds,

@@ -9,6 +9,7 @@ pub(super) mod concurrency;
 mod contrast;
 pub(super) mod describe;
 pub(super) mod generations;
+pub(super) mod limits;
 pub(super) mod processes;
 pub(super) mod replay;
 pub(crate) mod steps;

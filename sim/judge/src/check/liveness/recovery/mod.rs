@@ -176,12 +176,30 @@ fn failure<'a>(operation: &'a Operation, health: &Health<'_>) -> Option<&'a str>
         // `authorization` and `flags` decide whether these are true.
         _ if text == OLD => true,
         _ if operation.login.is_some() && [DENIED, INVALID_TOKEN].contains(&text.as_str()) => true,
-        _ if text == INVALID_TOKEN => health.bounds.may_have_expired_tokens(operation.completed),
+        _ if text == INVALID_TOKEN => {
+            health.bounds.may_have_expired_tokens(operation.completed)
+                || may_lack_token(health.history, operation)
+        }
         // A health check fails for as long as an alarm is raised.
         _ if text.starts_with("HTTP 503") => text.contains("ALARM") || text.contains("alarm"),
         _ => !Model::covers(&operation.call) && !is_timeout(outcome),
     };
     (!is_answer).then_some(text)
+}
+
+/// Whether a member need not know the script's token. Tokens are kept in memory alone, and a change
+/// of users can revoke them.
+fn may_lack_token(history: &History, operation: &Operation) -> bool {
+    let is_login = |it: &&Operation| {
+        matches!(it.call, Call::Authenticate { .. }) && it.login.is_none() && it.reply().is_some()
+    };
+    let mut logins = history.operations.iter().filter(is_login);
+    let Some(login) = logins.rfind(|it| it.precedes(operation)) else { return false };
+    let mut changes = history.operations.iter().filter(|it| matches!(it.call, Call::Auth(_)));
+    history
+        .process_at(operation.member, operation.completed)
+        .is_some_and(|it| it.started >= login.invoked)
+        || changes.any(|it| !it.precedes(login) && !operation.precedes(it))
 }
 
 /// One quiet period.

@@ -35,6 +35,8 @@ pub(in crate::check) struct Deliveries<'a> {
     history: &'a History,
     health: &'a Health<'a>,
     acknowledged: Acknowledged,
+    /// The quiet periods, and the waits for delivery outside them, in order.
+    periods: Vec<QuietPeriod>,
     /// The watches of each shared stream, by member and stream.
     streams: BTreeMap<(MemberIndex, u32), Stream>,
 }
@@ -55,7 +57,15 @@ impl<'a> Deliveries<'a> {
             stream.is_slow |= watch.drain_bytes_per_s > 0;
             stream.start_revision = stream.start_revision.max(watch.start_revision);
         }
-        Deliveries { history, health, acknowledged: Acknowledged::of(history), streams }
+        let mut periods = health.quiet_periods().to_vec();
+        for wait in history.waits.iter().filter(|it| it.what == Awaited::Delivery) {
+            let (healed, until) = (wait.from, wait.until);
+            if !periods.iter().any(|it| it.healed <= healed && until <= it.until) {
+                periods.push(QuietPeriod { healed, until, survivors: wait.members.clone() });
+            }
+        }
+        periods.sort_by_key(|period| period.until);
+        Deliveries { history, health, periods, acknowledged: Acknowledged::of(history), streams }
     }
 
     /// A watch's deadline in each quiet period in which it was open for a whole recovery bound or
@@ -78,7 +88,7 @@ impl<'a> Deliveries<'a> {
                 self.exemption(operation, watch, until).map_or(Ok(due), Err)
             })
         };
-        let all: Vec<_> = self.health.quiet_periods().iter().filter_map(due).collect();
+        let all: Vec<_> = self.periods.iter().filter_map(due).collect();
         if all.is_empty() { vec![Err(Exemption::Unhealed)] } else { all }
     }
 

@@ -246,7 +246,7 @@ const UNFIT: &[(&str, &str)] = &[
                  (unexpected empty host (http://:2380))",
     ),
     (
-        "advertise-client-urls=http://:2379",
+        "compat-version=3.6 advertise-client-urls=http://:2379",
         "--advertise-client-urls \"http://:2379\" must be \"host:port\" \
                  (unexpected empty host (http://:2379))",
     ),
@@ -257,7 +257,7 @@ const UNFIT: &[(&str, &str)] = &[
                  (unexpected empty host (http://:2379))",
     ),
     (
-        "initial-cluster=a=http://a:1 discovery-endpoints=x discovery-token=t",
+        "compat-version=3.6 initial-cluster=a=http://a:1 discovery-endpoints=x discovery-token=t",
         "multiple discovery or bootstrap flags are set. Choose one of \
                  \"initial-cluster\", \"discovery\", \"discovery-endpoints\" or \"discovery-srv\"",
     ),
@@ -314,18 +314,20 @@ const UNFIT: &[(&str, &str)] = &[
                  experimental-enable-lease-checkpoint",
     ),
     (
-        "feature-gates=LeaseCheckpoint=true experimental-enable-lease-checkpoint=false",
+        "compat-version=3.6 feature-gates=LeaseCheckpoint=true \
+         experimental-enable-lease-checkpoint=false",
         "cannot specify both flags: --experimental-enable-lease-checkpoint=false and \
                  --feature-gates=LeaseCheckpoint=true at the same time, please just use \
                  --feature-gates=LeaseCheckpoint=true",
     ),
     (
-        "corrupt-check-time=1s experimental-corrupt-check-time=1s",
+        "compat-version=3.6 corrupt-check-time=1s experimental-corrupt-check-time=1s",
         "cannot set --experimental-corrupt-check-time and --corrupt-check-time at the \
                  same time, please use --corrupt-check-time only",
     ),
     (
-        "warning-unary-request-duration=1s experimental-warning-unary-request-duration=1s",
+        "compat-version=3.6 warning-unary-request-duration=1s \
+         experimental-warning-unary-request-duration=1s",
         "both --experimental-warning-unary-request-duration and \
                  --warning-unary-request-duration flags are set. \
                  Use only --warning-unary-request-duration",

@@ -31,6 +31,8 @@ fn config(name: &str, url: &str, cluster: &str, state: ClusterState) -> Config {
         initial_cluster_state: state,
         initial_cluster_token: "tok".to_owned(),
         initial_advertise_peer_urls: vec![url.to_owned()],
+        // The version that the scripted peers report.
+        compat: CompatVersion::V3_6,
         ..Config::default()
     }
 }

@@ -93,7 +93,7 @@ fn applied_changes_are_stored_with_the_consistent_index() {
     assert_eq!(members, cluster.host(0).member().members());
     assert_eq!(
         image.cluster_version().expect("readable").map(|v| v.to_string()).as_deref(),
-        Some("3.6.0")
+        Some("3.7.0")
     );
 }
 

@@ -149,7 +149,7 @@ fn one_members_alarm_refuses_writes_on_the_others() {
     cluster.run(SECOND);
     assert_eq!(cluster.ask(0, put("d")), Err(ApiError::NoSpace));
     let second = cluster.host(1).member().id().expect("running");
-    let alarm = format!("memberID:{} alarm:NOSPACE ", second.0);
+    let alarm = format!("memberID:{} alarm:NOSPACE", second.0);
     assert_eq!(status(&mut cluster, 2).errors, [alarm]);
 }
 

@@ -13,7 +13,7 @@ use crate::library::{Loaded, registry};
 use crate::progress::{self, Goal, Progress};
 use crate::seeds::Seeds;
 use crate::worlds::Choice;
-use crate::{Usage, accept, binary, header, pool};
+use crate::{Usage, binary, header, pool};
 use detsim::run::{self, Setup};
 use detsim::world::{Simulation, WorldError};
 

@@ -206,8 +206,8 @@ fn a_known_defect_that_an_application_meets_is_named() {
     let etcd = etcdctl.with_file_name("etcd");
     let options = format!("--world sandbox --server etcd={}", etcd.display());
     let workdir = Workdir::new("known-to-apps");
-    assert_prints(&workdir, &scenario, &options, "passed, but `option reproduce=22209`");
-    assert_prints(&workdir, &format!("option reproduce=22209\n{scenario}"), &options, "safety");
+    assert_prints(&workdir, &scenario, &options, "failed by known defect 22209");
+    assert_prints(&workdir, &format!("option accept=22209\n{scenario}"), &options, " 1  accepted");
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn assert_ends(workdir: &Workdir, name: &str, options: &str, (code, words): (i32
 }
 
 fn has_sandbox() -> bool {
-    detsim_sandbox::probe().inspect_err(|unavailable| skip(&unavailable.0)).is_ok()
+    detsim_sandbox::probe().inspect_err(|unavailable| skip(&unavailable.to_string())).is_ok()
 }
 
 fn on(etcd: &Path) -> String {

@@ -114,7 +114,9 @@ fn the_fix_may_be_in_a_later_minor_version() {
 #[test]
 fn symptoms_name_rules_that_exist() {
     for name in DEFECTS.iter().flat_map(|defect| defect.symptoms) {
-        let is_it = |(checker, rule)| [checker, rule, &format!("{checker}/{rule}")].contains(name);
+        let is_it = |(checker, rule): (&str, &str)| {
+            [checker, rule, &format!("{checker}/{rule}")].contains(name)
+        };
         assert!(crate::rules().any(is_it), "{name}");
     }
 }

@@ -37,7 +37,8 @@ fn extend(
     if required.is_empty() {
         return Some(true);
     }
-    let until = required.iter().map(|item| item.returned).min().unwrap_or(Time::NEVER);
+    let until =
+        required.iter().map(|item| item.returned).min().unwrap_or(detsim_record::Moment::NEVER);
     let without = |items: &[&Item<'_>], at: usize| {
         let mut rest: Vec<usize> = (0..items.len()).collect();
         rest.remove(at);

@@ -178,6 +178,9 @@ struct Check {
     /// Jepsen, and Go's zero value for Porcupine.
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     initial: Option<String>,
+    /// Treat the record of a run that met an accepted defect or has a remark as undecided.
+    #[arg(long)]
+    strict: bool,
     /// Where pages of failures go: an empty folder. Default: a new one under `reports/out/check` in
     /// the project, and `detsim-out/check` elsewhere.
     #[arg(long, value_name = "DIR")]

@@ -43,6 +43,9 @@ pub struct Size {
     /// or sync doubles, applied repeatedly up to one second.
     #[arg(long, value_name = "PERCENT", value_parser = percent)]
     tail: Option<Value>,
+    /// Exit as undecided if any run was skipped or met an accepted defect.
+    #[arg(long)]
+    strict: bool,
     /// Clients that read and write.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=500))]
     clients: u32,
@@ -275,6 +278,10 @@ pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
         let scenario = &load((setting, fault), seed).expect("a seed changes only a duration");
         let (record, _) = run_one(&Job { scenario, seed }, &choice, Keep::Nothing);
         match record.verdict {
+            Verdict::Skipped | Verdict::Accepted if command.strict => {
+                let run = RunSummary { verdict: Verdict::Undecided, ..RunSummary::of(&record) };
+                Err((setting, Box::new(run)))
+            }
             Verdict::Passed | Verdict::Accepted => {
                 Ok(Some(Run { setting, fault, seed, measurements: Measurements::of(&record) }))
             }

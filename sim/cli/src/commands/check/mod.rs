@@ -17,8 +17,10 @@ use crate::Check;
 use detsim::check::{self, Checker, Selection};
 use detsim::import::{self, Assumptions, Convention, Dissent, Evidence, Imported, Part};
 use detsim::objects::{self, End, Judgement};
+use detsim_campaign::demands::{DemandArgs, Demands, Gate};
 use detsim_campaign::folder::Folder;
 use detsim_campaign::library::{registry, shown};
+use detsim_campaign::worlds::Choice;
 use detsim_campaign::{USAGE, Usage, binary, output};
 
 /// Checks every file and returns the worst verdict's exit code. An unreadable file does not stop
@@ -29,6 +31,8 @@ pub(crate) fn check(command: &Check) -> Result<u8, Usage> {
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let mut worst = Verdict::Passed;
+    let demands = DemandArgs { strict: command.strict, ..DemandArgs::default() };
+    let gate = Demands::new(&demands, [])?.less(&Default::default())?;
     let mut are_all_read = true;
     let mut pages = Pages { out: command.out.as_deref(), folder: None };
     let assumptions = Assumptions {
@@ -37,7 +41,7 @@ pub(crate) fn check(command: &Check) -> Result<u8, Usage> {
     };
     for path in &command.files {
         match import::read(path, &assumptions) {
-            Ok(imported) => worst = worst.max(judge(path, imported, &mut pages)?),
+            Ok(imported) => worst = worst.max(judge(path, imported, &gate, &mut pages)?),
             Err(error) => {
                 eprintln!("{error}");
                 are_all_read = false;
@@ -68,7 +72,12 @@ impl Pages<'_> {
 }
 
 /// Checks one file and prints the result.
-fn judge(path: &Path, imported: Imported, pages: &mut Pages<'_>) -> Result<Verdict, Usage> {
+fn judge(
+    path: &Path,
+    imported: Imported,
+    gate: &Gate,
+    pages: &mut Pages<'_>,
+) -> Result<Verdict, Usage> {
     let Imported { format, parts, not_understood, conventions } = imported;
     if !not_understood.is_empty() {
         println!("{}: {format}", shown(path));
@@ -86,10 +95,11 @@ fn judge(path: &Path, imported: Imported, pages: &mut Pages<'_>) -> Result<Verdi
     let is_keyed = parts.len() > 1;
     for part in parts {
         let (mut record, note) = verdict(path, format, part, &conventions);
+        gate.judge_one(&mut record, &Choice::default());
         worst = worst.max(record.verdict);
         match record.verdict {
             Verdict::Passed if is_keyed => {}
-            Verdict::Passed | Verdict::Accepted | Verdict::Skipped => print_checks(&record),
+            Verdict::Passed | Verdict::Accepted => print_checks(&record),
             _ => {
                 print_checks(&record);
                 note.iter().for_each(|note| println!("note         {note}"));

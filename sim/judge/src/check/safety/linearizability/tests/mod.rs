@@ -4,8 +4,6 @@ mod generate;
 mod guided;
 mod hand;
 
-use detsim_record::Time;
-
 use self::generate::{Defect, run};
 use super::items::{Item, items};
 use super::*;

@@ -25,6 +25,9 @@ pub struct RunSummary {
     /// The real servers with their versions: `etcd 3.6.18`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<String>,
+    /// The `compat-version` of its first member, if it had one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compat_version: Option<String>,
     /// The verdict.
     pub verdict: Verdict,
     /// The run's own verdict, if its command demanded more and made it undecided.
@@ -165,6 +168,7 @@ impl RunSummary {
             branch: 0,
             world: run.world.clone(),
             servers: real_servers(run),
+            compat_version: compat_version(run).map(str::to_owned),
             overruled: None,
             is_vacuous: run.is_vacuous,
             accepts: run.policy.accepted.clone(),
@@ -209,7 +213,7 @@ impl RunSummary {
 
     /// Its servers, real or simulated.
     pub fn tested(&self) -> Vec<String> {
-        or_simulated(self.servers.clone(), &self.world)
+        or_simulated(self.servers.clone(), &self.world, self.compat_version.as_deref())
     }
 
     /// Whether it never began, whatever its command made of that.
@@ -261,10 +265,18 @@ fn real_servers(run: &RunRecord) -> Vec<String> {
     run.environment.iter().flat_map(|it| &it.servers).map(ServerBinary::release).collect()
 }
 
+/// The version of etcd that simulated members act as, unless a scenario names another.
+const DEFAULT_COMPAT_VERSION: &str = "3.7";
+
+fn compat_version(run: &RunRecord) -> Option<&str> {
+    run.history.processes.first()?.flag("compat-version")
+}
+
 /// A world without real servers has the detcd that is built with this crate, of the same version.
-fn or_simulated(mut servers: Vec<String>, world: &str) -> Vec<String> {
+fn or_simulated(mut servers: Vec<String>, world: &str, compat: Option<&str>) -> Vec<String> {
     if servers.is_empty() && !world.is_empty() {
-        servers.push(format!("detcd {} (simulated)", env!("CARGO_PKG_VERSION")));
+        let compat = compat.unwrap_or(DEFAULT_COMPAT_VERSION);
+        servers.push(format!("detcd {} as etcd {compat} (simulated)", env!("CARGO_PKG_VERSION")));
     }
     servers
 }
@@ -272,7 +284,7 @@ fn or_simulated(mut servers: Vec<String>, world: &str) -> Vec<String> {
 /// A run's servers, real or simulated. An imported history names none.
 pub(crate) fn tested(run: &RunRecord) -> Vec<String> {
     let real = real_servers(run);
-    if run.source.is_some() { real } else { or_simulated(real, &run.world) }
+    if run.source.is_some() { real } else { or_simulated(real, &run.world, compat_version(run)) }
 }
 
 /// The [`diagnosis::signature`] of a run's primary finding; empty if it has none.

@@ -280,7 +280,7 @@ quiet     loop   1..3      3  1 undecided, 2 passed                     6       
 all                        5  2 safety, 1 undecided, 2 passed         912         54.0   0.50
 ";
         let version = env!("CARGO_PKG_VERSION");
-        assert_eq!(text, format!("{expected}  server: detcd {version} (simulated)\n"));
+        assert_eq!(text, format!("{expected}  server: detcd {version} as etcd 3.7 (simulated)\n"));
     }
 
     #[test]

@@ -20,7 +20,7 @@ const REMARKS_MAX: usize = 5;
 /// Runs, added up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
-    /// The servers with their versions: `etcd 3.6.18`, `detcd 0.1.0 (simulated)`.
+    /// The servers with their versions: `etcd 3.6.18`, `detcd 0.1.0 as etcd 3.7 (simulated)`.
     pub servers: BTreeSet<String>,
     /// The number of runs that passed.
     pub passed: u64,

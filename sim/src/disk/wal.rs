@@ -134,7 +134,10 @@ mod tests {
         let torn = disk.tear_log_tail("wal").unwrap();
         assert_eq!(torn.offset % 512, 0);
         let bytes = disk.read_file("wal/1-1.wal").unwrap();
-        assert_eq!(bytes.iter().rposition(|&byte| byte != 0).unwrap() as u64 + 1, torn.offset);
+        let (kept, lost) = bytes.split_at(torn.offset as usize);
+        let differing = kept.iter().zip(&records).filter(|(now, before)| now != before);
+        assert_eq!(differing.count(), usize::from(flipped.offset < torn.offset));
+        assert!(torn.offset < 3000 && lost.iter().all(|byte| *byte == 0));
         assert!(!disk.rot("wal/2", 0));
         assert!(!disk.rot("wal/1-1.wal", 64_000_000));
     }

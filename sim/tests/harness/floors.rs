@@ -26,7 +26,12 @@ const USUAL: [(&str, &str); 8] = [
 ];
 
 /// Rules that need what these seeds do not have. All others must check something in one of them.
-const IDLE: &[&str] = &["informers/stale-cache", "leases/grant-unseen", "resources/quota-exceeded"];
+const IDLE: &[&str] = &[
+    "informers/stale-cache",
+    "leases/grant-unseen",
+    "resources/quota-exceeded",
+    "watch/progress-unanswered",
+];
 
 #[test]
 fn every_rule_reaches_its_floor_in_a_sweep() {

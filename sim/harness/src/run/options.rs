@@ -400,7 +400,7 @@ impl Options {
         self.reproduced().any(|name| name == defect || name == Options::ALL)
     }
 
-    /// The names of the known defects whose findings do not fail the run, unless it reproduces them.
+    /// The known defects whose findings do not fail the run, unless it reproduces them.
     pub fn accepted(&self) -> impl Iterator<Item = &str> {
         self.settings.text("accept").into_iter().flat_map(|names| names.split_terminator(','))
     }

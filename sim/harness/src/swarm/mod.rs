@@ -60,9 +60,6 @@ const RECOVERY_ELECTIONS: u64 = 30;
 /// How all members are crashed for the final restart after convergence, by weight.
 const STARTS_AGAIN: [(u64, &str); 2] = [(2, "power-loss"), (1, "kill")];
 
-/// The versions of the seeds that do not draw one from `FLAGS`, which has the default.
-const OLDER_VERSIONS: &[&str] = &["3.6"];
-
 /// Cluster-wide flags and their possible values; each is set in half of the seeds. Auto-compaction
 /// is periodic, because revision mode runs only every five minutes.
 const FLAGS: &[(&str, &[&str])] = &[
@@ -70,7 +67,7 @@ const FLAGS: &[(&str, &[&str])] = &[
     ("bootstrap-defrag-threshold-megabytes", &["1"]),
     ("compact-hash-check-time", &["500ms", "5s"]),
     ("compaction-batch-limit", &["10", "100", "1000"]),
-    ("compat-version", &["3.7"]),
+    ("compat-version", &["3.6"]),
     ("corrupt-check-time", &["1s", "10s"]),
     ("feature-gates", &["InitialCorruptCheck=true", "CompactHashCheck=true", ALL_CHECKS]),
     ("initial-election-tick-advance", &["false"]),
@@ -306,8 +303,8 @@ impl Swarm {
         let drawn = FLAGS.iter().filter(|_| !has_old_flags(given)).filter_map(|(name, values)| {
             let mut stream = streams.stream(&format!("swarm/flag/{name}"));
             let fixed = self.scale.flags.iter().find(|(fixed, _)| fixed == name);
-            let values = fixed.map(|it| it.1).or_else(|| (stream.below(2) == 0).then_some(values));
-            let values = values.or((*name == "compat-version").then_some(OLDER_VERSIONS))?;
+            let values =
+                fixed.map(|it| it.1).or_else(|| (stream.below(2) == 0).then_some(values))?;
             Some(Flag::new(name, stream.pick::<&str>(values)))
         });
         let is_free = |flag: &Flag| given.iter().all(|given| given.name != flag.name);

@@ -5,10 +5,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use detsim_record::event_latencies;
-use detsim_record::{Call, History, Observed, OpId, Operation, Outcome, Time};
+use detsim_record::{Awaited, Call, History, Observed, OpId, Operation, Outcome, Time};
 
 use crate::language::budget::{Budget, Limit, MAX, RequestClass};
 use crate::language::value::{Value, show_duration};
+use crate::run::converge::probe_read;
 use crate::run::runner::{Runner, Stop};
 
 /// The latency of a request that was never answered.
@@ -51,7 +52,14 @@ pub fn period(history: &History, now: Time) -> Range<Time> {
 impl Requests {
     /// Measures a class of requests in a period, which ends with the history.
     pub fn of(history: &History, class: RequestClass, period: &Range<Time>) -> Requests {
-        let within = history.operations.iter().filter(|it| period.start <= it.invoked);
+        // What the runner asks while it waits for the cluster is no part of the load.
+        let expiry = history.waits.iter().find(|it| it.what == Awaited::Expiry);
+        let (invoked, probe) =
+            (period.start..expiry.map_or(Time::NEVER, |it| it.from), probe_read());
+        let within = history
+            .operations
+            .iter()
+            .filter(|it| invoked.contains(&it.invoked) && it.call != probe);
         let load = within.clone().filter(|it| is_of(RequestClass::All, &it.call));
         let began = load.clone().map(|it| it.invoked).min().unwrap_or(period.end);
         let ended = load.map(|it| it.completed.min(period.end)).max().unwrap_or(began);

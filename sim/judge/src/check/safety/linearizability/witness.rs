@@ -451,11 +451,22 @@ impl<'a> Pass<'a> {
 
     /// Reports the unlogged operations still unplaced at the end of the log.
     fn flush(&mut self) {
-        for (unlogged, mismatch) in std::mem::take(&mut self.open) {
-            let found = mismatch.unwrap_or(Disagreement {
+        // A wrong reply holds up the operations after it, which may be right.
+        loop {
+            let wrong: Vec<_> = self.open.extract_if(.., |it| it.1.is_some()).collect();
+            if wrong.is_empty() {
+                break;
+            }
+            for (unlogged, mismatch) in wrong {
+                self.give_up(unlogged.operation, &mismatch.expect("it was chosen for that"));
+            }
+            self.settle(self.entries.len());
+        }
+        for (unlogged, _) in std::mem::take(&mut self.open) {
+            let found = Disagreement {
                 rule: "real-time-order",
                 text: "it must follow another operation that could not be placed".to_owned(),
-            });
+            };
             self.give_up(unlogged.operation, &found);
         }
         let newest = self.timeline.model.revision();

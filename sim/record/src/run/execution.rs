@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{MemberIndex, OpId, Time};
+use crate::{MemberIndex, OpId, Time};
 
 /// What the user has asked to check and to tolerate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

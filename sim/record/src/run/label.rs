@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::Finding;
+use crate::Finding;
 
 /// A known defect that explains a finding. The finding fails the run unless the user accepted the
 /// defect.

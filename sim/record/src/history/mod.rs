@@ -1,12 +1,15 @@
 //! The history: client operations with their times and outcomes, and the harness's actions.
 
+mod process;
+
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::process::{Release, ServerProcess};
 use super::{
     App, Call, Effect, FaultEvent, FaultKind, MemberIndex, NemesisEvent, Outcome, Reply,
-    ServerProcess, WatchMessage,
+    WatchMessage,
 };
 
 /// Nanoseconds since the run began.

@@ -1,12 +1,17 @@
 //! One run: its scenario, world, seed and results.
 
+mod execution;
+mod label;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::execution::*;
+pub use self::label::Label;
 use super::{
-    Certainty, CheckReport, Clock, Environment, Evidence, Execution, Finding, History, Internals,
-    Label, Obligations, OpId, Operation, PerMember, Policy, RaftState, Severity, Source,
+    Certainty, CheckReport, Clock, Environment, Evidence, Finding, History, Internals, Obligations,
+    OpId, Operation, PerMember, RaftState, Severity, Source,
 };
 
 /// The result of a run, ordered by severity; the worst of many runs determines the exit code.

@@ -163,6 +163,7 @@ fn a_file_runs_on_its_own_server_unless_the_options_replace_it_aloud() {
 #[test]
 fn a_summary_names_the_version_that_simulated_members_act_as() {
     let workdir = team("acts-as", &PASSES.replace("cluster n1", "cluster n1 compat-version=3.5"));
-    let default = format!("as etcd {} (simulated)", detcd::version::CompatVersion::default());
+    let default =
+        format!("as etcd {} (simulated)", detcd::version::CompatVersion::default().name());
     workdir.check("run ci --seed 1", 0, &[&default, "as etcd 3.5 (simulated)"]);
 }

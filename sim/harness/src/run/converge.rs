@@ -244,13 +244,13 @@ impl Runner<'_> {
     /// How long a probe waits for its answer. It is then sent again, since a member that loses
     /// power never answers.
     pub(super) fn probe_timeout(&self) -> Duration {
-        self.time_limit(BEYOND + self.election() * 3)
+        self.time_limit((BEYOND + self.election() * 3).max(self.recovery_bound() / 2))
     }
 
     /// Sends a probe once, and waits for it no longer than `until`.
     fn attempt(&mut self, member: MemberIndex, call: Call, until: Time) -> Result<Ended, Stop> {
         let left = until.since(self.world.now()).max(Duration::from_millis(1));
-        self.ask(member, call, left.min(self.probe_timeout()))
+        self.ask(member, call, left.min(self.probe_timeout().max(left / 2)))
     }
 
     /// Does one write, then a linearizable read through every healthy voter. Returns what failed,

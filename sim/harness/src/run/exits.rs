@@ -114,11 +114,13 @@ impl Runner<'_> {
             let mut stopping = members.iter().copied().filter(|it| runner.members[*it].is_stopping);
             stopping.find(|member| !runner.active_faults.has_any(*member, is_held))
         };
-        let until = self.world.now().after(self.time_limit(bounds::STOP));
+        // It takes up to two request timeouts, and each of those has two election timeouts.
+        let within = bounds::STOP.max(bounds::STOP / 2 + self.election() * 4);
+        let until = self.world.now().after(self.time_limit(within));
         self.pass_until(until, &mut |runner| stopping(runner).is_none())?;
         let Some(stuck) = stopping(self) else { return Ok(()) };
         let name = &self.members[stuck].name;
-        let within = bounds::STOP.as_secs();
+        let within = within.as_secs();
         let what = format!("{name} did not stop within {within}s of being asked");
         Err(self.observe(Observed::StillRunning(stuck), what))
     }

@@ -7,15 +7,15 @@
 use std::time::Duration;
 
 use detsim_record::{
-    Awaited, Body, Call, MemberIndex, Observed, Operation, Outcome, Policy, QuietPeriod, Reply,
-    Time, Wait,
+    Alarm, Awaited, Body, Call, MemberIndex, Observed, Operation, Outcome, Policy, QuietPeriod,
+    Reply, Time, Wait,
 };
 
 use super::converge::{is_denial, probe_read};
 use super::member::Role;
 use super::runner::{Runner, Stop};
 use super::traffic::LOGGED_OUT;
-use crate::check::{Checker, pending};
+use crate::check::{Checker, is_no_space_error, pending};
 
 /// How long watches stay open after the last operation at least, to show events that are not due.
 const DELIVERY: Duration = Duration::from_secs(2);
@@ -46,20 +46,26 @@ impl Runner<'_> {
         // Those of an earlier `converge` say nothing about the faults since.
         self.history.survivors.clear();
         let (quorums, healed) = (self.quorums(), self.undisturbed_since());
+        if quorums.is_empty() {
+            return self.read_after_loss(policy);
+        }
         let due = self.world.now().after(self.recovery_bound());
         for quorum in quorums.iter().filter(|_| policy.checks(Checker::Recovery.name())) {
             match self.await_service(quorum, self.election() * 2, due)? {
                 Service::Refused => return Ok(()),
                 Service::Unanswered(member) => {
                     let (state, name) = (self.state(), &self.members[member.0].name);
-                    let what = format!("no linearizable read succeeds through {name}: {state}");
+                    let what = format!(
+                        "no linearizable read succeeds through {name} within `option recovery=`: \
+                         {state}"
+                    );
                     self.observe(Observed::NoRecovery(quorum.clone()), what);
                 }
                 Service::Steady | Service::Unsteady => {}
             }
             self.pass_until(due, &mut |runner| runner.is_level(quorum))?;
         }
-        if !quorums.is_empty() && quorums == self.quorums() {
+        if quorums == self.quorums() {
             self.await_expiries(policy)?;
             let (until, survivors) = (self.world.now(), quorums.concat());
             self.history.quiet_periods.push(QuietPeriod { healed, until, survivors });
@@ -72,7 +78,30 @@ impl Runner<'_> {
         if self.world.simulation().is_none() || self.faults.any && self.history.healed.is_none() {
             return Vec::new();
         }
-        self.clusters().iter().filter_map(|cluster| self.survivors(cluster).ok()).collect()
+        let quorums = self.clusters().into_iter().filter_map(|it| self.survivors(&it).ok());
+        quorums.filter(|it| !it.iter().any(|member| self.may_be_misconfigured(*member))).collect()
+    }
+
+    /// Whether a member's flags may keep it out of its cluster, as a script can intend.
+    fn may_be_misconfigured(&self, member: MemberIndex) -> bool {
+        let own = || self.history.processes.iter().filter(|it| it.member == member);
+        let Some((first, last)) = own().next().zip(own().next_back()) else { return true };
+        let mut places =
+            last.flags.iter().filter(|it| it.0.ends_with("-dir") || it.0.ends_with("-urls"));
+        let joins = || own().any(|it| it.flag("initial-cluster-state") == Some("existing"));
+        places.any(|it| !first.flags.contains(it)) || self.members[member].is_joining && !joins()
+    }
+
+    /// Reads once if a quorum's disks were lost after the last answer: only a read shows the loss.
+    fn read_after_loss(&mut self, policy: &Policy) -> Result<(), Stop> {
+        let answered = self.history.operations.iter().rfind(|it| it.reply().is_some());
+        if policy.checks(Checker::Linearizability.name())
+            && answered.is_some_and(|it| self.history.has_lost_quorum_data(it.invoked, Time::NEVER))
+        {
+            let member = self.any_ready(None);
+            self.ask(member, probe_read(), self.probe_timeout())?;
+        }
+        Ok(())
     }
 
     /// From when a script without `converge` has left the cluster alone. A run that had no fault to
@@ -81,7 +110,9 @@ impl Runner<'_> {
         let history = &self.history;
         let is_server = |host: &MemberIndex| history.app_on(*host).is_none();
         let event = history.nemesis_events.iter().rfind(|it| it.members.iter().any(is_server));
-        let requests = history.operations.iter().filter(|it| is_administrative(it));
+        let requests = history.operations.iter().filter(|it| {
+            is_administrative(it) || it.outcome.as_ref().is_some_and(is_no_space_error)
+        });
         let times =
             requests.map(|it| it.completed.min(self.world.now())).chain(event.map(|it| it.at));
         let last = times.fold(self.last_expected_error, Time::max);
@@ -164,6 +195,15 @@ impl Runner<'_> {
         Ok(())
     }
 
+    fn has_corrupt_alarm(&mut self, member: MemberIndex) -> Result<bool, Stop> {
+        Ok(match self.ask(member, Call::AlarmList, self.probe_timeout())?.outcome {
+            Outcome::Ok(Reply { body: Body::Alarms(raised), .. }) => {
+                raised.iter().any(|it| it.alarm == Alarm::Corrupt)
+            }
+            _ => false,
+        })
+    }
+
     /// Lists the leases until those that were about to expire are gone.
     fn await_expiries(&mut self, policy: &Policy) -> Result<(), Stop> {
         if self.world.simulation().is_none() || !policy.checks(Checker::Leases.name()) {
@@ -183,6 +223,11 @@ impl Runner<'_> {
                 }
                 outcome => is_denial(&outcome),
             };
+            if !is_over && is_last && self.has_corrupt_alarm(member)? {
+                let what = "leases: whether they expire, since a CORRUPT alarm forbids revokes";
+                self.execution.limits.push(what.to_owned());
+                return Ok(());
+            }
             if is_over || is_last {
                 self.note_wait(Awaited::Expiry, vec![member], from);
                 return Ok(());

@@ -9,9 +9,9 @@ use detsim_record::{
 };
 
 use super::Defect;
-use crate::check::support::completion::{Completion, completion, is_write};
-use crate::check::support::steps::{Step, attempts, ranges, taken};
-use crate::model::Refusal;
+use crate::check::support::completion::{Completion, completion, is_one_cluster, is_write};
+use crate::check::support::steps::{Step, attempts, deletions, ranges, taken};
+use crate::model::{Refusal, Span};
 
 /// How long after its answer a member may still be applying or saving a request. etcd commits its
 /// database ten times as often.
@@ -61,6 +61,24 @@ impl<'a> Case<'a> {
         self.run.history.has_lost_quorum_data(since, Time::NEVER)
     }
 
+    /// Whether wrong data has another explanation: that, a second cluster, or a change to the disk
+    /// of one of the finding's members between a time and the finding.
+    fn has_other_cause(&self, since: Time) -> bool {
+        let (history, is_own) = (&self.run.history, |it| self.finding.members.contains(it));
+        let is_replaced = self.fault_events().any(|(at, event)| {
+            matches!(event, FaultEvent::Wiped(it) | FaultEvent::Elsewhere(it) if is_own(it))
+                && (since..=self.finding.at).contains(&at)
+        });
+        let is_damaged = lasting_faults(&history.nemesis_events).iter().any(|it| {
+            matches!(it.fault.kind, FaultKind::Damage | FaultKind::BitRot)
+                && it.fault.members.iter().any(is_own)
+                && it.from <= self.finding.at
+                && since <= it.to
+        });
+        let is_split = history.restored.is_empty() && !is_one_cluster(history);
+        is_replaced || is_damaged || is_split || self.is_data_destroyed(since)
+    }
+
     /// When the finding's members ended other than by an orderly stop, and kept their disks. A
     /// finding of the log has the time of the write that is lost, which is before the crash.
     fn crashes(&self) -> impl Iterator<Item = (MemberIndex, Time)> {
@@ -71,7 +89,7 @@ impl<'a> Case<'a> {
                 && at <= self.finding.at.after(IN_PROGRESS)
                 && self.is_affected(member, at)
                 && !exits.any(|it| (it.member, it.at) == (member, at) && it.is_orderly_stop())
-                && !self.is_data_destroyed(at);
+                && !self.has_other_cause(at);
             is_crash.then_some((member, at))
         })
     }
@@ -149,8 +167,18 @@ impl<'a> Case<'a> {
                     .processes
                     .iter()
                     .any(|it| it.member != txn.member && self.is_affected(it.member, txn.completed))
-                && !self.is_data_destroyed(txn.invoked)
+                && self.would_change_a_key(&txn.call)
+                && !self.has_other_cause(txn.invoked)
         })
+    }
+
+    /// Whether a request puts a key, or deletes one that was put.
+    fn would_change_a_key(&self, call: &Call) -> bool {
+        let spans: Vec<_> =
+            deletions(call).iter().map(|it| Span::new(&it.key, &it.range_end)).collect();
+        let mut puts = self.earlier().flat_map(|it| attempts(&it.call));
+        !attempts(call).is_empty()
+            || puts.any(|it| spans.iter().any(|span| span.holds(&it.put.key)))
     }
 
     /// A run that does not reproduce this defect works around it.

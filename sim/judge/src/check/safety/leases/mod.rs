@@ -13,6 +13,7 @@ mod clocks;
 mod expiry;
 mod keys;
 mod life;
+mod lists;
 mod terms;
 #[cfg(test)]
 mod tests;
@@ -47,10 +48,11 @@ pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckRe
         return report.finish();
     }
     chosen_ids(history, health, &mut report);
-    let lives = life::lives(history);
+    let mut lives = life::lives(history);
     if lives.is_empty() {
         return report.finish();
     }
+    lists::add_ends(history, &mut lives);
     let (clocks, terms) = (Clocks::of(history), Terms::of(history, health));
     let attachments = keys::attachments(history);
     let (mut renewals, mut ends) = (0, 0);

@@ -225,11 +225,13 @@ impl Runner<'_> {
         };
         let fine: Vec<MemberIndex> = voters.iter().copied().filter(fine).collect();
         let talking = largest_connected(&fine, |one, other| health.are_connected(one, other, now));
-        // A restored cluster also counts on the founders that were never restored into it.
+        // A restored cluster also counts on founders that never entered it, or went to another.
         let generation = cluster.first().map_or(0, |member| self.members[*member].generation);
         let restored = generation.checked_sub(1).map(|at| &self.history.restored[at]);
-        let absent =
-            restored.map_or(0, |it| (it.founders as usize).saturating_sub(it.entered.len()));
+        let absent = restored.map_or(0, |it| {
+            let founders = it.entered.iter().take(it.founders as usize);
+            it.founders as usize - founders.filter(|it| cluster.contains(&it.0)).count()
+        });
         if talking.len() > (voters.len() + absent) / 2 {
             return Ok(talking);
         }

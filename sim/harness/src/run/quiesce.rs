@@ -78,6 +78,10 @@ impl Runner<'_> {
         if self.world.simulation().is_none() || self.faults.any && self.history.healed.is_none() {
             return Vec::new();
         }
+        // Raft needs round trips well within an election timeout (Raft paper, section 5.6).
+        if self.faults.usual.values().any(|link| link.latency.1 * 2 >= self.election()) {
+            return Vec::new();
+        }
         let quorums = self.clusters().into_iter().filter_map(|it| self.survivors(&it).ok());
         quorums.filter(|it| !it.iter().any(|member| self.may_be_misconfigured(*member))).collect()
     }

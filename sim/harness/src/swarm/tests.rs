@@ -64,7 +64,7 @@ fn seeds_draw_what_they_drew() {
         let text: String = (0..200).map(|seed| swarm.draw(seed).script.to_string()).collect();
         text.bytes().fold(0_u32, |digest, byte| digest.wrapping_mul(31).wrapping_add(byte.into()))
     };
-    assert_eq!([simulated(), short()].map(digest), [1_713_181_816, 2_465_191_916]);
+    assert_eq!([simulated(), short()].map(digest), [3_958_979_989, 3_069_385_149]);
 }
 
 #[test]

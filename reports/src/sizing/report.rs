@@ -12,6 +12,7 @@ use crate::cells;
 use crate::render::html::document;
 use crate::render::plot::{Line, Plot, Point, Scale};
 use crate::render::table::{Cell, Column, Table};
+use crate::tally::Tally;
 use detsim_record::words::seconds;
 
 const STYLE: &str =
@@ -104,6 +105,8 @@ pub struct Report {
     pub runs: Vec<Run>,
     /// The fault-free period before each run's fault.
     pub fault_free: Duration,
+    /// The server and the verdicts, also of the runs that measured nothing.
+    pub tally: Tally,
 }
 
 /// The unit of a metric.
@@ -232,6 +235,7 @@ impl Report {
         let table = |setting| self.table(setting, &self.rows(setting)).text();
         let mut parts: Vec<String> = (0..self.settings.len()).map(table).collect();
         parts.push(LEGEND.map(|line| format!("{line}\n")).concat());
+        parts.push(self.tally.lines().join("\n") + "\n");
         parts.extend(self.advice().map(|advice| advice + "\n"));
         parts.join("\n")
     }
@@ -338,6 +342,7 @@ impl Report {
                     (summary)
                     p.rest { (LEGEND.join(" ")) }
                 }
+                (self.tally.section())
                 section {
                     h2 { "Distributions" }
                     p.rest {
@@ -469,7 +474,13 @@ mod tests {
             fault("a follower, away 1m", FaultKind::Absence),
         ];
         let settings = vec![setting(500), setting(1_000)];
-        Report { settings, faults, runs, fault_free: Duration::from_secs(5) }
+        Report {
+            settings,
+            faults,
+            runs,
+            fault_free: Duration::from_secs(5),
+            tally: Tally::default(),
+        }
     }
 
     /// The figures in the first line of the report's text that contains `what`.

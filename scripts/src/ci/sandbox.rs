@@ -9,7 +9,7 @@ use super::{Peers, Scope};
 
 /// Links, signals, power losses and a release's own tool.
 const REPEATED: [&str; 3] =
-    ["bootstrap/changed-flags", "disaster/restore-advertised", "etcd/lone-member-loses-write"];
+    ["bootstrap/changed-flags", "disaster/restore-advertised", "disk/torn-tail"];
 
 /// The groups of a full run, for every server. The others simulate hours, or heavy loads.
 const GROUPS: [&str; 5] = ["auth", "crash", "disaster", "names", "runbooks"];

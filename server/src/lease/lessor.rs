@@ -57,7 +57,8 @@ impl Lease {
     }
 
     fn digest(&self, id: LeaseId) -> u64 {
-        Digest::of(4).i64(id).i64(self.ttl_seconds).i64(self.kept_seconds).finish()
+        // Without the TTL, which each member raises to a minimum of its own.
+        Digest::of(4).i64(id).i64(self.kept_seconds).finish()
     }
 }
 

@@ -142,6 +142,15 @@ pub struct Gate {
 }
 
 impl Gate {
+    /// That of a command whose only such option is `--strict`.
+    ///
+    /// # Errors
+    ///
+    /// If the usual file of acknowledgements cannot be read.
+    pub fn plain(is_strict: bool) -> Result<Gate, Usage> {
+        Demands { is_strict, ..Demands::default() }.less(&FileArgs::default())
+    }
+
     /// Makes the runs undecided that fall short, and returns the worst verdict.
     pub fn judge(&self, runs: &mut [RunSummary], choice: &Choice) -> Verdict {
         self.judge_tests(runs, |scenario| choice.test(scenario))

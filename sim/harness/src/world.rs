@@ -19,7 +19,7 @@ use thiserror::Error;
 
 use crate::capability::{Capabilities, Capability};
 use crate::defects::{self, Defect};
-use crate::fault::{BackupDamage, DiskFault, EffectCounts, Fault, FaultTarget, LinkQuality};
+use crate::fault::{BackupDamage, DiskFault, EffectCounts, Fault, FaultTarget, LinkQuality, Stall};
 use crate::language::apps::CERTIFICATES;
 use crate::language::ast::Action;
 use crate::seed::RandomSource;
@@ -27,7 +27,7 @@ use crate::seed::RandomSource;
 /// A world cannot do what a scenario asks.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum WorldError {
-    /// The world does not support the action, so the scenario is skipped with this reason.
+    /// The world does not support the action. A run that has begun is cut short, any other skipped.
     #[error("the {world} world cannot {what}")]
     Unsupported {
         /// The world's name.
@@ -360,6 +360,14 @@ pub trait Faults {
     ///
     /// If the world lacks the capability, or the fault does not fit the state of its host.
     fn inject(&mut self, fault: Fault) -> Result<(), WorldError>;
+    /// Checks, before anything starts, that some server can be stalled like this.
+    ///
+    /// # Errors
+    ///
+    /// If none has the function that the stall names.
+    fn check_stall(&self, _stall: &Stall) -> Result<(), WorldError> {
+        Ok(())
+    }
     /// The quality of a healthy link between members.
     fn link_quality(&self) -> LinkQuality;
     /// The fault effects on a member or link so far; zero for effects that are not counted.

@@ -48,8 +48,9 @@ pub fn rules() -> impl Iterator<Item = (&'static str, &'static str)> {
 #[must_use]
 pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     let has_begun = !matches!(run.execution.ending, Ending::NotBegun(_));
-    run.checks = if has_begun { reports(&run, own) } else { Vec::new() };
-    run.labels = take_accepted(&mut run);
+    let mut checks = if has_begun { reports(&run, own) } else { Vec::new() };
+    run.labels = take_accepted(&run, &mut checks);
+    run.checks = checks;
     run.checks.iter_mut().for_each(CheckReport::abridge);
     (run.checked, run.not_checked) = coverage(&run);
 
@@ -61,7 +62,7 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     (run.verdict, run.reason) = best_verdict(&run);
     diagnosis::rank(&mut run);
 
-    let labels: Vec<Label> = run.findings.iter().flat_map(|it| defects::labels(&run, it)).collect();
+    let labels: Vec<Label> = run.findings.iter().flat_map(defects::labeller(&run)).collect();
     run.labels.splice(..0, labels.into_iter().map(|it| Label { is_accepted: false, ..it }));
     let has_checked = run.checks.iter().any(|report| !report.checked.is_empty());
     run.is_vacuous = run.verdict.is_green() && !run.execution.has_expectations && !has_checked;
@@ -97,15 +98,15 @@ fn reports(run: &RunRecord, own: &[(&str, Check)]) -> Vec<CheckReport> {
 
 /// Takes the findings that accepted defects explain out of the reports, and returns their labels.
 /// Each finding is decided alone, so the reports must still have all of them.
-fn take_accepted(run: &mut RunRecord) -> Vec<Label> {
+fn take_accepted(run: &RunRecord, reports: &mut [CheckReport]) -> Vec<Label> {
     let mut kept: Vec<Label> = Vec::new();
     if run.policy.accepted.is_empty() {
         return kept;
     }
-    let mut reports = std::mem::take(&mut run.checks);
-    for report in &mut reports {
+    let labels_of = defects::labeller(run);
+    for report in reports {
         report.findings.retain(|finding| {
-            let labels = defects::labels(run, finding);
+            let labels = labels_of(finding);
             // One defect can look like another, so all that match must be accepted.
             let is_accepted = !labels.is_empty()
                 && labels.iter().all(|it| it.is_accepted)
@@ -117,7 +118,6 @@ fn take_accepted(run: &mut RunRecord) -> Vec<Label> {
             !is_accepted
         });
     }
-    run.checks = reports;
     kept
 }
 

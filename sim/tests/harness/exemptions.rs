@@ -150,7 +150,9 @@ fn change_cause(exemption: Exemption, record: &mut RunRecord) {
             freeze.at = record.history.ended;
             events.push(freeze);
         }
-        Exemption::Quota => record.history.settings.quota_bytes = 1 << 30,
+        Exemption::Quota => {
+            record.history.processes.iter_mut().for_each(|it| it.settings.quota_bytes = 1 << 30);
+        }
         Exemption::SlowReader | Exemption::FutureRevision => {
             for operation in operations {
                 match &mut operation.call {

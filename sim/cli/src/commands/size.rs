@@ -11,9 +11,11 @@ use detsim_record::Verdict;
 use detsim_reports::run_summary::RunSummary;
 use detsim_reports::sizing::Measurements;
 use detsim_reports::sizing::report::{Fault, FaultKind, Report, Run, Setting};
+use detsim_reports::tally::Tally;
 
 use detsim::language::value::{Value, ValueType, show_duration};
 use detsim_campaign::campaign::{Job, Keep, run_one};
+use detsim_campaign::demands::Gate;
 use detsim_campaign::folder::{Folder, write_with};
 use detsim_campaign::interrupt::Interrupt;
 use detsim_campaign::library::{Loaded, read};
@@ -256,6 +258,7 @@ pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
     let plan = Plan::of(command)?;
     let settings = plan.settings()?;
     let choice = Choice::new(&command.world)?;
+    let gate = Gate::plain(command.strict)?;
     let folder = Folder::open(command.out.as_deref(), "size")?;
     let interrupt = Interrupt::catch()?;
     let (faults, scripts): (Vec<Fault>, Vec<String>) = plan.faults().into_iter().unzip();
@@ -277,33 +280,30 @@ pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
         let seed = seed.wrapping_mul(scripts.len() as u64).wrapping_add(fault as u64);
         let scenario = &load((setting, fault), seed).expect("a seed changes only a duration");
         let (record, _) = run_one(&Job { scenario, seed }, &choice, Keep::Nothing);
-        match record.verdict {
-            Verdict::Skipped | Verdict::Accepted if command.strict => {
-                let run = RunSummary { verdict: Verdict::Undecided, ..RunSummary::of(&record) };
-                Err((setting, Box::new(run)))
-            }
-            Verdict::Passed | Verdict::Accepted => {
-                Ok(Some(Run { setting, fault, seed, measurements: Measurements::of(&record) }))
-            }
-            // The process world cannot simulate a power loss.
-            Verdict::Skipped => Ok(None),
-            _ => Err((setting, Box::new(RunSummary::of(&record)))),
-        }
+        let measure = || Run { setting, fault, seed, measurements: Measurements::of(&record) };
+        let is_measured = matches!(record.verdict, Verdict::Passed | Verdict::Accepted);
+        let mut summary = RunSummary::of(&record);
+        // These runs are there to measure, so it is no shortfall that they check nothing.
+        (summary.is_vacuous, summary.remarks) = (false, Vec::new());
+        (setting, summary, is_measured.then(measure))
     };
-    let mut failed = BTreeMap::new();
-    let settings = settings.clone();
-    let mut report = Report { settings, faults, runs: Vec::new(), fault_free: FAULT_FREE };
+    let (mut summaries, mut runs, mut unmeasured) = (Vec::new(), Vec::new(), BTreeMap::new());
     let jobs = command.seeds.iter().flat_map(|seed| cases.clone().map(move |case| (case, seed)));
     progress::follow((threads, None), goal, &interrupt, jobs, work, &mut |done, progress| {
-        progress.done(done.is_err());
-        match done {
-            Ok(run) => report.runs.extend(run),
-            Err((setting, run)) => failed.entry(setting).or_insert((0, run)).0 += 1,
+        let (setting, summary, run) = done;
+        progress.done(summary.has_failed());
+        match run {
+            Some(run) => runs.push(run),
+            None => unmeasured.entry(setting).or_insert((0, summary.explanation.clone())).0 += 1,
         }
+        summaries.push(summary);
     });
+    let worst = gate.judge(&mut summaries, &choice);
+    let tally = Tally::of(&summaries);
+    let report = Report { settings, faults, runs, fault_free: FAULT_FREE, tally };
     print!("{}", report.text());
-    for (setting, (count, run)) in &failed {
-        let (setting, why) = (report.settings[*setting].describe(), &run.explanation);
+    for (setting, (count, why)) in &unmeasured {
+        let setting = report.settings[*setting].describe();
         eprintln!("{setting}: {count} of the runs measured nothing; first reason: {why}");
     }
     if let Some(file) = &command.csv {
@@ -311,12 +311,7 @@ pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
             .map_err(|error| Usage(format!("--csv: {}: {error}", file.display())))?;
     }
     folder.put_page(|command| report.page(command))?;
-    let worst = failed.values().map(|(_, run)| run.verdict).max();
-    if worst.is_none() && report.runs.is_empty() && !interrupt.is_requested() {
-        eprintln!("every run was skipped");
-        return Ok(Verdict::Undecided.exit_code());
-    }
-    Ok(interrupt.code(worst.map_or(0, Verdict::exit_code)))
+    Ok(interrupt.code(worst.exit_code()))
 }
 
 #[cfg(test)]

@@ -1,7 +1,10 @@
 //! Scenarios that once got the wrong verdict. Each file says what is right, and why.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
+
+use detsim_record::RunRecord;
 
 use super::{Workdir, skip, text};
 
@@ -48,6 +51,11 @@ fn verdicts_are_right_on_simulated_members_and_on_etcd() {
             ("alarms/distant-clients", (0, "passed")),
             ("alarms/joiner-founds-cluster", (0, "passed")),
             ("alarms/forced-cluster-compacts", (0, "passed")),
+            ("status-is-no-read", (1, "linearizability/lost-write")),
+            ("user-is-lost", (1, "authorization/wrong-reply")),
+            ("alarms/operator-raises-no-space", (0, "passed")),
+            ("alarms/minimum-ttl-differs", (0, "passed")),
+            ("alarms/narrow-link", (0, "passed")),
             ("late-expiry-without-converge", (0, "passed")),
         ] {
             assert_ends(&workdir, name, &options, expected);
@@ -67,6 +75,47 @@ fn accepting_the_defects_of_an_old_release_hides_no_other_failure() {
         ("late-expiry-without-converge", (3, "leases/expired-late")),
     ] {
         assert_ends(&workdir, name, &options, expected);
+    }
+}
+
+/// For the releases that this machine has; a full CI run builds them all.
+#[test]
+fn each_bug_of_etcd_gets_its_own_label_alone_and_nothing_unrelated_hides_it() {
+    let workdir = Workdir::new("track-record");
+    let table = include_str!("../../../../scenarios/etcd/README.md");
+    for row in table.lines().filter_map(|line| line.strip_prefix("| #")) {
+        let cells: Vec<&str> = row.split('|').map(|it| it.trim().trim_matches('`')).collect();
+        let [issue, name, release, ..] = cells[..] else { panic!("too few cells: {row}") };
+        let etcd = scripts::peers::tool("track-record", "etcd", release).filter(|_| has_sandbox());
+        let Some(etcd) = etcd else { continue };
+        let failure = (1..=10).find_map(|seed| {
+            let out = format!("{issue}-{seed}");
+            let line = format!("replay etcd/{name} --seed {seed} --out {out} {}", on(&etcd));
+            let has_failed = !workdir.run(&Vec::from_iter(line.split(' '))).status.success();
+            has_failed.then(|| workdir.0.join(format!("{out}/etcd/{name}-{seed}.json")))
+        });
+        let saved = std::fs::read_to_string(failure.expect(name)).expect(name);
+        let record = RunRecord::from_json(&saved).unwrap();
+        let labels = BTreeSet::from_iter(record.labels.iter().map(|it| it.defect.as_str()));
+        assert_eq!(Vec::from_iter(labels), [issue], "{name}");
+        assert_eq!(detsim::invariance::hidden_by(&record), [""; 0], "{name}");
+    }
+}
+
+#[test]
+fn what_no_server_of_a_run_has_is_known_before_it_begins() {
+    let Some(etcd) = scripts::peers::etcd("obstacles").filter(|_| has_sandbox()) else { return };
+    let workdir = Workdir::new("obstacles");
+    for late in [
+        "stall n1 function=misspelt longest=1s",
+        "restart n1 compat-version=3.5\nrestart n1 compat-version=3.6",
+    ] {
+        let script = format!("cluster n1\nstart n1\nput k v\n{late}\ncheck all\n");
+        std::fs::write(workdir.0.join("late.scenario"), script).unwrap();
+        let line = format!("run late.scenario --seed 1 {}", on(&etcd));
+        let output = workdir.run(&Vec::from_iter(line.split(' ')));
+        assert_eq!(output.status.code(), Some(6));
+        assert!(text(&output.stdout).contains("The run was skipped"), "{}", text(&output.stdout));
     }
 }
 

@@ -114,8 +114,7 @@ impl Runner<'_> {
             let mut stopping = members.iter().copied().filter(|it| runner.members[*it].is_stopping);
             stopping.find(|member| !runner.active_faults.has_any(*member, is_held))
         };
-        // It takes up to two request timeouts, and each of those has two election timeouts.
-        let within = bounds::STOP.max(bounds::STOP / 2 + self.election() * 4);
+        let within = bounds::stop(self.election());
         let until = self.world.now().after(self.time_limit(within));
         self.pass_until(until, &mut |runner| stopping(runner).is_none())?;
         let Some(stuck) = stopping(self) else { return Ok(()) };

@@ -4,13 +4,13 @@ use super::Registry;
 use crate::language::ast::{Action, Expect, Flag, Statement};
 use crate::language::flags::{REJECTIONS, SERVER};
 use crate::language::{Need, Script, needs};
-use crate::world::{Launch, World};
+use crate::world::{Launch, World, WorldError};
 
 /// The first statement that needs what a world cannot do, and why.
 pub fn obstacle(registry: &Registry, script: &Script, world: &dyn World) -> Option<String> {
     let is_unmet = |need: &Need<'_>| !world.capabilities().has(need.capability);
     let Some(need) = needs(script, registry.vocabulary()).find(is_unmet) else {
-        return lacking_flag(script, world);
+        return lacking_in_servers(script, world);
     };
     let Need { capability, line, statement } = need;
     Some(format!("`{statement}` at line {line}: {}", world.unsupported(capability)))
@@ -26,27 +26,46 @@ pub fn expects_bad_flag(script: &Script) -> bool {
     })
 }
 
-/// The first statement with a flag that the server lacks, whichever value is drawn. If members
-/// choose their servers or versions, only their starts can tell more than that a server is missing.
-fn lacking_flag(script: &Script, world: &dyn World) -> Option<String> {
-    let flags = || {
-        script.statements().flat_map(|(line, statement)| {
-            flags_of(statement).iter().map(move |flag| (line, statement, flag))
-        })
+/// The first statement with a flag or a function that none of the script's servers has.
+fn lacking_in_servers(script: &Script, world: &dyn World) -> Option<String> {
+    let servers = servers(script);
+    script.statements().find_map(|(line, statement)| {
+        let error = match statement {
+            Statement::Do(Action::Stall(_, Some(stall)))
+            | Statement::At(_, Action::Stall(_, Some(stall))) => world.check_stall(stall).err(),
+            _ => flags_of(statement).iter().find_map(|flag| refusal(world, &servers, flag)),
+        };
+        error.map(|error| format!("`{statement}` at line {line}: {error}"))
+    })
+}
+
+/// A launch for each server and version that a member of the script may choose.
+fn servers(script: &Script) -> Vec<Launch> {
+    let mut all = vec![Launch { is_verbatim: expects_bad_flag(script), ..Launch::default() }];
+    let flags = script.statements().flat_map(|(_, statement)| flags_of(statement));
+    for flag in flags.filter(|it| [SERVER, "compat-version"].contains(&it.name.as_str())) {
+        for launch in with_flag(&all, flag) {
+            all.extend((!all.contains(&launch)).then_some(launch));
+        }
+    }
+    all
+}
+
+/// Each of the launches with each value of a flag.
+fn with_flag(launches: &[Launch], flag: &Flag) -> Vec<Launch> {
+    let with = |launch: &Launch, value: &String| {
+        let mut launch = launch.clone();
+        launch.flags.retain(|(name, _)| *name != flag.name);
+        launch.flags.push((flag.name.clone(), value.clone()));
+        launch
     };
-    let is_choice = |flag: &Flag| [SERVER, "compat-version"].contains(&flag.name.as_str());
-    let has_choices = flags().any(|(.., flag)| is_choice(flag));
-    let is_verbatim = expects_bad_flag(script);
-    flags().filter(|(.., flag)| !has_choices || flag.name == SERVER).find_map(
-        |(line, statement, flag)| {
-            let errors = flag.choices.iter().map(|value| {
-                let flags = vec![(flag.name.clone(), value.clone())];
-                world.check_flags(&Launch { flags, is_verbatim, ..Launch::default() }).err()
-            });
-            let error = errors.collect::<Option<Vec<_>>>()?.pop()?;
-            Some(format!("`{statement}` at line {line}: {error}"))
-        },
-    )
+    launches.iter().flat_map(|it| flag.choices.iter().map(move |value| with(it, value))).collect()
+}
+
+/// The first server's error, if each refuses each value of a flag.
+fn refusal(world: &dyn World, servers: &[Launch], flag: &Flag) -> Option<WorldError> {
+    let errors = with_flag(servers, flag).into_iter().map(|it| world.check_flags(&it).err());
+    errors.collect::<Option<Vec<_>>>()?.into_iter().next()
 }
 
 fn flags_of(statement: &Statement) -> &[Flag] {

@@ -10,13 +10,13 @@ use crate::world::{Launch, World};
 /// Records that a server starts now, and widens the history's settings to cover its flags.
 pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, launch: &Launch) {
     let (started, flags) = (world.now(), launch.flags.clone());
-    let mut process = ServerProcess { member, started, release: None, flags };
+    let mut process = ServerProcess { member, started, flags, ..ServerProcess::default() };
     let server = process.number(SERVER).unwrap_or(1) as usize;
     process.release = world.releases().get(server - 1).copied().flatten();
-    let own = settings(&process, history.settings.recovery_within_ms);
+    process.settings = settings(&process, history.settings.recovery_within_ms);
     history.settings = match history.processes.is_empty() {
-        true => own,
-        false => covering(&history.settings, &own),
+        true => process.settings.clone(),
+        false => covering(&history.settings, &process.settings),
     };
     history.processes.push(process);
 }
@@ -49,7 +49,7 @@ fn covering(one: &Settings, other: &Settings) -> Settings {
         max_txn_ops: one.max_txn_ops.max(other.max_txn_ops),
         max_learners: one.max_learners.max(other.max_learners),
         election_timeout_ms: one.election_timeout_ms.max(other.election_timeout_ms),
-        lease_ttl_min_s: one.lease_ttl_min_s,
+        lease_ttl_min_s: one.lease_ttl_min_s.min(other.lease_ttl_min_s),
         recovery_within_ms: one.recovery_within_ms,
         quota_bytes: one.quota_bytes.min(other.quota_bytes),
         max_request_bytes: one.max_request_bytes.min(other.max_request_bytes),

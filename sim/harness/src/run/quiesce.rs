@@ -15,7 +15,8 @@ use super::converge::{is_denial, probe_read};
 use super::member::Role;
 use super::runner::{Runner, Stop};
 use super::traffic::LOGGED_OUT;
-use crate::check::{Checker, is_no_space_error, pending};
+use crate::check::{Checker, bounds, is_no_space_error, pending};
+use crate::fault::LinkQuality;
 
 /// How long watches stay open after the last operation at least, to show events that are not due.
 const DELIVERY: Duration = Duration::from_secs(2);
@@ -23,18 +24,6 @@ const DELIVERY: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(500);
 /// The refusal of every read while a `CORRUPT` alarm is raised.
 const CORRUPT: &str = "etcdserver: corrupt cluster";
-
-/// How a wait for steady service has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Service {
-    Steady,
-    /// The cluster refuses the script's client, so its probes show nothing.
-    Refused,
-    /// The deadline has passed. The rules of `recovery` judge what happened after it.
-    Unsteady,
-    /// The same, and this survivor did not answer the last probe.
-    Unanswered(MemberIndex),
-}
 
 impl Runner<'_> {
     /// Ends a script that has run to its end, waiting for what its checkers need.
@@ -45,27 +34,23 @@ impl Runner<'_> {
         }
         // Those of an earlier `converge` say nothing about the faults since.
         self.history.survivors.clear();
-        let (quorums, healed) = (self.quorums(), self.undisturbed_since());
-        if quorums.is_empty() {
-            return self.read_after_loss(policy);
-        }
-        let due = self.world.now().after(self.recovery_bound());
+        let quorums = match self.quorums() {
+            Ok(quorums) => quorums,
+            Err(why) => {
+                self.execution.limits.push(format!("recovery at the end of the run: {why}"));
+                return self.read_after_loss(policy);
+            }
+        };
+        let (healed, due) =
+            (self.undisturbed_since(), self.world.now().after(self.recovery_bound()));
         for quorum in quorums.iter().filter(|_| policy.checks(Checker::Recovery.name())) {
-            match self.await_service(quorum, self.election() * 2, due)? {
-                Service::Refused => return Ok(()),
-                Service::Unanswered(member) => {
-                    let (state, name) = (self.state(), &self.members[member.0].name);
-                    let what = format!(
-                        "no linearizable read succeeds through {name} within `option recovery=`: \
-                         {state}"
-                    );
-                    self.observe(Observed::NoRecovery(quorum.clone()), what);
-                }
-                Service::Steady | Service::Unsteady => {}
+            if !self.await_service(quorum, self.election() * 2, due)? {
+                return Ok(());
             }
             self.pass_until(due, &mut |runner| runner.is_level(quorum))?;
         }
-        if quorums == self.quorums() {
+        self.read_after_loss(policy)?;
+        if self.quorums().is_ok_and(|now| now == quorums) {
             self.await_expiries(policy)?;
             let (until, survivors) = (self.world.now(), quorums.concat());
             self.history.quiet_periods.push(QuietPeriod { healed, until, survivors });
@@ -73,17 +58,44 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// The survivors of each cluster that must make progress now. None while a fault is active.
-    fn quorums(&self) -> Vec<Vec<MemberIndex>> {
-        if self.world.simulation().is_none() || self.faults.any && self.history.healed.is_none() {
-            return Vec::new();
+    /// The survivors of each cluster that must make progress now, or why none must.
+    fn quorums(&self) -> Result<Vec<Vec<MemberIndex>>, String> {
+        if self.world.simulation().is_none() {
+            return Err("this world waits for it only in `converge`".to_owned());
         }
+        if self.faults.any && self.history.healed.is_none() {
+            return Err("a fault was not healed".to_owned());
+        }
+        self.faults.usual.values().try_for_each(|link| self.check_link(link))?;
+        let quorum = |cluster: &Vec<MemberIndex>| {
+            let survivors = self.survivors(cluster)?;
+            match survivors.iter().find(|it| self.may_be_misconfigured(**it)) {
+                Some(it) => Err(format!(
+                    "the flags of {} may keep it out of its cluster",
+                    self.members[*it].name
+                )),
+                None => Ok(survivors),
+            }
+        };
+        let mut quorums: Vec<_> = self.clusters().iter().map(quorum).collect();
+        if quorums.iter().any(Result::is_ok) {
+            quorums.retain(Result::is_ok);
+        }
+        quorums.into_iter().collect()
+    }
+
+    /// Says why a usual link is too slow for the bounds of recovery, if it is.
+    fn check_link(&self, link: &LinkQuality) -> Result<(), &'static str> {
         // Raft needs round trips well within an election timeout (Raft paper, section 5.6).
-        if self.faults.usual.values().any(|link| link.latency.1 * 2 >= self.election()) {
-            return Vec::new();
+        if link.latency.1 * 2 >= self.election() {
+            return Err("a usual round trip takes an election timeout");
         }
-        let quorums = self.clusters().into_iter().filter_map(|it| self.survivors(&it).ok());
-        quorums.filter(|it| !it.iter().any(|member| self.may_be_misconfigured(*member))).collect()
+        if link.bandwidth > 0
+            && bounds::transfer(&self.history, link.bandwidth) > self.recovery_bound()
+        {
+            return Err("a usual link cannot carry the data within `option recovery=`");
+        }
+        Ok(())
     }
 
     /// Whether a member's flags may keep it out of its cluster, as a script can intend.
@@ -98,9 +110,7 @@ impl Runner<'_> {
 
     /// Reads once if a quorum's disks were lost after the last answer: only a read shows the loss.
     fn read_after_loss(&mut self, policy: &Policy) -> Result<(), Stop> {
-        let answered = self.history.operations.iter().rfind(|it| it.reply().is_some());
-        if policy.checks(Checker::Linearizability.name())
-            && answered.is_some_and(|it| self.history.has_lost_quorum_data(it.invoked, Time::NEVER))
+        if policy.checks(Checker::Linearizability.name()) && pending::has_unread_loss(&self.history)
         {
             let member = self.any_ready(None);
             self.ask(member, probe_read(), self.probe_timeout())?;
@@ -138,12 +148,13 @@ impl Runner<'_> {
 
     /// Waits for a stretch of time in which each survivor answers a read, no request to one fails,
     /// and none changes its term or leader. The last stretch that is tried begins after `due`.
+    /// Returns false if the cluster refuses the script's client, so that its probes show nothing.
     pub(super) fn await_service(
         &mut self,
         survivors: &[MemberIndex],
         stretch: Duration,
         due: Time,
-    ) -> Result<Service, Stop> {
+    ) -> Result<bool, Stop> {
         loop {
             let mut survivors = survivors.to_vec();
             survivors.retain(|it| self.is_awake(*it) && self.members[*it].role == Role::Voter);
@@ -154,8 +165,14 @@ impl Runner<'_> {
                     Outcome::Ok(_) => {}
                     // The rules decide whether the member had to know the token.
                     Outcome::Fail(text) if text.contains(LOGGED_OUT) => {}
-                    Outcome::Fail(text) if text == CORRUPT => return Ok(Service::Refused),
-                    outcome if is_denial(&outcome) => return Ok(Service::Refused),
+                    ref outcome @ Outcome::Fail(ref text)
+                        if text == CORRUPT || is_denial(outcome) =>
+                    {
+                        self.execution
+                            .limits
+                            .push(format!("recovery: its probe is refused with {text:?}"));
+                        return Ok(false);
+                    }
                     Outcome::Fail(_) | Outcome::Unknown(_) => unanswered = Some(member),
                 }
             }
@@ -165,10 +182,18 @@ impl Runner<'_> {
                 && !pending::has_failed_request(&self.history, &survivors, from)
             {
                 self.note_wait(Awaited::Service, survivors, from);
-                return Ok(Service::Steady);
+                return Ok(true);
             }
             if from >= due {
-                return Ok(unanswered.map_or(Service::Unsteady, Service::Unanswered));
+                if let Some(member) = unanswered {
+                    let (state, name) = (self.state(), &self.members[member].name);
+                    let what = format!(
+                        "no linearizable read succeeds through {name} within `option recovery=`: \
+                         {state}"
+                    );
+                    self.observe(Observed::NoRecovery(survivors), what);
+                }
+                return Ok(true);
             }
         }
     }
@@ -183,15 +208,12 @@ impl Runner<'_> {
     pub(super) fn await_delivery(&mut self) -> Result<(), Stop> {
         let from = self.world.now();
         self.pass(DELIVERY)?;
-        let survivors = self.quorums().concat();
-        if survivors.is_empty() {
-            return Ok(());
-        }
+        let Ok(survivors) = self.quorums().map(|it| it.concat()) else { return Ok(()) };
         // A restart may have outlasted the last request.
         let from = from.max(self.history.healed.unwrap_or_default());
         let due = from.after(self.recovery_bound());
         while self.world.now() <= due
-            && pending::has_lagging_watch(&self.history, &survivors, self.world.now())
+            && pending::has_lagging_watch(&self.history, &survivors, from, self.world.now())
         {
             self.pass(POLL)?;
         }

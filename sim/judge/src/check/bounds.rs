@@ -11,8 +11,6 @@ use detsim_record::{
 
 use super::support::steps::each_attempt;
 
-/// How long a graceful stop may take.
-pub const STOP: Duration = Duration::from_secs(30);
 /// How long a joining member may wait for each unreachable peer: two seconds for the member list,
 /// seven for its version, and seven for the downgrade status.
 pub const JOIN_PER_PEER: Duration = Duration::from_secs(16);
@@ -51,9 +49,21 @@ const REVISION_COMPACTIONS_APART: Duration = Duration::from_secs(300);
 pub fn patient_timeout(election: Duration) -> Duration {
     let settings =
         Settings { election_timeout_ms: election.as_millis() as u64, ..Settings::default() };
-    let bounds = Bounds { settings, database_bytes: 0, compacted_rows: 0, leases: 0 };
+    let bounds = Bounds { settings, ..Bounds::default() };
     let latest = bounds.catch_up() + bounds.round() + bounds.lost_proposal() + TIMER_DELAY;
     Duration::from_secs(latest.as_secs() + 1)
+}
+
+/// How long a graceful stop may take. It waits for up to two request timeouts, and each of those
+/// has two election timeouts.
+pub fn stop(election: Duration) -> Duration {
+    Duration::from_secs(30).max(Duration::from_secs(15) + election * 4)
+}
+
+/// How long a link of so many bytes per second takes to carry all that clients have put.
+pub fn transfer(history: &History, bytes_per_s: u64) -> Duration {
+    let bytes = Bounds::of(history, None).database_bytes;
+    Duration::from_millis(bytes.saturating_mul(1_000) / bytes_per_s.max(1))
 }
 
 /// The most database space that a key and a value of `bytes` take. Pages are at least half full.
@@ -62,7 +72,7 @@ pub(super) const fn row_bytes(bytes: usize) -> u64 {
 }
 
 /// The bounds of one run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Bounds {
     settings: Settings,
     /// The largest size of a member's database, in bytes.
@@ -71,6 +81,8 @@ pub(super) struct Bounds {
     compacted_rows: u64,
     /// How many leases were requested.
     leases: u64,
+    /// The largest minimum TTL of any process.
+    largest_minimum_ttl_s: u64,
 }
 
 impl Bounds {
@@ -97,12 +109,14 @@ impl Bounds {
                 _ => {}
             }
         }
+        let minima = history.processes.iter().map(|it| it.settings.lease_ttl_min_s as u64);
         let measured = internals.iter().flat_map(|internals| &internals.measured);
         Bounds {
             settings: history.settings.clone(),
             database_bytes: measured.map(|sample| sample.database_bytes).max().unwrap_or(bytes),
             compacted_rows: rows + compactions * keys,
             leases,
+            largest_minimum_ttl_s: minima.max().unwrap_or(0),
         }
     }
 
@@ -211,9 +225,12 @@ impl Bounds {
         Duration::from_millis(self.database_bytes.saturating_mul(1_000) / REWRITE_RATE + 1)
     }
 
-    /// An exclusive bound on the time that a leader change adds to a lease.
+    /// An exclusive bound on the time that a leader change adds to a lease: an election timeout,
+    /// and what the new leader's minimum TTL has above the smallest.
     pub fn lease_extension(&self) -> Duration {
-        Duration::from_secs(self.settings.lease_ttl_min_s.max(0) as u64)
+        let smallest = self.settings.lease_ttl_min_s.max(0) as u64;
+        let largest = self.largest_minimum_ttl_s.max(smallest);
+        Duration::from_secs(largest + (largest - smallest))
     }
 
     /// The time from a lease's expiry to its removal: the leader scans twice a second, then

@@ -150,7 +150,7 @@ exemptions! {
         "one recovery bound after healing, or when the run has waited and seen the obligation met";
     /// etcd refuses writes above `--quota-backend-bytes` until the alarm is disarmed.
     Quota "quota" &["not-serving"],
-        "enough was put to fill the database",
+        "enough was put to fill the database, or a client raised the NOSPACE alarm",
         "refusals for lack of space",
         "when all members are compacted and defragmented, and the alarm is disarmed";
     /// The watches of a stream share its flow-control window (RFC 9113, section 5.2).

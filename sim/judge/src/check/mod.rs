@@ -82,7 +82,7 @@ pub(crate) fn unabridged(
         }
         return reports;
     }
-    let modelled = limits::without_local_refusals(history);
+    let modelled = limits::under_common_limits(history);
     let expanded = Expanded::of(modelled.as_ref().unwrap_or(history), internals);
     let (seen, inside) = match (&expanded, &modelled) {
         (Some(expanded), _) => (&expanded.history, expanded.internals.as_ref()),

@@ -10,6 +10,7 @@ use super::Health;
 use super::liveness::recovery::Service;
 pub use super::safety::leases::abandoned_leases;
 use super::safety::watch::{Deliveries, delivered_up_to};
+use super::support::completion::is_linearizable;
 use super::support::steps::{Step, taken};
 use crate::model::Span;
 
@@ -27,8 +28,14 @@ pub fn has_failed_request(history: &History, survivors: &[MemberIndex], since: T
     errors.any(|it| matches!(service.failure(it), Some((_, None))))
 }
 
-/// Whether an open watch on a survivor lacks an acknowledged change, and no exemption covers that.
-pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], now: Time) -> bool {
+/// Whether an open watch on a survivor lacks an acknowledged change, or an answer to the progress
+/// requests that it has sent `since`, and no exemption covers that.
+pub fn has_lagging_watch(
+    history: &History,
+    survivors: &[MemberIndex],
+    since: Time,
+    now: Time,
+) -> bool {
     let health = Health::of(history, None, &[]);
     let deliveries = Deliveries::of(history, &health);
     let mut open = history.own_operations().filter(|it| it.outcome.is_none());
@@ -36,9 +43,19 @@ pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], now: Time
         let Call::Watch(watch) = &operation.call else { return false };
         survivors.contains(&operation.member)
             && deliveries.exemption(operation, watch, now).is_none()
-            && next_revision(history, operation, watch)
-                .is_some_and(|next| history.operations.iter().any(|it| changes(it, watch, next)))
+            && next_revision(history, operation, watch).is_some_and(|next| {
+                history.operations.iter().any(|it| changes(it, watch, next))
+                    || deliveries.awaits_progress(operation, watch, since)
+            })
     })
+}
+
+/// Whether a quorum's disks were lost after the last linearizable answer, so that no answer can
+/// have shown the loss.
+pub fn has_unread_loss(history: &History) -> bool {
+    let mut requests = history.operations.iter().filter(|it| is_linearizable(&it.call));
+    let answered = requests.rfind(|it| it.reply().is_some());
+    answered.is_some_and(|it| history.has_lost_quorum_data(it.invoked, Time::NEVER))
 }
 
 /// The first revision that a watch may still have to deliver; `None` unless it is established.

@@ -59,7 +59,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "#13908",
         workaround: None,
         symptoms: WRONG_DATA,
-        evidence: |it| it.crashed_during_a_write(),
+        evidence: |it| it.skipped_an_entry_in_a_crash(),
     },
     Defect {
         name: "14370",
@@ -69,7 +69,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "#14423, #14424",
         workaround: None,
         symptoms: WRONG_DATA,
-        evidence: |it| it.crashed_alone_after_a_write(),
+        evidence: |it| it.lone_member_lost_unsaved_writes(),
     },
     Defect {
         name: "14685",
@@ -79,7 +79,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "#14733",
         workaround: None,
         symptoms: WRONG_DATA,
-        evidence: |it| it.crashed_during_a_defragmentation(),
+        evidence: |it| it.repeated_entries_after_a_defragmentation(),
     },
     Defect {
         name: "15220",
@@ -136,7 +136,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "#17864, #17865",
         workaround: None,
         symptoms: WRONG_DATA,
-        evidence: |it| it.crashed_after_compacting_a_deletion(),
+        evidence: |it| it.forgot_the_revision_of_a_compacted_deletion(),
     },
     Defect {
         name: "18089",
@@ -155,7 +155,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "#21432",
         workaround: Some(Avoid("past-in-txn")),
         symptoms: WRONG_DATA,
-        evidence: |it| it.follows_a_failed_write_with_a_range(),
+        evidence: |it| it.peers_applied_a_refused_transaction(),
     },
     Defect {
         name: "19179",
@@ -166,7 +166,8 @@ pub const DEFECTS: &[Defect] = &[
         workaround: None,
         symptoms: LOST_EVENTS,
         evidence: |it| {
-            it.watch_missed_a_compacted_deletion() && it.crashed_after_compacting_a_deletion()
+            it.watch_missed_a_compacted_deletion()
+                && it.crashes_after_compacting_a_deletion().next().is_some()
         },
     },
     Defect {

@@ -9,13 +9,13 @@ use detsim_record::{
 };
 
 use super::Defect;
-use crate::check::support::completion::{Completion, completion, is_one_cluster, is_write};
-use crate::check::support::steps::{Step, attempts, deletions, ranges, taken};
-use crate::model::{Refusal, Span};
+use super::divergence::Data;
+use crate::check::support::completion::{Completion, completion, is_one_cluster};
+use crate::check::support::steps::{Step, attempts, taken};
 
 /// How long after its answer a member may still be applying or saving a request. etcd commits its
 /// database ten times as often.
-const IN_PROGRESS: Duration = Duration::from_secs(1);
+pub(super) const IN_PROGRESS: Duration = Duration::from_secs(1);
 /// etcd's longest TTL in seconds (`MaxLeaseTTL`).
 const TTL_MAX_S: i64 = 9_000_000_000;
 
@@ -24,16 +24,17 @@ pub(super) struct Case<'a> {
     pub run: &'a RunRecord,
     pub finding: &'a Finding,
     pub defect: &'a Defect,
+    pub data: &'a Data<'a>,
 }
 
 /// Whether a member may have been working on a request at a time.
-fn is_in_progress(operation: &Operation, at: Time) -> bool {
+pub(super) fn is_in_progress(operation: &Operation, at: Time) -> bool {
     (operation.invoked..=operation.completed.after(IN_PROGRESS)).contains(&at)
 }
 
 impl<'a> Case<'a> {
     /// The operations that the finding cites.
-    fn cited(&self) -> impl Iterator<Item = &'a Operation> {
+    pub fn cited(&self) -> impl Iterator<Item = &'a Operation> {
         self.finding
             .operations
             .iter()
@@ -41,17 +42,17 @@ impl<'a> Case<'a> {
     }
 
     /// All operations that were invoked by the time of the finding.
-    fn earlier(&self) -> impl Iterator<Item = &'a Operation> {
+    pub fn earlier(&self) -> impl Iterator<Item = &'a Operation> {
         self.run.history.operations.iter().take_while(|it| it.invoked <= self.finding.at)
     }
 
-    fn fault_events(&self) -> impl Iterator<Item = (Time, &'a FaultEvent)> {
+    pub fn fault_events(&self) -> impl Iterator<Item = (Time, &'a FaultEvent)> {
         let events = self.run.history.nemesis_events.iter();
         events.flat_map(|event| event.fault_events.iter().map(|it| (event.at, it)))
     }
 
     /// Whether a member ran a release with the defect just before a time.
-    fn is_affected(&self, member: MemberIndex, at: Time) -> bool {
+    pub fn is_affected(&self, member: MemberIndex, at: Time) -> bool {
         let process = self.run.history.process_at(member, at.before(Duration::from_nanos(1)));
         process.and_then(|it| self.defect.range_of(it.release?)).is_some()
     }
@@ -63,7 +64,7 @@ impl<'a> Case<'a> {
 
     /// Whether wrong data has another explanation: that, a second cluster, or a change to the disk
     /// of one of the finding's members between a time and the finding.
-    fn has_other_cause(&self, since: Time) -> bool {
+    pub fn has_other_cause(&self, since: Time) -> bool {
         let (history, is_own) = (&self.run.history, |it| self.finding.members.contains(it));
         let is_replaced = self.fault_events().any(|(at, event)| {
             matches!(event, FaultEvent::Wiped(it) | FaultEvent::Elsewhere(it) if is_own(it))
@@ -81,7 +82,7 @@ impl<'a> Case<'a> {
 
     /// When the finding's members ended other than by an orderly stop, and kept their disks. A
     /// finding of the log has the time of the write that is lost, which is before the crash.
-    fn crashes(&self) -> impl Iterator<Item = (MemberIndex, Time)> {
+    pub fn crashes(&self) -> impl Iterator<Item = (MemberIndex, Time)> {
         self.fault_events().filter_map(|(at, event)| {
             let FaultEvent::Ended(member) = *event else { return None };
             let mut exits = self.run.history.exits.iter();
@@ -91,31 +92,6 @@ impl<'a> Case<'a> {
                 && !exits.any(|it| (it.member, it.at) == (member, at) && it.is_orderly_stop())
                 && !self.has_other_cause(at);
             is_crash.then_some((member, at))
-        })
-    }
-
-    fn was_writing(&self, at: Time) -> bool {
-        self.earlier().any(|it| is_write(&it.call) && is_in_progress(it, at))
-    }
-
-    pub fn crashed_during_a_write(&self) -> bool {
-        self.crashes().any(|(_, at)| at <= self.finding.at && self.was_writing(at))
-    }
-
-    pub fn crashed_alone_after_a_write(&self) -> bool {
-        self.crashes().any(|(member, at)| {
-            let history = &self.run.history;
-            let peers = MemberIndex::below(history.members.len())
-                .filter(|it| *it != member && history.process_at(*it, at).is_some());
-            let removals = self.earlier().filter(|it| matches!(it.call, Call::MemberRemove { .. }));
-            peers.count() <= removals.count() && self.was_writing(at)
-        })
-    }
-
-    pub fn crashed_during_a_defragmentation(&self) -> bool {
-        self.crashes().any(|(member, at)| {
-            let mut own = self.earlier().filter(|it| it.member == member);
-            own.any(|it| it.call == Call::Defragment && is_in_progress(it, at))
         })
     }
 
@@ -144,41 +120,11 @@ impl<'a> Case<'a> {
         })
     }
 
-    pub fn crashed_after_compacting_a_deletion(&self) -> bool {
-        self.crashes().any(|(_, crashed)| {
+    pub fn crashes_after_compacting_a_deletion(&self) -> impl Iterator<Item = (MemberIndex, Time)> {
+        self.crashes().filter(|&(_, crashed)| {
             self.compacted_deletions()
                 .any(|(at, _)| (at..=at.after(IN_PROGRESS)).contains(&crashed))
         })
-    }
-
-    /// A transaction that writes was refused over a range's revision, by a member that has peers.
-    pub fn follows_a_failed_write_with_a_range(&self) -> bool {
-        let is_refused = |it: &Operation| {
-            matches!(
-                completion(it),
-                Completion::Refused(Refusal::Compacted | Refusal::FutureRevision)
-            )
-        };
-        self.earlier().filter(|it| is_write(&it.call) && is_refused(it)).any(|txn| {
-            ranges(&txn.call).iter().any(|range| range.revision > 0)
-                && self
-                    .run
-                    .history
-                    .processes
-                    .iter()
-                    .any(|it| it.member != txn.member && self.is_affected(it.member, txn.completed))
-                && self.would_change_a_key(&txn.call)
-                && !self.has_other_cause(txn.invoked)
-        })
-    }
-
-    /// Whether a request puts a key, or deletes one that was put.
-    fn would_change_a_key(&self, call: &Call) -> bool {
-        let spans: Vec<_> =
-            deletions(call).iter().map(|it| Span::new(&it.key, &it.range_end)).collect();
-        let mut puts = self.earlier().flat_map(|it| attempts(&it.call));
-        !attempts(call).is_empty()
-            || puts.any(|it| spans.iter().any(|span| span.holds(&it.put.key)))
     }
 
     /// A run that does not reproduce this defect works around it.

@@ -2,15 +2,18 @@
 //! its evidence still fails the run, unless the user has accepted that defect.
 
 mod catalog;
+mod divergence;
 mod evidence;
 #[cfg(test)]
 mod tests;
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use detsim_record::{Finding, Label, Policy, Release, RunRecord};
 
 pub use self::catalog::{DEFECTS, NEWEST_MINOR};
+use self::divergence::Data;
 use self::evidence::Case;
 
 /// A bug of some releases.
@@ -77,14 +80,19 @@ pub fn of_releases(releases: &[Release]) -> Vec<&'static Defect> {
     DEFECTS.iter().filter(is_present).collect()
 }
 
-/// A label for each known defect that a finding has the evidence of.
-pub(crate) fn labels(run: &RunRecord, finding: &Finding) -> Vec<Label> {
+/// A function that gives a finding of this run a label for each defect that it has the evidence of.
+pub(crate) fn labeller(run: &RunRecord) -> impl Fn(&Finding) -> Vec<Label> {
+    let data = LazyCell::new(|| Data::of(&run.history));
+    move |finding| labels(run, &data, finding)
+}
+
+fn labels(run: &RunRecord, data: &Data<'_>, finding: &Finding) -> Vec<Label> {
     let started = run.history.processes.iter().filter(|it| it.started <= finding.at);
     let releases: BTreeSet<Release> = started.filter_map(|it| it.release).collect();
     let label = |defect: &Defect| {
         let release = *releases.iter().find(|it| defect.range_of(**it).is_some())?;
         let is_symptom = defect.symptoms.iter().any(|name| finding.is_named(name));
-        if !is_symptom || !(defect.evidence)(&Case { run, finding, defect }) {
+        if !is_symptom || !(defect.evidence)(&Case { run, finding, defect, data }) {
             return None;
         }
         let is_unfixed = defect.range_of(release)?.fixed.is_none();

@@ -48,6 +48,21 @@ fn a_skipped_entry_needs_a_crash_of_that_member_during_a_write() {
 }
 
 #[test]
+fn a_skipped_entry_explains_one_revision_and_no_older_key() {
+    let verdict = |key, revision| {
+        let mut script = Script::new();
+        script.put(10, 20, "old", "1", 2);
+        script.put(5 * S, 5 * S + 1, "a", "1", 3);
+        script.put(5 * S + 2, 5 * S + 3, "b", "1", 4);
+        script.nemesis_event(5 * S + 4, 0, &[FaultEvent::Ended(MemberIndex(0))]);
+        script.get(9 * S, 9 * S + 1, key, None, revision);
+        judged(script, ("3.5.0", "linearizability", "13766")).verdict
+    };
+    assert_eq!(verdict("b", 3), Verdict::Accepted);
+    assert_eq!([verdict("b", 2), verdict("old", 3), verdict("old", 4)], [Verdict::Safety; 3]);
+}
+
+#[test]
 fn an_early_expiry_needs_a_leader_that_was_paused_until_it_was_replaced() {
     let verdict = |paused, resumed| {
         let mut script = Script::new();

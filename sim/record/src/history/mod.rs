@@ -205,7 +205,7 @@ pub struct Settings {
     pub max_learners: usize,
     /// The longest `--election-timeout` of any process.
     pub election_timeout_ms: u64,
-    /// The shortest TTL that a lease can have: 1.5 election timeouts, rounded up.
+    /// The shortest TTL that any process gives a lease: 1.5 election timeouts, rounded up.
     pub lease_ttl_min_s: i64,
     /// After healing, every operation through a survivor must succeed once this has passed, and
     /// every watch must have delivered what was written before.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{History, MemberIndex, Time};
+use crate::{History, MemberIndex, Operation, Settings, Time};
 
 /// A release of etcd 3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,6 +41,9 @@ pub struct ServerProcess {
     pub release: Option<Release>,
     /// Its flags by name, without dashes.
     pub flags: Vec<(String, String)>,
+    /// What those flags amount to.
+    #[serde(default)]
+    pub settings: Settings,
 }
 
 impl ServerProcess {
@@ -65,6 +68,13 @@ impl History {
     /// The last process that a member had started by a time.
     pub fn process_at(&self, member: MemberIndex, at: Time) -> Option<&ServerProcess> {
         self.processes.iter().rfind(|it| it.member == member && it.started <= at)
+    }
+
+    /// The process that answered an operation. An answer takes time to arrive, so that is not one
+    /// which was started at the time of the completion.
+    pub fn process_of(&self, operation: &Operation) -> Option<&ServerProcess> {
+        let mut own = self.processes.iter().filter(|it| it.member == operation.member);
+        own.rfind(|it| it.started < operation.completed)
     }
 
     /// From when a server may have compacted by itself, if any was told to.

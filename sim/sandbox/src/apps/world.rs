@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use detsim::app;
 use detsim::capability::Capabilities;
-use detsim::fault::{EffectCounts, Fault, FaultTarget, LinkQuality};
+use detsim::fault::{EffectCounts, Fault, FaultTarget, LinkQuality, Stall};
 use detsim::hosts::{self, OnKernel, host_of};
 use detsim::seed::RandomSource;
 use detsim::world::{
@@ -181,6 +181,10 @@ impl<W: OnKernel> Faults for WithApps<W> {
             }
             _ => self.inner.inject(fault),
         }
+    }
+
+    fn check_stall(&self, stall: &Stall) -> Result<(), WorldError> {
+        self.inner.check_stall(stall)
     }
 
     fn link_quality(&self) -> LinkQuality {

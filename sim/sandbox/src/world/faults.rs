@@ -3,14 +3,14 @@
 use detsim::capability::Capability;
 use detsim::fault::{
     CrashPoint, DiskFault, EffectCounts, Fault, FaultEffect, FaultTarget, LinkQuality,
-    MessageClass, NetworkFault,
+    MessageClass, NetworkFault, Stall,
 };
 use detsim::hosts::{self, host_of};
 use detsim::world::{Faults, World, WorldError};
 use detsim_guest::protocol::Event;
 use detsim_record::MemberIndex;
 
-use super::SandboxWorld;
+use super::{SandboxWorld, stalls};
 use crate::process::SIGTERM;
 
 impl Faults for SandboxWorld {
@@ -57,6 +57,10 @@ impl Faults for SandboxWorld {
             }
         }
         Ok(())
+    }
+
+    fn check_stall(&self, stall: &Stall) -> Result<(), WorldError> {
+        stalls::check(stall, &self.servers)
     }
 
     fn link_quality(&self) -> LinkQuality {

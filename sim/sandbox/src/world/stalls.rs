@@ -9,6 +9,7 @@ use detsim::trace::TraceHasher;
 use detsim::world::{World, WorldError};
 use detsim_guest::protocol::{Event, Stalls};
 use detsim_record::MemberIndex;
+use detsim_servers::Server;
 
 use super::SandboxWorld;
 use crate::cannot;
@@ -26,6 +27,12 @@ fn is_sampled(name: &str, one_in: u32, salt: u64) -> bool {
 fn short(name: &str) -> &str {
     let path = name.find(['(', '[']).map_or(name, |end| &name[..end]);
     &name[path.rfind('/').map_or(0, |slash| slash + 1)..]
+}
+
+/// Fails if a stall names a function that none of the servers has.
+pub(super) fn check(stall: &Stall, servers: &[Server]) -> Result<(), WorldError> {
+    let results = servers.iter().map(|it| translate(stall, &Symbols::of(&it.program)).map(drop));
+    results.reduce(Result::or).unwrap_or(Ok(()))
 }
 
 fn translate(stall: &Stall, symbols: &Symbols) -> Result<Stalls, WorldError> {

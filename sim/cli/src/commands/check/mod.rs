@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 use detsim_record::diagnosis;
 use detsim_record::words::counted;
 use detsim_record::{CheckReport, Finding, Internals, RunRecord, Verdict};
+use detsim_reports::run_summary::RunSummary;
 use detsim_reports::story::{self, Detail};
+use detsim_reports::tally::Tally;
 use detsim_reports::{command, page};
 
 use self::convert::{as_shown, finding, locate};
@@ -17,7 +19,7 @@ use crate::Check;
 use detsim::check::{self, Checker, Selection};
 use detsim::import::{self, Assumptions, Convention, Dissent, Evidence, Imported, Part};
 use detsim::objects::{self, End, Judgement};
-use detsim_campaign::demands::{DemandArgs, Demands, Gate};
+use detsim_campaign::demands::Gate;
 use detsim_campaign::folder::Folder;
 use detsim_campaign::library::{registry, shown};
 use detsim_campaign::worlds::Choice;
@@ -31,8 +33,7 @@ pub(crate) fn check(command: &Check) -> Result<u8, Usage> {
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let mut worst = Verdict::Passed;
-    let demands = DemandArgs { strict: command.strict, ..DemandArgs::default() };
-    let gate = Demands::new(&demands, [])?.less(&Default::default())?;
+    let gate = Gate::plain(command.strict)?;
     let mut are_all_read = true;
     let mut pages = Pages { out: command.out.as_deref(), folder: None };
     let assumptions = Assumptions {
@@ -129,6 +130,10 @@ fn print_checks(record: &RunRecord) {
         println!("not checked  {line}");
     }
     print!("{}", story::findings(record, Detail::Verbose));
+    // Only our own records know their server.
+    if record.source.is_none() {
+        println!("{}", Tally::of([&RunSummary::of(record)]).lines().join("\n"));
+    }
     if record.verdict == Verdict::Undecided {
         println!("undecided    {}: {}", record.scenario, record.reason);
     }

@@ -8,7 +8,7 @@ use detsim_record::{
     NemesisEvent, OpId, Outcome, PerMember, Time, lasting_faults,
 };
 
-use crate::check::bounds::{IN_FLIGHT, REDIAL, RETRANSMISSION, STOP};
+use crate::check::bounds::{IN_FLIGHT, REDIAL, RETRANSMISSION, stop};
 use crate::check::exemptions::Exemption;
 
 /// What a window covers.
@@ -107,6 +107,7 @@ fn downtimes(
         let ready = internals.ready.iter().find(|it| it.member == member && it.at >= started);
         ready.map_or(Time::NEVER, |ready| ready.at)
     };
+    let stop = stop(Duration::from_millis(history.settings.election_timeout_ms));
     add(Time::ZERO, up(0));
     for (position, (event, fault_event)) in fault_events.iter().enumerate() {
         match fault_event {
@@ -117,7 +118,7 @@ fn downtimes(
                     && fault.members.contains(&member)
                     && !event.fault_events.contains(&FaultEvent::Started(member)) =>
             {
-                add(event.at, next(FaultEvent::Ended(member), position).min(event.at.after(STOP)));
+                add(event.at, next(FaultEvent::Ended(member), position).min(event.at.after(stop)));
             }
             _ => {}
         }

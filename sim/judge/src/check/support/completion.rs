@@ -95,6 +95,11 @@ pub(crate) fn is_linearizable_read(call: &Call) -> bool {
     }
 }
 
+/// Whether the request has a place in the linear order.
+pub(crate) fn is_linearizable(call: &Call) -> bool {
+    is_write(call) || is_linearizable_read(call)
+}
+
 /// Whether the request is answered from whatever state the member has.
 pub(crate) fn is_serializable_read(call: &Call) -> bool {
     match call {

@@ -1,29 +1,46 @@
-//! Requests that one process of a run refuses and another takes, because their flags differ.
+//! Requests whose answers depend on flags in which the processes of a run differ.
 
-use detsim_record::{Call, History, Operation, Settings};
+use detsim_record::{Body, Call, History, Operation, Outcome};
 
 use super::completion::{Completion, completion};
 use crate::model::{Model, Refusal};
 
-/// The history without the transactions that a process rightly refused under a lower
-/// `--max-txn-ops` than the model's; `None` if there are none. Operations keep their numbers.
-pub(in crate::check) fn without_local_refusals(history: &History) -> Option<History> {
-    let is_local = |operation: &&Operation| {
-        let limit = || {
-            let process = history.process_at(operation.member, operation.completed)?;
-            let given = process.flag("max-txn-ops").and_then(|it| it.parse().ok());
-            Some(given.unwrap_or(Settings::default().max_txn_ops))
-        };
-        completion(operation) == Completion::Refused(Refusal::TooManyOps)
-            && limit().filter(|it| *it < history.settings.max_txn_ops).is_some_and(|max_txn_ops| {
-                let model = Model::new(&Settings { max_txn_ops, ..history.settings.clone() });
-                model.refusals(&operation.call).contains(&Refusal::TooManyOps)
-            })
-    };
-    let mut rest = None;
-    for refused in history.operations.iter().filter(is_local) {
-        let rest: &mut History = rest.get_or_insert_with(|| history.clone());
-        rest.operations[refused.id.0 as usize].call = Call::Status;
+/// The history as it would be if every process had the model's limits; `None` if it is the same.
+/// Operations keep their numbers.
+pub(in crate::check) fn under_common_limits(history: &History) -> Option<History> {
+    let mut common = None;
+    for operation in history.operations.iter().filter_map(|it| translated(history, it)) {
+        let (common, index) = (common.get_or_insert_with(|| history.clone()), operation.id.0);
+        common.operations[index as usize] = operation;
     }
-    rest
+    common
+}
+
+/// What the model gets in place of an operation that its process has answered by its own limit.
+fn translated(history: &History, operation: &Operation) -> Option<Operation> {
+    let own = || history.process_of(operation).map(|it| &it.settings);
+    match (&operation.call, completion(operation)) {
+        (call, Completion::Refused(Refusal::TooManyOps)) => {
+            let own = own().filter(|it| it.max_txn_ops < history.settings.max_txn_ops)?;
+            let is_right = Model::new(own).refusals(call).contains(&Refusal::TooManyOps);
+            is_right.then(|| Operation { call: Call::Status, ..operation.clone() })
+        }
+        (&Call::LeaseGrant { ttl_s: requested, .. }, Completion::Answered(reply)) => {
+            let Body::LeaseGrant { id, ttl_s: granted } = reply.body else { return None };
+            let ttl_s = requested.max(history.settings.lease_ttl_min_s);
+            (granted > ttl_s && granted == own()?.lease_ttl_min_s).then(|| {
+                let mut reply = reply.clone();
+                reply.body = Body::LeaseGrant { id, ttl_s };
+                Operation { outcome: Some(Outcome::Ok(reply)), ..operation.clone() }
+            })
+        }
+        _ => None,
+    }
+}
+
+/// Whether a process may know a lease by this TTL. Each raises it to its own minimum, when it
+/// applies the grant and when it starts.
+pub(in crate::check) fn may_have_ttl(history: &History, granted_s: i64, known_s: i64) -> bool {
+    let mut minima = history.processes.iter().map(|it| it.settings.lease_ttl_min_s);
+    known_s == granted_s || known_s > granted_s && minima.any(|it| it == known_s)
 }

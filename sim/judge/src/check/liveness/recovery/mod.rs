@@ -15,8 +15,8 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Awaited, Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome, QuietPeriod,
-    RaftRole, RaftState, Severity, StatusSample, Time, Wait,
+    AuthCall, Awaited, Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome,
+    QuietPeriod, RaftRole, RaftState, Severity, StatusSample, Time, Wait,
 };
 
 use self::space::SpaceEstimate;
@@ -44,6 +44,7 @@ pub(in crate::check) fn check(
     let mut report = Report::new(Checker::Recovery);
     operations(history, internals.filter(|it| !it.is_inferred), health, &mut report);
     if health.quiet_periods().is_empty() {
+        OF_PERIODS.iter().for_each(|rule| report.exempt(rule, Exemption::Unhealed));
         report
             .not_checked("recovery: the run did not end healed, with members that must provide it");
     }
@@ -149,8 +150,8 @@ impl<'a> Service<'a> {
         let (reason, outcome) = (failure(operation, health)?, operation.outcome.as_ref()?);
         let cause = if is_no_space_error(outcome) {
             let space = self.space.get_or_init(|| SpaceEstimate::of(self.history, self.internals));
-            (space.bytes_at(*invoked) >= self.history.settings.quota_bytes)
-                .then_some(Exemption::Quota)
+            let is_full = space.bytes_at(*invoked) >= space::quota_by(self.history, *completed);
+            (is_full || space::is_alarm_raised(self.history, operation)).then_some(Exemption::Quota)
         } else if matches!(call, Call::MoveLeader { .. }) {
             Some(Exemption::LeaderTransfer)
         } else {
@@ -188,18 +189,24 @@ fn failure<'a>(operation: &'a Operation, health: &Health<'_>) -> Option<&'a str>
 }
 
 /// Whether a member need not know the script's token. Tokens are kept in memory alone, and a change
-/// of users can revoke them.
+/// of their user revokes them.
 fn may_lack_token(history: &History, operation: &Operation) -> bool {
     let is_login = |it: &&Operation| {
         matches!(it.call, Call::Authenticate { .. }) && it.login.is_none() && it.reply().is_some()
     };
     let mut logins = history.operations.iter().filter(is_login);
     let Some(login) = logins.rfind(|it| it.precedes(operation)) else { return false };
-    let mut changes = history.operations.iter().filter(|it| matches!(it.call, Call::Auth(_)));
-    history
-        .process_at(operation.member, operation.completed)
-        .is_some_and(|it| it.started >= login.invoked)
-        || changes.any(|it| !it.precedes(login) && !operation.precedes(it))
+    let revokes = |change: &AuthCall| match change {
+        AuthCall::UserPassword { user, .. } | AuthCall::UserDelete { user } => {
+            matches!(&login.call, Call::Authenticate { user: own, .. } if own == user)
+        }
+        change => *change == AuthCall::Disable,
+    };
+    let mut changes =
+        history.operations.iter().filter(|it| matches!(&it.call, Call::Auth(it) if revokes(it)));
+    history.process_of(operation).is_some_and(|it| it.started >= login.invoked)
+        || changes
+            .any(|it| (it.reply().is_none() || !it.precedes(login)) && !operation.precedes(it))
 }
 
 /// One quiet period.

@@ -14,7 +14,7 @@ use detsim_record::{
 
 use crate::check::bounds::row_bytes;
 use crate::check::support::completion::{Completion, completion, is_no_space_error};
-use crate::check::support::steps::{deletions, each_attempt};
+use crate::check::support::steps::{deletions, each_attempt, had_no_effect};
 use crate::model::Span;
 
 /// The database bytes taken by actual and possible puts.
@@ -41,6 +41,29 @@ impl SpaceEstimate {
     pub fn bytes_at(&self, at: Time) -> u64 {
         self.left.filter(|(since, _)| *since <= at).map_or(self.all, |(_, left)| left)
     }
+}
+
+/// The smallest quota of the processes so far. An alarm outlasts the process that raised it.
+pub(super) fn quota_by(history: &History, at: Time) -> u64 {
+    let started = history.processes.iter().filter(|it| it.started < at);
+    started.map(|it| it.settings.quota_bytes).min().unwrap_or(history.settings.quota_bytes)
+}
+
+/// Whether a client may have raised a NOSPACE alarm that was not disarmed before an operation.
+pub(super) fn is_alarm_raised(history: &History, operation: &Operation) -> bool {
+    history.operations.iter().any(|raise| {
+        let Call::AlarmRaise(entry) = &raise.call else { return false };
+        let disarms = |it: &Operation| {
+            matches!(&it.call, Call::AlarmDisarm(it) if it == entry)
+                && raise.precedes(it)
+                && it.precedes(operation)
+        };
+        let is_disarmed = || raise.reply().is_some() && answered(history).any(disarms);
+        entry.alarm == Alarm::NoSpace
+            && !had_no_effect(raise)
+            && !operation.precedes(raise)
+            && !is_disarmed()
+    })
 }
 
 /// The space taken by all puts, except those for which `is_gone` holds.

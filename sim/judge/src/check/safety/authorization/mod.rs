@@ -40,16 +40,14 @@ static NO_END: Blob = Blob::short(b"");
 /// The start key of a watch whose key is empty.
 static FIRST: Blob = Blob::short(b"\0");
 
-/// Checks every operation of a run that enables authentication.
+/// Checks every operation of a run that has a request about users or roles.
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
     health: &Health<'_>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Authorization);
-    let asks =
-        |call: &Call| matches!(call, Call::Auth(requested) if **requested == AuthCall::Enable);
-    if !history.operations.iter().any(|operation| asks(&operation.call)) {
+    if !history.operations.iter().any(|it| matches!(it.call, Call::Auth(_))) {
         return report.finish();
     }
     if history.imported > 0 {

@@ -4,7 +4,7 @@
 use detsim_record::{Body, History, Operation};
 
 use super::life::{End, Life};
-use crate::check::support::completion::{is_linearizable_read, is_write};
+use crate::check::support::completion::is_linearizable;
 
 /// Adds to each lease the first list that shows its end.
 pub(super) fn add_ends<'a>(history: &'a History, lives: &mut [Life<'a>]) {
@@ -30,10 +30,12 @@ pub(super) fn add_ends<'a>(history: &'a History, lives: &mut [Life<'a>]) {
 
 /// The last linearizable request that the process which served a list had answered before it.
 fn last_agreement<'a>(history: &'a History, list: &Operation) -> Option<&'a Operation> {
-    let started = history.process_at(list.member, list.completed)?.started;
+    let started = history.process_of(list)?.started;
     let earlier = history.operations[..list.id.0 as usize].iter().rev();
     earlier.take_while(|it| it.invoked >= started).find(|it| {
-        let is_linearizable = is_write(&it.call) || is_linearizable_read(&it.call);
-        it.member == list.member && is_linearizable && it.reply().is_some() && it.precedes(list)
+        it.member == list.member
+            && is_linearizable(&it.call)
+            && it.reply().is_some()
+            && it.precedes(list)
     })
 }

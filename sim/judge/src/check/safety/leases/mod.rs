@@ -37,6 +37,7 @@ use crate::check::report::{Evidence, Report};
 use crate::check::rules;
 use crate::check::support::completion::{Completion, completion, is_one_cluster};
 use crate::check::support::describe;
+use crate::check::support::limits::may_have_ttl;
 use crate::check::support::processes::Processes;
 use crate::model::Refusal;
 
@@ -217,8 +218,9 @@ fn check_replies(
         else {
             continue;
         };
+        let is_right = may_have_ttl(health.history, granted, reported);
         // The answer may be about an earlier lease of this id.
-        if reported != granted
+        if !is_right
             && life.earlier_ttls_s.contains(&reported)
             && let Some(exemption) = unaware(operation, life.renewals[0], terms, health)
         {
@@ -227,10 +229,10 @@ fn check_replies(
         }
         report.count(rules::TTLS, 1);
         let wrong = match &reply.body {
-            Body::LeaseKeepAlive { .. } if reported != granted => {
+            Body::LeaseKeepAlive { .. } if !is_right => {
                 Some(("wrong-ttl", format!("{reported} s instead of {granted} s")))
             }
-            Body::LeaseTimeToLive { .. } if reported != granted => {
+            Body::LeaseTimeToLive { .. } if !is_right => {
                 Some(("wrong-ttl", format!("{reported} s granted instead of {granted} s")))
             }
             Body::LeaseTimeToLive { ttl_s, .. } => remaining(life, known, operation, *ttl_s),

@@ -26,7 +26,7 @@ use self::search::{Found, Obstacle, search};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report, Violation};
 use crate::check::rules;
-use crate::check::support::completion::{is_linearizable_read, is_write};
+use crate::check::support::completion::is_linearizable;
 use crate::check::support::unrecorded::has_imported_watches;
 use crate::model::Model;
 
@@ -110,9 +110,10 @@ pub fn longest_order(history: &History) -> Option<LongestOrder> {
 
 /// Reports the operations that linearizability does not cover.
 fn uncovered(history: &History, report: &mut Report) {
-    let is_placed =
-        |operation: &&Operation| is_write(&operation.call) || is_linearizable_read(&operation.call);
-    let others = history.operations.iter().filter(|operation| !is_placed(operation)).count();
+    let others = history.operations.iter().filter(|it| !is_linearizable(&it.call)).count();
+    if history.processes.iter().any(|it| it.settings.max_txn_ops < history.settings.max_txn_ops) {
+        report.not_checked("whether a process enforces a lower --max-txn-ops than the largest");
+    }
     if others > 0 {
         report.not_checked(format!(
             "local reads, watches, keepalives and membership operations ({others}): they have no \
@@ -137,6 +138,11 @@ pub(in crate::check) enum Decision {
 fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timeline> {
     let items = items(history);
     let count = items.required.len();
+    if history.automatic_compaction_since().is_some() {
+        report.not_checked(
+            "whether a revision was compacted: only a log shows automatic compactions",
+        );
+    }
     match decide(history, &items, steps) {
         Decision::Linearizable(timeline) => {
             report.checked(rules::ORDER, count, "operations linearizable by search");

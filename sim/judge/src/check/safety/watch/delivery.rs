@@ -106,11 +106,23 @@ impl<'a> Deliveries<'a> {
     ) -> Result<Due, Exemption> {
         let stream = self.streams.get(&(operation.member, watch.stream));
         let start = stream.map_or(watch.start_revision, |stream| stream.start_revision);
-        if due.is_early {
-            return Err(Exemption::Unhealed);
-        }
         let is_ahead = start > due.revision;
         self.health.grant(Exemption::FutureRevision).filter(|_| is_ahead).map_or(Ok(due), Err)
+    }
+
+    /// Whether a watch asks for progress often enough to be owed an answer within a recovery bound.
+    pub fn asks_for_progress(&self, watch: &Watch) -> bool {
+        (1..=self.history.settings.recovery_within_ms / 2).contains(&watch.request_progress_ms)
+    }
+
+    /// Whether a watch is owed an answer to its progress requests, and has had none since a time.
+    pub fn awaits_progress(&self, operation: &Operation, watch: &Watch, since: Time) -> bool {
+        let due =
+            Due { since, revision: self.acknowledged.by(since), until: since, is_early: true };
+        let mut recent = self.history.watched.iter().rev().take_while(|it| it.at >= since);
+        self.asks_for_progress(watch)
+            && self.of_progress(operation, watch, due).is_ok()
+            && !recent.any(|it| it.op == operation.id)
     }
 
     /// `SlowReader`, if the watch or another on its stream is read slowly.

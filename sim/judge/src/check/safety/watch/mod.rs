@@ -74,8 +74,10 @@ pub(in crate::check) fn check(
             {
                 undelivered(history, operation, (missing, due), &mut report);
             }
-            let due = due.and_then(|due| deliveries.of_progress(operation, watch, due));
-            progress(history, (operation, watch), due, received, &mut report);
+            if deliveries.asks_for_progress(watch) {
+                let due = due.and_then(|due| deliveries.of_progress(operation, watch, due));
+                progress(history, (operation, watch), due, received, &mut report);
+            }
         }
         let reports = received.iter().filter(|it| it.message.progress).count();
         report.count(&["bookmarkable", "overtaken-progress"], reports);
@@ -156,13 +158,11 @@ fn progress(
     received: &[&Watched],
     report: &mut Report,
 ) {
-    let requested_ms = watch.request_progress_ms;
-    let asks =
-        requested_ms > 0 && requested_ms.saturating_mul(2) <= history.settings.recovery_within_ms;
-    if asks
-        && report.is_owed("progress-unanswered", due.err())
+    let is_unanswered =
+        due.is_ok_and(|due| !received.iter().any(|it| (due.since..=due.until).contains(&it.at)));
+    if report.is_owed("progress-unanswered", Due::exemption(due, is_unanswered))
+        && is_unanswered
         && let Ok(due) = due
-        && !received.iter().any(|watched| (due.since..=due.until).contains(&watched.at))
     {
         report.find(
             Severity::Liveness,

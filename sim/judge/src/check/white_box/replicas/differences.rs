@@ -10,6 +10,7 @@ use detsim_record::{
 };
 
 use crate::check::support::describe;
+use crate::check::support::limits::may_have_ttl;
 use crate::model::Model;
 
 /// A difference between a member's sampled state and the model.
@@ -30,8 +31,12 @@ pub(super) struct Difference {
 }
 
 /// The first difference between a sample and the model at the same index.
-pub(super) fn from_model(sample: &Sample, model: &Model) -> Option<Difference> {
-    let leases: Vec<(i64, i64)> = model.leases().map(|(id, lease)| (id, lease.ttl_s)).collect();
+pub(super) fn from_model(history: &History, sample: &Sample, model: &Model) -> Option<Difference> {
+    let as_known = |id: i64, granted_s: i64| {
+        let known = sample.leases.binary_search_by_key(&id, |it| it.0).map(|at| sample.leases[at]);
+        known.ok().filter(|it| may_have_ttl(history, granted_s, it.1)).unwrap_or((id, granted_s))
+    };
+    let leases: Vec<_> = model.leases().map(|(id, lease)| as_known(id, lease.ttl_s)).collect();
     let number = |name: &str, found: i64, expected: i64| {
         (found != expected).then(|| format!("its {name}: {found} instead of {expected}"))
     };

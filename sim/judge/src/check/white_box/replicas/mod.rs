@@ -230,7 +230,7 @@ fn against_model(
             while let Some(sample) = waiting.pop_if(|sample| sample.index <= entry.index) {
                 if sample.index == entry.index {
                     samples += 1;
-                    found.differences.extend(differences::from_model(sample, &model));
+                    found.differences.extend(differences::from_model(history, sample, &model));
                 }
             }
         }

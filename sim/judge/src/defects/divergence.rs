@@ -1,0 +1,230 @@
+//! The evidence for defects that make a member skip, repeat or lose a write.
+//!
+//! From then on that member's revisions are off, so a finding can be about any later key. But each
+//! defect says which writes it hits, which member falls behind, and by how many revisions. None
+//! changes a key that was last written before those writes.
+
+use std::collections::BTreeMap;
+
+use detsim_record::{Blob, Call, FaultEvent, History, MemberIndex, Moment, Operation, Time};
+
+use super::evidence::{Case, IN_PROGRESS, is_in_progress};
+use crate::check::support::completion::{Completion, completion, is_linearizable, is_write};
+use crate::check::support::steps::{
+    DeletableKeys, Step, attempts, deletions, had_no_effect, is_whole, ranges, taken,
+};
+use crate::model::{Refusal, Span};
+
+/// A linearizable request that was served from an older revision than one that preceded it.
+struct Regression<'a> {
+    earlier: &'a Operation,
+    later: &'a Operation,
+    /// By how many revisions.
+    by: usize,
+}
+
+/// What a whole history says about its data. All findings of a run share it.
+pub(super) struct Data<'a> {
+    /// In the order of invocation.
+    regressions: Vec<Regression<'a>>,
+    /// The keys whose last value is certain: that value, and when it was acknowledged.
+    last_values: BTreeMap<&'a Blob, (&'a Blob, Time)>,
+}
+
+impl Data<'_> {
+    pub fn of(history: &History) -> Data<'_> {
+        Data { regressions: regressions(history), last_values: last_values(history) }
+    }
+}
+
+fn regressions(history: &History) -> Vec<Regression<'_>> {
+    let requests = history.operations.iter().filter(|it| is_linearizable(&it.call));
+    let answered = requests.filter_map(|it| Some((it, it.reply()?)));
+    let mut by_completion: Vec<_> = answered.clone().collect();
+    by_completion.sort_by_key(|(operation, _)| operation.completion());
+    let mut by_completion = by_completion.into_iter().peekable();
+    let (mut newest, mut found) = (None, Vec::new());
+    for (later, reply) in answered {
+        while let Some((earlier, reply)) = by_completion.next_if(|(it, _)| it.precedes(later)) {
+            if newest.is_none_or(|(_, revision)| revision < reply.header.revision) {
+                newest = Some((earlier, reply.header.revision));
+            }
+        }
+        let is_change = taken(&later.call, reply).steps.iter().any(Step::is_change);
+        let met = reply.header.revision - i64::from(is_change);
+        if let Some((earlier, revision)) = newest.filter(|(_, revision)| met < *revision) {
+            found.push(Regression { earlier, later, by: (revision - met) as usize });
+        }
+    }
+    found
+}
+
+fn last_values(history: &History) -> BTreeMap<&Blob, (&Blob, Time)> {
+    let (mut values, mut written_until) = (BTreeMap::new(), BTreeMap::<&Blob, Moment>::new());
+    for operation in history.operations.iter().filter(|it| !had_no_effect(it)) {
+        let end = operation.reply().map_or(Moment::NEVER, |_| operation.completion());
+        for put in attempts(&operation.call).iter().map(|it| it.put) {
+            let until = written_until.entry(&put.key).or_default();
+            let is_plain = matches!(operation.call, Call::Put(_)) && !put.ignore_value;
+            match is_plain && *until < operation.invocation() {
+                true => values.insert(&put.key, (&put.value, end.at)),
+                false => values.remove(&put.key),
+            };
+            *until = end.max(*until);
+        }
+    }
+    let deletable = DeletableKeys::of(history);
+    values.retain(|key, _| !deletable.holds(key));
+    values
+}
+
+/// The keys that a request may change, as start keys with their spans.
+fn written(call: &Call) -> Vec<(&Blob, Span<'_>)> {
+    let puts = attempts(call).into_iter().map(|it| (&it.put.key, Span::One(&it.put.key)));
+    let deleted = deletions(call).into_iter();
+    puts.chain(deleted.map(|it| (&it.key, Span::new(&it.key, &it.range_end)))).collect()
+}
+
+/// Whether a request reads or writes a key that a write may change.
+fn shares_a_key(call: &Call, write: &Call) -> bool {
+    let read = ranges(call).into_iter().map(|it| (&it.key, Span::new(&it.key, &it.range_end)));
+    read.chain(written(call)).any(|(key, span)| {
+        written(write).iter().any(|(other, others)| span.holds(other) || others.holds(key))
+    })
+}
+
+impl<'a> Case<'a> {
+    /// The writes that a member may have been applying or saving at a time.
+    fn writes_at(&self, at: Time) -> Vec<&'a Operation> {
+        let all = self.run.history.operations.iter().filter(|it| is_in_progress(it, at));
+        all.filter(|it| is_write(&it.call) && !had_no_effect(it)).collect()
+    }
+
+    /// Whether a write was acknowledged, and the log is known to lack it.
+    fn is_missing_from_the_log(&self, write: &Operation) -> bool {
+        let log = &self.run.internals.committed;
+        write.reply().is_some() && !log.is_empty() && !log.iter().any(|it| it.op == Some(write.id))
+    }
+
+    /// Whether the finding cites a read that lacks a key's last value, from before a time.
+    fn lacks_older_data(&self, before: Time) -> bool {
+        let reads = self.cited().filter(|it| it.invoked >= before && is_linearizable(&it.call));
+        let mut steps = reads.filter_map(|it| Some(taken(&it.call, it.reply()?).steps)).flatten();
+        steps.any(|step| {
+            let Step::Range { range, reply, .. } = step else { return false };
+            let Some(bounds) = Span::new(&range.key, &range.range_end).bounds() else {
+                return false;
+            };
+            let has = |key: &Blob, value: &Blob| {
+                reply.kvs.iter().any(|it| it.key == *key && (range.keys_only || it.value == *value))
+            };
+            let mut owed = self.data.last_values.range::<Blob, _>(bounds);
+            is_whole(range, reply)
+                && owed.any(|(key, (value, at))| *at < before && !has(key, value))
+        })
+    }
+
+    /// Whether the finding can come from what happened to one of the `writes` at a time. The first
+    /// regression after that must fit the defect. If clients saw none, the finding must be about a
+    /// key of those writes.
+    fn follows_from(
+        &self,
+        writes: &[&Operation],
+        at: Time,
+        fits: impl Fn(&Regression<'_>) -> bool,
+    ) -> bool {
+        let Some(first) = writes.first() else { return false };
+        let is_about = |write: &&Operation| {
+            self.cited().any(|it| it.id == write.id || shares_a_key(&it.call, &write.call))
+        };
+        let regression = self.data.regressions.iter().find(|it| it.later.completed > at);
+        regression.map_or_else(|| writes.iter().any(is_about), fits)
+            && !self.lacks_older_data(first.invoked)
+    }
+
+    /// Each crash skips at most one entry of the log.
+    pub fn skipped_an_entry_in_a_crash(&self) -> bool {
+        self.crashes().filter(|(_, at)| *at <= self.finding.at).any(|(member, at)| {
+            let writes = self.writes_at(at);
+            let fits = |it: &Regression<'_>| {
+                let ends = self.fault_events().filter(|(ended, event)| {
+                    **event == FaultEvent::Ended(member) && (at..it.later.completed).contains(ended)
+                });
+                it.later.member == member && it.by <= ends.count()
+            };
+            self.follows_from(&writes, at, fits)
+                && !writes.iter().any(|it| self.is_missing_from_the_log(it))
+        })
+    }
+
+    pub fn lone_member_lost_unsaved_writes(&self) -> bool {
+        let has_log = !self.run.internals.committed.is_empty();
+        self.crashes().filter(|(member, at)| self.was_alone(*member, *at)).any(|(_, at)| {
+            let mut writes = self.writes_at(at);
+            writes.retain(|it| !has_log || self.is_missing_from_the_log(it));
+            self.follows_from(&writes, at, |it| it.by <= self.writes_at(at).len())
+        })
+    }
+
+    fn was_alone(&self, member: MemberIndex, at: Time) -> bool {
+        let history = &self.run.history;
+        let peers = MemberIndex::below(history.members.len())
+            .filter(|it| *it != member && history.process_at(*it, at).is_some());
+        let removals = self.earlier().filter(|it| matches!(it.call, Call::MemberRemove { .. }));
+        peers.count() <= removals.count()
+    }
+
+    /// The member applies again what was pending when the defragmentation began, and so is ahead.
+    pub fn repeated_entries_after_a_defragmentation(&self) -> bool {
+        self.crashes().any(|(member, at)| {
+            let own = self.earlier().filter(|it| it.member == member);
+            own.filter(|it| it.call == Call::Defragment && is_in_progress(it, at)).any(|it| {
+                let writes = self.writes_at(it.invoked);
+                self.follows_from(&writes, at, |it| {
+                    it.earlier.member == member && it.by <= writes.len()
+                })
+            })
+        })
+    }
+
+    /// The member's revision falls, and its keys stay as they were.
+    pub fn forgot_the_revision_of_a_compacted_deletion(&self) -> bool {
+        self.crashes_after_compacting_a_deletion().any(|(member, at)| {
+            let regression = self.data.regressions.iter().find(|it| it.later.completed > at);
+            regression.is_some_and(|it| it.later.member == member)
+                && !self.lacks_older_data(at.before(IN_PROGRESS))
+        })
+    }
+
+    /// A transaction that writes was refused over a range's revision. The peers of its member have
+    /// applied it, and are a revision ahead for each such transaction.
+    pub fn peers_applied_a_refused_transaction(&self) -> bool {
+        use Refusal::{Compacted, FutureRevision};
+        let history = &self.run.history;
+        let refused = history.operations.iter().filter(|it| {
+            matches!(completion(it), Completion::Refused(Compacted | FutureRevision))
+                && is_write(&it.call)
+                && ranges(&it.call).iter().any(|range| range.revision > 0)
+        });
+        let refused: Vec<&Operation> = refused.collect();
+        refused.iter().filter(|txn| txn.invoked <= self.finding.at).any(|txn| {
+            let fits = |it: &Regression<'_>| {
+                let own = refused.iter().filter(|it| it.member == txn.member);
+                it.later.member == txn.member
+                    && it.by <= own.filter(|txn| txn.invoked <= it.later.completed).count()
+            };
+            let mut peers = history.processes.iter().filter(|it| it.member != txn.member);
+            peers.any(|it| self.is_affected(it.member, txn.completed))
+                && self.follows_from(&[txn], txn.invoked, fits)
+                && self.would_change_a_key(&txn.call)
+                && !self.has_other_cause(txn.invoked)
+        })
+    }
+
+    /// Whether a request puts a key, or deletes one that was put.
+    fn would_change_a_key(&self, call: &Call) -> bool {
+        let spans = written(call);
+        let mut puts = self.earlier().flat_map(|it| attempts(&it.call));
+        puts.any(|it| spans.iter().any(|(_, span)| span.holds(&it.put.key)))
+    }
+}

@@ -83,6 +83,9 @@ impl Compared {
             Compared::Equal(run) if run.was_skipped() => {
                 println!("{scenario} with seed {seed} was skipped: {}", run.explanation);
             }
+            Compared::Equal(run) if run.verdict == Verdict::Undecided => {
+                println!("{scenario} with seed {seed} is undecided: {}", run.explanation);
+            }
             Compared::Equal(_) => {}
             Compared::Differ { hashes, event } if is_json => {
                 let line = serde_json::json!({

@@ -5,6 +5,7 @@
 //! # Server: etcd 3.5.0 sha256=9f86d081884c7d65 path=/opt/etcd 3.5/etcd
 //! ```
 
+use detsim::language::Script;
 use detsim_record::{Environment, ServerBinary};
 
 const WORLD: &str = "World: ";
@@ -63,6 +64,27 @@ pub fn read(story: &[String]) -> Result<Option<Environment>, String> {
         })?);
     }
     Ok(Some(environment))
+}
+
+/// Says which line seems to name a world or a server, but would be taken for any comment.
+pub fn find_stray(script: &Script) -> Option<String> {
+    let story = script.story();
+    script.lines.iter().find_map(|line| {
+        let comment = line.comment.as_deref()?.trim();
+        let (mark, given) = comment.split_once(':')?;
+        let is_meant = match mark.trim().to_lowercase().as_str() {
+            "world" => world(given).is_some(),
+            "server" => server(&given.replacen("etcd=", "etcd ", 1)).is_some(),
+            _ => false,
+        };
+        (is_meant && !(is_own(comment) && story.contains(&comment))).then(|| {
+            let form = format!("`# {WORLD}sandbox` and `# {SERVER}etcd 3.7`");
+            format!(
+                "{}: `# {comment}` has no effect; the first comment of a file takes {form}",
+                line.number
+            )
+        })
+    })
 }
 
 fn world(given: &str) -> Option<Environment> {

@@ -162,7 +162,7 @@ impl Library {
         Library::named(embedded.collect())
     }
 
-    /// The scenarios in and below `root`.
+    /// The scenarios and plans in and below `root`.
     pub fn in_folder(root: &Path) -> Library {
         let mut entries = Vec::new();
         collect(root, root, &mut entries);
@@ -272,9 +272,10 @@ fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
         }
         if path.is_dir() {
             collect(root, &path, entries);
-        } else if path.extension().is_some_and(|extension| extension == "scenario") {
-            let name = path.strip_prefix(root).unwrap_or(&path).with_extension("");
-            entries.push((name.display().to_string(), Text::File(path)));
+        } else if path.extension().is_some_and(|it| it == "scenario" || it == "plan") {
+            let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
+            let name = name.strip_suffix(".scenario").unwrap_or(&name).to_owned();
+            entries.push((name, Text::File(path)));
         }
     }
 }
@@ -289,6 +290,9 @@ fn load(name: &str, file: &str, text: &str) -> Result<Loaded, Usage> {
     let script = read(file, text)?;
     refuse_idle(file, &script, registry().vocabulary())
         .map_err(|errors| syntax_errors(file, &errors))?;
+    if let Some(stray) = header::find_stray(&script) {
+        return Err(Usage(format!("{file}:{stray}")));
+    }
     for defect in accept::of_script(&script) {
         accept::require_known(&format!("{file}: `option accept=`"), &defect)?;
     }

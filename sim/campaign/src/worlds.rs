@@ -292,6 +292,12 @@ impl Choice {
             Some(world) => world,
             None => WorldKind::named(&then.world).map_err(|it| wrong(format!("World: {it}")))?.name,
         };
+        if !then.servers.is_empty()
+            && WorldKind::named(&then.world).is_ok_and(|it| !it.has_servers())
+        {
+            let worlds = names(WorldKind::has_servers);
+            return Err(wrong(format!("`# Server:` needs the world {worlds}, not {}", then.world)));
+        }
         let is_confined = WorldKind::named(world).is_ok_and(|it| it.has(Capability::VirtualTime));
         if options.world.is_none() && !is_confined && plan.needs().contains(&Capability::Apps) {
             // A plan may come from anybody.
@@ -530,7 +536,7 @@ fn find_again(recorded: &ServerBinary) -> Result<PathBuf, Usage> {
 ///
 /// # Errors
 ///
-/// If the name is neither `etcd` nor `detcd`, or there is no such file or release.
+/// If the name is neither `etcd` nor `detcd`, there is no such file or release, or it is the other.
 pub fn named(given: &str) -> Result<(String, PathBuf), Usage> {
     let known = given.split_once('=').filter(|(name, _)| matches!(*name, "etcd" | "detcd"));
     let Some((name, path)) = known else {
@@ -538,7 +544,12 @@ pub fn named(given: &str) -> Result<(String, PathBuf), Usage> {
         return Err(Usage(format!("{what}, found `{given}`")));
     };
     match Path::new(path) {
-        program if program.is_file() => Ok((name.to_owned(), program.to_owned())),
+        program if program.is_file() => match Server::identify(program) {
+            Ok(server) if !server.version.starts_with(name) => {
+                Err(Usage(format!("--server: {path} is {}, not {name}", server.version)))
+            }
+            _ => Ok((name.to_owned(), program.to_owned())),
+        },
         _ if name == "etcd" && detsim_servers::is_release(path) => detsim_servers::obtain(path)
             .map(|program| (name.to_owned(), program))
             .map_err(|error| Usage(format!("--server: {error}"))),

@@ -6,7 +6,7 @@
 
 use detsim_record::{
     CheckReport, Deviation, Ending, Finding, History, Internals, Label, Observed, Policy,
-    RunRecord, Severity, Verdict, diagnosis,
+    RunRecord, Severity, Time, Verdict, diagnosis,
 };
 
 use crate::check::{self, Checker, Exemption, Selection};
@@ -64,9 +64,13 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
 
     let labels: Vec<Label> = run.findings.iter().flat_map(defects::labeller(&run)).collect();
     run.labels.splice(..0, labels.into_iter().map(|it| Label { is_accepted: false, ..it }));
-    let has_checked = run.checks.iter().any(|report| !report.checked.is_empty());
-    run.is_vacuous = run.verdict.is_green() && !run.execution.has_expectations && !has_checked;
-    run.remarks = if run.verdict.is_green() { remarks(&run) } else { Vec::new() };
+    (run.is_vacuous, run.remarks) = Default::default();
+    if run.verdict.is_green() {
+        let vacuity = vacuity(&run);
+        run.is_vacuous = vacuity.is_some();
+        run.remarks = run.execution.omissions.clone();
+        run.remarks.extend(vacuity.or(unchecked_history(&run)));
+    }
     run
 }
 
@@ -209,17 +213,37 @@ fn coverage(run: &RunRecord) -> (Vec<String>, Vec<String>) {
     (checked, not_checked)
 }
 
-/// Says where a green run tested less than its script intends.
-fn remarks(run: &RunRecord) -> Vec<String> {
-    let of_checks = match (run.policy.checkers.is_empty(), run.is_vacuous) {
-        (true, true) => {
-            Some("nothing was tested: end the scenario with `check all`, or say what to `expect`")
-        }
-        (true, false) if run.execution.has_workloads => {
-            Some("the history was not checked: end the scenario with `check all`")
-        }
-        (false, true) => Some("its checkers had nothing to check"),
-        (_, false) => None,
+/// Why a green run does not count as a test, if it does not.
+fn vacuity(run: &RunRecord) -> Option<String> {
+    let RunRecord { policy, execution, history, checks, .. } = run;
+    let has_checked = |name: &str| {
+        let mut reports = checks.iter().filter(|it| name == Policy::ALL || name == it.checker);
+        reports.any(|it| !it.checked.is_empty() || !it.findings.is_empty())
     };
-    run.execution.omissions.iter().cloned().chain(of_checks.map(str::to_owned)).collect()
+    let is_idle = |name: &&String| *name != Policy::ALL && !has_checked(name);
+    let why = match (execution.has_expectations || has_checked(Policy::ALL), &*policy.checkers) {
+        (false, []) => {
+            "nothing was tested: end the scenario with `check all`, or say what to `expect`"
+        }
+        (false, _) => "its checkers had nothing to check",
+        _ if execution.has_workloads
+            && !execution.has_expectations
+            && history.operations.iter().all(|it| it.reply().is_none()) =>
+        {
+            "no request succeeded"
+        }
+        (true, names) => {
+            return names.iter().find(is_idle).map(|it| format!("`check {it}` checked nothing"));
+        }
+    };
+    Some(why.to_owned())
+}
+
+/// A remark if no checker has seen what workloads did, or what the loss of a quorum's disks did.
+fn unchecked_history(run: &RunRecord) -> Option<String> {
+    let first = run.history.operations.first();
+    let has_lost =
+        || first.is_some_and(|it| run.history.has_lost_quorum_data(it.invoked, Time::NEVER));
+    (run.policy.checkers.is_empty() && (run.execution.has_workloads || has_lost()))
+        .then(|| "the history was not checked: end the scenario with `check all`".to_owned())
 }

@@ -25,20 +25,19 @@ const USUAL: [(&str, &str); 8] = [
     ("informers/not-converged", "workload kubernetes"),
 ];
 
-/// Rules that need what these seeds do not have. All others must check something in one of them.
-const IDLE: &[&str] = &[
-    "informers/stale-cache",
-    "leases/grant-unseen",
-    "resources/quota-exceeded",
-    "watch/progress-unanswered",
-];
+/// Seeds for rules that few reach: `resources/quota-exceeded` and `leases/grant-unseen`.
+const RARE: [u64; 2] = [1_000_041, 1_000_120];
+
+/// It needs informers that outlive a restore without a revision bump. That is a failure by itself,
+/// so no sweep draws it. All other rules must check something in one of the seeds.
+const IDLE: &[&str] = &["informers/stale-cache"];
 
 #[test]
 fn every_rule_reaches_its_floor_in_a_sweep() {
     let swarm = Swarm::new(&LONG, Capabilities::of(loop_world::CAPABILITIES));
     let mut scripts = Vec::new();
     let mut checking: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    for seed in 1..=SEEDS {
+    for seed in (1..=SEEDS).chain(RARE) {
         let script = &swarm.draw(seed).script;
         let record = run(&Setup { scenario: "swarm", script, seed }, &mut loop_world(script, seed));
         assert_eq!(

@@ -168,6 +168,10 @@ impl Folder {
         if self.origin != Origin::Numbered || fs::read_link(&link).is_ok_and(|it| it == name) {
             return;
         }
+        // Anything but a link is the user's.
+        if link.exists() && !link.is_symlink() {
+            return;
+        }
         let beside = parent.join(format!(".{LATEST}-{}", std::process::id()));
         let linked = symlink(name, &beside).and_then(|()| fs::rename(&beside, &link));
         if linked.is_err() {

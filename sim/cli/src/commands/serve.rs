@@ -31,7 +31,8 @@ pub struct Serve {
     /// Decides the random choices of nemeses and workloads.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// The server: `etcd=3.7`, `etcd=PATH` or `detcd=PATH`. Default: the `detcd` beside `detsim`.
+    /// The server: `etcd=3.7`, `etcd=PATH` or `detcd=PATH`. Default: the one that the file names,
+    /// or else the `detcd` beside `detsim`.
     #[arg(long, value_name = "NAME=PATH")]
     server: Vec<String>,
     /// Members and clients use mutual TLS. It needs a build with `--features tls`.
@@ -52,7 +53,8 @@ pub(crate) fn serve(command: Serve) -> Result<u8, Usage> {
     let Serve { scenario, seed, server, tls, defects, demands, out } = command;
     let world =
         WorldArgs { world: Some("process".to_owned()), server, tls, hash_memory: false, defects };
-    let (choice, scenario) = (Choice::new(&world)?, endless(Library::find().one(&scenario)?));
+    let scenario = endless(Library::find().one(&scenario)?);
+    let choice = Choice::of_plan(&scenario, &world)?;
     let gate = Demands::new(&demands, [&scenario.name])?.less(&world.defects.file)?;
     let mut folder = Folder::open(out.as_deref(), "serve")?;
     let interrupt = Interrupt::catch()?.shared();

@@ -167,3 +167,38 @@ fn a_summary_names_the_version_that_simulated_members_act_as() {
         format!("as etcd {} (simulated)", detcd::version::CompatVersion::default().name());
     workdir.check("run ci --seed 1", 0, &[&default, "as etcd 3.5 (simulated)"]);
 }
+
+#[test]
+fn a_server_that_is_named_in_vain_is_an_error() {
+    for (scenario, error) in [
+        (format!("# world: sandbox\n{PASSES}"), "it.scenario:1: `# world: sandbox` has no effect"),
+        (format!("{PASSES}# Server: etcd 3.6\n"), "it.scenario:6: "),
+        (format!("# World: loop\n# Server: etcd 3.6\n{PASSES}"), "sandbox or process, not loop"),
+    ] {
+        team("named-in-vain", &scenario).check("run ci", 2, &[error]);
+    }
+    let Some(etcd) = scripts::peers::etcd("named-in-vain") else { return };
+    let command = format!("run ci --world process --server detcd={}", etcd.display());
+    team("named-in-vain", PASSES).check(&command, 2, &[", not detcd"]);
+}
+
+#[test]
+fn a_plan_in_a_folder_is_run() {
+    let workdir = team("kept-plan", PASSES);
+    workdir.write("ci/it.plan", &format!("seed 1\n{}", PASSES.replace("value=v", "value=w")));
+    for command in MANY {
+        workdir.check(&format!("{command} --shrink 0s"), 7, &["ci/it.plan"]);
+    }
+}
+
+#[test]
+fn a_saved_record_names_its_server_and_keeps_its_remark() {
+    let workdir = Workdir::new("saved-remark");
+    let scenario = PASSES.replace("put k v", "kill-at n1 after=sync count=9999\nput k v");
+    let script = &detsim::run::Registry::BUILT_IN.parse("it", &scenario).unwrap();
+    let setup = detsim::run::Setup { scenario: "it", script, seed: 1 };
+    workdir
+        .write("it.json", &detsim::run::run(&setup, &mut detsim::loop_world(script, 1)).to_json());
+    workdir.check("check it.json", 0, &["1 passed, ", "server: detcd", "never happened"]);
+    workdir.check("check it.json --strict", 6, &["1 undecided"]);
+}

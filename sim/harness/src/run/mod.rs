@@ -106,6 +106,10 @@ fn record(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunR
     let rest = &setup.script.steps()[executed..];
     let plan = std::mem::take(&mut runner.plan).finish(setup.script, &head, rest);
     let policy = policy::of(setup.script, executed, &options);
+    let stop = stop.map(|stop| match (stop, dropped(setup.script, rest)) {
+        (Stop::Ended, Some(it)) => Stop::CutShort(format!("it was ended before `{it}` was done")),
+        (stop, _) => stop,
+    });
     let ending = shut_down(&mut runner, stop, rest, &policy);
     let internals = end_history(&mut runner);
     RunRecord {
@@ -157,6 +161,16 @@ fn execute(script: &Script, runner: &mut Runner<'_>) -> (Option<Stop>, usize) {
         return (Some(stop), executed);
     }
     (None, steps.len())
+}
+
+/// The first statement that a run loses by ending early, other than the passing of time. A branch
+/// loses none: it explores some seconds of a run that was carried out in full.
+fn dropped<'a>(script: &Script, rest: &[Step<'a>]) -> Option<&'a Statement> {
+    let is_branch = script.statements().any(|(_, it)| matches!(it, Statement::From(_)));
+    let mut rest = rest.iter().map(|step| step.statement).filter(|_| !is_branch);
+    rest.find(|it| {
+        !policy::is_for_judge(it) && !matches!(it, Statement::Run(_) | Statement::Wait(_))
+    })
 }
 
 /// Lets what is under way complete, if the world can go on, and says how far the script came.

@@ -30,6 +30,7 @@ impl Runner<'_> {
     pub(super) fn quiesce(&mut self, policy: &Policy) -> Result<(), Stop> {
         let is_last = |it: &QuietPeriod| Some(it.healed) == self.history.healed;
         if self.history.quiet_periods.last().is_some_and(is_last) {
+            self.read_after_loss(policy)?;
             return self.await_expiries(policy);
         }
         // Those of an earlier `converge` say nothing about the faults since.
@@ -108,12 +109,18 @@ impl Runner<'_> {
         places.any(|it| !first.flags.contains(it)) || self.members[member].is_joining && !joins()
     }
 
-    /// Reads once if a quorum's disks were lost after the last answer: only a read shows the loss.
+    /// Reads once, and lists the leases, if only that can show what a quorum's disks have lost.
     fn read_after_loss(&mut self, policy: &Policy) -> Result<(), Stop> {
-        if policy.checks(Checker::Linearizability.name()) && pending::has_unread_loss(&self.history)
-        {
+        let lists =
+            policy.checks(Checker::Leases.name()) && pending::may_have_lost_leases(&self.history);
+        let reads = policy.checks(Checker::Linearizability.name())
+            && pending::has_unread_loss(&self.history);
+        if reads || lists {
+            // A list is served from local state, which the read brings up to date.
             let member = self.any_ready(None);
-            self.ask(member, probe_read(), self.probe_timeout())?;
+            for call in [probe_read()].into_iter().chain(lists.then_some(Call::LeaseLeases)) {
+                self.ask(member, call, self.probe_timeout())?;
+            }
         }
         Ok(())
     }

@@ -35,7 +35,7 @@ const POLL: Duration = Duration::from_millis(20);
 pub enum Stop {
     /// A deviation invalidates the rest of the script.
     Failed,
-    /// The run reached its `until=` time.
+    /// The run reached its `until=` time, or the user has ended it.
     Ended,
     /// The world does not support a statement.
     Unsupported(String),
@@ -359,6 +359,8 @@ impl<'w> Runner<'w> {
         let round = (crate::workload::ROUND.to_owned(), Value::Count(*earlier));
         *earlier += 1;
         let workload = build(&Settings([&settings.0[..], &[round]].concat()));
+        // What was expected before the first workload only prepared the test.
+        self.execution.has_expectations &= self.execution.has_workloads;
         self.execution.has_workloads = true;
         let streams = self.streams.clone();
         let (traffic, mut context) = self.traffic();

@@ -58,6 +58,14 @@ pub fn has_unread_loss(history: &History) -> bool {
     answered.is_some_and(|it| history.has_lost_quorum_data(it.invoked, Time::NEVER))
 }
 
+/// Whether a quorum's disks were lost after a lease was granted. No revision shows that loss.
+pub fn may_have_lost_leases(history: &History) -> bool {
+    let mut grants =
+        history.operations.iter().filter(|it| matches!(it.call, Call::LeaseGrant { .. }));
+    let granted = grants.find(|it| it.reply().is_some());
+    granted.is_some_and(|it| history.has_lost_quorum_data(it.invoked, Time::NEVER))
+}
+
 /// The first revision that a watch may still have to deliver; `None` unless it is established.
 fn next_revision(history: &History, operation: &Operation, watch: &Watch) -> Option<i64> {
     let received = history.watched.iter().rev().filter(|it| it.op == operation.id);

@@ -106,8 +106,10 @@ impl<'a> Case<'a> {
         write.reply().is_some() && !log.is_empty() && !log.iter().any(|it| it.op == Some(write.id))
     }
 
-    /// Whether the finding cites a read that lacks a key's last value, from before a time.
-    fn lacks_older_data(&self, before: Time) -> bool {
+    /// Whether the finding cites a read that lacks a key's last value, from before a time, though
+    /// none of the `writes` is about that key.
+    fn lacks_older_data(&self, before: Time, writes: &[&Operation]) -> bool {
+        let spans: Vec<_> = writes.iter().flat_map(|it| written(&it.call)).collect();
         let reads = self.cited().filter(|it| it.invoked >= before && is_linearizable(&it.call));
         let mut steps = reads.filter_map(|it| Some(taken(&it.call, it.reply()?).steps)).flatten();
         steps.any(|step| {
@@ -118,7 +120,8 @@ impl<'a> Case<'a> {
             let has = |key: &Blob, value: &Blob| {
                 reply.kvs.iter().any(|it| it.key == *key && (range.keys_only || it.value == *value))
             };
-            let mut owed = self.data.last_values.range::<Blob, _>(bounds);
+            let known = self.data.last_values.range::<Blob, _>(bounds);
+            let mut owed = known.filter(|(key, _)| !spans.iter().any(|(_, span)| span.holds(key)));
             is_whole(range, reply)
                 && owed.any(|(key, (value, at))| *at < before && !has(key, value))
         })
@@ -139,7 +142,7 @@ impl<'a> Case<'a> {
         };
         let regression = self.data.regressions.iter().find(|it| it.later.completed > at);
         regression.map_or_else(|| writes.iter().any(is_about), fits)
-            && !self.lacks_older_data(first.invoked)
+            && !self.lacks_older_data(first.invoked, writes)
     }
 
     /// Each crash skips at most one entry of the log.
@@ -192,7 +195,7 @@ impl<'a> Case<'a> {
         self.crashes_after_compacting_a_deletion().any(|(member, at)| {
             let regression = self.data.regressions.iter().find(|it| it.later.completed > at);
             regression.is_some_and(|it| it.later.member == member)
-                && !self.lacks_older_data(at.before(IN_PROGRESS))
+                && !self.lacks_older_data(at.before(IN_PROGRESS), &[])
         })
     }
 

@@ -50,7 +50,7 @@ pub struct Execution {
     pub ending: Ending,
     /// What did not happen as a statement required, in order.
     pub deviations: Vec<Deviation>,
-    /// At least one expectation was evaluated.
+    /// At least one expectation was evaluated, since the first workload if there is one.
     pub has_expectations: bool,
     /// At least one workload was started.
     pub has_workloads: bool,

@@ -9,19 +9,24 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Alarm, AlarmEntry, Blob, Body, Call, History, Internals, MemberIndex, Operation, Outcome,
-    PerMember, Time,
+    PerMember, Put, Time,
 };
 
 use crate::check::bounds::row_bytes;
 use crate::check::support::completion::{Completion, completion, is_no_space_error};
-use crate::check::support::steps::{deletions, each_attempt, had_no_effect};
+use crate::check::support::steps::{attempts, deletions, each_attempt, had_no_effect};
 use crate::model::Span;
+
+/// What etcd's quota charges for a put beyond its key and value (`kvOverhead`), in bytes.
+const PUT_OVERHEAD: u64 = 256;
 
 /// The database bytes taken by actual and possible puts.
 pub(super) struct SpaceEstimate {
     all: u64,
     /// When space was reclaimed, and the bytes that remain.
     left: Option<(Time, u64)>,
+    /// The cost of the largest request that was refused. It raises the alarm if it would not fit.
+    refused: u64,
 }
 
 impl SpaceEstimate {
@@ -34,13 +39,21 @@ impl SpaceEstimate {
             };
             (since, bytes(history, is_gone))
         });
-        SpaceEstimate { all: bytes(history, |_, _| false), left }
+        SpaceEstimate { all: bytes(history, |_, _| false), left, refused: largest_refused(history) }
     }
 
-    /// The largest possible database size for a request invoked at `at`.
+    /// The largest possible database size, with one more request, for a request invoked at `at`.
     pub fn bytes_at(&self, at: Time) -> u64 {
         self.left.filter(|(since, _)| *since <= at).map_or(self.all, |(_, left)| left)
+            + self.refused
     }
+}
+
+fn largest_refused(history: &History) -> u64 {
+    let refused =
+        history.operations.iter().filter(|it| it.outcome.as_ref().is_some_and(is_no_space_error));
+    let cost = |put: &Put| PUT_OVERHEAD + (put.key.0.len() + put.value.0.len()) as u64;
+    refused.map(|it| attempts(&it.call).iter().map(|it| cost(it.put)).sum()).max().unwrap_or(0)
 }
 
 /// The smallest quota of the processes so far. An alarm outlasts the process that raised it.

@@ -114,7 +114,7 @@ fn a_quota_error_is_excused_only_if_puts_may_have_filled_the_database() {
         script.history.settings.quota_bytes = quota;
         script.put(10, 20, "a", &"x".repeat(value), 2);
         for member in [0, 1] {
-            let op = script.invoke_at(member, 2_500, put("a", &"x".repeat(9_999)));
+            let op = script.invoke_at(member, 2_500, put("a", &"x".repeat(2_000)));
             script.fail(op, 2_501, NO_SPACE);
         }
         let exempted = report(&script).obligations["not-serving"].exempted.get("quota").copied();
@@ -122,6 +122,7 @@ fn a_quota_error_is_excused_only_if_puts_may_have_filled_the_database() {
     };
     assert_eq!(rules_of(8_000, 10_000), (0, 2));
     assert_eq!(rules_of(3_000, 10_000), (2, 0), "what is refused fills nothing");
+    assert_eq!(rules_of(3_000, 9_000), (0, 2), "but it must fit");
     assert_eq!(rules_of(8_000, 2 << 30), (2, 0));
 }
 

@@ -96,7 +96,8 @@ fn each_bug_of_etcd_gets_its_own_label_alone_and_nothing_unrelated_hides_it() {
         let Some(etcd) = etcd else { continue };
         let failure = (1..=10).find_map(|seed| {
             let out = format!("{issue}-{seed}");
-            let line = format!("replay etcd/{name} --seed {seed} --out {out} {}", on(&etcd));
+            let line =
+                format!("run etcd/{name} --seed {seed} --shrink 0s --out {out} {}", on(&etcd));
             let has_failed = !workdir.run(&Vec::from_iter(line.split(' '))).status.success();
             has_failed.then(|| workdir.0.join(format!("{out}/etcd/{name}-{seed}.json")))
         });

@@ -220,7 +220,10 @@ fn vacuity(run: &RunRecord) -> Option<String> {
         let mut reports = checks.iter().filter(|it| name == Policy::ALL || name == it.checker);
         reports.any(|it| !it.checked.is_empty() || !it.findings.is_empty())
     };
-    let is_idle = |name: &&String| *name != Policy::ALL && !has_checked(name);
+    // `process` lists nothing: that no process exits is what it checks.
+    let is_idle = |name: &&String| {
+        ![Policy::ALL, Checker::Process.name()].contains(&name.as_str()) && !has_checked(name)
+    };
     let why = match (execution.has_expectations || has_checked(Policy::ALL), &*policy.checkers) {
         (false, []) => {
             "nothing was tested: end the scenario with `check all`, or say what to `expect`"

@@ -150,7 +150,9 @@ impl<'a> Service<'a> {
         let (reason, outcome) = (failure(operation, health)?, operation.outcome.as_ref()?);
         let cause = if is_no_space_error(outcome) {
             let space = self.space.get_or_init(|| SpaceEstimate::of(self.history, self.internals));
-            let is_full = space.bytes_at(*invoked) >= space::quota_by(self.history, *completed);
+            let free =
+                space::quota_by(self.history, *completed).saturating_sub(space.bytes_at(*invoked));
+            let is_full = free == 0 || space::largest_refused(self.history, operation) >= free;
             (is_full || space::is_alarm_raised(self.history, operation)).then_some(Exemption::Quota)
         } else if matches!(call, Call::MoveLeader { .. }) {
             Some(Exemption::LeaderTransfer)

@@ -25,8 +25,6 @@ pub(super) struct SpaceEstimate {
     all: u64,
     /// When space was reclaimed, and the bytes that remain.
     left: Option<(Time, u64)>,
-    /// The cost of the largest request that was refused. It raises the alarm if it would not fit.
-    refused: u64,
 }
 
 impl SpaceEstimate {
@@ -39,21 +37,31 @@ impl SpaceEstimate {
             };
             (since, bytes(history, is_gone))
         });
-        SpaceEstimate { all: bytes(history, |_, _| false), left, refused: largest_refused(history) }
+        SpaceEstimate { all: bytes(history, |_, _| false), left }
     }
 
-    /// The largest possible database size, with one more request, for a request invoked at `at`.
+    /// The largest possible database size for a request invoked at `at`.
     pub fn bytes_at(&self, at: Time) -> u64 {
         self.left.filter(|(since, _)| *since <= at).map_or(self.all, |(_, left)| left)
-            + self.refused
     }
 }
 
-fn largest_refused(history: &History) -> u64 {
+/// The cost of the largest refused request whose alarm may be active during an operation. A request
+/// that would not fit raises the alarm, although it takes no space.
+pub(super) fn largest_refused(history: &History, operation: &Operation) -> u64 {
     let refused =
         history.operations.iter().filter(|it| it.outcome.as_ref().is_some_and(is_no_space_error));
+    let is_disarmed =
+        |it: &Operation| disarmed(history, it.completed).is_some_and(|at| at < operation.invoked);
     let cost = |put: &Put| PUT_OVERHEAD + (put.key.0.len() + put.value.0.len()) as u64;
-    refused.map(|it| attempts(&it.call).iter().map(|it| cost(it.put)).sum()).max().unwrap_or(0)
+    let mut largest = 0;
+    for earlier in refused.filter(|it| !operation.precedes(it)) {
+        let bytes = attempts(&earlier.call).iter().map(|it| cost(it.put)).sum();
+        if bytes > largest && !is_disarmed(earlier) {
+            largest = bytes;
+        }
+    }
+    largest
 }
 
 /// The smallest quota of the processes so far. An alarm outlasts the process that raised it.

@@ -127,6 +127,27 @@ fn a_quota_error_is_excused_only_if_puts_may_have_filled_the_database() {
 }
 
 #[test]
+fn a_put_that_does_not_fit_excuses_quota_errors_only_until_its_alarm_is_disarmed() {
+    let findings = |is_disarmed: bool| {
+        let mut script = led();
+        script.history.settings.quota_bytes = 10_000;
+        let large = script.invoke_at(0, 10, put("a", &"x".repeat(20_000)));
+        script.fail(large, 20, NO_SPACE);
+        if is_disarmed {
+            let full = AlarmEntry { member: 1, alarm: Alarm::NoSpace };
+            script.ok(90, 91, Call::AlarmList, 1, Body::Alarms(vec![full]));
+            script.ok(92, 93, Call::AlarmDisarm(full), 1, Body::Alarms(vec![full]));
+        }
+        for member in [0, 1] {
+            let op = script.invoke_at(member, 2_500, put("a", "z"));
+            script.fail(op, 2_501, NO_SPACE);
+        }
+        rules(&script).len()
+    };
+    assert_eq!((findings(false), findings(true)), (0, 2));
+}
+
+#[test]
 fn reclaimed_space_does_not_excuse_a_quota_error() {
     let findings = |change: &dyn Fn(&mut Script)| {
         let mut script = led();

@@ -30,23 +30,15 @@
 //! * The crate `detsim_campaign` has sweeps, nights, drills and crash enumerations, and
 //!   `detsim_process` the world of real servers.
 
-#[cfg(feature = "allocator")]
-pub mod allocator;
-pub mod app;
-pub mod backup;
-pub mod bench;
-pub mod client;
-pub mod convert;
-pub mod disk;
-pub mod hosts;
-pub mod loop_world;
-pub mod requests;
-
 pub use detcd::planted::IS_BUILT_IN as HAS_PLANTED_DEFECTS;
-pub use detsim_harness::{
-    capability, certainty, fault, language, run, shrink, swarm, workload, world,
-};
+pub use detsim_client::{self as client, app, convert, requests};
+pub use detsim_harness::{run, workload, world};
+pub use detsim_hosts::{self as hosts, backup, disk};
 pub use detsim_judge::{check, defects, import, invariance, judge, model, objects};
 pub use detsim_kernel::{seed, trace};
+pub use detsim_language::{self as language, capability, fault};
+#[cfg(feature = "allocator")]
+pub use detsim_loop::allocator;
+pub use detsim_loop::{self as loop_world, bench, loop_world};
 pub use detsim_record as record;
-pub use loop_world::loop_world;
+pub use detsim_search::{certainty, shrink, swarm};

@@ -11,7 +11,7 @@ const REPEATED: &str = "crash/write-load";
 /// Adds the tests of the libraries, the examples and their speed, and the scenarios in both worlds.
 pub fn add(root: &Path, stages: &mut Stages) {
     let cargo = |line: &str| {
-        let mut cargo = Command::new(root.join("sim/hosted/cargo.sh"));
+        let mut cargo = Command::new(root.join("sim/worlds/hosted/cargo.sh"));
         cargo.args(line.split(' '));
         cargo
     };

@@ -33,36 +33,14 @@ const LAYERS: &[(&str, &[&str])] = &[
         "sim/judge/src/",
         &["model", "objects", "check", "defects", "verdict", "invariance", "import"],
     ),
+    ("sim/harness/src/", &["workload", "world", "run"]),
+    ("sim/campaign/search/src/", &["swarm", "shrink", "certainty"]),
+    // The library only re-exports the other crates.
+    ("sim/src/", &[]),
     (
-        "sim/harness/src/",
-        &[
-            "capability",
-            "fault",
-            "language",
-            "workload",
-            "world",
-            "run",
-            "swarm",
-            "shrink",
-            "certainty",
-        ],
+        "sim/worlds/sandbox/src/",
+        &["affinity", "child", "symbols", "cpuid", "process", "world", "apps"],
     ),
-    (
-        "sim/src/",
-        &[
-            "allocator",
-            "disk",
-            "convert",
-            "requests",
-            "backup",
-            "client",
-            "hosts",
-            "app",
-            "loop_world",
-            "bench",
-        ],
-    ),
-    ("sim/sandbox/src/", &["affinity", "child", "symbols", "cpuid", "process", "world", "apps"]),
 ];
 
 /// Reports modules that use a higher layer or are not listed.

@@ -26,7 +26,7 @@ pub fn hand_over(world: &'static str) -> Result<MakeHosted, Usage> {
     if error.kind() != ErrorKind::NotFound {
         return Err(Usage(format!("--world {world}: {}: {error}", program.display())));
     }
-    let install = "cargo install --locked --path sim/hosted/cli";
+    let install = "cargo install --locked --path sim/worlds/hosted/cli";
     let install = match world {
         "madsim" => format!("RUSTFLAGS='--cfg madsim' {install} --features madsim"),
         _ => install.to_owned(),

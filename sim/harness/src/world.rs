@@ -11,18 +11,19 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use detsim_judge::defects::{self, Defect};
+use detsim_kernel::seed::RandomSource;
+use detsim_language::apps::CERTIFICATES;
+use detsim_language::ast::Action;
+use detsim_language::capability::{Capabilities, Capability};
+use detsim_language::fault::{
+    BackupDamage, DiskFault, EffectCounts, Fault, FaultTarget, LinkQuality, Stall,
+};
 use detsim_record::{
     Call, Claim, Evidence, Imported, Internals, MemberIndex, MemberName, NemesisEvent, OpId,
     Outcome, Release, Time,
 };
 use thiserror::Error;
-
-use crate::capability::{Capabilities, Capability};
-use crate::defects::{self, Defect};
-use crate::fault::{BackupDamage, DiskFault, EffectCounts, Fault, FaultTarget, LinkQuality, Stall};
-use crate::language::apps::CERTIFICATES;
-use crate::language::ast::Action;
-use crate::seed::RandomSource;
 
 /// A world cannot do what a scenario asks.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! A member's command line. Scenarios use etcd 3.6's names of flags, and each binary is asked what
 //! it calls them: patch releases add flags too, and the text of `--help` leaves some out.
 
-use detsim_harness::language::flags::{self, SERVER};
 use detsim_harness::world::Launch;
+use detsim_language::flags::{self, SERVER};
 
 use crate::ServerError::Unsupported;
 use crate::{Server, ServerError, ask, choose};

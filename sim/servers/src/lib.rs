@@ -11,14 +11,14 @@ pub mod tool;
 use std::fmt::Display;
 use std::path::Path;
 
-use detsim_harness::capability::{Capabilities, Capability};
 use detsim_harness::world::WorldError;
+use detsim_language::capability::{Capabilities, Capability};
+pub use detsim_record::Release;
 use thiserror::Error;
 
 pub use self::flags::{Flags, Place, add_defaults, arguments, check_flags};
 pub use self::obtain::{is_release, obtain};
 pub use self::server::{Server, choose, identify};
-pub use detsim_record::Release;
 
 /// Takes from a world's capabilities what these servers, or their tools, cannot do.
 pub fn limit(capabilities: &mut Capabilities, servers: &[Server]) {

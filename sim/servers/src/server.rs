@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use detsim_harness::language::flags::SERVER;
 use detsim_harness::world::Launch;
+use detsim_language::flags::SERVER;
 use detsim_record::Release;
 use sha2::{Digest, Sha256};
 

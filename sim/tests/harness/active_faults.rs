@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{FaultEvent, FaultKind, RunRecord, Verdict};
-
 use detsim::language::parse;
 use detsim::loop_world;
 use detsim::run::{Setup, VOCABULARY, run};
+use detsim_record::{FaultEvent, FaultKind, RunRecord, Verdict};
 
 fn of(faults: &str) -> RunRecord {
     let text = format!(

@@ -7,6 +7,7 @@ mod flags;
 mod floors;
 mod hints;
 mod invariance;
+mod language;
 mod nemeses;
 mod registry;
 mod runs;

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Effect, FaultEvent, NemesisEvent, RunRecord, Verdict};
-
 use detsim::language::parse;
 use detsim::loop_world;
 use detsim::run::nemesis::KINDS;
 use detsim::run::{Setup, VOCABULARY, run};
+use detsim_record::{Effect, FaultEvent, NemesisEvent, RunRecord, Verdict};
 
 /// Runs one nemesis over a small load.
 fn under(nemesis: &str, seed: u64) -> RunRecord {

@@ -125,7 +125,7 @@ fn a_world_on_another_simulator_is_handed_to_its_program() {
     let run = || workdir.detsim(&arguments).env("PATH", &workdir.0).output().unwrap();
     let missing = run();
     assert!(!missing.status.success());
-    assert!(text(&missing.stderr).contains("cargo install --locked --path sim/hosted/cli"));
+    assert!(text(&missing.stderr).contains("cargo install --locked --path sim/worlds/hosted/cli"));
     std::os::unix::fs::symlink("/bin/echo", workdir.0.join("detsim-madsim")).unwrap();
     assert_eq!(text(&run().stdout).trim_end(), arguments.join(" "));
 }

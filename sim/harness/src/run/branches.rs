@@ -2,10 +2,10 @@
 
 use std::cmp::Reverse;
 
+use detsim_language::ast::Branch;
 use detsim_record::Time;
 
 use super::runner::Runner;
-use crate::language::ast::Branch;
 use crate::world::WorldEvent;
 
 impl Runner<'_> {

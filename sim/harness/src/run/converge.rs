@@ -5,6 +5,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use detsim_judge::check::{Health, is_no_space_error};
+use detsim_language::capability::Capability;
+use detsim_language::value::show_duration;
 use detsim_record::{
     Blob, Body, Call, MemberIndex, Observed, Outcome, PerMember, Put, QuietPeriod, Range, Reply,
     Time,
@@ -13,9 +16,6 @@ use detsim_record::{
 use super::member::{Member, Role};
 use super::runner::{Runner, Stop};
 use super::script::scripted::Ended;
-use crate::capability::Capability;
-use crate::check::{Health, is_no_space_error};
-use crate::language::value::show_duration;
 
 /// How long workloads continue past the recovery deadline.
 const BEYOND: Duration = Duration::from_secs(2);

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use detsim_judge::check::{Exemption, bounds, exits};
 use detsim_record::{Call, ExitCause, MemberIndex, Observed, PerMember, ProcessExit};
 
 use super::faults::active_faults::ActiveFault;
 use super::member::Role;
 use super::runner::{Runner, Stop};
-use crate::check::{Exemption, bounds, exits};
 use crate::world::Exit;
 
 /// How long a process takes to check its flags and files.

@@ -1,14 +1,14 @@
 //! The runner's state for a member: how it was started, which faults it suffered, and whether its
 //! disk still holds all synced data.
 
+use detsim_language::apps::{self, ENDPOINTS};
+use detsim_language::ast::Flag;
+use detsim_language::fault::{CrashPoint, DiskFault};
+use detsim_language::flags::OWN_NAME;
+use detsim_language::value::Settings;
 use detsim_record::{ExitCause, MemberIndex, PerMember, Time};
 
 use super::faults::active_faults::{ActiveFault, ActiveFaults};
-use crate::fault::{CrashPoint, DiskFault};
-use crate::language::apps::{self, ENDPOINTS};
-use crate::language::ast::Flag;
-use crate::language::flags::OWN_NAME;
-use crate::language::value::Settings;
 use crate::world::{Launch, Program, World};
 
 /// A member's role in the configuration, as tracked by the runner.

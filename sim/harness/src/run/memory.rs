@@ -84,8 +84,9 @@ fn pairs(reply: &TxnReply) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use detsim_record::{Blob, Txn};
+
+    use super::*;
 
     #[test]
     fn a_transaction_counts_the_writes_of_its_larger_branch() {

@@ -24,18 +24,15 @@ mod script;
 mod traffic;
 mod workarounds;
 
-use detsim_record::{Ending, Execution, Internals, Observed, Policy, RunRecord};
-
-use crate::capability::Capability;
-use crate::check;
-use crate::fault::{EffectCounts, FaultEffect, FaultTarget};
-use crate::language::ast::{Action, Statement};
-use crate::language::steps::Step;
-use crate::language::value::show_duration;
-use crate::language::{Script, needs};
-use crate::world::World;
-
 pub use detsim_judge::Check;
+use detsim_judge::check;
+use detsim_language::ast::{Action, Statement};
+use detsim_language::capability::Capability;
+use detsim_language::fault::{EffectCounts, FaultEffect, FaultTarget};
+use detsim_language::steps::Step;
+use detsim_language::value::show_duration;
+use detsim_language::{Script, needs};
+use detsim_record::{Ending, Execution, Internals, Observed, Policy, RunRecord};
 pub use options::{DatabaseKind, OPTIONS, Options, Wire};
 use plan::Head;
 pub use plan::stopped_at;
@@ -43,9 +40,11 @@ pub use registry::{Registry, RegistryError, VOCABULARY};
 use runner::{Runner, Stop};
 pub use script::{HINTS, budgets};
 
+use crate::world::World;
+
 /// What a nemesis of another crate is made of.
 pub mod nemesis {
-    pub(crate) use super::faults::nemesis::feasible;
+    pub use super::faults::nemesis::feasible;
     pub use super::faults::nemesis::{DrawFault, EVERY, FOR, KINDS, Parts, TARGETS, View};
 }
 

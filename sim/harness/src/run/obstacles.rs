@@ -1,9 +1,10 @@
 //! Finds what a world cannot do for a script, before anything starts.
 
+use detsim_language::ast::{Action, Expect, Flag, Statement};
+use detsim_language::flags::{REJECTIONS, SERVER};
+use detsim_language::{Need, Script, needs};
+
 use super::Registry;
-use crate::language::ast::{Action, Expect, Flag, Statement};
-use crate::language::flags::{REJECTIONS, SERVER};
-use crate::language::{Need, Script, needs};
 use crate::world::{Launch, World, WorldError};
 
 /// The first statement that needs what a world cannot do, and why.

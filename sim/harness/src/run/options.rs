@@ -3,17 +3,17 @@
 
 use std::time::Duration;
 
+use detsim_judge::check::Exemption;
+use detsim_kernel::seed::{Draw, Streams};
+use detsim_language::Script;
+use detsim_language::ast::{Action, Flag, Request, Statement};
+use detsim_language::capability::Capability;
+use detsim_language::fault::{DiskFault, MessageClass};
+use detsim_language::needs;
+use detsim_language::value::{Parameter, Settings, Value, ValueType};
 use detsim_record::Policy;
 
 use super::VOCABULARY;
-use crate::capability::Capability;
-use crate::check::Exemption;
-use crate::fault::{DiskFault, MessageClass};
-use crate::language::Script;
-use crate::language::ast::{Action, Flag, Request, Statement};
-use crate::language::needs;
-use crate::language::value::{Parameter, Settings, Value, ValueType};
-use crate::seed::{Draw, Streams};
 
 /// The kind of database that members keep in addition to their logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! The plan of a run: the script with all random choices written out. It replays the run even where
 //! the seed alone would lead to other choices.
 
-use crate::language::Script;
-use crate::language::ast::{Line, Statement};
-use crate::language::steps::{PIN, Step};
+use detsim_language::Script;
+use detsim_language::ast::{Line, Statement};
+use detsim_language::steps::{PIN, Step};
 
 use super::options::Options;
 

@@ -1,10 +1,10 @@
 //! Collects what a script asks of the judge.
 
+use detsim_language::Script;
+use detsim_language::ast::{Expect, Statement};
 use detsim_record::Policy;
 
 use super::Options;
-use crate::language::Script;
-use crate::language::ast::{Expect, Statement};
 
 /// The policy of a script of which so many statements were `executed`. Its checkers apply however
 /// far it came, but a finding is required only once its `expect` was reached.

@@ -1,10 +1,10 @@
 //! Records each server process with its release and flags. Checkers go by the flags that processes
 //! really had, whichever statement gave them.
 
+use detsim_language::flags::SERVER;
+use detsim_language::value::duration;
 use detsim_record::{History, MemberIndex, ServerProcess, Settings};
 
-use crate::language::flags::SERVER;
-use crate::language::value::duration;
 use crate::world::{Launch, World};
 
 /// Records that a server starts now, and widens the history's settings to cover its flags.

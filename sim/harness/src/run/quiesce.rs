@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use detsim_judge::check::{Checker, bounds, is_no_space_error, pending};
+use detsim_language::fault::LinkQuality;
 use detsim_record::{
     Alarm, Awaited, Body, Call, MemberIndex, Observed, Operation, Outcome, Policy, QuietPeriod,
     Reply, Time, Wait,
@@ -15,8 +17,6 @@ use super::converge::{is_denial, probe_read};
 use super::member::Role;
 use super::runner::{Runner, Stop};
 use super::traffic::LOGGED_OUT;
-use crate::check::{Checker, bounds, is_no_space_error, pending};
-use crate::fault::LinkQuality;
 
 /// How long watches stay open after the last operation at least, to show events that are not due.
 const DELIVERY: Duration = Duration::from_secs(2);

@@ -2,14 +2,14 @@
 //! own.
 
 use detsim_judge::Check;
+use detsim_judge::check::Checker;
+use detsim_language::value::Entry;
+use detsim_language::{Script, SyntaxError, Vocabulary, parse};
 use detsim_record::{CheckReport, History, Internals, RunRecord};
 use thiserror::Error;
 
 use super::OPTIONS;
 use super::faults::nemesis::{self, DrawFault};
-use crate::check::Checker;
-use crate::language::value::Entry;
-use crate::language::{Script, SyntaxError, Vocabulary, parse};
 use crate::workload::{self, Build};
 
 const CHECKER_NAMES: [&str; Checker::ALL.len()] = {
@@ -28,6 +28,7 @@ pub const VOCABULARY: Vocabulary = Vocabulary {
     nemeses: nemesis::KINDS,
     options: OPTIONS,
     checkers: &CHECKER_NAMES,
+    rules: || detsim_judge::rules().collect(),
 };
 
 /// Something cannot be registered.

@@ -6,15 +6,15 @@
 
 use std::time::Duration;
 
+use detsim_language::ast;
+use detsim_language::fault::FaultTarget;
+use detsim_language::value::Value;
 use detsim_record::{Call, MemberIndex, Observed, OpId, Outcome, PerMember, Restored};
 
 use super::faults::active_faults::ActiveFault;
 use super::member::{Role, expand, launch, listed};
 use super::runner::{Runner, Stop};
 use super::script::offline::unmet;
-use crate::fault::FaultTarget;
-use crate::language::ast;
-use crate::language::value::Value;
 use crate::world::{Exit, Launch, Restore};
 
 /// The time limit for an offline tool.

@@ -5,6 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use detsim_kernel::seed::{Draw, Stream, Streams};
+use detsim_language::ast::{Branch, Flag, Named, Statement, Target};
+use detsim_language::capability::Capability;
+use detsim_language::fault::DiskFault;
+use detsim_language::value::{Settings, Value};
 use detsim_record::{Deviation, Execution, History, MemberIndex, MemberName, Observed, OpId, Time};
 
 use super::apps::AppCalls;
@@ -20,11 +25,6 @@ use super::registry::Registry;
 use super::restores::{Origin, ToolExit};
 use super::script::omissions::Omissions;
 use super::traffic::{ClientContext, Traffic};
-use crate::capability::Capability;
-use crate::fault::DiskFault;
-use crate::language::ast::{Branch, Flag, Named, Statement, Target};
-use crate::language::value::{Settings, Value};
-use crate::seed::{Draw, Stream, Streams};
 use crate::world::{Backups, World, WorldError, WorldEvent};
 
 /// The polling interval for conditions.

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use detsim_kernel::seed::{Draw, Stream, Streams};
 use detsim_record::{
     Body, Call, ClientId, Header, History, MemberIndex, OpId, Operation, Outcome, Reply, Time,
     WatchMessage, Watched,
 };
 
-use crate::seed::{Draw, Stream, Streams};
 use crate::workload::{Clients, Workload};
 use crate::world::{LoginScope, World};
 

@@ -1,12 +1,12 @@
 //! Keeps a run clear of its servers' known defects, so that these mask no other bug, and says so.
 
+use detsim_judge::defects::{NEWEST_MINOR, Workaround};
+use detsim_language::ast::Named;
+use detsim_language::value::{Entry, Settings, Value, ValueType};
 use detsim_record::FaultEvent;
 
 use super::Options;
 use super::runner::Runner;
-use crate::defects::{NEWEST_MINOR, Workaround};
-use crate::language::ast::Named;
-use crate::language::value::{Entry, Settings, Value, ValueType};
 
 const AVOID: &str = "avoid";
 

@@ -7,6 +7,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{
     AuthCall, Blob, Call, Compare, DeleteRange, Operation, Operator, Outcome, Put, Range, Right,
     Target, Txn, TxnOp, Watch,
@@ -14,8 +16,6 @@ use detsim_record::{
 
 use super::generator::ValueGenerator;
 use super::{Clients, Pace, Workload, targets, wake_within};
-use crate::language::value::{Entry, Parameter, Settings, ValueType};
-use crate::seed::{Draw, Stream};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {

@@ -2,9 +2,8 @@
 //! unique. Both depend on the workload's prefix, as its keys do, which keeps workloads with
 //! different prefixes apart.
 
+use detsim_language::value::{Parameter, Settings, ValueType};
 use detsim_record::Blob;
-
-use crate::language::value::{Parameter, Settings, ValueType};
 
 /// Lease ids of one prefix.
 const LEASES_PER_PREFIX: i64 = 1_000_000_000_000;
@@ -81,8 +80,9 @@ pub(super) fn prefix_end(prefix: &Blob) -> Blob {
 
 #[cfg(test)]
 mod tests {
+    use detsim_language::value::Value;
+
     use super::*;
-    use crate::language::value::Value;
 
     #[test]
     fn values_and_leases_never_repeat_and_values_have_their_size() {

@@ -14,7 +14,7 @@ mod concurrency;
 mod generator;
 mod kubernetes;
 mod lease;
-pub(crate) mod mixed;
+pub mod mixed;
 mod monitor;
 mod pool;
 mod register;
@@ -26,11 +26,10 @@ mod watch;
 
 use std::time::Duration;
 
+use detsim_judge::model::Refusal;
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::value::{Entry, Settings};
 use detsim_record::{Call, MemberIndex, Operation, Outcome, Time, WatchMessage};
-
-use crate::language::value::{Entry, Settings};
-use crate::model::Refusal;
-use crate::seed::{Draw, Stream};
 
 /// Creates a workload from its settings, which include the defaults.
 pub type Build = fn(&Settings) -> Box<dyn Workload>;

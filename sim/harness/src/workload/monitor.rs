@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use detsim_kernel::seed::Draw;
+use detsim_language::capability::Capability;
+use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{Call, Operation, Outcome};
 
 use super::{Clients, Workload, wake_within};
-use crate::capability::Capability;
-use crate::language::value::{Entry, Parameter, Settings, ValueType};
-use crate::seed::Draw;
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {

@@ -1,10 +1,10 @@
 //! A workload's keys, and random ranges over them.
 
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::value::{Parameter, Settings, ValueType};
 use detsim_record::Blob;
 
 use super::generator::prefix_end;
-use crate::language::value::{Parameter, Settings, ValueType};
-use crate::seed::{Draw, Stream};
 
 /// `key` and `range_end` of a request.
 pub(super) type Span = (Blob, Blob);

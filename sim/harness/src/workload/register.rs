@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use detsim_kernel::seed::Draw;
+use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{
     Blob, Body, Call, Compare, DeleteRange, Operation, Operator, Outcome, Put, Range, Target, Txn,
     TxnOp,
@@ -10,8 +12,6 @@ use detsim_record::{
 
 use super::pool::{Pool, ZIPF};
 use super::{Clients, Pace, Workload, targets};
-use crate::language::value::{Entry, Parameter, Settings, ValueType};
-use crate::seed::Draw;
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {

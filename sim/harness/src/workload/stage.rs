@@ -7,15 +7,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use detsim_judge::model::{Change, Model, Span};
+use detsim_kernel::seed::{Draw, Stream, Streams};
+use detsim_language::value::Settings;
 use detsim_record::{
     Body, Call, ClientId, Event, Header, History, MemberIndex, OpId, Operation, Outcome, Reply,
     Time, Watch, WatchMessage, Watched,
 };
 
 use super::{Clients, Workload, build};
-use crate::language::value::Settings;
-use crate::model::{Change, Model, Span};
-use crate::seed::{Draw, Stream, Streams};
 
 const MEMBERS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,11 +1,11 @@
 //! `from 7.3s draw 5` reseeds a run at that time and changes nothing else.
 
-use detsim_record::RunRecord;
-
-use super::script;
 use detsim::loop_world;
 use detsim::run::{Setup, run};
 use detsim::world::Simulation;
+use detsim_record::RunRecord;
+
+use super::script;
 
 const SCENARIO: &str = "option database=logical\n\
     cluster n1 n2 n3 snapshot-count=50|100\n\

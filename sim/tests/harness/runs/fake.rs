@@ -4,11 +4,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use detsim_record::{
-    Blob, Body, Call, Evidence, Header, Internals, KeyValue, MemberEntry, MemberIndex, MemberName,
-    OpId, Outcome, PerMember, RangeReply, Release, Reply, Time, TxnReply,
-};
-
 use detsim::capability::Capabilities;
 use detsim::fault::{
     EffectCounts, End, Fault, FaultTarget, LinkQuality, MessageClass, NetworkFault,
@@ -17,6 +12,10 @@ use detsim::seed::{RandomSource, Streams};
 use detsim::world::{
     Backups, Clients, DiskState, Exit, Faults, Hosts, Launch, MemberStatus, Simulation, World,
     WorldError, WorldEvent,
+};
+use detsim_record::{
+    Blob, Body, Call, Evidence, Header, Internals, KeyValue, MemberEntry, MemberIndex, MemberName,
+    OpId, Outcome, PerMember, RangeReply, Release, Reply, Time, TxnReply,
 };
 
 /// A stub member.

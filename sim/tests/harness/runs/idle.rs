@@ -1,10 +1,10 @@
 //! Statements that act on nobody, and the options that statements switch on, in the loop world.
 
+use detsim::loop_world;
+use detsim::run::{Setup, run};
 use detsim_record::{RunRecord, Verdict};
 
 use super::script;
-use detsim::loop_world;
-use detsim::run::{Setup, run};
 
 fn simulate(text: &str) -> RunRecord {
     let script = script(text);

@@ -1,10 +1,10 @@
 //! Clusters restored from snapshots saved by real etcd.
 
+use detsim::loop_world;
+use detsim::run::{Setup, run};
 use detsim_record::Verdict;
 
 use super::script;
-use detsim::loop_world;
-use detsim::run::{Setup, run};
 
 /// Keys, deletions, leases and an alarm.
 const SAVED: &str =

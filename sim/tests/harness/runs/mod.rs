@@ -12,13 +12,12 @@ mod stalls;
 
 use std::time::Duration;
 
-use detsim_record::{MemberIndex, Outcome, RunRecord, Time, Verdict};
-
 use detsim::capability::Capability;
 use detsim::language::{Script, parse};
 use detsim::loop_world;
 use detsim::run::{Setup, VOCABULARY, planned_seed, run};
 use detsim::world::{Exit, Simulation, WorldError};
+use detsim_record::{MemberIndex, Outcome, RunRecord, Time, Verdict};
 use fake::FakeWorld;
 
 fn script(text: &str) -> Script {

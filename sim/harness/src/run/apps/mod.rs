@@ -5,14 +5,14 @@ mod calls;
 
 use std::time::Duration;
 
+use detsim_language::ast::Statement;
+use detsim_language::fault::Fault;
+use detsim_language::value::Settings;
 use detsim_record::{MemberIndex, MemberName, PerMember, ProcessExit};
 
 pub use self::calls::AppCalls;
 use super::member::{Member, Role, launch};
 use super::runner::{Runner, Stop};
-use crate::fault::Fault;
-use crate::language::ast::Statement;
-use crate::language::value::Settings;
 
 /// How long an application may take to handle SIGTERM when clients end.
 const GRACE: Duration = Duration::from_secs(5);

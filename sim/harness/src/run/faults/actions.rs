@@ -4,16 +4,16 @@
 
 use std::collections::BTreeMap;
 
+use detsim_language::USUAL;
+use detsim_language::ast::{Action, Address, Direction, Sides, StartAction, Target, Targets};
+use detsim_language::fault::Fault;
+use detsim_language::fault::FaultTarget;
+use detsim_language::fault::{DiskFault, End, LinkQuality, NetworkFault, StallSites};
+use detsim_language::flags::OWN_NAME;
+use detsim_language::value::Settings;
 use detsim_record::{MemberIndex, NemesisEvent};
 
 use super::active_faults::ActiveFault;
-use crate::fault::Fault;
-use crate::fault::FaultTarget;
-use crate::fault::{DiskFault, End, LinkQuality, NetworkFault, StallSites};
-use crate::language::USUAL;
-use crate::language::ast::{Action, Address, Direction, Sides, StartAction, Target, Targets};
-use crate::language::flags::OWN_NAME;
-use crate::language::value::Settings;
 use crate::run::member::{Role, expand, launch};
 use crate::run::processes;
 use crate::run::runner::{Runner, Stop};
@@ -593,20 +593,6 @@ impl Runner<'_> {
         }
         let (from, to) = (self.named_ends(&from), self.named_ends(&to));
         Ok(any.then_some(Sides { from, to, direction: sides.direction }))
-    }
-}
-
-impl Action {
-    /// The same action with other targets.
-    fn aimed_at(self, targets: Targets) -> Action {
-        match self {
-            Action::Disk(_, fault) => Action::Disk(targets, fault),
-            Action::Clock(_, fault) => Action::Clock(targets, fault),
-            Action::KillAt(_, crash_point) => Action::KillAt(targets, crash_point),
-            Action::Processor(_, step) => Action::Processor(targets, step),
-            Action::Stall(_, stall) => Action::Stall(targets, stall),
-            other => other,
-        }
     }
 }
 

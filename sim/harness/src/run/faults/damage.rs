@@ -7,15 +7,15 @@
 
 use std::time::Duration;
 
+use detsim_judge::check::bounds::JOIN_PER_PEER;
+use detsim_language::ast::Flag;
+use detsim_language::capability::Capability;
+use detsim_language::fault::Fault;
+use detsim_language::fault::{ClockFault, CrashPoint, CrashTrigger, DiskFault, NetworkFault};
+use detsim_language::fault::{FaultEffect, FaultTarget};
 use detsim_record::{MemberIndex, Observed, PerMember, Time};
 
 use super::active_faults::ActiveFault;
-use crate::capability::Capability;
-use crate::check::bounds::JOIN_PER_PEER;
-use crate::fault::Fault;
-use crate::fault::{ClockFault, CrashPoint, CrashTrigger, DiskFault, NetworkFault};
-use crate::fault::{FaultEffect, FaultTarget};
-use crate::language::ast::Flag;
 use crate::run::member::{Damage, Role, launch};
 use crate::run::runner::{Runner, Stop};
 use crate::world::WorldError;

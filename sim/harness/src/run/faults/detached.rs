@@ -5,9 +5,9 @@
 //! twice, failed members stay a minority, no earlier change has an unknown outcome, and no added
 //! member is still joining.
 
+use detsim_language::ast::{Operation, Request, Target};
 use detsim_record::{Body, Call, MemberEntry, MemberIndex, Outcome, PerMember};
 
-use crate::language::ast::{Operation, Request, Target};
 use crate::run::member::{Member, Role};
 use crate::run::runner::{Runner, Stop};
 use crate::run::script::calls::{LookupResult, lookup};

@@ -5,15 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detsim_language::ast::{Action, Address};
+use detsim_language::capability::Capability;
+use detsim_language::fault::End;
+use detsim_language::fault::Fault;
+use detsim_language::fault::FaultTarget;
+use detsim_language::flags::host_name;
 use detsim_record::{MemberIndex, PerMember};
 
 use super::active_faults::ActiveFault;
-use crate::capability::Capability;
-use crate::fault::End;
-use crate::fault::Fault;
-use crate::fault::FaultTarget;
-use crate::language::ast::{Action, Address};
-use crate::language::flags::host_name;
 use crate::run::runner::{Runner, Stop};
 use crate::world::{Launch, host_address};
 

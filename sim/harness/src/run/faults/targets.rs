@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use detsim_kernel::seed::Draw;
+use detsim_language::ast::{Sides, Target};
+use detsim_language::fault::End;
 use detsim_record::{MemberIndex, PerMember};
 
-use crate::fault::End;
-use crate::language::ast::{Sides, Target};
 use crate::run::runner::{Runner, Stop};
-use crate::seed::Draw;
 
 /// How long a statement that names the leader waits for one.
 const LEADER_WITHIN: Duration = Duration::from_secs(10);

@@ -4,11 +4,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use detsim_language::budget::{Budget, Limit, MAX, RequestClass};
+use detsim_language::value::{Value, show_duration};
 use detsim_record::event_latencies;
 use detsim_record::{Awaited, Call, History, Observed, OpId, Operation, Outcome, Time};
 
-use crate::language::budget::{Budget, Limit, MAX, RequestClass};
-use crate::language::value::{Value, show_duration};
 use crate::run::converge::probe_read;
 use crate::run::runner::{Runner, Stop};
 

@@ -1,13 +1,13 @@
 //! Converts scripted requests to client calls. Some first need a lookup of member ids or of the
 //! latest revision.
 
+use detsim_language::ast::{self, Extent, Request, Target};
+use detsim_language::value::{Settings, meant};
 use detsim_record::{
     AlarmEntry, Blob, Body, Call, Compare, ConcurrencyCall, Contender, DeleteRange, MemberEntry,
     Operator, Outcome, Put, Range, Reply, SortOrder, Target as CompareTarget, Txn, TxnOp, Watch,
 };
 
-use crate::language::ast::{self, Extent, Request, Target};
-use crate::language::value::{Settings, meant};
 use crate::run::runner::{Runner, Stop};
 
 /// The result of a lookup.

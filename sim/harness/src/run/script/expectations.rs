@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use detsim_judge::check::availability::unexplained_failure;
+use detsim_language::ast::{Expect, Target};
+use detsim_language::value::show_duration;
 use detsim_record::{
     Blob, Body, Call, KeyValue, MemberIndex, Observed, Outcome, PerMember, Range, Reply,
 };
 
-use crate::check::availability::unexplained_failure;
-use crate::language::ast::{Expect, Target};
-use crate::language::value::show_duration;
 use crate::run::member::Member;
 use crate::run::runner::{Runner, Stop};
 

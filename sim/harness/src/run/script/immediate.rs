@@ -1,11 +1,11 @@
 //! Actions that a script performs as statements, and not on a schedule: it waits for them, and says
 //! when they act on nobody.
 
+use detsim_language::ast::{Action, Statement};
+use detsim_language::fault::DiskFault;
 use detsim_record::PerMember;
 
 use super::omissions::why_idle;
-use crate::fault::DiskFault;
-use crate::language::ast::{Action, Statement};
 use crate::run::faults::actions::{Source, is_named};
 use crate::run::faults::active_faults::ActiveFault;
 use crate::run::runner::{Runner, Stop};

@@ -4,10 +4,10 @@
 //! A killed tool leaves partial output behind. Like an operator, the harness retries once, and the
 //! leftovers must not block the retry.
 
+use detsim_language::ast::{Answer, Statement, Target, Targets};
 use detsim_record::{Body, Call, MemberIndex, Outcome};
 
 use super::scripted::compare;
-use crate::language::ast::{Answer, Statement, Target, Targets};
 use crate::run::faults::active_faults::ActiveFault;
 use crate::run::member::launch;
 use crate::run::restores::{OPERATOR_DELAY, ToolExit};

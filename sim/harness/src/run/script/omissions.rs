@@ -3,9 +3,8 @@
 
 use std::fmt::Display;
 
+use detsim_language::ast::{Action, Statement};
 use detsim_record::MemberIndex;
-
-use crate::language::ast::{Action, Statement};
 
 /// The omissions so far.
 #[derive(Debug, Default)]

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use detsim_language::ast::{self, Answer, Operation, Request, Target};
 use detsim_record::{
     AlarmEntry, Blob, Body, Call, KeyValue, MemberEntry, MemberIndex, Observed, OpId, Outcome,
     PerMember, Reply, TxnOpReply, TxnReply, WatchMessage,
@@ -12,7 +13,6 @@ use detsim_record::{
 
 use super::calls::{LookupResult, lookup};
 use super::hints::hint;
-use crate::language::ast::{self, Answer, Operation, Request, Target};
 use crate::run::member::{Member, Role, advertised, expand};
 use crate::run::runner::{Runner, Stop};
 

@@ -8,13 +8,13 @@
 
 use std::time::Duration;
 
+use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{
     Blob, Body, Call, ConcurrencyCall, KeyValue, Operation, Outcome, Put, TxnOpReply, TxnReply,
     WatchMessage,
 };
 
 use super::recipe::{self, Recipe, Token};
-use crate::seed::{Draw, Stream};
 use crate::workload::generator::ValueGenerator;
 use crate::workload::lease::{Held, granted, is_missing};
 use crate::workload::{Clients, targets, wake_within};

@@ -14,6 +14,7 @@ mod tests;
 
 use std::time::Duration;
 
+use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{Call, Operation, Outcome, WatchMessage};
 
 use self::contender::{Contender, ContenderConfig};
@@ -21,7 +22,6 @@ use self::observer::Observer;
 use self::recipe::Recipe;
 use super::lease::is_gone;
 use super::{Clients, Workload, targets, wake_within};
-use crate::language::value::{Entry, Parameter, Settings, ValueType};
 
 /// More than a workload has clients.
 const AUTHORS_PER_ROUND: usize = 10_000;

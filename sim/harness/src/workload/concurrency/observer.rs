@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use detsim_kernel::seed::Draw;
 use detsim_record::{Blob, Call, ConcurrencyCall, Outcome, Watch};
 
 use super::contender::ContenderConfig;
 use super::recipe;
-use crate::seed::Draw;
 use crate::workload::{Clients, targets, wake_within};
 
 /// How long its watches stay open.

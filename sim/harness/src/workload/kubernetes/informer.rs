@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
+use detsim_judge::model::Refusal;
+use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{Blob, Body, Call, Outcome, Watch, WatchMessage};
 
 use super::KubernetesConfig;
 use super::requests;
-use crate::model::Refusal;
-use crate::seed::{Draw, Stream};
 use crate::workload::generator::prefix_end;
 
 /// The interval of progress requests, on watches that send them.
@@ -125,8 +125,9 @@ impl Informer {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use detsim_record::{Header, RangeReply, Reply};
+
+    use super::*;
 
     #[test]
     fn a_list_compacted_between_pages_is_retried_unpaginated() {
@@ -137,7 +138,7 @@ mod tests {
             page: 2,
             ttl_s: (1, 1),
         };
-        let mut stream = crate::seed::Streams::new(1).stream("informer");
+        let mut stream = detsim_kernel::seed::Streams::new(1).stream("informer");
         let mut informer = Informer::new("/r0/");
         informer.stage = InformerPhase::List(Some((Blob::text("/r0/3"), 7)));
         let limits = |informer: &mut Informer, stream: &mut Stream| {

@@ -14,6 +14,7 @@ mod writer;
 
 use std::time::Duration;
 
+use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{Operation, Outcome, WatchMessage};
 
 use self::candidate::Candidate;
@@ -21,7 +22,6 @@ use self::compactor::Compactor;
 use self::informer::Informer;
 use self::writer::Writer;
 use super::{Clients, Pace, Workload, targets, wake_within};
-use crate::language::value::{Entry, Parameter, Settings, ValueType};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {

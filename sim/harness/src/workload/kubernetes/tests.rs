@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detsim_judge::model::Refusal;
 use detsim_record::{
     Blob, Body, Call, ClientId, History, Operation, Outcome, Range, Target, TxnOp, Watch,
     WatchMessage,
 };
 
-use crate::model::Refusal;
 use crate::workload::stage::play;
 
 const SLOTS: u32 = 4 + 4 + 2 + 2;

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use detsim_judge::model::Refusal;
+use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{Blob, Body, Call, Outcome, Time, TxnOp};
 
 use super::KubernetesConfig;
 use super::requests::{self, WriteOutcome};
-use crate::model::Refusal;
-use crate::seed::{Draw, Stream};
 use crate::workload::generator::ValueGenerator;
 
 /// A lease is reused for new events during this percentage of its TTL, unless it fills up.

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
+use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::Blob;
 
-use crate::seed::{Draw, Stream};
 use crate::workload::pool::Pool;
 
 /// How long a slot waits before a step.

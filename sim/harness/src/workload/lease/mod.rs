@@ -11,6 +11,9 @@ mod tests;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use detsim_judge::model::Refusal;
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{Blob, Body, Call, DeleteRange, Operation, Outcome, Put, Range};
 use detsim_record::{Txn, TxnOp};
 
@@ -18,9 +21,6 @@ use self::life::{Act, Pause, Step};
 use super::generator::ValueGenerator;
 use super::pool::Pool;
 use super::{Clients, Workload, is_refusal, is_repeatable, targets};
-use crate::language::value::{Entry, Parameter, Settings, ValueType};
-use crate::model::Refusal;
-use crate::seed::{Draw, Stream};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {

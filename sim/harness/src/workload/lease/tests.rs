@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detsim_judge::model::Refusal;
 use detsim_record::{Body, Call, History, Operation, Outcome, Put, TxnOp};
 
-use crate::model::Refusal;
 use crate::workload::stage::play;
 
 fn put(op: &TxnOp) -> Option<&Put> {

@@ -1,9 +1,8 @@
 //! Requests that a script can exclude, so that a known server bug does not mask other findings.
 //! They are rewritten after being drawn, so no other draw changes.
 
+use detsim_judge::model::is_read_only;
 use detsim_record::{Blob, Call, DeleteRange, Range, Txn, TxnOp};
-
-use crate::model::is_read_only;
 
 /// The values of `avoid=`.
 pub(super) const WORDS: &[&str] =

@@ -3,10 +3,10 @@
 //! All draws come from the slot's own stream, so slots do not shift each other's draws. The choices
 //! depend on what the slot has seen and on the leases that all slots hold.
 
+use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{Call, Range};
 
 use super::observed::Observed;
-use crate::seed::{Draw, Stream};
 use crate::workload::generator::ValueGenerator;
 use crate::workload::pool::Pool;
 

@@ -1,12 +1,12 @@
 //! Deliberately invalid requests. Each must be refused with a specific error, unless the state
 //! happens to allow it.
 
+use detsim_kernel::seed::Draw;
 use detsim_record::{Blob, Call, Compare, DeleteRange, Operator, Put, Range, Target};
 use detsim_record::{Txn, TxnOp};
 
 use super::draft::Draft;
 use super::writes::TTL_S;
-use crate::seed::Draw;
 
 /// More operations than a transaction may have by default.
 const TOO_MANY: usize = 129;

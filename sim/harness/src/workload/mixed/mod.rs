@@ -4,7 +4,7 @@
 //! Every put writes a unique value. Only reads and renewals are retried. After a write with an
 //! unknown outcome, the slot reads all keys to reveal whether it took effect.
 
-pub(crate) mod avoid;
+pub mod avoid;
 mod draft;
 mod invalid;
 mod observed;
@@ -14,6 +14,9 @@ mod tests;
 mod txns;
 mod writes;
 
+use detsim_judge::model::Refusal;
+use detsim_kernel::seed::Draw;
+use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{Blob, Body, Call, Operation, Outcome, Put, Range, SortOrder, SortTarget};
 
 use self::avoid::Avoid;
@@ -22,9 +25,6 @@ use self::observed::Observed;
 use super::generator::{PADDING, ValueGenerator, prefix_end};
 use super::pool::{Pool, ZIPF};
 use super::{Clients, Pace, Workload, is_refusal, is_repeatable, targets};
-use crate::language::value::{Entry, Parameter, Settings, ValueType};
-use crate::model::Refusal;
-use crate::seed::Draw;
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {

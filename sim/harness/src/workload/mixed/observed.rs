@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use detsim_judge::model::Refusal;
+use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{
     Blob, Body, Call, KeyValue, Outcome, Range, RangeReply, Txn, TxnOp, TxnOpReply, TxnReply,
 };
 
 use super::avoid::ANCHOR;
-use crate::model::Refusal;
-use crate::seed::{Draw, Stream};
 
 /// How far behind the newest revision a slot usually looks.
 const BEHIND: u64 = 50;

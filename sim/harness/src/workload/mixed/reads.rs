@@ -1,9 +1,9 @@
 //! Reads of the mix: one key or several, with every option, now or at a revision.
 
+use detsim_kernel::seed::Draw;
 use detsim_record::{Range, SortOrder, SortTarget};
 
 use super::draft::Draft;
-use crate::seed::Draw;
 
 const ORDERS: [SortOrder; 3] = [SortOrder::None, SortOrder::Ascend, SortOrder::Descend];
 const TARGETS: [SortTarget; 5] =

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use detsim_judge::model::{Model, Refusal, is_read_only, is_serializable};
 use detsim_record::{
     Blob, Call, Compare, History, Operation, Operator, Outcome, Put, Range, SortOrder, SortTarget,
     Target, Txn, TxnOp,
 };
 
-use crate::model::{Model, Refusal, is_read_only, is_serializable};
 use crate::workload::stage::play;
 
 const SORT_TARGETS: [SortTarget; 5] =

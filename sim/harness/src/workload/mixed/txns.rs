@@ -1,11 +1,11 @@
 //! Transactions of the mix: compare-and-swap, several operations, nested ones, reads only. They are
 //! made so that no key is put twice or put and deleted, which would be refused.
 
+use detsim_judge::model::Span;
+use detsim_kernel::seed::Draw;
 use detsim_record::{Blob, Compare, KeyValue, Operator, Put, Range, Target, Txn, TxnOp};
 
 use super::draft::Draft;
-use crate::model::Span;
-use crate::seed::Draw;
 
 /// How many operations a branch has at most.
 const BRANCH_LEN_MAX: u64 = 5;

@@ -1,9 +1,9 @@
 //! Writes of the mix: puts and deletes with every option, compactions, leases.
 
+use detsim_kernel::seed::Draw;
 use detsim_record::{Blob, Call, DeleteRange, Put};
 
 use super::draft::Draft;
-use crate::seed::Draw;
 
 /// Leases that are held at a time, at most; another grant becomes a revoke.
 const LEASES_HELD_MAX: usize = 8;

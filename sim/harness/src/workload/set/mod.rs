@@ -6,13 +6,13 @@
 #[cfg(test)]
 mod tests;
 
+use detsim_kernel::seed::Draw;
+use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{Blob, Call, Operation, Outcome, Put, Range, Txn, TxnOp};
 
 use super::generator::prefix_end;
 use super::seen::{Seen, get};
 use super::{Clients, Pace, Workload, targets};
-use crate::language::value::{Entry, Parameter, Settings, ValueType};
-use crate::seed::Draw;
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {

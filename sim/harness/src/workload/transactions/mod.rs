@@ -9,13 +9,13 @@ mod draft;
 #[cfg(test)]
 mod tests;
 
+use detsim_kernel::seed::Draw;
+use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{Blob, Operation, Outcome};
 
 use self::draft::{Draft, Step};
 use super::seen::Seen;
 use super::{Clients, Pace, Workload, targets};
-use crate::language::value::{Entry, Parameter, Settings, ValueType};
-use crate::seed::Draw;
 
 const CLIENTS: Parameter = Parameter {
     name: "clients",

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detsim_judge::model::is_read_only;
 use detsim_record::{Blob, Body, Call, History, Operator, Outcome, Put, Range, Target, Txn, TxnOp};
 
-use crate::model::is_read_only;
 use crate::workload::stage::{Play, play};
 
 fn ops(call: &Call) -> Vec<&TxnOp> {

@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
+use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{Blob, Body, Call, Operation, Outcome, Range};
-
-use crate::seed::{Draw, Stream};
 
 /// The delay between the read and the compaction.
 const AT_ONCE: (Duration, Duration) = (Duration::ZERO, Duration::from_millis(20));

@@ -9,6 +9,8 @@ mod writer;
 
 use std::time::Duration;
 
+use detsim_kernel::seed::Draw;
+use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{Operation, Outcome, WatchMessage};
 
 use self::compactor::Compactor;
@@ -17,8 +19,6 @@ use self::writer::Writer;
 use super::generator::{PADDING, ValueGenerator};
 use super::pool::{Pool, ZIPF};
 use super::{Clients, Pace, Workload, targets, wake_within};
-use crate::language::value::{Entry, Parameter, Settings, ValueType};
-use crate::seed::Draw;
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{Blob, Call, Watch, WatchMessage};
 
-use crate::seed::{Draw, Stream};
 use crate::workload::pool::Pool;
 
 /// The maximum distance of a start revision from the newest one seen, in either direction.

@@ -1,9 +1,9 @@
 //! A writer sends puts, deletes, range deletes, and transactions that change several keys in one
 //! revision, not in key order.
 
+use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{Blob, Call, DeleteRange, Put, Txn, TxnOp};
 
-use crate::seed::{Draw, Stream};
 use crate::workload::generator::ValueGenerator;
 use crate::workload::pool::Pool;
 

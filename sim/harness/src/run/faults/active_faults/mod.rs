@@ -4,10 +4,10 @@
 //! A fault affects one or more targets (members or links) and ends when it has ended for all of
 //! them. Replacing a fault ends it.
 
+use detsim_language::fault::{ClockFault, DiskFault, End, MessageClass, SNAPSHOT_TIMEOUT};
+use detsim_language::fault::{EffectCounts, FaultEffect, FaultTarget};
 use detsim_record::{Effect, Fault, FaultEvent, FaultKind, LinkEnd, MemberIndex, Time};
 
-use crate::fault::{ClockFault, DiskFault, End, MessageClass, SNAPSHOT_TIMEOUT};
-use crate::fault::{EffectCounts, FaultEffect, FaultTarget};
 use crate::run::runner::Runner;
 use crate::world::World;
 

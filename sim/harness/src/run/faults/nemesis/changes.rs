@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::ast::{Action, Flag, Operation, Request, StartAction, Target};
+use detsim_language::value::Settings;
 use detsim_record::{DowngradeAction, MemberIndex};
 
 use super::Parts;
 use super::view::View;
-use crate::language::ast::{Action, Flag, Operation, Request, StartAction, Target};
-use crate::language::value::Settings;
-use crate::seed::{Draw, Stream};
 
 /// A valid downgrade target.
 const DOWNGRADE: &str = "3.6";

@@ -1,13 +1,13 @@
 //! Whether a nemesis can strike at all: a minority of two members is nobody, and a single one has
 //! no links. The nemesis itself is asked, so that no table repeats what it knows.
 
+use detsim_kernel::seed::Streams;
+use detsim_language::ast::{Flag, Named};
+use detsim_language::value::{Settings, Value};
 use detsim_record::MemberIndex;
 
 use super::{KINDS, View, draw, timing};
-use crate::language::ast::{Flag, Named};
-use crate::language::value::{Settings, Value};
 use crate::run::Registry;
-use crate::seed::Streams;
 
 /// How many faults are drawn before a choice counts as void.
 const TRIALS: usize = 12;
@@ -71,8 +71,9 @@ fn healthy(members: usize, spares: usize, flags: &[Flag]) -> View {
 
 #[cfg(test)]
 mod tests {
+    use detsim_language::ast::Statement;
+
     use super::*;
-    use crate::language::ast::Statement;
 
     fn left_of(line: &str, members: usize) -> Option<String> {
         let script =

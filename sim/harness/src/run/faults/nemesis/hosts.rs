@@ -6,19 +6,19 @@
 
 use std::time::Duration;
 
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::CRASH_TRIGGERS;
+use detsim_language::ast::{Action, Direction, Flag, StartAction, Targets};
+use detsim_language::fault::OperationTime;
+use detsim_language::fault::{
+    ClockFault, CrashPoint, CrashTrigger, DiskFault, MessageClass, Side, Stall, StallSites,
+};
+use detsim_language::value::Settings;
 use detsim_record::MemberIndex;
 
 use super::kinds::{FILE_DAMAGES, MISSING, OTHER_FLAGS};
 use super::view::View;
 use super::{Parts, drawn, to_and_fro};
-use crate::fault::OperationTime;
-use crate::fault::{
-    ClockFault, CrashPoint, CrashTrigger, DiskFault, MessageClass, Side, Stall, StallSites,
-};
-use crate::language::CRASH_TRIGGERS;
-use crate::language::ast::{Action, Direction, Flag, StartAction, Targets};
-use crate::language::value::Settings;
-use crate::seed::{Draw, Stream};
 
 /// The delay between consecutive steps of one fault.
 const STEP: Duration = Duration::from_millis(10);

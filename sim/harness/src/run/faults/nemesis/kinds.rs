@@ -1,12 +1,12 @@
 //! The nemeses that scripts can name, and their parameters.
 
-use crate::capability::Capability::{
+use detsim_language::CRASH_TRIGGER_WORDS;
+use detsim_language::capability::Capability::{
     self, ClockFaults, CrashPoints, DiskFaults, FullDisks, LinkFaults, MessageClasses, PowerLoss,
     SlowProcessors, Stalls,
 };
-use crate::fault::{FileDamage, Missing};
-use crate::language::CRASH_TRIGGER_WORDS;
-use crate::language::value::{Entry, Parameter, ValueType, words};
+use detsim_language::fault::{FileDamage, Missing};
+use detsim_language::value::{Entry, Parameter, ValueType, words};
 
 const fn parameter(
     name: &'static str,

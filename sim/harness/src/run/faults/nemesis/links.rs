@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::CLASSES;
+use detsim_language::ast::{Action, Direction, Sides, Target};
+use detsim_language::fault::MessageClass;
+use detsim_language::value::{Settings, Value};
 use detsim_record::MemberIndex;
 
 use super::view::View;
 use super::{Parts, are_clients, drawn, to_and_fro};
-use crate::fault::MessageClass;
-use crate::language::CLASSES;
-use crate::language::ast::{Action, Direction, Sides, Target};
-use crate::language::value::{Settings, Value};
-use crate::seed::{Draw, Stream};
 
 /// Draws a fault of links.
 pub fn draw(

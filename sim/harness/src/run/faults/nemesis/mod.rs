@@ -17,22 +17,21 @@ mod view;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::apps::members_of;
+use detsim_language::ast::{Action, Named, Statement};
+use detsim_language::capability::Capability;
+use detsim_language::fault::End;
+use detsim_language::value::{Entry, Settings, Value, meant};
 use detsim_record::{MemberIndex, PerMember, Time};
+pub use feasibility::feasible;
+pub use kinds::{EVERY, FOR, KINDS, TARGETS};
+pub use view::View;
 
 use super::actions::Source;
-use crate::capability::Capability;
-use crate::fault::End;
-use crate::language::apps::members_of;
-use crate::language::ast::{Action, Named, Statement};
-use crate::language::value::{Entry, Settings, Value, meant};
 use crate::run::Registry;
 use crate::run::member::{Member, Role};
 use crate::run::runner::{Runner, Stop};
-use crate::seed::{Draw, Stream};
-
-pub(crate) use feasibility::feasible;
-pub use kinds::{EVERY, FOR, KINDS, TARGETS};
-pub use view::View;
 
 /// A fault's actions, each with its offset from the fault's start.
 pub type Parts = Vec<(Duration, Action)>;

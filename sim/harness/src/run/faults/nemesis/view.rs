@@ -1,10 +1,9 @@
 //! The cluster state that a nemesis sees when it begins a fault, and target selection.
 
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::ast::{Direction, Sides, Target, Targets};
+use detsim_language::value::Settings;
 use detsim_record::MemberIndex;
-
-use crate::language::ast::{Direction, Sides, Target, Targets};
-use crate::language::value::Settings;
-use crate::seed::{Draw, Stream};
 
 /// The cluster state visible to a nemesis.
 pub struct View {

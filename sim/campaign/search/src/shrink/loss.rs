@@ -1,0 +1,182 @@
+//! How much acknowledged data a run's own faults destroy. Raft survives the loss of a minority's
+//! disks, and no server survives the loss of all: a smaller run that destroys more than the
+//! original loses writes whatever the server does, and no longer shows why the original did.
+
+use std::collections::BTreeSet;
+
+use detsim_language::Script;
+use detsim_language::ast::Statement;
+use detsim_record::{
+    Call, FaultEvent, FaultKind, MemberIndex, NemesisEvent, Operation, Outcome, RunRecord, Time,
+    lasting_faults,
+};
+
+/// What is left of an acknowledged write, from the best case to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Loss {
+    /// No voter lost its data.
+    Nothing,
+    /// Every quorum still has a copy.
+    Minority,
+    /// One member was forced to be a new cluster with the data that it had. What became of the
+    /// others' disks does not matter.
+    Forced,
+    /// A quorum has none, and later accepts a member that has one: two histories meet.
+    Rejoined,
+    /// A quorum has none; a member that has one runs apart from it.
+    Apart,
+    /// A quorum has none; the members that have one never run again.
+    Stranded,
+    /// No copy is left.
+    Everything,
+}
+
+impl Loss {
+    /// The worst loss up to the run's failure.
+    pub fn of(record: &RunRecord, plan: &Script) -> Loss {
+        let losses = losses(record, plan);
+        let failed = record.findings.first().map_or(Time::NEVER, |finding| finding.at);
+        let earlier = record.history.nemesis_events.iter().filter(|it| it.at <= failed);
+        let forced =
+            earlier.flat_map(|it| &it.fault_events).find_map(|fault_event| match fault_event {
+                FaultEvent::Forced(member) => Some(*member),
+                _ => None,
+            });
+        if let Some(forced) = forced {
+            let is_intact = losses.iter().all(|(at, member)| *member != forced || *at > failed);
+            return if is_intact { Loss::Forced } else { Loss::Everything };
+        }
+        let times = losses.iter().map(|(at, _)| *at).filter(|at| *at <= failed);
+        times.map(|at| Loss::at(at, &losses, record, plan)).max().unwrap_or(Loss::Nothing)
+    }
+
+    /// What is left at a time of the last write that was acknowledged before it.
+    fn at(at: Time, losses: &[(Time, MemberIndex)], record: &RunRecord, plan: &Script) -> Loss {
+        let operations = record.history.operations.iter();
+        let writes = operations.filter(|it| has_succeeded(it) && !it.call.is_read());
+        let Some(write) = writes.filter(|it| it.completed <= at).max_by_key(|it| it.completed)
+        else {
+            return Loss::Minority;
+        };
+        let mut copies = reached_by(write, record);
+        for (_, member) in losses.iter().filter(|(it, _)| (write.completed..=at).contains(it)) {
+            copies.remove(member);
+        }
+        let voters = voters(at, record, plan);
+        let is_intact = |member: MemberIndex, until: Time| {
+            let is_lost =
+                |(it, whose): &(Time, MemberIndex)| *whose == member && at < *it && *it <= until;
+            copies.contains(&member) && !losses.iter().any(is_lost)
+        };
+        if copies.is_empty() {
+            Loss::Everything
+        } else if voters.saturating_sub(copies.len()) <= voters / 2 {
+            Loss::Minority
+        } else if in_quorum(record).any(|(when, member)| at < when && is_intact(member, when)) {
+            Loss::Rejoined
+        } else if running(record, Time::NEVER).iter().any(|it| is_intact(*it, Time::NEVER)) {
+            Loss::Apart
+        } else {
+            Loss::Stranded
+        }
+    }
+}
+
+/// When which member lost data. One that is added anew before its wipe has nothing to remember, and
+/// a restore begins another cluster.
+fn losses(record: &RunRecord, plan: &Script) -> Vec<(Time, MemberIndex)> {
+    let never_syncs = plan.to_string().contains("unsafe-no-fsync=true");
+    let mut losses = Vec::new();
+    for event in &record.history.nemesis_events {
+        let mut lose = |member: &MemberIndex| losses.push((event.at, *member));
+        for fault_event in &event.fault_events {
+            match fault_event {
+                FaultEvent::Wiped(member) if is_added_anew(*member, event, record) => {}
+                FaultEvent::Wiped(member) | FaultEvent::Elsewhere(member) => lose(member),
+                FaultEvent::PowerLost(member) if never_syncs => lose(member),
+                _ => {}
+            }
+        }
+        let damage =
+            event.faults().filter(|it| matches!(it.kind, FaultKind::Damage | FaultKind::BitRot));
+        damage.flat_map(|fault| &fault.members).for_each(lose);
+    }
+    losses
+}
+
+/// Whether a member was added between this one's previous start and its wipe.
+fn is_added_anew(member: MemberIndex, wipe: &NemesisEvent, record: &RunRecord) -> bool {
+    let mut earlier = record.history.nemesis_events.iter().filter(|it| it.at < wipe.at);
+    let started = earlier.rfind(|it| it.fault_events.contains(&FaultEvent::Started(member)));
+    let since = started.map_or(Time::ZERO, |it| it.at);
+    record.history.operations.iter().any(|it| {
+        matches!(it.call, Call::MemberAdd { .. })
+            && !matches!(it.outcome, Some(Outcome::Fail(_)))
+            && (since..=wipe.at).contains(&it.invoked)
+    })
+}
+
+/// The members that a write reached, as far as the history tells: those that ran, and were neither
+/// paused nor cut off from the member that acknowledged it.
+fn reached_by(write: &Operation, record: &RunRecord) -> BTreeSet<MemberIndex> {
+    let mut members = running(record, write.completed);
+    for it in lasting_faults(&record.history.nemesis_events) {
+        let is_active = it.from <= write.invoked && write.completed <= it.to;
+        let is_out = |member: &MemberIndex| match it.fault.kind {
+            FaultKind::Cut => it.fault.links.contains(&(Some(write.member), Some(*member))),
+            FaultKind::Pause | FaultKind::Hang => it.fault.members.contains(member),
+            _ => false,
+        };
+        members.retain(|member| !(is_active && is_out(member)));
+    }
+    members
+}
+
+/// The members whose processes run just before a time.
+pub fn running(record: &RunRecord, at: Time) -> BTreeSet<MemberIndex> {
+    let mut members = BTreeSet::new();
+    let earlier = record.history.nemesis_events.iter().filter(|event| event.at < at);
+    for fault_event in earlier.flat_map(|event| &event.fault_events) {
+        match fault_event {
+            FaultEvent::Started(member) => members.insert(*member),
+            FaultEvent::Ended(member) => members.remove(member),
+            _ => false,
+        };
+    }
+    members
+}
+
+/// The size of the cluster at a time.
+fn voters(at: Time, record: &RunRecord, plan: &Script) -> usize {
+    let restored = record.history.restored.iter();
+    let restored = restored.filter_map(|it| Some((it.entered.first()?.1, it.founders as usize)));
+    let founders = plan.statements().find_map(|(_, statement)| match statement {
+        Statement::Cluster { members, .. } => Some(members.len()),
+        _ => None,
+    });
+    let first = (Time::ZERO, founders.unwrap_or_default());
+    let (since, founders) = restored.filter(|(since, _)| *since <= at).max().unwrap_or(first);
+    let operations = record.history.operations.iter();
+    let done = operations.filter(|it| has_succeeded(it) && (since..=at).contains(&it.completed));
+    done.fold(founders, |voters, operation| match operation.call {
+        Call::MemberAdd { .. } => voters + 1,
+        Call::MemberRemove { .. } => voters.saturating_sub(1),
+        _ => voters,
+    })
+}
+
+/// When which member showed that a quorum accepts it: it became ready, or served a request that
+/// needs one.
+fn in_quorum(record: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex)> {
+    let served = record.history.operations.iter().filter(|it| match &it.call {
+        Call::Range(range) => has_succeeded(it) && !range.serializable,
+        Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_) => has_succeeded(it),
+        _ => false,
+    });
+    let ready = record.internals.ready.iter().map(|it| (it.at, it.member));
+    served.map(|it| (it.invoked, it.member)).chain(ready)
+}
+
+fn has_succeeded(operation: &Operation) -> bool {
+    matches!(operation.outcome, Some(Outcome::Ok(_)))
+}

@@ -1,0 +1,352 @@
+//! Shrinking: reduces a failing script as long as it fails the same way. Delta debugging (Zeller
+//! and Hildebrandt, 2002) removes lines, members and words in ever smaller groups; then times and
+//! numbers are reduced.
+//!
+//! Changing a script perturbs its run, so the same failure may need a different seed. Each
+//! candidate is tried with several seeds, and with more if the failure is rare. This module runs
+//! nothing: a `Judge` decides whether an attempt reproduces the failure.
+//!
+//! The same rule can often be broken for a trivial reason, such as the only disk being wiped. A
+//! judge therefore also asks `Cause` whether an attempt is any harder on the cluster.
+
+mod lines;
+mod loss;
+mod needs;
+mod requests;
+#[cfg(test)]
+mod tests;
+mod unmet;
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
+
+use detsim_language::{Script, Vocabulary, parse};
+use detsim_record::{RunRecord, Time, Verdict};
+use lines::Lines;
+pub use loss::Loss;
+pub use needs::needs;
+use unmet::Unmet;
+
+/// The number of other seeds sampled to estimate how often a script fails.
+pub const SAMPLE: u64 = 8;
+/// The number of candidates generated per batch.
+const TOGETHER: usize = 16;
+/// Maximum number of seeds tried per candidate.
+const SEEDS_MAX: u64 = 12;
+/// The budget of client operations over all seeds of one candidate: about a second of CPU time.
+const OPERATIONS: u64 = 5_000;
+/// Maximum number of requests that may be written into a script in place of its workloads.
+const REQUESTS_MAX: usize = 400;
+/// Up to this many lines, explicit requests are preferred to a workload even if they are longer.
+const SHORT: usize = 11;
+
+/// A run to try.
+#[derive(Clone, Debug)]
+pub struct Attempt {
+    /// The script.
+    pub script: Script,
+    /// The seed.
+    pub seed: u64,
+    /// The attempt counts only if it has at most this many client operations.
+    pub operations_max: u64,
+}
+
+/// Runs attempts and decides whether they reproduce the failure.
+pub trait Judge {
+    /// Whether anything more can be tried.
+    fn has_time(&self) -> bool;
+    /// Runs an attempt and returns its record, whatever the verdict.
+    fn run(&mut self, attempt: &Attempt) -> RunRecord;
+    /// The index and record of the first attempt that reproduces the failure.
+    fn first(&mut self, attempts: &[Attempt]) -> Option<(usize, RunRecord)>;
+    /// How many attempts reproduce the failure; `None` if time ran out.
+    fn count(&mut self, attempts: &[Attempt]) -> Option<u64>;
+    /// Reports the current line count, for progress display.
+    fn now_has(&mut self, lines: usize);
+}
+
+/// What a smaller run must share with a failed one, beyond the rule, to fail for the same reason.
+#[derive(Clone, Debug)]
+pub struct Cause {
+    loss: Loss,
+    unmet: Option<Unmet>,
+    vocabulary: Vocabulary,
+}
+
+impl Cause {
+    /// The circumstances of a run's failure.
+    pub fn of(record: &RunRecord, vocabulary: Vocabulary) -> Cause {
+        let plan = plan_of(record, vocabulary);
+        Cause { loss: Loss::of(record, &plan), unmet: Unmet::of(record, &plan), vocabulary }
+    }
+
+    /// How much of the acknowledged data the faults have destroyed.
+    pub fn loss(&self) -> Loss {
+        self.loss
+    }
+
+    /// Whether another run, which violates the same rule, gives the cluster no better excuse.
+    pub fn is_kept_by(&self, record: &RunRecord) -> bool {
+        let other = Cause::of(record, self.vocabulary);
+        let mut unmet = self.unmet.iter();
+        other.loss <= self.loss
+            && unmet.all(|unmet| other.unmet.as_ref().is_some_and(|it| unmet.is_kept_by(it)))
+    }
+}
+
+fn plan_of(record: &RunRecord, vocabulary: Vocabulary) -> Script {
+    parse("", &record.plan, vocabulary).unwrap_or_default()
+}
+
+/// The result of shrinking.
+#[derive(Clone, Debug)]
+pub struct Shrunk {
+    /// The script, with its seed.
+    pub script: Script,
+    /// The record of its run.
+    pub record: RunRecord,
+    /// How many of `SAMPLE` other seeds reproduce the failure; `None` if time ran out.
+    pub often: Option<u64>,
+    /// Time ran out before every candidate was tried.
+    pub is_unfinished: bool,
+}
+
+/// Shrinks a script, given the record of a failing run.
+pub fn shrink(
+    script: &Script,
+    vocabulary: Vocabulary,
+    record: RunRecord,
+    judge: &mut dyn Judge,
+) -> Shrunk {
+    let needed = (record.verdict == Verdict::Unmet).then(|| unmet::needed(script));
+    let lines = Lines::of(script, vocabulary, &needed.unwrap_or_default());
+    let (seed, tried) = (record.seed, BTreeSet::new());
+    let mut shrinker = Shrinker { judge, lines, seed, record, often: 0, tried };
+    shrinker.reduce();
+    shrinker.write_out();
+    shrinker.round();
+    let is_unfinished = !shrinker.judge.has_time();
+    let often = shrinker.failing_seeds();
+    let Shrinker { lines, seed, record, .. } = shrinker;
+    let script = lines.script(seed).unwrap_or_else(|| script.clone());
+    Shrunk { script, record, often, is_unfinished }
+}
+
+/// The state of a shrink in progress.
+struct Shrinker<'a> {
+    judge: &'a mut dyn Judge,
+    lines: Lines,
+    seed: u64,
+    record: RunRecord,
+    /// How many of `SAMPLE` other seeds reproduce the failure.
+    often: u64,
+    /// Digests of the candidates that did not reproduce it.
+    tried: BTreeSet<u64>,
+}
+
+impl Shrinker<'_> {
+    /// Repeats all passes until none makes progress or time runs out.
+    fn reduce(&mut self) {
+        loop {
+            let before = self.lines.clone();
+            self.end_sooner();
+            self.look_how_often();
+            self.leave_out_lines();
+            self.leave_out_members();
+            self.lessen();
+            self.shorten_pauses();
+            self.leave_out_words();
+            if self.lines == before || !self.judge.has_time() {
+                return;
+            }
+        }
+    }
+
+    /// Tries candidates in order, each with several seeds. Adopts the first that reproduces the
+    /// failure and returns its index.
+    fn attempt(
+        &mut self,
+        candidates: impl IntoIterator<Item = Lines>,
+        operations_max: u64,
+    ) -> Option<usize> {
+        let mut candidates = candidates.into_iter().enumerate();
+        while self.judge.has_time() {
+            // A long script has very many candidates, so generate them lazily.
+            let some: Vec<(usize, Lines)> = candidates.by_ref().take(TOGETHER).collect();
+            if some.is_empty() {
+                break;
+            }
+            if let Some(found) = self.attempt_some(&some, operations_max) {
+                return Some(found);
+            }
+        }
+        None
+    }
+
+    fn attempt_some(&mut self, some: &[(usize, Lines)], operations_max: u64) -> Option<usize> {
+        let seeds = self.seeds();
+        let mut attempts = Vec::new();
+        let mut owners = Vec::new();
+        for (owner, (_, lines)) in some.iter().enumerate() {
+            let is_new = *lines != self.lines && lines.keeps_pins_of(&self.lines);
+            if !is_new || self.tried.contains(&digest(lines)) {
+                continue;
+            }
+            attempts.extend(with_seeds(lines, &seeds, operations_max));
+            owners.resize(attempts.len(), owner);
+        }
+        let found = self.judge.first(&attempts);
+        let end = found.as_ref().map_or(some.len(), |(at, _)| owners[*at]);
+        self.tried.extend(some[..end].iter().map(|(_, lines)| digest(lines)));
+        let (at, record) = found?;
+        (self.lines, self.seed) = (some[end].1.clone(), attempts[at].seed);
+        self.record = record;
+        self.judge.now_has(self.lines.len() + 1);
+        Some(some[end].0)
+    }
+
+    /// The failing seed followed by others; fewer if runs are long.
+    fn seeds(&self) -> Vec<u64> {
+        let count = (2 * SAMPLE / (self.often + 1)).min(self.affordable()).clamp(1, SEEDS_MAX);
+        let others = (1..).filter(|seed| *seed != self.seed).take(count as usize - 1);
+        std::iter::once(self.seed).chain(others).collect()
+    }
+
+    /// Estimates the failure rate. If runs are too long to sample, assumes that it is low.
+    fn look_how_often(&mut self) {
+        self.often = 0;
+        if self.affordable() >= SAMPLE {
+            self.often = self.failing_seeds().unwrap_or(0);
+        }
+    }
+
+    /// How many of `SAMPLE` other seeds reproduce the failure.
+    fn failing_seeds(&mut self) -> Option<u64> {
+        let others = (1..).filter(|seed| *seed != self.seed).take(SAMPLE as usize);
+        self.judge.count(&with_seeds(&self.lines, &others.collect::<Vec<u64>>(), u64::MAX))
+    }
+
+    /// How many seeds per candidate fit in the operation budget.
+    fn affordable(&self) -> u64 {
+        OPERATIONS / self.record.operations.max(1)
+    }
+
+    /// Delta debugging over `count` parts: removes ever smaller groups, starting from the end.
+    /// `without` builds the script without a range of its current parts.
+    fn leave_out(
+        &mut self,
+        count: impl Fn(&Lines) -> usize,
+        without: impl Fn(&Lines, Range<usize>) -> Lines,
+        operations_max: u64,
+    ) {
+        let mut size = count(&self.lines).div_ceil(2).next_power_of_two();
+        while size > 0 && self.judge.has_time() {
+            let mut end = count(&self.lines);
+            while end > 0 {
+                let lines = self.lines.clone();
+                let group = |nth: usize| end.saturating_sub((nth + 1) * size)..end - nth * size;
+                let groups = (0..end.div_ceil(size)).map(|nth| without(&lines, group(nth)));
+                match self.attempt(groups, operations_max) {
+                    Some(found) => end = group(found).start.min(count(&self.lines)),
+                    None => break,
+                }
+            }
+            size /= 2;
+        }
+    }
+
+    fn leave_out_lines(&mut self) {
+        let without = |lines: &Lines, group: Range<usize>| {
+            lines.without_lines(&lines.free()[group].iter().copied().collect())
+        };
+        self.leave_out(|lines| lines.free().len(), without, u64::MAX);
+    }
+
+    fn leave_out_members(&mut self) {
+        let without =
+            |lines: &Lines, group: Range<usize>| lines.without_members(&lines.members()[group]);
+        self.leave_out(|lines| lines.members().len(), without, u64::MAX);
+    }
+
+    /// A removed setting reverts to its default, which may be larger, so operations are capped.
+    fn leave_out_words(&mut self) {
+        let without =
+            |lines: &Lines, group: Range<usize>| lines.without_words(&lines.words()[group]);
+        self.leave_out(|lines| lines.words().len(), without, self.record.operations);
+    }
+
+    /// Ends each `run` sooner.
+    fn end_sooner(&mut self) {
+        for index in 0..self.lines.phases().len() {
+            while let Some(phase) = self.lines.phases().get(index) {
+                if self.attempt(self.lines.with_sooner_end(phase), u64::MAX).is_none() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Shortens the gaps between actions.
+    fn shorten_pauses(&mut self) {
+        for index in 0..self.lines.phases().len() {
+            let Some(phase) = self.lines.phases().get(index).cloned() else { return };
+            for pause in phase.pauses() {
+                let Some(phase) = self.lines.phases().get(index).cloned() else { return };
+                self.attempt(self.lines.with_shorter_pause(&phase, pause), u64::MAX);
+            }
+        }
+    }
+
+    /// Makes numbers smaller.
+    fn lessen(&mut self) {
+        for index in 0..self.lines.numbers().len() {
+            let Some(number) = self.lines.numbers().get(index).copied() else { return };
+            self.attempt(self.lines.with_smaller(number), u64::MAX);
+        }
+    }
+
+    /// Replaces workloads with the requests that they issued, if there are few, so that these can
+    /// be shrunk too. Keeps the result unless it is longer than both the original and `SHORT`.
+    fn write_out(&mut self) {
+        let workloads = self.lines.beginning("workload");
+        let phases = self.lines.phases();
+        let (Some(phase), false) = (phases.first(), workloads.is_empty()) else { return };
+        let Some(script) = self.lines.before_run().script(self.seed) else { return };
+        let attempt = Attempt { script, seed: self.seed, operations_max: u64::MAX };
+        let began = Time(self.judge.run(&attempt).simulated_ns);
+        let requested = requests::statements(&self.record, began, phase.lasts());
+        if requested.len() > REQUESTS_MAX {
+            return;
+        }
+        let (lines, seed, record) = (self.lines.clone(), self.seed, self.record.clone());
+        let written = self.lines.without_lines(&workloads).with_before("run", &requested);
+        if self.attempt([written], u64::MAX).is_none() {
+            return;
+        }
+        self.reduce();
+        if self.lines.len() > lines.len().max(SHORT) {
+            (self.lines, self.seed, self.record) = (lines, seed, record);
+        }
+    }
+
+    /// Rounds random times to readable values.
+    fn round(&mut self) {
+        for position in self.lines.uneven() {
+            self.attempt(self.lines.with_rounder(position), u64::MAX);
+        }
+    }
+}
+
+/// One attempt per seed; none if the lines are not a valid script.
+fn with_seeds(lines: &Lines, seeds: &[u64], operations_max: u64) -> Vec<Attempt> {
+    let Some(script) = lines.script(seeds[0]) else { return Vec::new() };
+    let with = |seed: &u64| Attempt { script: script.clone(), seed: *seed, operations_max };
+    seeds.iter().map(with).collect()
+}
+
+fn digest(lines: &Lines) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    lines.text().hash(&mut hasher);
+    hasher.finish()
+}

@@ -1,0 +1,218 @@
+//! Shrinking for an unmet expectation. A checker's finding is wrong in any run, but an expectation
+//! is right only in its own script: `get k; expect value=v` also fails without the `put`, and
+//! `expect leader` without the `heal`. So the lines that it depends on stay, and a smaller run must
+//! leave the cluster no worse off when it is judged.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use detsim_harness::run::stopped_at;
+use detsim_language::Script;
+use detsim_language::ast::{Answer, Expect, Extent, Operation, Request, Statement, Target};
+use detsim_record::{
+    Call, FaultEvent, FaultKind, LinkEnd, Outcome, PerMember, RunRecord, Time, Verdict,
+    lasting_faults,
+};
+
+use super::loss::running;
+
+/// A cluster that has had this long since its last fault gains nothing from more time.
+const RECOVERED: Duration = Duration::from_secs(10);
+/// A smaller run may give the cluster this much less time: that of the requests left out.
+const SLACK: Duration = Duration::from_millis(200);
+
+/// The indices of the plan's statements that its unmet expectation depends on, itself included. If
+/// no single statement was unmet, as with `expect finding`, these are all.
+pub fn needed(plan: &Script) -> BTreeSet<usize> {
+    let statements: Vec<&Statement> = plan.statements().map(|(_, statement)| statement).collect();
+    let Some(at) = stopped_at(plan).filter(|at| *at < statements.len()) else {
+        return (0..statements.len()).collect();
+    };
+    let (earlier, unmet) = (&statements[..at], statements[at]);
+    let grants = |it: &&Statement| matches!(request(it), Some(Request::LeaseGrant { .. }));
+    let has_leases = earlier.iter().any(grants);
+    let is_needed = |it: &Statement| match it {
+        // Leases expire meanwhile.
+        Statement::Wait(_) | Statement::Run(_) if has_leases => true,
+        it if matches!(request(it), Some(Request::Get { .. } | Request::Watch { .. })) => false,
+        it => depends_on(unmet, it),
+    };
+    (0..at).filter(|at| is_needed(earlier[*at])).chain([at]).collect()
+}
+
+fn request(statement: &Statement) -> Option<&Request> {
+    match statement {
+        Statement::Operation(operation) => Some(&operation.request),
+        _ => None,
+    }
+}
+
+/// Whether a correct cluster might not meet an expectation without an earlier statement.
+fn depends_on(unmet: &Statement, earlier: &Statement) -> bool {
+    let is_write = matches!(
+        request(earlier),
+        Some(Request::Put { .. } | Request::Delete { .. } | Request::Txn { .. })
+    );
+    let is_load = is_write || matches!(earlier, Statement::Workload(_));
+    let sets_up =
+        request(earlier).is_some() && !is_write || matches!(earlier, Statement::Restore(_));
+    match unmet {
+        Statement::Operation(operation) if operation.expect.iter().any(is_trouble) => true,
+        Statement::Operation(operation) => sets_up || is_write && sees(operation, earlier),
+        Statement::Expect(Expect::Leader { among, .. }) if among == &[Target::All] => sets_up,
+        Statement::Expect(
+            Expect::Running { .. }
+            | Expect::Ready { .. }
+            | Expect::NoLog { .. }
+            | Expect::SameData { .. }
+            | Expect::SameCluster { .. }
+            | Expect::TermBelow(_)
+            | Expect::ReadsSucceed,
+        ) => sets_up,
+        // A budget is for a given cluster under a given load.
+        Statement::Expect(Expect::Budget(_)) => matches!(
+            earlier,
+            Statement::Option(_) | Statement::Cluster { .. } | Statement::Workload(_)
+        ),
+        // These expect what only faults and flags bring about.
+        Statement::Expect(
+            Expect::Leader { .. }
+            | Expect::NoLeader { .. }
+            | Expect::Members { .. }
+            | Expect::DifferentCluster { .. },
+        ) => !is_load,
+        _ => true,
+    }
+}
+
+/// Whether an answer is one that a healthy cluster does not give by itself.
+fn is_trouble(answer: &Answer) -> bool {
+    matches!(answer, Answer::Fail(_) | Answer::Unknown(_) | Answer::Error(_) | Answer::Alarm(_))
+}
+
+/// Whether what an operation expects may depend on an earlier write.
+fn sees(operation: &Operation, write: &Statement) -> bool {
+    let (key, extent) = match &operation.request {
+        _ if operation.expect.iter().any(|it| matches!(it, Answer::Revision(_))) => return true,
+        Request::Get { how, .. } if how.has("rev") => return true,
+        Request::Get { .. } | Request::Put { .. } | Request::Delete { .. }
+            if operation.expect.iter().all(|it| *it == Answer::Ok) =>
+        {
+            return false;
+        }
+        Request::Get { key, extent, .. } | Request::Delete { key, extent, .. } => (key, extent),
+        Request::Put { key, .. } => (key, &Extent::Key),
+        _ => return true,
+    };
+    match request(write) {
+        Some(
+            Request::Put { key: written, .. }
+            | Request::Delete { key: written, extent: Extent::Key, .. },
+        ) => match extent {
+            Extent::Key => written == key,
+            Extent::Prefix => written.starts_with(key.as_str()),
+            Extent::To(end) => key <= written && (written < end || end == "\0"),
+        },
+        _ => true,
+    }
+}
+
+/// An unmet expectation, and the state of the cluster when it was judged.
+#[derive(Clone, Debug)]
+pub struct Unmet {
+    statement: Option<Statement>,
+    /// For a request: what was expected and what was found.
+    answer: Option<String>,
+    /// `None` for a wrong answer to a linearizable request, which no fault excuses.
+    strain: Option<Strain>,
+}
+
+/// What a cluster has to cope with at one moment.
+#[derive(Clone, Debug)]
+struct Strain {
+    members: usize,
+    /// The active faults, each with a member or link; `None` for a member that is down.
+    faults: BTreeSet<(Option<FaultKind>, String)>,
+    /// Whether any fault or process has ended before.
+    is_recovering: bool,
+    /// The time since a fault or a process began or ended.
+    undisturbed: Duration,
+    has_served: bool,
+}
+
+impl Unmet {
+    /// `None` unless an expectation is the run's failure.
+    pub fn of(record: &RunRecord, plan: &Script) -> Option<Unmet> {
+        let finding = record.findings.first().filter(|_| record.verdict == Verdict::Unmet)?;
+        let statement = stopped_at(plan).and_then(|at| plan.statements().nth(at));
+        let statement = statement.map(|(_, statement)| statement.clone());
+        let is_request = statement.as_ref().and_then(request).is_some();
+        let mut requested =
+            finding.operations.iter().map(|op| &record.history.operations[op.0 as usize]);
+        let is_wrong = requested.any(|it| {
+            let may_lag = matches!(&it.call, Call::Range(range) if range.serializable);
+            let may_lag = may_lag || matches!(it.call, Call::Watch(_));
+            is_request && !may_lag && matches!(it.outcome, Some(Outcome::Ok(_)))
+        });
+        let answer = finding.explanation.split_once("`: ").filter(|_| is_request);
+        // Every write that is left out lowers the revision, which matters only if it is expected.
+        let gist = |(_, answer): (&str, &str)| {
+            let is_about_revision = answer.starts_with("expected revision=");
+            let words =
+                answer.split(' ').filter(|it| is_about_revision || !it.starts_with("revision="));
+            words.collect::<Vec<&str>>().join(" ")
+        };
+        Some(Unmet {
+            statement,
+            answer: answer.map(gist),
+            strain: (!is_wrong).then(|| Strain::of(record, finding.at)),
+        })
+    }
+
+    /// Whether a smaller run misses the same expectation in the same way, with no better excuse.
+    pub fn is_kept_by(&self, smaller: &Unmet) -> bool {
+        let is_as_easy = match (&self.strain, &smaller.strain) {
+            (Some(strain), Some(smaller)) => smaller.is_at_most(strain),
+            (_, smaller) => smaller.is_none(),
+        };
+        is_as_easy && (&self.statement, &self.answer) == (&smaller.statement, &smaller.answer)
+    }
+}
+
+impl Strain {
+    fn of(record: &RunRecord, at: Time) -> Strain {
+        let history = &record.history;
+        let name =
+            |end: LinkEnd| end.map_or("clients", |member| history.members[member].0.as_str());
+        let up = running(record, at);
+        let down = history.members.indices().filter(|member| !up.contains(member));
+        let mut faults: BTreeSet<_> = down.map(|it| (None, name(Some(it)).to_owned())).collect();
+        for it in
+            lasting_faults(&history.nemesis_events).iter().filter(|it| it.from < at && at <= it.to)
+        {
+            let members = it.fault.members.iter().map(|member| name(Some(*member)).to_owned());
+            let links = it.fault.links.iter().map(|it| format!("{} {}", name(it.0), name(it.1)));
+            faults.extend(members.chain(links).map(|target| (Some(it.fault.kind), target)));
+        }
+        let mut changes =
+            history.nemesis_events.iter().filter(|it| it.at < at && !it.fault_events.is_empty());
+        let mut fault_events = changes.clone().flat_map(|event| &event.fault_events);
+        Strain {
+            members: history.members.len(),
+            faults,
+            is_recovering: fault_events
+                .any(|fault_event| !matches!(fault_event, FaultEvent::Started(_))),
+            undisturbed: at.since(changes.next_back().map_or(Time::ZERO, |event| event.at)),
+            has_served: record.internals.ready.iter().any(|ready| ready.at < at),
+        }
+    }
+
+    fn is_at_most(&self, other: &Strain) -> bool {
+        let is_healthy = self.faults.is_empty() && !self.is_recovering;
+        // The same fault takes a greater share of a smaller cluster.
+        (is_healthy || self.members == other.members)
+            && self.faults.is_subset(&other.faults)
+            && self.undisturbed + SLACK >= other.undisturbed.min(RECOVERED)
+            && self.has_served >= other.has_served
+    }
+}

@@ -1,0 +1,518 @@
+//! Swarm testing: each seed draws its own scenario, with cluster size, flags, links, workloads,
+//! faults and their rates. Each feature is enabled in only some seeds, so that none masks another.
+//!
+//! The scenario is a function of the seed and the [`Swarm`], and each feature has its own random
+//! stream. Configurations are always survivable: timeouts fit the link latency, and recovery bounds
+//! fit the timeouts. This module runs nothing.
+
+pub mod explorer;
+mod fit;
+pub mod goals;
+pub mod profiles;
+mod ranges;
+mod scale;
+#[cfg(test)]
+mod tests;
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use detsim_harness::run::{Options, VOCABULARY};
+use detsim_judge::check::bounds;
+use detsim_judge::defects::Defect;
+use detsim_kernel::seed::{Draw, Streams};
+use detsim_language::ast::{Action, Flag, Line, Named, StartAction, Statement, Target};
+use detsim_language::capability::{Capabilities, Capability};
+use detsim_language::value::{Entry, Settings, Value, show_duration};
+use detsim_language::{Script, parse};
+
+use self::fit::Stage;
+use self::profiles::{ProfileLines, SwarmProfile};
+pub use self::scale::{LONG, SHORT, Scale};
+
+/// How many nemeses, by weight.
+const NEMESES: [(u64, usize); 4] = [(3, 1), (3, 2), (2, 3), (2, 4)];
+/// How many workloads or nemeses are added to a profile's own, by weight.
+const BESIDE: [(u64, usize); 2] = [(2, 0), (1, 1)];
+/// Profiles that run for longer get no extra workloads or nemeses.
+const BUSY_MAX: Duration = Duration::from_secs(60);
+/// Workloads that are not drawn like the others: one needs the lines of a profile before it, and
+/// the other links that carry bytes.
+const SET_APART: [&str; 2] = ["auth", "monitor"];
+/// Spare hosts for the membership nemesis.
+const SPARE: usize = 2;
+/// Fault-free message latency in microseconds, by weight: within a host, rack, region, country.
+const LATENCIES_US: [(u64, (u64, u64)); 4] =
+    [(2, (50, 200)), (4, (100, 1_000)), (2, (500, 5_000)), (1, (5_000, 20_000))];
+/// Longer timeouts only make runs longer.
+const ELECTION_MS_MAX: u64 = 2_000;
+/// Database modes, by weight.
+const DATABASES: [(u64, &str); 3] = [(2, "none"), (5, "logical"), (1, "pages")];
+/// Clients' stream flow-control windows in bytes, by weight.
+const WINDOWS: [(u64, u64); 3] = [(4, 64 << 10), (1, 1 << 20), (1, 4 << 20)];
+/// Options of clients whose links carry bytes, each with its share of 10,000 such seeds.
+const HABITS: [(&str, u32); 2] = [("gateway", 4_000), ("dialects", 8_000)];
+/// The recovery bound is this plus `RECOVERY_ELECTIONS` election timeouts: if a quorum needs all
+/// survivors and only one of three has the whole log, only one election in four succeeds.
+const RECOVERY: Duration = Duration::from_secs(10);
+const RECOVERY_ELECTIONS: u64 = 30;
+/// How all members are crashed for the final restart after convergence, by weight.
+const STARTS_AGAIN: [(u64, &str); 2] = [(2, "power-loss"), (1, "kill")];
+
+/// Cluster-wide flags and their possible values; each is set in half of the seeds. Auto-compaction
+/// is periodic, because revision mode runs only every five minutes.
+const FLAGS: &[(&str, &[&str])] = &[
+    ("auto-compaction-retention", &["1s", "5s", "20s"]),
+    ("bootstrap-defrag-threshold-megabytes", &["1"]),
+    ("compact-hash-check-time", &["500ms", "5s"]),
+    ("compaction-batch-limit", &["10", "100", "1000"]),
+    ("compat-version", &["3.6"]),
+    ("corrupt-check-time", &["1s", "10s"]),
+    ("feature-gates", &["InitialCorruptCheck=true", "CompactHashCheck=true", ALL_CHECKS]),
+    ("initial-election-tick-advance", &["false"]),
+    ("max-request-bytes", &["98304"]),
+    ("max-snapshots", &["1", "2"]),
+    ("max-txn-ops", &["16", "128"]),
+    ("max-wals", &["1", "2"]),
+    ("pre-vote", &["false"]),
+    ("snapshot-catchup-entries", &["10", "100", "5000"]),
+    ("snapshot-count", &["10", "50", "100", "1000", "10000"]),
+    ("watch-progress-notify-interval", &["100ms", "1s"]),
+];
+
+const ALL_CHECKS: &str = "InitialCorruptCheck=true,CompactHashCheck=true";
+
+/// The scenario generated from a seed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Drawn {
+    /// The script, including its seed.
+    pub script: Script,
+    /// Its features, for sweep statistics: `3 members`, `workload mixed`, `nemesis kill`.
+    pub features: Vec<String>,
+}
+
+/// What scenarios are drawn for.
+#[derive(Clone)]
+pub struct Swarm {
+    /// How much they ask for.
+    pub scale: &'static Scale,
+    /// The duration of the fault phase, unless a profile has its own.
+    pub faults: Duration,
+    /// The known defects of the servers that are not worked around, as for `option reproduce=`.
+    pub reproduce: Option<String>,
+    /// The `option accept=` of every scenario.
+    pub accept: Option<String>,
+    /// All their known defects.
+    pub defects: Vec<&'static Defect>,
+    /// What their world can do.
+    pub capabilities: Capabilities,
+    /// Whether its servers take a flag.
+    pub takes: Arc<dyn Fn(&Flag) -> bool + Send + Sync>,
+}
+
+impl Swarm {
+    /// For a world whose servers take every flag.
+    pub fn new(scale: &'static Scale, capabilities: Capabilities) -> Swarm {
+        let takes = Arc::new(|_: &Flag| true);
+        Swarm {
+            scale,
+            faults: scale.faults,
+            reproduce: None,
+            accept: None,
+            defects: Vec::new(),
+            capabilities,
+            takes,
+        }
+    }
+
+    /// Draws the configuration of a seed.
+    pub fn draw(&self, seed: u64) -> Drawn {
+        let streams = &Streams::new(seed);
+        let timing = Timing::draw(streams, self.scale);
+        let (members, profile, given) = self.subject(seed, streams);
+        let (size, without) = (members.len(), profile.map_or(&[][..], |profile| profile.without));
+        let drawn = *streams.stream("swarm/spells").weigh(&[(3, 1), (1, 2)]);
+        let (faults, phases) = given.faults.map_or((self.faults, drawn), |faults| (faults, 1));
+        let flags = self.flags(streams, &timing, &given.flags);
+        let stage = Stage { members: size, flags: &flags, phase: faults / phases };
+        let (mut workloads, nemeses) = self.company(streams, &given, without, &stage);
+        let has_bytes = self.has_bytes(streams, &given);
+        let (habits, monitor) = if has_bytes { self.over_bytes(streams) } else { (None, None) };
+        workloads.extend(monitor);
+
+        let mut statements = vec![Statement::Seed(seed)];
+        let wire = if has_bytes { "bytes" } else { Options::draw_wire(streams) };
+        statements.extend(self.fit(Statement::Option(options(streams, &timing, wire, self.scale))));
+        statements.extend(given.options.into_iter().chain(habits));
+        statements.extend(self.accept.clone().map(|it| option("accept", Value::Text(it))));
+        statements.extend(self.reproduce.clone().map(|it| option("reproduce", Value::Text(it))));
+        let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
+        let spares = if nemeses.iter().any(|it| it.kind == "membership") { SPARE } else { 0 };
+        if flag_features.iter().any(|flag| flag.contains("InitialCorruptCheck=true")) {
+            // etcd answers no peer during its own check, so if all start at once, none does.
+            let is_detcd = self.capabilities.has(Capability::Detcd);
+            let silent = if is_detcd { size / 2 } else { size + spares - 1 };
+            let recovery = timing.recovery() + timing.corruption_check_delay(silent);
+            statements.push(option("recovery", Value::Duration(recovery)));
+        }
+        // Spares get the same flags, because the minimum lease TTL depends on the election timeout.
+        let spare = |name| Statement::Member { name, flags: flags.clone() };
+        let hosts: Vec<Statement> =
+            names(size + 1..=size + spares).into_iter().map(spare).collect();
+        statements.push(Statement::Cluster { members, sizes: Vec::new(), flags });
+        statements.extend(hosts);
+        statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
+        statements.extend(lines(self.scale.after_start));
+        statements.extend(self.anchor(&flag_features, &nemeses));
+        statements.extend(workloads.iter().cloned().map(Statement::Workload));
+        statements.extend(broken(&nemeses, faults, phases, self.scale.between));
+        statements.extend(given.acts);
+        statements.push(Statement::Do(Action::Heal(None)));
+        statements.extend(lines(self.scale.after_heal));
+        statements.push(Statement::Converge { within: None });
+        statements.extend(start_again(streams, without).filter_map(|it| self.fit(it)));
+        statements.push(Statement::Converge { within: None });
+        statements.extend(read_all());
+        statements.push(Statement::Check { checkers: Vec::new() });
+
+        let script = script(story(seed, size, &workloads, &nemeses, faults), statements);
+        let mut features = features(size, &workloads, &nemeses, &timing, phases);
+        features.extend(flag_features);
+        features.extend(profile.map(|profile| format!("about {}", profile.name)));
+        let options = Options::of(&script, seed).settings;
+        let shown = ["database", "wire", "client-window", "follower-reads", "read-rounds"];
+        for option in shown.into_iter().filter(|option| self.has_option(option)) {
+            features.extend(options.get(option).map(|value| format!("{option} {value}")));
+        }
+        features.extend(options.has("gateway").then(|| "JSON gateway".to_owned()));
+        features.extend(options.has("dialects").then(|| "dialects".to_owned()));
+        Drawn { script, features }
+    }
+
+    /// A seed's members, and its profile with the lines, if it has one that is possible.
+    fn subject(
+        &self,
+        seed: u64,
+        streams: &Streams,
+    ) -> (Vec<String>, Option<&'static SwarmProfile>, ProfileLines) {
+        let profile = profiles::of(seed, self.scale);
+        let mut stream = streams.stream("swarm/size");
+        let size = match profile.map(|profile| profile.sizes) {
+            None | Some([]) => *stream.weigh(self.scale.sizes),
+            Some(sizes) => *stream.pick(sizes),
+        };
+        let members = names(1..=size);
+        let given = profile.and_then(|it| self.fit_profile(it.expand(&members, streams)));
+        (members, profile.filter(|_| given.is_some()), given.unwrap_or_default())
+    }
+
+    /// The profile's workloads and nemeses, plus randomly drawn ones.
+    fn company(
+        &self,
+        streams: &Streams,
+        given: &ProfileLines,
+        without: &[&str],
+        stage: &Stage,
+    ) -> (Vec<Named>, Vec<Named>) {
+        let is_quiet = given.faults.is_some_and(|faults| faults > BUSY_MAX);
+        let beside = |named: &[Named], alone: &[(u64, usize)], of: &str| {
+            let weights: &[(u64, usize)] = match (is_quiet, named.is_empty()) {
+                (true, _) => &[(1, 0)],
+                (false, true) => alone,
+                (false, false) => &BESIDE,
+            };
+            *streams.stream(&format!("swarm/{of}")).weigh(weights)
+        };
+        let join = |mut drawn: Vec<Named>, named: &[Named]| {
+            drawn.retain(|drawn| named.iter().all(|it| it.kind != drawn.kind));
+            drawn.extend(named.iter().cloned());
+            drawn
+        };
+        let count = beside(&given.workloads, self.scale.workloads, "workloads");
+        let workloads = VOCABULARY.workloads.iter().filter(|it| !SET_APART.contains(&it.name));
+        let workloads =
+            self.named(workloads, streams, "swarm/workload").map(|it| self.fit_workload(it));
+        let workloads = first(workloads, count);
+        let share = |entry: &Entry| self.scale.background.iter().find(|it| it.0 == entry.name);
+        let is_on = |entry: &&Entry| {
+            let mut stream = streams.stream(&format!("swarm/background/{}", entry.name));
+            share(entry).is_some_and(|(_, per_10k)| stream.chance_per_10k(*per_10k))
+        };
+        let is_left_out = |entry: &&Entry| {
+            without.contains(&entry.name)
+                || entry.name == "reconfigure" && has_old_flags(&given.flags)
+        };
+        let (all, path) =
+            (VOCABULARY.nemeses.iter().filter(|it| !is_left_out(it)), "swarm/nemesis");
+        let count = beside(&given.nemeses, &NEMESES, "nemeses");
+        let fit = |nemesis| self.fit_stage(nemesis, stage);
+        let drawn = self.named(all.clone().filter(|it| share(it).is_none()), streams, path);
+        let mut nemeses = first(drawn.filter_map(fit), count);
+        nemeses.extend(self.named(all.filter(is_on), streams, path).filter_map(fit));
+        (join(workloads, &given.workloads), join(nemeses, &given.nemeses))
+    }
+
+    /// Whether simulated members' links carry bytes, by the profile's choice or the seed's.
+    fn has_bytes(&self, streams: &Streams, given: &ProfileLines) -> bool {
+        let chosen = given.options.iter().find_map(|statement| match statement {
+            Statement::Option(settings) => settings.words("wire").first(),
+            _ => None,
+        });
+        let is_drawn = Options::draw_wire(streams) == "bytes"
+            || streams.stream("swarm/bytes").chance_per_10k(self.scale.bytes_per_10k);
+        self.has_option("wire") && chosen.map_or(is_drawn, |word| word == "bytes")
+    }
+
+    /// What makes the most of the seeds that pay for bytes: options of the clients, and the
+    /// workload `monitor`.
+    fn over_bytes(&self, streams: &Streams) -> (Option<Statement>, Option<Named>) {
+        let is_on = |(name, per_10k): &(&str, u32)| {
+            streams.stream(&format!("swarm/{name}")).chance_per_10k(*per_10k)
+        };
+        let switches = HABITS.into_iter().filter(is_on);
+        let switches: Vec<_> = switches.map(|(name, _)| (name.to_owned(), Value::Switch)).collect();
+        let monitor = VOCABULARY.workloads.iter().filter(|it| it.name == "monitor");
+        (
+            (!switches.is_empty()).then_some(Statement::Option(Settings(switches))),
+            self.named(monitor, streams, "swarm/workload").next(),
+        )
+    }
+
+    /// The possible entries in a random order, with drawn parameters. Each entry draws its own
+    /// rank, so adding an entry changes only the seeds that pick it.
+    fn named<'a>(
+        &self,
+        entries: impl Iterator<Item = &'a Entry>,
+        streams: &Streams,
+        path: &str,
+    ) -> impl Iterator<Item = Named> {
+        let own = move |entry: &Entry| format!("{path}/{}", entry.name);
+        let lots = entries.filter(|it| self.can(it));
+        let mut lots: Vec<(u64, &Entry)> =
+            lots.map(|entry| (streams.stream(&own(entry)).below(u64::MAX), entry)).collect();
+        lots.sort_by_key(|(lot, entry)| (*lot, entry.name));
+        lots.into_iter().map(move |(_, entry)| Named {
+            kind: entry.name.to_owned(),
+            settings: ranges::settings(entry, self.scale, streams, &own(entry)),
+        })
+    }
+
+    /// Randomly drawn flags that the servers take, overridden by the profile's.
+    fn flags(&self, streams: &Streams, timing: &Timing, given: &[Flag]) -> Vec<Flag> {
+        let drawn = FLAGS.iter().filter(|_| !has_old_flags(given)).filter_map(|(name, values)| {
+            let mut stream = streams.stream(&format!("swarm/flag/{name}"));
+            let fixed = self.scale.flags.iter().find(|(fixed, _)| fixed == name);
+            let values =
+                fixed.map(|it| it.1).or_else(|| (stream.below(2) == 0).then_some(values))?;
+            Some(Flag::new(name, stream.pick::<&str>(values)))
+        });
+        let is_free = |flag: &Flag| given.iter().all(|given| given.name != flag.name);
+        let drawn = timing.flags().into_iter().chain(drawn).filter(is_free);
+        drawn.filter(|flag| self.has_flag(flag)).chain(given.iter().cloned()).collect()
+    }
+}
+
+/// Whether members act as etcd 3.5, which has most of the flags that are drawn under other names.
+fn has_old_flags(flags: &[Flag]) -> bool {
+    flags.contains(&Flag::new("compat-version", "3.5"))
+}
+
+/// The first of them, by name.
+fn first(all: impl Iterator<Item = Named>, count: usize) -> Vec<Named> {
+    let mut first: Vec<Named> = all.take(count).collect();
+    first.sort_by(|one, other| one.kind.cmp(&other.kind));
+    first
+}
+
+fn names(numbers: RangeInclusive<usize>) -> Vec<String> {
+    numbers.map(|number| format!("n{number}")).collect()
+}
+
+fn option(name: &str, value: Value) -> Statement {
+    Statement::Option(Settings(vec![(name.to_owned(), value)]))
+}
+
+fn options(streams: &Streams, timing: &Timing, wire: &str, scale: &Scale) -> Settings {
+    let mut options = timing.options(wire);
+    let database = *streams.stream("swarm/database").weigh(&DATABASES);
+    options.0.push(("database".to_owned(), Value::Words(vec![database.to_owned()])));
+    if streams.stream("swarm/mmap").below(2) == 0 {
+        options.0.push(("mmap".to_owned(), Value::Switch));
+    }
+    let stored = [None, Some("cached"), Some("mixed"), Some("uncached")];
+    if let Some(word) = *streams.stream("swarm/stored-values").pick(&stored) {
+        options.0.push(("stored-values".to_owned(), Value::Words(vec![word.to_owned()])));
+    }
+    if streams.stream("swarm/small-steps").below(4) == 0 {
+        options.0.push(("small-steps".to_owned(), Value::Switch));
+    }
+    if scale.has_patient_clients {
+        let timeout = bounds::patient_timeout(Duration::from_millis(timing.election_ms));
+        options.0.push(("patient-timeout".to_owned(), Value::Duration(timeout)));
+    }
+    if let Some(linger) = *streams.stream("swarm/linger").weigh(scale.lingers) {
+        options.0.push(("linger".to_owned(), Value::Duration(linger)));
+    }
+    let window = *streams.stream("swarm/client-window").weigh(&WINDOWS);
+    options.0.push(("client-window".to_owned(), Value::Size(window)));
+    let reads = *streams.stream("swarm/follower-reads").pick(&["heartbeat", "direct"]);
+    options.0.push(("follower-reads".to_owned(), Value::Words(vec![reads.to_owned()])));
+    let reads = *streams.stream("swarm/read-rounds").pick(&["eager", "thrifty"]);
+    options.0.push(("read-rounds".to_owned(), Value::Words(vec![reads.to_owned()])));
+    options
+}
+
+/// Splits the fault time into `phases` phases, with a heal and a pause between them.
+fn broken(nemeses: &[Named], faults: Duration, phases: u32, between: Duration) -> Vec<Statement> {
+    let mut statements = Vec::new();
+    for phase in 0..phases {
+        if phase > 0 {
+            statements.extend([Statement::Do(Action::Heal(None)), Statement::Wait(between)]);
+        }
+        statements.extend(nemeses.iter().cloned().map(Statement::Nemesis));
+        statements.push(Statement::Run(faults / phases));
+    }
+    statements
+}
+
+/// Parses a built-in script fragment.
+fn read(text: &str) -> impl Iterator<Item = Statement> + use<> {
+    let script = parse("swarm", text, VOCABULARY)
+        .unwrap_or_else(|errors| unreachable!("what is written here is legal: {errors:?}\n{text}"));
+    script.lines.into_iter().filter_map(|line| line.statement)
+}
+
+/// The same for lines that name no member.
+fn lines(text: &str) -> impl Iterator<Item = Statement> + use<> {
+    // The parser requires a `cluster` line, which is dropped again.
+    read(&format!("cluster n1\n{text}\n")).skip(1)
+}
+
+/// Crashes and restarts all members after recovery: bad on-disk state shows only at startup.
+fn start_again(streams: &Streams, without: &[&str]) -> impl Iterator<Item = Statement> + use<> {
+    let possible: Vec<_> = STARTS_AGAIN.into_iter().filter(|it| !without.contains(&it.1)).collect();
+    let ends = streams.stream("swarm/start-again").weigh(&possible);
+    let faults = format!("nemesis {ends} targets=all every=50ms..200ms for=10ms..1s");
+    lines(&format!("{faults}\nrun 300ms\nheal"))
+}
+
+/// Reads all keys at the end, to expose lost writes that no client read back.
+fn read_all() -> impl Iterator<Item = Statement> + use<> {
+    let (agreed, local) = ("get \"\\0\" to=\"\\0\"", "serializable via=any; expect any");
+    lines(&format!("{agreed}; expect any\n{agreed} {local}"))
+}
+
+/// The link latency, and timeouts and bounds that fit it.
+struct Timing {
+    latency_us: (u64, u64),
+    heartbeat_ms: u64,
+    election_ms: u64,
+    /// Heartbeat and election timeout are etcd's defaults, so no flags are written.
+    is_usual: bool,
+    timeout_ms: u64,
+}
+
+impl Timing {
+    fn draw(streams: &Streams, scale: &Scale) -> Timing {
+        let latency_us = *streams.stream("swarm/latency").weigh(&LATENCIES_US);
+        let fits = |heartbeat: u64, election: u64| {
+            let round_us = 2 * latency_us.1;
+            let is_calm = heartbeat * 1_000 >= round_us && election * 1_000 >= 10 * round_us;
+            is_calm && election <= ELECTION_MS_MAX
+        };
+        let with = |beat: u64| scale.elections.iter().map(move |count| (beat, beat * count));
+        let pairs = scale.heartbeats_ms.iter().copied().flat_map(with);
+        let pairs: Vec<(u64, u64)> =
+            pairs.filter(|(beat, election)| fits(*beat, *election)).collect();
+        let mut stream = streams.stream("swarm/timeouts");
+        let is_usual = stream.below(scale.usual_one_in) == 0;
+        let (heartbeat_ms, election_ms) = match (is_usual, *stream.pick(&pairs)) {
+            (true, _) => (100, 1_000),
+            (false, drawn) => drawn,
+        };
+        let timeout_ms = *streams.stream("swarm/client-timeout").pick(scale.timeouts_ms);
+        Timing { latency_us, heartbeat_ms, election_ms, is_usual, timeout_ms }
+    }
+
+    fn flags(&self) -> Vec<Flag> {
+        if self.is_usual {
+            return Vec::new();
+        }
+        vec![
+            Flag::new("heartbeat-interval", &self.heartbeat_ms.to_string()),
+            Flag::new("election-timeout", &self.election_ms.to_string()),
+        ]
+    }
+
+    fn recovery(&self) -> Duration {
+        RECOVERY + Duration::from_millis(RECOVERY_ELECTIONS * self.election_ms)
+    }
+
+    /// Extra recovery time for the initial corruption check, in which a starting member waits for
+    /// each unresponsive peer in turn.
+    fn corruption_check_delay(&self, unresponsive: usize) -> Duration {
+        let each = Duration::from_secs(5) + Duration::from_millis(2 * self.election_ms);
+        each * unresponsive as u32
+    }
+
+    fn options(&self, wire: &str) -> Settings {
+        let micros = Duration::from_micros;
+        let (low, high) = self.latency_us;
+        let timeout = Value::Duration(Duration::from_millis(self.timeout_ms));
+        Settings(vec![
+            ("client-timeout".to_owned(), timeout),
+            ("latency".to_owned(), Value::Span(micros(low), micros(high))),
+            ("wire".to_owned(), Value::Words(vec![wire.to_owned()])),
+            ("recovery".to_owned(), Value::Duration(self.recovery())),
+        ])
+    }
+}
+
+fn listed(named: &[Named]) -> String {
+    let kinds: Vec<&str> = named.iter().map(|named| named.kind.as_str()).collect();
+    match kinds.split_last() {
+        Some((last, [])) => (*last).to_owned(),
+        Some((last, rest)) => format!("{} and {last}", rest.join(", ")),
+        None => "nothing".to_owned(),
+    }
+}
+
+fn members(size: usize) -> String {
+    if size == 1 { "1 member".to_owned() } else { format!("{size} members") }
+}
+
+fn story(
+    seed: u64,
+    size: usize,
+    workloads: &[Named],
+    nemeses: &[Named],
+    faults: Duration,
+) -> String {
+    let (load, under, size) = (listed(workloads), listed(nemeses), members(size));
+    let lasts = show_duration(faults);
+    format!("Drawn with seed {seed}: {size}, {load} under {under} for {lasts}.")
+}
+
+fn features(
+    size: usize,
+    workloads: &[Named],
+    nemeses: &[Named],
+    timing: &Timing,
+    phases: u32,
+) -> Vec<String> {
+    let mut features = vec![members(size)];
+    features.extend(workloads.iter().map(|named| format!("workload {}", named.kind)));
+    features.extend(nemeses.iter().map(|named| format!("nemesis {}", named.kind)));
+    let (election, timeout) = (timing.election_ms, timing.timeout_ms);
+    features.push(format!("election-timeout {election}ms"));
+    features.push(format!("client-timeout {timeout}ms"));
+    features.extend((phases > 1).then(|| "two spells of faults".to_owned()));
+    features
+}
+
+fn script(story: String, statements: Vec<Statement>) -> Script {
+    let comment = Line { comment: Some(format!(" {story}")), ..Line::default() };
+    let given = statements.into_iter().map(|it| Line { statement: Some(it), ..Line::default() });
+    Script { lines: std::iter::once(comment).chain(given).collect() }
+}

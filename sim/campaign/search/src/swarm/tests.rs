@@ -1,0 +1,222 @@
+//! Generated scenarios are valid, canonical and deterministic, for thousands of seeds.
+
+use detsim_harness::run::planned_seed;
+use detsim_language::capability::Capability;
+use detsim_language::{needs, parse};
+
+use super::*;
+
+const SEEDS: u64 = 2_000;
+
+/// A swarm for a world that lacks only these capabilities.
+fn without(scale: &'static Scale, lacking: &[Capability]) -> Swarm {
+    let mut capabilities = Capabilities::of(Capability::ALL);
+    lacking.iter().for_each(|it| capabilities.deny(*it, "it is a test"));
+    Swarm::new(scale, capabilities)
+}
+
+/// A swarm for simulated members.
+pub fn simulated() -> Swarm {
+    without(&LONG, &[Capability::RealProcesses, Capability::Stalls])
+}
+
+/// A swarm for real servers in a simulation.
+fn short() -> Swarm {
+    without(&SHORT, &[Capability::Internals, Capability::MessageClasses])
+}
+
+fn drawn() -> impl Iterator<Item = (u64, Drawn)> {
+    (0..SEEDS).map(|seed| (seed, simulated().draw(seed)))
+}
+
+#[test]
+fn every_seed_draws_a_scenario_that_reads_back_as_itself() {
+    for (seed, drawn) in drawn().chain((0..SEEDS).map(|seed| (seed, short().draw(seed)))) {
+        let text = drawn.script.to_string();
+        let read = parse("drawn", &text, VOCABULARY).unwrap_or_else(|errors| {
+            panic!("seed {seed}: {}\n{text}", errors.first().expect("an error"))
+        });
+        assert_eq!(read.to_string(), text, "seed {seed}");
+        assert_eq!(planned_seed(&read), Some(seed));
+        assert!(text.split([' ', '\n', '=', ',']).all(|word| word != "app"), "seed {seed}");
+        let given =
+            |script: &Script| script.statements().map(|it| it.1.clone()).collect::<Vec<_>>();
+        assert_eq!(given(&read), given(&drawn.script), "seed {seed}");
+    }
+}
+
+#[test]
+fn drawing_is_a_function_of_the_seed() {
+    let one: Vec<Drawn> = (0..200).map(|seed| simulated().draw(seed)).collect();
+    let backwards = (0..200).rev().map(|seed| simulated().draw(seed));
+    let mut other: Vec<Drawn> = backwards.collect();
+    other.reverse();
+    assert_eq!(one, other);
+    let differ: std::collections::BTreeSet<String> =
+        one.iter().map(|drawn| drawn.script.to_string()).collect();
+    assert_eq!(differ.len(), 200);
+}
+
+/// A word that is added to a nemesis, for one, changes what seeds draw. If that is meant, update
+/// the digests, and whatever cites a generated seed.
+#[test]
+fn seeds_draw_what_they_drew() {
+    let digest = |swarm: Swarm| {
+        let text: String = (0..200).map(|seed| swarm.draw(seed).script.to_string()).collect();
+        text.bytes().fold(0_u32, |digest, byte| digest.wrapping_mul(31).wrapping_add(byte.into()))
+    };
+    assert_eq!([simulated(), short()].map(digest), [3_958_979_989, 3_069_385_149]);
+}
+
+#[test]
+fn every_kind_is_drawn_with_others_and_alone() {
+    let drawn: Vec<Drawn> = drawn().map(|(_, drawn)| drawn).collect();
+    let kinds = |drawn: &Drawn, of: &str| -> Vec<String> {
+        let kinds = drawn.features.iter().filter_map(|feature| feature.strip_prefix(of));
+        kinds.map(str::to_owned).collect()
+    };
+    for (of, entries) in [("workload ", VOCABULARY.workloads), ("nemesis ", VOCABULARY.nemeses)] {
+        for entry in
+            entries.iter().filter(|it| simulated().can(it) && !SET_APART.contains(&it.name))
+        {
+            let with = drawn.iter().map(|drawn| kinds(drawn, of));
+            let with = with.filter(|kinds| kinds.iter().any(|kind| kind == entry.name));
+            let with: Vec<Vec<String>> = with.collect();
+            let alone = with.iter().filter(|kinds| kinds.len() == 1).count();
+            assert!(alone > 0 && with.len() > alone + 10, "{of}{}: {alone}", entry.name);
+        }
+    }
+}
+
+#[test]
+fn the_features_of_a_swarm_are_spread() {
+    let drawn: Vec<Drawn> = drawn().map(|(_, drawn)| drawn).collect();
+    let share = |feature: &str| {
+        let with = drawn.iter().filter(|it| it.features.iter().any(|name| name == feature));
+        with.count() as u64 * 1_000 / SEEDS
+    };
+    for size in 1..=7 {
+        assert!(share(&members(size)) > 8, "{size}");
+    }
+    let in_bytes = share("wire bytes");
+    assert!((150..230).contains(&in_bytes), "{in_bytes} of 1000 carry bytes");
+    for profile in LONG.profiles() {
+        assert!(share(&format!("about {}", profile.name)) >= 9, "{}", profile.name);
+    }
+    let has_flag = |name: &str| {
+        let with = drawn.iter().filter(|it| it.script.to_string().contains(&format!(" {name}=")));
+        with.count() as u64 * 1_000 / SEEDS
+    };
+    // Each is drawn for half of the seeds, and profiles set some on top of that.
+    for (name, _) in FLAGS {
+        assert!((350..750).contains(&has_flag(name)), "{name}: {}", has_flag(name));
+    }
+}
+
+#[test]
+fn timeouts_fit_the_links_and_recovery_fits_the_timeouts() {
+    for (seed, _) in drawn() {
+        let timing = Timing::draw(&Streams::new(seed), &LONG);
+        let round_us = 2 * timing.latency_us.1;
+        assert!(timing.heartbeat_ms * 1_000 >= round_us, "seed {seed}");
+        assert!(timing.election_ms >= 5 * timing.heartbeat_ms, "seed {seed}");
+        let recovery = timing.options("messages").duration("recovery").expect("it is set");
+        assert!(recovery >= RECOVERY + Duration::from_millis(timing.election_ms), "seed {seed}");
+    }
+}
+
+#[test]
+fn faults_last_as_long_as_asked() {
+    for seed in 0..200 {
+        let drawn = Swarm { faults: Duration::from_secs(10), ..simulated() }.draw(seed);
+        let profile = profiles::of(seed, &LONG);
+        let given = profile.map(|it| it.expand(&names(1..=7), &Streams::new(seed)));
+        if given.is_some_and(|given| given.faults.is_some()) {
+            continue;
+        }
+        let given = drawn.script.statements().map(|(_, statement)| statement);
+        let until = given.take_while(|it| !matches!(it, Statement::Converge { .. }));
+        let runs = until.filter_map(|statement| match statement {
+            Statement::Run(time) => Some(*time),
+            _ => None,
+        });
+        assert_eq!(runs.sum::<Duration>(), Duration::from_secs(10));
+    }
+}
+
+#[test]
+fn every_member_starts_from_its_disk_once_more_before_the_last_check() {
+    for (seed, drawn) in drawn() {
+        let given: Vec<String> = drawn.script.statements().map(|(_, it)| it.to_string()).collect();
+        let converged = given.iter().filter(|it| it.starts_with("converge")).count();
+        let [.., ends, run, heal, _, all, _, _] = &given[..] else {
+            panic!("seed {seed}: {given:?}")
+        };
+        assert!(ends.contains(" targets=all ") && run.starts_with("run "), "seed {seed}: {ends}");
+        assert_eq!((converged, heal.as_str()), (2, "heal"), "seed {seed}");
+        assert!(all.starts_with("get "), "seed {seed}: {all}");
+    }
+}
+
+#[test]
+fn nothing_is_drawn_that_the_world_or_its_servers_lack() {
+    use Capability::*;
+    let refused = ["compaction-batch-limit", "feature-gates", "compat-version"];
+    let lacking = [Internals, MessageClasses, PowerLoss, Backups, RangeStream, DiskFaults];
+    for scale in [&LONG, &SHORT] {
+        let takes = Arc::new(move |flag: &Flag| !refused.contains(&flag.name.as_str()));
+        let swarm = Swarm { takes, ..without(scale, &lacking) };
+        for seed in 0..SEEDS / 2 {
+            let script = swarm.draw(seed).script;
+            let text = script.to_string();
+            assert!(parse("drawn", &text, VOCABULARY).is_ok(), "{text}");
+            assert!(
+                needs(&script, VOCABULARY).all(|it| !lacking.contains(&it.capability)),
+                "{text}"
+            );
+            assert!(refused.iter().chain(&["database="]).all(|it| !text.contains(it)), "{text}");
+            assert!(!text.replace("retention=0", "").contains("retention="), "{text}");
+            let mut crashes = text.lines().filter(|line| line.starts_with("nemesis kill-at"));
+            assert!(crashes.all(|it| it.contains(" at=") && !it.contains("votes")), "{text}");
+        }
+    }
+}
+
+#[test]
+fn short_runs_are_short_and_most_have_stalls() {
+    let mut stalled = 0;
+    for seed in 0..500 {
+        let Drawn { script, features } = short().draw(seed);
+        stalled += usize::from(features.iter().any(|it| it == "nemesis stall"));
+        let (mut lasts, mut latest) = (Duration::ZERO, Duration::ZERO);
+        for (_, statement) in script.statements() {
+            match statement {
+                Statement::Run(time) | Statement::Wait(time) => lasts += *time,
+                Statement::Nemesis(it) => match it.settings.get("every") {
+                    Some(Value::Span(_, high)) => latest = latest.max(*high),
+                    _ => panic!("the default is too rare:\n{script}"),
+                },
+                _ => {}
+            }
+        }
+        assert!((5..=17).contains(&lasts.as_secs()) && latest.as_secs() <= 3, "{script}");
+    }
+    assert!((375..475).contains(&stalled), "{stalled}");
+}
+
+#[test]
+fn a_store_that_must_not_be_empty_gets_a_key_where_hashes_are_compared() {
+    let defects =
+        detsim_judge::defects::DEFECTS.iter().filter(|it| it.name == "empty-hash").collect();
+    let avoiding = Swarm { defects, ..short() };
+    let reproducing =
+        Swarm { reproduce: Some("previous,empty-hash".to_owned()), ..avoiding.clone() };
+    let text = |swarm: &Swarm, seed| swarm.draw(seed).script.to_string();
+    for seed in 0..100 {
+        let drawn = text(&avoiding, seed);
+        let compares = ["corrupt-check-time", "InitialCorruptCheck", "nemesis calls"];
+        let compares = compares.iter().any(|it| drawn.contains(it));
+        assert_eq!(drawn.contains("-anchor"), compares, "{drawn}");
+        assert!([&short(), &reproducing].iter().all(|it| !text(it, seed).contains("-anchor")));
+    }
+}

@@ -1,0 +1,45 @@
+//! What all worlds need to run a user's program: its file, and the reading of its output. Its calls
+//! are read by [`crate::tap`].
+
+mod claims;
+mod json;
+mod log_tail;
+mod output;
+
+use std::path::{Path, PathBuf};
+
+use detsim_harness::world::{Program, WorldError};
+
+pub use self::log_tail::LogTail;
+pub use self::output::{Output, Stream};
+
+/// The environment variable that names the file to which Antithesis' SDKs write.
+pub const SDK_OUTPUT: &str = "ANTITHESIS_SDK_LOCAL_OUTPUT";
+
+/// The file of a program, found as a shell would find it.
+///
+/// # Errors
+///
+/// If there is no such program, or one of the files that it reads is missing.
+pub fn locate(program: &Program) -> Result<PathBuf, WorldError> {
+    use std::os::unix::fs::PermissionsExt;
+    let (name, here) = (&program.name, std::env::current_dir().unwrap_or_default());
+    let missing = |what: String| WorldError::Harness(format!("there is no {what}"));
+    if let Some(file) = program.files.iter().find(|it| !Path::new(it).is_file()) {
+        let hint = if Path::new(file).is_dir() { "; it is a folder: name its files" } else { "" };
+        return Err(missing(format!("file {file} in {}{hint}", here.display())));
+    }
+    let (folders, place) = match name.contains('/') {
+        true => (vec![here.clone()], here.display().to_string()),
+        false => {
+            let path = std::env::var_os("PATH").unwrap_or_default();
+            (std::env::split_paths(&path).collect(), "PATH".to_owned())
+        }
+    };
+    let is_program = |path: &PathBuf| {
+        path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
+    };
+    let found = folders.iter().map(|folder| here.join(folder).join(name)).find(is_program);
+    let place = if name.starts_with('/') { String::new() } else { format!(" in {place}") };
+    found.ok_or_else(|| missing(format!("executable {name}{place}")))
+}

@@ -1,0 +1,285 @@
+//! What the processes of an application write: its log, and its claims.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use detsim_harness::world::AppEvent;
+use detsim_record::words::cut;
+use detsim_record::{AssertionKind, Claim, Holding, LogEvent, LogLevel, MemberLog, Time};
+
+use super::LogTail;
+use super::claims::{self, Flaw};
+
+/// An application that writes more than this in a second floods its output. What is discarded does
+/// not count: an SDK may write a line each time that an assertion holds.
+const BYTES_PER_SECOND_MAX: usize = 8 << 20;
+/// What a write or a line counts beyond its bytes, so that many small ones are a flood too.
+const OVERHEAD_BYTES: usize = 64;
+/// The log keeps this many characters of a line.
+const LINE_CHARS_MAX: usize = 2_000;
+/// The log breaks a line that has no end after this many bytes.
+const LINE_BYTES_MAX: usize = 4 << 20;
+
+/// Where a process writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stream {
+    /// Standard output.
+    Out,
+    /// Standard error.
+    Error,
+    /// The file that [`super::SDK_OUTPUT`] names. Only its claims are kept.
+    Sdk,
+}
+
+/// The output of all processes of a host.
+#[derive(Debug, Default)]
+pub struct Output {
+    log: LogTail<(LogLevel, String)>,
+    /// The beginning of each stream's next line.
+    partial: [Vec<u8>; 3],
+    /// When the current second began, and what was written in it.
+    second: (Time, usize),
+    has_failed: bool,
+    /// The assertions that were reported, with their conditions. A repetition tells nothing.
+    asserted: BTreeSet<(AssertionKind, String, Option<bool>)>,
+    /// What the current process holds.
+    held: BTreeSet<Holding>,
+}
+
+impl Output {
+    /// A process starts.
+    pub fn begin_process(&mut self) {
+        self.log.begin_process();
+    }
+
+    /// Takes bytes that were written between two times, the second of which is now.
+    pub fn write(&mut self, stream: Stream, bytes: &[u8], when: (Time, Time)) -> Vec<AppEvent> {
+        if when.1 >= self.second.0.after(Duration::from_secs(1)) {
+            self.second = (when.1, 0);
+        }
+        let mut events = Vec::new();
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            if self.has_failed {
+                break;
+            }
+            let partial = &mut self.partial[stream as usize];
+            partial.extend_from_slice(part);
+            if part.ends_with(b"\n") || partial.len() > LINE_BYTES_MAX {
+                events.extend(self.end_line(stream, when, true));
+            } else if stream != Stream::Sdk {
+                self.second.1 += OVERHEAD_BYTES;
+            }
+            if self.second.1 > BYTES_PER_SECOND_MAX {
+                let limit = BYTES_PER_SECOND_MAX >> 20;
+                let why =
+                    format!("floods its output: more than {limit} MB or 100,000 lines in a second");
+                events.extend(self.fail(why));
+            }
+        }
+        events
+    }
+
+    /// The process has ended between two times, and holds nothing any more. If it has succeeded,
+    /// it has written all that it meant to.
+    pub fn end_process(&mut self, when: (Time, Time), has_succeeded: bool) -> Vec<AppEvent> {
+        let streams = [Stream::Out, Stream::Error, Stream::Sdk].into_iter();
+        let mut events: Vec<_> =
+            streams.flat_map(|it| self.end_line(it, when, has_succeeded)).collect();
+        let held = std::mem::take(&mut self.held).into_iter();
+        events.extend(held.map(|it| AppEvent::Claimed(when.0, Claim::Release(it))));
+        events
+    }
+
+    fn fail(&mut self, why: String) -> Option<AppEvent> {
+        (!std::mem::replace(&mut self.has_failed, true)).then_some(AppEvent::Misbehaved(why))
+    }
+
+    fn end_line(&mut self, stream: Stream, when: (Time, Time), is_whole: bool) -> Vec<AppEvent> {
+        let bytes = std::mem::take(&mut self.partial[stream as usize]);
+        let (line, (earliest, now)) = (String::from_utf8_lossy(&bytes), when);
+        let line = line.trim_end();
+        let ((claims, other), mut events) = (claims::read(line), Vec::new());
+        let is_text = stream != Stream::Sdk && (line.is_empty() || !other.trim().is_empty());
+        if is_text && !line.is_empty() {
+            self.log.write(now, (LogLevel::Info, cut(&other, LINE_CHARS_MAX)));
+        }
+        for claim in claims {
+            match claim {
+                Ok(claim) => {
+                    let Some((level, text)) = self.note(&claim) else { continue };
+                    self.log.write(now, (level, cut(&format!("{OURS}{text}"), LINE_CHARS_MAX)));
+                    events.push(AppEvent::Claimed(earliest, claim));
+                }
+                // A claim that a kill has cut off was never made.
+                Err(Flaw::CutOff) if !is_whole => {}
+                Err(flaw) => {
+                    // The reason comes first, because reports shorten the message.
+                    let why = format!("has written a bad claim ({flaw}): `{}`", cut(line, 200));
+                    events.extend(self.fail(why));
+                }
+            }
+        }
+        if is_text || !events.is_empty() {
+            self.second.1 += bytes.len() + OVERHEAD_BYTES;
+        }
+        events
+    }
+
+    /// Notes a claim, and words it for the log; `None` if it tells nothing new.
+    fn note(&mut self, claim: &Claim) -> Option<(LogLevel, String)> {
+        let of = |verb, Holding { name, holder }: &Holding| {
+            (LogLevel::Info, format!("{holder} {verb} \"{name}\"").trim_start().to_owned())
+        };
+        match claim {
+            Claim::Acquire(it) => self.held.insert(it.clone()).then(|| of("acquires", it)),
+            Claim::Release(it) => self.held.remove(it).then(|| of("releases", it)),
+            Claim::Assertion(it) => {
+                self.asserted.insert((it.kind, it.message.clone(), it.holds)).then(|| {
+                    let (level, how) = match it.holds {
+                        _ if it.is_violated() => (LogLevel::Error, "is violated"),
+                        Some(true) => (LogLevel::Info, "holds"),
+                        Some(false) => (LogLevel::Debug, "does not hold yet"),
+                        None => (LogLevel::Debug, "is declared"),
+                    };
+                    let text = format!("{:?} \"{}\" {how} {}", it.kind, it.message, it.details);
+                    (level, text.trim_end().to_owned())
+                })
+            }
+        }
+    }
+
+    /// Whether a line of the running process, or of the last one, has this text.
+    pub fn contains(&self, text: &str) -> bool {
+        self.log.of_last_process().any(|(_, line)| line.contains(text))
+    }
+
+    /// Why the last process has ended, as far as it has said: the panic of a Go or Rust program,
+    /// or else its last line.
+    pub fn last_words(&self) -> String {
+        let lines = self.log.of_last_process().map(|(_, line)| line.as_str());
+        let lines: Vec<&str> = lines.filter(|line| !line.starts_with(OURS)).collect();
+        let of_go =
+            lines.iter().find(|it| it.starts_with("panic: ") || it.starts_with("fatal error: "));
+        let of_rust = lines.windows(2).find(|it| it[0].contains(" panicked at ")).map(|it| &it[1]);
+        of_go.or(of_rust).or(lines.last()).copied().unwrap_or_default().to_owned()
+    }
+
+    /// The log for a run's record.
+    pub fn into_record(self) -> MemberLog {
+        self.log.into_record(|at, (level, message)| LogEvent { at, level, message, fields: vec![] })
+    }
+}
+
+/// What the lines begin with that stand for claims.
+const OURS: &str = "detsim: ";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: (Time, Time) = (Time(1), Time(2));
+
+    fn written(text: &str) -> Vec<AppEvent> {
+        let mut output = Output::default();
+        let parts = text.as_bytes().chunks(7);
+        let events: Vec<_> = parts.flat_map(|it| output.write(Stream::Out, it, NOW)).collect();
+        [events, output.end_process(NOW, false)].concat()
+    }
+
+    #[test]
+    fn a_process_releases_at_its_end_what_it_holds() {
+        let holding = Holding { name: "x".to_owned(), holder: String::new() };
+        let claims = [Claim::Acquire(holding.clone()), Claim::Release(holding)];
+        let text = "hello\n{\"detsim_acquire\": {\"name\": \"x\"}}\n{\"detsim_acquire\": {\"na";
+        assert_eq!(written(text), claims.map(|it| AppEvent::Claimed(Time(1), it)));
+    }
+
+    #[test]
+    fn an_assertion_is_reported_once_for_each_condition() {
+        let line = |condition| {
+            let content =
+                format!(r#""display_type":"Always","message":"m","condition":{condition}"#);
+            format!("{{\"antithesis_assert\":{{{content}}}}}\n")
+        };
+        assert_eq!(written(&[true, true, false, false].map(line).concat()).len(), 2);
+    }
+
+    fn always(rest: &str) -> String {
+        let content = format!(r#""display_type": "Always", "message": "m", "condition": {rest}"#);
+        format!("{{\"antithesis_assert\": {{{content}}}}}")
+    }
+
+    /// Whether each assertion in a text is violated.
+    fn violations(text: &str) -> Vec<bool> {
+        let is_violated = |event| match event {
+            AppEvent::Claimed(_, Claim::Assertion(it)) => it.is_violated(),
+            other => panic!("{text}: {other:?}"),
+        };
+        written(text).into_iter().map(is_violated).collect()
+    }
+
+    #[test]
+    fn a_violation_is_read_whatever_surrounds_it() {
+        let bad = always("false");
+        for text in [
+            bad.clone(),
+            format!("working on \"x...{bad} done\n"),
+            format!("{}\n{bad}\n", bad.replace("Always", "Sometimes")),
+            format!("{}{bad}\n", always("true")),
+            format!("{bad}{}", &bad[..40]),
+            bad.replacen('{', "{\"time\": 1, ", 1),
+        ] {
+            assert_eq!(violations(&text).last(), Some(&true), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_process_that_succeeds_must_finish_its_claim() {
+        let mut output = Output::default();
+        output.write(Stream::Sdk, &always("false").as_bytes()[..40], NOW);
+        assert!(matches!(output.end_process(NOW, true)[..], [AppEvent::Misbehaved(_)]));
+    }
+
+    #[test]
+    fn conditions_and_details_may_be_any_value_of_python() {
+        let deep = "[".repeat(200) + &"]".repeat(200);
+        for value in ["[1]", "2", "NaN", "-Infinity", r#"{"k": "\udcff"}"#, r#""\"},""#, &deep] {
+            assert_eq!(violations(&always(value)), [false], "{value}");
+            assert_eq!(violations(&always(&format!("false, \"details\": {value}"))), [true]);
+        }
+        for value in ["null", "0", "-0.0", "\"\"", "[]", "{}"] {
+            assert_eq!(violations(&always(value)), [true], "{value}");
+        }
+    }
+
+    #[test]
+    fn what_is_discarded_is_no_flood() {
+        let guidance = format!("{{\"antithesis_guidance\":{{\"id\":\"{}\"}}}}", "m".repeat(300));
+        let text = format!("{guidance}\n{}\n", always("true")).repeat(30_000) + &always("false");
+        for stream in [Stream::Out, Stream::Sdk] {
+            let events = Output::default().write(stream, format!("{text}\n").as_bytes(), NOW);
+            assert!(matches!(events[..], [AppEvent::Claimed(..), AppEvent::Claimed(..)]));
+        }
+    }
+
+    #[test]
+    fn a_misspelt_claim_and_a_flood_are_errors() {
+        for (text, error) in [
+            ("{\"detsim_aquire\":{\"name\":\"x\"}}\n", "expected `detsim_acquire`"),
+            ("{\"detsim_acquire\":{\"lock\":\"x\"}}\n", "unknown field `lock`"),
+            (
+                "{\"antithesis_assert\":{\"display_type\":\"Always\",\"message\":\"\"}}\n",
+                "`condition`",
+            ),
+            (&always("False"), "neither true nor false"),
+            (&always("\"false\""), "neither true nor false"),
+            (&"y\n".repeat(200_000), "floods its output"),
+        ] {
+            let events = written(text);
+            assert!(
+                matches!(&events[..], [AppEvent::Misbehaved(it)] if it.contains(error)),
+                "{events:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! HTTP/2's freedoms of layout: compressed headers, split frames, padding and priorities, and the
+//! frames that a server must ignore. HPACK comes from a library that shares no code with detcd.
+
+use detcd_wire::h2::{Fields, Framer};
+use detsim_kernel::seed::Draw;
+use httlib_hpack::Encoder;
+
+use super::Dialect;
+
+/// Frame types and flags (RFC 9113, section 6).
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const PRIORITY: u8 = 2;
+const SETTINGS: u8 = 4;
+const CONTINUATION: u8 = 9;
+const UNASSIGNED: u8 = 0x2a;
+const END_STREAM: u8 = 0x1;
+const END_HEADERS: u8 = 0x4;
+const PADDED: u8 = 0x8;
+const HAS_PRIORITY: u8 = 0x20;
+
+/// The largest payload that every server takes.
+const PAYLOAD_MAX: usize = 16_384;
+/// No parent, and a weight of 16.
+const NO_DEPENDENCY: [u8; 5] = [0, 0, 0, 0, 15];
+const TABLE_SIZES: [u32; 4] = [0, 100, 300, 4_096];
+
+/// Draws the layout of each request.
+#[derive(Debug)]
+pub struct DrawnFramer {
+    dialect: Dialect,
+    encoder: Encoder<'static>,
+    /// The largest table that the server allows.
+    table_limit: u32,
+    /// Most clients encode all fields alike, so their header blocks repeat.
+    usual_flags: Option<u8>,
+}
+
+fn write(out: &mut Vec<u8>, (kind, flags): (u8, u8), stream: u32, payload: &[u8]) {
+    out.extend_from_slice(&(payload.len() as u32).to_be_bytes()[1..]);
+    out.extend_from_slice(&[kind, flags]);
+    out.extend_from_slice(&stream.to_be_bytes());
+    out.extend_from_slice(payload);
+}
+
+impl DrawnFramer {
+    pub fn new(mut dialect: Dialect) -> DrawnFramer {
+        let usual = Encoder::BEST_FORMAT | Encoder::WITH_INDEXING;
+        let usual_flags = dialect.one_in(2).then(|| usual | dialect.stream.below(4) as u8);
+        DrawnFramer { dialect, encoder: Encoder::default(), table_limit: 4_096, usual_flags }
+    }
+
+    /// Now and then, a frame that changes no answer.
+    fn aside(&mut self, out: &mut Vec<u8>, stream: u32) {
+        match self.dialect.stream.below(32) {
+            0 => write(out, (PRIORITY, 0), stream, &NO_DEPENDENCY),
+            1 => write(out, (UNASSIGNED, 0xff), 0, b"ignored"),
+            2 => {
+                // The size of the table for responses, the largest frame, and an unknown setting.
+                let table = *self.dialect.stream.pick(&TABLE_SIZES);
+                let settings = [(1_u16, table), (5, 1 << 20), (0xfe03, 1)];
+                let each =
+                    settings.map(|(id, it)| [&id.to_be_bytes()[..], &it.to_be_bytes()].concat());
+                write(out, (SETTINGS, 0), 0, &each.concat());
+            }
+            _ => {}
+        }
+    }
+
+    fn block(&mut self, fields: &Fields) -> Vec<u8> {
+        let mut block = Vec::new();
+        if self.dialect.one_in(32) || self.encoder.max_dynamic_size() > self.table_limit {
+            let size = self.table_limit.min(*self.dialect.stream.pick(&TABLE_SIZES));
+            self.encoder.update_max_dynamic_size(size, &mut block).expect("it is a small number");
+        }
+        for (name, value) in fields {
+            let flags = self.usual_flags.unwrap_or_else(|| self.dialect.stream.below(32) as u8);
+            let field = (name.as_bytes().to_vec(), value.as_bytes().to_vec(), flags);
+            self.encoder.encode(field, &mut block).expect("any bytes have a code");
+        }
+        block
+    }
+
+    /// Pads one payload in eight with at most `spare` bytes. Returns its flag too.
+    fn padded(&mut self, payload: &[u8], spare: usize) -> (Vec<u8>, u8) {
+        let spare = spare.min(PAYLOAD_MAX - payload.len()).min(256);
+        if spare == 0 || !self.dialect.one_in(8) {
+            return (payload.to_vec(), 0);
+        }
+        let padding = self.dialect.stream.below(spare as u64) as u8;
+        ([&[padding], payload, &vec![0; padding.into()]].concat(), PADDED)
+    }
+}
+
+impl Framer for DrawnFramer {
+    fn limit_table(&mut self, bytes: u32) {
+        self.table_limit = bytes;
+    }
+
+    fn headers(&mut self, out: &mut Vec<u8>, stream: u32, fields: &Fields) {
+        self.aside(out, stream);
+        let block = self.block(fields);
+        let parts = self.dialect.parts(&block);
+        let mut parts = parts.iter().flat_map(|it| it.chunks(PAYLOAD_MAX / 2)).peekable();
+        let mut first = parts.next().expect("a request has fields").to_vec();
+        let mut flags = if parts.peek().is_none() { END_HEADERS } else { 0 };
+        if self.dialect.one_in(8) {
+            (first, flags) = ([&NO_DEPENDENCY[..], &first].concat(), flags | HAS_PRIORITY);
+        }
+        let (first, padded) = self.padded(&first, usize::MAX);
+        write(out, (HEADERS, flags | padded), stream, &first);
+        while let Some(part) = parts.next() {
+            let flags = if parts.peek().is_none() { END_HEADERS } else { 0 };
+            write(out, (CONTINUATION, flags), stream, part);
+        }
+    }
+
+    fn data(&mut self, out: &mut Vec<u8>, stream: u32, data: (&[u8], bool), spare: usize) -> usize {
+        let (mut parts, mut padding) = (self.dialect.parts(data.0), 0);
+        if data.1 && !data.0.is_empty() && self.dialect.one_in(4) {
+            parts.push(&[]);
+        }
+        for (count, part) in (1..).zip(&parts) {
+            let (payload, padded) = self.padded(part, spare - padding);
+            let ends = if data.1 && count == parts.len() { END_STREAM } else { 0 };
+            write(out, (DATA, padded | ends), stream, &payload);
+            padding += payload.len() - part.len();
+        }
+        padding
+    }
+}

@@ -1,0 +1,263 @@
+//! The habits of gRPC's clients: deadlines, compression, metadata, growing windows, pings and
+//! health checks; and mistakes, which must cost only their own call.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::time::Duration;
+
+use bytes::Bytes;
+use detcd::api::Code;
+use detcd_wire::capture::{Capture, Captured, Events};
+use detcd_wire::grpc::{Channel, ChannelEvent, Ending, Fields, PREFIX_BYTES};
+use detsim_kernel::seed::Draw;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
+use super::Dialect;
+use super::framing::DrawnFramer;
+
+/// The window with which a client that measures its link begins.
+const FIRST_WINDOW_BYTES: u32 = 16 << 10;
+
+const CHECK: &str = "/grpc.health.v1.Health/Check";
+const LIST: &str = "/grpc.health.v1.Health/List";
+const WATCH: &str = "/grpc.health.v1.Health/Watch";
+/// Any method will do that no checker counts.
+const STATUS: &str = "/etcdserverpb.Maintenance/Status";
+/// What precedes the status in a list of one, whose service has the empty name.
+const SERVER_ENTRY: &[u8] = b"\x0a\x06\x0a\0\x12\x02";
+const EMPTY: &[u8] = &[0; PREFIX_BYTES];
+
+/// A call that is no operation of the history, and the codes that releases end it with.
+#[derive(Debug)]
+struct Aside {
+    path: &'static str,
+    field: Option<(&'static str, &'static str)>,
+    body: &'static [u8],
+    codes: &'static [Code],
+}
+
+const fn aside(path: &'static str, body: &'static [u8], codes: &'static [Code]) -> Aside {
+    Aside { path, field: None, body, codes }
+}
+
+const fn with(name: &'static str, value: &'static str, codes: &'static [Code]) -> Aside {
+    Aside { field: Some((name, value)), ..aside(STATUS, EMPTY, codes) }
+}
+
+const ASIDES: &[Aside] = &[
+    aside(CHECK, EMPTY, &[Code::Ok]),
+    aside(CHECK, b"\0\0\0\0\x04\x0a\x02kv", &[Code::NotFound]),
+    aside(LIST, EMPTY, &[Code::Ok, Code::Unimplemented]),
+    aside("/etcdserverpb.KV/Scan", EMPTY, &[Code::Unimplemented]),
+    aside("/etcdserverpb.KV/100%25", EMPTY, &[Code::Unimplemented]),
+    aside("/grpc.reflection.v2.Reflection/List", EMPTY, &[Code::Unimplemented]),
+    // No message, half of one, and a field of an unknown wire type.
+    aside(STATUS, b"", &[Code::Unknown, Code::Internal]),
+    aside(STATUS, b"\0\0\0\0\x02\x08", &[Code::Unknown, Code::Internal]),
+    aside(CHECK, b"\0\0\0\0\x01\x0f", &[Code::Internal]),
+    // A length over the limit, and compressions that were not named.
+    aside(STATUS, b"\0\x10\0\0\0", &[Code::ResourceExhausted]),
+    aside(STATUS, b"\x01\0\0\0\x01\0", &[Code::Internal]),
+    aside(STATUS, b"\x02\0\0\0\x01\0", &[Code::Internal]),
+    with("grpc-encoding", "snappy", &[Code::Unimplemented]),
+    with("grpc-timeout", "5s", &[Code::Internal]),
+    with("grpc-timeout", "123456789S", &[Code::Internal]),
+];
+
+/// What a connection does around its calls.
+#[derive(Debug)]
+pub struct Habits {
+    dialect: Dialect,
+    /// Sent with every call.
+    metadata: Fields,
+    compresses: bool,
+    sets_deadlines: bool,
+    /// The window that it may grow to.
+    window_bytes: u32,
+    /// It pings after replies, as clients do that measure their link: the last stream that began
+    /// before its last ping. The reply to a later one resets the server's count of pings.
+    pinged_after: Option<u32>,
+    newest: u32,
+    asides: BTreeMap<u32, &'static Aside>,
+    /// Its watch of the server's health, with the last status.
+    health: Option<(u32, Bytes)>,
+    /// The reader of applications' connections, which must see what the client sees.
+    witness: Option<Capture>,
+}
+
+impl Habits {
+    /// Draws the habits of a new connection, and opens that.
+    pub fn open(mut dialect: Dialect, window_bytes: u32) -> (Habits, Channel) {
+        let first = if dialect.one_in(2) { FIRST_WINDOW_BYTES } else { window_bytes };
+        let framer = Box::new(DrawnFramer::new(dialect.split()));
+        let mut channel = Channel::with_framer(first.min(window_bytes), framer);
+        // The last is printable ASCII, and longer than an integer's prefix in any encoding.
+        let long: String = (b'!'..=b'~').chain(b'!'..=b'~').map(char::from).collect();
+        let mut metadata: Fields = vec![
+            ("content-type", "application/grpc+proto".into()),
+            ("user-agent", "grpc-go/1.71.0".into()),
+            ("client-api-version", "3.6.0".into()),
+            ("x-request-notes", long.into()),
+        ];
+        metadata.retain(|_| dialect.one_in(2));
+        let compresses = dialect.one_in(6);
+        metadata.extend(compresses.then(|| ("grpc-encoding", "gzip".into())));
+        let health = dialect.one_in(3).then(|| (channel.call(WATCH, Fields::new()), Bytes::new()));
+        health.iter().for_each(|(stream, _)| channel.send(*stream, EMPTY, true));
+        let (sets_deadlines, pinged_after) = (dialect.one_in(2), dialect.one_in(2).then_some(0));
+        let (witness, (newest, asides)) =
+            (dialect.one_in(4).then(Capture::default), Default::default());
+        let habits = Habits {
+            dialect,
+            metadata,
+            compresses,
+            sets_deadlines,
+            window_bytes,
+            pinged_after,
+            newest,
+            asides,
+            health,
+            witness,
+        };
+        (habits, channel)
+    }
+
+    /// Begins a call, and sometimes an aside before it.
+    pub fn call(
+        &mut self,
+        channel: &mut Channel,
+        (path, mut fields): (&'static str, Fields),
+        timeout: Option<Duration>,
+    ) -> u32 {
+        if self.witness.is_none() && self.dialect.one_in(40) {
+            let aside = self.dialect.stream.pick(ASIDES);
+            let field = aside.field.map(|(name, value)| (name, value.into()));
+            let stream = channel.call(aside.path, field.into_iter().collect());
+            channel.send(stream, aside.body, true);
+            self.asides.insert(stream, aside);
+        }
+        for (name, _) in fields.iter_mut().filter(|it| it.0 == "token") {
+            *name = *self.dialect.stream.pick(&["token", "authorization"]);
+        }
+        fields.extend(self.metadata.iter().cloned());
+        let timeout = timeout.filter(|_| self.sets_deadlines);
+        fields.extend(timeout.map(|it| ("grpc-timeout", self.dialect.timeout(it).into())));
+        if self.dialect.one_in(8) {
+            let id = self.dialect.stream.within(1..=u64::MAX - 1);
+            let parent = format!("00-{id:032x}-{id:016x}-{:02x}", id % 2);
+            fields.push(("traceparent", parent.into()));
+        }
+        self.newest = channel.call(path, fields);
+        self.newest
+    }
+
+    /// A message with its prefix, as this client sends it. Compression is for each to decide.
+    pub fn message(&mut self, message: Bytes) -> Bytes {
+        if !self.compresses || self.dialect.one_in(2) {
+            return message;
+        }
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        let written = encoder.write_all(&message[PREFIX_BYTES..]);
+        let packed = written.and_then(|()| encoder.finish()).expect("a vector grows");
+        [&[1], &(packed.len() as u32).to_be_bytes()[..], &packed].concat().into()
+    }
+
+    /// Notes the bytes that are sent.
+    pub fn sent(&mut self, bytes: &[u8]) {
+        if let Some(witness) = &mut self.witness {
+            witness.sent(bytes, &mut Events::new()).expect("requests are valid");
+        }
+    }
+
+    /// Notes received bytes, and the events that the client has read from them.
+    ///
+    /// # Errors
+    ///
+    /// If a capture of the connection lacks one of those.
+    pub fn received(&mut self, bytes: &[u8], events: &[ChannelEvent]) -> Result<(), String> {
+        let Some(witness) = &mut self.witness else { return Ok(()) };
+        let mut captured = Events::new();
+        witness.received(bytes, &mut captured).map_err(|opaque| opaque.to_string())?;
+        // It has more, for calls whose cancellation is not sent yet.
+        let mut captured = captured.into_iter().filter_map(|(stream, event)| match event {
+            Captured::Response(message) => Some((stream, Ok(message))),
+            Captured::Ended(ending) => Some((stream, Err(ending))),
+            _ => None,
+        });
+        let read = events.iter().filter_map(|event| match event.clone() {
+            ChannelEvent::Message { stream, message, .. } => Some((stream, Ok(message))),
+            ChannelEvent::Ended { ending: Ending::Unprocessed, .. } => None,
+            ChannelEvent::Ended { stream, ending } => Some((stream, Err(ending))),
+            ChannelEvent::Ready | ChannelEvent::GoAway => None,
+        });
+        let missed = read.into_iter().find(|event| !captured.any(|it| it == *event));
+        missed.map_or(Ok(()), |event| Err(format!("a capture misses {event:?}")))
+    }
+
+    /// Reacts to an event. Returns whether it belongs to no operation.
+    ///
+    /// # Errors
+    ///
+    /// If it is a wrong answer to an aside, or to the watch of health.
+    pub fn takes(&mut self, event: &ChannelEvent, channel: &mut Channel) -> Result<bool, String> {
+        let is_health = |stream: &u32| self.health.as_ref().is_some_and(|it| it.0 == *stream);
+        match event {
+            ChannelEvent::Message { stream, message, .. } if is_health(stream) => {
+                let last = self.health.replace((*stream, message.clone()));
+                if last.is_some_and(|it| it.1 == message) {
+                    return Err("a watch of health repeats a status".to_owned());
+                }
+                check_health(message)?;
+            }
+            ChannelEvent::Message { stream, message, .. } if self.asides.contains_key(stream) => {
+                let listed =
+                    message.strip_prefix(SERVER_ENTRY).filter(|_| self.asides[stream].path == LIST);
+                check_health(listed.unwrap_or(message))?;
+            }
+            ChannelEvent::Ended { stream, .. } if is_health(stream) => {}
+            ChannelEvent::Ended { stream, ending } => match self.asides.remove(stream) {
+                Some(aside) => check_ending(aside, ending)?,
+                None => {
+                    self.replied(*stream, ending, channel);
+                    return Ok(false);
+                }
+            },
+            ChannelEvent::GoAway => {
+                // A server that stops gracefully would wait for it.
+                self.health.iter().for_each(|(stream, _)| channel.cancel(*stream));
+                return Ok(false);
+            }
+            ChannelEvent::Ready | ChannelEvent::Message { .. } => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn replied(&mut self, stream: u32, ending: &Ending, channel: &mut Channel) {
+        let is_due = self.pinged_after.is_some_and(|after| stream > after);
+        if *ending == Ending::Done && is_due && self.dialect.one_in(8) {
+            channel.ping();
+            self.pinged_after = Some(self.newest);
+        }
+        if self.dialect.one_in(16) {
+            channel.widen(self.window_bytes.min(channel.window_bytes().saturating_mul(2)));
+        }
+    }
+}
+
+/// `SERVING` or `NOT_SERVING`.
+fn check_health(message: &[u8]) -> Result<(), String> {
+    match message {
+        [8, 1 | 2] => Ok(()),
+        _ => Err(format!("the status of a health check is {message:?}")),
+    }
+}
+
+fn check_ending(aside: &Aside, ending: &Ending) -> Result<(), String> {
+    match ending {
+        Ending::Unprocessed => Ok(()),
+        Ending::Done if aside.codes.contains(&Code::Ok) => Ok(()),
+        Ending::Failed(code, _) if aside.codes.contains(code) => Ok(()),
+        _ => Err(format!("{aside:?} ends as {ending:?}")),
+    }
+}

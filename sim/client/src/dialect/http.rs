@@ -1,0 +1,318 @@
+//! The ways to reach the JSON gateway and the pages: HTTP/1.0, chunked bodies, `100-continue`,
+//! WebSockets, and HTTP/2 where there is TLS. Responses are translated back into HTTP/1.1.
+
+use std::io::{Cursor, Read};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use detcd_wire::h1;
+use detcd_wire::h2::{Answer, Caller, Fields};
+use detsim_kernel::seed::Draw;
+use flate2::read::GzDecoder;
+use tungstenite::handshake::derive_accept_key;
+use tungstenite::protocol::frame::FrameHeader;
+use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
+
+use super::Dialect;
+use super::framing::DrawnFramer;
+
+const WEBSOCKET_KEY: &str = "ZGV0c2ltIHdlYnNvY2tldA==";
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// `REFUSED_STREAM` (RFC 9113, section 7).
+const REFUSED: u32 = 7;
+
+/// First requests of a connection, with their bodies and the statuses that releases give them.
+const GREETINGS: &[(&str, &str, &str, &[u16])] = &[
+    ("GET", "/version", "", &[200]),
+    ("GET", "/%76ersion", "", &[200]),
+    ("POST", "/version", "", &[405]),
+    ("GET", "/v2/../version", "", &[301, 307]),
+    ("GET", "/v3", "", &[301, 307]),
+    ("GET", "/index.html", "", &[404]),
+    ("GET", "/debug/pprof/cmdline", "", &[200, 404]),
+    ("GET", "/debug/pprof/", "", &[200, 404]),
+    ("GET", "/debug/pprof/profile?seconds=1", "", &[200, 404, 500]),
+    ("GET", "/livez?exclude=%73erializable_read", "", &[200, 404]),
+    ("GET", "/readyz/nothing", "", &[404]),
+    ("OPTIONS", "/v3/kv/put", "", &[200]),
+    ("GET", "/v3/kv/put", "", &[405, 501]),
+    ("POST", "/v3/kv/scan", "{}", &[404]),
+    ("POST", "/v3/lease/timetolive", "{\"ID\":", &[400]),
+    ("POST", "/v3/lease/timetolive", "{\"keys\":\"all\"}", &[400]),
+];
+
+/// What a request is for, which limits how it may travel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Page,
+    Unary,
+    /// A watch or a keep-alive, which its client ends.
+    Duplex,
+    /// A stream that the member ends.
+    Download,
+}
+
+/// A request, whatever its form.
+#[derive(Clone, Debug)]
+pub struct Request<'a> {
+    pub purpose: Purpose,
+    pub method: &'static str,
+    pub path: &'a str,
+    /// Their names are in lower case.
+    pub fields: Fields,
+    pub body: &'a str,
+    pub timeout: Option<Duration>,
+}
+
+impl Request<'_> {
+    /// Writes it in HTTP/1.1.
+    pub fn write(&self, out: &mut Vec<u8>, host: &str) {
+        let fields: Vec<_> = self.fields.iter().map(|(name, it)| (*name, &**it)).collect();
+        h1::request(out, (self.method, self.path, host), &fields, self.body.as_bytes());
+    }
+
+    fn write_head(&self, out: &mut Vec<u8>, host: &str, version: &str, more: &str) {
+        let Request { method, path, .. } = self;
+        out.extend(format!("{method} {path} HTTP/{version}\r\nHost: {host}\r\n").bytes());
+        self.fields.iter().for_each(|(name, it)| out.extend(format!("{name}: {it}\r\n").bytes()));
+        out.extend(format!("{more}\r\n").bytes());
+    }
+}
+
+/// What a member has sent.
+#[derive(Debug, Default)]
+pub struct Translated {
+    /// Responses in HTTP/1.1.
+    pub bytes: Vec<u8>,
+    /// The connection takes no more requests.
+    pub is_last: bool,
+    /// The last request was not processed.
+    pub is_refused: bool,
+}
+
+#[derive(Debug)]
+enum Carrier {
+    Http1,
+    /// With the last request's stream.
+    Http2(Box<Caller>, u32),
+    /// With what is received and not translated, and the message to send once it is accepted.
+    WebSocket(BytesMut, Option<String>),
+}
+
+/// How a connection sends its requests.
+#[derive(Debug)]
+pub struct Habits {
+    dialect: Dialect,
+    carrier: Carrier,
+    host: &'static str,
+    /// The statuses that its first request may get.
+    greeting: &'static [u16],
+}
+
+impl Habits {
+    /// Draws the habits of a new connection, and writes its first request.
+    pub fn open(mut dialect: Dialect, host: &'static str, out: &mut Vec<u8>) -> Habits {
+        let mut carrier = Carrier::Http1;
+        if dialect.is_secure && dialect.one_in(2) {
+            let framer = Box::new(DrawnFramer::new(dialect.split()));
+            let window_bytes = *dialect.stream.pick(&[1 << 10, 1 << 16]);
+            carrier = Carrier::Http2(Box::new(Caller::with_framer(window_bytes, framer)), 0);
+        }
+        let &(method, path, body, greeting) = dialect.stream.pick(GREETINGS);
+        let mut habits = Habits { dialect, carrier, host, greeting };
+        let (purpose, fields) = (Purpose::Page, Fields::new());
+        habits.send(Request { purpose, method, path, fields, body, timeout: None }, out);
+        habits
+    }
+
+    /// Checks the status of the first response.
+    pub fn greeted(&self, status: u16) -> Result<(), String> {
+        match self.greeting.contains(&status) {
+            true => Ok(()),
+            false => Err(format!("a request gets status {status}, not {:?}", self.greeting)),
+        }
+    }
+
+    pub fn send(&mut self, mut request: Request<'_>, out: &mut Vec<u8>) {
+        let timeout = request.timeout.filter(|_| self.dialect.one_in(3));
+        request.fields.extend(timeout.map(|it| ("grpc-timeout", self.dialect.timeout(it).into())));
+        if request.path == "/metrics" && self.dialect.one_in(2) {
+            request.fields.push(("accept-encoding", "gzip".into()));
+        }
+        let (host, length) = (self.host, format!("Content-Length: {}\r\n", request.body.len()));
+        if let Carrier::Http2(caller, stream) = &mut self.carrier {
+            let line = [(":method", request.method), (":scheme", "https"), (":authority", host)];
+            let mut fields: Fields = line.map(|(name, it)| (name, it.into())).into();
+            fields.push((":path", request.path.to_owned().into()));
+            fields.push(("content-length", request.body.len().to_string().into()));
+            *stream = caller.begin(&[fields, request.fields].concat());
+            caller.send(*stream, request.body.as_bytes(), true);
+            return out.extend(caller.take_output());
+        }
+        match (self.dialect.stream.below(8), request.purpose) {
+            // etcd hands only the token on from a WebSocket.
+            (0..=2, Purpose::Duplex) if request.fields.iter().all(|it| it.0 == "authorization") => {
+                self.upgrade(request, out);
+            }
+            // A long response ends with its connection, which looks like a broken one.
+            (3, Purpose::Unary | Purpose::Duplex) => {
+                let kept = *self.dialect.stream.pick(&["", "Connection: keep-alive\r\n"]);
+                request.write_head(out, host, "1.0", &(length + kept));
+                out.extend(request.body.bytes());
+            }
+            (4, _) if !request.body.is_empty() => {
+                request.write_head(out, host, "1.1", "Transfer-Encoding: chunked\r\n");
+                self.dialect
+                    .parts(request.body.as_bytes())
+                    .iter()
+                    .for_each(|it| h1::chunk(out, it));
+                h1::last_chunk(out);
+            }
+            // Go closes the connection if it answers before it has asked for the body.
+            (5, Purpose::Unary | Purpose::Duplex) => {
+                request.write_head(out, host, "1.1", &(length + "Expect: 100-continue\r\n"));
+                out.extend(request.body.bytes());
+            }
+            _ => request.write(out, host),
+        }
+    }
+
+    /// Asks for a WebSocket, with the token where a browser has to put it.
+    fn upgrade(&mut self, mut request: Request<'_>, out: &mut Vec<u8>) {
+        for (name, token) in &mut request.fields {
+            (*name, *token) = ("sec-websocket-protocol", format!("Bearer, {token}").into());
+        }
+        let more = format!(
+            "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+             Sec-WebSocket-Key: {WEBSOCKET_KEY}\r\n"
+        );
+        self.carrier = Carrier::WebSocket(BytesMut::new(), Some(request.body.to_owned()));
+        Request { method: "GET", ..request }.write_head(out, self.host, "1.1", &more);
+    }
+
+    /// Translates received bytes, and writes what the protocol wants in return.
+    ///
+    /// # Errors
+    ///
+    /// If the member breaks HTTP/2 or the WebSocket protocol.
+    pub fn receive(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<Translated, String> {
+        let mut translated = Translated::default();
+        match &mut self.carrier {
+            Carrier::Http1 => translated.bytes = bytes.to_vec(),
+            Carrier::Http2(caller, stream) => {
+                let mut answers = Vec::new();
+                caller.receive(bytes, &mut answers).map_err(|broken| broken.to_string())?;
+                for answer in answers {
+                    translated.add(answer, caller, *stream)?;
+                }
+                out.extend(caller.take_output());
+            }
+            Carrier::WebSocket(input, unsent) => {
+                input.extend_from_slice(bytes);
+                if unsent.is_some() && translated.add_upgrade(input)? {
+                    send_message(&mut self.dialect, &unsent.take().unwrap_or_default(), out);
+                }
+                while unsent.is_none() && translated.add_frame(input)? {}
+            }
+        }
+        Ok(translated)
+    }
+}
+
+/// A page's body, decompressed if it was compressed.
+pub fn unpacked(body: Bytes) -> Result<Bytes, String> {
+    if !body.starts_with(&GZIP_MAGIC) {
+        return Ok(body);
+    }
+    let mut plain = Vec::new();
+    GzDecoder::new(&*body).read_to_end(&mut plain).map_err(|error| error.to_string())?;
+    Ok(plain.into())
+}
+
+/// Writes a message in masked fragments (RFC 6455, section 5.4), sometimes after a ping.
+fn send_message(dialect: &mut Dialect, text: &str, out: &mut Vec<u8>) {
+    let (parts, pings) = (dialect.parts(text.as_bytes()), dialect.one_in(4));
+    let mut write = |opcode, is_final, payload: &[u8]| {
+        let mask = (dialect.stream.below(1 << 32) as u32).to_be_bytes();
+        let header = FrameHeader { is_final, opcode, mask: Some(mask), ..FrameHeader::default() };
+        header.format(payload.len() as u64, out).expect("a vector grows");
+        out.extend(payload.iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask));
+    };
+    if pings {
+        write(OpCode::Control(Control::Ping), true, b"there?");
+    }
+    for (count, part) in (1..).zip(&parts) {
+        let kind = if count == 1 { Data::Text } else { Data::Continue };
+        write(OpCode::Data(kind), count == parts.len(), part);
+    }
+}
+
+impl Translated {
+    fn add(&mut self, answer: Answer, caller: &mut Caller, last: u32) -> Result<(), String> {
+        let is_whole = match answer {
+            Answer::Ready => false,
+            Answer::Fields { fields, is_last, .. } => {
+                let status = fields.iter().find(|field| field.name == ":status");
+                if let Some(field) = status {
+                    let status = str::from_utf8(&field.value).ok().and_then(|it| it.parse().ok());
+                    h1::chunked_response(&mut self.bytes, status.ok_or("a wrong status")?, &[]);
+                }
+                is_last
+            }
+            Answer::Data { stream, data, is_last } => {
+                // Twice what it has read, or the smallest window would need a round trip for each
+                // kibibyte of a page, and the client itself would be why its request hangs.
+                caller.send_window_update(stream, 2 * data.len() as u32);
+                h1::chunk(&mut self.bytes, &data);
+                is_last
+            }
+            Answer::Reset { code: REFUSED, .. } => {
+                (self.is_last, self.is_refused) = (true, true);
+                false
+            }
+            Answer::Reset { code, .. } => return Err(format!("a stream is reset with {code}")),
+            Answer::GoAway { last: processed } => {
+                self.is_last = true;
+                self.is_refused |= processed < last;
+                false
+            }
+        };
+        if is_whole {
+            h1::last_chunk(&mut self.bytes);
+        }
+        Ok(())
+    }
+
+    /// Takes the response that accepts a WebSocket, if it is complete.
+    fn add_upgrade(&mut self, input: &mut BytesMut) -> Result<bool, String> {
+        let head = h1::Reader::of_responses().head(input).map_err(|error| error.to_string())?;
+        let Some(head) = head else { return Ok(false) };
+        let expected = derive_accept_key(WEBSOCKET_KEY.as_bytes());
+        if head.field("Sec-WebSocket-Accept") != Some(&expected) {
+            return Err(format!("a WebSocket is not accepted: {head:?}"));
+        }
+        self.is_last = true;
+        h1::chunked_response(&mut self.bytes, 200, &[]);
+        Ok(true)
+    }
+
+    /// Takes a WebSocket's next frame, if it is complete.
+    fn add_frame(&mut self, input: &mut BytesMut) -> Result<bool, String> {
+        let mut cursor = Cursor::new(&input[..]);
+        let parsed = FrameHeader::parse(&mut cursor).map_err(|error| error.to_string())?;
+        let start = cursor.position() as usize;
+        let is_whole = |(_, length): &(_, u64)| input.len() - start >= *length as usize;
+        let Some((header, length)) = parsed.filter(is_whole) else { return Ok(false) };
+        input.advance(start);
+        let payload = input.split_to(length as usize);
+        match header.opcode {
+            OpCode::Data(_) if header.is_final => {
+                h1::chunk(&mut self.bytes, &[&payload[..], b"\n"].concat());
+            }
+            OpCode::Data(_) => h1::chunk(&mut self.bytes, &payload),
+            OpCode::Control(Control::Close) => h1::last_chunk(&mut self.bytes),
+            OpCode::Control(_) => {}
+        }
+        Ok(true)
+    }
+}

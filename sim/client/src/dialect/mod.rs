@@ -1,0 +1,70 @@
+//! Dialects: the ways in which real clients say the same thing. With `option dialects`, each
+//! connection draws one, and a member must answer them all alike.
+//!
+//! Everything here is valid by RFC 9112, RFC 9113, RFC 6455 and gRPC's protocol, or is a mistake
+//! whose answer is the same in every release. `scenarios/operations/http` holds etcd to it too.
+
+mod framing;
+pub(super) mod grpc;
+pub(super) mod http;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use detsim_kernel::seed::{Draw, Stream};
+
+/// The units of `grpc-timeout`, in nanoseconds.
+const UNITS: [(u128, char); 6] = [
+    (1, 'n'),
+    (1_000, 'u'),
+    (1_000_000, 'm'),
+    (1_000_000_000, 'S'),
+    (60_000_000_000, 'M'),
+    (3_600_000_000_000, 'H'),
+];
+
+/// What one connection draws its habits from.
+#[derive(Debug)]
+pub struct Dialect {
+    stream: Stream,
+    /// The member takes the connection for one with TLS, and so serves JSON over HTTP/2.
+    is_secure: bool,
+}
+
+impl Dialect {
+    /// The source of all connections' dialects.
+    pub fn new(stream: Stream, is_secure: bool) -> Dialect {
+        Dialect { stream, is_secure }
+    }
+
+    /// The dialect of the next connection.
+    pub(super) fn split(&mut self) -> Dialect {
+        Dialect::new(self.stream.split(), self.is_secure)
+    }
+
+    fn one_in(&mut self, count: u64) -> bool {
+        self.stream.below(count) == 0
+    }
+
+    /// Cuts bytes into one to three parts, none of them empty unless all is.
+    fn parts<'a>(&mut self, mut bytes: &'a [u8]) -> Vec<&'a [u8]> {
+        let mut parts = Vec::new();
+        while parts.len() < 2 && bytes.len() > 1 && self.one_in(3) {
+            let at = self.stream.within(1..=bytes.len() as u64 - 1) as usize;
+            parts.push(bytes.split_off(..at).expect("it is within them"));
+        }
+        parts.push(bytes);
+        parts
+    }
+
+    /// A `grpc-timeout` a little short of what is `left`, so that the member's timer ends the call,
+    /// unless a coarse unit rounds it up. It has at most eight digits.
+    fn timeout(&mut self, left: Duration) -> String {
+        let nanos = (left - left / 32).as_nanos().max(1);
+        let fits: Vec<_> =
+            UNITS.into_iter().filter(|(unit, _)| nanos / unit < 99_999_999).collect();
+        let (unit, letter) = fits[self.stream.by_rank(fits.len() as u64) as usize];
+        format!("{}{letter}", nanos.div_ceil(unit))
+    }
+}

@@ -1,0 +1,515 @@
+//! The clients of a run, without I/O: they turn operations into calls on connections, and what
+//! comes back into outcomes. Their host owns the sockets and the clock.
+//!
+//! A client talks only to the member that it was given, and never retries. An operation fails for
+//! certain if it was refused, or never left; a write without an answer has an unknown outcome.
+
+pub mod app;
+mod codec;
+pub mod convert;
+mod dialect;
+mod frame;
+mod grpc;
+mod http;
+mod pool;
+pub mod requests;
+pub mod tap;
+mod watches;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::time::Duration;
+
+use detcd::api::{ApiError, CallError, Request, Response};
+use detcd::config::CompatVersion;
+use detcd::member::io::{CallOptions, Credentials, StreamItem};
+use detcd::proto::etcdserverpb as pb;
+use detsim_harness::run::Options;
+use detsim_harness::world::{LoginScope, WorldEvent};
+use detsim_kernel::seed::Streams;
+use detsim_record::{
+    Body, Call, ConcurrencyCall, Header, Observation, OpId, Outcome, Reply, Time, WatchMessage,
+};
+
+pub use self::codec::{Codec, Unreadable};
+pub use self::dialect::Dialect;
+pub use self::frame::{ClientFrame, ServerFrame};
+pub use self::pool::{ConnectionId, Protocol, Sockets, Speech};
+use self::pool::{Pool, Route};
+use self::watches::{WatchState, WatchStream};
+use crate::convert::Shape;
+
+/// How clients use their connections.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// How many calls share a gRPC connection at a time.
+    pub calls_per_connection: usize,
+    /// How many bytes of a stream a client consumes before it reports them.
+    pub window_update_bytes: u64,
+}
+
+/// What has happened to an operation.
+#[derive(Debug)]
+pub enum ClientEvent {
+    /// It is over.
+    Completed(OpId, Outcome),
+    /// It is a watch, and has received a message.
+    Watched(OpId, WatchMessage),
+    /// It is over, and has received these chunks of a snapshot, to be saved under this name.
+    Saved(OpId, String, Vec<pb::SnapshotResponse>),
+}
+
+impl ClientEvent {
+    /// The event as a world reports it. `save` stores a snapshot, and gives the outcome.
+    pub fn into_world(
+        self,
+        save: impl FnOnce(&str, Vec<pb::SnapshotResponse>) -> Outcome,
+    ) -> WorldEvent {
+        match self {
+            ClientEvent::Completed(op, outcome) => WorldEvent::Completed { op, outcome },
+            ClientEvent::Watched(op, message) => WorldEvent::Watched { op, message },
+            ClientEvent::Saved(op, name, chunks) => {
+                WorldEvent::Completed { op, outcome: save(&name, chunks) }
+            }
+        }
+    }
+}
+
+/// What an operation waits for.
+#[derive(Debug)]
+enum Awaited {
+    Reply,
+    /// The first message of a keep-alive stream.
+    KeepAlive,
+    /// The end of a snapshot, whose chunks so far are to be saved under a name.
+    Snapshot(String, Vec<pb::SnapshotResponse>),
+    /// The end of a streamed range, whose chunks so far are merged.
+    Range(Option<Box<pb::RangeResponse>>),
+    Watch(Box<WatchState>),
+    /// Its timeout, until which it observes an election: the last header, and all responses.
+    Timeout(Header, Vec<Observation>),
+}
+
+#[derive(Debug)]
+struct Pending {
+    /// Its call: its own name, unless it is a watch that shares a stream.
+    call: OpId,
+    /// It is read-only, so every failure is definite.
+    is_read: bool,
+    /// It calls the lock or the election service, whose errors have lost their codes.
+    is_relayed: bool,
+    /// Its request, until its connection is ready.
+    unsent: Option<Shape>,
+    awaited: Awaited,
+    /// When the client gives it up.
+    deadline: Time,
+    /// What it presents in place of the shared credentials.
+    credentials: Option<Credentials>,
+}
+
+/// An RPC, named after the operation that began it.
+#[derive(Debug)]
+struct OpenCall {
+    connection: ConnectionId,
+    /// The member has been sent its beginning.
+    is_begun: bool,
+    /// Bytes consumed since the last window update.
+    unacknowledged_bytes: u64,
+    watches: Option<Box<WatchStream>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Timer {
+    Timeout,
+    /// A slow client takes the next message of a watch stream.
+    Drain,
+    /// A progress request may be due on an idle watch.
+    Progress,
+}
+
+/// All clients.
+#[derive(Debug)]
+pub struct Clients {
+    /// What all clients present from now on.
+    pub credentials: Credentials,
+    /// They call the JSON gateway where it can stand in for gRPC.
+    pub use_gateway: bool,
+    /// What the next operation presents instead.
+    own_credentials: Option<Credentials>,
+    /// What has happened, for the host to take.
+    pub events: VecDeque<ClientEvent>,
+    settings: Settings,
+    pool: Pool,
+    pending: BTreeMap<OpId, Pending>,
+    calls: BTreeMap<OpId, OpenCall>,
+    /// The watch streams that more watches may join, by endpoint, number and `require_leader`.
+    joinable: BTreeMap<(usize, u32, bool), OpId>,
+    timers: BinaryHeap<Reverse<(Time, OpId, Timer)>>,
+}
+
+impl Pending {
+    /// The outcome if no response arrives.
+    fn unanswered(&self, why: &str) -> Outcome {
+        unanswered(self.is_read || self.unsent.is_some(), why)
+    }
+
+    /// The outcome if the member returns `error`.
+    fn refused(&self, error: &CallError) -> Outcome {
+        match codec::miscoded(error.code_for(CompatVersion::V3_7), error.text()) {
+            Some(text) if !self.is_relayed => self.unanswered(&text),
+            _ => refused(self.is_read || self.unsent.is_some(), error),
+        }
+    }
+
+    fn answered(&self, response: Response) -> Outcome {
+        let wrong = || self.unanswered("a response of the wrong type");
+        convert::reply(response).map_or_else(wrong, Outcome::Ok)
+    }
+}
+
+/// The outcome of an operation without a response.
+fn unanswered(has_no_effect: bool, why: &str) -> Outcome {
+    if has_no_effect { Outcome::Fail(why.to_owned()) } else { Outcome::Unknown(why.to_owned()) }
+}
+
+/// The outcome of an operation for which the member returns `error`.
+fn refused(has_no_effect: bool, error: &CallError) -> Outcome {
+    unanswered(has_no_effect || error.api().is_some_and(is_definite), error.text())
+}
+
+/// Adds a chunk to a streamed range. The last one has the header, `more` and `count`.
+fn merge_chunk(all: &mut Option<Box<pb::RangeResponse>>, chunk: pb::RangeStreamResponse) {
+    if let Some(chunk) = chunk.range_response {
+        let all = all.get_or_insert_default();
+        all.kvs.extend(chunk.kvs);
+        (all.header, all.more, all.count) = (chunk.header, chunk.more, chunk.count);
+    }
+}
+
+/// Whether this error is definite, meaning that the request had and will have no effect: it was
+/// rejected before being proposed, or identically by every member that applies it.
+fn is_definite(error: ApiError) -> bool {
+    !matches!(
+        error,
+        ApiError::Timeout
+            | ApiError::TimeoutLeaderFailure
+            | ApiError::TimeoutConnectionLost
+            | ApiError::TimeoutWaitAppliedIndex
+            | ApiError::TimeoutLeaderTransfer
+            | ApiError::LeaderChanged
+            | ApiError::Stopped
+            | ApiError::RequestCanceled
+            | ApiError::ContextCanceled
+            | ApiError::DeadlineExceeded
+            // A member that exceeds its quota while applying the entry still applies it.
+            | ApiError::NoSpace
+    )
+}
+
+impl Clients {
+    /// Clients without connections.
+    pub fn new(settings: Settings) -> Clients {
+        Clients {
+            credentials: Credentials::None,
+            use_gateway: false,
+            own_credentials: None,
+            events: VecDeque::new(),
+            pool: Pool::new(settings.calls_per_connection),
+            settings,
+            pending: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            joinable: BTreeMap::new(),
+            timers: BinaryHeap::new(),
+        }
+    }
+
+    /// Follows a run's options in a world of real servers.
+    pub fn follow(&mut self, options: &Options, seed: u64) {
+        self.use_gateway = options.gateway();
+        if options.dialects() {
+            self.use_dialects(Dialect::new(Streams::new(seed).stream("dialects"), false));
+        }
+    }
+
+    /// Has each new connection speak a dialect of its own, which is drawn from this one.
+    pub fn use_dialects(&mut self, dialects: Dialect) {
+        self.pool.dialects = Some(dialects);
+    }
+
+    /// Presents a token from now on.
+    pub fn log_in(&mut self, token: &str, scope: LoginScope) {
+        let credentials = Credentials::Token(token.to_owned().into());
+        match scope {
+            LoginScope::All => self.credentials = credentials,
+            LoginScope::NextOperation => self.own_credentials = Some(credentials),
+        }
+    }
+
+    /// Sends an operation to an endpoint. A watch times out only until it is created.
+    pub fn invoke(
+        &mut self,
+        sockets: &mut impl Sockets,
+        op: OpId,
+        endpoint: usize,
+        request: &Call,
+        timeout: Duration,
+    ) {
+        let (mut shape, route) = (convert::shape(request), (endpoint, self.protocol(request)));
+        let (call, awaited) = match request {
+            Call::Watch(watch) => self.add_watch(sockets, (op, route), watch, &mut shape),
+            Call::LeaseKeepAlive { .. } => (op, Awaited::KeepAlive),
+            Call::Snapshot { into } => (op, Awaited::Snapshot(into.clone(), Vec::new())),
+            Call::Range(range) if range.streamed => (op, Awaited::Range(None)),
+            Call::Concurrency(it) if matches!(**it, ConcurrencyCall::Observe { .. }) => {
+                (op, Awaited::Timeout(Header::default(), Vec::new()))
+            }
+            _ => (op, Awaited::Reply),
+        };
+        let connection = self.open_call(sockets, call, route).connection;
+        let (is_read, credentials) = (request.is_read(), self.own_credentials.take());
+        let is_relayed = matches!(request, Call::Concurrency(_));
+        let (unsent, deadline) = (Some(shape), sockets.now().after(timeout));
+        let pending = Pending { call, is_read, is_relayed, unsent, awaited, deadline, credentials };
+        assert!(self.pending.insert(op, pending).is_none(), "operations have distinct IDs");
+        self.timers.push(Reverse((deadline, op, Timer::Timeout)));
+        if self.pool.is_ready(connection) {
+            self.begin(sockets, op);
+        }
+    }
+
+    fn protocol(&self, request: &Call) -> Protocol {
+        let has_route = match request {
+            Call::Http { .. } => return Protocol::Http,
+            Call::Range(range) => !range.streamed,
+            // These go on talking, or need flow control.
+            Call::Watch(it) => {
+                (it.stream, it.request_progress_ms, it.drain_bytes_per_s) == (0, 0, 0)
+            }
+            _ => true,
+        };
+        // The gateway takes no user from a certificate.
+        let is_certified = matches!(self.credentials, Credentials::Certificate(_));
+        if self.use_gateway && has_route && !is_certified { Protocol::Http } else { Protocol::Grpc }
+    }
+
+    fn open_call(&mut self, sockets: &mut impl Sockets, name: OpId, route: Route) -> &mut OpenCall {
+        self.calls.entry(name).or_insert_with(|| OpenCall {
+            connection: self.pool.acquire(sockets, route, name),
+            is_begun: false,
+            unacknowledged_bytes: 0,
+            watches: None,
+        })
+    }
+
+    /// Sends an operation's request, unless it was sent before.
+    fn begin(&mut self, sockets: &mut impl Sockets, op: OpId) {
+        let pending = self.pending.get_mut(&op).expect("it waits");
+        let Some(shape) = pending.unsent.take() else { return };
+        let call = self.calls.get_mut(&pending.call).expect("an operation has a call");
+        let require_leader = call.watches.as_mut().is_some_and(|stream| stream.sent(op));
+        let frame = match (shape, std::mem::replace(&mut call.is_begun, true)) {
+            (Shape::Stream(_, message), true) => ClientFrame::Message(pending.call, message),
+            (shape, _) => {
+                // As in etcd's client, a login carries no earlier token.
+                let is_login =
+                    matches!(&shape, Shape::Unary(it) if matches!(**it, Request::Authenticate(_)));
+                let credentials = match pending.credentials.as_ref().unwrap_or(&self.credentials) {
+                    Credentials::Token(_) if is_login => Credentials::None,
+                    credentials => credentials.clone(),
+                };
+                let options = CallOptions { require_leader, credentials };
+                let stays_open =
+                    matches!(pending.awaited, Awaited::Watch(_) | Awaited::Timeout(..));
+                let timeout = (!stays_open).then(|| pending.deadline.since(sockets.now()));
+                ClientFrame::Begin(pending.call, shape, options, timeout)
+            }
+        };
+        sockets.send(call.connection, frame);
+    }
+
+    /// Handles a frame from a member.
+    pub fn receive(&mut self, sockets: &mut impl Sockets, from: ConnectionId, frame: ServerFrame) {
+        match frame {
+            ServerFrame::Ready => {
+                self.pool.set_ready(from);
+                self.operations_on(from).into_iter().for_each(|op| self.begin(sockets, op));
+            }
+            ServerFrame::GoAway => self.pool.retire(sockets, from),
+            ServerFrame::Reply(op, result) => {
+                let Some(pending) = self.pending.get(&op) else { return };
+                let outcome = match *result {
+                    Ok(response) => pending.answered(response),
+                    Err(error) => pending.refused(&error),
+                };
+                self.complete(sockets, op, outcome);
+            }
+            ServerFrame::Page(op, status, body) => {
+                if self.pending.contains_key(&op) {
+                    self.complete(sockets, op, convert::page(status, &body));
+                }
+            }
+            ServerFrame::Item(name, item, bytes) => self.item(sockets, name, *item, bytes),
+            ServerFrame::End(name, result) => {
+                self.operations_of(name).into_iter().for_each(|op| self.end(sockets, op, &result));
+            }
+            ServerFrame::Unprocessed(name) => {
+                for op in self.operations_of(name) {
+                    self.complete(sockets, op, Outcome::Fail("connection refused".to_owned()));
+                }
+            }
+        }
+    }
+
+    /// Handles the loss of a connection, which ends its calls. The clients then close it.
+    pub fn closed(&mut self, sockets: &mut impl Sockets, connection: ConnectionId) {
+        let operations = self.operations_on(connection);
+        self.pool.retire(sockets, connection);
+        for op in operations {
+            let pending = &self.pending[&op];
+            let why =
+                if pending.unsent.is_some() { "connection refused" } else { "connection lost" };
+            self.complete(sockets, op, pending.unanswered(why));
+        }
+    }
+
+    /// When `tick` is due.
+    pub fn next_deadline(&mut self) -> Time {
+        while let Some(Reverse((at, op, timer))) = self.timers.peek() {
+            if *timer != Timer::Timeout || self.pending.contains_key(op) {
+                return *at;
+            }
+            self.timers.pop();
+        }
+        Time::NEVER
+    }
+
+    /// Runs the timers that are due.
+    pub fn tick(&mut self, sockets: &mut impl Sockets) {
+        while self.next_deadline() <= sockets.now() {
+            let Reverse((_, op, timer)) = self.timers.pop().expect("one is due");
+            match timer {
+                Timer::Timeout => self.time_out(sockets, op),
+                Timer::Drain => self.drain(sockets, op),
+                Timer::Progress => self.request_progress(sockets, op),
+            }
+        }
+    }
+
+    fn time_out(&mut self, sockets: &mut impl Sockets, op: OpId) {
+        let pending = &self.pending[&op];
+        let outcome = match (&pending.awaited, &pending.unsent) {
+            (Awaited::Watch(watch), _) if watch.is_created => return,
+            (Awaited::Timeout(header, all), _) if !all.is_empty() => {
+                Outcome::Ok(Reply { header: *header, body: Body::Observed(all.clone()) })
+            }
+            (_, None) => pending.unanswered("context deadline exceeded"),
+            (_, Some(_)) => pending.unanswered(
+                "context deadline exceeded while waiting for connections to become ready",
+            ),
+        };
+        self.cancel(sockets, op);
+        self.complete(sockets, op, outcome);
+    }
+
+    /// Tells the member that an operation is given up.
+    fn cancel(&mut self, sockets: &mut impl Sockets, op: OpId) {
+        let pending = &self.pending[&op];
+        let call = &self.calls[&pending.call];
+        if pending.unsent.is_some() {
+            return;
+        }
+        let frame = match &call.watches {
+            Some(stream) if stream.watches.len() > 1 => stream.cancel(pending.call, op),
+            _ => Some(ClientFrame::Cancel(pending.call)),
+        };
+        frame.into_iter().for_each(|frame| sockets.send(call.connection, frame));
+        if self.pool.protocol(call.connection) == Protocol::Http {
+            self.pool.retire(sockets, call.connection);
+        }
+    }
+
+    fn item(&mut self, sockets: &mut impl Sockets, name: OpId, item: StreamItem, bytes: u64) {
+        let awaited = self.pending.get_mut(&name).map(|pending| &mut pending.awaited);
+        match (item, awaited) {
+            (StreamItem::Watch(response), _) => self.watch_response(sockets, name, response, bytes),
+            (StreamItem::KeepAlive(response), Some(Awaited::KeepAlive)) => {
+                self.cancel(sockets, name);
+                self.complete(sockets, name, Outcome::Ok(convert::keep_alive(&response)));
+            }
+            (StreamItem::Snapshot(chunk), Some(Awaited::Snapshot(_, chunks))) => {
+                chunks.push(chunk);
+                self.consumed(sockets, name, bytes);
+            }
+            (StreamItem::Range(chunk), Some(Awaited::Range(all))) => {
+                merge_chunk(all, chunk);
+                self.consumed(sockets, name, bytes);
+            }
+            (StreamItem::Observe(response), Some(Awaited::Timeout(header, all))) => {
+                *header = convert::header(response.header);
+                let kv = response.kv.map(convert::key_value).unwrap_or_default();
+                all.push(Observation { at: sockets.now(), revision: header.revision, kv });
+                self.consumed(sockets, name, bytes);
+            }
+            (item, awaited) => assert!(awaited.is_none(), "{item:?} does not answer {awaited:?}"),
+        }
+    }
+
+    /// Returns bytes to a stream's flow-control window, once there are enough.
+    fn consumed(&mut self, sockets: &mut impl Sockets, name: OpId, bytes: u64) {
+        let call = self.calls.get_mut(&name).expect("it has just received them");
+        call.unacknowledged_bytes += bytes;
+        if call.unacknowledged_bytes >= self.settings.window_update_bytes {
+            let bytes = std::mem::take(&mut call.unacknowledged_bytes);
+            sockets.send(call.connection, ClientFrame::Window(name, bytes));
+        }
+    }
+
+    /// Ends an operation whose stream the member has ended.
+    fn end(&mut self, sockets: &mut impl Sockets, op: OpId, result: &Result<(), CallError>) {
+        let mut pending = self.remove(sockets, op);
+        let outcome = match (result, std::mem::replace(&mut pending.awaited, Awaited::Reply)) {
+            (Ok(()), Awaited::Watch(watch)) => watch.closed(),
+            (Ok(()), Awaited::Snapshot(name, chunks)) => {
+                return self.events.push_back(ClientEvent::Saved(op, name, chunks));
+            }
+            (Ok(()), Awaited::Range(Some(all))) => pending.answered(Response::Range(*all)),
+            (Ok(()), _) => pending.unanswered("the stream ended without an answer"),
+            // The error describes the state after the first chunk was sent.
+            (Err(error), Awaited::Range(Some(_))) => {
+                pending.unanswered(&format!("the stream broke off: {}", error.text()))
+            }
+            (Err(error), _) => pending.refused(error),
+        };
+        self.events.push_back(ClientEvent::Completed(op, outcome));
+    }
+
+    fn complete(&mut self, sockets: &mut impl Sockets, op: OpId, outcome: Outcome) {
+        self.remove(sockets, op);
+        self.events.push_back(ClientEvent::Completed(op, outcome));
+    }
+
+    /// Removes an operation, and its call unless other watches share that.
+    fn remove(&mut self, sockets: &mut impl Sockets, op: OpId) -> Pending {
+        let pending = self.pending.remove(&op).expect("an operation ends once");
+        let mut call = self.calls.remove(&pending.call).expect("an operation has a call");
+        if call.watches.as_mut().is_some_and(|stream| stream.leave(op)) {
+            self.calls.insert(pending.call, call);
+        } else {
+            self.pool.release(sockets, call.connection, pending.call);
+        }
+        pending
+    }
+
+    /// The operations that a call carries.
+    fn operations_of(&self, name: OpId) -> Vec<OpId> {
+        match self.calls.get(&name) {
+            Some(OpenCall { watches: Some(it), .. }) => it.watches.iter().copied().collect(),
+            Some(_) => vec![name],
+            None => Vec::new(),
+        }
+    }
+
+    fn operations_on(&self, connection: ConnectionId) -> Vec<OpId> {
+        self.pool.calls(connection).flat_map(|name| self.operations_of(name)).collect()
+    }
+}

@@ -1,0 +1,156 @@
+//! Records an application's calls where they cross the network, without I/O: the bytes of its
+//! connections go in, and invocations, completions and watch messages come out.
+//!
+//! An operation is invoked when its request has left the application, and completes when its
+//! response has arrived there, so its interval lies within the one that the application sees, and
+//! holds its effect. A client library's retries are operations of their own.
+
+mod rpc;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use detcd_wire::capture::{Capture, Captured, Events, Opaque};
+use detsim_harness::world::{AppEvent, CallId};
+use detsim_record::{Call, MemberIndex, Outcome};
+
+use self::rpc::Rpc;
+
+/// The numbers of applications' watch streams lie above those of workloads.
+const FIRST_WATCH_STREAM: u32 = 1 << 16;
+
+/// The connections of all applications of a run, each named by a `K`.
+#[derive(Debug)]
+pub struct Taps<K> {
+    connections: BTreeMap<K, Connection>,
+    counts: Counts,
+}
+
+#[derive(Debug)]
+struct Connection {
+    member: MemberIndex,
+    capture: Capture,
+    rpcs: BTreeMap<u32, Rpc>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    calls: u64,
+    streams: u32,
+}
+
+/// Where the calls on one connection report.
+struct Recorder<'a> {
+    member: MemberIndex,
+    counts: &'a mut Counts,
+    events: Vec<AppEvent>,
+}
+
+/// An operation that has not completed.
+#[derive(Clone, Copy, Debug)]
+struct Open {
+    id: CallId,
+    is_read: bool,
+}
+
+impl Recorder<'_> {
+    fn invoke(&mut self, call: Call) -> Open {
+        self.counts.calls += 1;
+        let open = Open { id: CallId(self.counts.calls), is_read: call.is_read() };
+        self.events.push(AppEvent::Invoked(open.id, self.member, call));
+        open
+    }
+
+    fn complete(&mut self, open: Open, outcome: Outcome) {
+        self.events.push(AppEvent::Completed(open.id, outcome));
+    }
+
+    fn new_stream(&mut self) -> u32 {
+        self.counts.streams += 1;
+        FIRST_WATCH_STREAM + self.counts.streams
+    }
+}
+
+impl<K> Default for Taps<K> {
+    fn default() -> Taps<K> {
+        Taps { connections: BTreeMap::new(), counts: Counts::default() }
+    }
+}
+
+impl<K: Ord> Taps<K> {
+    /// Begins to read a new connection to a member's client port. The other methods ignore
+    /// connections that were not opened.
+    pub fn open(&mut self, name: K, member: MemberIndex) {
+        let connection = Connection { member, capture: Capture::default(), rpcs: BTreeMap::new() };
+        assert!(self.connections.insert(name, connection).is_none(), "names are distinct");
+    }
+
+    /// Reads what the application has written, before the member can have it.
+    pub fn sent(&mut self, name: &K, bytes: &[u8]) -> Vec<AppEvent> {
+        self.read(name, |capture, events| capture.sent(bytes, events))
+    }
+
+    /// Reads what has arrived from the member, before the application can have it.
+    pub fn received(&mut self, name: &K, bytes: &[u8]) -> Vec<AppEvent> {
+        self.read(name, |capture, events| capture.received(bytes, events))
+    }
+
+    /// Ends a connection, and its operations: no response to them will arrive.
+    pub fn close(&mut self, name: &K) -> Vec<AppEvent> {
+        let Some(Connection { member, rpcs, .. }) = self.connections.remove(name) else {
+            return Vec::new();
+        };
+        let mut recorder = Recorder { member, counts: &mut self.counts, events: Vec::new() };
+        rpcs.into_values().for_each(|rpc| rpc.lose(&mut recorder));
+        recorder.events
+    }
+
+    /// Ends all connections with some property, such as those of one process.
+    pub fn close_all(&mut self, is_meant: impl Fn(&K) -> bool) -> Vec<AppEvent>
+    where
+        K: Clone,
+    {
+        let names: Vec<K> = self.connections.keys().filter(|it| is_meant(it)).cloned().collect();
+        names.iter().flat_map(|name| self.close(name)).collect()
+    }
+
+    fn read(
+        &mut self,
+        name: &K,
+        feed: impl FnOnce(&mut Capture, &mut Events) -> Result<(), Opaque>,
+    ) -> Vec<AppEvent> {
+        let Some(Connection { member, capture, rpcs }) = self.connections.get_mut(name) else {
+            return Vec::new();
+        };
+        let mut captured = Events::new();
+        let fed = feed(capture, &mut captured).map_err(|opaque| opaque.to_string());
+        let mut recorder =
+            Recorder { member: *member, counts: &mut self.counts, events: Vec::new() };
+        let read = captured.into_iter().try_for_each(|(number, event)| {
+            match (event, rpcs.remove(&number)) {
+                (Captured::Began(method, requires_leader), _) => {
+                    rpcs.extend(Rpc::new(method, requires_leader).map(|rpc| (number, rpc)));
+                }
+                (Captured::Request(message), Some(rpc)) => {
+                    rpcs.entry(number).or_insert(rpc).request(message, &mut recorder)?;
+                }
+                (Captured::Response(message), Some(rpc)) => {
+                    let rpc = rpcs.entry(number).or_insert(rpc);
+                    rpc.response(message, &mut recorder).map_err(rpc::undecodable)?;
+                }
+                (Captured::Cancelled, Some(rpc)) => rpc.cancel(&mut recorder),
+                (Captured::Ended(ending), Some(rpc)) => rpc.end(ending, &mut recorder),
+                (Captured::Page(..) | Captured::Last, Some(rpc)) => drop(rpcs.insert(number, rpc)),
+                (_, None) => {}
+            }
+            Ok(())
+        });
+        let mut events = recorder.events;
+        if let Err(why) = read.and(fed) {
+            events.extend(self.close(name));
+            events.push(AppEvent::Unread(why));
+        }
+        events
+    }
+}

@@ -1,0 +1,661 @@
+//! The syntax tree of a scenario or plan, line by line, including comments.
+//!
+//! The original formatting is not kept: printing a script gives its canonical text. Long because it
+//! has every statement.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use detsim_kernel::seed::RandomSource;
+use detsim_record::{Alarm, AuthCall, ConcurrencyCall, DowngradeAction, SortTarget};
+
+use super::budget::Budget;
+use super::value::{Settings, word_for};
+use crate::capability::Capability;
+use crate::fault::{BackupDamage, ClockFault, CrashPoint, DiskFault, MessageClass, Stall};
+
+/// A scenario or a plan.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Script {
+    /// Its lines in order.
+    pub lines: Vec<Line>,
+}
+
+/// One line: a statement, a comment, both, or neither.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Line {
+    /// The 1-based line number; 0 if the line was not read from a file.
+    pub number: u32,
+    /// Its statement.
+    pub statement: Option<Statement>,
+    /// Its comment, without the `#`.
+    pub comment: Option<String>,
+    /// Its part in a `repeat`.
+    pub repeat: Option<Repeat>,
+}
+
+/// What a line has to do with a `repeat`. `Script::steps` unrolls them.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Repeat {
+    /// `repeat N`: the lines up to the matching `end` are executed N times.
+    Begin(u64),
+    /// `end`.
+    End,
+    /// A statement that mentions `${round}`. The line's own statement is that of the first round.
+    Template {
+        /// The statement as it was written.
+        text: String,
+        /// The statement of each round.
+        rounds: Vec<Statement>,
+    },
+}
+
+impl Script {
+    /// The script with a statement inserted before its `cluster` line.
+    pub fn before_cluster(&self, statement: Statement) -> Script {
+        self.with(statement, |line| matches!(line.statement, Some(Statement::Cluster { .. })))
+    }
+
+    /// Returns a copy with `statement` inserted above the first line that matches `is_below`, or at
+    /// the end.
+    #[must_use]
+    pub fn with(&self, statement: Statement, is_below: impl Fn(&Line) -> bool) -> Script {
+        let mut script = self.clone();
+        let index = script.lines.iter().take_while(|line| !is_below(line)).count();
+        script.lines.insert(index, Line { statement: Some(statement), ..Line::default() });
+        script
+    }
+
+    /// The statements in the order of execution, with their lines' numbers.
+    pub fn statements(&self) -> impl Iterator<Item = (u32, &Statement)> {
+        self.steps().into_iter().map(|step| (step.number, step.statement))
+    }
+
+    /// The comment lines before the first statement: what the scenario is about.
+    pub fn story(&self) -> Vec<&str> {
+        self.lines
+            .iter()
+            .take_while(|line| line.statement.is_none())
+            .filter_map(|line| line.comment.as_deref())
+            .map(str::trim)
+            .collect()
+    }
+}
+
+/// A statement.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Statement {
+    /// `needs`: capabilities of the world that no other statement shows the need for.
+    Needs(Vec<Capability>),
+    /// The seed to replay with; written in plans.
+    Seed(u64),
+    /// Reseeds the run at a given time.
+    From(Branch),
+    /// Options of the run.
+    Option(Settings),
+    /// The initial members.
+    Cluster {
+        /// Their names.
+        members: Vec<String>,
+        /// Cluster sizes for the seed to choose from; all members if empty.
+        sizes: Vec<usize>,
+        /// Flags of every member.
+        flags: Vec<Flag>,
+    },
+    /// A host with an empty disk that is not in the initial cluster.
+    Member {
+        /// Its name.
+        name: String,
+        /// Its flags.
+        flags: Vec<Flag>,
+    },
+    /// A host for a user's program.
+    App {
+        /// Its name.
+        name: String,
+        /// Its `apps::PARAMETERS`.
+        settings: Settings,
+    },
+    /// Binds a name to the member that a target resolves to now.
+    Let {
+        /// The name.
+        name: String,
+        /// What it stands for.
+        target: Target,
+    },
+    /// An action performed now.
+    Do(Action),
+    /// An action performed during the next `run`, at this offset from its start.
+    At(Duration, Action),
+    /// Clients that work from now until `settle`, `converge`, `check` or the end.
+    Workload(Named),
+    /// A source of faults during the next `run`.
+    Nemesis(Named),
+    /// Time passes, with workloads and nemeses.
+    Run(Duration),
+    /// Time passes, with workloads only.
+    Wait(Duration),
+    /// Stops the workloads and waits for their outstanding operations.
+    Settle,
+    /// Waits for the cluster to recover.
+    Converge {
+        /// The time limit.
+        within: Option<Duration>,
+    },
+    /// Checks the history.
+    Check {
+        /// The checkers to run; all if empty.
+        checkers: Vec<String>,
+    },
+    /// Something that must hold.
+    Expect(Expect),
+    /// A finding of this checker or rule does not make the run fail.
+    Allow(String),
+    /// A scripted client operation.
+    Operation(Operation),
+    /// Creates the data directories of a new cluster from a saved snapshot.
+    Restore(Restore),
+    /// Defragments the databases of stopped members.
+    DefragmentOffline {
+        /// The members to defragment.
+        targets: Targets,
+        /// The expected result; success if empty.
+        expect: Vec<Answer>,
+    },
+    /// Registers an external snapshot file under a name.
+    Import {
+        /// The snapshot's name.
+        backup: String,
+        /// The file's path.
+        file: String,
+    },
+    /// Reads the status of a saved snapshot.
+    Inspect {
+        /// The snapshot's name.
+        backup: String,
+        /// The expected status; success if empty.
+        expect: Vec<Answer>,
+    },
+    /// Damages a saved snapshot.
+    CorruptBackup {
+        /// The snapshot's name.
+        backup: String,
+        /// The kind of damage.
+        damage: BackupDamage,
+    },
+}
+
+/// Reseeds the run at a given time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Branch {
+    /// Time since the start of the run.
+    pub at: Duration,
+    /// Selects the new random sequence.
+    pub number: u64,
+    /// The sources of randomness to reseed; all if empty.
+    pub of: Vec<RandomSource>,
+}
+
+impl Branch {
+    /// The sources of randomness that are reseeded.
+    pub fn kinds(&self) -> Vec<RandomSource> {
+        match self.of.as_slice() {
+            [] => RandomSource::ALL.map(|(_, kind)| kind).to_vec(),
+            some => some.to_vec(),
+        }
+    }
+}
+
+/// A workload or nemesis with its parameters.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Named {
+    /// The kind.
+    pub kind: String,
+    /// Its parameters.
+    pub settings: Settings,
+}
+
+/// An etcd flag with one value, or with several for the seed to choose from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Flag {
+    /// Its name, without dashes.
+    pub name: String,
+    /// Its value; several to draw from.
+    pub choices: Vec<String>,
+}
+
+impl Flag {
+    /// A flag with one value.
+    pub fn new(name: &str, value: &str) -> Flag {
+        Flag { name: name.to_owned(), choices: vec![value.to_owned()] }
+    }
+
+    /// The flag for joining an existing cluster.
+    pub fn existing() -> Flag {
+        Flag::new("initial-cluster-state", "existing")
+    }
+}
+
+/// Some members.
+pub type Targets = Vec<Target>;
+
+/// One or more members, selected by name or by current role.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Target {
+    /// A member's name, or a name given by `let`.
+    Name(String),
+    All,
+    Leader,
+    /// A random follower.
+    Follower,
+    Followers,
+    /// A random minority of maximal size.
+    Minority,
+    /// A random quorum.
+    Majority,
+    /// A random running member.
+    Any,
+    /// All members not on the other side of the link. Outside link statements, all members not
+    /// bound by `let`.
+    Rest,
+    /// All clients; valid only as a side of a link.
+    Clients,
+}
+
+impl Target {
+    /// Whether it selects at most one member.
+    pub fn is_one(&self) -> bool {
+        matches!(self, Target::Name(_) | Target::Leader | Target::Follower | Target::Any)
+    }
+}
+
+/// One direction or both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Direction {
+    Both,
+    OneWay,
+}
+
+/// The links between two sides.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sides {
+    /// The sending side.
+    pub from: Targets,
+    /// The receiving side.
+    pub to: Targets,
+    /// Whether the reverse direction is included.
+    pub direction: Direction,
+}
+
+/// How a member is started.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StartAction {
+    /// The members to start.
+    pub targets: Targets,
+    /// On an empty disk.
+    pub wipe: bool,
+    /// Flags in addition to the cluster's and the member's own.
+    pub flags: Vec<Flag>,
+}
+
+impl StartAction {
+    /// A start without extra flags or a wipe.
+    pub fn plain(targets: Targets) -> StartAction {
+        StartAction { targets, wipe: false, flags: Vec::new() }
+    }
+}
+
+/// What can be done to a cluster.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs)]
+pub enum Action {
+    Start(StartAction),
+    Restart(StartAction),
+    Stop(Targets),
+    Kill(Targets),
+    /// Arms a crash point, or disarms it with `None`.
+    KillAt(Targets, Option<CrashPoint>),
+    PowerLoss(Targets),
+    Pause(Targets),
+    Resume(Targets),
+    Cut(Sides, MessageClass),
+    /// Heals these links, or all faults with `None`.
+    Heal(Option<Sides>),
+    Reset(Sides),
+    HalfOpen(Sides),
+    Link(Sides, Settings),
+    Disk(Targets, DiskFault),
+    Clock(Targets, ClockFault),
+    /// Copies the second host's disk to the first, which takes over its member identity.
+    CopyDisk(Target, Target),
+    /// Sets the duration of each step; zero restores the default.
+    Processor(Targets, Duration),
+    /// Delays single threads, or ends that with `None`.
+    Stall(Targets, Option<Stall>),
+    /// Sets what a host name, in lower case, resolves to.
+    Resolve(String, Address),
+    /// A client operation whose response is not awaited.
+    Ask(Box<Operation>),
+}
+
+/// What a host name resolves to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Address {
+    /// The address of a member's host.
+    Of(Target),
+    /// Any address.
+    Ip(IpAddr),
+    /// Nothing: there is no such host.
+    Nobody,
+}
+
+/// A condition and how long it may take or must last.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs)]
+pub enum Expect {
+    /// The members exit on their own.
+    Exits { targets: Targets, code: Option<i32>, log: Option<String>, within: Option<Duration> },
+    /// The members keep running for this long.
+    Running { targets: Targets, lasts: Option<Duration> },
+    /// The members serve clients.
+    Ready { targets: Targets, within: Option<Duration> },
+    /// The members' logs contain this text.
+    Log { targets: Targets, text: String, within: Option<Duration> },
+    /// The members' logs stay free of this text for this long.
+    NoLog { targets: Targets, text: String, lasts: Option<Duration> },
+    /// The running members agree on a leader, which is one of these.
+    Leader { among: Targets, within: Option<Duration> },
+    /// These members know no leader.
+    NoLeader { among: Targets, within: Option<Duration> },
+    /// The members hold the same keys at the same revision.
+    SameData { targets: Targets, within: Option<Duration> },
+    /// The members' keys or revisions differ.
+    DifferentData { targets: Targets },
+    /// The members report the same cluster id.
+    SameCluster { targets: Targets, within: Option<Duration> },
+    /// The members report different cluster ids.
+    DifferentCluster { targets: Targets },
+    /// The member list holds these names and no other.
+    Members { names: Vec<String>, via: Option<Target>, within: Option<Duration> },
+    /// No member is in this term or a later one.
+    TermBelow(u64),
+    /// So far, linearizable reads have failed only around elections and restarts.
+    ReadsSucceed,
+    /// So far, clients have seen latencies, outages, errors or a throughput within a limit.
+    Budget(Budget),
+    /// A finding of this checker or rule makes the run pass, and its absence makes it fail.
+    Finding(String),
+    /// A checker reports that it checked this, which shows that the run exercised it.
+    Checked(String),
+}
+
+/// A restore of data directories from a saved snapshot.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Restore {
+    /// The hosts to restore on. By default they are the new cluster's members.
+    pub targets: Targets,
+    /// On empty disks.
+    pub wipe: bool,
+    /// `from`, and flags of `etcdutl snapshot restore`.
+    pub settings: Settings,
+    /// The expected result; success if empty.
+    pub expect: Vec<Answer>,
+}
+
+/// A client operation and its expected result.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Operation {
+    /// The request.
+    pub request: Request,
+    /// The member to send it to; any by default.
+    pub via: Option<Target>,
+    /// How long the client waits.
+    pub timeout: Option<Duration>,
+    /// The expected response; `ok` if empty.
+    pub expect: Vec<Answer>,
+}
+
+/// The keys of a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Extent {
+    /// A single key.
+    #[default]
+    Key,
+    /// All keys with this prefix.
+    Prefix,
+    /// All keys up to this exclusive end.
+    To(String),
+}
+
+/// A scripted request.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs)]
+pub enum Request {
+    Put {
+        key: String,
+        value: String,
+        /// Repeats the value up to this many bytes; 0 leaves it unchanged.
+        size: u64,
+        lease: i64,
+        prev_kv: bool,
+    },
+    Get {
+        key: String,
+        extent: Extent,
+        /// Other range options: revision, order and filters.
+        how: Settings,
+    },
+    /// A watch that is open for a while.
+    Watch {
+        key: String,
+        extent: Extent,
+        /// The start revision; by default, the watch starts now.
+        revision: Option<i64>,
+        lasts: Duration,
+    },
+    Delete {
+        key: String,
+        extent: Extent,
+        prev_kv: bool,
+    },
+    Txn {
+        compare: Vec<Compare>,
+        success: Vec<Request>,
+        failure: Vec<Request>,
+    },
+    /// At the newest known revision when none is given.
+    Compact {
+        revision: Option<i64>,
+        physical: bool,
+    },
+    LeaseGrant {
+        id: i64,
+        ttl_s: i64,
+    },
+    LeaseRevoke {
+        id: i64,
+    },
+    LeaseKeepAlive {
+        id: i64,
+    },
+    LeaseTimeToLive {
+        id: i64,
+        keys: bool,
+    },
+    LeaseList,
+    MemberAdd {
+        member: String,
+        learner: bool,
+        urls: Option<String>,
+    },
+    MemberRemove {
+        member: String,
+    },
+    MemberUpdate {
+        member: String,
+        urls: String,
+    },
+    MemberPromote {
+        member: String,
+    },
+    MemberList {
+        serializable: bool,
+    },
+    MoveLeader {
+        to: Target,
+    },
+    Status,
+    /// A GET of a page on the client port.
+    Http {
+        /// With its query.
+        path: String,
+    },
+    Hash {
+        revision: i64,
+    },
+    /// `hash database`.
+    HashDatabase,
+    AlarmList,
+    AlarmRaise(AlarmOf),
+    /// Disarms this alarm, or all active alarms with `None`.
+    AlarmDisarm(Option<AlarmOf>),
+    Defragment,
+    /// A downgrade action and its target version, which is empty for a cancellation.
+    Downgrade {
+        action: DowngradeAction,
+        version: String,
+    },
+    /// All clients act as this user from now on.
+    Login {
+        user: String,
+        password: String,
+    },
+    /// A request to the auth service.
+    Auth(AuthCall),
+    /// Saves a snapshot under a name.
+    Save {
+        backup: String,
+    },
+    /// A request to the lock or the election service. A proclamation or resignation gets its
+    /// `create_revision` when it is sent, from the campaign that was won.
+    Concurrency(ConcurrencyCall),
+}
+
+/// An alarm and its member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AlarmOf {
+    /// Which alarm.
+    pub alarm: Alarm,
+    /// The member's name; `None` for member id 0.
+    pub member: Option<String>,
+}
+
+impl AlarmOf {
+    /// The alarms by keyword.
+    pub const WORDS: [(&'static str, Alarm); 2] =
+        [("nospace", Alarm::NoSpace), ("corrupt", Alarm::Corrupt)];
+
+    /// The keyword for an alarm without a member.
+    pub const NOBODY: &'static str = "nobody";
+
+    /// The alarm's keyword.
+    pub fn word(&self) -> &'static str {
+        word_for(&AlarmOf::WORDS, &self.alarm)
+    }
+
+    /// The member's name, or `nobody`.
+    pub fn whose(&self) -> &str {
+        self.member.as_deref().unwrap_or(AlarmOf::NOBODY)
+    }
+}
+
+/// What ranges can be sorted by.
+pub const SORTS: [(&str, SortTarget); 5] = [
+    ("key", SortTarget::Key),
+    ("version", SortTarget::Version),
+    ("create", SortTarget::Create),
+    ("mod", SortTarget::Mod),
+    ("value", SortTarget::Value),
+];
+
+impl Request {
+    /// The member that this request adds, removes or promotes, if any.
+    pub fn reconfigures(&self) -> Option<&str> {
+        match self {
+            Request::MemberAdd { member, .. }
+            | Request::MemberRemove { member }
+            | Request::MemberPromote { member } => Some(member),
+            _ => None,
+        }
+    }
+}
+
+/// One comparison of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Compare {
+    /// `value`, `version`, `create`, `mod` or `lease`.
+    pub field: String,
+    /// The key to compare.
+    pub key: String,
+    /// `=`, `!=`, `<` or `>`.
+    pub operator: String,
+    /// The given value; a number unless the field is `value`.
+    pub operand: String,
+}
+
+/// An assertion on a response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// Success.
+    Ok,
+    /// A definite failure whose message contains this text.
+    Fail(String),
+    /// An indeterminate outcome whose message contains this text.
+    Unknown(String),
+    /// Either `Fail` or `Unknown`.
+    Error(String),
+    /// Anything.
+    Any,
+    /// The single returned key, or the previous key-value pair, has this value.
+    Value(String),
+    /// No key.
+    None,
+    /// This many keys.
+    Count(i64),
+    /// These keys in this order.
+    Keys(Vec<String>),
+    /// The watch received exactly these events: `put k v`, `delete k`.
+    Events(Vec<String>),
+    /// The lease's granted TTL, in seconds.
+    Ttl(i64),
+    /// The answer's revision.
+    Revision(i64),
+    /// The saved snapshot has the same hash as the named one.
+    Hash(String),
+    /// The reported cluster version.
+    ClusterVersion(String),
+    /// The series of the metrics that this selects add up to this value.
+    Metric(String, i64),
+    /// The response includes this alarm.
+    Alarm(AlarmOf),
+    /// The transaction took its success branch.
+    Succeeded,
+    /// The transaction took its failure branch.
+    NotSucceeded,
+}
+
+impl Action {
+    /// The same action with other targets.
+    pub fn aimed_at(self, targets: Targets) -> Action {
+        match self {
+            Action::Disk(_, fault) => Action::Disk(targets, fault),
+            Action::Clock(_, fault) => Action::Clock(targets, fault),
+            Action::KillAt(_, crash_point) => Action::KillAt(targets, crash_point),
+            Action::Processor(_, step) => Action::Processor(targets, step),
+            Action::Stall(_, stall) => Action::Stall(targets, stall),
+            other => other,
+        }
+    }
+}

@@ -1,0 +1,314 @@
+//! Faults of links, disks, clocks, processes and saved snapshots. Scripts name them, and worlds
+//! inject them.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+pub use detsim_kernel::Side;
+pub use detsim_kernel::clock::ClockFault;
+pub use detsim_kernel::disk::OperationTime;
+pub use detsim_kernel::effects::{EffectCounts, FaultEffect};
+pub use detsim_kernel::net::LinkQuality;
+use detsim_record::MemberIndex;
+
+/// What a world is told to do to its hosts or its network. Members are given by their indices.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// SIGKILL. Writes that reached the operating system survive.
+    Kill(MemberIndex),
+    /// Hosts lose their power at the same moment: unsynced writes may be lost.
+    PowerLoss(Vec<MemberIndex>),
+    /// SIGTERM.
+    Stop(MemberIndex),
+    /// SIGSTOP.
+    Pause(MemberIndex),
+    /// SIGCONT.
+    Resume(MemberIndex),
+    /// Arms a kill at a future event; `None` clears it.
+    CrashPoint(MemberIndex, Option<CrashPoint>),
+    /// Sets the processor time of each step; zero restores the default.
+    Processor(MemberIndex, Duration),
+    /// Delays single threads from now on, also those of the member's later processes; `None` ends
+    /// it.
+    Stall(MemberIndex, Option<Stall>),
+    /// A change of the network.
+    Network(NetworkFault),
+    /// A host name, in lower case, resolves to this address from now on, or to none.
+    Resolve(String, Option<IpAddr>),
+    /// A change of a disk.
+    Disk(MemberIndex, DiskFault),
+    /// Copies the first host's disk to the second's. Neither may be running a process.
+    CopyDisk(MemberIndex, MemberIndex),
+    /// A change of a host's clocks.
+    Clock(MemberIndex, ClockFault),
+}
+
+/// Where, how often and for how long the threads of a real server are delayed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stall {
+    /// Where a thread may stall.
+    pub sites: StallSites,
+    /// A thread that reaches such a site stalls there one time in this many. At least 1.
+    pub one_in: u32,
+    /// A stall lasts for a time drawn from zero up to this, which is more than zero.
+    pub longest: Duration,
+}
+
+/// The places in a program at which its threads may stall.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StallSites {
+    /// Every system call and clock read.
+    All,
+    /// Some call sites of system calls and clock reads.
+    Sample {
+        /// A site is chosen if its hash is divisible by this. At least 1.
+        one_in: u32,
+        /// Part of each hash.
+        salt: u64,
+    },
+    /// The entries of some of etcd's own Go functions.
+    Functions {
+        /// A function is chosen if its hash is divisible by this. At least 1.
+        one_in: u32,
+        /// Part of each hash.
+        salt: u64,
+    },
+    /// The entries of the functions whose full name ends with this: `mvcc.(*store).Compact`.
+    Named(String),
+}
+
+/// An endpoint of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum End {
+    /// A member, by its index in `Hosts::members`.
+    Member(MemberIndex),
+    /// All clients.
+    Clients,
+}
+
+/// A member or a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FaultTarget {
+    /// The member with this index.
+    Member(MemberIndex),
+    /// A link from one end to another.
+    Link(End, End),
+}
+
+/// Which raft or client messages a link fault touches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs)]
+pub enum MessageClass {
+    All,
+    Heartbeats,
+    Appends,
+    Votes,
+    ReadIndex,
+    Snapshots,
+}
+
+/// How long the sender of a dropped snapshot waits for the response: etcd's `--raft-read-timeout`.
+pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A change of the network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NetworkFault {
+    /// Blocks one class of messages in one direction.
+    Cut {
+        /// The sender.
+        from: End,
+        /// The receiver.
+        to: End,
+        /// Which messages.
+        class: MessageClass,
+    },
+    /// Removes the cuts in one direction.
+    Heal {
+        /// The sender.
+        from: End,
+        /// The receiver.
+        to: End,
+    },
+    /// Removes all cuts and restores the run's default link quality.
+    HealAll,
+    /// The connections between two ends are reset.
+    Reset {
+        /// One end.
+        from: End,
+        /// The other.
+        to: End,
+    },
+    /// Drops the connections between two ends without notifying one of them.
+    HalfOpen {
+        /// The end that is not notified.
+        from: End,
+        /// The end that sees the connections close.
+        to: End,
+    },
+    /// A link's quality from now on.
+    Quality {
+        /// The sender.
+        from: End,
+        /// The receiver.
+        to: End,
+        /// The new quality.
+        quality: LinkQuality,
+    },
+}
+
+/// A change of one member's disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DiskFault {
+    /// Syncs take this long.
+    SyncLatency(OperationTime),
+    /// Limits reads and writes, in bytes per second.
+    Bandwidth(u64),
+    /// Syncs block until `Recover`.
+    Hang,
+    /// The next sync fails with an input/output error.
+    SyncError,
+    /// The next write fails with an input/output error.
+    WriteError,
+    /// Writes fail for lack of space until `Recover`.
+    Full,
+    /// The file system is mounted read-only: writes, syncs and opens for writing fail until a power
+    /// loss or `Recover`.
+    ReadOnly,
+    /// Replaces the disk with a copy that lacks some files. No process may have it open.
+    Lose(Missing),
+    /// Replaces the disk with a copy whose database or snapshot is damaged. No process may have it
+    /// open.
+    FileDamage(FileDamage),
+    /// Tears the newest log segment's unsynced or last record at a 512-byte boundary.
+    TearLogTail,
+    /// A byte in the middle of the log is flipped.
+    CorruptLogMiddle,
+    /// The next read fails with an input/output error.
+    ReadError,
+    /// Flips a bit in a record's payload, in any log segment. The record's checksum detects it.
+    Rot,
+    /// The next write is lost at the next power loss, even if it was synced.
+    LostWrite,
+    /// Like `LostWrite`, but the data lands in another sector of the file.
+    MisdirectedWrite,
+    /// File syncs succeed but make nothing durable, until `Recover`.
+    SyncsLie,
+    /// Directory syncs succeed but make no entry durable, until `Recover`.
+    NamesLie,
+    /// Saves the disk's current content for `RollBack`.
+    Remember,
+    /// Restores the content saved by `Remember`. No process may have the disk open.
+    RollBack,
+    /// Ends hangs, added latency, bandwidth limits, faked syncs and lack of space.
+    Recover,
+}
+
+impl DiskFault {
+    /// Whether the fault loses synced data, now or later.
+    pub fn loses(&self) -> bool {
+        matches!(
+            self,
+            DiskFault::Lose(_)
+                | DiskFault::FileDamage(_)
+                | DiskFault::TearLogTail
+                | DiskFault::CorruptLogMiddle
+                | DiskFault::Rot
+                | DiskFault::LostWrite
+                | DiskFault::MisdirectedWrite
+                | DiskFault::SyncsLie
+                | DiskFault::NamesLie
+                | DiskFault::RollBack
+        )
+    }
+}
+
+/// Which files a copy of a member's disk lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Missing {
+    /// The oldest segment of the log.
+    FirstSegment,
+    /// The newest segment of the log.
+    LastSegment,
+    /// All segments of the log.
+    Log,
+}
+
+impl Missing {
+    /// Reduces a sorted list of all segments to the missing ones.
+    pub fn of<T>(self, segments: &mut Vec<T>) {
+        match self {
+            Missing::FirstSegment => segments.truncate(1),
+            Missing::LastSegment => drop(segments.drain(..segments.len().saturating_sub(1))),
+            Missing::Log => {}
+        }
+    }
+}
+
+/// Damage to the database or a snapshot file, done while no process has it open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileDamage {
+    /// Flips a bit in the newest value of some key, which no checksum protects.
+    RotValue,
+    /// Flips a bit in the B+ tree: in a branch page, or else in a leaf page's element table.
+    RotIndex,
+    /// Flips a bit in the newest meta page, which has a checksum.
+    RotMeta,
+    /// Flips a bit in the newest `.snap` file, which has a checksum.
+    RotSnapshot,
+    /// Truncates the database.
+    TruncateDatabase,
+    /// Fills the database with zeros.
+    ZeroDatabase,
+    /// Removes the database.
+    LoseDatabase,
+    /// Removes the newest `.snap` file.
+    LoseSnapshot,
+}
+
+impl FileDamage {
+    /// Whether a member may serve wrong data without noticing the damage.
+    pub fn is_silent(self) -> bool {
+        self == FileDamage::RotValue
+    }
+}
+
+/// An event at which a process can be killed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CrashTrigger {
+    /// A write to a file.
+    Write,
+    /// A sync of a file or a directory.
+    Sync,
+    /// A metadata change: a file is created, renamed, removed or truncated.
+    Name,
+    /// Any of these.
+    Disk,
+    /// A raft message of this class is sent.
+    Send(MessageClass),
+}
+
+/// A pending kill, triggered by an event in the process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CrashPoint {
+    /// Before, within or after the event.
+    pub side: Side,
+    /// The triggering event.
+    pub occasion: CrashTrigger,
+    /// The nth occurrence from now, starting at 1.
+    pub count: u32,
+    /// Whether the host also loses power.
+    pub power: bool,
+    /// Delay after which the member is restarted with the same flags.
+    pub back: Option<Duration>,
+}
+
+/// How a saved snapshot is damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupDamage {
+    /// A byte in its middle is flipped.
+    Corrupt,
+    /// Its second half is missing.
+    Truncate,
+    /// Its hash is missing, as in a database copied from a member's data directory.
+    NoHash,
+}

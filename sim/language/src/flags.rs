@@ -1,0 +1,222 @@
+//! The names of etcd's flags and, where simple, their legal values. A misspelt flag is thus a
+//! script error, instead of being ignored or failing a member for the wrong reason. Source:
+//! contract-cluster.md, sections 1.2, 1.3.
+
+use std::net::IpAddr;
+
+/// Short names that scripts use for long flags.
+pub const SHORT: [(&str, &str); 2] =
+    [("state", "initial-cluster-state"), ("token", "initial-cluster-token")];
+
+/// The flag that a name stands for.
+pub fn long(name: &str) -> &str {
+    SHORT.iter().find(|(short, _)| *short == name).map_or(name, |(_, long)| long)
+}
+
+/// The name that scripts use for a flag.
+pub fn short(flag: &str) -> &str {
+    SHORT.iter().find(|(_, long)| *long == flag).map_or(flag, |(short, _)| short)
+}
+
+/// A pseudo-flag that selects a member's server binary, by its 1-based position on the command
+/// line.
+pub const SERVER: &str = "server";
+
+/// What etcd says of a flag and of a feature gate that it does not know.
+pub const REJECTIONS: [&str; 2] = ["not defined", "unrecognized feature gate"];
+
+/// In a flag's value, the name of the member that is started.
+pub const OWN_NAME: &str = "${name}";
+
+/// A URL's host in lower case, if it takes a resolver to find it.
+pub fn host_name(url: &str) -> Option<String> {
+    let (host, _) =
+        url.strip_prefix("http://").or(url.strip_prefix("https://"))?.rsplit_once(':')?;
+    let is_name = !["", "localhost"].contains(&host)
+        && host.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it))
+        && host.parse::<IpAddr>().is_err();
+    is_name.then(|| host.trim_end_matches('.').to_ascii_lowercase())
+}
+
+/// Whether the harness or any version of etcd has this flag.
+pub fn is_flag(name: &str) -> bool {
+    let is_ours = matches!(name, "compat-version" | SERVER);
+    names().any(|it| it == name) || name.starts_with("experimental-") || is_ours
+}
+
+/// The values that etcd accepts for a flag. Without this check, a typo would only show when a
+/// member starts. Source: contract-cluster.md, sections 1.2, 1.3.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Values {
+    /// Not checked.
+    Any,
+    /// One of these.
+    Words(&'static [&'static str]),
+    /// A whole number.
+    Number,
+}
+
+/// The legal values of a flag.
+pub fn values(name: &str) -> Values {
+    match name {
+        "initial-cluster-state" => Values::Words(&["new", "existing"]),
+        "auto-compaction-mode" => Values::Words(&["periodic", "revision"]),
+        "backend-bbolt-freelist-type" => Values::Words(&["array", "map"]),
+        "discovery-fallback" => Values::Words(&["exit", "proxy"]),
+        "log-format" => Values::Words(&["json", "console"]),
+        "log-level" => Values::Words(&["debug", "info", "warn", "error", "panic", "fatal"]),
+        "metrics" => Values::Words(&["basic", "extensive"]),
+        "auto-tls"
+        | "client-cert-auth"
+        | "enable-distributed-tracing"
+        | "enable-grpc-gateway"
+        | "enable-pprof"
+        | "force-new-cluster"
+        | "initial-election-tick-advance"
+        | "memory-mlock"
+        | "peer-auto-tls"
+        | "peer-client-cert-auth"
+        | "pre-vote"
+        | "strict-reconfig-check"
+        | "unsafe-no-fsync" => Values::Words(&["true", "false"]),
+        SERVER
+        | "auth-token-ttl"
+        | "backend-batch-limit"
+        | "bcrypt-cost"
+        | "compaction-batch-limit"
+        | "distributed-tracing-sampling-rate"
+        | "election-timeout"
+        | "heartbeat-interval"
+        | "max-concurrent-streams"
+        | "max-learners"
+        | "max-request-bytes"
+        | "max-snapshots"
+        | "max-txn-ops"
+        | "max-wals"
+        | "quota-backend-bytes"
+        | "snapshot-catchup-entries"
+        | "snapshot-count" => Values::Number,
+        _ => Values::Any,
+    }
+}
+
+impl Values {
+    /// Whether `value` is legal.
+    pub fn hold(self, value: &str) -> bool {
+        match self {
+            Values::Any => true,
+            Values::Words(words) => words.contains(&value),
+            Values::Number => value.parse::<i64>().is_ok(),
+        }
+    }
+
+    /// A description for error messages.
+    pub fn describe(self) -> String {
+        match self {
+            Values::Any => "a value".to_owned(),
+            Values::Words(words) => {
+                words.iter().map(|word| format!("`{word}`")).collect::<Vec<_>>().join(" or ")
+            }
+            Values::Number => "a whole number".to_owned(),
+        }
+    }
+}
+
+/// Flags of etcd 3.5 to 3.8 that scenarios may set, each with a value it takes and its meaning.
+pub const FLAGS: [(&str, &str, &str); 82] = [
+    ("advertise-client-urls", "${n1.client}", "client URLs to advertise"),
+    ("auth-token", "simple", "auth token type and options"),
+    ("auth-token-ttl", "300", "TTL of simple tokens, in seconds"),
+    ("auto-compaction-mode", "revision", "whether history is compacted by time or by revisions"),
+    ("auto-compaction-retention", "1000", "how much history is kept; 0 for all"),
+    ("auto-tls", "false", "self-signed certificates for the client port"),
+    ("backend-batch-interval", "100ms", "maximum delay of a database commit"),
+    ("backend-batch-limit", "10000", "maximum operations per commit"),
+    ("backend-bbolt-freelist-type", "map", "freelist type"),
+    ("bcrypt-cost", "10", "cost of password hashing"),
+    ("bootstrap-defrag-threshold-megabytes", "100", "defragments at startup if this much is free"),
+    ("cert-file", "server.crt", "the certificate for clients"),
+    ("cipher-suites", "TLS_AES_128_GCM_SHA256", "which ciphers are allowed"),
+    ("client-cert-auth", "false", "whether clients need certificates"),
+    ("compact-hash-check-time", "1m", "interval of the compaction hash check"),
+    ("compaction-batch-limit", "1000", "revisions deleted per compaction batch"),
+    ("compaction-sleep-interval", "10ms", "pause between compaction batches"),
+    ("config-file", "etcd.yaml", "a file in place of all flags"),
+    ("corrupt-check-time", "10s", "interval of the leader's corruption check"),
+    ("cors", "*", "allowed CORS origins"),
+    ("data-dir", "other", "data directory"),
+    ("discovery", "http://10.0.0.9/token", "a discovery service, version 2"),
+    ("discovery-dial-timeout", "2s", "discovery dial timeout"),
+    (
+        "discovery-endpoints",
+        "http://10.0.0.9:2379",
+        "a cluster through which members find each other",
+    ),
+    ("discovery-fallback", "exit", "what to do when the cluster is full already"),
+    ("discovery-request-timeout", "5s", "discovery request timeout"),
+    ("discovery-srv", "example.com", "domain for DNS SRV discovery"),
+    ("discovery-srv-name", "blue", "service name suffix for DNS SRV discovery"),
+    ("discovery-token", "one", "the cluster's discovery token"),
+    ("distributed-tracing-sampling-rate", "1000", "calls traced per million, since 3.6"),
+    ("downgrade-check-time", "5s", "interval of the downgrade check"),
+    ("election-timeout", "1000", "in milliseconds; at least five heartbeats"),
+    ("enable-distributed-tracing", "false", "exports traces, since 3.6"),
+    ("enable-grpc-gateway", "true", "enables the JSON gateway"),
+    ("enable-pprof", "false", "enables profiling"),
+    ("feature-gates", "LeaseCheckpoint=true", "features that are on or off, since 3.6"),
+    ("force-new-cluster", "true", "forgets all members but this one"),
+    ("grpc-keepalive-interval", "2h", "keepalive ping interval"),
+    ("grpc-keepalive-min-time", "5s", "minimum interval between client pings"),
+    ("grpc-keepalive-timeout", "20s", "keepalive ping timeout"),
+    ("heartbeat-interval", "100", "in milliseconds"),
+    ("host-whitelist", "*", "allowed host names"),
+    ("initial-advertise-peer-urls", "${n1.peer}", "peer URLs to advertise"),
+    ("initial-cluster", "n1=${n1.peer},n2=${n2.peer}", "the initial members"),
+    (
+        "initial-cluster-state",
+        "existing",
+        "whether the cluster is `new` or `existing`; `state` for short",
+    ),
+    ("initial-cluster-token", "second", "tells clusters apart; `token` for short"),
+    ("initial-election-tick-advance", "false", "fast-forwards election ticks at startup"),
+    ("key-file", "server.key", "the key for clients"),
+    ("listen-client-http-urls", "http://10.0.0.1:2381", "URLs to listen on for HTTP-only clients"),
+    ("listen-client-urls", "${n1.client}", "URLs to listen on for clients"),
+    ("listen-metrics-urls", "http://10.0.0.1:2381", "URLs to serve metrics on"),
+    ("listen-peer-urls", "${n1.peer}", "URLs to listen on for peers"),
+    ("log-format", "json", "log format"),
+    ("log-level", "debug", "log level"),
+    ("log-outputs", "stderr", "log destinations"),
+    ("max-concurrent-streams", "1000", "maximum concurrent streams per connection"),
+    ("max-learners", "2", "maximum learners in the cluster"),
+    ("max-request-bytes", "1572864", "maximum request size"),
+    ("max-snapshots", "5", "snapshot files to retain"),
+    ("max-txn-ops", "128", "maximum operations per transaction"),
+    ("max-wals", "5", "WAL files to retain"),
+    ("memory-mlock", "false", "keeps the database in memory"),
+    ("metrics", "basic", "level of detail of metrics"),
+    ("name", "other", "the member's name"),
+    ("peer-auto-tls", "false", "self-signed certificates for the peer port"),
+    ("peer-cert-file", "peer.crt", "the certificate for peers"),
+    ("peer-client-cert-auth", "false", "whether peers need certificates"),
+    ("peer-key-file", "peer.key", "the key for peers"),
+    ("pre-vote", "false", "enables raft's pre-vote phase"),
+    ("quota-backend-bytes", "16777216", "database size above which writes are refused"),
+    ("raft-read-timeout", "5s", "read timeout of peer connections"),
+    ("raft-write-timeout", "5s", "write timeout of peer connections"),
+    ("snapshot-catchup-entries", "5000", "entries kept behind a snapshot for slow peers"),
+    ("snapshot-count", "1000", "entries between two snapshots"),
+    ("strict-reconfig-check", "false", "whether changes that endanger the quorum are refused"),
+    ("tls-max-version", "TLS1.3", "maximum TLS version"),
+    ("tls-min-version", "TLS1.2", "minimum TLS version"),
+    ("unsafe-no-fsync", "true", "writes are not synced"),
+    ("v2-deprecation", "write-only", "deprecation stage of the v2 API"),
+    ("wal-dir", "log", "separate WAL directory"),
+    ("warning-apply-duration", "100ms", "requests slower than this are logged"),
+    ("watch-progress-notify-interval", "10m", "interval of watch progress notifications"),
+];
+
+/// The flags' names.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    FLAGS.iter().map(|(name, _, _)| *name)
+}

@@ -1,0 +1,197 @@
+//! Detects statements that can never take effect, so that a script cannot pass vacuously.
+//!
+//! Only definite mistakes are rejected here, with a suggested fix. Statements that merely had no
+//! effect in one run are reported with its verdict.
+
+use std::time::Duration;
+
+use super::Vocabulary;
+use super::ast::{Action, Expect, Named, Script, Statement};
+use super::error::{Problem, SyntaxError};
+use super::value::show_duration;
+
+/// Rejects a script with statements that can never take effect. `file` is only used in errors.
+///
+/// # Errors
+///
+/// With each such statement.
+pub fn refuse_idle(
+    file: &str,
+    script: &Script,
+    vocabulary: Vocabulary,
+) -> Result<(), Vec<SyntaxError>> {
+    let errors = find(script, vocabulary).into_iter().map(|(line, what)| {
+        let problem = Problem::Invalid(what);
+        SyntaxError { file: file.to_owned(), line, column: 1, problem }
+    });
+    let errors: Vec<SyntaxError> = errors.collect();
+    if errors.is_empty() { Ok(()) } else { Err(errors) }
+}
+
+/// Statements that still need time to pass, with their line numbers.
+struct Waiting<'a> {
+    vocabulary: Vocabulary,
+    /// A plan's faults are generated, so shortening its `run` is expected to drop some.
+    is_plan: bool,
+    timed: Vec<(u32, Duration)>,
+    nemeses: Vec<(u32, &'a Named)>,
+    /// Workloads that have had no time to do anything.
+    workloads: Vec<(u32, &'a Named)>,
+    problems: Vec<(u32, String)>,
+}
+
+/// Returns the line number and error message of each statement that can never take effect.
+fn find(script: &Script, vocabulary: Vocabulary) -> Vec<(u32, String)> {
+    let is_plan = script.statements().any(|(_, it)| matches!(it, Statement::Seed(_)));
+    let mut waiting = Waiting {
+        vocabulary,
+        is_plan,
+        timed: Vec::new(),
+        nemeses: Vec::new(),
+        workloads: Vec::new(),
+        problems: Vec::new(),
+    };
+    for (line, statement) in script.statements() {
+        match statement {
+            Statement::At(after, _) => waiting.timed.push((line, *after)),
+            Statement::Nemesis(nemesis) => waiting.nemeses.push((line, nemesis)),
+            Statement::Workload(workload) => waiting.workloads.push((line, workload)),
+            Statement::Run(time) => waiting.run(line, *time),
+            Statement::Settle | Statement::Check { .. } => {
+                waiting.settle(&format!("`{statement}` in line {line}"));
+            }
+            _ => {}
+        }
+        if takes_time(statement) {
+            waiting.workloads.clear();
+        }
+    }
+    waiting.settle("the end of the script");
+    waiting.end();
+    waiting.problems.extend(never_started(script));
+    waiting.problems.sort();
+    // A line in a `repeat` has the same problem in each round.
+    waiting.problems.dedup();
+    waiting.problems
+}
+
+impl Waiting<'_> {
+    fn run(&mut self, line: u32, time: Duration) {
+        let run = format!("`run {}` in line {line}", show_duration(time));
+        for (at, after) in std::mem::take(&mut self.timed) {
+            if after >= time && !self.is_plan {
+                let after = show_duration(after);
+                let what = format!(
+                    "`at {after}` is never reached, because {run} ends first: run longer, or use \
+                     an earlier time"
+                );
+                self.problems.push((at, what));
+            }
+        }
+        for (at, nemesis) in std::mem::take(&mut self.nemeses) {
+            let first = self.first_strike(nemesis);
+            if first >= time && !self.is_plan {
+                let (kind, first) = (&nemesis.kind, show_duration(first));
+                let sooner = format!("{}..{}", show_duration(time / 4), show_duration(time / 2));
+                let what = format!(
+                    "`nemesis {kind}` never fires, because it waits at least {first} and {run} \
+                     ends first: run longer, or use `every={sooner}`"
+                );
+                self.problems.push((at, what));
+            }
+        }
+    }
+
+    /// The earliest moment at which a nemesis begins a fault.
+    fn first_strike(&self, nemesis: &Named) -> Duration {
+        let entry = self.vocabulary.nemeses.iter().find(|entry| entry.name == nemesis.kind);
+        let settings = entry.map(|entry| nemesis.settings.with_defaults(entry.parameters));
+        let every = settings.and_then(|settings| settings.span("every"));
+        every.map_or(Duration::ZERO, |(low, _)| low)
+    }
+
+    /// Reports workloads that `by` stops before they had time to run.
+    fn settle(&mut self, by: &str) {
+        for (at, workload) in std::mem::take(&mut self.workloads) {
+            let what = format!(
+                "`workload {}` has no time to send requests before {by}: put `run 10s` between \
+                 them",
+                workload.kind
+            );
+            self.problems.push((at, what));
+        }
+    }
+
+    /// Reports faults that are still pending at the end of the script.
+    fn end(&mut self) {
+        if let Some((line, _)) = self.timed.first() {
+            let what = "`at` is relative to the next `run`, and no `run` follows: put one below it";
+            self.problems.push((*line, what.to_owned()));
+        }
+        if let Some((line, _)) = self.nemeses.first() {
+            let what = "a nemesis fires during the next `run`, and no `run` follows: put `run \
+                        30s` below it (`wait` passes without faults)";
+            self.problems.push((*line, what.to_owned()));
+        }
+    }
+}
+
+/// Whether clients may get to send requests while the statement executes.
+fn takes_time(statement: &Statement) -> bool {
+    match statement {
+        Statement::Run(time) | Statement::Wait(time) => !time.is_zero(),
+        Statement::Expect(expect) => {
+            !matches!(expect, Expect::Finding(_) | Expect::Checked(_) | Expect::Budget(_))
+        }
+        Statement::Needs(_)
+        | Statement::Seed(_)
+        | Statement::From(_)
+        | Statement::Option(_)
+        | Statement::Cluster { .. }
+        | Statement::Member { .. }
+        | Statement::App { .. }
+        | Statement::At(..)
+        | Statement::Workload(_)
+        | Statement::Nemesis(_)
+        | Statement::Settle
+        | Statement::Check { .. }
+        | Statement::Allow(_)
+        | Statement::Import { .. }
+        | Statement::Inspect { .. }
+        | Statement::CorruptBackup { .. } => false,
+        Statement::Do(action) => !matches!(action, Action::Start(_) | Action::Heal(_)),
+        Statement::Let { .. }
+        | Statement::Converge { .. }
+        | Statement::Operation(_)
+        | Statement::Restore(_)
+        | Statement::DefragmentOffline { .. } => true,
+    }
+}
+
+/// Detects a script that uses a cluster but never starts a member.
+fn never_started(script: &Script) -> Option<(u32, String)> {
+    let starts = |statement: &Statement| {
+        let action = match statement {
+            Statement::Do(action) | Statement::At(_, action) => action,
+            _ => return false,
+        };
+        matches!(action, Action::Start(_) | Action::Restart(_))
+    };
+    let needs_members = |statement: &Statement| {
+        matches!(
+            statement,
+            Statement::Run(_)
+                | Statement::Wait(_)
+                | Statement::Converge { .. }
+                | Statement::Check { .. }
+        )
+    };
+    let mut statements = script.statements();
+    if statements.any(|(_, statement)| starts(statement)) {
+        return None;
+    }
+    let (line, _) = script.statements().find(|(_, statement)| needs_members(statement))?;
+    let what =
+        "no member runs, because the script never starts one: put `start all` below `cluster`";
+    Some((line, what.to_owned()))
+}

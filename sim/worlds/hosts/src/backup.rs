@@ -1,0 +1,172 @@
+//! Assembles, inspects and damages the snapshot files that clients save.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use detcd::backup::{BackupError, HASH_BYTES, NamedPath};
+use detcd::mvcc::Revision;
+use detcd::proto::etcdserverpb::SnapshotResponse;
+use detcd::proto::mvccpb;
+use detcd::storage::bolt::{self, Bolt, BoltOptions};
+use detcd::storage::disk::Disk;
+use detcd::storage::memory::MemoryDisk;
+use detcd::storage::schema::{DatabaseImage, SchemaError, bucket};
+use detsim_client::convert::{alarms as alarms_of, key_value};
+use detsim_kernel::seed::Streams;
+use detsim_language::fault::BackupDamage;
+use detsim_record::{Body, Event, Header, Imported, KeyValue, Outcome, Reply};
+use prost::Message;
+
+use crate::disk::{DiskTimes, VirtualDisk};
+
+/// What errors call an imported file.
+const NAME: &str = "the database";
+
+/// The revision and index recorded in a database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Content {
+    /// Its newest revision.
+    pub revision: i64,
+    /// The consistent index: the last log entry applied to the database.
+    pub index: u64,
+}
+
+/// The file that the chunks of a snapshot make, if they are complete, and the outcome of saving it.
+pub fn assemble(name: &str, chunks: Vec<SnapshotResponse>) -> (Option<Vec<u8>>, Outcome) {
+    let (disk, at) = (MemoryDisk::new(), NamedPath::new(name, format!("{name}.db")));
+    let saved = match detcd::backup::save(&disk, &at, chunks.into_iter().map(Ok)) {
+        Ok(saved) => saved,
+        Err(error) => return (None, Outcome::Fail(error.to_string())),
+    };
+    let file = disk.read(&at.path).expect("it was saved");
+    let outcome = match content(file.clone()) {
+        Ok(Content { revision, index }) => {
+            let (size_bytes, version) = (saved.size_bytes, saved.version);
+            let body = Body::Snapshot { size_bytes, version, revision, index };
+            Outcome::Ok(Reply { header: Header::default(), body })
+        }
+        Err(error) => Outcome::Fail(error.to_string()),
+    };
+    (Some(file), outcome)
+}
+
+/// Reads the revision and index of a saved snapshot without modifying it.
+fn content(file: Vec<u8>) -> Result<Content, BackupError> {
+    let disk = MemoryDisk::new();
+    disk.put("file", file);
+    let disk: Arc<dyn Disk> = Arc::new(disk);
+    let database = Bolt::open(disk, "file", BoltOptions::ETCD)?;
+    let image = DatabaseImage::read_buckets(&database.read(), &[bucket::KEY, bucket::META])?;
+    let newest = image.rows(bucket::KEY).next_back();
+    let newest = newest.and_then(|(key, _)| Revision::from_bucket_key(key));
+    let (revision, _) = revisions(&image, newest.map(|(revision, _)| revision.main))?;
+    Ok(Content { revision, index: image.consistent_index()?.unwrap_or(0) })
+}
+
+/// The newest revision, given that of the last row, and the compact revision, which is -1 if there
+/// was no compaction.
+fn revisions(image: &DatabaseImage, newest: Option<i64>) -> Result<(i64, i64), SchemaError> {
+    let compacted = [image.scheduled_compact_revision()?, image.finished_compact_revision()?];
+    let compacted = compacted.into_iter().flatten().fold(-1, i64::max);
+    Ok((newest.unwrap_or(1).max(compacted), compacted))
+}
+
+/// Creates or replaces a file. Syncs its content, but not its directory.
+pub fn put_file(disk: &dyn Disk, at: &str, content: &[u8]) -> std::io::Result<()> {
+    if let Some((above, _)) = at.rsplit_once('/') {
+        disk.create_dir_all(above)?;
+    }
+    if disk.exists(at)? {
+        disk.remove(at)?;
+    }
+    let mut file = disk.create(at)?;
+    file.write_at(0, content)?;
+    file.sync_data()
+}
+
+/// A disk with this one file, which is not copied.
+pub fn disk_with(name: &str, file: &Bytes) -> Arc<dyn Disk> {
+    let disk = VirtualDisk::new(DiskTimes::STEPS, Streams::new(0).stream("backup"));
+    disk.share_pages_with(file.clone());
+    put_file(&disk, name, file).expect("a disk without faults takes a file");
+    Arc::new(disk)
+}
+
+/// Why no cluster can start from an external file.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ImportError {
+    /// A bbolt database of another program, with the names of its buckets.
+    #[error("a bbolt database without etcd's buckets")]
+    Foreign(Vec<String>),
+    /// A page, a bucket or a row is corrupt or missing.
+    #[error("{0}")]
+    Damaged(String),
+}
+
+/// Reads the content of an external snapshot or database. Keys and values are slices of `file`. A
+/// trailing hash is not verified.
+///
+/// # Errors
+///
+/// If the file is no database, is damaged, or is one that no cluster can start from.
+pub fn import(file: &Bytes) -> Result<Imported, ImportError> {
+    let damaged = |error: &dyn std::fmt::Display| ImportError::Damaged(error.to_string());
+    let disk = disk_with(NAME, file);
+    if let Some(first) = bolt::check(&*disk, NAME).map_err(|it| damaged(&it))?.first() {
+        return Err(damaged(first));
+    }
+    let database = Bolt::open_mapped(disk, NAME, BoltOptions::ETCD).map_err(|it| damaged(&it))?;
+    let names = database.read().buckets().map_err(|it| damaged(&it))?;
+    let lacks = |name: &&str| names.iter().all(|it| it != name.as_bytes());
+    let missing: Vec<&str> = bucket::CREATED.into_iter().filter(lacks).collect();
+    // Other programs have a `meta` or a `key` too.
+    if missing.len() > bucket::CREATED.len() / 2 {
+        let names = names.iter().map(|name| name.escape_ascii().to_string());
+        return Err(ImportError::Foreign(names.collect()));
+    }
+    if let Some(first) = missing.first() {
+        return Err(damaged(&format!("the bucket `{first}` is missing")));
+    }
+    let image = DatabaseImage::read(&database.read()).map_err(|it| damaged(&it))?;
+    read(&image).map_err(ImportError::Damaged)
+}
+
+fn read(image: &DatabaseImage) -> Result<Imported, String> {
+    let to_text = |error: SchemaError| error.to_string();
+    let mut changes = Vec::new();
+    let rows = image.bucket(bucket::KEY).ok_or("there are no keys")?;
+    rows.try_each(|key, row| -> Result<(), String> {
+        let (revision, is_delete) =
+            Revision::from_bucket_key(key).ok_or("a row of the bucket `key` has no revision")?;
+        let kv = mvccpb::KeyValue::decode(row)
+            .map_err(|error| format!("the row of revision {}: {error}", revision.main))?;
+        let kv = KeyValue { mod_revision: revision.main, ..key_value(kv) };
+        changes.push(Event { is_delete, kv, prev_kv: None });
+        Ok(())
+    })?;
+    let newest = changes.last().map(|change| change.kv.mod_revision);
+    let (revision, compact_revision) = revisions(image, newest).map_err(to_text)?;
+    let is_guarded = image.auth_enabled().map_err(to_text)?;
+    let mut imported = Imported { revision, compact_revision, is_guarded, ..Imported::default() };
+    imported.changes = changes.into();
+    let alarms: Result<Vec<_>, _> = image.alarms().collect();
+    imported.alarms = alarms_of(&alarms.map_err(to_text)?);
+    let version = image.cluster_version().map_err(to_text)?;
+    imported.cluster_version =
+        version.map(|version| format!("{}.{}", version.major, version.minor));
+    for lease in image.leases() {
+        let lease = lease.map_err(to_text)?;
+        imported.leases.push((lease.id, lease.ttl));
+    }
+    Ok(imported)
+}
+
+/// Damages a file.
+pub fn corrupt_backup(file: &mut Vec<u8>, damage: BackupDamage) {
+    let middle = file.len() / 2;
+    match damage {
+        BackupDamage::Corrupt => file[middle] ^= 1,
+        BackupDamage::Truncate => file.truncate(middle / 512 * 512),
+        BackupDamage::NoHash => file.truncate(file.len().saturating_sub(HASH_BYTES as usize)),
+    }
+}

@@ -1,0 +1,293 @@
+//! Damage to a member's database and snapshot files. The damage is chosen from the files' contents
+//! alone, so virtual and real disks are damaged in the same way.
+//!
+//! Bit flips target live data: a current value, or a page in use. This module only describes the
+//! change, and returns `None` if there is nothing to damage.
+
+use super::rows::Database;
+
+/// The database's name.
+const DATABASE: &str = "db";
+/// The suffix of snapshot files.
+const SNAPSHOT: &str = ".snap";
+/// The byte range of a meta page's fields, after the page header.
+const META: std::ops::Range<u64> = 16..80;
+
+use detsim_language::fault::FileDamage;
+
+/// The change to a file that implements a `FileDamage`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Flips bits of one byte.
+    Flip {
+        /// Which byte.
+        offset: u64,
+        /// Which bits.
+        mask: u8,
+    },
+    /// Truncates the file.
+    Cut {
+        /// The new length.
+        len: u64,
+    },
+    /// Fills the file with zeros.
+    Zero,
+    /// Removes the file.
+    Remove,
+}
+
+/// Picks the file to damage from a directory listing.
+pub fn damaged_file(damage: FileDamage, names: &[String]) -> Option<String> {
+    let is_meant = |name: &&String| match damage {
+        FileDamage::RotSnapshot | FileDamage::LoseSnapshot => name.ends_with(SNAPSHOT),
+        _ => *name == DATABASE,
+    };
+    names.iter().filter(is_meant).max().cloned()
+}
+
+/// Picks the change to the file. `below(n)` draws a number in `0..n`.
+pub fn damaging_change(
+    damage: FileDamage,
+    bytes: &[u8],
+    mut below: impl FnMut(u64) -> u64,
+) -> Option<Change> {
+    let mut one_of = |offsets: &[u64]| {
+        let index = below(offsets.len().max(1) as u64) as usize;
+        let mask = 1 << below(8);
+        offsets.get(index).map(|&offset| Change::Flip { offset, mask })
+    };
+    let database = || Database::find(bytes);
+    match damage {
+        FileDamage::RotValue => {
+            let values = database()?.values();
+            let value = values.get(below(values.len().max(1) as u64) as usize)?.clone();
+            let offset = value.start as u64 + below(value.len() as u64);
+            Some(Change::Flip { offset, mask: 1 << below(8) })
+        }
+        FileDamage::RotIndex => {
+            let database = database()?;
+            let offsets = database.structure();
+            std::iter::from_fn(|| one_of(&offsets)).find(|change| {
+                !matches!(*change, Change::Flip { offset, mask }
+                    if database.is_rolled_back_by(offset, mask))
+            })
+        }
+        FileDamage::RotMeta => {
+            let at = database()?.meta_at;
+            one_of(&META.map(|byte| at + byte).collect::<Vec<_>>())
+        }
+        FileDamage::RotSnapshot => one_of(&(0..bytes.len() as u64).collect::<Vec<_>>()),
+        FileDamage::TruncateDatabase => {
+            let used = database().map_or(bytes.len() as u64, |database| database.used());
+            (used > 0).then(|| Change::Cut { len: below(used) })
+        }
+        FileDamage::ZeroDatabase => Some(Change::Zero),
+        FileDamage::LoseDatabase | FileDamage::LoseSnapshot => Some(Change::Remove),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use std::sync::Arc;
+
+    use detcd::proto::mvccpb::KeyValue;
+    use detcd::storage::bolt::{self, Bolt, BoltError, BoltOptions};
+    use detcd::storage::database::BucketChange;
+    use detcd::storage::disk::Disk;
+    use detcd::storage::schema::{self, DatabaseImage, bucket};
+    use detsim_kernel::seed::Streams;
+    use prost::Message;
+
+    use super::*;
+    use crate::disk::{DiskTimes, VirtualDisk};
+
+    const SMALL: BoltOptions =
+        BoltOptions { map_bytes: 1 << 15, growth_bytes: 1 << 15, ..BoltOptions::ETCD };
+
+    /// A put at revision `main`, or a tombstone if `value` is `None`.
+    fn change(main: u64, key: &str, value: Option<&str>) -> BucketChange {
+        let mut row_key = [&main.to_be_bytes()[..], b"_", &0u64.to_be_bytes()[..]].concat();
+        row_key.extend(value.is_none().then_some(b't'));
+        let value = value.unwrap_or_default().as_bytes().to_vec().into();
+        let pair = KeyValue { key: key.as_bytes().to_vec().into(), value, ..KeyValue::default() };
+        BucketChange::put(bucket::KEY, row_key, pair.encode_to_vec())
+    }
+
+    /// A database that was written in these commits.
+    fn committed(commits: impl IntoIterator<Item = Vec<BucketChange>>) -> VirtualDisk {
+        let disk = VirtualDisk::new(DiskTimes::STEPS, Streams::new(1).stream("disk"));
+        disk.create_dir_all("snap").unwrap();
+        let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+        let mut bolt = Bolt::create(shared, "snap/db", SMALL).unwrap();
+        schema::initialize(&mut bolt).unwrap();
+        for rows in commits {
+            bolt.commit(rows).unwrap();
+        }
+        disk
+    }
+
+    /// A database with `keys` keys, each written twice, and one deleted key.
+    fn database(keys: u64) -> VirtualDisk {
+        let round = |first: u64, value: &str| -> Vec<BucketChange> {
+            let value = value.repeat(30);
+            let row = |key: u64| change(first + key, &format!("k{key}"), Some(&value));
+            (0..keys).map(row).collect()
+        };
+        let last = 2 + 2 * keys;
+        let gone = vec![change(last, "gone", Some("x")), change(last + 1, "gone", None)];
+        committed([round(2, "old"), round(2 + keys, "new"), gone])
+    }
+
+    fn open(disk: &VirtualDisk) -> Result<Bolt, BoltError> {
+        Bolt::open(Arc::new(disk.mount()), "snap/db", SMALL)
+    }
+
+    fn image(disk: &VirtualDisk) -> DatabaseImage {
+        DatabaseImage::read(&open(disk).unwrap().read()).unwrap()
+    }
+
+    fn harmed(disk: &VirtualDisk, seed: u64, harm: FileDamage) -> VirtualDisk {
+        let fork = disk.fork(seed);
+        assert_eq!(fork.harm("snap", harm).map(|damage| damage.path).as_deref(), Some("snap/db"));
+        fork
+    }
+
+    #[test]
+    fn a_flipped_bit_of_a_value_changes_what_one_key_holds_and_nothing_else() {
+        for keys in [1, 300] {
+            let disk = database(keys);
+            let before = image(&disk);
+            for seed in 0..20 {
+                let after = image(&harmed(&disk, seed, FileDamage::RotValue));
+                let rows = |image: &DatabaseImage| -> Vec<_> {
+                    let all = image.buckets().flat_map(|(name, rows)| {
+                        rows.iter()
+                            .map(move |(key, value)| (name.clone(), key.clone(), value.clone()))
+                    });
+                    all.collect()
+                };
+                let (before, after) = (rows(&before), rows(&after));
+                let differing: Vec<usize> =
+                    (0..before.len()).filter(|at| before[*at] != after[*at]).collect();
+                let [at] = differing[..] else { panic!("{} rows differ", differing.len()) };
+                let pair = |row: &(_, _, bytes::Bytes)| KeyValue::decode(row.2.clone()).unwrap();
+                let (before, after) = (pair(&before[at]), pair(&after[at]));
+                assert_eq!(before.key, after.key);
+                assert_eq!(before.value, "new".repeat(30), "the newest");
+                let bits = before.value.iter().zip(&after.value).map(|(a, b)| (a ^ b).count_ones());
+                assert_eq!(bits.sum::<u32>(), 1);
+            }
+        }
+    }
+
+    #[test]
+    fn leased_values_are_damaged_only_if_there_are_no_others() {
+        let row = |main: u64, key: &str, lease: i64| {
+            let row_key = [&main.to_be_bytes()[..], b"_", &0u64.to_be_bytes()[..]].concat();
+            let (key, value) = (key.as_bytes().to_vec().into(), b"value".to_vec().into());
+            let pair = KeyValue { key, value, lease, ..KeyValue::default() };
+            BucketChange::put(bucket::KEY, row_key, pair.encode_to_vec())
+        };
+        let rotten = |rows: Vec<BucketChange>, seed: u64| {
+            let disk = committed([rows]);
+            let (before, after) = (image(&disk), image(&harmed(&disk, seed, FileDamage::RotValue)));
+            let rows = |image: &DatabaseImage| {
+                let key = image.buckets().find(|(name, _)| *name == bucket::KEY);
+                key.expect("there are keys")
+                    .1
+                    .iter()
+                    .map(|(_, row)| row.clone())
+                    .collect::<Vec<_>>()
+            };
+            let differs = rows(&before).into_iter().zip(rows(&after)).position(|(a, b)| a != b);
+            differs.expect("one is rotten")
+        };
+        for seed in 0..20 {
+            assert_eq!(rotten(vec![row(2, "a", 7), row(3, "b", 0), row(4, "c", 7)], seed), 1);
+        }
+        assert_eq!(rotten(vec![row(2, "a", 7)], 1), 0);
+    }
+
+    #[test]
+    fn a_flipped_bit_of_a_branch_page_is_found_or_changes_no_row() {
+        let disk = database(300);
+        let before = image(&disk);
+        let is_found = |seed: &u64| {
+            let damaged = harmed(&disk, *seed, FileDamage::RotIndex);
+            let is_found = open(&damaged)
+                .and_then(|bolt| bolt.check())
+                .map_or(true, |found| !found.is_empty());
+            assert!(is_found || image(&damaged) == before, "seed {seed}");
+            is_found
+        };
+        assert!((0..40).filter(is_found).count() > 20);
+        harmed(&database(1), 1, FileDamage::RotIndex);
+    }
+
+    #[test]
+    fn no_flipped_bit_leads_to_an_older_copy_of_a_leaf() {
+        let value = "v".repeat(200);
+        let row = |main| change(main, "k", Some(&value));
+        // The last commit's two copies of a leaf must have page IDs that differ in one bit.
+        let has_such_a_bit = |disk: &VirtualDisk| {
+            let bytes = disk.read_file("snap/db").unwrap();
+            let database = Database::find(&bytes).unwrap();
+            let has_one = |at| (0..8).any(|bit| database.is_rolled_back_by(at, 1 << bit));
+            database.structure().into_iter().any(has_one)
+        };
+        let one_by_one = |end| committed((2..end).map(|main| vec![row(main)]));
+        let disk = (30..80).map(one_by_one).find(has_such_a_bit).unwrap();
+        let before = image(&disk);
+        for seed in 0..2_000 {
+            let damaged = harmed(&disk, seed, FileDamage::RotIndex);
+            let is_sound = open(&damaged).and_then(|it| it.check()).is_ok_and(|it| it.is_empty());
+            assert!(!is_sound || image(&damaged) == before, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_corrupt_meta_page_reverts_the_database_to_the_previous_commit() {
+        let disk = database(300);
+        let before = open(&disk).unwrap().txid();
+        for seed in 0..20 {
+            let after = open(&harmed(&disk, seed, FileDamage::RotMeta)).unwrap();
+            assert_eq!(after.txid(), before - 1);
+            assert_eq!(after.check().unwrap(), []);
+        }
+    }
+
+    #[test]
+    fn a_truncated_zeroed_or_missing_database_cannot_be_opened() {
+        let disk = database(300);
+        for harm in
+            [FileDamage::TruncateDatabase, FileDamage::ZeroDatabase, FileDamage::LoseDatabase]
+        {
+            for seed in 0..10 {
+                let after = harmed(&disk, seed, harm);
+                let read = open(&after).and_then(|bolt| bolt.check());
+                assert!(read.is_err(), "{harm:?}, seed {seed}: {read:?}");
+            }
+        }
+        assert!(bolt::check(&disk, "snap/db").unwrap().is_empty(), "a fork is another disk");
+    }
+
+    #[test]
+    fn snapshot_damage_targets_the_newest_snapshot() {
+        let disk = VirtualDisk::new(DiskTimes::STEPS, Streams::new(1).stream("disk"));
+        disk.create_dir_all("snap").unwrap();
+        assert_eq!(disk.harm("snap", FileDamage::RotSnapshot), None, "there is none");
+        for name in ["1-2.snap", "1-9.snap", "9.snap.db", "1-7.snap"] {
+            disk.create(&format!("snap/{name}")).unwrap().write_at(0, b"b").unwrap();
+        }
+        let rotten = disk.fork(1);
+        let damage = rotten.harm("snap", FileDamage::RotSnapshot).unwrap();
+        assert_eq!((damage.path.as_str(), damage.offset), ("snap/1-9.snap", 0));
+        assert_ne!(rotten.read_file("snap/1-9.snap").unwrap(), b"b");
+        disk.harm("snap", FileDamage::LoseSnapshot).unwrap();
+        disk.power_loss(disk.completion());
+        let mut left = disk.mount().list("snap").unwrap();
+        left.sort();
+        assert_eq!(left, ["1-2.snap", "1-7.snap", "9.snap.db"]);
+    }
+}

@@ -1,0 +1,236 @@
+//! The kernel's disk as etcd uses it: behind detcd's `Disk` trait, and with damage that is aimed at
+//! etcd's files.
+
+mod harm;
+mod rows;
+mod wal;
+
+use std::io;
+use std::ops::{Deref, Range};
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use detcd::storage::disk::{Disk, File, Mapped, Path};
+use detcd::stored::Reader;
+pub use detsim_kernel::Time;
+use detsim_kernel::disk as kernel;
+pub use detsim_kernel::disk::{DiskTimes, Fault, OperationKind, OperationTime, digest};
+use detsim_kernel::seed::Stream;
+use detsim_language::fault::FileDamage;
+pub use harm::{Change, damaged_file, damaging_change};
+pub use rows::{MetaPages, meta_pages};
+
+/// The location of injected damage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    /// The file.
+    pub path: String,
+    /// The first byte.
+    pub offset: u64,
+}
+
+/// A handle to a simulated disk; clones share the disk. As a `Disk`, it is valid only for the
+/// current process: after a kill or power loss, the next process needs a new handle from `mount`.
+#[derive(Clone, Debug)]
+pub struct VirtualDisk {
+    disk: kernel::Disk,
+    cache: PageCache,
+}
+
+/// What a process gets from the operating system's page cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageCache {
+    /// Which files it can map.
+    pub maps: Maps,
+    /// How many of four reads of stored values need no disk.
+    pub hits_of_four: u64,
+}
+
+impl Default for PageCache {
+    fn default() -> PageCache {
+        PageCache { maps: Maps::Imported, hits_of_four: 4 }
+    }
+}
+
+/// Which files can be mapped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Maps {
+    /// Only databases that were restored from an imported snapshot. Others are read page by page.
+    Imported,
+    /// All, as by the operating system.
+    All,
+}
+
+impl Deref for VirtualDisk {
+    type Target = kernel::Disk;
+
+    fn deref(&self) -> &kernel::Disk {
+        &self.disk
+    }
+}
+
+impl VirtualDisk {
+    /// An empty disk.
+    pub fn new(times: DiskTimes, rng: Stream) -> VirtualDisk {
+        VirtualDisk::over(kernel::Disk::new(times, rng), PageCache::default())
+    }
+
+    /// A handle to a disk of the kernel.
+    pub fn over(disk: kernel::Disk, cache: PageCache) -> VirtualDisk {
+        VirtualDisk { disk, cache }
+    }
+
+    /// A handle for a new process.
+    #[must_use]
+    pub fn mount(&self) -> VirtualDisk {
+        VirtualDisk::over(self.disk.mount(), self.cache)
+    }
+
+    /// An independent copy of the disk, whose faults are drawn from `seed`.
+    #[must_use]
+    pub fn fork(&self, seed: u64) -> VirtualDisk {
+        VirtualDisk::over(self.disk.fork(seed), self.cache)
+    }
+
+    /// Damages a file in `dir` and makes everything durable, like a damaged copy of the disk.
+    /// Invalidates all handles. Does nothing if there is nothing to damage.
+    pub fn harm(&self, dir: &Path, harm: FileDamage) -> Option<Damage> {
+        let name = damaged_file(harm, &self.names(dir))?;
+        let path = join(dir, &name);
+        let bytes = self.read_file(&path).ok()?;
+        let (mut offset, mut lost) = (0, Vec::new());
+        match damaging_change(harm, &bytes, |below| self.draw(below))? {
+            Change::Flip { offset: at, mask } => {
+                self.overwrite(&path, at, &[bytes[at as usize] ^ mask]);
+                offset = at;
+            }
+            Change::Cut { len } => {
+                self.truncate(&path, len);
+                offset = len;
+            }
+            Change::Zero => self.overwrite(&path, 0, &vec![0; self.extent(&path)?.1 as usize]),
+            Change::Remove => lost.push(name),
+        }
+        self.copy_without(dir, &lost);
+        Some(Damage { path, offset })
+    }
+}
+
+fn join(dir: &Path, name: &str) -> String {
+    if dir.is_empty() { name.to_owned() } else { format!("{dir}/{name}") }
+}
+
+impl Disk for VirtualDisk {
+    fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(VirtualFile::new(self.disk.open(path)?, self.cache)))
+    }
+
+    fn create(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(VirtualFile::new(self.disk.create(path)?, self.cache)))
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.disk.create_dir_all(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove_dir_all(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<String>> {
+        self.disk.list(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.disk.sync_dir(path)
+    }
+}
+
+#[derive(Debug)]
+struct VirtualFile {
+    file: kernel::File,
+    cache: PageCache,
+    /// Lives for as long as the file's mapping may share pages.
+    unchanged: Option<Arc<()>>,
+}
+
+impl VirtualFile {
+    fn new(file: kernel::File, cache: PageCache) -> VirtualFile {
+        VirtualFile { file, cache, unchanged: None }
+    }
+}
+
+impl Reader for VirtualFile {
+    fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let is_whole = self.file.read_beside(offset, buffer)? == buffer.len();
+        is_whole.then_some(()).ok_or(io::ErrorKind::UnexpectedEof.into())
+    }
+
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        self.file.eviction_draw(offset) % 4 < self.cache.hits_of_four
+            && self.read_exact_at(offset, buffer).is_ok()
+    }
+}
+
+impl File for VirtualFile {
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.file.read_at(offset, buffer)
+    }
+
+    fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.unchanged = None;
+        self.file.write_at(offset, data)
+    }
+
+    fn sync_data(&mut self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
+    fn set_len(&mut self, len: u64) -> io::Result<()> {
+        self.unchanged = None;
+        self.file.set_len(len)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn try_lock(&mut self) -> io::Result<()> {
+        self.file.try_lock()
+    }
+
+    fn reader(&self) -> Option<Box<dyn Reader>> {
+        Some(Box::new(VirtualFile::new(self.file.duplicate().ok()?, self.cache)))
+    }
+
+    fn map(&mut self, len: u64) -> Option<Box<dyn Mapped>> {
+        (self.cache.maps == Maps::All || self.file.shares_base()).then_some(())?;
+        let unchanged = Arc::downgrade(self.unchanged.get_or_insert_default());
+        Some(Box::new(Mapping { pages: self.file.map(len)?, unchanged }))
+    }
+}
+
+#[derive(Debug)]
+struct Mapping {
+    pages: kernel::Pages,
+    unchanged: Weak<()>,
+}
+
+impl Mapped for Mapping {
+    fn share(&self, range: Range<usize>) -> Bytes {
+        // A real mapping would show the later write, and this copy would hide that.
+        assert!(
+            self.unchanged.strong_count() > 0,
+            "a page is shared before its file is written or closed"
+        );
+        self.pages.share(range)
+    }
+}

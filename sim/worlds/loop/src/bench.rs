@@ -1,0 +1,321 @@
+//! Benchmarks of the loop world: simulated seconds and operations per CPU second, with recording
+//! and checking enabled.
+//!
+//! Results depend on the machine. Their trace hashes do not, and show whether two results measure
+//! the same run.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use detcd_os::usage::thread_cpu_time;
+use detsim_harness::world::{Clients, Hosts, Simulation, World, WorldEvent};
+use detsim_judge::check::{self, Checker, Selection};
+use detsim_record::{
+    Blob, Call, CheckReport, ClientId, History, Internals, MemberIndex, OpId, Operation, Outcome,
+    Put, Range, Time,
+};
+
+use crate::{DatabaseKind, LoopWorld, Options};
+
+/// Cluster size.
+const MEMBERS: usize = 3;
+
+/// Time limit for a cluster to become ready.
+const READY_WITHIN: Duration = Duration::from_secs(30);
+
+/// Keys that clients use.
+const KEYS: u64 = 64;
+
+/// Clients that share a steady load.
+const PACED_CLIENTS: u32 = 8;
+
+/// Client timeout.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// One measurement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Measurement {
+    /// The benchmark's name.
+    pub name: String,
+    /// Virtual time that passed.
+    pub simulated: Duration,
+    /// Successful client operations.
+    pub operations: u64,
+    /// Member inputs and world events.
+    pub counts: (u64, u64),
+    /// Processor time of the simulation.
+    pub cpu: Duration,
+    /// Processor time of the checkers.
+    pub checking: Duration,
+    /// The run's trace hash.
+    pub hash: u64,
+}
+
+/// An idle cluster.
+pub fn idle(seed: u64, simulated: Duration) -> Measurement {
+    let mut measured = Measured::begin("idle", seed, DatabaseKind::None);
+    let until = measured.world.now().after(simulated);
+    while measured.world.advance(until) != WorldEvent::Reached {}
+    measured.finish()
+}
+
+/// A steady rate of puts, sent by a few clients in turn.
+pub fn paced(
+    seed: u64,
+    simulated: Duration,
+    puts_per_s: u64,
+    database: DatabaseKind,
+) -> Measurement {
+    let name = match database {
+        DatabaseKind::None => format!("{puts_per_s} puts/s"),
+        DatabaseKind::Logical => format!("{puts_per_s} puts/s, logical"),
+        DatabaseKind::Pages => format!("{puts_per_s} puts/s, pages"),
+    };
+    let mut measured = Measured::begin(&name, seed, database);
+    let pause = Duration::from_nanos(1_000_000_000 / puts_per_s);
+    let end = measured.world.now().after(simulated);
+    let mut next = measured.world.now();
+    while next < end {
+        let client = ClientId(measured.history.operations.len() as u32 % PACED_CLIENTS);
+        measured.invoke(client, next.0, true);
+        next = next.after(pause);
+        measured.pass(next.min(end));
+    }
+    measured.finish()
+}
+
+/// Runs `operations` operations, half of them puts, from closed-loop clients.
+pub fn saturated(seed: u64, operations: u64, clients: u32) -> Measurement {
+    let name = format!("{clients} clients, closed loop");
+    Measured::saturate(&name, seed, operations, clients).finish()
+}
+
+/// Checks linearizability with the log as witness. One operation in twenty has an unknown outcome.
+/// Generating the history is not measured.
+pub fn witness(seed: u64, operations: u64) -> Measurement {
+    let mut measured = Measured::saturate("witness, 5 % unknown", seed, operations, 256);
+    for operation in measured.history.operations.iter_mut().step_by(20) {
+        operation.outcome = Some(Outcome::Unknown("nobody knows".to_owned()));
+        operation.completed = Time::NEVER;
+    }
+    let Recorded { history, internals, mut figure } = measured.stop();
+    figure.cpu = Duration::ZERO;
+    let selection = Selection::of(&[Checker::Linearizability, Checker::Log]);
+    figure.checked(&history, &internals, &selection);
+    figure
+}
+
+/// Figures as a table.
+pub fn table(measurements: &[Measurement]) -> String {
+    let mut table = format!(
+        "{:<24} {:>12} {:>12} {:>10} {:>10} {:>8} {:>18}\n",
+        "three members", "sim s/CPU s", "op/CPU s", "ns/input", "check %", "CPU s", "trace hash"
+    );
+    for figure in measurements {
+        let total = figure.cpu + figure.checking;
+        let per_cpu = |amount: u128| amount * 1_000_000_000 / total.as_nanos().max(1);
+        let per_input = figure.cpu.as_nanos() / u128::from(figure.counts.0.max(1));
+        let checking = figure.checking.as_nanos() * 100 / total.as_nanos().max(1);
+        let _infallible = writeln!(
+            table,
+            "{:<24} {:>12} {:>12} {:>10} {:>10} {:>8.2} {:>18}",
+            figure.name,
+            format!("{:.2}", figure.simulated.as_secs_f64() / total.as_secs_f64()),
+            per_cpu(u128::from(figure.operations)),
+            per_input,
+            checking,
+            total.as_secs_f64(),
+            format!("{:016x}", figure.hash),
+        );
+    }
+    table
+}
+
+/// A measurement under way.
+struct Measured {
+    name: String,
+    world: LoopWorld,
+    keys: Vec<Blob>,
+    history: History,
+    ended: u64,
+    began: Time,
+    counts: (u64, u64),
+    cpu: Duration,
+}
+
+impl Measured {
+    fn begin(name: &str, seed: u64, database: DatabaseKind) -> Measured {
+        let options = Options { database, ..Options::new(seed) };
+        let mut world = LoopWorld::cluster(options, MEMBERS);
+        let limit = world.now().after(READY_WITHIN);
+        while MemberIndex::below(MEMBERS).any(|member| !world.status(member).ready)
+            && world.now() < limit
+        {
+            world.advance(world.now().after(Duration::from_millis(100)));
+        }
+        Measured {
+            name: name.to_owned(),
+            keys: (0..KEYS).map(|key| Blob::text(&format!("key-{key}"))).collect(),
+            history: History { members: world.members().to_vec(), ..History::default() },
+            ended: 0,
+            began: world.now(),
+            counts: world.counts(),
+            world,
+            cpu: thread_cpu_time(),
+        }
+    }
+
+    /// Runs a closed loop: each client sends its next request when the previous one completes.
+    fn saturate(name: &str, seed: u64, operations: u64, clients: u32) -> Measured {
+        let mut measured = Measured::begin(name, seed, DatabaseKind::None);
+        for client in 0..clients {
+            measured.alternate(ClientId(client), u64::from(client));
+        }
+        while measured.ended < operations {
+            match measured.world.advance(Time::NEVER) {
+                WorldEvent::Completed { op, outcome } => {
+                    measured.complete(op, outcome);
+                    let client = measured.history.operations[op.0 as usize].client;
+                    measured.alternate(client, u64::from(op.0));
+                }
+                WorldEvent::Reached => break,
+                _ => {}
+            }
+        }
+        measured
+    }
+
+    /// Invokes the next operation, a put after each read.
+    fn alternate(&mut self, client: ClientId, draw: u64) {
+        self.invoke(client, draw, self.history.operations.len().is_multiple_of(2));
+    }
+
+    /// Invokes the next operation of a client.
+    fn invoke(&mut self, client: ClientId, draw: u64, is_put: bool) {
+        let number = self.history.operations.len() as u32;
+        let key = self.keys[((u64::from(number) * 7919 + draw) % KEYS) as usize].clone();
+        let call = if is_put {
+            let value = Blob(number.to_string().into());
+            Call::Put(Put { key, value, ..Put::default() })
+        } else {
+            Call::Range(Range { key, ..Range::default() })
+        };
+        let (op, member) = (OpId(number), MemberIndex(number as usize % MEMBERS));
+        self.world.invoke(op, member, &call, PATIENCE);
+        self.history.operations.push(Operation {
+            id: op,
+            client,
+            member,
+            invoked: self.world.now(),
+            call,
+            completed: Time::NEVER,
+            outcome: None,
+            login: None,
+            sequence: Default::default(),
+        });
+    }
+
+    fn complete(&mut self, op: OpId, outcome: Outcome) {
+        self.ended += u64::from(matches!(outcome, Outcome::Ok(_)));
+        let operation = &mut self.history.operations[op.0 as usize];
+        operation.completed = self.world.now();
+        operation.outcome = Some(outcome);
+    }
+
+    fn pass(&mut self, until: Time) {
+        loop {
+            match self.world.advance(until) {
+                WorldEvent::Completed { op, outcome } => self.complete(op, outcome),
+                WorldEvent::Reached => return,
+                _ => {}
+            }
+        }
+    }
+
+    /// Ends the run and checks it in full.
+    fn finish(mut self) -> Measurement {
+        let Recorded { history, internals, mut figure } = self.stop();
+        figure.checked(&history, &internals, &Selection::all());
+        figure
+    }
+
+    /// Ends the run but keeps the world: dropping it would evict the checkers' data from the
+    /// caches.
+    fn stop(&mut self) -> Recorded {
+        let (steps, events) = self.world.counts();
+        let simulated = self.world.now().since(self.began);
+        let hash = self.world.trace_hash();
+        self.history.ended = self.world.now();
+        let internals = self.world.internals();
+        let figure = Measurement {
+            name: self.name.clone(),
+            simulated,
+            operations: self.ended,
+            counts: (steps - self.counts.0, events - self.counts.1),
+            cpu: thread_cpu_time().saturating_sub(self.cpu),
+            checking: Duration::ZERO,
+            hash,
+        };
+        Recorded { history: std::mem::take(&mut self.history), internals, figure }
+    }
+}
+
+/// A run that has ended, and what it cost.
+struct Recorded {
+    history: History,
+    internals: Internals,
+    figure: Measurement,
+}
+
+impl Measurement {
+    /// Times the checkers and asserts that they find nothing.
+    fn checked(&mut self, history: &History, internals: &Internals, selection: &Selection) {
+        let before = thread_cpu_time();
+        let reports = check::all(history, Some(internals), selection);
+        self.checking = thread_cpu_time().saturating_sub(before);
+        let findings = |report: &CheckReport| report.findings.first().cloned();
+        let found = reports.iter().find_map(findings);
+        assert!(found.is_none(), "a healthy run has no findings: {found:?}");
+    }
+}
+
+/// The benchmarks' names.
+pub const MEASURES: [&str; 7] =
+    ["idle", "paced", "logical", "pages", "saturated", "crowded", "witness"];
+
+/// Runs the named benchmarks, or all if `names` is empty. `scale` is 1 for tests and 100 for
+/// comparable results.
+pub fn measure(names: &[String], scale: u64) -> Vec<Measurement> {
+    let is_requested =
+        |measure: &&str| names.is_empty() || names.iter().any(|name| name == measure);
+    let take = |measure: &str| match measure {
+        "idle" => idle(1, Duration::from_secs(200 * scale)),
+        "paced" => paced(1, Duration::from_secs(10 * scale), 100, DatabaseKind::None),
+        "logical" => paced(1, Duration::from_secs(10 * scale), 100, DatabaseKind::Logical),
+        "pages" => paced(1, Duration::from_secs(10 * scale), 100, DatabaseKind::Pages),
+        "saturated" => saturated(1, 1_000 * scale, 32),
+        "crowded" => saturated(1, 1_000 * scale, 256),
+        _ => witness(1, 10_000 * scale),
+    };
+    MEASURES.into_iter().filter(is_requested).map(take).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn measured_runs_repeat_and_every_operation_is_checked() {
+        let one = saturated(1, 200, 8);
+        let other = saturated(1, 200, 8);
+        assert_eq!((one.hash, one.operations), (other.hash, other.operations));
+        for database in [DatabaseKind::None, DatabaseKind::Logical, DatabaseKind::Pages] {
+            assert_eq!(paced(1, Duration::from_secs(1), 100, database).operations, 100);
+        }
+        let idle = idle(1, Duration::from_secs(10));
+        assert!((500..1_200).contains(&idle.counts.1), "{idle:?}");
+        let witness = witness(1, 400);
+        assert!(witness.operations >= 400 && !witness.checking.is_zero(), "{witness:?}");
+        assert_eq!(table(&[one, idle, witness]).lines().count(), 4);
+    }
+}

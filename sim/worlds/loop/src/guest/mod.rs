@@ -1,0 +1,265 @@
+//! detcd as a guest of the kernel: the production node, with what its shell does around it.
+
+pub mod panic;
+mod sockets;
+mod tap;
+mod typed;
+mod workers;
+
+use std::time::Duration;
+
+use detcd::config::Config;
+use detcd::driver::disk::Lane;
+use detcd::driver::node::NodeAction;
+use detcd::member::Member;
+use detcd::member::bootstrap::Resolver;
+use detcd::member::io::Input;
+use detcd::report::{Level, LogLine};
+use detcd::time::{Monotonic, Now, Wall};
+use detcd_wire::node::{Node, UNREADABLE};
+use detsim_harness::world::Exit;
+use detsim_kernel::effects::FaultEffect;
+use detsim_kernel::seed::Draw;
+use detsim_kernel::{Event, HostId};
+use detsim_record::MemberIndex;
+
+use self::sockets::Sockets;
+pub use self::sockets::{CLIENT_PORT, PEER_PORT};
+use self::tap::Tap;
+use self::typed::TypedClients;
+use self::workers::{Job, Workers};
+use super::observer::Probe;
+use super::{Frame, Kernel, Shared, Task, host_of};
+
+/// The exit code after SIGTERM.
+pub const TERMINATED: i32 = 143;
+
+/// How long a name server takes to answer.
+const LOOKUP: Duration = Duration::from_millis(1);
+
+/// How often the node is stepped before the kernel has its turn again, as in the shell.
+const TURN_STEPS: usize = 8;
+
+/// Why a process is to be ended.
+#[derive(Debug)]
+pub enum End {
+    Exit(Exit),
+    /// It has panicked, or broken a rule that the world holds it to.
+    Panic(String),
+    /// It has reached a crash point at a raft message.
+    Crash,
+}
+
+/// A `detcd` process.
+pub struct Detcd {
+    /// The member's index.
+    index: MemberIndex,
+    node: Node,
+    sockets: Sockets,
+    typed: TypedClients,
+    workers: Workers,
+    /// The results of work that reads a hung disk, with how long it takes after that.
+    hung_work: Vec<(Duration, Task)>,
+    pub probe: Probe,
+    /// The member has been ready to serve clients.
+    pub is_ready: bool,
+    /// It was sent SIGTERM.
+    pub is_stopping: bool,
+    /// Empty between steps; kept for its capacity.
+    actions: Vec<NodeAction>,
+}
+
+/// What a host's clocks show, as the member takes it.
+pub fn now(kernel: &Kernel, host: HostId) -> Now {
+    let reading = kernel.clocks(host);
+    let monotonic = Monotonic::from_nanos(reading.monotonic.0);
+    Now { monotonic, wall: Wall::from_unix_nanos(reading.wall.0) }
+}
+
+/// A deadline of the member, as the kernel takes it.
+fn deadline(at: Monotonic) -> Option<detsim_kernel::Monotonic> {
+    (at != Monotonic::NEVER).then(|| detsim_kernel::Monotonic(at.as_nanos()))
+}
+
+impl Detcd {
+    /// A process that has read its flags. It opens its data directory with its first event.
+    pub fn new(index: MemberIndex, config: Config) -> Detcd {
+        Detcd {
+            index,
+            sockets: Sockets::default(),
+            typed: TypedClients::default(),
+            workers: Workers::new(index),
+            probe: Probe::new(index, &config),
+            node: Node::new(config),
+            is_ready: false,
+            is_stopping: false,
+            actions: Vec::new(),
+            hung_work: Vec::new(),
+        }
+    }
+
+    /// The member, once its data directory is read.
+    pub fn member(&self) -> Option<&Member> {
+        self.node.member()
+    }
+
+    /// Gives the member new entropy, from the run's current branch.
+    pub fn reseed(&mut self, world: &Shared) {
+        self.node.core.reseed(world.entropy(self.index));
+    }
+
+    /// Handles an event, and those that are ready with it, as one iteration of the shell's loop.
+    pub(crate) fn turn(
+        &mut self,
+        world: &mut Shared,
+        first: Event<Frame, Task>,
+    ) -> Result<(), End> {
+        let host = host_of(self.index);
+        let now = now(&world.kernel, host);
+        self.handle(world, first, now);
+        while let Some(event) = world.kernel.next_in_batch(host) {
+            self.handle(world, event, now);
+        }
+        for _ in 0..TURN_STEPS {
+            self.step(world, now)?;
+            if !self.has_work() {
+                world.kernel.set_deadline(host, deadline(self.node.next_deadline()));
+                return Ok(());
+            }
+        }
+        world.kernel.set_deadline(host, deadline(now.monotonic));
+        Ok(())
+    }
+
+    fn has_work(&self) -> bool {
+        let clients = self.node.clients() + self.typed.count();
+        self.node.has_touched() || self.node.core.has_work(clients)
+    }
+
+    fn handle(&mut self, world: &mut Shared, event: Event<Frame, Task>, now: Now) {
+        match event {
+            Event::Message(socket, Frame::Raft(message)) => {
+                let number = *world.kernel.token(socket);
+                if let Some(from) = self.node.wire.peers.bypassed_from(number, now) {
+                    self.node.core.queues.peer_inputs.push(Input::Raft { from, message });
+                }
+            }
+            Event::Message(socket, Frame::Client(frame)) => {
+                self.typed.receive(world, socket, frame, &mut self.node.core);
+            }
+            Event::Closed(socket, _) if self.typed.has(socket) => {
+                self.typed.closed(&mut world.kernel, socket, &mut self.node.core);
+            }
+            Event::Accepted(_) | Event::Writable(_) | Event::Bytes(..) | Event::Closed(..) => {
+                self.sockets.handle(world, event, (&mut self.node, &mut self.typed), now);
+            }
+            Event::Deadline => {}
+            Event::Task(Task::Boot) => self.workers.run(world, Job::Open, &mut self.node),
+            Event::Task(Task::Deliver(input)) => self.node.core.submit(*input),
+            Event::Task(Task::Terminate) => {
+                world.kernel.stop_listening(host_of(self.index), CLIENT_PORT);
+                self.node.shut_down(now);
+                self.typed.shut_down(&mut world.kernel);
+            }
+            Event::DiskDone(lane) => self.workers.finish(world, lane, &mut self.node, now),
+            Event::DiskRecovered => {
+                self.workers.resume(world, &mut self.node);
+                for (takes, task) in self.hung_work.drain(..) {
+                    world.kernel.schedule(host_of(self.index), takes, task);
+                }
+            }
+            Event::Message(_, Frame::Server(_)) | Event::Crashed | Event::Task(Task::App) => {
+                unreachable!("{event:?} is not for a member")
+            }
+        }
+    }
+
+    /// Steps the node, performs its actions, and writes to its sockets.
+    fn step(&mut self, world: &mut Shared, now: Now) -> Result<(), End> {
+        let mut tap = Tap {
+            world,
+            wire: &mut self.node.wire,
+            sockets: &self.sockets,
+            typed: &mut self.typed,
+            probe: &mut self.probe,
+            workers: &mut self.workers,
+            end: None,
+        };
+        self.node.core.step(now, &mut tap);
+        if let Some(end) = tap.end {
+            // What it has sent so far is in its sockets' buffers.
+            self.sockets.flush(&mut world.kernel, &mut self.node, now);
+            return Err(end);
+        }
+        // A job may fail at once, and the node then has a line to log.
+        while !self.node.core.queues.actions.is_empty() {
+            let mut actions = std::mem::take(&mut self.actions);
+            std::mem::swap(&mut actions, &mut self.node.core.queues.actions);
+            actions.drain(..).try_for_each(|action| self.perform(world, action, now))?;
+            self.actions = actions;
+        }
+        self.sockets.flush(&mut world.kernel, &mut self.node, now);
+        let Some(stop) = self.node.core.exit() else { return Ok(()) };
+        let is_terminated = self.is_stopping && stop.exit_code == 0;
+        let code = if is_terminated { TERMINATED } else { stop.exit_code.into() };
+        Err(End::Exit(Exit { code, reason: stop.reason.clone() }))
+    }
+
+    fn perform(&mut self, world: &mut Shared, action: NodeAction, now: Now) -> Result<(), End> {
+        let host = host_of(self.index);
+        match action {
+            NodeAction::Connect { connection, host: name, port, .. } => {
+                self.sockets.connect(&mut world.kernel, host, connection, (&name, &port));
+            }
+            NodeAction::Close(connection) => self.sockets.close(&mut world.kernel, connection),
+            NodeAction::Log(job) => self.workers.run(world, Job::Log(job), &mut self.node),
+            NodeAction::Database(job) => {
+                self.workers.run(world, Job::Database(job), &mut self.node)
+            }
+            NodeAction::CloseLog => self.workers.run(world, Job::CloseLog, &mut self.node),
+            NodeAction::Work(work) => {
+                let takes = world.work.duration(world.options.work.0, world.options.work.1);
+                let disk = world.kernel.disk(host);
+                let (done, waits) = disk.meter(|| Input::WorkDone(Box::new(work.run())));
+                let task = Task::Deliver(Box::new(done));
+                match !waits.is_zero() && disk.is_hung() {
+                    true => self.hung_work.push((takes + waits, task)),
+                    false => world.kernel.schedule(host, takes + waits, task),
+                }
+            }
+            NodeAction::Resolve(name) => {
+                let answer = Input::Resolved(Box::new(world.kernel.names().resolve(&name)));
+                world.kernel.schedule(host, LOOKUP, Task::Deliver(Box::new(answer)));
+            }
+            // Only members write to peer connections, so unreadable data is a bug.
+            NodeAction::LogLine(line)
+                if line.level == Level::Warn && line.message == UNREADABLE =>
+            {
+                return Err(End::Panic(format!("{line:?}")));
+            }
+            NodeAction::LogLine(line) => world.log(self.index, line),
+            NodeAction::Ready => {
+                self.is_ready = true;
+                world.observer.ready(world.now(), self.index);
+                self.sockets.serve_backlog(world, (&mut self.node, &mut self.typed), now);
+            }
+            NodeAction::Trace(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Sends the process SIGTERM, for which it has a handler once it is ready.
+    pub fn terminate(&mut self, world: &mut Shared) {
+        self.is_stopping = true;
+        let line = LogLine::new(Level::Info, "received signal; shutting down");
+        world.log(self.index, line.with("signal", "terminated"));
+        world.kernel.schedule(host_of(self.index), Duration::ZERO, Task::Terminate);
+    }
+
+    /// Counts the jobs that a hung disk has kept from starting.
+    pub fn count_hung_jobs(&self, kernel: &mut Kernel) {
+        let waiting = [Lane::Log, Lane::Database].into_iter().filter(|it| self.workers.waits(*it));
+        let jobs = waiting.count() + self.node.core.queues.disk.awaited();
+        kernel.count_on_host(host_of(self.index), FaultEffect::OperationHung, jobs);
+    }
+}

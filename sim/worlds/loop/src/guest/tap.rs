@@ -1,0 +1,177 @@
+//! What stands between the node and its production transport for the length of a step. It shows all
+//! traffic to the observer, applies the faults that depend on a raft message's class, and lets
+//! typed messages bypass the encoders.
+
+use detcd::driver::disk::DiskEvent;
+use detcd::driver::node::{Context, Transport};
+use detcd::id::MemberId;
+use detcd::member::io::{Input, Note, Output};
+use detcd::message::RaftMessage;
+use detcd::proto::raftpb::MessageType;
+use detcd::storage::database::{PinId, SnapshotTask};
+use detcd::time::Now;
+use detcd_wire::{ids, node};
+use detsim_language::fault::{SNAPSHOT_TIMEOUT, Side};
+use detsim_record::OpId;
+
+use super::super::observer::Probe;
+use super::super::{Frame, Shared, Task, Wire, host_of};
+use super::End;
+use super::sockets::Sockets;
+use super::typed::TypedClients;
+use super::workers::Workers;
+
+pub(super) struct Tap<'a> {
+    pub world: &'a mut Shared,
+    pub wire: &'a mut node::Wire,
+    pub sockets: &'a Sockets,
+    pub typed: &'a mut TypedClients,
+    pub probe: &'a mut Probe,
+    pub workers: &'a mut Workers,
+    /// The process has ended within the step. Nothing that the node still does has any effect.
+    pub end: Option<End>,
+}
+
+impl Tap<'_> {
+    fn send_raft(&mut self, to: MemberId, message: RaftMessage, node: &mut Context<'_>) {
+        let (index, kind) = (self.probe.index, message.kind());
+        let crash = self.world.count_message(index, kind);
+        if crash.is_some() {
+            self.end = Some(End::Crash);
+        }
+        if crash == Some(Side::Before) || self.world.drops_class(index, to, kind) {
+            return;
+        }
+        let is_typed = self.world.options.wire == Wire::Messages;
+        let stream = is_typed.then(|| self.wire.peers.bypass_to(to, kind, node.now)).flatten();
+        let kernel = &mut self.world.kernel;
+        let socket = stream.and_then(|number| self.sockets.id(number));
+        // Without room in the window, the production transport queues the message or drops it.
+        let Some(socket) = socket.filter(|socket| kernel.is_writable(*socket)) else {
+            let is_posted = kind == MessageType::MsgAppResp && self.wire.peers.posts_to(to, kind);
+            self.probe.posted_acknowledgements += u64::from(is_posted);
+            return self.wire.send(Output::Send { to, message }, node);
+        };
+        let bytes = message.wire_bytes() as u32;
+        // Raft relies on etcd's transport to deliver a forwarded proposal at most once.
+        if kind == MessageType::MsgProp {
+            kernel.send(socket, Frame::Raft(message), bytes);
+        } else {
+            kernel.send_unordered(socket, message, bytes, Frame::Raft);
+        }
+    }
+
+    /// The operation behind a request.
+    fn operation(&self, request: u64) -> Option<OpId> {
+        let (connection, own) = ids::split(request);
+        match self.world.options.wire {
+            Wire::Messages => Some(OpId(own)),
+            Wire::Bytes => {
+                let (socket, all) = (self.sockets.client(connection)?, &self.world.connections);
+                [own, 0].iter().find_map(|stream| all.operations.get(&(socket, *stream)).copied())
+            }
+        }
+    }
+}
+
+impl Transport for Tap<'_> {
+    #[inline]
+    fn send(&mut self, output: Output, node: &mut Context<'_>) {
+        match output {
+            _ if self.end.is_some() => {}
+            Output::Send { to, message } => self.send_raft(to, message, node),
+            Output::Reply { .. }
+            | Output::StreamItem { .. }
+            | Output::Broadcast(_)
+            | Output::StreamEnd { .. }
+                if self.world.options.wire == Wire::Messages =>
+            {
+                self.typed.send(&mut self.world.kernel, output);
+            }
+            output => self.wire.send(output, node),
+        }
+    }
+
+    fn on_disk_event(&mut self, event: DiskEvent, node: &mut Context<'_>) {
+        if let DiskEvent::Send { to, message, .. } = &event {
+            let (index, kind) = (self.probe.index, message.kind());
+            match self.world.count_message(index, kind) {
+                Some(Side::Before) => return self.end = Some(End::Crash),
+                Some(Side::Within | Side::After) => {
+                    self.world.hosts[index].crashes_after = Some(*to)
+                }
+                None => {}
+            }
+            if self.world.drops_class(index, *to, kind) {
+                let status = Input::SnapshotStatus { peer: *to, delivered: false };
+                let task = Task::Deliver(Box::new(status));
+                return self.world.kernel.schedule(host_of(index), SNAPSHOT_TIMEOUT, task);
+            }
+        }
+        self.wire.on_disk_event(event, node);
+    }
+
+    fn abort_snapshot(&mut self, pin: PinId, node: &mut Context<'_>) {
+        self.wire.abort_snapshot(pin, node);
+    }
+
+    #[inline]
+    fn tick(&mut self, node: &mut Context<'_>) {
+        self.wire.tick(node);
+    }
+
+    #[inline]
+    fn flush(&mut self, node: &mut Context<'_>) {
+        self.wire.flush(node);
+    }
+
+    fn shut_down(&mut self) {
+        self.wire.shut_down();
+        self.typed.shut_down(&mut self.world.kernel);
+        self.world.kernel.stop_listening(host_of(self.probe.index), super::CLIENT_PORT);
+    }
+
+    fn clients(&self) -> usize {
+        self.wire.clients() + self.typed.count()
+    }
+
+    #[inline]
+    fn on_input(&mut self, input: &Input, now: Now) {
+        if let Input::SnapshotStatus { peer, .. } = input
+            && self.world.hosts[self.probe.index].crashes_after == Some(*peer)
+        {
+            self.end.get_or_insert(End::Crash);
+        }
+        if self.end.is_none() {
+            self.wire.on_input(input, now);
+            self.world.kernel.step(host_of(self.probe.index));
+            self.probe.input(self.world, input);
+        }
+    }
+
+    #[inline]
+    fn on_output(&mut self, output: &Output, node: &mut Context<'_>) {
+        if self.end.is_some() {
+            return;
+        }
+        self.wire.on_output(output, node);
+        self.probe.output(self.world, output, node.member);
+        match output {
+            Output::Snapshot(SnapshotTask::Purge) => self.workers.files.requested += 1,
+            Output::Note(Note::Proposed { request, entry_id }) => {
+                if let Some(op) = self.operation(request.0) {
+                    self.probe.proposed(self.world, *entry_id, op);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    #[inline]
+    fn on_step(&mut self, spent: u64, node: &mut Context<'_>) {
+        if self.end.is_none() {
+            let overrun = self.probe.stepped(self.world, node, spent, |it| self.workers.counts(it));
+            self.end = overrun.err().map(|it| End::Panic(it.to_string()));
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! A member's end of client connections that carry typed frames: what `detcd_wire` does for gRPC,
+//! without any encoding. The ID of a request or stream is the name of its call.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detcd::driver::node::Node;
+use detcd::id::{RequestId, StreamId};
+use detcd::member::io::{Input, Output};
+use detsim_client::convert::Shape;
+use detsim_client::{ClientFrame, ServerFrame};
+use detsim_kernel::net::SocketId;
+use detsim_record::OpId;
+
+use super::super::{Frame, Kernel, Shared};
+
+#[derive(Clone, Copy, Debug)]
+struct OpenCall {
+    socket: SocketId,
+    is_stream: bool,
+}
+
+impl OpenCall {
+    fn cancel(self, name: OpId) -> Input {
+        let id = u64::from(name.0);
+        if self.is_stream { Input::StreamClose(StreamId(id)) } else { Input::Cancel(RequestId(id)) }
+    }
+}
+
+/// The connections, each of which carries one call at a time.
+#[derive(Debug, Default)]
+pub(super) struct TypedClients {
+    sockets: BTreeSet<SocketId>,
+    calls: BTreeMap<OpId, OpenCall>,
+    /// Each connection is closed when its call is over.
+    is_draining: bool,
+}
+
+fn send(kernel: &mut Kernel, socket: SocketId, frame: ServerFrame) {
+    let bytes = frame.size_bytes();
+    kernel.send(socket, Frame::Server(frame), bytes);
+}
+
+impl TypedClients {
+    pub fn count(&self) -> usize {
+        self.sockets.len()
+    }
+
+    pub fn has(&self, socket: SocketId) -> bool {
+        self.sockets.contains(&socket)
+    }
+
+    pub fn accept(&mut self, kernel: &mut Kernel, socket: SocketId) {
+        self.sockets.insert(socket);
+        send(kernel, socket, ServerFrame::Ready);
+    }
+
+    /// Turns a client's frame into inputs.
+    pub fn receive(
+        &mut self,
+        world: &mut Shared,
+        socket: SocketId,
+        frame: ClientFrame,
+        node: &mut Node,
+    ) {
+        let stream = |name: OpId| StreamId(name.0.into());
+        match frame {
+            ClientFrame::Begin(_, Shape::Page(_), ..) => unreachable!("pages need `wire=bytes`"),
+            ClientFrame::Begin(name, Shape::Unary(request), options, _) => {
+                self.calls.insert(name, OpenCall { socket, is_stream: false });
+                node.submit(Input::Request { id: RequestId(name.0.into()), request, options });
+            }
+            ClientFrame::Begin(name, Shape::Stream(kind, message), options, _) => {
+                self.calls.insert(name, OpenCall { socket, is_stream: true });
+                let (id, window_bytes) = (stream(name), world.options.client_window_bytes);
+                node.submit(Input::StreamOpen { id, kind, options, window_bytes });
+                node.submit(Input::StreamMessage { id, message });
+            }
+            ClientFrame::Message(name, message) if self.calls.contains_key(&name) => {
+                node.submit(Input::StreamMessage { id: stream(name), message });
+            }
+            ClientFrame::Window(name, bytes) if self.calls.contains_key(&name) => {
+                node.submit(Input::StreamWindow { id: stream(name), bytes });
+            }
+            ClientFrame::Cancel(name) => {
+                if let Some(call) = self.calls.remove(&name) {
+                    node.submit(call.cancel(name));
+                    self.close_if_draining(&mut world.kernel, socket);
+                }
+            }
+            // The member has ended the stream meanwhile.
+            ClientFrame::Message(..) | ClientFrame::Window(..) => {}
+        }
+    }
+
+    /// Sends an output that is addressed to clients, unless they have left.
+    pub fn send(&mut self, kernel: &mut Kernel, output: Output) {
+        let name = |id: u64| OpId(id as u32);
+        let (name, frame) = match output {
+            Output::Broadcast(all) => return all.into_items().for_each(|it| self.send(kernel, it)),
+            Output::StreamItem { id, item, bytes } => {
+                if let Some(call) = self.calls.get(&name(id.0)) {
+                    send(kernel, call.socket, ServerFrame::Item(name(id.0), item, bytes));
+                }
+                return;
+            }
+            Output::Reply { id, result } => (name(id.0), ServerFrame::Reply(name(id.0), result)),
+            Output::StreamEnd { id, result } => (name(id.0), ServerFrame::End(name(id.0), result)),
+            other => unreachable!("{other:?} is not for clients"),
+        };
+        if let Some(call) = self.calls.remove(&name) {
+            send(kernel, call.socket, frame);
+            self.close_if_draining(kernel, call.socket);
+        }
+    }
+
+    /// Cancels the call of a connection that the client has closed.
+    pub fn closed(&mut self, kernel: &mut Kernel, socket: SocketId, node: &mut Node) {
+        for (name, call) in self.calls.extract_if(.., |_, call| call.socket == socket) {
+            node.submit(call.cancel(name));
+        }
+        self.sockets.remove(&socket);
+        kernel.close(socket);
+    }
+
+    /// Closes idle connections, and the others after their calls.
+    pub fn shut_down(&mut self, kernel: &mut Kernel) {
+        if std::mem::replace(&mut self.is_draining, true) {
+            return;
+        }
+        for socket in self.sockets.clone() {
+            send(kernel, socket, ServerFrame::GoAway);
+            if self.calls.values().all(|call| call.socket != socket) {
+                self.close_if_draining(kernel, socket);
+            }
+        }
+    }
+
+    fn close_if_draining(&mut self, kernel: &mut Kernel, socket: SocketId) {
+        if self.is_draining {
+            self.sockets.remove(&socket);
+            kernel.close(socket);
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! A process's two disk workers, one for the log and one for the database, each in a lane of the
+//! host's disk. A job's code runs at once, and the node gets its result when the disk is done.
+
+use std::sync::Arc;
+
+use detcd::driver::disk::{DatabaseDone, DatabaseJob, Lane, LogDone, LogJob};
+use detcd::driver::open::{self, OpenError, OpenSettings};
+use detcd::driver::workers::DatabaseWorker;
+use detcd::member::DiskImage;
+use detcd::report::LogLine;
+use detcd::storage::backend::{Failure, Layout, LogStore};
+use detcd::storage::disk::Disk;
+use detcd::storage::schema::DatabaseImage;
+use detcd::time::Now;
+use detcd_wire::node::Node;
+use detsim_hosts::disk::VirtualDisk;
+use detsim_hosts::path;
+use detsim_record::{DiskTransition, FileStats, Held, MemberIndex, Time};
+
+use super::super::observer::{Transitions, WorkerCounts};
+use super::super::{Shared, host_of};
+
+/// The message that storage logs after truncating a torn log tail.
+const REPAIRED: &str = "repaired WAL";
+
+#[derive(Debug)]
+pub(super) enum Job {
+    Open,
+    Log(LogJob),
+    Database(DatabaseJob),
+    CloseLog,
+}
+
+/// What a worker is doing.
+#[derive(Debug, Default)]
+enum WorkerState {
+    #[default]
+    Idle,
+    /// Its job waits for a hung disk.
+    Hung(Job),
+    /// The directory's content, and the corruption in its database, which opening may not notice.
+    Opening(Box<(DiskImage, Vec<String>)>),
+    Log(LogDone),
+    Database(DatabaseDone),
+    Closing,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Workers {
+    /// The member's index.
+    index: MemberIndex,
+    log: Option<LogStore>,
+    database: Option<DatabaseWorker>,
+    /// By `Lane`, with the virtual time at which the job began.
+    states: [(WorkerState, Time); 2],
+    transitions: Transitions,
+    /// The files left after the last purge.
+    pub files: FileStats,
+    /// The index of the newest snapshot at the last purge.
+    newest: u64,
+    abandoned_transfers: u64,
+}
+
+impl Workers {
+    pub fn new(index: MemberIndex) -> Workers {
+        Workers { index, ..Workers::default() }
+    }
+
+    /// Whether a lane's job waits for a hung disk.
+    pub fn waits(&self, lane: Lane) -> bool {
+        matches!(self.states[lane as usize].0, WorkerState::Hung(_))
+    }
+
+    /// What the workers hold, and have done.
+    pub fn counts(&self, world: &Shared) -> WorkerCounts {
+        let (pins, receipts) = self.database.as_ref().map_or((0, 0), DatabaseWorker::transfers);
+        let is_kept = |name: &&String| {
+            *name == "db" || [".snap", ".snap.db", ".broken"].iter().any(|it| name.ends_with(it))
+        };
+        let names = world.disk(self.index).names(&world.hosts[self.index].dirs.1);
+        let temporary_files = (names.len() - names.iter().filter(is_kept).count()) as u64;
+        let held = Held { pins: pins as u64, receipts: receipts as u64, temporary_files };
+        WorkerCounts { files: self.files, held, abandoned_transfers: self.abandoned_transfers }
+    }
+
+    /// Starts the jobs that have waited for a hung disk.
+    pub fn resume(&mut self, world: &mut Shared, node: &mut Node) {
+        for lane in [Lane::Log, Lane::Database] {
+            if self.waits(lane)
+                && let (WorkerState::Hung(job), _) = std::mem::take(&mut self.states[lane as usize])
+            {
+                self.run(world, job, node);
+            }
+        }
+    }
+
+    /// Starts a job. If it fails, the node is told at once, and no other job follows.
+    pub fn run(&mut self, world: &mut Shared, job: Job, node: &mut Node) {
+        let lane = if matches!(job, Job::Database(_)) { Lane::Database } else { Lane::Log };
+        let (host, began) = (host_of(self.index), world.now());
+        if node.core.exit().is_some() {
+            return;
+        }
+        if !world.kernel.begin_io(host, lane as usize) {
+            return self.states[lane as usize] = (WorkerState::Hung(job), began);
+        }
+        let state = match job {
+            Job::Open => self.open(world, node).map_err(|error| {
+                node.opened(Err(error), [0; 32], super::now(&world.kernel, host));
+            }),
+            Job::Log(job) => self.write_log(world, job).map_err(|it| node.core.log_done(Err(it))),
+            Job::Database(job) => {
+                self.write_database(world, job).map_err(|it| node.core.database_done(Err(it)))
+            }
+            Job::CloseLog => {
+                let closed = self.log.take().expect("the log is closed once").close();
+                closed.map(|_| WorkerState::Closing).map_err(|it| node.core.log_closed(Err(it)))
+            }
+        };
+        if let Ok(state) = state {
+            self.states[lane as usize] = (state, began);
+            world.kernel.end_io(host, lane as usize);
+        }
+    }
+
+    /// Gives the node the result of a job whose disk operations are complete.
+    pub fn finish(&mut self, world: &mut Shared, lane: usize, node: &mut Node, now: Now) {
+        let (state, began) = std::mem::take(&mut self.states[lane]);
+        let took = world.now().since(began);
+        match state {
+            WorkerState::Log(done) => node.log_done(Ok(done), took),
+            WorkerState::Database(done) => node.database_done(Ok(done), took),
+            WorkerState::Closing => node.core.log_closed(Ok(())),
+            WorkerState::Opening(opened) => {
+                let (image, damage) = *opened;
+                self.observe_start(world, &image, damage, node);
+                node.opened(Ok(image), world.entropy(self.index), now);
+            }
+            WorkerState::Idle | WorkerState::Hung(_) => unreachable!("the lane had a job"),
+        }
+    }
+
+    fn open(&mut self, world: &mut Shared, node: &Node) -> Result<WorkerState, OpenError> {
+        let (config, disk) = (node.core.config(), world.disk(self.index));
+        let Layout { wal_dir, snap_dir, .. } = open::layout(config, path);
+        // A database that cannot be opened at all is rejected below.
+        let has_database = disk.names(&snap_dir).iter().any(|name| name == "db");
+        let engine = world.engine.as_ref().filter(|_| has_database);
+        let damage = engine.and_then(|it| it.check(&disk.fork(0), &format!("{snap_dir}/db")).ok());
+        world.hosts[self.index].dirs = (wal_dir, snap_dir);
+        let (engine, wal) = (world.engine.clone(), world.options.wal);
+        let (files, mut lines): (Arc<dyn Disk>, _) = (Arc::new(disk), Vec::new());
+        let opened =
+            open::open(&files, config, &OpenSettings { engine, wal, locate: path }, &mut lines);
+        for line in lines {
+            if line.message == REPAIRED {
+                world.observer.repaired(world.now(), self.index);
+            }
+            world.log(self.index, line);
+        }
+        let mut opened = opened?;
+        (self.log, self.database) = (Some(opened.log), opened.database);
+        for entry in opened.image.log.iter_mut().flat_map(|log| &mut log.entries) {
+            world.payloads.intern(&mut entry.data);
+        }
+        Ok(WorkerState::Opening(Box::new((opened.image, damage.unwrap_or_default()))))
+    }
+
+    fn observe_start(
+        &self,
+        world: &mut Shared,
+        image: &DiskImage,
+        damage: Vec<String>,
+        node: &Node,
+    ) {
+        let index = |image: &DatabaseImage| image.consistent_index().ok().flatten().unwrap_or(0);
+        let database = image.database.as_ref().map(|image| (index(image), damage));
+        if let Some(log) = image.log.as_ref().filter(|_| node.core.config().force_new_cluster) {
+            let kept = log.hard_state.commit.max(database.as_ref().map_or(0, |(index, _)| *index));
+            world.observer.forced(world.now(), self.index, kept);
+        }
+        world.observer.ledger.started(self.index, image.log.as_ref(), database);
+    }
+
+    fn write_log(&mut self, world: &mut Shared, job: LogJob) -> Result<WorkerState, Failure> {
+        let (name, changes) = (job.name(), self.changes(world));
+        let log = self.log.as_mut().expect("a process opens its log before it writes");
+        let (done, lines) = (log.perform(job)?, log.take_lines());
+        self.observe_job(world, (Lane::Log, name), changes, lines);
+        if matches!(done, LogDone::Purged) {
+            self.count_logs(&world.disk(self.index), &world.hosts[self.index].dirs);
+        }
+        Ok(WorkerState::Log(done))
+    }
+
+    fn write_database(
+        &mut self,
+        world: &mut Shared,
+        job: DatabaseJob,
+    ) -> Result<WorkerState, Failure> {
+        let (name, changes) = (job.name(), self.changes(world));
+        self.abandoned_transfers += u64::from(matches!(job, DatabaseJob::Abandon(_)));
+        let worker = self.database.as_mut().expect("only members with a database ask");
+        let (done, lines) = (worker.perform(job)?, worker.take_lines());
+        self.observe_job(world, (Lane::Database, name), changes, lines);
+        if matches!(done, DatabaseDone::Purged) {
+            let names = world.disk(self.index).names(&world.hosts[self.index].dirs.1);
+            let received = indexes(&names, ".snap.db").filter(|index| *index < self.newest);
+            self.files.received = received.count() as u64;
+            self.files.done += 1;
+        }
+        Ok(WorkerState::Database(done))
+    }
+
+    fn changes(&self, world: &Shared) -> u64 {
+        world.kernel.disk(host_of(self.index)).changes()
+    }
+
+    /// Records a job, before which the disk had seen so many `changes`.
+    fn observe_job(
+        &mut self,
+        world: &mut Shared,
+        (lane, name): (Lane, &'static str),
+        changes: u64,
+        lines: Vec<LogLine>,
+    ) {
+        lines.into_iter().for_each(|line| world.log(self.index, line));
+        if name != "log" {
+            world.fact((name, self.index));
+        }
+        let operations = self.changes(world) - changes;
+        if operations > 0
+            && let Some(name) = self.transitions.note(lane, name)
+        {
+            let (at, member) = (world.now(), self.index);
+            world.observer.transition(DiskTransition { at, member, name, operations });
+        }
+    }
+
+    /// Counts the segments and snapshots that a purge has left, without a disk operation.
+    fn count_logs(&mut self, disk: &VirtualDisk, (wal_dir, snap_dir): &(String, String)) {
+        let snapshots: Vec<u64> = indexes(&disk.names(snap_dir), ".snap").collect();
+        let segments: Vec<u64> = indexes(&disk.names(wal_dir), ".wal").collect();
+        self.newest = snapshots.last().copied().unwrap_or(0);
+        self.files.snapshots = snapshots.len() as u64;
+        self.files.segments = segments.len() as u64;
+        self.files.second_begins = segments.get(1).copied().unwrap_or(u64::MAX);
+    }
+}
+
+/// The raft index in each of the names that have this suffix.
+fn indexes(names: &[String], suffix: &str) -> impl Iterator<Item = u64> {
+    let digits = names.iter().filter_map(move |name| name.strip_suffix(suffix)?.rsplit('-').next());
+    digits.filter_map(|digits| u64::from_str_radix(digits, 16).ok())
+}

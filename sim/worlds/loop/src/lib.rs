@@ -1,0 +1,478 @@
+//! The loop world: members and clients as guests of the kernel, on one virtual clock, in one
+//! thread.
+//!
+//! A run is a function of the options, the seed, and the calls made on the world. `README.md` in
+//! this directory says how things behave, and what is not modelled.
+
+#[cfg(feature = "allocator")]
+pub mod allocator;
+mod backups;
+pub mod bench;
+mod clients;
+mod faults;
+mod guest;
+mod interner;
+mod log;
+mod logical;
+mod observer;
+mod outside;
+mod process;
+#[cfg(test)]
+mod tests;
+mod world;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::Hash;
+use std::rc::Rc;
+use std::time::Duration;
+
+use detcd::config::{RESIDENT_VALUE_BYTES_MAX, STEP_KEYS_MAX};
+use detcd::id::{ClusterId, MemberId};
+use detcd::member::io::Input;
+use detcd::message::RaftMessage;
+use detcd::planted::{self, Planted, UnknownDefect};
+use detcd::report::LogLine;
+use detcd::storage::backend::{BoltEngine, Engine};
+use detcd::storage::bolt::BoltOptions;
+use detcd::storage::memory::MemoryDisk;
+use detcd::storage::wal::WalSettings;
+use detsim_client::{self as client, ClientFrame, Clients, Dialect, ServerFrame};
+pub use detsim_harness::run::{DatabaseKind, Wire};
+use detsim_harness::world::{Exit, Hosts, Launch, WorldEvent, host_address};
+use detsim_hosts::disk::{DiskTimes, Maps, PageCache, VirtualDisk};
+use detsim_hosts::{CLIENTS, NEEDS_APPS, Step, host_of};
+use detsim_kernel::HostId;
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::Script;
+use detsim_language::capability::{Capabilities, Capability};
+use detsim_language::fault::{CrashPoint, LinkQuality, MessageClass};
+use detsim_record::{MemberIndex, MemberName, PerMember, Time};
+use rand_chacha::rand_core::RngCore;
+
+use self::clients::{ClientHost, Connections};
+use self::interner::Interner;
+use self::log::HostLog;
+use self::logical::LogicalEngine;
+use self::observer::Observer;
+use self::outside::Outside;
+use self::process::Process;
+
+/// etcd's bbolt options with a smaller cache, because a run has many databases.
+const PAGES: BoltOptions = BoltOptions { cache_bytes: 1 << 20, ..BoltOptions::ETCD };
+
+/// The chunk size of database transfers, scaled down to match the small simulated databases.
+const PIECE_BYTES: usize = 8 << 10;
+
+/// The parameters that determine a run, together with the calls made on the world.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The seed.
+    pub seed: u64,
+    /// Links between members.
+    pub peers: LinkQuality,
+    /// Links between clients and members.
+    pub clients: LinkQuality,
+    /// The flow control window of a client stream.
+    pub client_window_bytes: u64,
+    /// See `Config::direct_follower_reads`.
+    pub direct_follower_reads: bool,
+    /// See `Config::thrifty_reads`.
+    pub thrifty_reads: bool,
+    /// What links carry.
+    pub wire: Wire,
+    /// Clients call the JSON gateway, which needs `Wire::Bytes`.
+    pub gateway: bool,
+    /// Their connections draw dialects, which needs that too.
+    pub dialects: bool,
+    /// Bounds of the time that work on a view takes.
+    pub work: (Duration, Duration),
+    /// How long disk operations take.
+    pub disk: DiskTimes,
+    /// How logs are laid out.
+    pub wal: WalSettings,
+    /// The kind of database that members keep.
+    pub database: DatabaseKind,
+    /// What the members' page caches do.
+    pub page_cache: PageCache,
+    /// See `Config::resident_value_bytes_max`. It applies only to a database of pages.
+    pub resident_value_bytes_max: usize,
+    /// See `Config::step_keys_max`.
+    pub step_keys_max: usize,
+    /// Planted defects of the members; they need a build with the `planted` feature.
+    pub planted: Planted,
+}
+
+impl Options {
+    /// Members of detcd in one data centre, on good disks.
+    pub fn new(seed: u64) -> Options {
+        Options {
+            seed,
+            peers: LinkQuality::LAN,
+            clients: LinkQuality::LAN,
+            client_window_bytes: 64 * 1024,
+            direct_follower_reads: false,
+            thrifty_reads: false,
+            wire: Wire::Messages,
+            gateway: false,
+            dialects: false,
+            work: (Duration::from_micros(10), Duration::from_micros(200)),
+            disk: DiskTimes::SSD,
+            wal: WalSettings { segment_bytes: 4_000_000, ..WalSettings::ETCD },
+            database: DatabaseKind::None,
+            page_cache: PageCache::default(),
+            resident_value_bytes_max: RESIDENT_VALUE_BYTES_MAX,
+            step_keys_max: STEP_KEYS_MAX,
+            planted: Planted::NONE,
+        }
+    }
+}
+
+/// A typed message on a connection.
+#[derive(Debug)]
+#[doc(hidden)]
+pub enum Frame {
+    Raft(RaftMessage),
+    Client(ClientFrame),
+    Server(ServerFrame),
+}
+
+/// What a process does next, or later.
+#[derive(Debug)]
+#[doc(hidden)]
+pub enum Task {
+    /// It opens its data directory.
+    Boot,
+    /// It gives the member the result of work or of a lookup.
+    Deliver(Box<Input>),
+    /// It handles SIGTERM.
+    Terminate,
+    /// It is an application, and takes a step.
+    App,
+}
+
+impl From<Step> for Task {
+    fn from(_: Step) -> Task {
+        Task::App
+    }
+}
+
+type Kernel = detsim_kernel::Kernel<Frame, Task>;
+
+/// Where clients find the member with this index.
+fn client_address(index: MemberIndex) -> String {
+    format!("{}:2379", host_address(index))
+}
+
+/// What the world knows of a member's host, beyond the kernel.
+#[derive(Debug, Default)]
+struct Host {
+    /// Selects the random streams of its processes.
+    name: String,
+    /// What its processes logged.
+    log: HostLog,
+    /// Where its WAL and its snapshots were when they were last opened.
+    dirs: (String, String),
+    /// The last known identity of a member here, and whether that still runs.
+    identity: Option<(MemberId, ClusterId)>,
+    runs_member: bool,
+    /// How its last process ended.
+    exit: Option<Exit>,
+    /// Where its process is to be killed.
+    crash_point: Option<CrashPoint>,
+    /// That is once its snapshot for this peer is over.
+    crashes_after: Option<MemberId>,
+}
+
+/// All that a process may touch besides itself.
+struct Shared {
+    options: Options,
+    kernel: Kernel,
+    hosts: Vec<Host>,
+    /// The classes of raft messages that links drop.
+    class_cuts: BTreeSet<(HostId, HostId, MessageClass)>,
+    clients: Clients,
+    /// Members take clients' connections for ones with TLS, whose records are not simulated.
+    is_secure: bool,
+    connections: Connections,
+    observer: Observer,
+    /// The storage engine, if members have databases.
+    engine: Option<Rc<dyn Engine>>,
+    /// The payloads of log entries that starting members have read.
+    payloads: Interner,
+    /// The random stream for the duration of background work.
+    work: Stream,
+    /// How many inputs members have taken.
+    steps: u64,
+}
+
+impl Shared {
+    fn now(&self) -> Time {
+        Time(self.kernel.now().0)
+    }
+
+    fn fact(&mut self, what: impl Hash + std::fmt::Debug) {
+        self.kernel.trace.fact(self.kernel.now(), what);
+    }
+
+    fn log(&mut self, index: MemberIndex, line: LogLine) {
+        let now = self.now();
+        self.hosts[index].log.write(now, line);
+    }
+
+    /// A handle to a member's disk for its current process.
+    fn disk(&self, index: MemberIndex) -> VirtualDisk {
+        VirtualDisk::over(self.kernel.disk(host_of(index)).mount(), self.options.page_cache)
+    }
+
+    /// The random seed of a member's current process.
+    fn entropy(&self, index: MemberIndex) -> [u8; 32] {
+        let (name, incarnation) =
+            (&self.hosts[index].name, self.kernel.incarnation(host_of(index)));
+        let mut entropy = [0; 32];
+        self.kernel
+            .streams()
+            .stream(&format!("member/{name}/{incarnation}"))
+            .fill_bytes(&mut entropy);
+        entropy
+    }
+
+    /// Where the member `id` runs, or last ran, in the cluster of the member `asker`.
+    fn index_of(&self, asker: MemberIndex, id: MemberId) -> Option<MemberIndex> {
+        let expected = Some((id, self.hosts[asker].identity?.1));
+        let running = self.hosts.index_where(|it| it.runs_member && it.identity == expected);
+        running.or_else(|| self.hosts.index_where(|host| host.identity == expected))
+    }
+}
+
+/// A simulated world.
+pub struct LoopWorld {
+    capabilities: Capabilities,
+    /// The script has named a defect that does not exist, so no member is added.
+    unknown_defect: Option<UnknownDefect>,
+    shared: Shared,
+    names: Vec<MemberName>,
+    processes: Vec<Option<Process>>,
+    /// Snapshots that clients saved, by name.
+    backups: MemoryDisk,
+    /// External snapshots, by name. Disks and members share their bytes.
+    imports: BTreeMap<String, bytes::Bytes>,
+    outside: Outside,
+    /// Events that `advance` has not returned yet.
+    happened: VecDeque<WorldEvent>,
+}
+
+/// A fresh loop world for a script's options and a seed.
+pub fn loop_world(script: &Script, seed: u64) -> LoopWorld {
+    let options = detsim_harness::run::Options::of(script, seed);
+    with_wire(&options, seed, options.wire())
+}
+
+/// Like [`loop_world`], but the bytes between hosts arrive only if the caller carries them, with
+/// [`LoopWorld::take_parcels`]. So all links carry bytes, whatever `option wire=` says.
+pub fn carried(script: &Script, seed: u64) -> LoopWorld {
+    let mut world = with_wire(&detsim_harness::run::Options::of(script, seed), seed, Wire::Bytes);
+    world.shared.kernel.use_carrier();
+    world.capabilities.deny(Capability::ExactLatency, "the other simulator's network adds its own");
+    world
+}
+
+fn with_wire(options: &detsim_harness::run::Options, seed: u64, wire: Wire) -> LoopWorld {
+    let mut settings = Options::new(seed);
+    settings.peers.latency = options.latency();
+    settings.clients.latency = options.latency();
+    settings.client_window_bytes = options.client_window();
+    settings.wire = wire;
+    settings.gateway = options.gateway();
+    settings.dialects = options.dialects();
+    settings.wal.segment_bytes = options.wal_segment();
+    settings.database = options.database();
+    settings.page_cache.maps = if options.mmap() { Maps::All } else { Maps::Imported };
+    if let Some(hits_of_four) = options.stored_value_hits() {
+        (settings.resident_value_bytes_max, settings.page_cache.hits_of_four) = (0, hits_of_four);
+    }
+    if options.small_steps() {
+        settings.step_keys_max = 1;
+    }
+    settings.direct_follower_reads = options.direct_follower_reads();
+    settings.thrifty_reads = options.thrifty_reads();
+    match options.planted().map_or(Ok(Planted::NONE), str::parse) {
+        Ok(planted) => LoopWorld::new(Options { planted, ..settings }),
+        // In any build: a typo must not pass for a missing feature.
+        Err(unknown) => LoopWorld {
+            capabilities: Capabilities::of(CAPABILITIES),
+            unknown_defect: Some(unknown),
+            ..LoopWorld::new(settings)
+        },
+    }
+}
+
+/// What the loop world can do, if it is built and set up for it.
+pub const CAPABILITIES: &[Capability] = &[
+    Capability::Apps,
+    Capability::ExactLatency,
+    Capability::VirtualTime,
+    Capability::Internals,
+    Capability::LinkFaults,
+    Capability::MessageClasses,
+    Capability::HostNames,
+    Capability::PowerLoss,
+    Capability::CrashPoints,
+    Capability::DiskFaults,
+    Capability::FullDisks,
+    Capability::ClockFaults,
+    Capability::SlowProcessors,
+    Capability::Backups,
+    Capability::Imports,
+    Capability::RangeStream,
+    Capability::Http,
+    Capability::Detcd,
+    Capability::PlantedDefects,
+];
+
+/// Those that are left with a carrier: all but the first two.
+pub const CARRIED_CAPABILITIES: &[Capability] = CAPABILITIES.split_at(2).1;
+
+fn capabilities(options: &Options) -> Capabilities {
+    let mut capabilities = Capabilities::of(CAPABILITIES);
+    capabilities.deny(Capability::Apps, NEEDS_APPS);
+    if options.database != DatabaseKind::Pages {
+        for capability in [Capability::Backups, Capability::Imports] {
+            capabilities.deny(capability, "`option database=` must be `pages`, or left out");
+        }
+    }
+    if !planted::IS_BUILT_IN {
+        capabilities
+            .deny(Capability::PlantedDefects, "that needs a build with `--features planted`");
+    }
+    capabilities
+}
+
+impl LoopWorld {
+    /// A world without members, at time zero.
+    pub fn new(options: Options) -> LoopWorld {
+        let (window_bytes, calls_per_connection, window_update_bytes) = match options.wire {
+            // Linux's largest window. Calls on connections of their own can overtake each other.
+            Wire::Messages => (4 << 20, 1, options.client_window_bytes / 4),
+            // A window that fills up, and calls that share HTTP/2, which batches window updates.
+            Wire::Bytes => (64 << 10, usize::MAX, 1),
+        };
+        let (seed, disk) = (options.seed, options.disk);
+        let mut kernel = Kernel::new(detsim_kernel::Settings { seed, disk, window_bytes });
+        kernel.add_host("all clients", |_| options.clients.clone());
+        kernel.spawn(CLIENTS);
+        let capabilities = capabilities(&options);
+        let mut clients =
+            Clients::new(client::Settings { calls_per_connection, window_update_bytes });
+        clients.use_gateway = options.gateway;
+        let mut dialects = kernel.streams().stream("dialects");
+        let is_secure = options.dialects && dialects.below(2) == 0;
+        if options.dialects {
+            clients.use_dialects(Dialect::new(dialects, is_secure));
+        }
+        let shared = Shared {
+            engine: match options.database {
+                DatabaseKind::None => None,
+                DatabaseKind::Logical => Some(Rc::new(LogicalEngine::default())),
+                DatabaseKind::Pages => {
+                    Some(Rc::new(BoltEngine::new(PAGES).in_chunks_of(PIECE_BYTES)))
+                }
+            },
+            work: kernel.streams().stream("scheduler/work"),
+            options,
+            kernel,
+            hosts: Vec::new(),
+            class_cuts: BTreeSet::new(),
+            clients,
+            is_secure,
+            connections: Connections::default(),
+            observer: Observer::default(),
+            payloads: Interner::default(),
+            steps: 0,
+        };
+        let (unknown_defect, names, processes, imports, happened) = Default::default();
+        let backups = MemoryDisk::new();
+        LoopWorld {
+            capabilities,
+            unknown_defect,
+            shared,
+            names,
+            processes,
+            backups,
+            imports,
+            outside: Outside::default(),
+            happened,
+        }
+    }
+
+    /// A world with a cluster of `of` founding members, all started.
+    pub fn cluster(options: Options, of: usize) -> LoopWorld {
+        let mut world = LoopWorld::new(options);
+        for member in MemberIndex::below(of) {
+            world.add_member(&MemberName(format!("n{}", member.number()))).expect("a new name");
+        }
+        for member in MemberIndex::below(of) {
+            let launch = world.founder(member, of);
+            world.start(member, &launch).expect("it does not run");
+        }
+        world
+    }
+
+    /// The flags of a founding member in a cluster of `of` members.
+    pub fn founder(&self, member: MemberIndex, of: usize) -> Launch {
+        let listed: Vec<String> = MemberIndex::below(of)
+            .map(|member| format!("n{}={}", member.number(), self.peer_url(member)))
+            .collect();
+        let name = format!("n{}", member.number());
+        let flags = [
+            ("data-dir", format!("{name}.etcd")),
+            ("name", name),
+            ("initial-cluster", listed.join(",")),
+            ("initial-advertise-peer-urls", self.peer_url(member)),
+            ("listen-peer-urls", self.peer_url(member)),
+            ("advertise-client-urls", self.client_url(member)),
+            ("listen-client-urls", self.client_url(member)),
+        ];
+        let flags = flags.map(|(name, value)| (name.to_owned(), value)).to_vec();
+        Launch { flags, ..Launch::default() }
+    }
+
+    /// How many inputs members took, and how many events were scheduled.
+    pub fn counts(&self) -> (u64, u64) {
+        (self.shared.steps, self.shared.kernel.scheduled())
+    }
+
+    /// Calls the clients, and takes what has happened to their operations.
+    #[inline]
+    fn with_clients<T>(&mut self, call: impl FnOnce(&mut Clients, &mut ClientHost<'_>) -> T) -> T {
+        let Shared { kernel, connections, options, clients, .. } = &mut self.shared;
+        let result = call(clients, &mut ClientHost { kernel, connections, options });
+        // No fault touches the clients' clock, so it reads virtual time.
+        let due = clients.next_deadline();
+        kernel
+            .set_deadline(CLIENTS, (due != Time::NEVER).then_some(detsim_kernel::Monotonic(due.0)));
+        while let Some(event) = self.shared.clients.events.pop_front() {
+            let event = event.into_world(|name, chunks| self.save_backup(name, chunks));
+            self.happened.push_back(event);
+        }
+        result
+    }
+
+    /// Records the states of all running members.
+    fn sample_all(&mut self) {
+        for process in &self.processes {
+            if let Some(Process::Detcd(detcd)) = process
+                && let Some((seen, member)) = detcd.probe.seen(&self.shared).zip(detcd.member())
+            {
+                self.shared.observer.sample(seen, member);
+            }
+        }
+    }
+
+    /// Adds a member's disk operations to the lines of the trace, if those are kept.
+    fn trace_disk(&self, index: MemberIndex) {
+        let kernel = &self.shared.kernel;
+        if let Some(lines) = kernel.trace.lines() {
+            kernel.disk(host_of(index)).trace_to(index.0, lines.clone());
+        }
+    }
+}

@@ -1,0 +1,385 @@
+//! Outlines of members' logs: the first index of each term, the last index, and the indices of
+//! configuration changes. Each log has a staged and a durable summary.
+//!
+//! By raft's log matching property, a summary identifies a log. Tracking a write takes one scan of
+//! its entries' terms, and memory only where a term begins.
+
+use std::collections::VecDeque;
+
+use detcd::message::SnapshotMark;
+use detcd::storage::log::{EntryKind, LogEntry, LogImage, LogNumber, LogWrite, Staged};
+
+/// A compact summary of a log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogSummary {
+    /// The first index and the term of each run of same-term entries, in order.
+    runs: Vec<(u64, u64)>,
+    /// The last index.
+    last: u64,
+    /// Indices of configuration changes.
+    changes: Vec<u64>,
+}
+
+impl LogSummary {
+    /// The term of the entry at an index, 0 if there is none.
+    pub fn term(&self, index: u64) -> u64 {
+        if index > self.last {
+            return 0;
+        }
+        let run = self.runs.iter().rev().find(|(first, _)| *first <= index);
+        run.map_or(0, |(_, term)| *term)
+    }
+
+    /// The runs and last index of the prefix before the entries of `term`.
+    pub fn before_term(&self, term: u64) -> (Vec<(u64, u64)>, u64) {
+        let own = self.runs.iter().position(|run| run.1 >= term);
+        let runs = &self.runs[..own.unwrap_or(self.runs.len())];
+        (runs.to_vec(), own.map_or(self.last, |own| self.runs[own].0 - 1))
+    }
+
+    /// The last index of the common prefix of two logs.
+    pub fn common(&self, other: &LogSummary) -> u64 {
+        let end = |log_summary: &LogSummary, at: usize| {
+            log_summary.runs.get(at + 1).map_or(log_summary.last, |next| next.0 - 1)
+        };
+        let mut common = 0;
+        for (at, (one, two)) in self.runs.iter().zip(&other.runs).enumerate() {
+            if one != two {
+                break;
+            }
+            let (ends, others) = (end(self, at), end(other, at));
+            common = ends.min(others);
+            if ends != others {
+                break;
+            }
+        }
+        common
+    }
+
+    fn truncate(&mut self, first: u64) {
+        if first > self.last {
+            return;
+        }
+        self.last = first - 1;
+        while self.runs.pop_if(|run| run.0 >= first).is_some() {}
+        while self.changes.pop_if(|index| *index >= first).is_some() {}
+    }
+
+    /// The last index.
+    pub fn last(&self) -> u64 {
+        self.last
+    }
+
+    /// Whether the log has the entry at the snapshot's index and term.
+    pub fn holds(&self, mark: &SnapshotMark) -> bool {
+        mark.index > 0 && self.term(mark.index) == mark.term
+    }
+
+    /// The part up to a snapshot.
+    pub fn up_to(&self, mark: &SnapshotMark) -> LogSummary {
+        let mut log_summary = self.clone();
+        log_summary.truncate(mark.index + 1);
+        log_summary
+    }
+
+    /// A log of which only a snapshot is known.
+    fn bare(mark: &SnapshotMark) -> LogSummary {
+        let runs = if mark.index == 0 { Vec::new() } else { vec![(mark.index, mark.term)] };
+        LogSummary { runs, last: mark.index, changes: Vec::new() }
+    }
+
+    fn append(&mut self, chunk: &Piece) {
+        if let Some(installed) = &chunk.installed {
+            self.clone_from(installed);
+        }
+        if chunk.last == 0 {
+            return;
+        }
+        self.truncate(chunk.first);
+        self.begin(chunk.first, chunk.term);
+        for &(first, term) in &chunk.later {
+            self.begin(first, term);
+        }
+        self.changes.extend(&chunk.changes);
+        self.last = chunk.last;
+    }
+
+    fn begin(&mut self, first: u64, term: u64) {
+        if self.runs.last().is_none_or(|run| run.1 != term) {
+            self.runs.push((first, term));
+        }
+    }
+}
+
+/// The summary of a staged write.
+#[derive(Debug, Default)]
+struct Piece {
+    number: u64,
+    first: u64,
+    /// 0 if it holds no entries.
+    last: u64,
+    /// The term of its first entry.
+    term: u64,
+    /// The first index and the term of each further run.
+    later: Vec<(u64, u64)>,
+    changes: Vec<u64>,
+    /// Term and vote.
+    vote: Option<(u64, u64)>,
+    /// For a snapshot install: the summary up to the snapshot, which replaces the log.
+    installed: Option<LogSummary>,
+}
+
+impl Piece {
+    fn of(number: LogNumber, entries: &[LogEntry]) -> Piece {
+        let mut chunk = Piece { number: number.0, ..Piece::default() };
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return chunk };
+        (chunk.first, chunk.term, chunk.last) = (first.index, first.term, last.index);
+        let mut term = first.term;
+        for entry in entries {
+            if entry.term != term {
+                term = entry.term;
+                chunk.later.push((entry.index, term));
+            }
+            if entry.kind == EntryKind::ConfChange {
+                chunk.changes.push(entry.index);
+            }
+        }
+        chunk
+    }
+}
+
+/// The effect of a write on a log, buffered until the ledger attributes it to a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Written {
+    /// A run of entries with a new term begins.
+    Run {
+        /// The run's first index.
+        first: u64,
+        /// The run's term.
+        term: u64,
+        /// The previous run's term.
+        before: u64,
+    },
+    /// Entries were overwritten.
+    Replaced {
+        /// The first replaced index.
+        first: u64,
+        /// The last replaced index.
+        last: u64,
+        /// The term of the replacement.
+        term: u64,
+    },
+    /// A configuration change was appended.
+    Change {
+        /// The entry's index.
+        index: u64,
+        /// The entry's term.
+        term: u64,
+        /// The index of the previous configuration change.
+        before: u64,
+        /// The applied index at the time.
+        applied: u64,
+    },
+}
+
+/// The staged and the durable state of a member's log.
+#[derive(Debug, Default)]
+pub struct WatchedLog {
+    staged: LogSummary,
+    durable: LogSummary,
+    /// Writes that are not yet durable, in order.
+    pending: VecDeque<Piece>,
+    /// Term and vote, as last staged and as durable.
+    staged_vote: (u64, u64),
+    durable_vote: (u64, u64),
+    /// The last index that was applied.
+    pub applied: u64,
+    /// Term and index last acknowledged.
+    pub acknowledged: (u64, u64),
+    /// Effects that the ledger has not recorded yet.
+    pub unreported: Vec<Written>,
+}
+
+impl WatchedLog {
+    /// The log that a process found at startup, if any. `before` is the summary up to the log's
+    /// starting snapshot, if known.
+    pub fn found(image: Option<&LogImage>, before: Option<LogSummary>) -> WatchedLog {
+        let mut log = WatchedLog::default();
+        let Some(image) = image else { return log };
+        let mut chunk = Piece::of(LogNumber(0), &image.entries);
+        chunk.installed = Some(before.unwrap_or_else(|| LogSummary::bare(&image.snapshot)));
+        log.durable.append(&chunk);
+        log.staged = log.durable.clone();
+        log.durable_vote = (image.hard_state.term, image.hard_state.vote);
+        log.staged_vote = log.durable_vote;
+        log.record_runs(0);
+        log
+    }
+
+    /// Tracks a staged write. For a snapshot, `before` is the summary up to it, if known.
+    pub fn stage(&mut self, staged: &Staged, before: Option<LogSummary>) {
+        match staged.write() {
+            LogWrite::Snapshot(mark) => self.install(staged.number(), mark, before),
+            // Outlines do not track the commit index.
+            write if write.is_commit() => {}
+            write => self.write(staged.number(), write),
+        }
+    }
+
+    fn install(&mut self, number: LogNumber, mark: &SnapshotMark, before: Option<LogSummary>) {
+        let before = before.unwrap_or_else(|| LogSummary::bare(mark));
+        let (same, last) = (self.staged.common(&before), self.staged.last);
+        if same < last {
+            self.unreported.push(Written::Replaced { first: same + 1, last, term: mark.term });
+        }
+        let mut kept = self.staged.runs.iter().zip(&before.runs);
+        let known = kept.position(|(one, two)| one != two);
+        let known = known.unwrap_or(self.staged.runs.len().min(before.runs.len()));
+        self.staged = before.clone();
+        self.record_runs(known);
+        let chunk = Piece { number: number.0, installed: Some(before), ..Piece::default() };
+        self.pending.push_back(chunk);
+    }
+
+    fn write(&mut self, number: LogNumber, write: &LogWrite) {
+        let (entries, hard_state) = write.content();
+        let mut chunk = Piece::of(number, entries);
+        chunk.vote = hard_state.map(|state| (state.term, state.vote));
+        self.staged_vote = chunk.vote.unwrap_or(self.staged_vote);
+        if chunk.last != 0 {
+            let last = self.staged.last;
+            if chunk.first <= last {
+                let (first, term) = (chunk.first, chunk.term);
+                self.unreported.push(Written::Replaced { first, last, term });
+            }
+            self.staged.truncate(chunk.first);
+            let (runs, changes) = (self.staged.runs.len(), self.staged.changes.len());
+            self.staged.append(&chunk);
+            self.record_runs(runs);
+            for at in changes..self.staged.changes.len() {
+                let index = self.staged.changes[at];
+                let before = if at == 0 { 0 } else { self.staged.changes[at - 1] };
+                let (term, applied) = (self.staged.term(index), self.applied);
+                self.unreported.push(Written::Change { index, term, before, applied });
+            }
+        }
+        self.pending.push_back(chunk);
+    }
+
+    fn record_runs(&mut self, from: usize) {
+        for at in from..self.staged.runs.len() {
+            let (first, term) = self.staged.runs[at];
+            let before = if at == 0 { 0 } else { self.staged.runs[at - 1].1 };
+            self.unreported.push(Written::Run { first, term, before });
+        }
+    }
+
+    /// Marks all writes up to `number` as durable.
+    pub fn durable_up_to(&mut self, number: LogNumber) {
+        while self.pending.front().is_some_and(|chunk| chunk.number <= number.0) {
+            let chunk = self.pending.pop_front().expect("checked above");
+            self.durable.append(&chunk);
+            self.durable_vote = chunk.vote.unwrap_or(self.durable_vote);
+        }
+    }
+
+    /// The log including all staged writes.
+    pub fn staged(&self) -> &LogSummary {
+        &self.staged
+    }
+
+    /// The durable term and vote.
+    pub fn durable_vote(&self) -> (u64, u64) {
+        self.durable_vote
+    }
+
+    /// The last staged term.
+    pub fn staged_term(&self) -> u64 {
+        self.staged_vote.0
+    }
+
+    /// The index and term of the last durable entry that no staged write replaces.
+    pub fn last_durable(&self) -> (u64, u64) {
+        let index = self.durable();
+        (index, self.durable.term(index))
+    }
+
+    /// The index up to which the staged log is durable.
+    pub fn durable(&self) -> u64 {
+        if self.pending.is_empty() {
+            return self.durable.last;
+        }
+        self.durable.common(&self.staged)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detcd::storage::log::HardState;
+
+    use super::*;
+
+    fn save(entries: &[(u64, u64)], vote: Option<(u64, u64)>) -> LogWrite {
+        let entry = |&(index, term)| LogEntry {
+            kind: if index == 3 { EntryKind::ConfChange } else { EntryKind::Normal },
+            term,
+            index,
+            data: bytes::Bytes::new(),
+        };
+        LogWrite::Save {
+            entries: entries.iter().map(entry).collect(),
+            hard_state: vote.map(|(term, vote)| HardState { term, vote, commit: 0 }),
+            sync: true,
+        }
+    }
+
+    #[test]
+    fn only_writes_with_receipts_are_durable() {
+        let mut log = WatchedLog::default();
+        log.write(LogNumber(1), &save(&[(1, 1), (2, 1)], Some((1, 7))));
+        log.write(LogNumber(2), &save(&[(3, 2)], Some((2, 8))));
+        assert_eq!((log.durable(), log.durable_vote(), log.staged_term()), (0, (0, 0), 2));
+        log.durable_up_to(LogNumber(1));
+        assert_eq!((log.durable(), log.durable_vote()), (2, (1, 7)));
+        log.durable_up_to(LogNumber(2));
+        assert_eq!((log.durable(), log.durable_vote()), (3, (2, 8)));
+    }
+
+    #[test]
+    fn entries_being_replaced_do_not_count_as_durable() {
+        let mut log = WatchedLog::default();
+        log.write(LogNumber(1), &save(&[(1, 1), (2, 1), (3, 2), (4, 2)], None));
+        log.durable_up_to(LogNumber(1));
+        log.unreported.clear();
+        log.write(LogNumber(2), &save(&[(3, 3), (4, 3)], None));
+        assert_eq!(log.durable(), 2);
+        assert_eq!(
+            log.unreported,
+            [
+                Written::Replaced { first: 3, last: 4, term: 3 },
+                Written::Run { first: 3, term: 3, before: 1 },
+                Written::Change { index: 3, term: 3, before: 0, applied: 0 },
+            ]
+        );
+        log.durable_up_to(LogNumber(2));
+        assert_eq!(log.durable(), 4);
+        assert_eq!([2, 3, 4, 5].map(|index| log.staged().term(index)), [1, 3, 3, 0]);
+        assert_eq!(log.staged().before_term(3), (vec![(1, 1)], 2));
+        assert_eq!(log.staged().before_term(4), (vec![(1, 1), (3, 3)], 4));
+    }
+
+    #[test]
+    fn the_common_prefix_ends_where_terms_differ() {
+        let log_summary = |entries: &[(u64, u64)]| {
+            let mut log = WatchedLog::default();
+            log.write(LogNumber(1), &save(entries, None));
+            log.staged.clone()
+        };
+        let one = log_summary(&[(1, 1), (2, 1), (3, 2), (4, 2)]);
+        assert_eq!(one.common(&one), 4);
+        assert_eq!(one.common(&log_summary(&[(1, 1), (2, 1), (3, 2)])), 3);
+        assert_eq!(one.common(&log_summary(&[(1, 1), (2, 2)])), 1);
+        assert_eq!(one.common(&log_summary(&[(1, 1), (2, 1), (3, 3)])), 2);
+        assert_eq!(one.common(&log_summary(&[(1, 2)])), 0);
+    }
+}

@@ -1,0 +1,186 @@
+//! The world's own counts of traffic between a process and its clients: confirmed watchers, bytes
+//! in flight on streams, pending requests, and accepted writes.
+//!
+//! The member's own statistics are checked against these counts. Watch and snapshot streams have
+//! flow control windows; members ignore the window of lease keep-alive streams.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use detcd::api::Request;
+use detcd::id::{RequestId, StreamId};
+use detcd::member::RaftView;
+use detcd::member::io::{Input, Output, StreamItem, StreamKind};
+use detsim_record::Time;
+
+/// A flow-controlled response stream.
+#[derive(Debug, Default)]
+struct Flow {
+    /// The remaining window in bytes; negative if the last response exceeded it.
+    capacity: i64,
+    /// The number of the last input during which a response found the window open.
+    filled_by: u64,
+    /// Watchers confirmed to the client and not canceled.
+    watchers: u64,
+}
+
+/// Counts for one process.
+#[derive(Debug, Default)]
+pub struct Meter {
+    streams: BTreeMap<StreamId, Flow>,
+    /// Open streams of the other kinds.
+    others: BTreeSet<StreamId>,
+    /// Pending client requests.
+    requests: BTreeSet<RequestId>,
+    /// The number of inputs so far.
+    inputs: u64,
+    /// The write request being handled, and the apply lag when it arrived.
+    write: Option<(RequestId, u64)>,
+    /// The highest apply lag at which a client write was accepted.
+    taken_behind: u64,
+    /// Responses sent while the window was exhausted.
+    without_room: u64,
+    /// Raft messages sent.
+    sent: u64,
+    /// When the process was measured last.
+    measured_at: Option<Time>,
+}
+
+/// A meter's current counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reading {
+    /// Open streams.
+    pub streams: u64,
+    /// Watchers confirmed to clients and not canceled.
+    pub watchers: u64,
+    /// Pending client requests.
+    pub requests: u64,
+    /// The highest apply lag at which a client write was accepted.
+    pub taken_behind: u64,
+    /// Responses sent while the window was exhausted.
+    pub without_room: u64,
+    /// Raft messages sent.
+    pub sent: u64,
+}
+
+impl Meter {
+    /// Counts an input that the process is about to handle in raft state `raft`.
+    pub fn input(&mut self, input: &Input, raft: Option<RaftView>) {
+        self.inputs += 1;
+        self.write = None;
+        if let Input::Request { id, .. } = input {
+            self.requests.insert(*id);
+        }
+        match input {
+            Input::Cancel(id) => {
+                self.requests.remove(id);
+            }
+            Input::Request { id, request, .. } if is_write(request) => {
+                let behind = raft.map_or(0, |raft| raft.commit.saturating_sub(raft.applied));
+                self.write = Some((*id, behind));
+            }
+            Input::StreamOpen {
+                id,
+                kind: StreamKind::Watch | StreamKind::Snapshot,
+                window_bytes,
+                ..
+            } => {
+                let capacity = i64::try_from(*window_bytes).unwrap_or(i64::MAX);
+                self.streams.insert(*id, Flow { capacity, ..Flow::default() });
+            }
+            Input::StreamOpen { id, .. } => _ = self.others.insert(*id),
+            Input::StreamWindow { id, bytes } => {
+                if let Some(flow) = self.streams.get_mut(id) {
+                    flow.capacity = flow.capacity.saturating_add_unsigned(*bytes);
+                }
+            }
+            Input::StreamClose(id) => self.close(*id),
+            _ => {}
+        }
+    }
+
+    /// Counts an output.
+    pub fn output(&mut self, output: &Output) {
+        match output {
+            Output::Reply { id, .. } => {
+                self.requests.remove(id);
+            }
+            Output::StreamItem { id, item, bytes } => self.item(*id, item, *bytes),
+            Output::Broadcast(all) => {
+                all.recipients.iter().for_each(|to| _ = self.charge(to.stream, to.bytes));
+            }
+            Output::Send { .. } => self.sent += 1,
+            Output::StreamEnd { id, .. } => self.close(*id),
+            _ => {}
+        }
+    }
+
+    fn close(&mut self, id: StreamId) {
+        self.streams.remove(&id);
+        self.others.remove(&id);
+    }
+
+    /// Takes a response's bytes from its stream's window.
+    fn charge(&mut self, id: StreamId, bytes: u64) -> Option<&mut Flow> {
+        let flow = self.streams.get_mut(&id)?;
+        // One step's responses for several watchers are sent together, so they may overshoot.
+        self.without_room += u64::from(flow.capacity <= 0 && flow.filled_by != self.inputs);
+        if flow.capacity > 0 {
+            flow.filled_by = self.inputs;
+        }
+        flow.capacity = flow.capacity.saturating_sub_unsigned(bytes);
+        Some(flow)
+    }
+
+    fn item(&mut self, id: StreamId, item: &StreamItem, bytes: u64) {
+        if let (Some(flow), StreamItem::Watch(response)) = (self.charge(id, bytes), item) {
+            match (response.created, response.canceled) {
+                (true, false) => flow.watchers += 1,
+                (false, true) => flow.watchers = flow.watchers.saturating_sub(1),
+                _ => {}
+            }
+        }
+    }
+
+    /// A request was proposed.
+    pub fn proposed(&mut self, request: RequestId) {
+        if let Some((_, behind)) = self.write.filter(|(id, _)| *id == request) {
+            self.taken_behind = self.taken_behind.max(behind);
+        }
+    }
+
+    /// Whether a second has passed since this last returned true.
+    pub fn is_due(&mut self, now: Time) -> bool {
+        let is_due = self.measured_at.is_none_or(|at| now.since(at) >= Duration::from_secs(1));
+        if is_due {
+            self.measured_at = Some(now);
+        }
+        is_due
+    }
+
+    /// The current counts.
+    pub fn reading(&self) -> Reading {
+        Reading {
+            streams: (self.streams.len() + self.others.len()) as u64,
+            watchers: self.streams.values().map(|flow| flow.watchers).sum(),
+            requests: self.requests.len() as u64,
+            taken_behind: self.taken_behind,
+            without_room: self.without_room,
+            sent: self.sent,
+        }
+    }
+}
+
+/// Whether a request is rejected when the apply lag is too high.
+fn is_write(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Put(_)
+            | Request::DeleteRange(_)
+            | Request::Txn(_)
+            | Request::Compact(_)
+            | Request::LeaseGrant(_)
+            | Request::LeaseRevoke(_)
+            | Request::Alarm(_)
+    )
+}

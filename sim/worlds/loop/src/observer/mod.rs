@@ -1,0 +1,374 @@
+//! Records members' internals: committed entries with the operations that proposed them, every
+//! apply, raft states and votes. Facts about logs, disks and configurations go to the ledger.
+//!
+//! Recording costs a comparison per step where nothing changed.
+
+mod ledger;
+mod log_summary;
+mod meter;
+mod probe;
+mod trace;
+mod transitions;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use detcd::id::{ClusterId, MemberId};
+use detcd::member::io::{Note, Role};
+use detcd::member::{Member, RaftView};
+use detcd::membership::MemberInfo;
+use detcd::message::RaftMessage;
+use detcd::mvcc::Counting;
+use detcd::proto::etcdserverpb::RangeRequest;
+use detcd::proto::raftpb::MessageType;
+use detcd::storage::log::{EntryKind, LogEntry};
+use detsim_client::convert::{self, decode_conf_change, decode_normal};
+use detsim_record::{
+    Applied, Call, Command, Committed, DiskTransition, Imported, Internals, MemberEntry,
+    MemberIndex, MembershipChange, OpId, PerMember, RaftRole, RaftState, Ready, Repair, Sample,
+    Time, VoteSent,
+};
+
+use self::ledger::Ledger;
+pub use self::probe::{Probe, WorkerCounts};
+pub use self::transitions::Transitions;
+
+/// The member and time of an observation.
+#[derive(Clone, Copy, Debug)]
+pub struct Seen {
+    /// The virtual time.
+    pub at: Time,
+    /// The member's index.
+    pub member: MemberIndex,
+    /// How many times its process was started before.
+    pub incarnation: u32,
+    /// Which of the run's clusters it belongs to.
+    pub generation: usize,
+    /// Its member and cluster IDs.
+    pub identity: (MemberId, ClusterId),
+}
+
+/// Names a log: the generation, and the cluster's identity.
+pub type Log = (usize, ClusterId);
+
+impl Seen {
+    /// The log that its cluster writes.
+    pub fn log(&self) -> Log {
+        (self.generation, self.identity.1)
+    }
+}
+
+/// Records members' internals.
+#[derive(Debug, Default)]
+pub struct Observer {
+    internals: Internals,
+    /// The operation behind each proposal, by log and request ID, until the entry is committed.
+    proposed: BTreeMap<(Log, u64), OpId>,
+    /// The last index recorded as committed, by cluster.
+    committed: BTreeMap<Log, u64>,
+    /// Per member, the newest unrecorded raft state, in which only log indices have advanced.
+    grown: Vec<Option<RaftState>>,
+    /// The generation of each member.
+    generations: Vec<usize>,
+    /// Per log and index, the state digest of the first member that applied the entry.
+    digests: BTreeMap<Log, Vec<Option<u64>>>,
+    /// Processes whose state has diverged, by member index and incarnation.
+    differing: BTreeSet<(MemberIndex, u32)>,
+    /// A process has diverged since the last `has_new_divergence`.
+    is_regression: bool,
+    /// Logs, disks, configurations and reads.
+    pub ledger: Ledger,
+}
+
+impl Observer {
+    /// Takes everything recorded so far.
+    pub fn take_recorded(&mut self, now: Time) -> Internals {
+        for member in self.grown.indices() {
+            self.flush_deferred(member, now);
+        }
+        let identities = self.internals.identities.clone();
+        self.internals.facts = self.ledger.take_recorded();
+        std::mem::replace(&mut self.internals, Internals { identities, ..Internals::default() })
+    }
+
+    /// Notes that a member forces a new cluster from its entries up to index `kept`.
+    pub fn forced(&mut self, now: Time, member: MemberIndex, kept: u64) {
+        let Some(last) = self.internals.raft.iter().rfind(|it| it.member == member) else { return };
+        let mut committed = self.internals.committed.iter();
+        if committed.any(|entry| entry.cluster == last.cluster && entry.index > kept) {
+            self.internals.discarded.get_or_insert(now);
+        }
+    }
+
+    /// Notes that a member proposed a client operation.
+    pub fn proposed(&mut self, seen: Seen, entry_id: u64, op: OpId) {
+        self.proposed.insert((seen.log(), entry_id), op);
+    }
+
+    /// Records any other note from a member.
+    pub fn note(&mut self, seen: Seen, note: &Note, member: &Member) {
+        match note {
+            Note::Applied { entry, revision, digest } => {
+                self.applied(seen, (entry.index, entry.term), (*revision, *digest));
+                self.commit(seen, entry.index - 1, member);
+                self.commit_entry(seen, entry);
+            }
+            Note::Loaded { index, term, revision, digest, voters, learners } => {
+                self.ledger.loaded(seen, *index, voters, learners);
+                self.founded(seen, (*index, *term), voters);
+                self.applied(seen, (*index, *term), (*revision, *digest));
+                self.commit(seen, *index, member);
+            }
+            Note::Configured { index, voters, learners } => {
+                self.ledger.configured(seen, *index, voters, learners);
+            }
+            Note::ReadAsked { context } => self.ledger.read_requested(seen, *context),
+            Note::ReadConfirmed { context, index } => {
+                self.ledger.read_confirmed(seen, *context, *index);
+            }
+            Note::Role { .. } | Note::Proposed { .. } | Note::Granted(_) | Note::Compacted(_) => {}
+        }
+    }
+
+    /// Synthesizes the entries that added a restored cluster's founders, from the configuration
+    /// that its first member loads. These entries cannot be read from any member's log.
+    fn founded(&mut self, seen: Seen, (index, term): (u64, u64), voters: &[MemberId]) {
+        let is_new = seen.generation > 0 && !self.committed.contains_key(&seen.log());
+        if !is_new || index != voters.len() as u64 {
+            return;
+        }
+        for (index, voter) in (1..).zip(voters) {
+            let change = Some(MembershipChange::AddById { member: voter.0, is_learner: false });
+            self.internals.committed.push(Committed {
+                at: seen.at,
+                cluster: seen.identity.1.0,
+                generation: seen.generation,
+                index,
+                term,
+                command: Command::ConfChange { what: format!("add {voter}"), change },
+                op: None,
+            });
+        }
+        self.committed.insert(seen.log(), index);
+    }
+
+    /// Records an imported snapshot as the entire log of the first cluster, which never runs.
+    pub fn imported(&mut self, at: Time, imported: Imported) {
+        self.internals.committed.push(Committed {
+            at,
+            cluster: 0,
+            generation: 0,
+            index: detsim_harness::world::IMPORTED_INDEX,
+            term: 1,
+            command: Command::Imported(Box::new(imported)),
+            op: None,
+        });
+    }
+
+    /// Moves a member to another of the run's clusters, and forgets its log.
+    pub fn enter(&mut self, member: MemberIndex, generation: usize) {
+        *member.entry_in(&mut self.generations) = generation;
+        self.ledger.forget(member);
+    }
+
+    /// Which of the run's clusters a member belongs to.
+    pub fn generation(&self, member: MemberIndex) -> usize {
+        self.generations.at(member).copied().unwrap_or(0)
+    }
+
+    /// Records that a member's state includes all entries up to `index`.
+    fn applied(&mut self, seen: Seen, (index, term): (u64, u64), (revision, digest): (i64, u64)) {
+        self.internals.applied.push(Applied {
+            at: seen.at,
+            cluster: seen.identity.1.0,
+            member: seen.member,
+            incarnation: seen.incarnation,
+            index,
+            term,
+            revision,
+            digest,
+        });
+        self.compare(seen, index, digest);
+        self.ledger.applied(seen, index);
+    }
+
+    /// Notes a divergence if the digest differs from that of the first member to apply the entry.
+    fn compare(&mut self, seen: Seen, index: u64, digest: u64) {
+        let digests = self.digests.entry(seen.log()).or_default();
+        let position = index as usize;
+        if digests.len() <= position {
+            digests.resize(position + 1, None);
+        }
+        if *digests[position].get_or_insert(digest) != digest {
+            self.is_regression |= self.differing.insert((seen.member, seen.incarnation));
+        }
+    }
+
+    /// Whether a member has diverged since the last call. If so, all members' states should be
+    /// sampled.
+    pub fn has_new_divergence(&mut self) -> bool {
+        std::mem::take(&mut self.is_regression)
+    }
+
+    /// Records the entries up to `index` that no member applied before, as far as the log has them.
+    fn commit(&mut self, seen: Seen, index: u64, member: &Member) {
+        let mut last = self.committed.get(&seen.log()).copied().unwrap_or(0);
+        while last < index {
+            let Some(entry) = member.log_entry(last + 1) else { return };
+            last += 1;
+            self.commit_entry(seen, &entry);
+        }
+    }
+
+    /// Records an entry as committed, if it directly follows the last recorded one.
+    fn commit_entry(&mut self, seen: Seen, entry: &LogEntry) {
+        let log = seen.log();
+        let last = self.committed.entry(log).or_insert(0);
+        if entry.index != *last + 1 {
+            return;
+        }
+        *last += 1;
+        let decoded = match entry.kind {
+            EntryKind::Normal => decode_normal(&entry.data),
+            EntryKind::ConfChange => decode_conf_change(&entry.data),
+        };
+        let op = self.proposed.remove(&(log, decoded.id)).filter(|_| decoded.id != 0);
+        let command = match (decoded.command, op) {
+            // No client requested the revocation, so the leader expired the lease.
+            (Command::Client(Call::LeaseRevoke { id }), None) => Command::LeaseExpired { id },
+            (command, _) => command,
+        };
+        self.internals.committed.push(Committed {
+            at: seen.at,
+            cluster: seen.identity.1.0,
+            generation: seen.generation,
+            index: entry.index,
+            term: entry.term,
+            command,
+            op,
+        });
+    }
+
+    /// Records the vote or acknowledgement in an outgoing raft message.
+    pub fn sent(&mut self, seen: Seen, to: MemberId, message: &RaftMessage) {
+        let candidate = match message.kind() {
+            MessageType::MsgVote => seen.identity.0,
+            MessageType::MsgVoteResp if !message.is_reject() => to,
+            MessageType::MsgAppResp if !message.is_reject() => {
+                return self.ledger.acknowledged(seen, to, message.term(), message.index());
+            }
+            _ => return,
+        };
+        self.internals.votes.push(VoteSent {
+            at: seen.at,
+            cluster: seen.identity.1.0,
+            member: seen.member,
+            identity: seen.identity.0.0,
+            term: message.term(),
+            candidate: candidate.0,
+            durable: self.ledger.durable_vote(seen.member),
+        });
+    }
+
+    /// Records a change of a member's raft state from `before` to `view`.
+    pub fn raft(&mut self, seen: Seen, before: Option<RaftView>, view: RaftView) {
+        self.ledger.raft(seen, before, view);
+        let state = RaftState {
+            at: seen.at,
+            cluster: seen.identity.1.0,
+            member: seen.member,
+            identity: seen.identity.0.0,
+            incarnation: seen.incarnation,
+            term: view.term,
+            vote: view.vote,
+            role: match view.role {
+                Role::Follower => RaftRole::Follower,
+                Role::PreCandidate => RaftRole::PreCandidate,
+                Role::Candidate => RaftRole::Candidate,
+                Role::Leader => RaftRole::Leader,
+            },
+            leader: view.leader.0,
+            commit: view.commit,
+            last_index: view.last_index,
+        };
+        if before.is_some_and(|before| only_grows(before, view)) {
+            *seen.member.entry_in(&mut self.grown) = Some(state);
+        } else {
+            self.flush_deferred(seen.member, seen.at);
+            self.internals.raft.push(state);
+        }
+    }
+
+    /// Records the member's state deferred in `grown`, because its process has ended or something
+    /// other than log indices has changed.
+    pub fn flush_deferred(&mut self, member: MemberIndex, now: Time) {
+        let grown = self.grown.at_mut(member).and_then(Option::take);
+        self.internals.raft.extend(grown.map(|state| RaftState { at: now, ..state }));
+    }
+
+    /// Records that a member repaired the torn tail of its log.
+    pub fn repaired(&mut self, at: Time, member: MemberIndex) {
+        self.internals.repairs.push(Repair { at, member });
+    }
+
+    /// Records a transition between kinds of disk jobs.
+    pub fn transition(&mut self, transition: DiskTransition) {
+        self.internals.transitions.push(transition);
+    }
+
+    /// Records that a member became ready to serve clients.
+    pub fn ready(&mut self, at: Time, member: MemberIndex) {
+        self.internals.ready.push(Ready { at, member });
+    }
+
+    /// A member's identity became known.
+    pub fn identified(&mut self, member: MemberIndex, identity: MemberId) {
+        *member.entry_in(&mut self.internals.identities) = identity.0;
+    }
+
+    /// Records a member's state in full. Returns its number of keys.
+    pub fn sample(&mut self, seen: Seen, member: &Member) -> u64 {
+        let Some((view, raft)) = member.view().zip(raft_view(member)) else { return 0 };
+        let all = Bytes::from_static(b"\0");
+        let everything =
+            RangeRequest { key: all.clone(), range_end: all, ..RangeRequest::default() };
+        let Ok(found) = view.range(&everything, Counting::Range) else { return 0 };
+        let keys: Vec<_> = found.kvs.into_iter().map(convert::key_value).collect();
+        let count = keys.len() as u64;
+        // Members that agree are sampled in a row.
+        let same = self.internals.samples.last().filter(|last| *last.keys == keys);
+        let keys = same.map_or_else(|| keys.into(), |last| last.keys.clone());
+        self.internals.samples.push(Sample {
+            at: seen.at,
+            cluster: seen.identity.1.0,
+            generation: seen.generation,
+            member: seen.member,
+            index: raft.applied,
+            revision: view.revision(),
+            compact_revision: view.compact_revision(),
+            keys,
+            leases: member.leases(),
+            members: member.members().into_iter().map(entry).collect(),
+            alarms: convert::alarms(&member.alarms()),
+        });
+        count
+    }
+}
+
+/// A member's raft state, with the index that its state machine has reached.
+pub fn raft_view(member: &Member) -> Option<RaftView> {
+    member.raft_view().map(|view| RaftView { applied: member.applied(), ..view })
+}
+
+fn entry(member: MemberInfo) -> MemberEntry {
+    let MemberInfo { id, name, peer_urls, client_urls, is_learner } = member;
+    MemberEntry { id: id.0, name, peer_urls, client_urls, is_learner }
+}
+
+/// Whether the only change is that a non-empty log has grown or its commit index has advanced.
+fn only_grows(before: RaftView, view: RaftView) -> bool {
+    let RaftView { commit, applied, last_index, .. } = view;
+    (RaftView { commit, applied, last_index, ..before }) == view
+        && (before.commit..=last_index).contains(&commit)
+        && (1..=last_index).contains(&before.last_index)
+}

@@ -1,0 +1,126 @@
+//! What joins the loop world to another simulator: that carries the bytes between hosts, and its
+//! programs are clients. Their connections begin at the clients' host, so the faults of clients'
+//! links hit them too. Their calls are read into the history there.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use detsim_client::tap::Taps;
+use detsim_harness::world::{AppEvent, WorldEvent};
+use detsim_kernel::Event;
+use detsim_kernel::net::{Cargo, Parcel, SocketId};
+use detsim_record::MemberIndex;
+
+use super::{CLIENTS, Frame, LoopWorld, Task, client_address};
+
+/// A connection of a program outside the world.
+#[derive(Debug)]
+struct Connection {
+    /// What the program has written, until the connection is established.
+    unsent: Option<Vec<Bytes>>,
+}
+
+/// The connections of programs outside the world.
+#[derive(Debug, Default)]
+pub(super) struct Outside {
+    connections: BTreeMap<SocketId, Connection>,
+    taps: Taps<SocketId>,
+    answers: Vec<(SocketId, Option<Bytes>)>,
+}
+
+impl Outside {
+    /// The socket of an event of the clients' host, if it is a program's.
+    #[inline]
+    pub fn socket_of(&self, event: &Event<Frame, Task>) -> Option<SocketId> {
+        let (Event::Writable(socket) | Event::Bytes(socket, _) | Event::Closed(socket, _)) = event
+        else {
+            return None;
+        };
+        self.connections.contains_key(socket).then_some(*socket)
+    }
+}
+
+/// The calls of a carrier: see [`detsim_kernel::net::Parcel`].
+impl LoopWorld {
+    /// Takes what is to be carried, oldest first.
+    pub fn take_parcels(&mut self) -> Vec<Parcel> {
+        self.shared.kernel.take_parcels()
+    }
+
+    /// Lets what was carried arrive now.
+    pub fn deliver_cargo(&mut self, socket: SocketId, cargo: Cargo) {
+        self.shared.kernel.deliver_cargo(socket, cargo);
+    }
+
+    /// Whether either end of a socket's connection is still open.
+    pub fn has_connection(&self, socket: SocketId) -> bool {
+        self.shared.kernel.has_connection(socket)
+    }
+}
+
+/// The calls of programs outside the world. Those on a connection that has ended do nothing.
+impl LoopWorld {
+    /// Connects to a member's client port. The program may write at once.
+    pub fn dial(&mut self, member: MemberIndex) -> SocketId {
+        let kernel = &mut self.shared.kernel;
+        let socket = kernel.connect(CLIENTS, client_address(member), 0);
+        // Its bytes have crossed the other network on their way here.
+        kernel.bypass_carrier(socket);
+        self.outside.connections.insert(socket, Connection { unsent: Some(Vec::new()) });
+        self.outside.taps.open(socket, member);
+        socket
+    }
+
+    /// Sends a program's bytes.
+    pub fn write(&mut self, socket: SocketId, bytes: Bytes) {
+        let Some(connection) = self.outside.connections.get_mut(&socket) else { return };
+        match &mut connection.unsent {
+            Some(unsent) => unsent.push(bytes),
+            None => {
+                let events = self.outside.taps.sent(&socket, &bytes);
+                self.record(events);
+                self.shared.kernel.write(socket, bytes);
+            }
+        }
+    }
+
+    /// Closes a program's connection.
+    pub fn hang_up(&mut self, socket: SocketId) {
+        if self.outside.connections.remove(&socket).is_some() {
+            let events = self.outside.taps.close(&socket);
+            self.record(events);
+            self.shared.kernel.close(socket);
+        }
+    }
+
+    /// Takes the bytes that have arrived for programs, oldest first. `None` ends a connection.
+    pub fn take_answers(&mut self) -> Vec<(SocketId, Option<Bytes>)> {
+        std::mem::take(&mut self.outside.answers)
+    }
+
+    fn record(&mut self, events: Vec<AppEvent>) {
+        self.happened.extend(events.into_iter().map(|event| WorldEvent::App { host: None, event }));
+    }
+
+    /// Handles an event of a program's socket.
+    pub(super) fn handle_outside(&mut self, socket: SocketId, event: Event<Frame, Task>) {
+        let connection = self.outside.connections.get_mut(&socket).expect("it is a program's");
+        match event {
+            Event::Writable(_) => {
+                for bytes in connection.unsent.take().unwrap_or_default() {
+                    self.write(socket, bytes);
+                }
+            }
+            Event::Bytes(_, bytes) => {
+                self.shared.kernel.consume(socket, bytes.len() as u64);
+                let events = self.outside.taps.received(&socket, &bytes);
+                self.record(events);
+                self.outside.answers.push((socket, Some(bytes)));
+            }
+            _ => {
+                self.hang_up(socket);
+                self.outside.answers.push((socket, None));
+            }
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! The listen addresses of a world's members: a block of free ports on 127.0.0.1, four per member.
+//!
+//! Nothing may take the port of a member that is down. Ports lie below the ephemeral range, out of
+//! reach of outgoing connections. A world reserves its block against other worlds, in any process,
+//! by holding the UDP port with the block's first number.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use detsim_harness::world::WorldError;
+use detsim_record::MemberIndex;
+use detsim_servers::Flags;
+
+/// The maximum number of members in a world.
+pub const MEMBERS_MAX: usize = 32;
+
+const FIRST_PORT: u16 = 10_000;
+const BLOCKS: u32 = 156;
+const PORTS: u16 = MEMBERS_MAX as u16 * 4;
+
+/// The number of searches so far. Blocks are used in rotation, so that stragglers of an ended
+/// world do not reach the next one.
+static SEARCHES: AtomicU32 = AtomicU32::new(0);
+
+/// The ports of a world.
+#[derive(Debug)]
+pub struct Addresses {
+    /// The scheme of all URLs: `http` or `https`.
+    pub scheme: &'static str,
+    base: u16,
+    /// The addresses at which no stranger listened when a member was first given them.
+    claimed: BTreeSet<SocketAddr>,
+    _reservation: UdpSocket,
+}
+
+impl Addresses {
+    /// Finds a block of free ports.
+    pub(crate) fn find() -> Result<Addresses, WorldError> {
+        Addresses::from(std::process::id() + SEARCHES.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Finds the first block of free ports.
+    pub(crate) fn first() -> Result<Addresses, WorldError> {
+        Addresses::from(0)
+    }
+
+    fn from(first: u32) -> Result<Addresses, WorldError> {
+        let mut bases = (first..first + BLOCKS).map(|it| FIRST_PORT + (it % BLOCKS) as u16 * PORTS);
+        let found = bases.find_map(Addresses::reserve);
+        found.ok_or_else(|| WorldError::Harness("no free range of ports on 127.0.0.1".to_owned()))
+    }
+
+    fn reserve(base: u16) -> Option<Addresses> {
+        // Reserve first, because probing binds the ports.
+        let _reservation = UdpSocket::bind((Ipv4Addr::LOCALHOST, base)).ok()?;
+        (base..base + PORTS).all(is_free).then_some(Addresses {
+            scheme: "http",
+            base,
+            claimed: BTreeSet::new(),
+            _reservation,
+        })
+    }
+
+    /// A member's advertised peer address.
+    pub fn peer(&self, member: MemberIndex) -> String {
+        format!("127.0.0.1:{}", self.port(member))
+    }
+
+    /// A member's peer listen address when it is behind a relay.
+    pub fn behind_relay(&self, member: MemberIndex) -> String {
+        format!("127.0.0.1:{}", self.port(member) + 2)
+    }
+
+    /// A member's advertised client address.
+    pub fn client(&self, member: MemberIndex) -> String {
+        format!("127.0.0.1:{}", self.port(member) + 1)
+    }
+
+    /// A member's client listen address when it is behind a relay.
+    pub fn behind_client_relay(&self, member: MemberIndex) -> String {
+        format!("127.0.0.1:{}", self.port(member) + 3)
+    }
+
+    /// Replaces simulated addresses with real ones. Member 0 has `10.0.0.1:2380` for peers and
+    /// `10.0.0.1:2379` for clients. Every other IPv4 address moves into 127.0.0.0/8, because
+    /// members dial what a scenario invents, and on a real network somebody may be there.
+    pub fn localize(&self, text: &str) -> String {
+        let is_separator = |c: char| !c.is_ascii_digit() && c != '.' && c != ':';
+        let chunks = text.split_inclusive(is_separator).map(|chunk| {
+            let address = chunk.trim_end_matches(|c: char| !c.is_ascii_digit());
+            let local = self.local(address).unwrap_or_else(|| address.to_owned());
+            local + &chunk[address.len()..]
+        });
+        chunks.collect::<String>().replace("http://127.", &format!("{}://127.", self.scheme))
+    }
+
+    /// Localizes the values of flags. The name of a directory is no address.
+    pub fn localize_flags(&self, flags: &mut Flags) {
+        for (_, value) in flags.iter_mut().filter(|(name, _)| !name.ends_with("-dir")) {
+            *value = self.localize(value);
+        }
+    }
+
+    /// Fails if a URL names a port of this machine on which a stranger listens. That may be the
+    /// user's own etcd, which members and workloads would then write to.
+    pub fn claim(&mut self, url: &str) -> Result<(), WorldError> {
+        let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+        let address = rest.split('/').next().unwrap_or_default().replace("localhost", "127.0.0.1");
+        let Ok(address) = address.parse::<SocketAddr>() else { return Ok(()) };
+        let ip = address.ip().to_canonical();
+        let is_same = |it: &SocketAddr| {
+            it.port() == address.port() && (it.ip() == address.ip() || it.ip().is_unspecified())
+        };
+        let is_own = (self.base..self.base + PORTS).contains(&address.port())
+            || self.claimed.iter().any(is_same);
+        let is_local = ip.is_loopback() || ip.is_unspecified();
+        if is_local && !is_own && TcpStream::connect(address).is_ok() {
+            let why = format!("{url} is in use by a program that this run has not started");
+            return Err(WorldError::Harness(why));
+        }
+        self.claimed.insert(address);
+        Ok(())
+    }
+
+    /// The replacement of an IPv4 address, with or without a port.
+    fn local(&self, address: &str) -> Option<String> {
+        let (host, port) = address.split_at(address.find(':').unwrap_or(address.len()));
+        let host = host.parse::<Ipv4Addr>().ok().filter(|it| !it.is_unspecified())?;
+        Some(match (host.octets().map(usize::from), port) {
+            ([10, 0, 0, number @ 1..=MEMBERS_MAX], ":2380") => self.peer(MemberIndex(number - 1)),
+            ([10, 0, 0, number @ 1..=MEMBERS_MAX], ":2379") => self.client(MemberIndex(number - 1)),
+            ([_, b, c, d], _) => format!("127.{b}.{c}.{d}{port}"),
+        })
+    }
+
+    fn port(&self, member: MemberIndex) -> u16 {
+        assert!(member.0 < MEMBERS_MAX, "the process world supports at most {MEMBERS_MAX} members");
+        self.base + 4 * member.0 as u16
+    }
+}
+
+fn is_free(port: u16) -> bool {
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn simulated_addresses_become_local_ones() {
+        let addresses = Addresses { base: 10_000, ..Addresses::find().unwrap() };
+        let local = addresses.localize("a=http://10.0.0.1:2380,b=http://10.0.0.2:2379/x");
+        assert_eq!(local, "a=http://127.0.0.1:10000,b=http://127.0.0.1:10005/x");
+    }
+
+    #[test]
+    fn other_addresses_move_to_loopback() {
+        let addresses = Addresses { base: 10_000, ..Addresses::find().unwrap() };
+        let local = addresses.localize("http://10.0.0.0:2380,http://192.0.2.7 10.0.0.1:2381: no");
+        assert_eq!(local, "http://127.0.0.0:2380,http://127.0.2.7 127.0.0.1:2381: no");
+        for text in ["10.0.0.:2380", "0.0.0.0:2380", "127.0.0.1:2380", "etcd 3.6.0", "1.5s"] {
+            assert_eq!(addresses.localize(text), text);
+        }
+    }
+
+    #[test]
+    fn two_worlds_get_different_ports() {
+        let first = Addresses::find().unwrap();
+        let second = Addresses::find().unwrap();
+        assert_ne!(first.base, second.base);
+        assert!(Addresses::reserve(first.base).is_none(), "though no member listens");
+    }
+}

@@ -1,0 +1,129 @@
+//! Applications: any program, whose calls the relays show to the world, and whose output the world
+//! reads from files.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{Read, Seek};
+use std::path::Path;
+use std::sync::mpsc::{Receiver, SyncSender};
+
+use detsim_client::app::{self, Output, Stream};
+use detsim_client::tap::Taps;
+use detsim_harness::world::{AppEvent, Program, World, WorldError, WorldEvent};
+use detsim_record::{MemberIndex, Time};
+
+use crate::relay::Overheard;
+use crate::{CERTIFICATES, ProcessWorld};
+
+/// How much of a file is read at a time.
+const READ_BYTES_MAX: u64 = 16 << 20;
+
+/// An application's output.
+#[derive(Debug, Default)]
+pub struct App {
+    pub output: Output,
+    /// The files of its running process, each at the first byte that was not read.
+    files: Vec<(Stream, File)>,
+    /// What is not read yet was written after this.
+    read_at: Time,
+}
+
+/// The connections of all programs but the harness to the members' client ports.
+#[derive(Debug)]
+pub struct Connections {
+    overheard: Receiver<Overheard>,
+    taps: Taps<u64>,
+    /// The host that has dialed each connection.
+    dialers: BTreeMap<u64, Option<MemberIndex>>,
+    /// Each holds bytes back in a relay, until it is dropped.
+    pub holds: Vec<SyncSender<()>>,
+}
+
+impl Connections {
+    pub fn new(overheard: Receiver<Overheard>) -> Connections {
+        let (taps, dialers, holds) = Default::default();
+        Connections { overheard, taps, dialers, holds }
+    }
+
+    /// What the relays have seen since the last call.
+    pub fn take_events(&mut self) -> Vec<WorldEvent> {
+        let mut all = Vec::new();
+        for overheard in self.overheard.try_iter() {
+            let (host, events) = match overheard {
+                Overheard::Opened(number, host, member) => {
+                    self.dialers.insert(number, host);
+                    self.taps.open(number, member);
+                    continue;
+                }
+                Overheard::Sent(number, bytes, hold) => {
+                    self.holds.push(hold);
+                    (self.dialers[&number], self.taps.sent(&number, &bytes))
+                }
+                Overheard::Received(number, bytes) => {
+                    (self.dialers[&number], self.taps.received(&number, &bytes))
+                }
+                Overheard::Closed(number) => {
+                    (self.dialers.remove(&number).flatten(), self.taps.close(&number))
+                }
+            };
+            all.extend(events.into_iter().map(|event| WorldEvent::App { host, event }));
+        }
+        all
+    }
+}
+
+impl ProcessWorld {
+    pub(crate) fn start_app(
+        &mut self,
+        host: MemberIndex,
+        program: &Program,
+    ) -> Result<(), WorldError> {
+        let (path, now) = (app::locate(program)?, self.now());
+        let certificates = self.directory.join(CERTIFICATES);
+        let mut program = program.with_certificates(&certificates.display().to_string());
+        let member = &mut self.members[host];
+        let sdk = member.host.data("claims.jsonl");
+        let broken =
+            |path: &Path, error| WorldError::Harness(format!("{}: {error}", path.display()));
+        let created =
+            std::fs::create_dir_all(member.host.data("")).and_then(|()| File::create(&sdk));
+        let claims = created.and_then(|_| File::open(&sdk)).map_err(|error| broken(&sdk, error))?;
+        // A proxy of this machine must not get what is meant for the members.
+        let direct = std::env::var("no_proxy").unwrap_or_default() + ",127.0.0.1";
+        let own = [(app::SDK_OUTPUT, sdk.display().to_string()), ("no_proxy", direct)];
+        program.environment.extend(own.map(|(name, value)| (name.to_owned(), value)));
+        let printed = member.host.start_app(&path, &program)?;
+        let app = member.app.as_mut().expect("it is an application's host");
+        (app.files, app.read_at) = (vec![(Stream::Out, printed), (Stream::Sdk, claims)], now);
+        app.output.begin_process();
+        self.relays.iter().for_each(|relays| relays.app(host, member.host.pid()));
+        Ok(())
+    }
+
+    /// Reads what a host's application has written, up to its end if it no longer runs.
+    pub(crate) fn read_output(&mut self, host: MemberIndex) {
+        let before = self.now();
+        let member = &mut self.members[host];
+        let Some(App { output, files, read_at }) = &mut member.app else { return };
+        let mut events: Vec<AppEvent> = Vec::new();
+        let since = std::mem::replace(read_at, before);
+        let now = || Time::ZERO.after(self.began.elapsed());
+        for (stream, file) in files.iter_mut() {
+            // Up to the present end, which a process that keeps writing cannot put off.
+            let end = file.metadata().map_or(0, |it| it.len());
+            let unread = end.saturating_sub(file.stream_position().unwrap_or(0));
+            for _ in 0..unread.div_ceil(READ_BYTES_MAX) {
+                let mut bytes = Vec::new();
+                // What was read before an error is in `bytes`, and the rest is read next time.
+                let _ = file.take(READ_BYTES_MAX).read_to_end(&mut bytes);
+                events.extend(output.write(*stream, &bytes, (since, now())));
+            }
+        }
+        if !member.host.is_running() && !std::mem::take(files).is_empty() {
+            let has_succeeded = member.host.exit().is_some_and(|exit| exit.code == 0);
+            events.extend(output.end_process((since, now()), has_succeeded));
+        }
+        let of_host = |event| WorldEvent::App { host: Some(host), event };
+        self.waiting.extend(events.into_iter().map(of_host));
+    }
+}

@@ -1,0 +1,117 @@
+//! Saved snapshots, and the real tools that read them: `etcdutl` or `detcdutl`.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::time::Instant;
+
+use detcd::proto::etcdserverpb::SnapshotResponse;
+use detsim_harness::world::{BackupStatus, Backups, Exit, Restore, World, WorldError, WorldEvent};
+use detsim_hosts::backup;
+use detsim_language::capability::Capability;
+use detsim_language::fault::BackupDamage;
+use detsim_record::{Imported, MemberIndex, Outcome};
+use detsim_servers::tool;
+
+use super::{ProcessWorld, confine, failed};
+
+/// Runs a tool to completion.
+fn run(command: &mut Command) -> Result<Output, WorldError> {
+    let ran = command.env_clear().stdin(Stdio::null()).output();
+    ran.map_err(|error| {
+        let tool = Path::new(command.get_program());
+        WorldError::Harness(format!("{}: {error}", tool.display()))
+    })
+}
+
+/// The exit status of a failed tool.
+fn exit(output: &Output) -> Exit {
+    Exit { code: output.status.code().unwrap_or(-1), reason: tool::exit_reason(&output.stderr) }
+}
+
+impl Backups for ProcessWorld {
+    /// Restores a data directory, synchronously.
+    fn restore(&mut self, member: MemberIndex, restore: &Restore) -> Result<(), WorldError> {
+        let utl = self.servers[0].utility();
+        let mut restore = restore.clone();
+        self.refuse_links()?;
+        self.addresses.localize_flags(&mut restore.flags);
+        confine::move_paths(&mut restore.flags, |path| self.place_for_tool(member, path));
+        let file = self.backup_file(&restore.from);
+        let arguments =
+            tool::restore_arguments(&self.servers[0], &file, &restore).map_err(failed)?;
+        let host = &mut self.members[member].host;
+        if restore.wipe {
+            host.wipe()?;
+        }
+        let mut command = Command::new(&utl);
+        command.args(arguments);
+        self.run_tool(member, command)
+    }
+
+    /// Defragments the database in a data directory, synchronously.
+    fn defragment_offline(
+        &mut self,
+        member: MemberIndex,
+        data_dir: &str,
+    ) -> Result<(), WorldError> {
+        let utl = self.servers[0].utility();
+        let mut command = Command::new(utl);
+        self.refuse_links()?;
+        let data_dir = self.place_for_tool(member, data_dir).display().to_string();
+        command.args(tool::defragment_arguments(&data_dir));
+        self.run_tool(member, command)
+    }
+
+    /// Runs `etcdutl snapshot status` on a saved snapshot.
+    fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
+        let utl = self.servers[0].utility();
+        let mut command = Command::new(&utl);
+        command.args(tool::status_arguments(&self.backup_file(name)));
+        let output = run(&mut command)?;
+        if !output.status.success() {
+            return Ok(Err(exit(&output)));
+        }
+        tool::parse_status(&output.stdout).map(Ok).map_err(failed)
+    }
+
+    fn corrupt_backup(&mut self, name: &str, damage: BackupDamage) -> Result<(), WorldError> {
+        let file = self.backup_file(name);
+        let harness = |error| WorldError::Harness(format!("{}: {error}", file.display()));
+        let mut bytes = std::fs::read(&file).map_err(harness)?;
+        backup::corrupt_backup(&mut bytes, damage);
+        std::fs::write(&file, bytes).map_err(harness)
+    }
+
+    fn import(&mut self, _: &str, _: &str) -> Result<(Imported, u64), WorldError> {
+        Err(self.unsupported(Capability::Imports))
+    }
+}
+
+impl ProcessWorld {
+    /// Saves a fully received snapshot under its name.
+    pub(super) fn save_backup(&self, name: &str, chunks: Vec<SnapshotResponse>) -> Outcome {
+        let ((file, outcome), path) = (backup::assemble(name, chunks), self.backup_file(name));
+        match file.map_or(Ok(()), |file| std::fs::write(&path, file)) {
+            Ok(()) => outcome,
+            Err(error) => Outcome::Fail(format!("{}: {error}", path.display())),
+        }
+    }
+
+    /// The path of the snapshot with this name, which may look like a path itself.
+    fn backup_file(&self, name: &str) -> PathBuf {
+        self.directory.join(format!("{}.db", name.replace('%', "%25").replace('/', "%2F")))
+    }
+
+    /// Runs a tool on a member's disk.
+    fn run_tool(&mut self, member: MemberIndex, mut command: Command) -> Result<(), WorldError> {
+        let disk = self.members[member].host.data("");
+        let harness = |error| WorldError::Harness(format!("{}: {error}", disk.display()));
+        std::fs::create_dir_all(&disk).map_err(harness)?;
+        let started = Instant::now();
+        let output = run(command.current_dir(&disk))?;
+        self.members[member].host.log_tool(started, &output.stderr).map_err(harness)?;
+        let result = if output.status.success() { Ok(()) } else { Err(exit(&output)) };
+        self.waiting.push_back(WorldEvent::Restored { member, result });
+        Ok(())
+    }
+}

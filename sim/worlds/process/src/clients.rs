@@ -1,0 +1,210 @@
+//! The one gRPC client (`detsim_client`) on real sockets, which one thread polls.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use detsim_client::{ClientFrame, Clients, Codec, ConnectionId, Sockets, Speech};
+use detsim_record::Time;
+use detsim_servers::tls::{Session, Tls};
+use mio::net::TcpStream;
+use mio::{Events, Interest, Poll, Token, Waker};
+
+/// The flow-control window of a stream: gRPC's initial one.
+const WINDOW_BYTES: u32 = 64 << 10;
+const READ_BYTES: usize = 64 << 10;
+
+/// The token of the waker. Those of connections are their IDs.
+const WAKER: Token = Token(usize::MAX);
+
+/// Where clients reach a server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Endpoint {
+    /// `None` if the server listens at no address that can be dialed.
+    pub address: Option<SocketAddr>,
+    /// Counts the server's starts and ends: a connection to an earlier process takes no more calls.
+    pub generation: u32,
+}
+
+#[derive(Debug)]
+struct Connection {
+    /// Its endpoint's index, and what that was when it was dialed.
+    to: (usize, Endpoint),
+    /// `None` once it has failed.
+    stream: Option<TcpStream>,
+    is_established: bool,
+    tls: Option<Session>,
+    codec: Codec,
+    unsent: Vec<u8>,
+}
+
+/// The clients' sockets.
+#[derive(Debug)]
+pub struct ClientHost {
+    /// By the number that `Sockets::connect` takes.
+    pub endpoints: Vec<Endpoint>,
+    pub tls: Option<&'static Tls>,
+    began: Instant,
+    poll: Poll,
+    events: Events,
+    open: Vec<Option<Connection>>,
+    /// Connections that may have something to send, or have failed.
+    touched: Vec<ConnectionId>,
+    buffer: Vec<u8>,
+}
+
+impl Connection {
+    /// Writes until the socket is full.
+    fn flush(&mut self) -> io::Result<()> {
+        let stream = self.stream.as_mut().ok_or(ErrorKind::NotConnected)?;
+        if !self.is_established {
+            return Ok(());
+        }
+        let output = self.codec.take_output();
+        match &mut self.tls {
+            Some(tls) => tls.encrypt(&output, &mut self.unsent)?,
+            None => self.unsent.extend(output),
+        }
+        while !self.unsent.is_empty() {
+            match stream.write(&self.unsent) {
+                Ok(written) => drop(self.unsent.drain(..written)),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends what has arrived to `plain`. The end of the connection is an error.
+    fn read(&mut self, buffer: &mut [u8], plain: &mut Vec<u8>) -> io::Result<()> {
+        let stream = self.stream.as_mut().ok_or(ErrorKind::NotConnected)?;
+        self.is_established = self.is_established || stream.peer_addr().is_ok();
+        loop {
+            match (stream.read(buffer), &mut self.tls) {
+                (Ok(0), _) => return Err(ErrorKind::UnexpectedEof.into()),
+                (Ok(length), Some(tls)) => tls.decrypt(&buffer[..length], plain)?,
+                (Ok(length), None) => plain.extend_from_slice(&buffer[..length]),
+                (Err(error), _) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+                (Err(error), _) if error.kind() == ErrorKind::Interrupted => {}
+                (Err(error), _) => return Err(error),
+            }
+        }
+    }
+}
+
+impl ClientHost {
+    /// Sockets whose clock counts from `began`.
+    pub(crate) fn new(began: Instant) -> io::Result<ClientHost> {
+        let (endpoints, tls, open, touched) = Default::default();
+        let (poll, events) = (Poll::new()?, Events::with_capacity(64));
+        let buffer = vec![0; READ_BYTES];
+        Ok(ClientHost { endpoints, tls, began, poll, events, open, touched, buffer })
+    }
+
+    /// What ends the wait of `turn` from another thread. There can be one.
+    pub(crate) fn waker(&self) -> io::Result<Waker> {
+        Waker::new(self.poll.registry(), WAKER)
+    }
+
+    /// Sends what the clients have written, waits up to `limit` for something to happen, and tells
+    /// them of it.
+    pub fn turn(&mut self, clients: &mut Clients, limit: Duration) {
+        self.flush(clients);
+        let limit = match clients.events.is_empty() {
+            true => limit.min(clients.next_deadline().since(self.now())),
+            false => Duration::ZERO,
+        };
+        // A signal interrupts the wait, and nothing else can go wrong with it.
+        let _ = self.poll.poll(&mut self.events, Some(limit));
+        let ready = self.events.iter().map(|event| event.token()).filter(|it| *it != WAKER);
+        let ready: Vec<ConnectionId> = ready.map(|token| token.0).collect();
+        // Before the timers: what came in time counts, even if this thread was late.
+        ready.into_iter().for_each(|id| self.receive(clients, id));
+        clients.tick(self);
+        self.flush(clients);
+    }
+
+    /// Sends what the clients have written.
+    pub fn flush(&mut self, clients: &mut Clients) {
+        while let Some(id) = self.touched.pop() {
+            if self.open[id].as_mut().is_some_and(|it| it.flush().is_err()) {
+                // The server may have answered before it closed.
+                self.receive(clients, id);
+                self.lose(clients, id);
+            }
+        }
+    }
+
+    fn receive(&mut self, clients: &mut Clients, id: ConnectionId) {
+        let Some(connection) = &mut self.open[id] else { return };
+        let mut plain = Vec::new();
+        let read = connection.read(&mut self.buffer, &mut plain);
+        // A server that breaks the protocol is left, as gRPC's own clients leave it.
+        let frames = connection.codec.decode(&plain);
+        let is_lost = read.is_err() || frames.is_err();
+        self.touched.push(id);
+        for frame in frames.into_iter().flatten() {
+            if self.open[id].is_some() {
+                clients.receive(self, id, frame);
+            }
+        }
+        if is_lost {
+            self.lose(clients, id);
+        }
+    }
+
+    fn lose(&mut self, clients: &mut Clients, id: ConnectionId) {
+        if self.open[id].is_some() {
+            clients.closed(self, id);
+            assert!(self.open[id].is_none(), "clients close a connection that is lost");
+        }
+    }
+
+    fn dial(&self, id: ConnectionId, address: SocketAddr) -> io::Result<TcpStream> {
+        let mut stream = TcpStream::connect(address)?;
+        stream.set_nodelay(true)?;
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        self.poll.registry().register(&mut stream, Token(id), interest)?;
+        Ok(stream)
+    }
+
+    fn connection(&mut self, id: ConnectionId) -> &mut Connection {
+        self.open[id].as_mut().expect("it is open")
+    }
+}
+
+impl Sockets for ClientHost {
+    fn now(&self) -> Time {
+        Time::ZERO.after(self.began.elapsed())
+    }
+
+    fn connect(&mut self, id: ConnectionId, endpoint: usize, speech: Speech) {
+        let to = self.endpoints[endpoint];
+        self.open.resize_with(self.open.len().max(id + 1), || None);
+        self.open[id] = Some(Connection {
+            to: (endpoint, to),
+            stream: to.address.and_then(|address| self.dial(id, address).ok()),
+            is_established: false,
+            tls: self.tls.map(Tls::session),
+            codec: Codec::new(speech, WINDOW_BYTES),
+            unsent: Vec::new(),
+        });
+        self.touched.push(id);
+    }
+
+    fn is_healthy(&mut self, id: ConnectionId) -> bool {
+        let (endpoint, dialed) = self.connection(id).to;
+        self.endpoints[endpoint] == dialed
+    }
+
+    fn send(&mut self, id: ConnectionId, frame: ClientFrame) {
+        self.connection(id).codec.encode(frame);
+        self.touched.push(id);
+    }
+
+    fn close(&mut self, id: ConnectionId) {
+        // Its last frames cancel calls, which the end of the connection does too.
+        self.open[id].take().expect("it is open");
+    }
+}

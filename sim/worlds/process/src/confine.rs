@@ -1,0 +1,104 @@
+//! Keeps members, tools and faults away from the files of this machine. As in the other worlds, a
+//! member's disk is both the root and the working directory for the paths of a scenario.
+
+use std::path::{Path, PathBuf};
+
+use detsim_harness::world::WorldError;
+use detsim_hosts as hosts;
+use detsim_language::capability::Capability;
+use detsim_record::{MemberIndex, PerMember};
+use detsim_servers::{Flags, add_defaults};
+
+use crate::{NAME, ProcessWorld};
+
+const LOG_OUTPUTS: &str = "log-outputs";
+
+/// The URLs in a flag, in lower case.
+pub fn urls((name, value): &(String, String)) -> impl Iterator<Item = String> {
+    let has_urls = name.ends_with("-urls")
+        || ["initial-cluster", "discovery", "discovery-endpoints"].contains(&name.as_str());
+    value.split([',', '=']).filter(move |_| has_urls).map(|url| url.trim().to_ascii_lowercase())
+}
+
+/// Refuses the flags whose paths cannot be moved to a member's disk.
+pub fn check(flags: &Flags) -> Result<(), WorldError> {
+    let is_socket = |url: String| url.starts_with("unix:") || url.starts_with("unixs:");
+    for flag @ (name, value) in flags {
+        let why = match name.as_str() {
+            "config-file" if !value.is_empty() => {
+                "the file replaces the flags that keep the member on its own disk"
+            }
+            LOG_OUTPUTS if value.contains([':', '%', '?', '#']) => {
+                "the member would read it as a URL, which may lead off its own disk"
+            }
+            _ if urls(flag).any(is_socket) => "a Unix socket is a file of this machine",
+            _ => continue,
+        };
+        let what = format!("pass on `{name}={value}`: {why}");
+        return Err(WorldError::Unsupported { world: NAME, what });
+    }
+    Ok(())
+}
+
+/// Replaces each path that a server or a tool writes to by its `place`.
+pub fn move_paths(flags: &mut Flags, place: impl Fn(&str) -> PathBuf) {
+    let place = |path: &str| place(path).display().to_string();
+    // Without a data directory, the name becomes a path.
+    let name = flags.iter().rfind(|(flag, _)| flag == "name").map_or("default", |(_, it)| it);
+    let by_name = format!("{name}.etcd");
+    add_defaults(flags, [("data-dir", String::new())]);
+    let output = |output: &str| match output {
+        "" | "default" | "stderr" | "stdout" => output.to_owned(),
+        "/dev/stderr" | "/dev/stdout" | "systemd/journal" => "stderr".to_owned(),
+        file => place(file),
+    };
+    for (flag, value) in flags {
+        *value = match flag.as_str() {
+            "data-dir" if value.is_empty() => place(&by_name),
+            LOG_OUTPUTS => value.split(',').map(output).collect::<Vec<_>>().join(","),
+            _ if flag.ends_with("-dir") && !value.is_empty() => place(value),
+            _ => continue,
+        };
+    }
+}
+
+/// Creates the folders of the log files in flags whose paths were moved. A server expects them.
+pub fn create_log_folders(flags: &Flags) -> Result<(), WorldError> {
+    let outputs = flags.iter().filter(|(name, _)| name == LOG_OUTPUTS);
+    let files = outputs.flat_map(|(_, value)| value.split(',')).map(Path::new);
+    files.filter(|file| file.is_absolute()).filter_map(Path::parent).try_for_each(|folder| {
+        std::fs::create_dir_all(folder)
+            .map_err(|error| WorldError::Harness(format!("{}: {error}", folder.display())))
+    })
+}
+
+impl ProcessWorld {
+    /// Where a member's path is on this machine. If members share files, `../../n1/disk/` leads to
+    /// the disk of n1.
+    pub(crate) fn place(&self, member: MemberIndex, path: &str) -> PathBuf {
+        let shares = self.capabilities.has(Capability::SharedFiles);
+        let shared = self.members.indices().filter(|_| shares).find_map(|owner| {
+            Some((owner, path.strip_prefix(&format!("../../{}/disk/", self.names[owner].0))?))
+        });
+        let (owner, path) = shared.unwrap_or((member, path));
+        self.members[owner].host.data(path)
+    }
+
+    /// The same for a tool. It runs on the member's disk, and quotes paths in its errors.
+    pub(crate) fn place_for_tool(&self, member: MemberIndex, path: &str) -> PathBuf {
+        let (place, relative) = (self.place(member, path), hosts::path(path));
+        let is_below = !relative.is_empty() && place == self.members[member].host.data(path);
+        if is_below { relative.into() } else { place }
+    }
+
+    /// Fails if a disk has a symbolic link, which only another program can have made.
+    pub(crate) fn refuse_links(&self) -> Result<(), WorldError> {
+        match self.members.iter().find_map(|member| member.host.find_link()) {
+            None => Ok(()),
+            Some(link) => Err(WorldError::Harness(format!(
+                "{} is a symbolic link, which may lead off the member's own disk",
+                link.display()
+            ))),
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The faults that signals, relays and files can inject.
+
+use std::time::Duration;
+
+use detsim_harness::world::{Faults, World, WorldError};
+use detsim_language::capability::Capability;
+use detsim_language::fault::{
+    DiskFault, EffectCounts, Fault, FaultEffect, FaultTarget, LinkQuality, MessageClass,
+    NetworkFault,
+};
+use detsim_record::MemberIndex;
+
+use crate::host::Host;
+use crate::{ProcessWorld, damage};
+
+impl Faults for ProcessWorld {
+    fn inject(&mut self, fault: Fault) -> Result<(), WorldError> {
+        match fault {
+            Fault::Kill(member) => {
+                self.running(member).map(Host::kill);
+                self.read_output(member);
+                self.retire_connections(member);
+                Ok(())
+            }
+            Fault::Stop(member) => self.running(member).map_or(Ok(()), Host::terminate),
+            Fault::Pause(member) => self.running(member).map_or(Ok(()), Host::pause),
+            Fault::Resume(member) => self.running(member).map_or(Ok(()), Host::resume),
+            Fault::Network(fault) => self.network(&fault),
+            Fault::Disk(member, fault) => self.disk(member, &fault),
+            Fault::CopyDisk(from, to) => self.copy_disk(from, to),
+            Fault::CrashPoint(_, None)
+            | Fault::Stall(_, None)
+            | Fault::Processor(_, Duration::ZERO) => Ok(()),
+            Fault::CrashPoint(..) => Err(self.unsupported(Capability::CrashPoints)),
+            Fault::Processor(..) => Err(self.unsupported(Capability::SlowProcessors)),
+            Fault::Stall(..) => Err(self.unsupported(Capability::Stalls)),
+            Fault::PowerLoss(_) => Err(self.unsupported(Capability::PowerLoss)),
+            Fault::Resolve(..) => Err(self.unsupported(Capability::HostNames)),
+            Fault::Clock(..) => Err(self.unsupported(Capability::ClockFaults)),
+        }
+    }
+
+    fn link_quality(&self) -> LinkQuality {
+        let latency = (Duration::from_micros(200), Duration::from_millis(1));
+        LinkQuality { latency, ..LinkQuality::LAN }
+    }
+
+    fn effect_counts(&self, target: FaultTarget) -> EffectCounts {
+        match (target, &self.relays) {
+            (FaultTarget::Link(from, to), Some(relays)) => relays.effect_counts((from, to)),
+            (FaultTarget::Member(member), _) => self.members[member].effects,
+            _ => EffectCounts::default(),
+        }
+    }
+}
+
+impl ProcessWorld {
+    /// A member's host, if its process is running. A process that has just exited is not an error:
+    /// its `Exited` event is queued.
+    fn running(&mut self, member: MemberIndex) -> Option<&mut Host> {
+        self.reap();
+        Some(&mut self.members[member].host).filter(|host| host.is_running())
+    }
+
+    fn network(&mut self, fault: &NetworkFault) -> Result<(), WorldError> {
+        let Some(relays) = &self.relays else {
+            return match fault {
+                NetworkFault::Heal { .. } | NetworkFault::HealAll => Ok(()),
+                _ => Err(self.unsupported(Capability::LinkFaults)),
+            };
+        };
+        match fault {
+            NetworkFault::HealAll => relays.heal_all(),
+            NetworkFault::Heal { from, to } => relays.heal((*from, *to)),
+            NetworkFault::Cut { class: MessageClass::All, from, to } => relays.cut((*from, *to)),
+            NetworkFault::Cut { .. } => return Err(self.unsupported(Capability::MessageClasses)),
+            NetworkFault::Reset { from, to } => relays.reset((*from, *to)),
+            NetworkFault::HalfOpen { from, to } => relays.half_open((*from, *to)),
+            NetworkFault::Quality { from, to, quality } => {
+                let is_bad = *quality != self.link_quality();
+                relays.shape((*from, *to), is_bad.then(|| quality.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    fn copy_disk(&mut self, from: MemberIndex, to: MemberIndex) -> Result<(), WorldError> {
+        self.refuse_links()?;
+        let Ok([source, target]) = self.members.get_disjoint_mut([from.0, to.0]) else {
+            return Err(WorldError::Harness("copying a disk onto itself".to_owned()));
+        };
+        let copied = target.host.copy_disk(&source.host);
+        copied.map_err(|error| WorldError::Harness(format!("copying a disk: {error}")))?;
+        self.members[to].identity = self.members[from].identity.take();
+        Ok(())
+    }
+
+    fn disk(&mut self, member: MemberIndex, fault: &DiskFault) -> Result<(), WorldError> {
+        self.refuse_links()?;
+        let log = &self.members[member].log.clone();
+        let damaged = match fault {
+            DiskFault::Recover => return self.members[member].host.restore_capacity(),
+            DiskFault::Full => {
+                return match self.members[member].host.fill_disk()? {
+                    true => Ok(()),
+                    false => Err(self.unsupported(Capability::FullDisks)),
+                };
+            }
+            DiskFault::TearLogTail => damage::tear_tail(log),
+            DiskFault::CorruptLogMiddle | DiskFault::Rot => damage::corrupt_middle(log),
+            DiskFault::Lose(missing) => damage::lose_segments(log, *missing),
+            DiskFault::FileDamage(harm) => damage::harm(&self.members[member].snap, *harm),
+            DiskFault::Remember => self.members[member].host.remember().map(|()| false),
+            DiskFault::RollBack => self.members[member].host.roll_back().map(|()| true),
+            _ => return Err(self.unsupported(Capability::DiskFaults)),
+        };
+        let harness = |error| WorldError::Harness(format!("{}: {error}", log.display()));
+        if damaged.map_err(harness)? {
+            self.members[member].effects.add(FaultEffect::Damage);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,404 @@
+//! A member's host on this machine: its directory, log file and process.
+//!
+//! The process logs directly to a file that all its incarnations share. It is reaped only here, on
+//! the thread that also signals it, so a signal never reaches a reused PID. What a disk held
+//! before it was wiped or replaced is set aside, as `disk-1-before-wipe` and so on.
+
+use std::fs::{File, OpenOptions};
+use std::io::{Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::symlink;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::LazyLock;
+use std::time::Instant;
+
+use detsim_harness::world::{Exit, Program, WorldError};
+use detsim_servers::log;
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
+};
+
+use super::files::{copy_folder, empty, find_link};
+use super::small_disk::SmallDisk;
+
+/// A member's directory and process.
+#[derive(Debug)]
+pub struct Host {
+    directory: PathBuf,
+    /// The member's own file system, if it does not use the machine's disk.
+    small_disk: Option<SmallDisk>,
+    child: Option<Child>,
+    /// Signals go to the process group that the child leads.
+    has_group: bool,
+    is_paused: bool,
+    is_stopping: bool,
+    /// The servers and tools that wrote to the log, oldest first.
+    incarnations: Vec<Incarnation>,
+    /// How many disks were set aside.
+    former_disks: u32,
+    exit: Option<Exit>,
+}
+
+/// One process of a server or a tool.
+#[derive(Clone, Copy, Debug)]
+pub struct Incarnation {
+    /// Where its lines begin in the log, in bytes.
+    log_start: u64,
+    /// When it was started.
+    pub started: Instant,
+    /// When it was seen to have ended.
+    pub ended: Option<Instant>,
+}
+
+impl Host {
+    /// Creates the directory.
+    pub(crate) fn new(
+        directory: PathBuf,
+        small_disk: Option<SmallDisk>,
+    ) -> Result<Host, WorldError> {
+        std::fs::create_dir_all(&directory).map_err(|error| harness(&directory, &error))?;
+        if let Some(disk) = &small_disk {
+            let link = directory.join("disk");
+            symlink(disk.path(), &link).map_err(|error| harness(&link, &error))?;
+        }
+        let (child, is_paused, is_stopping) = (None, false, false);
+        let (incarnations, former_disks, exit) = (Vec::new(), 0, None);
+        Ok(Host {
+            directory,
+            small_disk,
+            child,
+            has_group: false,
+            is_paused,
+            is_stopping,
+            incarnations,
+            former_disks,
+            exit,
+        })
+    }
+
+    /// Fills the member's disk. Returns false if the member uses the machine's disk.
+    pub(crate) fn fill_disk(&mut self) -> Result<bool, WorldError> {
+        let Some(disk) = &self.small_disk else { return Ok(false) };
+        // Pause the process, because concurrent writes would be lost.
+        let is_running = self.is_running() && !self.is_paused;
+        let path = disk.path();
+        if is_running {
+            self.pause()?;
+        }
+        let filled = self.small_disk.as_ref().map_or(Ok(()), SmallDisk::fill);
+        if is_running {
+            self.resume()?;
+        }
+        filled.map(|()| true).map_err(|error| harness(&path, &error))
+    }
+
+    /// Undoes `fill_disk`.
+    pub(crate) fn restore_capacity(&self) -> Result<(), WorldError> {
+        let Some(disk) = &self.small_disk else { return Ok(()) };
+        disk.restore_capacity().map_err(|error| harness(&disk.path(), &error))
+    }
+
+    /// Copies the member's own file system to the machine's disk, so that its files persist.
+    pub fn keep_disk(&mut self) -> std::io::Result<()> {
+        let Some(disk) = self.small_disk.take() else { return Ok(()) };
+        let folder = self.directory.join("disk");
+        std::fs::remove_file(&folder)?;
+        copy_folder(&disk.path(), &folder)
+    }
+
+    /// Where a path is on the member's disk, which neither `/` nor `..` leaves.
+    pub fn data(&self, path: &str) -> PathBuf {
+        self.directory.join("disk").join(detsim_hosts::path(path))
+    }
+
+    /// A symbolic link on the member's disk, or in its place.
+    pub fn find_link(&self) -> Option<PathBuf> {
+        let disk = self.directory.join("disk");
+        let is_own = disk.read_link().ok() == self.small_disk.as_ref().map(SmallDisk::path);
+        if is_own { find_link(&disk) } else { Some(disk) }
+    }
+
+    /// Saves a copy of the member's disk.
+    pub fn remember(&self) -> std::io::Result<()> {
+        let aside = self.directory.join("remembered");
+        if aside.exists() {
+            std::fs::remove_dir_all(&aside)?;
+        }
+        copy_folder(&self.directory.join("disk"), &aside)
+    }
+
+    /// Restores the copy saved by `remember`.
+    pub fn roll_back(&mut self) -> std::io::Result<()> {
+        let (disk, aside) = (self.directory.join("disk"), self.directory.join("remembered"));
+        if !aside.exists() {
+            return Ok(());
+        }
+        self.set_disk_aside("rollback")?;
+        copy_folder(&aside, &disk)?;
+        std::fs::remove_dir_all(&aside)
+    }
+
+    /// Replaces the disk's content with a copy of `other`'s.
+    pub fn copy_disk(&mut self, other: &Host) -> std::io::Result<()> {
+        if self.is_running() || other.is_running() {
+            return Err(std::io::Error::other("a process has it open"));
+        }
+        self.set_disk_aside("copy")?;
+        copy_folder(&other.directory.join("disk"), &self.directory.join("disk"))
+    }
+
+    /// Empties the disk, and keeps what it held before this `event` beside it.
+    fn set_disk_aside(&mut self, event: &str) -> std::io::Result<()> {
+        let disk = self.directory.join("disk");
+        if std::fs::read_dir(&disk).is_ok_and(|mut entries| entries.next().is_some()) {
+            self.former_disks += 1;
+            let name = format!("disk-{}-before-{event}", self.former_disks);
+            copy_folder(&disk, &self.directory.join(name))?;
+        }
+        empty(&disk)
+    }
+
+    /// The path of the log file.
+    fn log_path(&self) -> PathBuf {
+        let mut path = self.directory.clone().into_os_string();
+        path.push(".log");
+        path.into()
+    }
+
+    /// Whether the process runs, as far as `reap` has seen.
+    pub fn is_running(&self) -> bool {
+        self.child.is_some()
+    }
+
+    /// The process ID, until the process is reaped.
+    pub fn pid(&self) -> Option<u32> {
+        self.child.as_ref().map(Child::id)
+    }
+
+    /// Whether the process is paused.
+    pub fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    /// Whether the process was asked to stop.
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping
+    }
+
+    /// How the last process ended.
+    pub fn exit(&self) -> Option<&Exit> {
+        self.exit.as_ref()
+    }
+
+    /// Removes everything on the member's disk.
+    pub(crate) fn wipe(&mut self) -> Result<(), WorldError> {
+        self.set_disk_aside("wipe").map_err(|error| harness(&self.directory, &error))
+    }
+
+    /// Opens the log for a process that starts at this time.
+    fn begin_incarnation(&mut self, started: Instant) -> std::io::Result<File> {
+        let mut file = OpenOptions::new().create(true).append(true).open(self.log_path())?;
+        let log_start = file.seek(SeekFrom::End(0))?;
+        self.incarnations.push(Incarnation { log_start, started, ended: None });
+        Ok(file)
+    }
+
+    fn end_incarnation(&mut self) {
+        self.incarnations.last_mut().expect("a process was started").ended = Some(Instant::now());
+    }
+
+    /// Adds to the log what a tool printed that ran from `started` until now.
+    pub fn log_tool(&mut self, started: Instant, printed: &[u8]) -> std::io::Result<()> {
+        if self.is_running() {
+            // The server has the log, and the tool's exit says why it could not work.
+            return Ok(());
+        }
+        self.begin_incarnation(started)?.write_all(printed)?;
+        self.end_incarnation();
+        Ok(())
+    }
+
+    /// Starts a process with an empty environment, because an inherited `ETCD_...` or proxy
+    /// variable would affect the run.
+    pub(crate) fn start(&mut self, program: &Path, arguments: &[String]) -> Result<(), WorldError> {
+        let mut command = bound(program);
+        command.args(arguments).env_clear().current_dir(&self.directory);
+        self.spawn(command, program)
+    }
+
+    /// Starts an application as the user's shell would, but in a process group of its own, which
+    /// gets its signals. Returns its log, from where it begins.
+    pub(crate) fn start_app(&mut self, path: &Path, program: &Program) -> Result<File, WorldError> {
+        let mut command = bound(path);
+        command.args(&program.arguments).envs(program.environment.iter().cloned()).process_group(0);
+        self.spawn(command, path)?;
+        self.has_group = true;
+        self.open_log().map_err(|error| harness(&self.log_path(), &error))
+    }
+
+    fn spawn(&mut self, mut command: Command, program: &Path) -> Result<(), WorldError> {
+        assert!(self.child.is_none(), "the world asks for one process at a time");
+        let disk = self.directory.join("disk");
+        std::fs::create_dir_all(&disk).map_err(|error| harness(&disk, &error))?;
+        let log = self.log_path();
+        let file = self.begin_incarnation(Instant::now()).map_err(|error| harness(&log, &error))?;
+        let output = file.try_clone().map_err(|error| harness(&log, &error))?;
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(output)
+            .stderr(file)
+            .spawn()
+            .map_err(|error| harness(program, &error))?;
+        self.child = Some(child);
+        self.is_stopping = false;
+        self.is_paused = false;
+        self.exit = None;
+        Ok(())
+    }
+
+    /// Kills the process and waits for it to exit.
+    pub fn kill(&mut self) {
+        // This fails only if there is no process.
+        let _ = self.signal(Signal::KILL);
+        let Some(mut child) = self.child.take() else { return };
+        let _ = child.wait();
+        self.end_incarnation();
+        self.is_paused = false;
+        self.exit = Some(Exit { code: 137, reason: "killed".to_owned() });
+    }
+
+    /// Asks the process to stop.
+    pub(crate) fn terminate(&mut self) -> Result<(), WorldError> {
+        self.is_stopping = true;
+        self.signal(Signal::TERM)
+    }
+
+    /// Pauses the process, and returns once all its threads have stopped.
+    pub(crate) fn pause(&mut self) -> Result<(), WorldError> {
+        self.signal(Signal::STOP)?;
+        let pid = Pid::from_child(self.child.as_ref().expect("it was just signalled"));
+        let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(pid), changes)
+            .map_err(|error| WorldError::Harness(format!("wait for a stop: {error}")))?;
+        self.is_paused = true;
+        Ok(())
+    }
+
+    /// Resumes the process.
+    pub(crate) fn resume(&mut self) -> Result<(), WorldError> {
+        self.signal(Signal::CONT)?;
+        self.is_paused = false;
+        Ok(())
+    }
+
+    /// Reaps the process if it has exited.
+    pub fn reap(&mut self) -> Option<Exit> {
+        let ended = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(Pid::from_child(self.child.as_ref()?)), ended).ok()??;
+        // Until it is reaped, its ID names only the group with its own children.
+        let _ = self.signal(Signal::KILL);
+        let status = self.child.as_mut()?.wait().ok()?;
+        self.child = None;
+        self.end_incarnation();
+        self.is_paused = false;
+        let exit = self.describe(status);
+        self.exit = Some(exit.clone());
+        Some(exit)
+    }
+
+    fn open_log(&self) -> std::io::Result<File> {
+        let mut file = File::open(self.log_path())?;
+        file.seek(SeekFrom::Start(self.incarnations.last().map_or(0, |it| it.log_start)))?;
+        Ok(file)
+    }
+
+    /// The log since the last start.
+    pub fn log(&self) -> String {
+        let mut bytes = Vec::new();
+        let read = self.open_log().and_then(|mut file| file.read_to_end(&mut bytes));
+        // A member that was never started has no log file.
+        read.map(|_| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+    }
+
+    /// Each process with its part of the log, oldest first.
+    pub fn logs(&self) -> Vec<(Incarnation, String)> {
+        // A member that was never started has no log file.
+        let mut bytes = std::fs::read(self.log_path()).unwrap_or_default();
+        let part = |it: &Incarnation| {
+            let own = bytes.split_off(bytes.len().min(it.log_start as usize));
+            (*it, String::from_utf8_lossy(&own).into_owned())
+        };
+        let mut logs: Vec<_> = self.incarnations.iter().rev().map(part).collect();
+        logs.reverse();
+        logs
+    }
+
+    fn describe(&self, status: ExitStatus) -> Exit {
+        if let Some(signal) = status.signal() {
+            return Exit { code: 128 + signal, reason: format!("ended by signal {signal}") };
+        }
+        let code = status.code().expect("a process ends by a code or by a signal");
+        Exit { code, reason: log::exit_reason(&self.log()) }
+    }
+
+    fn signal(&mut self, signal: Signal) -> Result<(), WorldError> {
+        let Some(child) = &self.child else {
+            return Err(WorldError::Harness("the member does not run".to_owned()));
+        };
+        let send = if self.has_group { kill_process_group } else { kill_process };
+        send(Pid::from_child(child), signal)
+            .map_err(|error| WorldError::Harness(format!("signal: {error}")))
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// A command whose process dies with the harness, even if the harness is killed. Without a suitable
+/// `setpriv`, the process outlives a killed harness.
+fn bound(program: &Path) -> Command {
+    static CAN_BIND: LazyLock<bool> = LazyLock::new(|| {
+        let tried = through_setpriv(Path::new("true")).env_clear().output();
+        tried.is_ok_and(|output| output.status.success())
+    });
+    if *CAN_BIND { through_setpriv(program) } else { Command::new(program) }
+}
+
+/// A command whose process is killed when the thread that spawned it exits.
+fn through_setpriv(program: &Path) -> Command {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL", "--"]).arg(program);
+    // A separate process group shields the member from the terminal's SIGINT, so an interrupted
+    // harness can finish its current work.
+    command.process_group(0);
+    command
+}
+
+fn harness(path: &Path, error: &std::io::Error) -> WorldError {
+    WorldError::Harness(format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_ends_with_the_thread_that_started_it() {
+        let mut command = bound(Path::new("sh"));
+        if command.get_program() == "sh" {
+            return eprintln!("skipped: this machine has no setpriv that could do it");
+        }
+        command.args(["-c", "echo up; exec sleep 1000"]).stdout(Stdio::piped());
+        let started = std::thread::spawn(move || {
+            let mut process = command.spawn().unwrap();
+            // Keep the thread alive until the parent death signal is set.
+            process.stdout.take().unwrap().read_exact(&mut [0; 3]).unwrap();
+            process
+        });
+        assert_eq!(started.join().unwrap().wait().unwrap().signal(), Some(9));
+    }
+}

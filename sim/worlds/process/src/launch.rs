@@ -1,0 +1,45 @@
+//! How a member is started: its command line.
+
+use detsim_harness::world::{Hosts, Launch, WorldError};
+use detsim_record::MemberIndex;
+use detsim_servers::{Flags, Place, Server, add_defaults, tls};
+
+use super::{CERTIFICATES, ProcessWorld, confine, failed};
+
+impl ProcessWorld {
+    /// A member's command line: the requested flags, mapped to this world's addresses and
+    /// directories, plus defaults that keep processes from colliding.
+    pub(super) fn flags(
+        &self,
+        member: MemberIndex,
+        server: &Server,
+        launch: &Launch,
+    ) -> Result<Flags, WorldError> {
+        let mut flags = server.flags(launch).map_err(failed)?;
+        confine::check(&flags)?;
+        self.addresses.localize_flags(&mut flags);
+        let place = Place {
+            name: self.names[member].0.clone(),
+            data_dir: "data".to_owned(),
+            peer_url: self.peer_url(member),
+            client_url: self.client_url(member),
+        };
+        let tls =
+            self.sockets.tls.iter().flat_map(|_| tls::flags(&self.directory.join(CERTIFICATES)));
+        add_defaults(&mut flags, place.flags().into_iter().chain(tls));
+        confine::move_paths(&mut flags, |path| self.place(member, path));
+        if self.relays.is_some() {
+            let (relay, behind) =
+                (self.addresses.peer(member), self.addresses.behind_relay(member));
+            for (_, value) in flags.iter_mut().filter(|(name, _)| name == "listen-peer-urls") {
+                *value = value.replace(&relay, &behind);
+            }
+            let (relay, behind) =
+                (self.addresses.client(member), self.addresses.behind_client_relay(member));
+            for (_, value) in flags.iter_mut().filter(|(name, _)| name == "listen-client-urls") {
+                *value = value.replace(&relay, &behind);
+            }
+        }
+        Ok(flags)
+    }
+}

@@ -1,0 +1,524 @@
+//! The process world: real `etcd` or `detcd` processes on loopback, each in its own directory. It
+//! validates the simulation and the scenarios' expectations against real servers.
+//!
+//! Time is real, and runs are not deterministic. Clients are those of the loop world, on real
+//! sockets. Processes are started, signalled and reaped on the world's own thread, and none
+//! outlives the world. Links can be broken if they go through relays, logs can be damaged, and with
+//! root, small disks can be filled. The harness's own requests bypass the relays.
+#![allow(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "real processes live in real time, and a relay needs a thread"
+)]
+
+mod address;
+mod apps;
+mod backups;
+mod clients;
+mod confine;
+mod damage;
+mod evidence;
+mod faults;
+mod files;
+mod host;
+mod launch;
+pub mod load;
+mod relay;
+mod small_disk;
+mod status;
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use detsim_client as client;
+use detsim_harness::world::{
+    Backups, Clients, Hosts, Launch, LoginScope, MemberStatus, Simulation, World, WorldError,
+    WorldEvent,
+};
+use detsim_language::capability::{Capabilities, Capability};
+use detsim_record::{
+    Call, Evidence, MemberIndex, MemberName, NemesisEvent, OpId, PerMember, Release, Time,
+    file_stem,
+};
+use detsim_servers::tls::{NO_HTTP, Tls};
+use detsim_servers::{Server, ServerError, log};
+
+use self::address::{Addresses, MEMBERS_MAX};
+use self::apps::{App, Connections};
+use self::clients::{ClientHost, Endpoint};
+pub use self::files::{Scratch, copy_folder};
+use self::host::Host;
+use self::relay::{Dialers, Relays};
+use self::small_disk::SmallDisk;
+
+const NAME: &str = "process";
+
+/// How often to poll for exited processes.
+const REAP_EVERY: Duration = Duration::from_millis(5);
+
+/// The folder of the certificates, beside those of the members.
+const CERTIFICATES: &str = ".tls";
+
+/// What the process world can do, if the machine and the servers allow it.
+pub const CAPABILITIES: &[Capability] = &[
+    Capability::RealProcesses,
+    Capability::SharedFiles,
+    Capability::LinkFaults,
+    Capability::FullDisks,
+    Capability::Apps,
+    Capability::Backups,
+    Capability::RangeStream,
+    Capability::Http,
+    Capability::Detcd,
+];
+
+/// Members as processes.
+#[derive(Debug)]
+pub struct ProcessWorld {
+    capabilities: Capabilities,
+    /// The available server binaries; the first is the default.
+    servers: Vec<Server>,
+    /// Holds `NAME.log` and `NAME/` of each member, and the saved snapshots.
+    directory: Arc<Scratch>,
+    /// Only if links may break: a dead member's address then accepts connections and closes them,
+    /// instead of refusing them.
+    relays: Option<Relays>,
+    /// Only if there may be applications.
+    connections: Option<Connections>,
+    /// Only if a user watches the run.
+    audience: Option<Audience>,
+    /// The endpoints, as the audience has last been told them.
+    announced: String,
+    addresses: Addresses,
+    began: Instant,
+    /// The same moment on the clock of the servers' logs.
+    began_unix_ns: i64,
+    names: Vec<MemberName>,
+    members: Vec<Member>,
+    clients: client::Clients,
+    sockets: ClientHost,
+    /// The ID of the harness's last own request. They count down from the largest.
+    last_probe: OpId,
+    reaped: Instant,
+    waiting: VecDeque<WorldEvent>,
+}
+
+/// A user who watches a run, calls its members with programs of their own, and ends it.
+#[derive(Clone, Debug)]
+pub struct Audience {
+    /// Is told the endpoints, and what the runner has just done or seen.
+    pub announce: fn(Time, &str),
+    /// Ends the run once it is set.
+    pub interrupt: Arc<AtomicBool>,
+}
+
+#[derive(Debug)]
+struct Member {
+    host: Host,
+    /// Only on the host of an application.
+    app: Option<App>,
+    /// The WAL directory.
+    log: PathBuf,
+    /// The directory of the database and snapshots.
+    snap: PathBuf,
+    /// The member ID that the process reported in a status response.
+    identity: Option<u64>,
+    /// What faults have done to its files.
+    effects: detsim_language::fault::EffectCounts,
+    /// The versions of the servers that it has run.
+    servers: Vec<String>,
+}
+
+/// The endpoint at which workloads reach a member: its relay, if it has one.
+const fn public(member: MemberIndex) -> usize {
+    2 * member.0
+}
+
+/// The endpoint at which the harness itself reaches a member.
+const fn direct(member: MemberIndex) -> usize {
+    2 * member.0 + 1
+}
+
+fn failed(error: ServerError) -> WorldError {
+    error.in_world(NAME)
+}
+
+/// What a world with these servers can do, of what is needed. Relays and small disks change how
+/// members run, so a world has them only on demand.
+fn capabilities(servers: &[Server], needs: &[Capability]) -> Capabilities {
+    let is_offered = |it: &&Capability| CAPABILITIES.contains(it);
+    let mut capabilities =
+        Capabilities::of(&needs.iter().filter(is_offered).copied().collect::<Vec<_>>());
+    for (capability, reason) in [
+        (Capability::PowerLoss, "the operating system keeps unsynced writes"),
+        (Capability::DiskFaults, "members write to this machine's"),
+        (Capability::ClockFaults, "members read this machine's"),
+        (Capability::HostNames, "members ask this machine's resolver"),
+    ] {
+        capabilities.deny(capability, reason);
+    }
+    if cfg!(not(target_os = "linux")) {
+        for capability in [Capability::LinkFaults, Capability::Apps] {
+            capabilities.deny(capability, "only Linux tells a relay who has dialed it");
+        }
+    }
+    if capabilities.has(Capability::FullDisks) && SmallDisk::new().is_err() {
+        let reason = "members have none of their own, because only Linux's root may mount one";
+        capabilities.deny(Capability::FullDisks, reason);
+    }
+    detsim_servers::limit(&mut capabilities, servers);
+    capabilities
+}
+
+impl ProcessWorld {
+    /// A world without members, for a script with these needs. Members run the first of `programs`
+    /// unless they select another.
+    ///
+    /// # Errors
+    ///
+    /// If a program is neither etcd nor detcd, or no ports are free.
+    pub fn new(programs: &[&Path], needs: &[Capability]) -> Result<ProcessWorld, WorldError> {
+        ProcessWorld::before(None, programs, needs)
+    }
+
+    /// Like [`ProcessWorld::new`], and before an audience, if any. That gets the same ports each
+    /// time, as long as they are free.
+    ///
+    /// # Errors
+    ///
+    /// As [`ProcessWorld::new`].
+    pub fn before(
+        audience: Option<Audience>,
+        programs: &[&Path],
+        needs: &[Capability],
+    ) -> Result<ProcessWorld, WorldError> {
+        let servers = detsim_servers::identify(programs).map_err(failed)?;
+        let outside = audience.iter().map(|_| Capability::Apps);
+        let needs: Vec<Capability> = needs.iter().copied().chain(outside).collect();
+        let capabilities = capabilities(&servers, &needs);
+        let addresses = if audience.is_some() { Addresses::first() } else { Addresses::find() }?;
+        let began = Instant::now();
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let settings =
+            client::Settings { calls_per_connection: usize::MAX, window_update_bytes: 1 };
+        let polling = |error| WorldError::Harness(format!("polling: {error}"));
+        let sockets = ClientHost::new(began).map_err(polling)?;
+        let (relays, connections) = if capabilities.has(Capability::Apps) {
+            let (relays, overheard) = Relays::tapped(sockets.waker().map_err(polling)?);
+            (Some(relays), Some(Connections::new(overheard)))
+        } else {
+            (capabilities.has(Capability::LinkFaults).then(Relays::default), None)
+        };
+        let directory = Scratch::create().map_err(|it| WorldError::Harness(it.to_string()))?;
+        Ok(ProcessWorld {
+            relays,
+            connections,
+            audience,
+            announced: String::new(),
+            capabilities,
+            servers,
+            directory: Arc::new(directory),
+            addresses,
+            began,
+            began_unix_ns: since_epoch.as_nanos() as i64,
+            names: Vec::new(),
+            members: Vec::new(),
+            clients: client::Clients::new(settings),
+            sockets,
+            last_probe: OpId(u32::MAX),
+            reaped: began,
+            waiting: VecDeque::new(),
+        })
+    }
+
+    /// Makes every connection use mutual TLS. Call it before members start.
+    ///
+    /// # Errors
+    ///
+    /// If the certificates cannot be written.
+    pub fn use_tls(&mut self, tls: &'static Tls) -> Result<(), WorldError> {
+        let folder = self.directory.join(CERTIFICATES);
+        let write = |(name, content): &(&str, String)| std::fs::write(folder.join(name), content);
+        let written =
+            std::fs::create_dir_all(&folder).and_then(|()| tls.files().iter().try_for_each(write));
+        written.map_err(|error| WorldError::Harness(format!("{}: {error}", folder.display())))?;
+        self.sockets.tls = Some(tls);
+        self.capabilities.deny(Capability::Http, NO_HTTP);
+        self.addresses.scheme = "https";
+        Ok(())
+    }
+
+    /// Has the clients do what `option gateway` and `option dialects` ask for.
+    pub fn use_options(&mut self, options: &detsim_harness::run::Options, seed: u64) {
+        self.clients.follow(options, seed);
+    }
+
+    /// A member's process ID, while it runs.
+    pub fn process_id(&self, member: MemberIndex) -> Option<u32> {
+        self.members.at(member)?.host.pid()
+    }
+
+    /// Queues an event for each process that has exited, and for what applications have written.
+    fn reap(&mut self) {
+        self.reaped = Instant::now();
+        for member in self.members.indices() {
+            let exit = self.members[member].host.reap();
+            self.read_output(member);
+            if let Some(mut exit) = exit {
+                if let Some(app) = self.members[member].app.as_ref().filter(|_| exit.code < 128) {
+                    exit.reason = app.output.last_words();
+                }
+                self.retire_connections(member);
+                self.waiting.push_back(WorldEvent::Exited { member, exit });
+            }
+        }
+    }
+
+    /// A call that follows the end of a process is refused, and not lost on an old connection.
+    fn retire_connections(&mut self, member: MemberIndex) {
+        for endpoint in [public(member), direct(member)] {
+            self.sockets.endpoints[endpoint].generation += 1;
+        }
+    }
+
+    /// Waits up to `limit` for the clients, and queues what has happened to their operations.
+    fn poll_clients(&mut self, limit: Duration) {
+        self.sockets.turn(&mut self.clients, limit);
+        while let Some(event) = self.clients.events.pop_front() {
+            let event = event.into_world(|name, chunks| self.save_backup(name, chunks));
+            self.waiting.push_back(event);
+        }
+        self.waiting.extend(self.connections.iter_mut().flat_map(Connections::take_events));
+    }
+
+    fn add_host(&mut self, name: &MemberName, app: Option<App>) -> Result<MemberIndex, WorldError> {
+        let member = MemberIndex(self.members.len());
+        if self.members.len() == MEMBERS_MAX {
+            let what = format!("hold more than {MEMBERS_MAX} members");
+            return Err(WorldError::Unsupported { world: NAME, what });
+        }
+        let disk = self.capabilities.has(Capability::FullDisks).then(SmallDisk::new).transpose();
+        let disk = disk.map_err(|error| WorldError::Harness(format!("a small disk: {error}")))?;
+        let host = Host::new(self.directory.join(file_stem(name, member)), disk)?;
+        if let Some(relays) = self.relays.as_mut().filter(|_| app.is_none()) {
+            let (at, upstream) = (self.addresses.peer(member), self.addresses.behind_relay(member));
+            relays.add(member, Dialers::Peers, &at, &upstream)?;
+            let at = self.addresses.client(member);
+            let upstream = self.addresses.behind_client_relay(member);
+            relays.add(member, Dialers::Clients, &at, &upstream)?;
+        }
+        let address = self.addresses.client(member).parse().ok();
+        self.sockets.endpoints.extend([Endpoint { address, generation: 0 }; 2]);
+        let (log, snap) = (host.data("data/member/wal"), host.data("data/member/snap"));
+        self.members.push(Member {
+            host,
+            app,
+            log,
+            snap,
+            identity: None,
+            effects: Default::default(),
+            servers: Vec::new(),
+        });
+        self.names.push(name.clone());
+        Ok(member)
+    }
+}
+
+impl World for ProcessWorld {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn capabilities(&self) -> &Capabilities {
+        &self.capabilities
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO.after(self.began.elapsed())
+    }
+
+    fn advance(&mut self, until: Time) -> WorldEvent {
+        loop {
+            if self.reaped.elapsed() >= REAP_EVERY {
+                self.reap();
+            }
+            if self.audience.take_if(|it| it.interrupt.load(Ordering::Relaxed)).is_some() {
+                return WorldEvent::Interrupted;
+            }
+            if self.waiting.is_empty() {
+                // The runner has recorded all invocations, so their requests may go on.
+                self.connections.iter_mut().for_each(|it| it.holds.clear());
+                self.poll_clients(until.since(self.now()).min(REAP_EVERY));
+            }
+            if let Some(event) = self.waiting.pop_front() {
+                return event;
+            }
+            if until <= self.now() {
+                return WorldEvent::Reached;
+            }
+        }
+    }
+
+    fn announce(&mut self, event: &NemesisEvent) {
+        let Some(Audience { announce, .. }) = self.audience else { return };
+        let members = self.members.indexed().filter(|(_, member)| member.app.is_none());
+        let urls: Vec<String> = members.map(|(index, _)| self.client_url(index)).collect();
+        let mut endpoints = format!("endpoints {}", urls.join(","));
+        if self.sockets.tls.is_some() {
+            let folder = self.directory.join(CERTIFICATES);
+            endpoints += &format!(" with the certificates in {}", folder.display());
+        }
+        if endpoints != self.announced {
+            announce(event.at, &endpoints);
+            self.announced = endpoints;
+        }
+        announce(event.at, &event.what);
+    }
+
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        self.capabilities.has(Capability::Backups).then_some(self)
+    }
+
+    fn simulation(&self) -> Option<&dyn Simulation> {
+        None
+    }
+
+    fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
+        None
+    }
+}
+
+impl Hosts for ProcessWorld {
+    fn members(&self) -> &[MemberName] {
+        &self.names
+    }
+
+    fn peer_url(&self, member: MemberIndex) -> String {
+        format!("{}://{}", self.addresses.scheme, self.addresses.peer(member))
+    }
+
+    fn client_url(&self, member: MemberIndex) -> String {
+        format!("{}://{}", self.addresses.scheme, self.addresses.client(member))
+    }
+
+    fn releases(&self) -> Vec<Option<Release>> {
+        self.servers.iter().map(|server| server.release).collect()
+    }
+
+    fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
+        let of_member = || {
+            let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
+            confine::check(&server.flags(launch).map_err(failed)?)
+        };
+        launch
+            .program
+            .as_ref()
+            .map_or_else(of_member, |it| detsim_client::app::locate(it).map(drop))
+    }
+
+    fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
+        self.add_host(name, None)
+    }
+
+    fn add_app(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
+        self.add_host(name, Some(App::default()))
+    }
+
+    fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {
+        self.reap();
+        if self.members[member].host.is_running() {
+            let name = &self.names[member].0;
+            return Err(WorldError::Harness(format!("{name} is already running")));
+        }
+        self.refuse_links()?;
+        if let Some(program) = &launch.program {
+            return self.start_app(member, program);
+        }
+        let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
+        let flags = self.flags(member, server, launch)?;
+        flags.iter().flat_map(confine::urls).try_for_each(|url| self.addresses.claim(&url))?;
+        let arguments = detsim_servers::arguments(&flags);
+        let (program, version) = (server.program.clone(), server.version.clone());
+        let value = |flag: &str| arguments.iter().find_map(|given| given.strip_prefix(flag));
+        let listens = value("--listen-client-urls=").expect("it has a default");
+        let listens = listens.split(',').next().and_then(|url| url.split_once("://"));
+        let listens = listens.map_or("", |(_, address)| address).replace("localhost", "127.0.0.1");
+        let is_relayed =
+            self.relays.is_some() && listens == self.addresses.behind_client_relay(member);
+        let dialed = if is_relayed { self.addresses.client(member) } else { listens.clone() };
+        self.sockets.endpoints[public(member)].address = dialed.parse().ok();
+        self.sockets.endpoints[direct(member)].address = listens.parse().ok();
+        self.retire_connections(member);
+        let data = Path::new(value("--data-dir=").expect("it has a default"));
+        let log = value("--wal-dir=").filter(|dir| !dir.is_empty()).map(PathBuf::from);
+        let started = &mut self.members[member];
+        if launch.wipe {
+            started.host.wipe()?;
+        }
+        confine::create_log_folders(&flags)?;
+        started.host.start(&program, &arguments)?;
+        evidence::add_once(&mut started.servers, &version);
+        started.log = log.unwrap_or_else(|| data.join("member/wal"));
+        (started.snap, started.identity) = (data.join("member/snap"), None);
+        if let Some(relays) = &self.relays {
+            relays.process(member, started.host.pid());
+        }
+        Ok(())
+    }
+
+    fn status(&mut self, member: MemberIndex) -> MemberStatus {
+        self.reap();
+        self.ask_status(member).unwrap_or_else(|| {
+            let Member { host, app, identity, .. } = &self.members[member];
+            MemberStatus {
+                running: host.is_running(),
+                ready: host.is_running() && app.is_some(),
+                exit: host.exit().cloned(),
+                identity: *identity,
+                ..MemberStatus::default()
+            }
+        })
+    }
+
+    fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
+        match &self.members[member] {
+            Member { app: Some(app), .. } => app.output.contains(text),
+            Member { host, .. } => log::contains(&host.log(), &self.addresses.localize(text)),
+        }
+    }
+
+    fn free_members(&mut self) {
+        self.members.iter_mut().for_each(|member| member.host.kill());
+    }
+
+    fn evidence(&mut self) -> Evidence {
+        self.free_members();
+        self.collect_evidence()
+    }
+}
+
+impl Clients for ProcessWorld {
+    fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
+        let call = detsim_harness::world::with_urls(call, |url| self.addresses.localize(url));
+        self.clients.invoke(&mut self.sockets, op, public(member), &call, timeout);
+        // At once: a fault may be next.
+        self.sockets.flush(&mut self.clients);
+    }
+
+    fn close(&mut self, op: OpId) {
+        self.clients.close_watch(&mut self.sockets, op);
+    }
+
+    fn log_in(&mut self, token: &str, scope: LoginScope) {
+        self.clients.log_in(token, scope);
+    }
+}
+
+impl Drop for ProcessWorld {
+    fn drop(&mut self) {
+        self.free_members();
+    }
+}

@@ -1,0 +1,425 @@
+//! TCP relays that cut and degrade links between processes. Each member has one relay for peers and
+//! one for clients.
+//!
+//! A relay identifies the dialing member by the socket's owner, which works only on Linux. A cut
+//! holds back one direction's bytes but keeps connections open, like packet loss; healing releases
+//! them, like retransmission. Relays carry bytes, not messages: a loss stalls the whole connection
+//! for a retransmission timeout, and nothing is duplicated or reordered, as TCP guarantees.
+
+#[cfg(target_os = "linux")]
+mod owner;
+mod pipe;
+mod tap;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use detsim_harness::world::WorldError;
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::fault::{EffectCounts, FaultEffect};
+use detsim_language::fault::{End, LinkQuality};
+use detsim_record::MemberIndex;
+
+use self::pipe::{Ends, Tapped, carry};
+pub use self::tap::Overheard;
+use self::tap::Tap;
+
+/// Linux's minimum retransmission timeout.
+const RETRANSMISSION: Duration = Duration::from_millis(200);
+/// A link's latency tail stops doubling at this value.
+const TAIL_MAX: Duration = Duration::from_secs(1);
+
+/// A directed link.
+pub type Link = (End, End);
+
+/// The relays of a world.
+#[derive(Debug, Default)]
+pub struct Relays {
+    shared: Arc<Shared>,
+    listening: Vec<SocketAddr>,
+}
+
+/// Who dials a relay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialers {
+    /// Other members.
+    Peers,
+    /// Clients of this world, and applications.
+    Clients,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    state: Mutex<Links>,
+    changed: Condvar,
+    /// Only if there may be applications.
+    tap: Option<Tap>,
+}
+
+#[derive(Debug, Default)]
+struct Links {
+    is_over: bool,
+    cuts: BTreeSet<Link>,
+    /// The qualities of degraded links.
+    qualities: BTreeMap<Link, LinkQuality>,
+    /// When each bandwidth-limited link finishes sending its backlog.
+    busy: BTreeMap<Link, Instant>,
+    tallies: BTreeMap<Link, EffectCounts>,
+    /// Process IDs by member index.
+    processes: BTreeMap<MemberIndex, u32>,
+    /// The process groups of applications, by host.
+    apps: BTreeMap<MemberIndex, Option<u32>>,
+    connections: BTreeMap<u64, Connection>,
+    /// Connections that were dialed during a cut and wait for it to heal.
+    waiting: BTreeMap<u64, (Link, TcpStream)>,
+    next_connection: u64,
+}
+
+#[derive(Debug)]
+struct Connection {
+    opener: Option<End>,
+    opened: End,
+    downstream: TcpStream,
+    upstream: TcpStream,
+    /// The end of a half-open connection that is not notified of the close.
+    unnotified: Option<End>,
+}
+
+impl Links {
+    /// Breaks and counts the connections between two ends that wait for a cut to heal. A dialer
+    /// that is `unnotified` finds out only then.
+    fn break_waiting(&mut self, link: Link, unnotified: Option<End>) -> i64 {
+        let before = self.waiting.len();
+        self.waiting.retain(|_, (dialed, downstream)| {
+            let is_broken = [link, (link.1, link.0)].contains(dialed);
+            if is_broken && unnotified != Some(dialed.0) {
+                close(downstream);
+            }
+            !is_broken
+        });
+        (before - self.waiting.len()) as i64
+    }
+}
+
+impl Connection {
+    fn is_between(&self, (one, other): Link) -> bool {
+        let ends = [self.opener, Some(self.opened)];
+        ends == [Some(one), Some(other)] || ends == [Some(other), Some(one)]
+    }
+}
+
+impl Relays {
+    /// Relays that show the calls of all other programs to the world, and wake it for them.
+    pub fn tapped(waker: mio::Waker) -> (Relays, Receiver<Overheard>) {
+        let (tap, overheard) = Tap::new(waker);
+        let shared = Arc::new(Shared { tap: Some(tap), ..Shared::default() });
+        (Relays { shared, listening: Vec::new() }, overheard)
+    }
+
+    /// Sets the process group of an application.
+    pub fn app(&self, host: MemberIndex, group: Option<u32>) {
+        self.shared.lock().apps.insert(host, group);
+    }
+
+    /// Puts a relay in front of the member that will listen at `upstream`.
+    pub(crate) fn add(
+        &mut self,
+        member: MemberIndex,
+        dialers: Dialers,
+        at: &str,
+        upstream: &str,
+    ) -> Result<(), WorldError> {
+        let harness = |error: std::io::Error| WorldError::Harness(format!("relay {at}: {error}"));
+        let upstream: SocketAddr = upstream.parse().expect("the world made this address");
+        let listener = TcpListener::bind(at).map_err(harness)?;
+        self.listening.push(listener.local_addr().map_err(harness)?);
+        let shared = Arc::clone(&self.shared);
+        std::thread::spawn(move || accept(&listener, (member, dialers), upstream, &shared));
+        Ok(())
+    }
+
+    /// Sets or clears a member's process ID.
+    pub fn process(&self, member: MemberIndex, pid: Option<u32>) {
+        let mut state = self.shared.lock();
+        match pid {
+            Some(pid) => state.processes.insert(member, pid),
+            None => state.processes.remove(&member),
+        };
+    }
+
+    /// Cuts one direction of a link.
+    pub fn cut(&self, link: Link) {
+        self.shared.lock().cuts.insert(link);
+    }
+
+    /// Heals one direction of a link.
+    pub fn heal(&self, link: Link) {
+        self.shared.lock().cuts.remove(&link);
+        self.shared.changed.notify_all();
+    }
+
+    /// Removes all cuts and degradations.
+    pub fn heal_all(&self) {
+        let mut state = self.shared.lock();
+        state.cuts.clear();
+        state.qualities.clear();
+        state.busy.clear();
+        self.shared.changed.notify_all();
+    }
+
+    /// Degrades a link to `quality`; `None` restores it.
+    pub fn shape(&self, link: Link, quality: Option<LinkQuality>) {
+        let mut state = self.shared.lock();
+        state.busy.remove(&link);
+        match quality {
+            Some(quality) => state.qualities.insert(link, quality),
+            None => state.qualities.remove(&link),
+        };
+        self.shared.changed.notify_all();
+    }
+
+    /// Breaks the connections between two ends, whoever opened them.
+    pub fn reset(&self, link: Link) {
+        let mut state = self.shared.lock();
+        let mut broken = 0;
+        for connection in state.connections.values().filter(|it| it.is_between(link)) {
+            close(&connection.downstream);
+            close(&connection.upstream);
+            broken += 1;
+        }
+        broken += state.break_waiting(link, None);
+        state.tallies.entry(link).or_default().add_many(FaultEffect::ConnectionBroken, broken);
+    }
+
+    /// Breaks the connections between two ends without notifying the first, which notices when it
+    /// next sends.
+    pub fn half_open(&self, link: Link) {
+        let mut state = self.shared.lock();
+        let mut broken = 0;
+        for connection in state.connections.values_mut().filter(|it| it.is_between(link)) {
+            connection.unnotified = Some(link.0);
+            close(match connection.opener == Some(link.0) {
+                true => &connection.upstream,
+                false => &connection.downstream,
+            });
+            broken += 1;
+        }
+        broken += state.break_waiting(link, Some(link.0));
+        state.tallies.entry(link).or_default().add_many(FaultEffect::ConnectionBroken, broken);
+    }
+
+    /// The fault effects on a link so far.
+    pub fn effect_counts(&self, link: Link) -> EffectCounts {
+        self.shared.lock().tallies.get(&link).copied().unwrap_or_default()
+    }
+}
+
+impl Drop for Relays {
+    fn drop(&mut self) {
+        let mut state = self.shared.lock();
+        state.is_over = true;
+        self.shared.changed.notify_all();
+        for connection in state.connections.values() {
+            close(&connection.downstream);
+            close(&connection.upstream);
+        }
+        drop(state);
+        // Wake each listener with a connection so that it notices the shutdown.
+        for address in &self.listening {
+            let _ = TcpStream::connect(address);
+        }
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, Links> {
+        self.state.lock().expect("no thread panics while it holds the lock")
+    }
+
+    /// Waits until the link is open and `due` has passed; returns false on shutdown. A link that is
+    /// no longer degraded ignores `due`.
+    fn await_passage(&self, link: Option<Link>, due: Instant) -> bool {
+        let mut state = self.lock();
+        while !state.is_over {
+            let is_cut = link.is_some_and(|link| state.cuts.contains(&link));
+            let is_bad = link.is_some_and(|link| state.qualities.contains_key(&link));
+            let left = due.saturating_duration_since(Instant::now());
+            state = if is_cut {
+                self.changed.wait(state).expect("no thread panics while it holds the lock")
+            } else if is_bad && !left.is_zero() {
+                let waited = self.changed.wait_timeout(state, left);
+                waited.expect("no thread panics while it holds the lock").0
+            } else {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Numbers a new connection and waits while its link is cut. `None` if it was reset meanwhile,
+    /// or on shutdown: what its dialer has already sent is then never delivered.
+    fn admit(&self, link: Option<Link>, downstream: &TcpStream) -> std::io::Result<Option<u64>> {
+        let mut state = self.lock();
+        state.next_connection += 1;
+        let number = state.next_connection;
+        let Some(cut) = link.filter(|link| state.cuts.contains(link)) else {
+            return Ok((!state.is_over).then_some(number));
+        };
+        state.tallies.entry(cut).or_default().add(FaultEffect::ConnectUnanswered);
+        state.waiting.insert(number, (cut, downstream.try_clone()?));
+        drop(state);
+        let has_healed = self.await_passage(link, Instant::now());
+        let is_intact = self.lock().waiting.remove(&number).is_some();
+        Ok((has_healed && is_intact).then_some(number))
+    }
+
+    /// When bytes that are sent now arrive.
+    fn due(&self, link: Option<Link>, bytes: usize, draws: &mut Stream) -> Instant {
+        let now = Instant::now();
+        let Some(link) = link else { return now };
+        let mut state = self.lock();
+        if state.cuts.contains(&link) {
+            state.tallies.entry(link).or_default().add_many(FaultEffect::ByteHeld, bytes as i64);
+        }
+        let Some(quality) = state.qualities.get(&link).cloned() else { return now };
+        state.tallies.entry(link).or_default().add_many(FaultEffect::ByteSlowed, bytes as i64);
+        let mut travels = draws.duration(quality.latency.0, quality.latency.1);
+        while travels < TAIL_MAX && draws.chance_per_10k(quality.tail_per_10k) {
+            travels *= 2;
+        }
+        if draws.chance_per_10k(quality.loss_per_10k) {
+            travels += RETRANSMISSION;
+        }
+        let mut left = now;
+        let takes = (bytes as u64 * 1_000_000_000).checked_div(quality.bandwidth);
+        if let Some(takes) = takes {
+            let busy = state.busy.entry(link).or_insert(now);
+            left = now.max(*busy) + Duration::from_nanos(takes);
+            *busy = left;
+        }
+        left + travels
+    }
+
+    /// Whether an end must not be told that a connection is gone.
+    fn is_untold(&self, number: u64, end: Option<End>) -> bool {
+        let state = self.lock();
+        let unnotified =
+            state.connections.get(&number).and_then(|connection| connection.unnotified);
+        unnotified.is_some() && unnotified == end
+    }
+}
+
+fn accept(
+    listener: &TcpListener,
+    (member, dialers): (MemberIndex, Dialers),
+    upstream: SocketAddr,
+    shared: &Arc<Shared>,
+) {
+    for downstream in listener.incoming() {
+        if shared.lock().is_over {
+            return;
+        }
+        let Ok(downstream) = downstream else { continue };
+        let shared = Arc::clone(shared);
+        std::thread::spawn(move || {
+            // Connect first: if the member is not listening, the expensive owner lookup is
+            // unnecessary. With cuts, the dialer must be identified before connecting.
+            let is_whole = shared.lock().cuts.is_empty();
+            let early = is_whole.then(|| TcpStream::connect(upstream));
+            let Ok(early) = early.transpose() else { return };
+            let (opener, is_tapped) = match dialers {
+                Dialers::Clients if shared.tap.is_none() => (Some(End::Clients), false),
+                _ => dialer(&downstream, dialers, &shared),
+            };
+            // A connection that cannot be relayed is closed: the member does not listen.
+            let ends = (opener, End::Member(member));
+            let _ = relay(downstream, ends, is_tapped, early.ok_or(upstream), &shared);
+        });
+    }
+}
+
+/// Relays a connection until both directions have ended. `upstream` is an established connection,
+/// or the address to connect to.
+fn relay(
+    downstream: TcpStream,
+    (opener, opened): (Option<End>, End),
+    is_tapped: bool,
+    upstream: Result<TcpStream, SocketAddr>,
+    shared: &Arc<Shared>,
+) -> std::io::Result<()> {
+    let (there, back) = (opener.map(|end| (end, opened)), opener.map(|end| (opened, end)));
+    let Some(number) = shared.admit(there, &downstream)? else { return Ok(()) };
+    let upstream = upstream.or_else(TcpStream::connect)?;
+    downstream.set_nodelay(true)?;
+    upstream.set_nodelay(true)?;
+    let connection = Connection {
+        opener,
+        opened,
+        downstream: downstream.try_clone()?,
+        upstream: upstream.try_clone()?,
+        unnotified: None,
+    };
+    shared.lock().connections.insert(number, connection);
+    let tap = shared.tap.as_ref().filter(|_| is_tapped);
+    if let (Some(tap), End::Member(member)) = (tap, opened) {
+        let host = if let Some(End::Member(host)) = opener { Some(host) } else { None };
+        tap.tell(Overheard::Opened(number, host, member));
+    }
+    let answers = Ends {
+        number,
+        tapped: is_tapped.then_some(Tapped::Responses),
+        link: back,
+        source: upstream.try_clone()?,
+        sink: downstream.try_clone()?,
+        to: opener,
+    };
+    let tapped = is_tapped.then_some(Tapped::Requests);
+    let asks =
+        Ends { number, tapped, link: there, source: downstream, sink: upstream, to: Some(opened) };
+    let answering = {
+        let shared = Arc::clone(shared);
+        std::thread::spawn(move || carry(answers, "back", &shared))
+    };
+    carry(asks, "there", shared);
+    // The thread exits when its sockets close, and does not panic.
+    let _ = answering.join();
+    shared.lock().connections.remove(&number);
+    tap.iter().for_each(|tap| tap.tell(Overheard::Closed(number)));
+    Ok(())
+}
+
+fn close(socket: &TcpStream) {
+    // The socket may already be closed.
+    let _ = socket.shutdown(Shutdown::Both);
+}
+
+/// Who holds the other end of a connection, if that is known, and whether it is a client whose
+/// calls the history would lack: an application, or a program outside the run.
+#[cfg(target_os = "linux")]
+fn dialer(downstream: &TcpStream, dialers: Dialers, shared: &Shared) -> (Option<End>, bool) {
+    let ends = downstream.peer_addr().ok().zip(downstream.local_addr().ok());
+    let socket = ends.and_then(|(here, there)| owner::socket_between(here, there));
+    let holds = |pid: u32| socket.is_some_and(|socket| owner::holds(pid, socket));
+    if dialers == Dialers::Peers {
+        let processes = shared.lock().processes.clone();
+        return (processes.into_iter().find(|it| holds(it.1)).map(|it| End::Member(it.0)), false);
+    }
+    if holds(std::process::id()) {
+        return (Some(End::Clients), false);
+    }
+    let apps = shared.lock().apps.clone();
+    let groups = || apps.iter().filter_map(|(host, group)| Some((*host, (*group)?)));
+    let app = groups().find(|(_, leader)| holds(*leader));
+    let app = app.or_else(|| groups().find(|(_, group)| owner::group(*group).any(holds)));
+    (Some(app.map_or(End::Clients, |(host, _)| End::Member(host))), true)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn dialer(_: &TcpStream, _: Dialers, _: &Shared) -> (Option<End>, bool) {
+    unreachable!("only Linux has relays")
+}

@@ -1,0 +1,90 @@
+//! One direction of a connection. One thread reads chunks and assigns their due times; another
+//! writes them when due, in order. The queue is bounded, so a slow link exerts backpressure on the
+//! sender.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::Instant;
+
+use detsim_kernel::seed::Streams;
+use detsim_language::fault::End;
+
+use super::{Link, Overheard, Shared, close};
+
+const CHUNK: usize = 16 * 1024;
+/// The maximum number of chunks in flight.
+const UNDER_WAY: usize = 64;
+
+/// What a direction carries, on a connection that is shown to the world.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tapped {
+    Requests,
+    Responses,
+}
+
+/// The endpoints of one direction.
+#[derive(Debug)]
+pub struct Ends {
+    /// The connection's number.
+    pub number: u64,
+    /// What it carries, if the world is shown that.
+    pub tapped: Option<Tapped>,
+    /// The link, if the dialer is known.
+    pub link: Option<Link>,
+    /// Where bytes come from.
+    pub source: TcpStream,
+    /// Where they go.
+    pub sink: TcpStream,
+    /// The end that the sink leads to.
+    pub to: Option<End>,
+}
+
+/// Relays one direction until the source closes. `way` names its random stream.
+pub fn carry(ends: Ends, way: &str, shared: &Arc<Shared>) {
+    let mut draws = Streams::new(ends.number).stream(&format!("relay/{way}"));
+    let Ok(mut source) = ends.source.try_clone() else { return };
+    let (number, tap) =
+        (ends.number, shared.tap.as_ref().filter(|_| ends.tapped == Some(Tapped::Requests)));
+    let (link, (send, receive)) = (ends.link, sync_channel(UNDER_WAY));
+    let writer = {
+        let shared = Arc::clone(shared);
+        std::thread::spawn(move || write(ends, &receive, &shared))
+    };
+    let mut chunk = vec![0; CHUNK];
+    let mut last = Instant::now();
+    loop {
+        let read = source.read(&mut chunk).unwrap_or(0);
+        if read == 0 {
+            break;
+        }
+        tap.iter().for_each(|tap| tap.sent(number, &chunk[..read]));
+        last = last.max(shared.due(link, read, &mut draws));
+        if send.send((last, chunk[..read].to_vec())).is_err() {
+            break;
+        }
+    }
+    drop(send);
+    // The thread does not panic.
+    let _ = writer.join();
+}
+
+fn write(mut ends: Ends, chunks: &Receiver<(Instant, Vec<u8>)>, shared: &Shared) {
+    for (due, chunk) in chunks {
+        if !shared.await_passage(ends.link, due) {
+            return close(&ends.source);
+        }
+        if let Some(tap) = shared.tap.as_ref().filter(|_| ends.tapped == Some(Tapped::Responses)) {
+            tap.tell(Overheard::Received(ends.number, chunk.clone()));
+        }
+        if ends.sink.write_all(&chunk).is_err() {
+            // The receiver is gone. This is when a half-open sender finds out.
+            return close(&ends.source);
+        }
+    }
+    // Forward the EOF once the link is open, unless the receiver must stay half-open.
+    if shared.await_passage(ends.link, Instant::now()) && !shared.is_untold(ends.number, ends.to) {
+        let _ = ends.sink.shutdown(Shutdown::Write);
+    }
+}

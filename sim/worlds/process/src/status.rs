@@ -1,0 +1,107 @@
+//! What members say of themselves, asked by the harness outside the history. A member that
+//! refuses to say, for lack of a login, has its leader and term in its log.
+
+use std::time::Duration;
+
+use detcd::api::ApiError;
+use detcd::member::io::Credentials;
+use detsim_harness::world::{MemberStatus, WorldEvent};
+use detsim_record::{Body, Call, MemberIndex, OpId, Outcome, PerMember, Reply};
+use detsim_servers::log;
+
+use crate::{Member, ProcessWorld, direct};
+
+/// A member answers from memory or not at all.
+const TIMEOUT: Duration = Duration::from_millis(250);
+/// The errors that a serving member returns for missing, stale or insufficient credentials.
+const REFUSALS: [&str; 4] = [
+    ApiError::UserEmpty.text(),
+    ApiError::InvalidAuthToken.text(),
+    ApiError::AuthRevisionOld.text(),
+    ApiError::PermissionDenied.text(),
+];
+
+impl ProcessWorld {
+    /// A member's status; `None` if it does not answer.
+    pub(crate) fn ask_status(&mut self, member: MemberIndex) -> Option<MemberStatus> {
+        let mut status = MemberStatus { running: true, ..MemberStatus::default() };
+        let leader = match self.probe(member)? {
+            Outcome::Ok(Reply {
+                header,
+                body: Body::Status { leader, raft_applied_index, .. },
+            }) => {
+                (status.term, status.revision) = (header.raft_term, header.revision);
+                status.applied = raft_applied_index;
+                leader
+            }
+            Outcome::Fail(error) if REFUSALS.contains(&&*error) => {
+                let logged = log::last_role(&self.members[member].host.log(), member);
+                status.term = logged.map_or(0, |it| it.term);
+                logged.map_or(0, |it| it.leader)
+            }
+            _ => return None,
+        };
+        status.ready = !self.members[member].host.is_stopping();
+        status.identity = self.members[member].identity;
+        Some(MemberStatus { leader: self.index_of(leader), ..status })
+    }
+
+    /// Calls Status on a running member, and notes its ID. Other operations go on meanwhile.
+    fn probe(&mut self, member: MemberIndex) -> Option<Outcome> {
+        let Member { host, app, .. } = &self.members[member];
+        if !host.is_running() || host.is_paused() || app.is_some() {
+            return None;
+        }
+        let mut outcome = self.call_status(member);
+        let has_timed_out = outcome == Outcome::Fail("context deadline exceeded".to_owned());
+        if has_timed_out && matches!(self.clients.credentials, Credentials::Token(_)) {
+            // The token may be out of date.
+            let token = std::mem::replace(&mut self.clients.credentials, Credentials::None);
+            outcome = self.call_status(member);
+            self.clients.credentials = token;
+        }
+        let probed = &mut self.members[member];
+        probed.identity = match &outcome {
+            Outcome::Ok(reply) => Some(reply.header.member_id),
+            _ if probed.identity.is_some() => probed.identity,
+            _ => log::last_role(&probed.host.log(), member).map(|it| it.identity),
+        };
+        Some(outcome)
+    }
+
+    fn call_status(&mut self, member: MemberIndex) -> Outcome {
+        self.last_probe = OpId(self.last_probe.0 - 1);
+        let probe = self.last_probe;
+        self.clients.invoke(&mut self.sockets, probe, direct(member), &Call::Status, TIMEOUT);
+        let is_answer =
+            |it: &WorldEvent| matches!(it, WorldEvent::Completed { op, .. } if *op == probe);
+        let at = loop {
+            self.poll_clients(TIMEOUT);
+            if let Some(at) = self.waiting.iter().rposition(is_answer) {
+                break at;
+            }
+        };
+        let Some(WorldEvent::Completed { outcome, .. }) = self.waiting.remove(at) else {
+            unreachable!("it was found")
+        };
+        outcome
+    }
+
+    /// The index of the member with this ID, if any running member reports it.
+    fn index_of(&mut self, identity: u64) -> Option<MemberIndex> {
+        if identity == 0 {
+            return None;
+        }
+        let known = |world: &ProcessWorld| {
+            world.members.index_where(|member| member.identity == Some(identity))
+        };
+        known(self).or_else(|| {
+            for member in self.members.indices() {
+                if self.members[member].identity.is_none() {
+                    self.probe(member);
+                }
+            }
+            known(self)
+        })
+    }
+}

@@ -1,0 +1,248 @@
+//! Applications as guests, beside the members of any world on the kernel: real servers, or detcd's
+//! members in this process.
+
+mod world;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+use std::time::Duration;
+
+use detsim_client::app::{self, Output, Stream};
+use detsim_client::tap::Taps;
+use detsim_guest::protocol::{self, Stalls};
+use detsim_harness::world::{AppEvent, Exit, Program, WorldError, WorldEvent};
+use detsim_hosts::{self as hosts, OnKernel, host_of};
+use detsim_kernel::{Event, HostId};
+use detsim_language::capability::{Capabilities, Capability};
+use detsim_record::MemberIndex;
+use detsim_servers::tls::Tls;
+use rand_chacha::rand_core::RngCore;
+
+use crate::affinity::Pinned;
+use crate::probe;
+use crate::process::{CERTIFICATES, Command, Process, Report, Traffic};
+use crate::symbols::{self, Symbols};
+
+/// The device to which a guest's SDK writes, and the number of its stream.
+const SDK_DEVICE: (&str, u32) = ("/dev/claims", 3);
+
+/// The functions of Go's runtime in which a goroutine polls a channel. Programs do that in loops
+/// that only another goroutine ends, as client-go does while an event broadcaster shuts down.
+const POLLS: [&str; 2] = ["runtime.selectgo", "runtime.chanrecv"];
+
+/// Makes `POLLS` scheduling points: places of a stall that practically never strikes.
+fn preemption_points(program: &Path) -> Stalls {
+    let symbols = Symbols::of(program);
+    let polls = symbols.functions.iter().filter(|(_, name)| POLLS.contains(&name.as_str()));
+    let functions = polls.map(|(address, _)| *address).collect();
+    Stalls { functions, one_in: u32::MAX, longest: 1, ..Stalls::default() }
+}
+
+/// A world that also runs applications. It must stay on the thread that has made it.
+#[derive(Debug)]
+pub struct WithApps<W> {
+    /// Before the world, which may have pinned the thread first, and must release it last.
+    _pinned: Option<Pinned>,
+    inner: W,
+    capabilities: Capabilities,
+    tls: Option<&'static Tls>,
+    apps: BTreeMap<MemberIndex, AppHost>,
+    /// By the application's host, and the guest's number for the socket.
+    taps: Taps<(MemberIndex, u32)>,
+    /// The connections between applications, each until it shows a call of etcd's API.
+    between_apps: Taps<(MemberIndex, u32)>,
+    /// Events that `advance` has not returned yet.
+    happened: VecDeque<WorldEvent>,
+    hashes_memory: bool,
+    /// The processor time of the processes that have ended.
+    cpu_time: Duration,
+}
+
+#[derive(Debug, Default)]
+struct AppHost {
+    process: Option<Process>,
+    output: Output,
+    exit: Option<Exit>,
+    /// Its process has exited with code 0, and is not reaped yet.
+    has_succeeded: bool,
+}
+
+impl<W: OnKernel> WithApps<W> {
+    /// Adds applications to a world without hosts. With `tls`, they find its certificates.
+    pub fn new(inner: W, tls: Option<&'static Tls>) -> WithApps<W> {
+        let mut capabilities = inner.capabilities().clone();
+        match probe() {
+            Ok(_) => capabilities.grant(Capability::Apps),
+            Err(unavailable) => capabilities.deny(Capability::Apps, unavailable.to_string()),
+        }
+        let (apps, taps, happened, hashes_memory, cpu_time) = Default::default();
+        let _pinned = Pinned::current_thread();
+        WithApps {
+            _pinned,
+            inner,
+            capabilities,
+            tls,
+            apps,
+            taps,
+            between_apps: Taps::default(),
+            happened,
+            hashes_memory,
+            cpu_time,
+        }
+    }
+
+    fn app(&mut self, host: MemberIndex) -> &mut AppHost {
+        self.apps.get_mut(&host).expect("it is an application's host")
+    }
+
+    fn cannot(&self, what: &str, host: MemberIndex) -> WorldError {
+        let name = &self.inner.members()[host.0].0;
+        let what = format!("{what}, for {name}; `--world process` runs any program");
+        WorldError::Unsupported { world: self.inner.name(), what }
+    }
+
+    /// The seed of a host's process with this number.
+    fn seed_of(&mut self, host: MemberIndex, incarnation: u32) -> u64 {
+        let name = format!("app/{}/{incarnation}", self.inner.members()[host.0].0);
+        self.inner.kernel().streams().stream(&name).next_u64()
+    }
+
+    fn command(&self, program: &Program) -> Result<Command, WorldError> {
+        let read = |name: &String| match std::fs::read(name) {
+            Ok(content) => Ok((hosts::path(name), content.into())),
+            Err(error) => Err(WorldError::Harness(format!("{name}: {error}"))),
+        };
+        let mut files: BTreeMap<_, _> = program.files.iter().map(read).collect::<Result<_, _>>()?;
+        files.extend(Command::certificates(self.tls));
+        let Program { arguments, environment, .. } = program.with_certificates(CERTIFICATES);
+        let own = (app::SDK_OUTPUT.to_owned(), SDK_DEVICE.0.to_owned());
+        let environment = environment.into_iter().chain([own]);
+        Ok(Command {
+            program: app::locate(program)?,
+            name: program.name.rsplit('/').next().map(str::to_owned),
+            arguments,
+            environment: environment.map(|(name, value)| format!("{name}={value}")).collect(),
+            files,
+            is_tapped: true,
+            ..Command::default()
+        })
+    }
+
+    fn start_app(
+        &mut self,
+        host: MemberIndex,
+        program: &Program,
+        wipes: bool,
+    ) -> Result<(), WorldError> {
+        assert!(self.app(host).process.is_none(), "the runner starts one process at a time");
+        let command = self.command(program)?;
+        let incarnation = self.inner.kernel().incarnation(host_of(host)) + 1;
+        let (seed, kernel) = (self.seed_of(host, incarnation), self.inner.kernel());
+        kernel.trace.fact(kernel.now(), ("start", host, &command.arguments, wipes));
+        if wipes {
+            kernel.wipe_disk(host_of(host));
+        }
+        let process = Process::start(kernel, host_of(host), command, seed);
+        let mut process = process.map_err(|unavailable| self.cannot(&unavailable.0, host))?;
+        process.post(&protocol::Event::Stall { stalls: preemption_points(&process.program) });
+        let app = self.app(host);
+        (app.process, app.exit) = (Some(process), None);
+        app.output.begin_process();
+        Ok(())
+    }
+
+    fn handle(&mut self, host: MemberIndex, event: Event<W::Message, W::Task>) {
+        let process = self.apps.get_mut(&host).and_then(|app| app.process.as_mut());
+        let mut reports = Vec::new();
+        process.expect("only processes have events").handle(
+            self.inner.kernel(),
+            event,
+            &mut reports,
+        );
+        reports.into_iter().for_each(|report| self.report(host, report));
+    }
+
+    fn report(&mut self, host: MemberIndex, report: Report) {
+        let now = self.inner.now();
+        let events = match report {
+            Report::Printed(stream, bytes) => {
+                let streams = [(1, Stream::Out), (SDK_DEVICE.1, Stream::Sdk)];
+                let stream =
+                    streams.iter().find(|it| it.0 == stream).map_or(Stream::Error, |it| it.1);
+                self.app(host).output.write(stream, &bytes, (now, now))
+            }
+            Report::Traffic(socket, traffic) => self.overhear((host, socket), traffic),
+            Report::Synced | Report::Stalled(..) => return,
+            Report::Exited(status) => {
+                self.inner.kernel().kill(host_of(host));
+                self.app(host).has_succeeded = status == Ok(0);
+                self.reap(host);
+                let exit = Command::exit(status, || self.app(host).output.last_words());
+                self.app(host).exit = Some(exit.clone());
+                return self.happened.push_back(WorldEvent::Exited { member: host, exit });
+            }
+            Report::Unsupported(what, stack) => {
+                let program = &self.app(host).process.as_ref().expect("it has reported").program;
+                let what = what + &symbols::place(program, &stack);
+                self.inner.kernel().kill(host_of(host));
+                self.reap(host);
+                return self.happened.push_back(WorldEvent::Failed(self.cannot(&what, host)));
+            }
+        };
+        self.tell(host, events);
+    }
+
+    fn overhear(&mut self, name: (MemberIndex, u32), traffic: Traffic) -> Vec<AppEvent> {
+        match traffic {
+            Traffic::Connected(HostId(peer)) => {
+                let member = MemberIndex(peer - 1);
+                if !self.apps.contains_key(&member) {
+                    self.taps.open(name, member);
+                } else if member != name.0 {
+                    self.between_apps.open(name, member);
+                    return vec![AppEvent::Dialed(member)];
+                }
+                Vec::new()
+            }
+            Traffic::Sent(bytes) => match self.between_apps.sent(&name, &bytes).first() {
+                Some(AppEvent::Invoked(_, proxy, _)) => {
+                    self.between_apps.close(&name);
+                    vec![AppEvent::Proxied(*proxy)]
+                }
+                _ => self.taps.sent(&name, &bytes),
+            },
+            Traffic::Received(bytes) => self.taps.received(&name, &bytes),
+            Traffic::Closed => {
+                self.between_apps.close(&name);
+                self.taps.close(&name)
+            }
+        }
+    }
+
+    fn tell(&mut self, host: MemberIndex, events: Vec<AppEvent>) {
+        let of_host = |event| WorldEvent::App { host: Some(host), event };
+        self.happened.extend(events.into_iter().map(of_host));
+    }
+
+    /// Ends the real process of a guest that has ended in the kernel, if there is one.
+    fn reap(&mut self, host: MemberIndex) {
+        self.trace_memory(host);
+        let Some(process) = self.app(host).process.take() else { return };
+        self.cpu_time += process.cpu_time();
+        let now = self.inner.now();
+        let mut events = self.taps.close_all(|(owner, _)| *owner == host);
+        self.between_apps.close_all(|(owner, _)| *owner == host);
+        let app = self.app(host);
+        events.extend(app.output.end_process((now, now), std::mem::take(&mut app.has_succeeded)));
+        self.tell(host, events);
+    }
+
+    /// Adds a guest's memory to the trace, if that is asked for.
+    fn trace_memory(&mut self, host: MemberIndex) {
+        let process = self.apps.get_mut(&host).and_then(|app| app.process.as_mut());
+        if let Some(process) = process.filter(|_| self.hashes_memory) {
+            let kernel = self.inner.kernel();
+            kernel.trace.fact(kernel.now(), ("memory", host, process.memory_hash()));
+        }
+    }
+}

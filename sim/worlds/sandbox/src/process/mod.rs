@@ -1,0 +1,325 @@
+//! A Linux program as the process of a host. It knows nothing of etcd.
+//!
+//! In a turn, the guest runs ahead of the kernel's clock. Its calls are then performed at their
+//! times, so a kill in between drops the later ones. Its next turn begins when they are all done.
+
+mod dns;
+mod files;
+mod sockets;
+#[cfg(test)]
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Debug;
+use std::hash::Hash;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use detsim_guest::protocol::{self, Call, Clocks, NEVER, Program, QUANTUM_NS};
+use detsim_harness::world::Exit;
+use detsim_hosts::Step;
+use detsim_kernel::{Event, HostId, Kernel, Monotonic, Time};
+use detsim_servers::tls::Tls;
+
+use self::files::Files;
+use self::sockets::Sockets;
+use crate::child::{Child, Unavailable, probe};
+use crate::cpuid;
+
+/// The kernel's tokens of a guest's sockets are below this.
+pub const TOKENS: u32 = 1 << 31;
+
+/// The signal that asks a process to stop.
+pub const SIGTERM: u32 = 15;
+
+/// Where guests find their certificates.
+pub const CERTIFICATES: &str = "etc/etcd";
+
+/// The tasks of a kernel on which such a process can run.
+pub trait Task: Debug + From<Step> {}
+
+impl<T: Debug + From<Step>> Task for T {}
+
+/// The address of a host: `10.0.0.1` is that of the first member.
+pub fn address_of(host: HostId) -> Ipv4Addr {
+    let number = if host.0 == 0 { 0xfffe } else { host.0 as u32 };
+    Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 0).to_bits() + number)
+}
+
+/// What to run.
+#[derive(Clone, Debug, Default)]
+pub struct Command {
+    /// The program on the real machine. The guest sees only its file name.
+    pub program: PathBuf,
+    /// Its `argv[0]`, if that is not `guest`.
+    pub name: Option<String>,
+    pub arguments: Vec<String>,
+    /// Each is `NAME=VALUE`.
+    pub environment: Vec<String>,
+    /// Read-only files that it sees besides its disk, by their paths from the root.
+    pub files: BTreeMap<String, Bytes>,
+    /// Renaming a file whose name has one of these endings also syncs its directory.
+    pub synced_renames: Vec<&'static str>,
+    /// See `Program::always_traps`.
+    pub always_traps: bool,
+    /// It runs as on a host without CPUID faulting, even if this one has it.
+    pub patches_cpuid: bool,
+    /// It reports the traffic on the connections that it dials.
+    pub is_tapped: bool,
+}
+
+impl Command {
+    /// The files in `CERTIFICATES`.
+    pub fn certificates(tls: Option<&Tls>) -> BTreeMap<String, Bytes> {
+        let file =
+            |(name, text): &(&str, String)| (format!("{CERTIFICATES}/{name}"), text.clone().into());
+        tls.iter().flat_map(|tls| tls.files()).map(file).collect()
+    }
+
+    /// The exit for the status in `Report::Exited`, with the program's own reason if it has exited.
+    pub fn exit(status: Result<i32, u32>, reason: impl FnOnce() -> String) -> Exit {
+        match status {
+            Ok(code) => Exit { code, reason: reason() },
+            Err(it) => Exit { code: 128 + it as i32, reason: format!("ended by signal {it}") },
+        }
+    }
+}
+
+/// What has happened on a connection that a process has dialed.
+#[derive(Debug)]
+pub enum Traffic {
+    Connected(HostId),
+    Sent(Bytes),
+    Received(Bytes),
+    /// Nothing more is sent or received.
+    Closed,
+}
+
+/// What a process has done that its owner must know.
+#[derive(Debug)]
+pub enum Report {
+    /// It has written to standard output (1) or standard error (2).
+    Printed(u32, Vec<u8>),
+    /// It is tapped, and this has happened on the socket with this number.
+    Traffic(u32, Traffic),
+    /// It has made a file durable.
+    Synced,
+    /// A thread, by its ID, is delayed here.
+    Stalled(u32, Duration, Vec<u64>),
+    /// It has ended: with this code, or else by this signal.
+    Exited(Result<i32, u32>),
+    /// It needs something that the sandbox lacks, here.
+    Unsupported(String, Vec<u64>),
+}
+
+#[derive(Debug)]
+pub struct Process {
+    pub program: PathBuf,
+    host: HostId,
+    child: Child,
+    /// The calls of its last turn that are not due yet.
+    calls: VecDeque<(u64, Call)>,
+    /// When it wants its next turn.
+    ready: Time,
+    /// Something has happened to it since its last turn.
+    has_news: bool,
+    /// When the earliest `Step` is due.
+    step_at: Time,
+    sockets: Sockets,
+    files: Files,
+}
+
+impl Process {
+    /// Starts a program on a host that has no process.
+    pub fn start<M: Debug, T: Task>(
+        kernel: &mut Kernel<M, T>,
+        host: HostId,
+        command: Command,
+        seed: u64,
+    ) -> Result<Process, Unavailable> {
+        let Command {
+            program,
+            name,
+            mut arguments,
+            environment,
+            files,
+            synced_renames,
+            always_traps,
+            patches_cpuid,
+            is_tapped,
+        } = command;
+        let patches_cpuid = patches_cpuid || !probe()?.traps_cpuid;
+        let cpuid_sites = if patches_cpuid { cpuid::in_program(&program) } else { Vec::new() };
+        let mut child = Child::start()?;
+        // So that a run does not depend on where the binary is.
+        arguments.insert(0, name.unwrap_or_else(|| "guest".to_owned()));
+        let (path, ip) = (program.display().to_string(), address_of(host).to_bits());
+        child.post(&protocol::Event::Seed { seed });
+        child.post(&protocol::Event::Boot {
+            program: Program {
+                path,
+                arguments,
+                environment,
+                ip,
+                always_traps,
+                patches_cpuid,
+                cpuid_sites,
+            },
+        });
+        kernel.spawn(host);
+        let mut process = Process {
+            program,
+            host,
+            child,
+            calls: VecDeque::new(),
+            ready: kernel.now(),
+            has_news: false,
+            step_at: Time::NEVER,
+            sockets: Sockets::new(is_tapped),
+            files: Files::new(kernel.disk(host).mount(), files, synced_renames, patches_cpuid),
+        };
+        process.arm(kernel);
+        Ok(process)
+    }
+
+    /// Tells the guest something in a turn as soon as it can have one.
+    pub fn notify<M: Debug, T: Task>(
+        &mut self,
+        kernel: &mut Kernel<M, T>,
+        event: &protocol::Event,
+    ) {
+        self.child.post(event);
+        (self.ready, self.has_news) = (kernel.now(), true);
+        self.arm(kernel);
+    }
+
+    /// Tells the guest something in its next turn.
+    pub fn post(&mut self, event: &protocol::Event) {
+        self.child.post(event);
+    }
+
+    pub fn cpu_time(&self) -> Duration {
+        self.child.cpu_time()
+    }
+
+    /// A hash of the program's writable memory.
+    pub fn memory_hash(&mut self) -> Option<u64> {
+        match self.child.exchange(&protocol::Event::HashMemory {}).pop()? {
+            (_, Call::Yield { hash, .. }) => Some(hash),
+            _ => None,
+        }
+    }
+
+    /// Handles an event of the kernel. After `Exited` or `Unsupported` it must get no more.
+    pub fn handle<M: Debug, T: Task>(
+        &mut self,
+        kernel: &mut Kernel<M, T>,
+        event: Event<M, T>,
+        reports: &mut Vec<Report>,
+    ) {
+        match event {
+            Event::Task(_) => self.step(kernel, reports),
+            Event::Deadline => self.ready = kernel.now(),
+            Event::DiskDone(lane) => self.disk_done(kernel, lane, reports),
+            Event::DiskRecovered => self.begin_operations(kernel),
+            Event::Crashed => unreachable!("the owner ends the process"),
+            of_socket => self.on_socket(kernel, of_socket, reports),
+        }
+        self.arm(kernel);
+    }
+
+    /// Asks for the next step. Only steps take turns, so simultaneous events share one.
+    fn arm<M: Debug, T: Task>(&mut self, kernel: &mut Kernel<M, T>) {
+        let next = self.calls.front().map_or(self.ready, |(at, _)| Time(*at)).max(kernel.now());
+        if next < self.step_at {
+            self.step_at = next;
+            kernel.schedule(self.host, next.since(kernel.now()), Step.into());
+        }
+    }
+
+    fn step<M: Debug, T: Task>(&mut self, kernel: &mut Kernel<M, T>, reports: &mut Vec<Report>) {
+        let now = kernel.now();
+        if now < self.step_at {
+            return;
+        }
+        self.step_at = Time::NEVER;
+        while let Some((_, call)) = self.calls.pop_front_if(|(at, _)| *at <= now.0) {
+            kernel.trace.record(now, |hasher| call.hash(hasher), || describe(self.host, &call));
+            self.perform(kernel, call, reports);
+        }
+        let has_ended = matches!(reports.last(), Some(Report::Exited(_) | Report::Unsupported(..)));
+        if self.calls.is_empty() && self.ready <= now && !has_ended {
+            self.turn(kernel);
+        }
+    }
+
+    fn turn<M: Debug, T: Task>(&mut self, kernel: &mut Kernel<M, T>) {
+        if std::mem::take(&mut self.has_news) {
+            kernel.step(self.host);
+        }
+        let quantum = Duration::from_nanos(QUANTUM_NS);
+        let (first, last) = (kernel.clocks(self.host), kernel.clocks_after(self.host, quantum));
+        let clocks = Clocks {
+            now: kernel.now().0,
+            monotonic: first.monotonic.0,
+            monotonic_span: last.monotonic.0 - first.monotonic.0,
+            wall: first.wall.0,
+            wall_span: last.wall.0.abs_diff(first.wall.0),
+        };
+        self.ready = Time::NEVER;
+        self.calls = self.child.exchange(&protocol::Event::Run { clocks }).into();
+    }
+
+    fn perform<M: Debug, T: Task>(
+        &mut self,
+        kernel: &mut Kernel<M, T>,
+        call: Call,
+        reports: &mut Vec<Report>,
+    ) {
+        match call {
+            Call::Yield { ready, deadline, .. } => {
+                self.ready = self.ready.min(Time(ready));
+                kernel.set_deadline(self.host, (deadline != NEVER).then_some(Monotonic(deadline)));
+            }
+            Call::Print { stream, bytes } => reports.push(Report::Printed(stream, bytes)),
+            Call::Stalled { thread, span, stack } => {
+                reports.push(Report::Stalled(thread, Duration::from_nanos(span), stack));
+            }
+            Call::Exit { code, signal: 0 } => reports.push(Report::Exited(Ok(code))),
+            Call::Exit { signal, .. } => reports.push(Report::Exited(Err(signal))),
+            Call::Unsupported { what, stack } => reports.push(Report::Unsupported(what, stack)),
+            Call::File { thread, operation } => self.request(kernel, thread, operation),
+            Call::Release { handle } => self.files.release(handle),
+            Call::Listen { thread, socket, address } => {
+                self.listen(kernel, thread, socket, address)
+            }
+            Call::Connect { socket, address } => self.connect(kernel, socket, address),
+            Call::Send { socket, bytes } => self.send(kernel, socket, bytes, reports),
+            Call::Consume { socket, count } => {
+                self.sockets.on_connection(socket, |it| kernel.consume(it, count))
+            }
+            Call::Shutdown { socket } => {
+                self.sockets.on_connection(socket, |it| kernel.shutdown(it))
+            }
+            Call::Close { socket } => self.close(kernel, socket, reports),
+        }
+    }
+}
+
+/// A call as a line of the trace. Bytes that go to a socket or a disk have lines of their own.
+fn describe(HostId(host): HostId, call: &Call) -> String {
+    let member = host - 1;
+    match call {
+        Call::Print { bytes, .. } => {
+            format!("{member} prints {:?}", String::from_utf8_lossy(bytes))
+        }
+        Call::Send { socket, bytes } => format!("{member} sends {} bytes on {socket}", bytes.len()),
+        Call::File { thread, operation: protocol::FileOperation::Write { handle, .. } } => {
+            format!("{member} thread {thread} writes to {handle}")
+        }
+        other => format!("{member} {other:?}"),
+    }
+}

@@ -1,0 +1,100 @@
+//! Saved snapshots, and the release's own tool, which runs as a guest too. It finds a snapshot
+//! among its read-only files.
+
+use std::path::Path;
+use std::time::Duration;
+
+use detcd::proto::etcdserverpb::SnapshotResponse;
+use detsim_harness::world::{
+    BackupStatus, Backups, Exit, Hosts, Restore, Simulation, World, WorldError, WorldEvent,
+};
+use detsim_hosts::backup;
+use detsim_language::capability::Capability;
+use detsim_language::fault::BackupDamage;
+use detsim_record::{Imported, MemberIndex, MemberName, Outcome, Time};
+use detsim_servers::tool;
+
+use super::SandboxWorld;
+use crate::NAME;
+use crate::process::Command;
+
+/// A tool that only reads a snapshot is given up after this much virtual time.
+const STATUS_LIMIT: Duration = Duration::from_secs(600);
+
+fn path(name: &str) -> String {
+    format!("backups/{name}.db")
+}
+
+impl Backups for SandboxWorld {
+    fn restore(&mut self, member: MemberIndex, restore: &Restore) -> Result<(), WorldError> {
+        let mut restore = restore.clone();
+        restore.flags.iter_mut().for_each(|(_, value)| *value = self.with_scheme(value));
+        let arguments =
+            tool::restore_arguments(&self.servers[0], Path::new(&path(&restore.from)), &restore);
+        let command = self.tool(arguments.map_err(|it| it.in_world(NAME))?, Some(&restore.from))?;
+        self.need_idle(member)?;
+        self.spawn(member, command, restore.wipe, None)
+    }
+
+    fn defragment_offline(
+        &mut self,
+        member: MemberIndex,
+        data_dir: &str,
+    ) -> Result<(), WorldError> {
+        let command = self.tool(tool::defragment_arguments(data_dir), None)?;
+        self.need_idle(member)?;
+        self.spawn(member, command, false, None)
+    }
+
+    /// The tool runs in a world of its own, so that no time passes in this one.
+    fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
+        let command = self.tool(tool::status_arguments(Path::new(&path(name))), Some(name))?;
+        let mut aside = SandboxWorld::empty(&self.servers, 0, self.link.clone(), 0);
+        let member = aside.add_member(&MemberName("snapshot status".to_owned()))?;
+        aside.spawn(member, command, false, None)?;
+        let ended = aside.advance(Time::ZERO.after(STATUS_LIMIT));
+        self.cpu_time += aside.guest_cpu_time();
+        match ended {
+            WorldEvent::Restored { result: Err(exit), .. } => Ok(Err(exit)),
+            WorldEvent::Restored { .. } => tool::parse_status(&aside.members[member].output)
+                .map(Ok)
+                .map_err(|it| it.in_world(NAME)),
+            WorldEvent::Failed(error) => Err(error),
+            _ => Err(WorldError::Harness(format!("`snapshot status` of {name} does not end"))),
+        }
+    }
+
+    fn corrupt_backup(&mut self, name: &str, damage: BackupDamage) -> Result<(), WorldError> {
+        self.fact(("corrupt backup", name, format!("{damage:?}")));
+        let mut bytes = self.saved(name)?.to_vec();
+        backup::corrupt_backup(&mut bytes, damage);
+        self.backups.insert(name.to_owned(), bytes.into());
+        Ok(())
+    }
+
+    fn import(&mut self, _: &str, _: &str) -> Result<(Imported, u64), WorldError> {
+        Err(self.unsupported(Capability::Imports))
+    }
+}
+
+impl SandboxWorld {
+    /// Saves a fully received snapshot under its name.
+    pub(super) fn save_backup(&mut self, name: &str, chunks: Vec<SnapshotResponse>) -> Outcome {
+        let (file, outcome) = backup::assemble(name, chunks);
+        self.backups.extend(file.map(|file| (name.to_owned(), file.into())));
+        outcome
+    }
+
+    fn saved(&self, name: &str) -> Result<&bytes::Bytes, WorldError> {
+        let none = || WorldError::Harness(format!("no snapshot {name} was saved"));
+        self.backups.get(name).ok_or_else(none)
+    }
+
+    /// The default server's tool with these arguments, and a snapshot for it to read.
+    fn tool(&self, arguments: Vec<String>, snapshot: Option<&str>) -> Result<Command, WorldError> {
+        let file =
+            snapshot.map(|name| Ok::<_, WorldError>((path(name), self.saved(name)?.clone())));
+        let files = file.transpose()?.into_iter().collect();
+        Ok(Command { program: self.servers[0].utility(), arguments, files, ..Command::default() })
+    }
+}

@@ -1,0 +1,143 @@
+//! What the world knows of a server that it cannot look into.
+//!
+//! Asking it when the runner wants to know would change the run, and a plan asks less often than
+//! its scenario. So the monitor asks by itself, from the member's own host: after the member has
+//! synced a file, since little changes otherwise. Changes of leader come sooner, from the log.
+
+use std::time::Duration;
+
+use detcd::member::io::Credentials;
+use detsim_client::ClientEvent;
+use detsim_kernel::HostId;
+use detsim_record::{Body, Call, OpId, Outcome, RaftState, Reply};
+use detsim_servers::tls::Tls;
+
+use super::clients::ClientHost;
+use crate::{Event, Kernel, Task};
+
+/// The time from a sync to the next Status call: etcd commits its database this often.
+const DELAY: Duration = Duration::from_millis(100);
+
+/// After this long, an unanswered call is made again.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What a server has said of itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Seen {
+    pub is_ready: bool,
+    pub identity: Option<u64>,
+    pub cluster: u64,
+    /// The ID of its leader, or 0.
+    pub leader: u64,
+    pub term: u64,
+    pub applied: u64,
+    pub revision: i64,
+}
+
+#[derive(Debug)]
+pub struct Monitor {
+    pub seen: Seen,
+    host: HostId,
+    client: ClientHost,
+    calls: u32,
+    /// The server has changed since the last call was made.
+    is_due: bool,
+    /// The last call has no answer yet; and the log has told of no other leader since it was made.
+    awaited: Option<bool>,
+    has_timer: bool,
+    /// The last call has failed. One without a token is tried after one with it, and vice versa.
+    has_failed: bool,
+    uses_token: bool,
+}
+
+impl Monitor {
+    pub fn new(host: HostId, endpoint: String, tls: Option<&'static Tls>) -> Monitor {
+        let mut client = ClientHost::new(host, 64 << 10, vec![endpoint]);
+        client.connections.tls = tls;
+        let (seen, calls, is_due, awaited, has_timer, has_failed, uses_token) = Default::default();
+        Monitor { seen, host, client, calls, is_due, awaited, has_timer, has_failed, uses_token }
+    }
+
+    /// Whether the server may have gone on since it last answered, and will say so soon.
+    pub fn is_stale(&self) -> bool {
+        self.is_due || self.awaited.is_some()
+    }
+
+    /// Notes a role that the server has logged.
+    pub fn logged(&mut self, state: &RaftState) {
+        self.seen = Seen {
+            identity: Some(state.identity),
+            leader: state.leader,
+            term: state.term,
+            ..self.seen
+        };
+        self.awaited = self.awaited.and(Some(false));
+    }
+
+    /// Notes that the server has installed a snapshot. etcd's Status goes on telling the old
+    /// applied index until another entry follows.
+    pub fn installed(&mut self, index: u64) {
+        self.seen.applied = self.seen.applied.max(index);
+    }
+
+    /// Notes that the server has changed.
+    pub fn changed(&mut self, kernel: &mut Kernel) {
+        self.is_due = true;
+        self.arm(kernel);
+    }
+
+    fn arm(&mut self, kernel: &mut Kernel) {
+        if !std::mem::replace(&mut self.has_timer, true) {
+            kernel.schedule(self.host, DELAY, Task::Probe);
+        }
+    }
+
+    /// Handles its timer, or an event of its socket. `credentials` are those of the run's clients.
+    /// Returns whether the server has told its status.
+    pub fn handle(&mut self, kernel: &mut Kernel, event: Event, credentials: &Credentials) -> bool {
+        let is_timer = matches!(event, Event::Task(_));
+        self.has_timer &= !is_timer;
+        self.client.handle(kernel, event);
+        let mut has_told = false;
+        while let Some(ClientEvent::Completed(_, outcome)) = self.client.clients.events.pop_front()
+        {
+            self.answered(&outcome);
+            has_told |= matches!(outcome, Outcome::Ok(_));
+        }
+        if is_timer && self.awaited.is_none() && std::mem::take(&mut self.is_due) {
+            (self.calls, self.awaited) = (self.calls + 1, Some(true));
+            let op = OpId(self.calls);
+            self.client.clients.credentials =
+                if self.uses_token { credentials.clone() } else { Credentials::None };
+            self.client
+                .call(kernel, |clients, wire| clients.invoke(wire, op, 0, &Call::Status, TIMEOUT));
+        }
+        if self.is_stale() {
+            self.arm(kernel);
+        }
+        has_told
+    }
+
+    fn answered(&mut self, outcome: &Outcome) {
+        let is_latest = self.awaited.take() == Some(true);
+        let Outcome::Ok(Reply { header, body: Body::Status { leader, raft_applied_index, .. } }) =
+            outcome
+        else {
+            // etcd 3.6 tells only root, and a token may be out of date.
+            // A server that refuses both ways is left alone until it changes again.
+            let is_refused =
+                matches!(outcome, Outcome::Fail(why) if why.starts_with("etcdserver: "));
+            self.is_due |= !(is_refused && self.has_failed);
+            (self.has_failed, self.uses_token) = (is_refused && !self.has_failed, !self.uses_token);
+            return;
+        };
+        self.has_failed = false;
+        let seen = &mut self.seen;
+        (seen.is_ready, seen.identity) = (true, Some(header.member_id));
+        seen.cluster = header.cluster_id;
+        (seen.applied, seen.revision) = (seen.applied.max(*raft_applied_index), header.revision);
+        if is_latest {
+            (seen.leader, seen.term) = (*leader, header.raft_term);
+        }
+    }
+}

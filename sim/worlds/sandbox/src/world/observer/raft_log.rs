@@ -1,0 +1,60 @@
+//! A cluster's raft log, pieced together from all entries that its members have ever written.
+//!
+//! An index and a term identify an entry and all entries before it (Raft's log matching). The most
+//! up-to-date log holds every committed entry (leader completeness). So the log is the chain that
+//! ends with the highest term and index, whatever was purged, overwritten or wiped since. It needs
+//! no commit index, which members write lazily; but its last entries may be uncommitted.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use detcd::proto::raftpb::EntryType;
+use detsim_client::convert::{decode_conf_change, decode_normal};
+use detsim_record::{Committed, Time};
+
+use super::wal::Appended;
+
+#[derive(Debug)]
+struct Entry {
+    /// When it was first seen.
+    at: Time,
+    kind: EntryType,
+    data: Bytes,
+    previous_term: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub struct RaftLog {
+    /// By term and index.
+    entries: BTreeMap<(u64, u64), Entry>,
+    /// Two entries have the same term and index, as after a cluster has lost all of its disks.
+    is_forked: bool,
+}
+
+impl RaftLog {
+    /// Notes an entry that some member has written by now.
+    pub fn add(&mut self, now: Time, Appended { entry, previous_term, .. }: Appended) {
+        let (key, kind) = ((entry.term(), entry.index()), entry.r#type());
+        let data: Bytes = entry.data.unwrap_or_default();
+        let first = Entry { at: now, kind, data: data.clone(), previous_term };
+        let known = self.entries.entry(key).or_insert(first);
+        known.previous_term = known.previous_term.or(previous_term);
+        self.is_forked |= known.data != data;
+    }
+
+    /// The log from index 1 on; `None` if it has a gap or has forked.
+    pub fn into_chain(mut self, generation: usize, cluster: u64) -> Option<Vec<Committed>> {
+        let (&(mut term, last), _) = self.entries.last_key_value().filter(|_| !self.is_forked)?;
+        let mut chain = Vec::new();
+        for index in (1..=last).rev() {
+            let Entry { at, kind, data, previous_term } = self.entries.remove(&(term, index))?;
+            let decode =
+                if kind == EntryType::EntryNormal { decode_normal } else { decode_conf_change };
+            let command = decode(&data).command;
+            chain.push(Committed { at, cluster, generation, index, term, command, op: None });
+            term = previous_term.or((index == 1).then_some(0))?;
+        }
+        chain.reverse();
+        Some(chain)
+    }
+}

@@ -1,0 +1,87 @@
+//! The log and the leaders that are inferred from hand-made WALs and roles.
+
+use detcd::proto::{raftpb, walpb};
+use detsim_kernel::Settings;
+use detsim_language::fault::LinkQuality;
+use prost::Message as _;
+
+use super::*;
+use crate::Kernel;
+
+/// A segment with entries, each as its index, its term and its data.
+fn segment(entries: &[(u64, u64, &'static str)]) -> Vec<u8> {
+    let (mut bytes, mut chain) = (Vec::new(), 0);
+    for &(index, term, data) in entries {
+        let (index, term, data) = (Some(index), Some(term), Some(data.into()));
+        let data = raftpb::Entry { r#type: None, term, index, data }.encode_to_vec();
+        chain = crc32c::crc32c_append(chain, &data);
+        let record = walpb::Record { r#type: Some(2), crc: Some(chain), data: Some(data.into()) };
+        bytes.extend((record.encoded_len() as u64).to_le_bytes());
+        bytes.extend(record.encode_to_vec());
+        bytes.resize(bytes.len().next_multiple_of(8), 0);
+    }
+    bytes
+}
+
+/// The terms of the log, after members' segments have had these contents in turn.
+fn terms(contents: &[(usize, Vec<u8>)]) -> Vec<u64> {
+    let (mut kernel, mut observer) = (Kernel::new(Settings::new(1)), Observer::default());
+    let host = kernel.add_host("disks", |_| LinkQuality::LAN);
+    let disk = kernel.disk(host).mount();
+    for member in 0..2 {
+        disk.create_dir_all(&member.to_string()).unwrap();
+        disk.create(&format!("{member}/0.wal")).unwrap().set_len(4096).unwrap();
+        observer.started(MemberIndex(member), 0, &[]);
+    }
+    for (member, bytes) in contents {
+        disk.overwrite(&format!("{member}/0.wal"), 0, bytes);
+        observer.read_wal(Time::ZERO, MemberIndex(*member), &disk, &member.to_string());
+    }
+    observer.into_internals(&[], Vec::new()).committed.iter().map(|entry| entry.term).collect()
+}
+
+#[test]
+fn a_deposed_leaders_longer_tail_is_left_out() {
+    let deposed = segment(&[(1, 1, ""), (2, 3, ""), (3, 3, ""), (4, 3, "")]);
+    let successor = segment(&[(1, 1, ""), (2, 2, ""), (3, 4, "")]);
+    assert_eq!(terms(&[(1, successor), (0, deposed)]), [1, 2, 4]);
+}
+
+#[test]
+fn a_record_counts_once_it_is_written_whole() {
+    let whole = segment(&[(1, 1, ""), (2, 2, "a value that is written in two parts")]);
+    let part = whole[..whole.len() - 16].to_vec();
+    assert_eq!(terms(&[(0, part.clone())]), [1]);
+    assert_eq!(terms(&[(0, part), (0, whole)]), [1, 2]);
+}
+
+#[test]
+fn there_is_no_log_with_a_gap_or_a_fork() {
+    assert_eq!(terms(&[(0, segment(&[(1, 1, ""), (3, 1, "")]))]), [0_u64; 0]);
+    assert_eq!(terms(&[(0, segment(&[(1, 1, "a")])), (1, segment(&[(1, 1, "b")]))]), [0_u64; 0]);
+}
+
+#[test]
+fn a_follower_keeps_a_leader_that_is_elected_again_but_not_one_that_it_has_lost() {
+    use RaftRole::{Follower, Leader};
+    let state = |(member, term, role, leader): (usize, u64, RaftRole, u64)| {
+        let (at, identity, member) = (Time::ZERO, member as u64, MemberIndex(member));
+        let (cluster, incarnation, vote, commit, last_index) = Default::default();
+        RaftState {
+            at,
+            cluster,
+            member,
+            identity,
+            incarnation,
+            term,
+            vote,
+            role,
+            leader,
+            commit,
+            last_index,
+        }
+    };
+    let logged = [(2, 2, Follower, 1), (1, 3, Leader, 1), (2, 3, Follower, 0), (2, 3, Follower, 0)];
+    let states = with_unlogged_leaders(logged.map(state).to_vec());
+    assert_eq!(states.iter().map(|it| it.leader).collect::<Vec<_>>(), [1, 1, 1, 0]);
+}

@@ -42,7 +42,8 @@ page() {
         found=$(find followed -name "$1-*-small.html" -o -name "$1-1.html" | sort | head -n 1)
         [ -z "$found" ] || sed 's|etcd=/[^ <"]*|etcd=3.7|g' "$found" >"$1.html"
     else
-        "$root/sim/worlds/hosted/cargo.sh" test --quiet --test on_turmoil -- --nocapture "${1//-/_}" |
+        "$root/sim/worlds/hosted/cargo.sh" test --quiet --test on_turmoil -- \
+            --nocapture "${1//-/_}" |
             grep '\.html$' | xargs -r -I{} cp {} "$1.html"
     fi
     [ -s "$1.html" ] || { echo "$2: nothing gives the picture $1" >&2 && exit 1; }

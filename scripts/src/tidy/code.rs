@@ -66,7 +66,7 @@ const BANS: &[Ban] = &[
     Ban {
         rule: "float",
         words: &["f32", "f64"],
-        within: &["sim/harness/src/run/faults/nemesis/"],
+        within: &["sim/harness/src/faults/"],
         except: &[],
         instead: "rates are integers per 10,000: floats differ between machines",
     },

@@ -4,48 +4,52 @@
 //! A run is a function of (world, script, seed): all randomness comes from the seed's named
 //! streams, and the runner reads only the world's clock.
 
-mod apps;
-mod branches;
-mod converge;
-mod exits;
-mod faults;
-mod member;
+mod actions;
+mod app_calls;
+mod calls;
+mod detached;
 mod memory;
 mod obstacles;
 mod options;
 mod plan;
 mod policy;
-mod processes;
-mod quiesce;
 mod registry;
-mod restores;
 mod runner;
+mod schedule;
 mod script;
+mod targets;
 mod traffic;
-mod workarounds;
 
-pub use detsim_judge::Check;
 use detsim_judge::check;
+use detsim_language::Script;
 use detsim_language::ast::{Action, Statement};
-use detsim_language::capability::Capability;
-use detsim_language::fault::{EffectCounts, FaultEffect, FaultTarget};
+use detsim_language::fault::{EffectCounts, FaultTarget};
 use detsim_language::steps::Step;
 use detsim_language::value::show_duration;
-use detsim_language::{Script, needs};
 use detsim_record::{Ending, Execution, Internals, Observed, Policy, RunRecord};
-pub use options::{DatabaseKind, OPTIONS, Options, Wire};
-use plan::Head;
-pub use plan::stopped_at;
-pub use registry::{Registry, RegistryError, VOCABULARY};
-use runner::{Runner, Stop};
-pub use script::{HINTS, budgets};
 
+use self::plan::Head;
+use self::runner::Runner;
+use self::script::Interpreter;
+use self::script::apps::note_idle_apps;
+use self::script::quiesce::{await_starts, quiesce, settle};
+use crate::stop::Stop;
 use crate::world::World;
 
-/// What a nemesis of another crate is made of.
+pub use detsim_judge::Check;
+pub use options::{DatabaseKind, OPTIONS, Options, Wire};
+pub use plan::stopped_at;
+pub use registry::{Registry, RegistryError, VOCABULARY};
+pub use script::budgets;
+pub use script::hints::HINTS;
+
+pub use crate::faults::{faults_of, is_unshrinkable};
+
+/// The types that another crate needs to define a nemesis.
 pub mod nemesis {
-    pub use super::faults::nemesis::feasible;
-    pub use super::faults::nemesis::{DrawFault, EVERY, FOR, KINDS, Parts, TARGETS, View};
+    pub use crate::faults::nemesis::feasibility::feasible;
+    pub use crate::faults::nemesis::view::View;
+    pub use crate::faults::nemesis::{DrawFault, EVERY, FOR, KINDS, Parts, TARGETS};
 }
 
 /// What to run.
@@ -80,13 +84,12 @@ pub fn run_with(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -
 /// Carries a script out, and returns a record that has yet to be judged.
 fn record(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunRecord {
     let options = Options::of(setup.script, setup.seed);
-    let mut runner = Runner::new(world, *registry, setup.seed, options.clone());
-    runner.streams_ranges = needs(setup.script, registry.vocabulary())
-        .any(|it| it.capability == Capability::RangeStream);
-    runner.expects_bad_flag = obstacles::expects_bad_flag(setup.script);
+    let mut runner = Runner::new(world, setup.seed, options.clone());
+    let mut interpreter = Interpreter::new(*registry, setup.script);
+    runner.cluster.expects_bad_flag = obstacles::expects_bad_flag(setup.script);
     let (stop, executed) = match obstacles::obstacle(registry, setup.script, runner.world) {
         Some(why) => (Some(Stop::Unsupported(why)), 0),
-        None => execute(setup.script, &mut runner),
+        None => execute(setup.script, &mut interpreter, &mut runner),
     };
     if let (Some(Stop::Ended), Some(until)) = (&stop, options.until()) {
         let rest = setup.script.statements().nth(executed).map(|(_, statement)| statement);
@@ -95,15 +98,13 @@ fn record(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunR
         rest.into_iter().for_each(|rest| runner.omissions.leave_out(rest, &why));
     }
     let head = Head { scenario: setup.scenario, seed: setup.seed, options: &options };
-    let waiting = std::mem::take(&mut runner.timed).into_iter();
-    let waiting =
-        waiting.chain(std::mem::take(&mut runner.nemeses).into_iter().map(Statement::Nemesis));
-    runner.plan.push_scheduled(waiting.map(|given| (given.clone(), given)));
+    let Interpreter { scheduled, workloads, mut plan, .. } = interpreter;
+    plan.push_scheduled(scheduled.into_iter().map(|given| (given.clone(), given)));
     if matches!(stop, Some(Stop::Failed)) {
-        runner.plan.stop();
+        plan.stop();
     }
     let rest = &setup.script.steps()[executed..];
-    let plan = std::mem::take(&mut runner.plan).finish(setup.script, &head, rest);
+    let plan = plan.finish(setup.script, &head, rest);
     let policy = policy::of(setup.script, executed, &options);
     let stop = stop.map(|stop| match (stop, dropped(setup.script, rest)) {
         (Stop::Ended, Some(it)) => Stop::CutShort(format!("it was ended before `{it}` was done")),
@@ -118,7 +119,7 @@ fn record(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunR
         operations: runner.history.operations.len() as u64,
         plan: plan.to_string(),
         policy,
-        avoided: runner.workarounds(),
+        avoided: workloads.workarounds(&mut runner),
         execution: execution(&mut runner, ending),
         history: runner.history,
         internals,
@@ -127,20 +128,22 @@ fn record(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunR
 }
 
 /// Executes a script. Returns why it stopped early, if it did, and how many statements completed.
-fn execute(script: &Script, runner: &mut Runner<'_>) -> (Option<Stop>, usize) {
+fn execute(
+    script: &Script,
+    interpreter: &mut Interpreter,
+    runner: &mut Runner<'_>,
+) -> (Option<Stop>, usize) {
     let steps = script.steps();
     for (executed, step) in steps.iter().enumerate() {
         let next = steps.get(executed + 1).map(|next| next.statement);
-        runner.is_heal_next = next == Some(&Statement::Do(Action::Heal(None)));
-        runner.plan.reach(step);
-        runner.line = step.number;
-        let Err(stop) = runner.execute(step.statement) else { continue };
+        runner.schedule.is_heal_next = next == Some(&Statement::Do(Action::Heal(None)));
+        let Err(stop) = interpreter.execute(runner, step) else { continue };
         if let (Stop::Failed, Statement::Expect(_) | Statement::Operation(_)) =
             (&stop, step.statement)
             && let Some(deviation) = runner.execution.deviations.last()
             && detsim_judge::is_allowed(&policy::of(script, executed, &runner.options), deviation)
         {
-            runner.plan.push(step.statement.clone());
+            interpreter.plan.push(step.statement.clone());
             continue;
         }
         let location = step.location().map(|location| format!("{location}: ")).unwrap_or_default();
@@ -181,11 +184,10 @@ fn shut_down(
     policy: &Policy,
 ) -> Ending {
     let settled = match stop {
-        None => runner
-            .settle()
-            .and_then(|()| runner.await_starts())
-            .and_then(|()| runner.quiesce(policy)),
-        Some(Stop::Failed | Stop::Ended | Stop::CutShort(_)) => runner.settle(),
+        None => settle(runner)
+            .and_then(|()| await_starts(runner))
+            .and_then(|()| quiesce(runner, policy)),
+        Some(Stop::Failed | Stop::Ended | Stop::CutShort(_)) => settle(runner),
         Some(_) => Ok(()),
     };
     let later = settled.err().filter(|it| !matches!(it, Stop::Failed | Stop::Ended));
@@ -197,7 +199,9 @@ fn shut_down(
                 None => Ending::Completed,
             }
         }
-        Some(Stop::Unsupported(why)) if runner.members.iter().all(|it| it.launch.is_none()) => {
+        Some(Stop::Unsupported(why))
+            if runner.cluster.members.iter().all(|it| it.launch.is_none()) =>
+        {
             Ending::NotBegun(why)
         }
         Some(Stop::Unsupported(why) | Stop::CutShort(why)) => Ending::CutShort(why),
@@ -214,7 +218,7 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
     // The quiet period of a last `converge` lasts to the end of the run.
     let healed = runner.history.healed.filter(|_| !runner.history.survivors.is_empty());
     runner.history.quiet_periods.retain(|quiet_periods| Some(quiet_periods.healed) != healed);
-    runner.history.unended = runner.active_faults.active_effects(runner.world);
+    runner.history.unended = runner.cluster.faults.active_effects(runner.world);
     let mut internals = runner.world.simulation_mut().map(|it| it.internals()).unwrap_or_default();
     runner.world.free_members();
     check::attribute_entries(&runner.history, &mut internals);
@@ -228,14 +232,14 @@ fn execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
             "databases: what crashes do to their pages, because the harness keeps their rows";
         runner.execution.limits.push(what.to_owned());
     }
-    runner.note_idle_apps();
+    note_idle_apps(runner);
     let mut omissions = std::mem::take(&mut runner.omissions);
     for branch in runner.branches.drain(..) {
         omissions.leave_out(&Statement::From(branch), "was never reached: the run ended first");
     }
-    for (member, action) in std::mem::take(&mut omissions.stalled_functions) {
+    for (member, effect, action) in std::mem::take(&mut omissions.uncertain) {
         let effects = runner.world.effect_counts(FaultTarget::Member(member));
-        if effects.since(&EffectCounts::default(), FaultEffect::ThreadStalled) == 0 {
+        if effects.since(&EffectCounts::default(), effect) == 0 {
             omissions.leave_out(&action, "never happened");
         }
     }

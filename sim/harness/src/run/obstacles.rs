@@ -1,4 +1,4 @@
-//! Finds what a world cannot do for a script, before anything starts.
+//! Checks, before a run starts, that the world and its servers support every statement.
 
 use detsim_language::ast::{Action, Expect, Flag, Statement};
 use detsim_language::flags::{REJECTIONS, SERVER};

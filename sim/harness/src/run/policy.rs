@@ -1,4 +1,4 @@
-//! Collects what a script asks of the judge.
+//! Collects the statements that configure the judge: `check`, `allow` and `expect finding`.
 
 use detsim_language::Script;
 use detsim_language::ast::{Expect, Statement};

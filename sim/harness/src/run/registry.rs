@@ -9,7 +9,7 @@ use detsim_record::{CheckReport, History, Internals, RunRecord};
 use thiserror::Error;
 
 use super::OPTIONS;
-use super::faults::nemesis::{self, DrawFault};
+use crate::faults::nemesis::{self, DrawFault};
 use crate::workload::{self, Build};
 
 const CHECKER_NAMES: [&str; Checker::ALL.len()] = {

@@ -34,6 +34,10 @@ pub struct Traffic {
     workloads: Vec<Active>,
     client_table: ClientTable,
     script: ClientId,
+    /// The cluster to which the script sent its last request.
+    generation: usize,
+    /// When a request of the script last failed as the script expected.
+    pub last_expected_error: Time,
     is_settling: bool,
     login: Option<Login>,
 }
@@ -110,6 +114,8 @@ impl Traffic {
             workloads: Vec::new(),
             client_table,
             script,
+            generation: 0,
+            last_expected_error: Time::ZERO,
             is_settling: false,
             login: None,
         }
@@ -171,9 +177,11 @@ impl Traffic {
         self.client_table.new_client()
     }
 
-    /// Gives the script a new client id.
-    pub fn renew_script(&mut self) {
-        self.script = self.client_table.new_client();
+    /// Gives the script a new client ID if its next request goes to another of the run's clusters.
+    pub fn enter(&mut self, generation: usize) {
+        if std::mem::replace(&mut self.generation, generation) != generation {
+            self.script = self.client_table.new_client();
+        }
     }
 
     /// The default client timeout.
@@ -371,7 +379,8 @@ fn invoke(
     timeout: Duration,
 ) -> OpId {
     let id = context.history.next_op();
-    client_table.pending.insert(id, owner);
+    let earlier = client_table.pending.insert(id, owner);
+    assert!(earlier.is_none(), "each operation has its own ID");
     let invoked = context.world.now();
     context.world.invoke(id, member, &call, timeout);
     context.history.invoke(client, member, call, invoked)

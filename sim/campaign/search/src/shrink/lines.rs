@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use detsim_harness::run::OPTIONS;
+use detsim_harness::run::{OPTIONS, is_unshrinkable};
 use detsim_language::Vocabulary;
 use detsim_language::ast::Statement;
 use detsim_language::value::{Settings, Value, ValueType, show_duration};
 use detsim_language::{Script, parse, refuse_idle};
 
 /// Settings that are never shrunk. They define the guarantees checked, the programs under test, or
-/// which cluster a member belongs to and where its revisions go on. Without one of them a run could
+/// the revision at which a restored cluster continues. Without one of them a run could
 /// fail in the same way for another reason: a restore without its bump takes revisions back.
-/// The last four choose stalls: with a smaller number there would be more of them, or others.
-const KEPT: [&str; 16] = [
+/// Each kind of fault may add settings of its own.
+const KEPT: [&str; 10] = [
     "cmd=",
     "files=",
     "restart=",
@@ -24,14 +24,8 @@ const KEPT: [&str; 16] = [
     "recovery=",
     "within=",
     "client-timeout=",
-    "token=",
-    "state=",
     "bump-revision=",
     "mark-compacted",
-    "one-in=",
-    "call-sites=",
-    "functions=",
-    "salt=",
 ];
 
 /// The last word of a line that its author has pinned.
@@ -138,7 +132,8 @@ impl Lines {
         let lines = self.free().into_iter();
         let positions =
             lines.flat_map(|line| (1..self.lines[line].len()).map(move |at| (line, at)));
-        let is_kept = |word: &str| KEPT.iter().any(|kept| word.starts_with(kept));
+        let is_kept =
+            |word: &str| is_unshrinkable(word) || KEPT.iter().any(|kept| word.starts_with(kept));
         positions.filter(|position| !is_kept(self.word(*position))).collect()
     }
 

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use detsim_language::budget::{Budget, Limit, MAX, RequestClass};
 use detsim_language::value::{Value, show_duration};
-use detsim_record::event_latencies;
-use detsim_record::{Awaited, Call, History, Observed, OpId, Operation, Outcome, Time};
+use detsim_record::{
+    Awaited, Call, History, Observed, OpId, Operation, Outcome, Time, event_latencies,
+};
 
-use crate::run::converge::probe_read;
-use crate::run::runner::{Runner, Stop};
+use super::converge::probe_read;
+use crate::run::runner::Runner;
+use crate::stop::Stop;
 
 /// The latency of a request that was never answered.
 const NEVER: Duration = Duration::MAX;
@@ -233,37 +235,35 @@ fn measure(limit: Limit, history: &History, period: &Range<Time>) -> Option<Meas
     })
 }
 
-impl Runner<'_> {
-    /// Holds the run so far to a budget. No time passes, and real time gets no allowance.
-    pub(super) fn expect_budget(&mut self, budget: &Budget) -> Result<(), Stop> {
-        let now = self.world.now();
-        let mut period = period(&self.history, now);
-        period.start = budget.last.map_or(period.start, |last| now.before(last).max(period.start));
-        let Some(measured) = measure(budget.limit, &self.history, &period) else {
-            let what = "no such request was answered in the measured time: that needs a `workload`, \
-                        a `run`, and a cluster that serves";
-            return Err(self.unmet("unmeasured", format!("`expect {budget}`: {what}")));
-        };
-        let Measured { is_within, mut text, evidence } = measured;
-        if is_within {
-            self.execution.met.push(format!("`expect {budget}` holds: {text}"));
-            return Ok(());
-        }
-        let kind = match budget.limit {
-            Limit::Latency { .. } => "latency",
-            Limit::Outage { .. } => "outage",
-            Limit::Errors { .. } => "errors",
-            Limit::Throughput { .. } => "throughput",
-        };
-        let timeout = self.traffic.timeout();
-        if matches!(budget.limit, Limit::Outage { below } if below <= timeout) {
-            let timeout = show_duration(timeout);
-            text += &format!(" (clients wait out `client-timeout={timeout}` before they retry)");
-        }
-        let what = format!("`expect {budget}` does not hold: {text}");
-        let shown = evidence.map(|(op, at)| (op, at.min(now)));
-        Err(self.observe_in(Observed::Unmet(kind.to_owned()), what, shown))
+/// Holds the run so far to a budget. No time passes, and real time gets no allowance.
+pub fn expect_budget(runner: &mut Runner<'_>, budget: &Budget) -> Result<(), Stop> {
+    let now = runner.world.now();
+    let mut period = period(&runner.history, now);
+    period.start = budget.last.map_or(period.start, |last| now.before(last).max(period.start));
+    let Some(measured) = measure(budget.limit, &runner.history, &period) else {
+        let what = "no such request was answered in the measured time: that needs a `workload`, \
+                    a `run`, and a cluster that serves";
+        return Err(runner.unmet("unmeasured", format!("`expect {budget}`: {what}")));
+    };
+    let Measured { is_within, mut text, evidence } = measured;
+    if is_within {
+        runner.execution.met.push(format!("`expect {budget}` holds: {text}"));
+        return Ok(());
     }
+    let kind = match budget.limit {
+        Limit::Latency { .. } => "latency",
+        Limit::Outage { .. } => "outage",
+        Limit::Errors { .. } => "errors",
+        Limit::Throughput { .. } => "throughput",
+    };
+    let timeout = runner.traffic.timeout();
+    if matches!(budget.limit, Limit::Outage { below } if below <= timeout) {
+        let timeout = show_duration(timeout);
+        text += &format!(" (clients wait out `client-timeout={timeout}` before they retry)");
+    }
+    let what = format!("`expect {budget}` does not hold: {text}");
+    let shown = evidence.map(|(op, at)| (op, at.min(now)));
+    Err(runner.observe_in(Observed::Unmet(kind.to_owned()), what, shown))
 }
 
 #[cfg(test)]

@@ -1,13 +1,177 @@
-//! The statements that a script waits for: client operations, immediate actions, offline tools and
-//! expectations.
+//! Executes a script's statements in order, and writes each one to the plan with its random choices
+//! resolved. The modules below implement the statements as functions of a [`Runner`].
 
+pub mod apps;
 pub mod budgets;
-pub(super) mod calls;
+mod converge;
 mod expectations;
-mod hints;
-mod immediate;
-pub(super) mod offline;
-pub(super) mod omissions;
-pub(super) mod scripted;
+pub mod hints;
+mod offline;
+pub mod quiesce;
+mod restores;
+mod scripted;
+mod workloads;
 
-pub use hints::HINTS;
+use std::cmp::Reverse;
+
+use detsim_kernel::seed::Draw;
+use detsim_language::ast::{Flag, Statement, Target};
+use detsim_language::capability::Capability;
+use detsim_language::steps::Step;
+use detsim_language::{Script, needs};
+use detsim_record::MemberName;
+
+use self::apps::add_app;
+use self::converge::converge;
+use self::expectations::{expect, note_vacuous};
+use self::offline::{defragment_offline, import, inspect};
+use self::quiesce::settle;
+use self::restores::restore;
+use self::scripted::perform_scripted;
+use self::workloads::Workloads;
+use super::actions::act;
+use super::options::DatabaseKind;
+use super::plan::Plan;
+use super::registry::Registry;
+use super::runner::Runner;
+use super::schedule::run_for;
+use crate::cluster::Source;
+use crate::cluster::member::{Member, Membership, Role};
+use crate::stop::Stop;
+
+/// The state that statements leave for later statements.
+pub struct Interpreter {
+    registry: Registry,
+    /// Some workload calls `RangeStream`.
+    streams_ranges: bool,
+    /// The `at` lines for the next `run`, and then its nemeses.
+    pub scheduled: Vec<Statement>,
+    pub workloads: Workloads,
+    pub plan: Plan,
+}
+
+impl Interpreter {
+    /// An interpreter at the beginning of a script.
+    pub fn new(registry: Registry, script: &Script) -> Interpreter {
+        let mut needs = needs(script, registry.vocabulary());
+        let streams_ranges = needs.any(|it| it.capability == Capability::RangeStream);
+        let (scheduled, workloads, plan) = Default::default();
+        Interpreter { registry, streams_ranges, scheduled, workloads, plan }
+    }
+
+    /// Executes a statement. If it fails, the plan gets it later, with the rest of the script.
+    pub fn execute(&mut self, runner: &mut Runner<'_>, step: &Step<'_>) -> Result<(), Stop> {
+        self.plan.reach(step);
+        let mut statement = step.statement.clone();
+        runner.execution.has_expectations |=
+            matches!(statement, Statement::Expect(_) | Statement::Converge { .. });
+        match &mut statement {
+            // These go in the plan's header.
+            Statement::Seed(_) | Statement::Option(_) => return Ok(()),
+            Statement::At(..) | Statement::Nemesis(_) => {
+                let is_at = |it: &Statement| matches!(it, Statement::At(..));
+                let place = self.scheduled.partition_point(|it| is_at(it) || !is_at(&statement));
+                self.scheduled.insert(place, statement);
+                return Ok(());
+            }
+            Statement::Needs(_) | Statement::Allow(_) => {}
+            Statement::From(branch) => {
+                runner.branches.push(branch.clone());
+                runner.branches.sort_by_key(|branch| Reverse(branch.at));
+            }
+            Statement::Cluster { members, sizes, flags } => {
+                if !sizes.is_empty() {
+                    members.truncate(*runner.streams.stream("size").pick(&std::mem::take(sizes)));
+                }
+                self.create_cluster(runner, members, flags)?;
+            }
+            Statement::Member { name, flags } => {
+                *flags = runner.draw_flags(flags, &[Target::Name(name.clone())]);
+                add_member(runner, name, flags, Role::Outside)?;
+            }
+            Statement::App { name, settings } => add_app(runner, name, settings, step.number)?,
+            Statement::Let { name, target } => bind(runner, name, target)?,
+            Statement::Do(action) => match act(runner, action, Source::Statement)? {
+                Some(done) => *action = done,
+                None => return Ok(()),
+            },
+            Statement::Workload(named) => self.workloads.begin(runner, &self.registry, named)?,
+            Statement::Run(time) => {
+                let faults = std::mem::take(&mut self.scheduled);
+                run_for(runner, &self.registry, &mut self.plan, faults, *time)?;
+            }
+            Statement::Wait(time) => runner.pass(*time)?,
+            Statement::Settle | Statement::Check { .. } => settle(runner)?,
+            Statement::Converge { within } => converge(runner, *within)?,
+            Statement::Expect(condition) => {
+                *condition = expect(runner, condition)?;
+                note_vacuous(runner, condition)?;
+            }
+            Statement::Restore(given) => *given = restore(runner, given)?,
+            Statement::DefragmentOffline { targets, expect } => {
+                *targets = defragment_offline(runner, targets, expect)?;
+            }
+            Statement::Import { backup, file } => import(runner, backup, file)?,
+            Statement::Inspect { backup, expect } => inspect(runner, backup, expect)?,
+            Statement::CorruptBackup { backup, damage } => {
+                runner.backups()?.corrupt_backup(backup, *damage)?;
+            }
+            Statement::Operation(operation) => *operation = perform_scripted(runner, operation)?,
+        }
+        self.plan.push(statement);
+        Ok(())
+    }
+
+    /// Creates the initial members, and resolves the random choices in their flags.
+    fn create_cluster(
+        &self,
+        runner: &mut Runner<'_>,
+        members: &[String],
+        flags: &mut Vec<Flag>,
+    ) -> Result<(), Stop> {
+        *flags = runner.draw_flags(flags, &[]);
+        if self.streams_ranges {
+            require_range_stream(flags)?;
+        }
+        members.iter().try_for_each(|name| add_member(runner, name, flags, Role::Voter))?;
+        runner.cluster.founders = members.len();
+        let keeps_whole_logs = runner.database() == Some(DatabaseKind::None);
+        if keeps_whole_logs && flags.iter().any(|flag| flag.name == "snapshot-count") {
+            let what = "snapshots of the log: simulated members keep their whole log";
+            runner.execution.limits.push(what.to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// `let NAME = TARGET`.
+fn bind(runner: &mut Runner<'_>, name: &str, target: &mut Target) -> Result<(), Stop> {
+    let member = runner.one(target)?;
+    runner.cluster.members.iter_mut().for_each(|it| it.aliases.retain(|alias| alias != name));
+    runner.cluster[member].aliases.push(name.to_owned());
+    *target = runner.cluster.name_of(member);
+    Ok(())
+}
+
+fn add_member(runner: &mut Runner<'_>, name: &str, flags: &[Flag], role: Role) -> Result<(), Stop> {
+    let flags = flags.iter().map(|flag| (flag.name.clone(), flag.choices[0].clone())).collect();
+    let member = runner.world.add_member(&MemberName(name.to_owned()))?;
+    let membership = Membership { role, ..Membership::default() };
+    let host = Member { name: name.to_owned(), flags, membership, ..Member::default() };
+    runner.control().note_host(member, host);
+    Ok(())
+}
+
+/// Makes members behave as the first etcd that has `RangeStream`, unless they are to be older.
+fn require_range_stream(flags: &mut Vec<Flag>) -> Result<(), Stop> {
+    match flags.iter().find(|flag| flag.name == "compat-version").map(|flag| &*flag.choices[0]) {
+        None => flags.push(Flag::new("compat-version", "3.7")),
+        Some(old @ ("3.5" | "3.6")) => {
+            return Err(Stop::Unsupported(format!(
+                "`streams=` needs RangeStream, and {old} has none"
+            )));
+        }
+        Some(_) => {}
+    }
+    Ok(())
+}

@@ -5,326 +5,193 @@
 
 use std::time::Duration;
 
-use detsim_language::ast::{self, Answer, Operation, Request, Target};
+use detsim_language::ast;
+use detsim_language::ast::{Answer, Operation, Request, Target};
 use detsim_record::{
-    AlarmEntry, Blob, Body, Call, KeyValue, MemberEntry, MemberIndex, Observed, OpId, Outcome,
-    PerMember, Reply, TxnOpReply, TxnReply, WatchMessage,
+    AlarmEntry, Blob, Body, Call, KeyValue, MemberIndex, Observed, Outcome, Reply, TxnOpReply,
+    TxnReply, WatchMessage,
 };
 
-use super::calls::{LookupResult, lookup};
 use super::hints::hint;
-use crate::run::member::{Member, Role, advertised, expand};
-use crate::run::runner::{Runner, Stop};
+use crate::run::calls::{LookupResult, call_with_lookup, lookup};
+use crate::run::runner::{Ended, Runner};
+use crate::stop::Stop;
 
 /// The error before the cluster version is decided. The request has no effect.
 const NOT_CAPABLE: &str = "etcdserver: not capable";
 
-/// The error for promoting a voter.
-const NOT_LEARNER: &str = "etcdserver: can only promote a learner member";
-
-/// The result of a scripted operation.
-pub struct Ended {
-    /// Its id, if it was sent.
-    pub op: Option<OpId>,
-    /// Its outcome.
-    pub outcome: Outcome,
+/// Performs an operation and checks its response. Returns it with targets resolved.
+pub fn perform_scripted(runner: &mut Runner<'_>, operation: &Operation) -> Result<Operation, Stop> {
+    let via = match (&operation.via, &operation.request) {
+        (Some(target), _) => runner.one(target)?,
+        (None, Request::MoveLeader { .. }) => runner.one(&Target::Leader)?,
+        (None, Request::MemberRemove { member }) => {
+            let leaving = runner.cluster.index_of(member)?;
+            runner.control().any_ready(Some(leaving))
+        }
+        (None, _) => runner.control().any_ready(None),
+    };
+    runner.execution.has_expectations = true;
+    let mut concrete = operation.clone();
+    concrete.via = Some(runner.cluster.name_of(via));
+    if let Request::MoveLeader { to } = &operation.request {
+        let to = runner.one(to)?;
+        let to = runner.cluster.name_of(to);
+        concrete.request = Request::MoveLeader { to };
+    }
+    let timeout = operation.timeout.unwrap_or(runner.traffic.timeout());
+    let ended = match call(runner, via, &concrete.request, timeout)? {
+        Ok(call) => {
+            runner.cluster.note_leaving(&concrete.request)?;
+            match &concrete.request {
+                Request::Watch { lasts, .. } => watch(runner, via, call, *lasts, timeout)?,
+                _ => ask_capable(runner, via, &call, timeout)?,
+            }
+        }
+        Err(ended) => ended,
+    };
+    let ended = match &concrete.request {
+        Request::AlarmDisarm(None) => disarm(runner, via, ended, timeout)?,
+        _ => ended,
+    };
+    runner.cluster.note_configuration(via, &concrete.request, &ended.outcome);
+    let expected = match operation.expect.as_slice() {
+        [] => &[Answer::Ok],
+        some => some,
+    };
+    for answer in expected {
+        let alarm = match answer {
+            Answer::Alarm(alarm) => resolve_alarm(runner, via, alarm, timeout)?,
+            _ => None,
+        };
+        let compared = match &concrete.request {
+            Request::Watch { .. } => {
+                compare_events(answer, &events_of(runner, &ended), &ended.outcome)
+            }
+            _ => compare(answer, alarm, &ended.outcome),
+        };
+        if let Err(found) = compared {
+            let hint = hint(&found);
+            let what = format!("`{concrete}`: expected {answer}, found {found}{hint}");
+            let shown = ended.op.map(|op| (op, runner.world.now()));
+            return Err(runner.observe_in(Observed::Unmet("answer".to_owned()), what, shown));
+        }
+    }
+    if !matches!(ended.outcome, Outcome::Ok(_)) {
+        runner.traffic.last_expected_error = runner.world.now();
+    }
+    Ok(concrete)
 }
 
-impl Runner<'_> {
-    /// Performs an operation and checks its response. Returns it with targets resolved.
-    pub(in crate::run) fn perform_scripted(
-        &mut self,
-        operation: &Operation,
-    ) -> Result<Operation, Stop> {
-        let via = match (&operation.via, &operation.request) {
-            (Some(target), _) => self.one(target)?,
-            (None, Request::MoveLeader { .. }) => self.one(&Target::Leader)?,
-            (None, Request::MemberRemove { member }) => {
-                self.any_ready(Some(self.index_of(member)?))
-            }
-            (None, _) => self.any_ready(None),
-        };
-        self.execution.has_expectations = true;
-        let mut concrete = operation.clone();
-        concrete.via = Some(Target::Name(self.members[via].name.clone()));
-        if let Request::MoveLeader { to } = &operation.request {
-            let to = self.one(to)?;
-            let to = Target::Name(self.members[to].name.clone());
-            concrete.request = Request::MoveLeader { to };
-        }
-        let timeout = operation.timeout.unwrap_or(self.traffic.timeout());
-        let ended = match self.call(via, &concrete.request, timeout)? {
-            Ok(call) => {
-                self.note_leaving(&concrete.request)?;
-                match &concrete.request {
-                    Request::Watch { lasts, .. } => self.watch(via, call, *lasts, timeout)?,
-                    _ => self.ask_capable(via, &call, timeout)?,
-                }
-            }
-            Err(ended) => ended,
-        };
-        let ended = match &concrete.request {
-            Request::AlarmDisarm(None) => self.disarm(via, ended, timeout)?,
-            _ => ended,
-        };
-        self.note_configuration(via, &concrete.request, &ended.outcome);
-        let expected = match operation.expect.as_slice() {
-            [] => &[Answer::Ok],
-            some => some,
-        };
-        for answer in expected {
-            let alarm = match answer {
-                Answer::Alarm(alarm) => self.alarm(via, alarm, timeout)?,
-                _ => None,
-            };
-            let compared = match &concrete.request {
-                Request::Watch { .. } => {
-                    compare_events(answer, &self.events_of(&ended), &ended.outcome)
-                }
-                _ => compare(answer, alarm, &ended.outcome),
-            };
-            if let Err(found) = compared {
-                let hint = hint(&found);
-                let what = format!("`{concrete}`: expected {answer}, found {found}{hint}");
-                let shown = ended.op.map(|op| (op, self.world.now()));
-                return Err(self.observe_in(Observed::Unmet("answer".to_owned()), what, shown));
-            }
-        }
-        if !matches!(ended.outcome, Outcome::Ok(_)) {
-            self.last_expected_error = self.world.now();
-        }
-        Ok(concrete)
+/// Disarms the listed alarms. Returns the result of the last call.
+fn disarm(
+    runner: &mut Runner<'_>,
+    via: MemberIndex,
+    listed: Ended,
+    timeout: Duration,
+) -> Result<Ended, Stop> {
+    let Outcome::Ok(Reply { body: Body::Alarms(active), .. }) = &listed.outcome else {
+        return Ok(listed);
+    };
+    let active = active.clone();
+    if active.is_empty() {
+        runner.omissions.leave_out(&Request::AlarmDisarm(None), "did nothing: no alarm was active");
     }
-
-    /// Disarms the listed alarms. Returns the result of the last call.
-    fn disarm(
-        &mut self,
-        via: MemberIndex,
-        listed: Ended,
-        timeout: Duration,
-    ) -> Result<Ended, Stop> {
-        let Outcome::Ok(Reply { body: Body::Alarms(active), .. }) = &listed.outcome else {
-            return Ok(listed);
-        };
-        let active = active.clone();
-        if active.is_empty() {
-            self.omissions
-                .leave_out(&Request::AlarmDisarm(None), "did nothing: no alarm was active");
-        }
-        let mut last = listed;
-        for entry in active {
-            last = self.ask(via, Call::AlarmDisarm(entry), timeout)?;
-            if !matches!(last.outcome, Outcome::Ok(_)) {
-                break;
-            }
-        }
-        Ok(last)
-    }
-
-    /// Resolves an alarm's member to its id.
-    fn alarm(
-        &mut self,
-        via: MemberIndex,
-        alarm: &ast::AlarmOf,
-        timeout: Duration,
-    ) -> Result<Option<AlarmEntry>, Stop> {
-        let raised = Request::AlarmRaise(alarm.clone());
-        Ok(match self.call(via, &raised, timeout)? {
-            Ok(Call::AlarmRaise(entry)) => Some(entry),
-            _ => None,
-        })
-    }
-
-    /// Where a request goes without `via=`: to the first member that serves, or else the first that
-    /// runs. Learners, which refuse most requests, and the member that is `leaving` come last.
-    pub(in crate::run) fn any_ready(&mut self, leaving: Option<MemberIndex>) -> MemberIndex {
-        let mut up: Vec<MemberIndex> =
-            self.servers().into_iter().filter(|member| self.is_awake(*member)).collect();
-        up.sort_by_cached_key(|&member| {
-            let is_unfit = matches!(self.members[member].role, Role::Learner | Role::Removed);
-            (is_unfit, !self.world.status(member).ready, Some(member) == leaving)
-        });
-        up.first().copied().unwrap_or_default()
-    }
-
-    /// Like `ask`, but retries until the cluster version is decided.
-    fn ask_capable(
-        &mut self,
-        via: MemberIndex,
-        call: &Call,
-        timeout: Duration,
-    ) -> Result<Ended, Stop> {
-        let until = self.world.now().after(timeout);
-        loop {
-            let ended = self.ask(via, call.clone(), timeout)?;
-            let is_early = matches!(&ended.outcome, Outcome::Fail(text) if text == NOT_CAPABLE);
-            if !is_early || self.world.now() >= until {
-                return Ok(ended);
-            }
-            self.pass(Duration::from_millis(50))?;
+    let mut last = listed;
+    for entry in active {
+        last = runner.ask(via, Call::AlarmDisarm(entry), timeout)?;
+        if !matches!(last.outcome, Outcome::Ok(_)) {
+            break;
         }
     }
+    Ok(last)
+}
 
-    /// Watches for a while.
-    fn watch(
-        &mut self,
-        via: MemberIndex,
-        call: Call,
-        lasts: Duration,
-        timeout: Duration,
-    ) -> Result<Ended, Stop> {
-        let op = match self.send(via, call, lasts + timeout)? {
-            Ok(op) => op,
-            Err(ended) => return Ok(ended),
-        };
-        self.pass(lasts)?;
-        self.world.close(op);
-        let ended = self.await_end(op, timeout)?;
-        // The stream of a watch that a member cancels ends well; to the script, the watch failed.
-        let messages = self.history.watched.iter().filter(|it| it.op == op).map(|it| &it.message);
-        let outcome = messages.filter_map(cancellation).next().map(Outcome::Fail);
-        Ok(Ended { outcome: outcome.unwrap_or(ended.outcome), ..ended })
-    }
+/// Resolves an alarm's member to its id.
+fn resolve_alarm(
+    runner: &mut Runner<'_>,
+    via: MemberIndex,
+    alarm: &ast::AlarmOf,
+    timeout: Duration,
+) -> Result<Option<AlarmEntry>, Stop> {
+    let raised = Request::AlarmRaise(alarm.clone());
+    Ok(match call(runner, via, &raised, timeout)? {
+        Ok(Call::AlarmRaise(entry)) => Some(entry),
+        _ => None,
+    })
+}
 
-    /// The events that a watch received.
-    fn events_of(&self, ended: &Ended) -> Vec<String> {
-        let watched = self.history.watched.iter().filter(|watched| Some(watched.op) == ended.op);
-        let events = watched.flat_map(|watched| &watched.message.events);
-        let text = |blob: &Blob| String::from_utf8_lossy(&blob.0).into_owned();
-        let received = events.map(|event| match event.is_delete {
-            true => format!("delete {}", text(&event.kv.key)),
-            false => format!("put {} {}", text(&event.kv.key), text(&event.kv.value)),
-        });
-        received.collect()
-    }
-
-    /// Sends a call once the member is ready, and waits for its result.
-    pub(in crate::run) fn ask(
-        &mut self,
-        via: MemberIndex,
-        call: Call,
-        timeout: Duration,
-    ) -> Result<Ended, Stop> {
-        match self.send(via, call, timeout)? {
-            Ok(op) => self.await_end(op, timeout),
-            Err(ended) => Ok(ended),
+/// Like `ask`, but retries until the cluster version is decided.
+fn ask_capable(
+    runner: &mut Runner<'_>,
+    via: MemberIndex,
+    call: &Call,
+    timeout: Duration,
+) -> Result<Ended, Stop> {
+    let until = runner.world.now().after(timeout);
+    loop {
+        let ended = runner.ask(via, call.clone(), timeout)?;
+        let is_early = matches!(&ended.outcome, Outcome::Fail(text) if text == NOT_CAPABLE);
+        if !is_early || runner.world.now() >= until {
+            return Ok(ended);
         }
+        runner.pass(Duration::from_millis(50))?;
     }
+}
 
-    /// Sends a call once the member is ready. The inner error means that it was never sent.
-    fn send(
-        &mut self,
-        via: MemberIndex,
-        call: Call,
-        timeout: Duration,
-    ) -> Result<Result<OpId, Ended>, Stop> {
-        let until = self.world.now().after(timeout);
-        let serves = self.pass_until(until, &mut |runner| {
-            !runner.members[via].is_up || runner.is_paused(via) || runner.world.status(via).ready
-        })?;
-        if !serves || !self.members[via].is_up {
-            let state = if self.members[via].is_up { "does not serve" } else { "does not run" };
-            let what = format!("no connection: {} {state}", self.members[via].name);
-            return Ok(Err(Ended { op: None, outcome: Outcome::Fail(what) }));
-        }
-        // Use a new client id when switching to another cluster.
-        let generation = self.members[via].generation;
-        if std::mem::replace(&mut self.last_generation, generation) != generation {
-            self.traffic.renew_script();
-        }
-        let (traffic, mut context) = self.traffic();
-        Ok(Ok(traffic.invoke(via, call, Some(timeout), &mut context)))
-    }
+/// Watches for a while.
+fn watch(
+    runner: &mut Runner<'_>,
+    via: MemberIndex,
+    call: Call,
+    lasts: Duration,
+    timeout: Duration,
+) -> Result<Ended, Stop> {
+    let op = match runner.send(via, call, lasts + timeout)? {
+        Ok(op) => op,
+        Err(ended) => return Ok(ended),
+    };
+    runner.pass(lasts)?;
+    runner.world.close(op);
+    let ended = runner.await_end(op, timeout)?;
+    // The stream of a watch that a member cancels ends well; to the script, the watch failed.
+    let messages = runner.history.watched.iter().filter(|it| it.op == op).map(|it| &it.message);
+    let outcome = messages.filter_map(cancellation).next().map(Outcome::Fail);
+    Ok(Ended { outcome: outcome.unwrap_or(ended.outcome), ..ended })
+}
 
-    fn await_end(&mut self, op: OpId, timeout: Duration) -> Result<Ended, Stop> {
-        let index = op.0 as usize;
-        let until = self.world.now().after(timeout + Duration::from_secs(60));
-        self.pass_until(until, &mut |runner| runner.history.operations[index].outcome.is_some())?;
-        match &self.history.operations[index].outcome {
-            Some(outcome) => Ok(Ended { op: Some(op), outcome: outcome.clone() }),
-            None => Err(Stop::Harness(format!("operation {index} outlives its timeout"))),
-        }
-    }
+/// The events that a watch received.
+fn events_of(runner: &Runner<'_>, ended: &Ended) -> Vec<String> {
+    let watched = runner.history.watched.iter().filter(|watched| Some(watched.op) == ended.op);
+    let events = watched.flat_map(|watched| &watched.message.events);
+    let text = |blob: &Blob| String::from_utf8_lossy(&blob.0).into_owned();
+    let received = events.map(|event| match event.is_delete {
+        true => format!("delete {}", text(&event.kv.key)),
+        false => format!("put {} {}", text(&event.kv.key), text(&event.kv.value)),
+    });
+    received.collect()
+}
 
-    /// The call for a request, or the result of its failed lookup.
-    fn call(
-        &mut self,
-        via: MemberIndex,
-        request: &Request,
-        timeout: Duration,
-    ) -> Result<Result<Call, Ended>, Stop> {
-        let Some(lookup) = lookup(request) else {
-            return self.call_with_lookup(request, &LookupResult::default()).map(Ok);
-        };
-        let ended = self.ask(via, lookup, timeout)?;
-        match &ended.outcome {
-            Outcome::Ok(reply) => {
-                self.call_with_lookup(request, &LookupResult::from(reply)).map(Ok)
-            }
-            _ => Ok(Err(ended)),
-        }
-    }
-
-    pub(in crate::run) fn urls(&self, member: MemberIndex, given: Option<&str>) -> Vec<String> {
-        let text = match given {
-            Some(text) => expand(&*self.world, &self.members, text),
-            None => advertised(&*self.world, &self.members, member),
-        };
-        text.split(',').map(str::to_owned).collect()
-    }
-
-    /// Whether a member list entry is this member's: by id if known, otherwise by peer URL or name.
-    pub(in crate::run) fn is_entry_of(&self, entry: &MemberEntry, index: MemberIndex) -> bool {
-        let has_it = |member: &Member| member.identity == Some(entry.id);
-        if let Some(owner) = self.members.index_where(has_it) {
-            return owner == index;
-        }
-        let is_listed = self.urls(index, None).iter().any(|url| entry.peer_urls.contains(url));
-        is_listed || entry.name == self.members[index].name
-    }
-
-    /// Updates the tracked configuration from the outcome of a membership change.
-    pub(in crate::run) fn note_configuration(
-        &mut self,
-        via: MemberIndex,
-        request: &Request,
-        outcome: &Outcome,
-    ) {
-        let (name, role) = match request {
-            Request::MemberAdd { member, learner: true, .. } => (member, Role::Learner),
-            Request::MemberAdd { member, .. } | Request::MemberPromote { member } => {
-                (member, Role::Voter)
-            }
-            Request::MemberRemove { member } => (member, Role::Removed),
-            _ => return,
-        };
-        match outcome {
-            Outcome::Ok(reply) => {
-                let Ok(index) = self.index_of(name) else { return };
-                let added_to = self.members[via].generation;
-                let member = &mut self.members[index];
-                member.role = role;
-                if let (Request::MemberAdd { .. }, Body::Members { added, .. }) =
-                    (request, &reply.body)
-                {
-                    member.identity = *added;
-                    (member.has_new_identity, member.added_to) = (true, added_to);
-                }
-            }
-            Outcome::Unknown(_) => self.is_config_doubtful = true,
-            // A follower retries a promotion: an earlier attempt may be why the last was refused.
-            Outcome::Fail(text) if text == NOT_LEARNER => {
-                let is_learner = |index: MemberIndex| self.members[index].role == Role::Learner;
-                self.is_config_doubtful |= self.index_of(name).is_ok_and(is_learner);
-            }
-            Outcome::Fail(_) => {}
-        }
+/// The call for a request, or the result of its failed lookup.
+fn call(
+    runner: &mut Runner<'_>,
+    via: MemberIndex,
+    request: &Request,
+    timeout: Duration,
+) -> Result<Result<Call, Ended>, Stop> {
+    let Some(lookup) = lookup(request) else {
+        return call_with_lookup(runner, request, &LookupResult::default()).map(Ok);
+    };
+    let ended = runner.ask(via, lookup, timeout)?;
+    match &ended.outcome {
+        Outcome::Ok(reply) => call_with_lookup(runner, request, &LookupResult::from(reply)).map(Ok),
+        _ => Ok(Err(ended)),
     }
 }
 
 /// Checks an outcome against `answer`, whose alarm is resolved in `alarm`. On a mismatch, returns
 /// the actual outcome as text.
-pub(super) fn compare(
+pub fn compare(
     answer: &Answer,
     alarm: Option<AlarmEntry>,
     outcome: &Outcome,

@@ -1,0 +1,346 @@
+//! Tracks the active faults. Their beginnings and ends are attached to the next nemesis event.
+//!
+//! A fault affects one or more targets, which are members or links. It ends when it has ended for
+//! all of them. The files in `faults` define what kinds there are.
+
+use detsim_language::fault::{
+    DiskFault, EffectCounts, End, FaultEffect, FaultTarget, MessageClass, SNAPSHOT_TIMEOUT,
+};
+use detsim_record::{Effect, Fault, FaultEvent, FaultKind, LinkEnd, MemberIndex, Time};
+
+use crate::world::World;
+
+/// What is wrong with a member or a link. Equal values are the same fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ActiveFault {
+    /// Its kind in the record, from which the judge derives what the fault excuses.
+    pub kind: FaultKind,
+    /// The world's counters that show whether it had an effect.
+    pub effects: &'static [FaultEffect],
+    pub lifetime: Lifetime,
+    pub impairs: Impairs,
+    pub detail: Detail,
+}
+
+/// How long a fault lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lifetime {
+    /// It has no duration.
+    Momentary,
+    /// It lasts until it is ended, or until the same fault hits the same target again.
+    UntilReplaced,
+    /// It lasts until it is ended. Repetitions add up.
+    UntilEnded,
+}
+
+/// What a fault impairs. Unless that is nothing, the cluster need not recover while it is active.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Impairs {
+    Nothing,
+    /// Only recovery. Nemeses may still choose its target.
+    Recovery,
+    /// A disk, so that its member does not count as healthy.
+    Disk,
+    /// A link, so that nemeses begin no other link fault.
+    Link,
+}
+
+/// Distinguishes faults of the same kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    None,
+    /// The messages that a cut blocks.
+    Class(MessageClass),
+    /// The way in which a disk fails until it recovers.
+    Disk(&'static DiskFault),
+    /// A wall clock is off by this many milliseconds.
+    Jump(i64),
+    /// Both clocks drift by this many parts per million; -1,000,000 freezes them.
+    Rate(i32),
+}
+
+impl ActiveFault {
+    /// Marks an operator's request or tool, which is not a fault.
+    pub const OPERATION: ActiveFault = ActiveFault::instant(FaultKind::Operation, &[]);
+
+    /// A fault that must end before the cluster is required to recover.
+    pub const fn lasting(kind: FaultKind, effects: &'static [FaultEffect]) -> ActiveFault {
+        let (lifetime, impairs) = (Lifetime::UntilReplaced, Impairs::Recovery);
+        ActiveFault { kind, effects, lifetime, impairs, detail: Detail::None }
+    }
+
+    /// A fault that `heal` does not end, and that the cluster must tolerate.
+    pub const fn permanent(kind: FaultKind, effects: &'static [FaultEffect]) -> ActiveFault {
+        let (lifetime, impairs) = (Lifetime::UntilEnded, Impairs::Nothing);
+        ActiveFault { kind, effects, lifetime, impairs, detail: Detail::None }
+    }
+
+    /// A fault without a duration.
+    pub const fn instant(kind: FaultKind, effects: &'static [FaultEffect]) -> ActiveFault {
+        ActiveFault { lifetime: Lifetime::Momentary, ..ActiveFault::permanent(kind, effects) }
+    }
+
+    /// Sets what the fault impairs.
+    pub const fn impairing(self, impairs: Impairs) -> ActiveFault {
+        ActiveFault { impairs, ..self }
+    }
+
+    /// Sets the fault's detail.
+    pub const fn with(self, detail: Detail) -> ActiveFault {
+        ActiveFault { detail, ..self }
+    }
+
+    /// Whether data is lost or corrupted until the disk is wiped or restored.
+    pub const fn is_damage(self) -> bool {
+        matches!(self.kind, FaultKind::Damage | FaultKind::BitRot)
+    }
+}
+
+#[derive(Debug)]
+struct Lasting {
+    id: u32,
+    what: ActiveFault,
+    /// The targets it began on.
+    begun: Vec<FaultTarget>,
+    /// The targets it still affects, with their effect counts when it began.
+    left: Vec<(FaultTarget, EffectCounts)>,
+    /// The targets for which it has ended since the last nemesis event.
+    over: Vec<(FaultTarget, EffectCounts)>,
+    /// Its effect on the targets for which it has ended.
+    effect: Effect,
+    /// It began since the last nemesis event.
+    is_new: bool,
+}
+
+/// The active faults, and the changes since the last nemesis event.
+#[derive(Debug, Default)]
+pub struct ActiveFaults {
+    faults: u32,
+    lasting: Vec<Lasting>,
+    fault_events: Vec<FaultEvent>,
+}
+
+impl ActiveFaults {
+    /// The targets of the matching faults.
+    fn fault_targets(
+        &self,
+        predicate: impl Fn(ActiveFault) -> bool,
+    ) -> impl Iterator<Item = FaultTarget> {
+        let lasting = self.lasting.iter().filter(move |it| predicate(it.what));
+        lasting.flat_map(|it| &it.left).map(|(target, _)| *target)
+    }
+
+    /// Whether a member has a matching fault.
+    pub fn has_any(&self, member: MemberIndex, predicate: impl Fn(ActiveFault) -> bool) -> bool {
+        self.fault_targets(predicate).any(|target| target == FaultTarget::Member(member))
+    }
+
+    /// Whether a member has this fault.
+    pub fn has(&self, member: MemberIndex, what: ActiveFault) -> bool {
+        self.has_any(member, |it| it == what)
+    }
+
+    /// The directed links that are cut or degraded.
+    pub fn impaired_links(&self) -> impl Iterator<Item = (End, End)> {
+        self.links(|it| it.impairs == Impairs::Link)
+    }
+
+    /// The directed links that have a matching fault.
+    pub fn links(&self, predicate: fn(ActiveFault) -> bool) -> impl Iterator<Item = (End, End)> {
+        self.fault_targets(predicate).filter_map(|target| match target {
+            FaultTarget::Link(from, to) => Some((from, to)),
+            FaultTarget::Member(_) => None,
+        })
+    }
+
+    /// Whether any active fault exempts the cluster from recovering.
+    pub fn need_healing(&self) -> bool {
+        self.fault_targets(|it| it.impairs != Impairs::Nothing).next().is_some()
+    }
+
+    /// Begins a lasting or instantaneous fault. The same fault on several targets within one
+    /// nemesis event counts once.
+    pub fn begin(&mut self, what: ActiveFault, target: FaultTarget, before: EffectCounts) {
+        self.end(target, |other| other == what && what.lifetime != Lifetime::UntilEnded);
+        let predicate = |it: &&mut Lasting| it.is_new && it.what == what;
+        match self.lasting.iter_mut().find(predicate) {
+            Some(lasting) => {
+                lasting.begun.push(target);
+                lasting.left.push((target, before));
+            }
+            None => {
+                let id = self.faults;
+                self.faults += 1;
+                self.lasting.push(Lasting {
+                    id,
+                    what,
+                    begun: vec![target],
+                    left: vec![(target, before)],
+                    over: Vec::new(),
+                    effect: Effect::new(),
+                    is_new: true,
+                });
+            }
+        }
+    }
+
+    /// Ends the matching faults of one target.
+    pub fn end(&mut self, target: FaultTarget, predicate: impl Fn(ActiveFault) -> bool) {
+        self.end_where(|what, it| it == target && predicate(what));
+    }
+
+    /// Ends the matching faults of all targets.
+    pub fn end_where(&mut self, predicate: impl Fn(ActiveFault, FaultTarget) -> bool) {
+        for lasting in &mut self.lasting {
+            let what = lasting.what;
+            lasting.over.extend(lasting.left.extract_if(.., |(it, _)| predicate(what, *it)));
+        }
+    }
+
+    /// Ends the newest fault of a target that equals `what`.
+    pub fn end_last(&mut self, target: FaultTarget, what: ActiveFault) {
+        if let Some(last) = self.lasting.iter_mut().rfind(|it| it.what == what && it.hits(target)) {
+            last.over.extend(last.left.extract_if(.., |(it, _)| *it == target));
+        }
+    }
+
+    /// The faults of a target, oldest first.
+    pub fn of(&self, target: FaultTarget) -> impl Iterator<Item = ActiveFault> {
+        self.lasting.iter().filter(move |it| it.hits(target)).map(|it| it.what)
+    }
+
+    /// Ends the injected disk errors of a member whose process has failed, unless they are still to
+    /// come: a process ends at its first error, and leaves the others to the next.
+    pub fn failed(&mut self, member: MemberIndex, pending: &[DiskFault]) {
+        use DiskFault::{ReadError, SyncError, WriteError};
+        self.end(FaultTarget::Member(member), |it| match it.detail {
+            Detail::Disk(error @ (ReadError | WriteError | SyncError)) => !pending.contains(error),
+            _ => false,
+        });
+    }
+
+    /// Attaches a fact to the next nemesis event.
+    pub fn record(&mut self, event: FaultEvent) {
+        self.fault_events.push(event);
+    }
+
+    /// Records that a process terminated, which also ends its pause.
+    pub fn ended(&mut self, member: MemberIndex) {
+        self.end(FaultTarget::Member(member), |it| it.kind == FaultKind::Pause);
+        self.fault_events.push(FaultEvent::Ended(member));
+    }
+
+    /// Takes the changes since the last nemesis event.
+    pub fn take_events(&mut self, world: &dyn World) -> Vec<FaultEvent> {
+        let mut fault_events = std::mem::take(&mut self.fault_events);
+        let mut begun = Vec::new();
+        self.lasting.retain_mut(|lasting| {
+            if lasting.what.lifetime == Lifetime::Momentary {
+                lasting.over.append(&mut lasting.left);
+            }
+            let busy_until = lasting.disk_busy_until(world);
+            lasting.count(world);
+            let felt_until = busy_until.or(lasting.snapshot_timeout(world.now()));
+            assert!(lasting.left.len() <= lasting.begun.len(), "a fault gains no target later");
+            let is_over = lasting.left.is_empty();
+            let effect = || lasting.effect.clone();
+            match (std::mem::take(&mut lasting.is_new), is_over) {
+                (true, true) => {
+                    begun.push(FaultEvent::Happens { fault: lasting.fault(), effect: effect() })
+                }
+                (true, false) => begun.push(FaultEvent::Begins(lasting.fault())),
+                (false, true) => {
+                    fault_events.push(FaultEvent::Ends {
+                        fault: lasting.id,
+                        felt_until,
+                        effect: effect(),
+                    });
+                }
+                (false, false) => {}
+            }
+            !is_over
+        });
+        fault_events.extend(begun);
+        fault_events
+    }
+
+    /// The effects of the faults that are still active at the end of the run.
+    pub fn active_effects(&mut self, world: &dyn World) -> Vec<(u32, Effect)> {
+        let counted = self.lasting.iter_mut().map(|lasting| {
+            lasting.over.extend(lasting.left.iter().copied());
+            lasting.count(world);
+            (lasting.id, lasting.effect.clone())
+        });
+        counted.collect()
+    }
+
+    /// Puts changes back, so that they go to the next nemesis event.
+    pub fn restore_events(&mut self, fault_events: Vec<FaultEvent>) {
+        self.fault_events.splice(..0, fault_events);
+    }
+}
+
+impl Lasting {
+    fn hits(&self, target: FaultTarget) -> bool {
+        self.left.iter().any(|(left, _)| *left == target)
+    }
+
+    /// When an ended disk fault stops having an effect: operations that started under it keep their
+    /// latency.
+    fn disk_busy_until(&self, world: &dyn World) -> Option<Time> {
+        let is_disk = matches!(
+            self.what.effects,
+            [FaultEffect::OperationSlowed | FaultEffect::OperationHung]
+        );
+        let busy = self.over.iter().filter(|_| is_disk).filter_map(|(target, _)| match target {
+            FaultTarget::Member(member) => world.simulation().map(|it| it.disk(*member).busy_until),
+            FaultTarget::Link(..) => None,
+        });
+        busy.max().filter(|until| *until > world.now())
+    }
+
+    /// When a leader has given up on a snapshot that this cut dropped. Before, it sends no other.
+    fn snapshot_timeout(&self, now: Time) -> Option<Time> {
+        let is_of_snapshots = self.what.detail == Detail::Class(MessageClass::Snapshots);
+        (is_of_snapshots && !self.effect.is_empty()).then(|| now.after(SNAPSHOT_TIMEOUT))
+    }
+
+    /// Adds the fault's effect on the targets for which it has ended.
+    fn count(&mut self, world: &dyn World) {
+        for (target, before) in std::mem::take(&mut self.over) {
+            if let Detail::Jump(by_ms) = self.what.detail {
+                let name = FaultEffect::WallClockError.name().to_owned();
+                *self.effect.entry(name).or_default() += by_ms.unsigned_abs() * 1_000;
+            }
+            let now = world.effect_counts(target);
+            for effect_kind in self.what.effects {
+                let count = now.since(&before, *effect_kind);
+                if count > 0 {
+                    *self.effect.entry(effect_kind.name().to_owned()).or_default() += count;
+                }
+            }
+        }
+    }
+
+    fn fault(&self) -> Fault {
+        let (mut members, mut links) = (Vec::new(), Vec::new());
+        for target in &self.begun {
+            match target {
+                FaultTarget::Member(member) => members.push(*member),
+                FaultTarget::Link(from, to) => links.push((link_end(*from), link_end(*to))),
+            }
+        }
+        let rate_ppm = match self.what.detail {
+            Detail::Rate(ppm) => Some(ppm),
+            _ => None,
+        };
+        Fault { id: self.id, kind: self.what.kind, members, links, rate_ppm }
+    }
+}
+
+const fn link_end(end: End) -> LinkEnd {
+    match end {
+        End::Member(member) => Some(member),
+        End::Clients => None,
+    }
+}

@@ -1,0 +1,157 @@
+//! Tracks the Raft configuration from the responses to membership changes, and decides which
+//! changes a nemesis may request.
+//!
+//! A change is safe if etcd's guarantees remain provable after it: no member is added twice, failed
+//! members stay a minority, no earlier change has an unknown outcome, and no member is joining.
+
+use detsim_language::ast::Request;
+use detsim_record::{Body, MemberEntry, MemberIndex, Outcome, PerMember};
+
+use super::Cluster;
+use super::launch::{advertised, expand};
+use super::member::{Member, Restart, Role};
+use crate::stop::Stop;
+use crate::world::World;
+
+/// The error for promoting a voter.
+const NOT_LEARNER: &str = "etcdserver: can only promote a learner member";
+
+impl Cluster {
+    /// Whether the members' roles may differ from the real configuration.
+    pub fn is_config_uncertain(&self) -> bool {
+        self.has_other_bootstrap || self.is_config_doubtful
+    }
+
+    /// The peer URLs that a statement gives, or else those that the member advertises.
+    pub fn urls(&self, world: &dyn World, member: MemberIndex, given: Option<&str>) -> Vec<String> {
+        let text = match given {
+            Some(text) => expand(world, &self.members, text),
+            None => advertised(world, &self.members, member),
+        };
+        text.split(',').map(str::to_owned).collect()
+    }
+
+    /// Whether a member list entry is this member's: by id if known, otherwise by peer URL or name.
+    pub fn is_entry_of(&self, world: &dyn World, entry: &MemberEntry, index: MemberIndex) -> bool {
+        let has_it = |member: &Member| member.membership.identity == Some(entry.id);
+        if let Some(owner) = self.members.index_where(has_it) {
+            return owner == index;
+        }
+        let is_listed =
+            self.urls(world, index, None).iter().any(|url| entry.peer_urls.contains(url));
+        is_listed || entry.name == self[index].name
+    }
+
+    /// Records that a member's removal was requested: it may exit before the response arrives.
+    pub fn note_leaving(&mut self, request: &Request) -> Result<(), Stop> {
+        if let Request::MemberRemove { member } = request {
+            let index = self.index_of(member)?;
+            self[index].membership.is_leaving = true;
+        }
+        Ok(())
+    }
+
+    /// Updates the tracked configuration from the outcome of a membership change.
+    pub fn note_configuration(&mut self, via: MemberIndex, request: &Request, outcome: &Outcome) {
+        let (name, role) = match request {
+            Request::MemberAdd { member, learner: true, .. } => (member, Role::Learner),
+            Request::MemberAdd { member, .. } | Request::MemberPromote { member } => {
+                (member, Role::Voter)
+            }
+            Request::MemberRemove { member } => (member, Role::Removed),
+            _ => return,
+        };
+        match outcome {
+            Outcome::Ok(reply) => {
+                let Ok(index) = self.index_of(name) else { return };
+                let added_to = self[via].membership.generation;
+                let member = &mut self[index];
+                member.membership.role = role;
+                if let (Request::MemberAdd { .. }, Body::Members { added, .. }) =
+                    (request, &reply.body)
+                {
+                    member.membership.identity = *added;
+                    member.membership.added_to = added_to;
+                    member.added();
+                }
+            }
+            Outcome::Unknown(_) => self.is_config_doubtful = true,
+            // A follower retries a promotion: an earlier attempt may be why the last was refused.
+            Outcome::Fail(text) if text == NOT_LEARNER => {
+                let is_learner = |index: MemberIndex| self[index].membership.role == Role::Learner;
+                self.is_config_doubtful |= self.index_of(name).is_ok_and(is_learner);
+            }
+            Outcome::Fail(_) => {}
+        }
+    }
+
+    /// Updates the configuration of `via`'s cluster from a linearizable member list.
+    pub fn learn_members(&mut self, world: &dyn World, via: MemberIndex, listed: &[MemberEntry]) {
+        let generation = self[via].membership.generation;
+        for index in self.members.indices() {
+            if self[index].next_generation() != generation {
+                continue;
+            }
+            let entry = listed.iter().find(|entry| self.is_entry_of(world, entry, index));
+            let member = &mut self[index];
+            match (entry, member.is_in_configuration()) {
+                (Some(entry), is_in_configuration) => {
+                    member.membership.role =
+                        if entry.is_learner { Role::Learner } else { Role::Voter };
+                    if !is_in_configuration {
+                        member.added();
+                        member.restart = Restart::ByHeal;
+                    }
+                }
+                (None, true) => member.membership.role = Role::Removed,
+                (None, false) => {}
+            }
+        }
+        self.is_config_doubtful = false;
+    }
+
+    /// Whether a request is safe, if no other membership change is in flight.
+    pub fn may_ask(&self, request: &Request) -> Result<bool, Stop> {
+        let Some(member) = request.reconfigures() else { return Ok(true) };
+        let index = self.index_of(member)?;
+        let role = self[index].membership.role;
+        // A joining member's `initial-cluster` must stay accurate until it has joined.
+        let is_busy =
+            |(other, it): (MemberIndex, &Member)| other != index && it.is_joining() && it.is_up();
+        let is_free = !self.members.indexed().any(is_busy);
+        Ok(!self.is_config_doubtful
+            && is_free
+            && match request {
+                Request::MemberAdd { learner, .. } => {
+                    matches!(role, Role::Outside | Role::Removed) && (*learner || self.can_grow())
+                }
+                Request::MemberPromote { .. } => role == Role::Learner,
+                _ => role == Role::Learner || role == Role::Voter && self.can_lose(index),
+            })
+    }
+
+    fn voters(&self) -> impl Iterator<Item = MemberIndex> {
+        self.members.indices().filter(|member| self[*member].is_voter())
+    }
+
+    /// Whether the remaining voters would have a reliable quorum and only a failed minority.
+    fn can_lose(&self, member: MemberIndex) -> bool {
+        let stay = || self.voters().filter(|other| *other != member);
+        let voters = stay().count();
+        let healthy = stay().filter(|it| self.is_reliable(*it)).count();
+        let lost = stay().filter(|it| self[*it].has_failed_permanently()).count();
+        // In a cluster of two, the survivor needs the other until it sees the removal committed.
+        voters > 1 && healthy > voters / 2 && lost * 2 < voters
+    }
+
+    /// Whether a quorum remains after adding a voter that has not joined yet. A voter that was
+    /// added but never started cannot be counted on: a further addition invalidates its
+    /// `initial-cluster`.
+    fn can_grow(&self) -> bool {
+        let voters = || self.voters().map(|member| &self[member]);
+        let reliable = self.voters().filter(|it| self.is_reliable(*it)).count();
+        let all_come_back =
+            !voters().any(|it| it.has_failed_permanently() || it.has_new_identity());
+        all_come_back || reliable * 2 > voters().count() + 1
+    }
+}

@@ -1,0 +1,183 @@
+//! Changes the cluster and reads its members' status, without letting time pass.
+
+use detsim_language::fault::{DiskFault, FaultTarget};
+use detsim_record::{History, MemberIndex, MemberName, NemesisEvent, PerMember};
+
+use super::Cluster;
+use super::active_faults::ActiveFault;
+use super::member::{Join, Member, Process, Restart, Role};
+use crate::omissions::Omissions;
+use crate::world::World;
+
+/// The origin of an action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A statement. An impossible action is an error in the script.
+    Statement,
+    /// An `at` line or a nemesis. An impossible action is skipped, and `heal` undoes the others.
+    Schedule,
+}
+
+/// Everything that a fault may change.
+pub struct Control<'a> {
+    pub world: &'a mut dyn World,
+    pub cluster: &'a mut Cluster,
+    pub history: &'a mut History,
+    pub omissions: &'a mut Omissions,
+    /// The origin of the current action.
+    pub source: Source,
+}
+
+impl Control<'_> {
+    /// Records the host that the world has just added.
+    pub fn note_host(&mut self, index: MemberIndex, host: Member) {
+        assert_eq!(index.0, self.cluster.members.len(), "worlds number members in order");
+        self.history.members.push(MemberName(host.name.clone()));
+        self.cluster.members.push(host);
+    }
+
+    /// Begins a fault on a member.
+    pub fn begin_member_fault(&mut self, what: ActiveFault, member: MemberIndex) {
+        self.begin_fault_on(what, FaultTarget::Member(member));
+    }
+
+    /// Begins a fault on a member or link.
+    pub fn begin_fault_on(&mut self, what: ActiveFault, target: FaultTarget) {
+        let before = self.world.effect_counts(target);
+        self.cluster.faults.begin(what, target, before);
+    }
+
+    /// Ends a fault on a member.
+    pub fn end_member_fault(&mut self, what: ActiveFault, member: MemberIndex) {
+        self.cluster.faults.end(FaultTarget::Member(member), |it| it == what);
+    }
+
+    /// Records a nemesis event, with the faults that have begun or ended since the last one.
+    pub fn nemesis_event(&mut self, members: Vec<MemberIndex>, what: String) {
+        let at = self.world.now();
+        let last = self.history.nemesis_events.last();
+        assert!(last.is_none_or(|it| it.at <= at), "a world's time never goes back");
+        let fault_events = self.cluster.faults.take_events(self.world);
+        let event = NemesisEvent { at, members, what, fault_events };
+        self.world.announce(&event);
+        self.history.nemesis_events.push(event);
+    }
+
+    /// Makes a change that records a nemesis event of its own in the middle of another action.
+    pub fn separately<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
+        let of_the_action = self.cluster.faults.take_events(self.world);
+        let result = change(self);
+        self.cluster.faults.restore_events(of_the_action);
+        result
+    }
+
+    /// Updates `History::healed`, the time at which the last fault ended.
+    pub fn note_healed(&mut self) {
+        let is_hurt = self.cluster.faults.need_healing()
+            || self.cluster.members.iter().any(|member| member.restart == Restart::ByHeal);
+        self.history.healed = (self.cluster.was_disturbed && !is_hurt).then(|| self.world.now());
+    }
+
+    /// The errors that were injected into a member's disk and have not occurred yet.
+    pub fn pending_disk_errors(&self, member: MemberIndex) -> Vec<DiskFault> {
+        self.world.simulation().map_or_else(Vec::new, |it| it.disk(member).pending_errors)
+    }
+
+    /// Notes which joining members have become ready.
+    pub fn note_joined(&mut self) {
+        for member in self.cluster.members.indices() {
+            if self.cluster[member].is_joining() && self.world.status(member).ready {
+                let join = &mut self.cluster[member].membership.join;
+                *join = if *join == Join::Readded { Join::Added } else { Join::Joined };
+            }
+        }
+    }
+
+    /// The leader: of the members that consider themselves leader, the one with the highest term.
+    pub fn leader(&mut self) -> Option<MemberIndex> {
+        let all: Vec<MemberIndex> = self.cluster.members.indices().collect();
+        self.leader_among(&all)
+    }
+
+    /// Like `leader`, but only among `members`.
+    pub fn leader_among(&mut self, members: &[MemberIndex]) -> Option<MemberIndex> {
+        let mut found: Option<(u64, MemberIndex)> = None;
+        for &member in members {
+            if !self.cluster.is_awake(member) {
+                continue;
+            }
+            let status = self.world.status(member);
+            let leads = status.running && status.ready && status.leader == Some(member);
+            if leads && found.is_none_or(|(term, _)| term < status.term) {
+                found = Some((status.term, member));
+            }
+        }
+        found.map(|(_, member)| member)
+    }
+
+    /// The leader that all awake members in `members` agree on, if it is one of them.
+    pub fn agreed_leader(&mut self, members: &[MemberIndex]) -> Option<MemberIndex> {
+        let mut leader = None;
+        for &member in members {
+            if !self.cluster.is_awake(member) {
+                continue;
+            }
+            let status = self.world.status(member);
+            let known = status.leader.filter(|_| status.ready)?;
+            if *leader.get_or_insert(known) != known {
+                return None;
+            }
+        }
+        let leader = leader.filter(|leader| members.contains(leader))?;
+        let knows = self.cluster.is_awake(leader);
+        (knows && self.world.status(leader).leader == Some(leader)).then_some(leader)
+    }
+
+    /// Where a request goes without `via=`: to the first member that serves, or else the first that
+    /// runs. Learners, which refuse most requests, and the member that is `leaving` come last.
+    pub fn any_ready(&mut self, leaving: Option<MemberIndex>) -> MemberIndex {
+        let mut up: Vec<MemberIndex> = self
+            .cluster
+            .servers()
+            .into_iter()
+            .filter(|member| self.cluster.is_awake(*member))
+            .collect();
+        up.sort_by_cached_key(|&member| {
+            let is_unfit =
+                matches!(self.cluster[member].membership.role, Role::Learner | Role::Removed);
+            (is_unfit, !self.world.status(member).ready, Some(member) == leaving)
+        });
+        up.first().copied().unwrap_or_default()
+    }
+
+    /// The members' states in a few words, for explanations.
+    pub fn state(&mut self) -> String {
+        let mut words = Vec::new();
+        for index in self.cluster.members.indices() {
+            let status = self.world.status(index);
+            let member = &self.cluster[index];
+            let name = &member.name;
+            let leader = status.leader.map_or("no leader".to_owned(), |leader| {
+                format!("leader {}", self.cluster[leader].name)
+            });
+            words.push(match (member.is_up(), member.exit()) {
+                (true, _) if self.cluster.is_paused(index) => format!("{name} paused"),
+                (true, _) if member.is_app() => format!("{name} runs"),
+                (false, None) if member.process == Process::Settled => {
+                    format!("{name} ended by `settle`, `converge` or `check`")
+                }
+                (true, _) if !status.ready => format!("{name} not ready, {leader}"),
+                (true, _) => format!(
+                    "{name} {leader} term {} applied {} revision {}",
+                    status.term, status.applied, status.revision
+                ),
+                (false, Some(exit)) => {
+                    let exit = &self.history.exits[exit];
+                    format!("{name} exited code={} \"{}\"", exit.code, exit.reason)
+                }
+                (false, None) => format!("{name} down"),
+            });
+        }
+        words.join("; ")
+    }
+}

@@ -1,0 +1,153 @@
+//! Tracks which cluster each member belongs to. A run begins with one cluster, generation 0, and
+//! each restore from a snapshot creates another.
+
+use detsim_language::fault::FaultTarget;
+use detsim_record::{MemberIndex, OpId, PerMember, Restored, Time};
+
+use super::active_faults::ActiveFault;
+use super::member::{Data, Join, Membership, Restart, Role};
+use super::{Cluster, Control};
+use crate::world::{Launch, Restore};
+
+/// The clusters that restores have created.
+#[derive(Debug, Default)]
+pub struct Generations {
+    /// The origin of each cluster in `History::restored`.
+    origins: Vec<Origin>,
+    /// The previous cluster of each voter whose disk was overwritten by a restore.
+    taken: Vec<usize>,
+}
+
+/// Identifies a restored cluster: restores with equal origins belong to the same one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Origin {
+    saved: OpId,
+    bumped: i64,
+    token: Option<String>,
+    initial_cluster: String,
+}
+
+impl Cluster {
+    /// The clusters that must recover. There is only one unless snapshots were restored. A cluster
+    /// that lost its quorum to a restore is excluded.
+    pub fn clusters(&self) -> Vec<Vec<MemberIndex>> {
+        let all = || self.servers().into_iter();
+        if self.generations.origins.is_empty() {
+            return vec![all().collect()];
+        }
+        let of = |generation| {
+            all().filter(move |member| self[*member].membership.generation == generation)
+        };
+        let goes_on = |generation: &usize| {
+            let voters = of(*generation).filter(|member| self[*member].is_voter()).count();
+            let lost = self.generations.taken.iter().filter(|from| *from == generation).count();
+            voters > lost
+        };
+        let generations = 0..=self.generations.origins.len();
+        let clusters: Vec<Vec<MemberIndex>> =
+            generations.filter(goes_on).map(|generation| of(generation).collect()).collect();
+        // If none has a quorum, let the wait for a leader fail and explain why.
+        if clusters.is_empty() { vec![all().collect()] } else { clusters }
+    }
+
+    /// Marks stopped members of earlier clusters as outside, unless `initial_cluster` lists them.
+    fn mark_outside(&mut self, initial_cluster: &str, generation: usize) {
+        let named = |name: &str| {
+            let mut listed = initial_cluster.split(',').filter_map(|it| it.split_once('='));
+            listed.any(|(known, _)| known == name)
+        };
+        for member in &mut self.members {
+            if !member.is_up() && member.membership.generation < generation && !named(&member.name)
+            {
+                (member.membership.role, member.restart) = (Role::Outside, Restart::ByScript);
+            }
+        }
+    }
+}
+
+impl Control<'_> {
+    /// Moves a member to the cluster that this restore creates.
+    pub fn enter_restored(&mut self, index: MemberIndex, saved: OpId, arguments: &Restore) {
+        assert!(!self.cluster[index].is_app(), "only members are restored");
+        let initial_cluster = arguments.flag("initial-cluster").unwrap_or_default().to_owned();
+        let founders = initial_cluster.split(',').count() as u64;
+        let bumped = i64::try_from(arguments.bumped()).unwrap_or(0);
+        let token = arguments.flag("initial-cluster-token").map(str::to_owned);
+        let origin = Origin { saved, bumped, token, initial_cluster: initial_cluster.clone() };
+        let is_new_there =
+            |entered: &[(MemberIndex, Time)]| entered.iter().all(|(member, _)| *member != index);
+        let known = self.cluster.generations.origins.iter().rposition(|known| *known == origin);
+        let known = known.filter(|at| is_new_there(&self.history.restored[*at].entered));
+        let at = known.unwrap_or_else(|| {
+            self.cluster.generations.origins.push(origin);
+            let entered = Vec::new();
+            self.history.restored.push(Restored { saved, bumped, founders, entered });
+            self.cluster.generations.origins.len() - 1
+        });
+        if self.cluster[index].is_voter() && self.cluster[index].launch.is_some() {
+            let previous = self.cluster[index].membership.generation;
+            self.cluster.generations.taken.push(previous);
+        }
+        assert_eq!(self.cluster.generations.origins.len(), self.history.restored.len());
+        self.enter(index, at + 1);
+        self.cluster.faults.end(FaultTarget::Member(index), ActiveFault::is_damage);
+        let member = &mut self.cluster[index];
+        (member.disk.data, member.restart) = (Data::Intact, Restart::ByScript);
+        (member.disk.is_volatile, member.disk.is_initialized) = (false, true);
+        let (role, join) = (Role::Voter, Join::Joined);
+        member.membership = Membership { role, join, is_leaving: false, ..member.membership };
+        // Its next start uses the flags of a first start.
+        member.launch = None;
+        self.cluster.mark_outside(&initial_cluster, at + 1);
+    }
+
+    /// Moves a member to another of the run's clusters.
+    fn enter(&mut self, member: MemberIndex, generation: usize) {
+        let now = self.world.now();
+        self.cluster[member].membership.generation = generation;
+        let entered = match generation.checked_sub(1) {
+            Some(at) => &mut self.history.restored[at].entered,
+            None => &mut self.history.returned,
+        };
+        entered.push((member, now));
+        if let Some(simulation) = self.world.simulation_mut() {
+            simulation.enter(member, generation);
+        }
+    }
+
+    /// Assigns a member that starts on an empty disk to the cluster that its flags join or
+    /// bootstrap.
+    pub fn begin_in_generation(&mut self, member: MemberIndex, launch: &Launch) {
+        let listed = launch.flag("initial-cluster").unwrap_or_default();
+        let joins = launch.flag("initial-cluster-state") == Some("existing");
+        let generation = match joins {
+            true => self.joined_generation(member, listed),
+            false => {
+                let token = launch.flag("initial-cluster-token");
+                let predicate =
+                    |it: &Origin| it.initial_cluster == listed && it.token.as_deref() == token;
+                self.cluster.generations.origins.iter().rposition(predicate).map_or(0, |at| at + 1)
+            }
+        };
+        if generation != self.cluster[member].membership.generation {
+            self.enter(member, generation);
+        }
+    }
+
+    /// The cluster that a new member joins: that of the first listed peer to respond, in URL order.
+    fn joined_generation(&self, member: MemberIndex, listed: &str) -> usize {
+        let urls = listed.split(',').filter_map(|it| Some(it.split_once('=')?.1));
+        let mut urls: Vec<&str> = urls.collect();
+        urls.sort_unstable();
+        let host = |url: &&str| {
+            self.cluster
+                .members
+                .indices()
+                .find(|it| self.cluster.urls(self.world, *it, None).contains(&url.to_string()))
+        };
+        let mut others = urls.iter().filter_map(host).filter(|other| *other != member);
+        let answers =
+            others.find(|other| self.cluster.is_awake(*other)).map(|other| &self.cluster[other]);
+        answers.map_or(self.cluster[member].next_generation(), |other| other.membership.generation)
+    }
+}

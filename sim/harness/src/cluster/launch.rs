@@ -1,0 +1,125 @@
+//! Builds the command line of a member or an application, and expands variables like `${n1.peer}`.
+
+use detsim_language::apps;
+use detsim_language::apps::ENDPOINTS;
+use detsim_language::ast::Flag;
+use detsim_language::flags::OWN_NAME;
+use detsim_language::value::Settings;
+use detsim_record::{MemberIndex, PerMember};
+
+use super::member::Member;
+use crate::world::{Launch, Program, World};
+
+/// Builds a member's launch from its defaults, then the cluster's and its own flags, then the
+/// statement's. Later flags override earlier ones.
+pub fn launch(
+    world: &dyn World,
+    members: &[Member],
+    index: MemberIndex,
+    extra: &[Flag],
+    wipe: bool,
+) -> Launch {
+    let member = &members[index];
+    if let Some(settings) = &member.app {
+        let program = Some(program(world, members, &member.name, settings));
+        return Launch { program, wipe, ..Launch::default() };
+    }
+    let initial: Vec<String> = members
+        .indexed()
+        .filter(|(other, it)| {
+            *other == index
+                || it.is_in_configuration() && it.next_generation() == member.next_generation()
+        })
+        .map(|(other, _)| listed(world, members, other))
+        .collect();
+    let own = |name: &str, value: String| (name.to_owned(), value);
+    let mut flags = vec![
+        own("name", member.name.clone()),
+        own("data-dir", "data".to_owned()),
+        own("listen-peer-urls", world.peer_url(index)),
+        own("initial-advertise-peer-urls", world.peer_url(index)),
+        own("listen-client-urls", world.client_url(index)),
+        own("advertise-client-urls", world.client_url(index)),
+        own("initial-cluster", initial.join(",")),
+    ];
+    let given = extra.iter().map(|flag| (flag.name.clone(), flag.choices.concat()));
+    for (name, value) in member.flags.iter().cloned().chain(given) {
+        let value = expand(world, members, &value.replace(OWN_NAME, &member.name));
+        set_flag(&mut flags, &name, value);
+    }
+    Launch { flags, wipe, ..Launch::default() }
+}
+
+/// The member's previous launch, with the flags of `start` overriding it.
+pub fn changed_launch(
+    world: &dyn World,
+    members: &[Member],
+    index: MemberIndex,
+    flags: &[Flag],
+    wipe: bool,
+) -> Launch {
+    if members[index].launch.is_none() {
+        return launch(world, members, index, flags, wipe);
+    }
+    let mut again = Launch { wipe, ..members[index].relaunch() };
+    for flag in flags {
+        let value = flag.choices.concat().replace(OWN_NAME, &members[index].name);
+        set_flag(&mut again.flags, &flag.name, expand(world, members, &value));
+    }
+    again
+}
+
+/// Replaces a flag's value, or appends the flag.
+pub fn set_flag(flags: &mut Vec<(String, String)>, name: &str, value: String) {
+    match flags.iter_mut().find(|(known, _)| known == name) {
+        Some((_, old)) => *old = value,
+        None => flags.push((name.to_owned(), value)),
+    }
+}
+
+/// The program of an `app` statement. Its endpoints are the members of the configuration.
+fn program(world: &dyn World, members: &[Member], name: &str, settings: &Settings) -> Program {
+    let inside = members.indexed().filter(|(_, member)| member.is_in_configuration());
+    let endpoints: Vec<String> = inside.map(|(index, _)| world.client_url(index)).collect();
+    let command = settings.text("cmd").unwrap_or_default().replace(OWN_NAME, name);
+    let command = expand(world, members, &command.replace(ENDPOINTS, &endpoints.join(",")));
+    let (environment, mut arguments) = apps::split(&command).expect("the parser has split it");
+    let files = settings.text("files").unwrap_or_default().split_terminator(',');
+    let files = files.map(str::to_owned).collect();
+    Program { name: arguments.remove(0), arguments, environment, files }
+}
+
+/// A member's part of `initial-cluster`: an entry for each of its peer URLs.
+pub fn listed(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
+    let urls = advertised(world, members, member);
+    let entries = urls.split(',').map(|url| format!("{}={url}", members[member].name));
+    entries.collect::<Vec<String>>().join(",")
+}
+
+/// A member's peer URLs, unless a statement overrides them.
+pub fn advertised(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
+    let mut flags = members[member].flags.iter();
+    match flags.find(|(name, _)| name == "initial-advertise-peer-urls") {
+        Some((_, urls)) => expand(world, members, &urls.replace(OWN_NAME, &members[member].name)),
+        None => world.peer_url(member),
+    }
+}
+
+/// Replaces `${n1.peer}` and `${n1.client}` with URLs, and `${n1.host}` and `${n1.port}` with the
+/// parts of the latter.
+pub fn expand(world: &dyn World, members: &[Member], text: &str) -> String {
+    let mut expanded = text.to_owned();
+    for (index, member) in members.indexed() {
+        let (peer, client) = (world.peer_url(index), world.client_url(index));
+        let address = client.rsplit('/').next().and_then(|it| it.rsplit_once(':'));
+        let (host, port) = address.unwrap_or_default();
+        for name in member.names() {
+            for (part, value) in
+                [("peer", &*peer), ("client", &client), ("host", host), ("port", port)]
+            {
+                expanded = expanded.replace(&format!("${{{name}.{part}}}"), value);
+            }
+        }
+    }
+    expanded
+}

@@ -1,0 +1,128 @@
+//! The harness' model of the cluster under test. [`Cluster`] is the state. [`Control`] applies a
+//! change to the world, the state and the history together. No time passes in this module.
+
+pub mod active_faults;
+mod configuration;
+mod control;
+mod generations;
+pub mod launch;
+pub mod member;
+mod names;
+mod processes;
+mod settings;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::ops::{Index, IndexMut};
+use std::time::Duration;
+
+use detsim_language::ast::Target;
+use detsim_language::fault::{End, LinkQuality};
+use detsim_record::{FaultKind, MemberIndex, PerMember, Time};
+
+use self::active_faults::{ActiveFaults, Impairs};
+use self::generations::Generations;
+use self::member::{Join, Member};
+use crate::stop::Stop;
+
+pub use self::control::{Control, Source};
+
+/// The hosts of a run and their faults. Indexing it gives a host.
+#[derive(Debug, Default)]
+pub struct Cluster {
+    pub members: Vec<Member>,
+    /// How many members the cluster began with.
+    pub founders: usize,
+    /// A start has overridden the bootstrap flags, so the members' roles may be wrong.
+    pub has_other_bootstrap: bool,
+    /// A membership change has an unknown outcome, so the members' roles may be wrong.
+    pub is_config_doubtful: bool,
+    pub generations: Generations,
+    pub faults: ActiveFaults,
+    /// Some fault has been injected.
+    pub was_disturbed: bool,
+    /// The links whose quality without faults differs from the world's default.
+    pub usual_links: BTreeMap<(End, End), LinkQuality>,
+    /// The address of each host name.
+    pub addresses: BTreeMap<String, IpAddr>,
+    /// The hosts that are restarted after a crash point or an exit, with the times.
+    pub returning: Vec<(Time, MemberIndex)>,
+    /// The value of `option recovery=`.
+    pub recovery: Duration,
+    /// Extra recovery time for members that are still joining.
+    pub joining_takes: Duration,
+    /// The script expects a server to reject a flag.
+    pub expects_bad_flag: bool,
+}
+
+impl Index<MemberIndex> for Cluster {
+    type Output = Member;
+
+    fn index(&self, index: MemberIndex) -> &Member {
+        &self.members[index]
+    }
+}
+
+impl IndexMut<MemberIndex> for Cluster {
+    fn index_mut(&mut self, index: MemberIndex) -> &mut Member {
+        &mut self.members[index]
+    }
+}
+
+impl Cluster {
+    /// The hosts that satisfy a predicate, in ascending order.
+    pub fn select(&self, predicate: impl Fn(&Member) -> bool) -> Vec<MemberIndex> {
+        self.members.indices().filter(|index| predicate(&self[*index])).collect()
+    }
+
+    /// The hosts of applications.
+    pub fn apps(&self) -> Vec<MemberIndex> {
+        self.select(Member::is_app)
+    }
+
+    /// The hosts of members, also of those that are in no cluster.
+    pub fn servers(&self) -> Vec<MemberIndex> {
+        self.select(|host| !host.is_app())
+    }
+
+    /// Resolves a member name or a name bound by `let`.
+    pub fn index_of(&self, name: &str) -> Result<MemberIndex, Stop> {
+        self.members
+            .index_where(|member| member.names().any(|it| it == name))
+            .ok_or_else(|| Stop::Harness(format!("{name} is not in this run's cluster")))
+    }
+
+    /// The target that names a host.
+    pub fn name_of(&self, member: MemberIndex) -> Target {
+        Target::Name(self[member].name.clone())
+    }
+
+    /// Targets that name these members.
+    pub fn named(&self, members: &[MemberIndex]) -> Vec<Target> {
+        members.iter().map(|member| self.name_of(*member)).collect()
+    }
+
+    /// A member's process is frozen.
+    pub fn is_paused(&self, member: MemberIndex) -> bool {
+        self.faults.has_any(member, |it| it.kind == FaultKind::Pause)
+    }
+
+    /// The member is running and not paused.
+    pub fn is_awake(&self, member: MemberIndex) -> bool {
+        self[member].is_up() && !self.is_paused(member)
+    }
+
+    /// The member is awake, is not stopping, and has an unimpaired disk.
+    pub fn is_healthy(&self, member: MemberIndex) -> bool {
+        self.is_awake(member)
+            && !self[member].is_stopping()
+            && !self.faults.has_any(member, |it| it.impairs == Impairs::Disk)
+    }
+
+    /// The member is healthy, has its synced data safe, and has finished joining.
+    pub fn is_reliable(&self, index: MemberIndex) -> bool {
+        let member = &self[index];
+        let is_new = member.membership.join != Join::Joined;
+        self.is_healthy(index) && !member.has_failed_permanently() && !is_new
+    }
+}

@@ -1,0 +1,250 @@
+//! Starts processes, and records each exit with its possible causes.
+
+use detsim_judge::check::{Exemption, exits};
+use detsim_language::ast::{Action, Flag, StartAction};
+use detsim_language::fault::{DiskFault, FaultTarget};
+use detsim_record::{Call, ExitCause, FaultEvent, MemberIndex, ProcessExit, Time};
+
+use super::active_faults::{ActiveFault, Detail};
+use super::launch::launch;
+use super::member::{Data, Join, Process, Restart, Role};
+use super::{Cluster, Control, Source};
+use crate::stop::Stop;
+use crate::world::{Exit, Launch, WorldError};
+
+/// Logged by a member that exits because it was removed.
+const REMOVED: &str = "permanently removed";
+
+/// The exit code of a Rust program that panicked.
+const RUST_PANIC: i32 = 101;
+
+impl Control<'_> {
+    /// Starts a host's process.
+    pub fn start_process(&mut self, index: MemberIndex, launch: Launch) -> Result<(), WorldError> {
+        assert!(!self.cluster[index].is_up(), "a host runs one process at a time");
+        if launch.program.is_none() && (launch.wipe || !self.cluster[index].disk.is_initialized) {
+            self.begin_in_generation(index, &launch);
+        }
+        // A process that has failed leaves the errors that are still to come to the next one.
+        let mut errors = self.pending_disk_errors(index);
+        for lasting in &[DiskFault::Full, DiskFault::ReadOnly] {
+            let is_active =
+                self.cluster.faults.has_any(index, |it| it.detail == Detail::Disk(lasting));
+            errors.extend(is_active.then(|| lasting.clone()));
+        }
+        self.cluster[index].disk.errors = errors;
+        let is_verbatim = self.cluster.expects_bad_flag;
+        self.world.start(index, &Launch { is_verbatim, ..launch.clone() })?;
+        self.note_flags(index, &launch);
+        let Cluster { members, faults, .. } = &mut *self.cluster;
+        if let Some(before) = &members[index].launch {
+            if before.flag("data-dir") != launch.flag("data-dir") {
+                faults.record(FaultEvent::Elsewhere(index));
+            }
+            if launch.wipe {
+                faults.record(FaultEvent::Wiped(index));
+            }
+        }
+        faults.record(FaultEvent::Started(index));
+        if launch.wipe {
+            faults.end(FaultTarget::Member(index), ActiveFault::is_damage);
+        }
+        members[index].start(launch, self.world.now());
+        self.note_names();
+        Ok(())
+    }
+
+    /// Records a starting server's flags, and what they mean for other members.
+    fn note_flags(&mut self, index: MemberIndex, launch: &Launch) {
+        if launch.program.is_none() {
+            super::settings::record(self.history, self.world, index, launch);
+        }
+        if launch.flag("force-new-cluster") == Some("true") {
+            self.cluster.faults.record(FaultEvent::Forced(index));
+            let generation = self.cluster[index].membership.generation;
+            for (other, member) in MemberIndex::enumerate(&mut self.cluster.members) {
+                if other != index
+                    && member.membership.generation == generation
+                    && member.is_in_configuration()
+                {
+                    (member.membership.role, member.membership.is_leaving) = (Role::Removed, true);
+                }
+            }
+        }
+    }
+
+    /// Records a start that is not an action of its own.
+    pub fn note_start(&mut self, member: MemberIndex, wipe: bool) {
+        let targets = vec![self.cluster.name_of(member)];
+        let start = Action::Start(StartAction { wipe, ..StartAction::plain(targets) });
+        self.nemesis_event(vec![member], start.to_string());
+    }
+
+    /// The member's previous launch. A member that is still joining gets the current member list:
+    /// it may have exited before creating its log, and the cluster may have changed since.
+    pub fn launch_again(&self, member: MemberIndex) -> Launch {
+        const LISTED: &str = "initial-cluster";
+        let mut again = self.cluster[member].relaunch();
+        if self.cluster[member].is_joining() {
+            let now = launch(self.world, &self.cluster.members, member, &[], false);
+            let listed = now.flag(LISTED).unwrap_or_default();
+            let listen_flags = again.flags.iter_mut().filter(|(name, _)| name == LISTED);
+            listen_flags.for_each(|(_, value)| listed.clone_into(value));
+        }
+        again
+    }
+
+    /// Starts a member that a fault took down or added, unless it has permanently failed.
+    pub fn restart_after_fault(&mut self, index: MemberIndex) -> Result<(), WorldError> {
+        let member = &self.cluster[index];
+        if member.restart != Restart::ByHeal || member.is_up() {
+            return Ok(());
+        }
+        let is_new = member.has_new_identity();
+        if !member.may_start(is_new) || matches!(member.disk.data, Data::Damaged(..)) && !is_new {
+            self.cluster[index].restart = Restart::ByScript;
+            return Ok(());
+        }
+        let launch = match is_new {
+            true => launch(self.world, &self.cluster.members, index, &[Flag::existing()], true),
+            false => self.launch_again(index),
+        };
+        self.start_process(index, launch)?;
+        self.note_start(index, is_new);
+        Ok(())
+    }
+
+    /// Restarts the members whose restart delay has elapsed.
+    pub fn restart_due_members(&mut self) -> Result<(), Stop> {
+        let now = self.world.now();
+        let is_due = |(at, _): &mut (Time, MemberIndex)| *at <= now;
+        let due: Vec<MemberIndex> =
+            self.cluster.returning.extract_if(.., is_due).map(|(_, member)| member).collect();
+        for member in due {
+            let was_down = !self.cluster[member].is_up();
+            self.restart_after_fault(member)?;
+            if was_down && !self.cluster[member].is_app() {
+                self.note_healed();
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes that a process was killed.
+    pub fn went_down(&mut self, index: MemberIndex) {
+        let member = &mut self.cluster[index];
+        if member.is_up() {
+            member.process = Process::Down;
+        }
+        member.restart = match self.source {
+            Source::Statement => Restart::ByScript,
+            Source::Schedule => Restart::ByHeal,
+        };
+        self.cluster.faults.ended(index);
+    }
+
+    /// Handles the exit of a member's process, other than by a kill.
+    pub fn exited(&mut self, index: MemberIndex, exit: &Exit) -> Result<(), Stop> {
+        self.cluster.faults.ended(index);
+        let member = &mut self.cluster[index];
+        // A member that failed to join has written nothing yet.
+        member.disk.is_initialized &= !exits::is_join_error(&exit.reason);
+        let was_requested = member.is_stopping();
+        let before = std::mem::take(&mut member.process);
+        let what = match member.is_app() {
+            true if was_requested => format!("{} stops", member.name),
+            // Its last line is no reason.
+            true if exit.code == 0 => format!("{} exits code=0", member.name),
+            _ => format!("{} exits code={} {}", member.name, exit.code, exit.reason),
+        };
+        let mut recorded = ProcessExit {
+            at: self.world.now(),
+            member: index,
+            code: exit.code,
+            reason: exit.reason.clone(),
+            requested: was_requested,
+            ..ProcessExit::default()
+        };
+        if !recorded.is_orderly_stop() {
+            member.process = Process::Exited(self.history.exits.len());
+            match member.is_app() {
+                true => self.app_exited(&mut recorded),
+                false => self.server_exited(&mut recorded),
+            }
+        }
+        self.history.exits.push(recorded);
+        self.nemesis_event(vec![index], what.trim_end().to_owned());
+        if let Process::Stopping(Some(launch)) = before {
+            let wipe = launch.wipe;
+            self.start_process(index, launch)?;
+            self.note_start(index, wipe);
+            // A graceful stop takes up to two request timeouts, so it may outlast `heal`.
+            self.note_healed();
+        } else if self.cluster[index].disk.is_healed
+            && self.cluster[index].restart == Restart::ByHeal
+        {
+            // The error came before `heal`, which found the process still running.
+            self.restart_after_fault(index)?;
+            self.note_healed();
+        }
+        Ok(())
+    }
+
+    /// Adds to a server's exit the causes that `check::exits` judges, and notes what it means for
+    /// the member.
+    fn server_exited(&mut self, exit: &mut ProcessExit) {
+        let index = exit.member;
+        let pending = self.pending_disk_errors(index);
+        self.cluster.faults.failed(index, &pending);
+        // Use the log: a removed member that was not ready yet exits with another reason.
+        let is_removed = self.world.log_contains(index, REMOVED);
+        // A new member may adopt a removed member's id if a stale peer still lists it at this URL.
+        let is_mistaken =
+            is_removed && !self.cluster[index].membership.is_leaving && self.was_removed(index);
+        let is_early = self.cluster[index].is_joining() && self.cluster.was_disturbed;
+        let member = &mut self.cluster[index];
+        if is_removed && member.membership.is_leaving {
+            // A removal with an unknown outcome may take effect after the member list was read.
+            member.membership.role = Role::Removed;
+        }
+        if is_early && (is_mistaken || exits::is_join_error(&exit.reason)) {
+            // Healing starts it again, when its peers are reachable.
+            member.membership.join = Join::Added;
+            member.restart = Restart::ByHeal;
+        }
+        member.disk.forget_errors(&pending);
+        let mut causes = member.disk_causes();
+        let has_left = member.membership.role == Role::Removed;
+        causes.extend(
+            (is_removed && has_left || is_mistaken && is_early).then_some(ExitCause::Removal),
+        );
+        causes.extend((is_early || has_left).then_some(ExitCause::Joining));
+        causes.dedup();
+        (exit.causes, exit.panicked) = (causes, exit.code == RUST_PANIC);
+        // Old releases report a failed read in other words.
+        let is_of_disk = exit.causes.contains(&ExitCause::IoError)
+            || exits::exemption(exit) == Some(Exemption::DiskError);
+        if is_of_disk && !exit.requested {
+            member.restart = Restart::ByHeal;
+        }
+    }
+
+    /// Whether the removal of this host's last member id was requested; true if the id is unknown.
+    fn was_removed(&mut self, member: MemberIndex) -> bool {
+        let Some(identity) = self.world.status(member).identity else { return true };
+        let mut calls = self.history.operations.iter().map(|operation| &operation.call);
+        calls.any(|call| matches!(call, Call::MemberRemove { id } if *id == identity))
+    }
+
+    /// Handles an exit other than an orderly stop. An application with `restart=` is expected to
+    /// exit by itself, and is started again.
+    pub fn app_exited(&mut self, exit: &mut ProcessExit) {
+        let member = &mut self.cluster[exit.member];
+        if !exit.requested {
+            let restart = member.restart_delay();
+            exit.expected = restart.is_some();
+            member.restart = if exit.expected { Restart::ByHeal } else { Restart::ByScript };
+            self.cluster.returning.extend(restart.map(|delay| (exit.at.after(delay), exit.member)));
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Crash points: a kill or a power loss that happens at a later disk operation or message.
+
+use std::time::Duration;
+
+use detsim_kernel::seed::Draw;
+use detsim_language::ast::{Action, Direction, Targets};
+use detsim_language::capability::Capability;
+use detsim_language::fault::{CrashPoint, CrashTrigger, Fault, MessageClass, Side};
+use detsim_language::value::Parameter;
+use detsim_language::value::ValueType::Count;
+use detsim_language::{CRASH_TRIGGER_WORDS, CRASH_TRIGGERS};
+use detsim_record::{FaultEvent, FaultKind, MemberIndex};
+
+use super::Kind;
+use super::injection::Injection;
+use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, TARGETS, choice, parameter};
+use super::partition::nonempty;
+use super::power_loss::note_lost_power;
+use crate::cluster::active_faults::ActiveFault;
+use crate::cluster::{Control, Source};
+use crate::world::WorldError;
+
+/// The time allowed for a member to catch up.
+const CATCHES_UP: Duration = Duration::from_secs(2);
+
+const ARMED: ActiveFault = ActiveFault::lasting(FaultKind::CrashPoint, &[]);
+
+pub const KIND: Kind = Kind {
+    nemeses: NEMESES,
+    heal: |control, member| arm(control, member, None).map(drop),
+    ..Kind::DEFAULT
+};
+
+const AT: Parameter = choice(
+    "at",
+    CRASH_TRIGGER_WORDS,
+    "write,sync,name",
+    "the event that triggers the kill; a world without message classes uses `disk` for those",
+);
+const COUNT: Parameter =
+    parameter("count", Count, "10", "the kill comes at a random one of this many next events");
+
+const NEMESES: &[Nemesis] = &[
+    Nemesis::new("kill-at", "a process is killed at a disk operation or a message")
+        .takes(&[
+            TARGETS,
+            Parameter { default: "write,sync,name,appends,votes", ..AT },
+            COUNT,
+            EVERY,
+            FOR,
+        ])
+        .needs(&[Capability::CrashPoints])
+        .draws(Aim::Members, |it| {
+            let disarm = Action::KillAt(it.targets(), None);
+            vec![(NOW, draw(it)), (it.lasts, disarm), (it.lasts, it.start())]
+        }),
+    Nemesis::new("left-behind", "a member is partitioned, and then killed while it catches up")
+        .takes(&[TARGETS, AT, Parameter { default: "20", ..COUNT }, EVERY, FOR])
+        .needs(&[Capability::LinkFaults, Capability::CrashPoints])
+        .draws(Aim::Own, left_behind),
+];
+
+fn left_behind(it: &mut Strike<'_>) -> Parts {
+    if it.view.has_cuts {
+        return Vec::new();
+    }
+    it.members = it.view.targets(it.settings, it.stream);
+    let sides = it.view.sides(&it.view.others(&it.members), &it.members, Direction::Both);
+    let Some(sides) = nonempty(sides) else { return Vec::new() };
+    vec![
+        (NOW, Action::Cut(sides.clone(), MessageClass::All)),
+        (it.lasts, draw(it)),
+        (it.lasts, Action::Heal(Some(sides))),
+        (it.lasts + CATCHES_UP, Action::KillAt(it.targets(), None)),
+        (it.lasts + CATCHES_UP, it.start()),
+    ]
+}
+
+fn draw(it: &mut Strike<'_>) -> Action {
+    let occasion = match it.one_of(&CRASH_TRIGGERS, "at") {
+        CrashTrigger::Send(_) if !it.view.sees_messages => CrashTrigger::Disk,
+        occasion => occasion,
+    };
+    let side = *it.stream.pick(&[Side::Before, Side::After]);
+    let most = it.number("count").clamp(1, u64::from(u32::MAX));
+    let count = it.stream.within(1..=most) as u32;
+    let point = CrashPoint { side, occasion, count, power: false, back: None };
+    Action::KillAt(it.targets(), Some(point))
+}
+
+/// `kill-at TARGETS ...`. Without a crash point, it disarms the current one.
+pub fn kill_at(targets: &mut Targets, point: Option<CrashPoint>) -> Injection<'_> {
+    let given = Action::KillAt(targets.clone(), point);
+    let mut injection = Injection::on_members(targets, move |control, member| {
+        match (point, control.source) {
+            (Some(_), Source::Statement) => control.omissions.awaits(member, &given),
+            (Some(_), Source::Schedule) => {}
+            (None, _) => control.omissions.stop_awaiting(member),
+        }
+        arm(control, member, point)
+    });
+    injection.may_skip = true;
+    match point {
+        Some(it) => injection.called(if it.power { "timed power loss" } else { "timed kill" }),
+        None => Injection { may_miss: true, why_missed: "no kill was pending", ..injection },
+    }
+}
+
+fn arm(
+    control: &mut Control<'_>,
+    index: MemberIndex,
+    point: Option<CrashPoint>,
+) -> Result<bool, WorldError> {
+    let member = &mut control.cluster[index];
+    let is_possible = match point {
+        // A crash point on a disk operation can be armed before the process starts.
+        Some(point) => member.is_up() || !matches!(point.occasion, CrashTrigger::Send(_)),
+        None => member.crash_point.is_some(),
+    };
+    if is_possible {
+        control.world.inject(Fault::CrashPoint(index, point))?;
+        member.crash_point = point;
+        match point {
+            Some(_) => control.begin_member_fault(ARMED, index),
+            None => control.end_member_fault(ARMED, index),
+        }
+    }
+    Ok(is_possible)
+}
+
+/// Handles a crash point that has hit a member's process.
+pub fn crashed(mut control: Control<'_>, member: MemberIndex) {
+    control.source = Source::Schedule;
+    control.went_down(member);
+    let (point, what) = fired(&mut control, member);
+    if point.is_some_and(|it| it.power) {
+        note_lost_power(&mut control, member);
+    }
+    control.nemesis_event(vec![member], what);
+    control.cluster.was_disturbed = true;
+    control.note_healed();
+    if let Some(back) = point.and_then(|it| it.back) {
+        control.cluster.returning.push((control.world.now().after(back), member));
+    }
+}
+
+/// Handles a crash point that has hit an offline tool. Returns the delay before the retry.
+pub fn tool_crashed(mut control: Control<'_>, member: MemberIndex) -> Option<Duration> {
+    let (point, what) = fired(&mut control, member);
+    control.cluster.faults.record(FaultEvent::ToolKilled(member));
+    control.nemesis_event(vec![member], format!("{what}, where a tool was running"));
+    point?.back
+}
+
+/// Removes a crash point that has fired. Also returns what it did, such as `kill n1`.
+fn fired(control: &mut Control<'_>, member: MemberIndex) -> (Option<CrashPoint>, String) {
+    let point = control.cluster[member].crash_point.take();
+    control.omissions.stop_awaiting(member);
+    control.end_member_fault(ARMED, member);
+    let keyword = if point.is_some_and(|it| it.power) { "power-loss" } else { "kill" };
+    (point, format!("{keyword} {}", control.cluster[member].name))
+}

@@ -1,0 +1,159 @@
+//! Damage to files at rest: they are corrupted, lost, rolled back, or copied to another host.
+//!
+//! A member that has lost synced data counts as permanently failed. Scheduled faults and `heal`
+//! restart it only as a new member on an empty disk. A member with damage that its checksums detect
+//! may be started, and must refuse to serve.
+
+use detsim_language::ast::{Action, Target};
+use detsim_language::fault::{DiskFault, Fault, FaultEffect, FaultTarget, FileDamage, Missing};
+use detsim_language::value::{Parameter, words};
+use detsim_record::{FaultEvent, FaultKind, MemberIndex};
+
+use super::Kind;
+use super::injection::{Injection, Scope};
+use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, TARGETS, choice};
+use crate::cluster::active_faults::ActiveFault;
+use crate::cluster::member::{Damage, Data, Membership, Restart, Role};
+use crate::cluster::{Control, Source};
+use crate::world::WorldError;
+
+/// Data is lost or corrupted.
+pub const DAMAGED: ActiveFault = ActiveFault::permanent(FaultKind::Damage, &[FaultEffect::Damage]);
+
+pub const KIND: Kind = Kind { nemeses: NEMESES, ..Kind::DEFAULT };
+
+/// The files that a disk can lose, by keyword.
+const MISSING: [(&str, Missing); 3] = [
+    ("first-segment", Missing::FirstSegment),
+    ("last-segment", Missing::LastSegment),
+    ("log", Missing::Log),
+];
+
+/// Damage to databases and snapshots that a member must either detect or fully recover from.
+const FILE_DAMAGES: [(&str, FileDamage); 7] = [
+    ("index", FileDamage::RotIndex),
+    ("meta", FileDamage::RotMeta),
+    ("snapshot", FileDamage::RotSnapshot),
+    ("cut-database", FileDamage::TruncateDatabase),
+    ("zeroed-database", FileDamage::ZeroDatabase),
+    ("lost-database", FileDamage::LoseDatabase),
+    ("lost-snapshot", FileDamage::LoseSnapshot),
+];
+
+const LOST: Parameter =
+    choice("what", &words(&MISSING), "first-segment,last-segment,log", "the files that are lost");
+const HARM: Parameter = choice(
+    "what",
+    &words(&FILE_DAMAGES),
+    "index,meta,snapshot,cut-database,zeroed-database,lost-database,lost-snapshot",
+    "the damage, from which the member must recover fully or else refuse to start",
+);
+
+const NEMESES: &[Nemesis] = &[
+    Nemesis::new(
+        "rot",
+        "a bit flips in the logs of at most a minority, which must refuse to start",
+    )
+    .draws(Aim::Expendable, |it| while_down(DiskFault::Rot, it)),
+    Nemesis::new("roll-back", "the disks of at most a minority are rolled back; it stays down")
+        .draws(Aim::Expendable, |it| {
+            let [save, back] = [DiskFault::Remember, DiskFault::RollBack].map(|step| it.disk(step));
+            vec![(NOW, save), (it.lasts, Action::Kill(it.targets())), (it.lasts, back)]
+        }),
+    Nemesis::new("lost-files", "at most a minority loses files of its log, and stays down")
+        .takes(&[TARGETS, LOST, EVERY, FOR])
+        .draws(Aim::Expendable, |it| {
+            let fault = DiskFault::Lose(it.one_of(&MISSING, "what"));
+            vec![(NOW, Action::Kill(it.targets())), (NOW, it.disk(fault))]
+        }),
+    Nemesis::new(
+        "damaged-files",
+        "at most a minority restarts with a damaged database or snapshot",
+    )
+    .takes(&[TARGETS, HARM, EVERY, FOR])
+    .draws(Aim::Expendable, |it| {
+        while_down(DiskFault::FileDamage(it.one_of(&FILE_DAMAGES, "what")), it)
+    }),
+];
+
+fn while_down(fault: DiskFault, it: &Strike<'_>) -> Parts {
+    vec![(NOW, Action::Kill(it.targets())), (NOW, it.disk(fault)), (it.lasts, it.start())]
+}
+
+/// Damages a member's files, and returns whether it did. A scheduled fault does so only once for
+/// each member, and only while the member is down.
+pub fn damage_files(
+    control: &mut Control<'_>,
+    index: MemberIndex,
+    fault: &DiskFault,
+) -> Result<bool, WorldError> {
+    use DiskFault::{CorruptLogMiddle, Remember, Rot, TearLogTail};
+    let member = &mut control.cluster[index];
+    let is_eligible = match fault {
+        Remember => true,
+        Rot | CorruptLogMiddle | TearLogTail => !member.is_up() && member.disk.is_intact(),
+        _ => !member.is_up() && !member.has_failed_permanently(),
+    };
+    if control.source == Source::Schedule && !is_eligible {
+        return Ok(false);
+    }
+    let target = FaultTarget::Member(index);
+    let before = control.world.effect_counts(target);
+    control.world.inject(Fault::Disk(index, fault.clone()))?;
+    let has_hit = control.world.effect_counts(target).since(&before, FaultEffect::Damage) > 0;
+    let (disk, now, mut active) = (&mut member.disk, control.world.now(), DAMAGED);
+    match fault {
+        Remember => (disk.has_checkpoint, active) = (true, ActiveFault::OPERATION),
+        DiskFault::FileDamage(harm) if harm.is_silent() => {
+            disk.lose_data();
+            active.kind = FaultKind::BitRot;
+        }
+        Rot | CorruptLogMiddle if has_hit => disk.data = Data::Damaged(Damage::Log, now),
+        // A member that was killed before it had a log may start, and is intact then.
+        Rot | CorruptLogMiddle | DiskFault::FileDamage(_) => {
+            disk.data = Data::Damaged(Damage::Files, now);
+        }
+        _ => disk.lose_data(),
+    }
+    control.cluster.faults.begin(active, target, before);
+    Ok(true)
+}
+
+/// Copies a disk to another host, which takes over the member's identity, role and acknowledged
+/// data. The source must stay down, or the same member would run twice.
+pub fn copy_disk<'a>(copy: &'a mut Target, of: &'a mut Target) -> Injection<'a> {
+    let names = vec![("copied disk".to_owned(), vec![copy.clone()])];
+    let inject = |control: &mut Control<'_>, hosts: Vec<MemberIndex>| {
+        let (to, from, was) = (hosts[0], hosts[1], control.cluster[hosts[1]].clone());
+        if from == to {
+            let what = format!("a disk cannot be a copy of itself: {}", was.name);
+            return Err(WorldError::Harness(what));
+        }
+        let identity = was.membership.identity.or(control.world.status(from).identity);
+        control.world.inject(Fault::CopyDisk(from, to))?;
+        control.cluster.faults.record(FaultEvent::Copied { from, to });
+        let moved = &mut control.cluster[to];
+        (moved.disk.data, moved.disk.is_initialized) = (was.disk.data, was.disk.is_initialized);
+        moved.membership = Membership { identity, ..was.membership };
+        let left = &mut control.cluster[from];
+        (left.membership.role, left.restart) = (Role::Outside, Restart::ByScript);
+        left.disk.lose_data();
+        Ok(())
+    };
+    Injection { names, ..Injection::new(Scope::Cluster(vec![copy, of], Box::new(inject))) }
+}
+
+/// Whether a member serves from a log whose damage it should have detected. A member that serves
+/// after damage to other files counts as intact from now on, and is checked as such.
+pub fn serves_damaged_log(mut control: Control<'_>, index: MemberIndex) -> bool {
+    let Data::Damaged(damage, at) = control.cluster[index].disk.data else { return false };
+    let has_restarted = control.cluster.is_awake(index) && control.cluster[index].started > at;
+    let serves = has_restarted && control.world.status(index).ready;
+    if serves && damage == Damage::Files {
+        control.cluster[index].disk.data = Data::Intact;
+        control.end_member_fault(DAMAGED, index);
+        let what = format!("{} serves after damage to its files", control.cluster[index].name);
+        control.nemesis_event(vec![index], what);
+    }
+    serves && damage == Damage::Log
+}

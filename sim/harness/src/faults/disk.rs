@@ -1,0 +1,205 @@
+//! Disk faults under a running process: the disk is slow, full or read-only, returns errors, or
+//! acknowledges writes that are not durable. `damage` has the faults of files at rest.
+
+use std::time::Duration;
+
+use detsim_language::ast::{Action, Targets};
+use detsim_language::capability::Capability;
+use detsim_language::fault::{DiskFault, Fault, FaultEffect, FaultTarget, OperationTime};
+use detsim_language::value::Parameter;
+use detsim_language::value::ValueType::{Size, Span};
+use detsim_record::{FaultKind, MemberIndex, PerMember};
+
+use super::Kind;
+use super::damage::damage_files;
+use super::injection::{Injection, noun_of};
+use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, TARGETS, choice, parameter};
+use crate::cluster::active_faults::{ActiveFault, Detail, Impairs};
+use crate::cluster::{Cluster, Control, Source};
+use crate::world::WorldError;
+
+/// The delay between consecutive steps of one fault.
+const STEP: Duration = Duration::from_millis(10);
+
+const fn impaired(kind: FaultKind, effects: &'static [FaultEffect]) -> ActiveFault {
+    ActiveFault::lasting(kind, effects).impairing(Impairs::Disk)
+}
+
+const HUNG: ActiveFault = impaired(FaultKind::Hang, &[FaultEffect::OperationHung]);
+const SLOW: ActiveFault = impaired(FaultKind::Disk, &[FaultEffect::OperationSlowed]);
+const REFUSES: ActiveFault = impaired(FaultKind::Disk, &[FaultEffect::OperationRefused]);
+const LIES: ActiveFault = impaired(FaultKind::DiskError, &[FaultEffect::SyncFaked]);
+const FAILS: ActiveFault =
+    ActiveFault::lasting(FaultKind::DiskError, &[FaultEffect::OperationFailed]);
+/// The file system is mounted read-only.
+pub const READ_ONLY: ActiveFault = REFUSES.with(Detail::Disk(&DiskFault::ReadOnly));
+/// The next write is lost or misdirected at a power loss.
+pub const LOSES_WRITE: ActiveFault =
+    ActiveFault { effects: &[FaultEffect::WriteLost], impairs: Impairs::Nothing, ..FAILS };
+
+pub const KIND: Kind = Kind { nemeses: NEMESES, heal, ..Kind::DEFAULT };
+
+const ABOUT: Parameter = choice(
+    "about",
+    &["syncs", "names", "lost-write", "misdirected-write"],
+    "syncs,names,lost-write,misdirected-write",
+    "what is not durable: file syncs, directory syncs (`names`), or one write",
+);
+
+const NEMESES: &[Nemesis] = &[
+    Nemesis::new("hang", "disk syncs hang for a while")
+        .needs(&[Capability::DiskFaults])
+        .draws(Aim::Members, |it| for_a_while(DiskFault::Hang, it)),
+    Nemesis::new("slow-disk", "disk syncs are slow")
+        .takes(&[TARGETS, parameter("latency", Span, "20ms..500ms", "sync latency"), EVERY, FOR])
+        .needs(&[Capability::DiskFaults])
+        .draws(Aim::Members, |it| for_a_while(slow_syncs(it.duration("latency")), it)),
+    Nemesis::new("narrow-disk", "disk bandwidth is limited")
+        .takes(&[TARGETS, parameter("bandwidth", Size, "1MB", "bytes per second"), EVERY, FOR])
+        .needs(&[Capability::DiskFaults])
+        .draws(Aim::Members, |it| {
+            for_a_while(DiskFault::Bandwidth(it.number("bandwidth").max(1)), it)
+        }),
+    Nemesis::new("full", "a disk is full for a while; members that exit are restarted")
+        .needs(&[Capability::FullDisks])
+        .draws(Aim::Members, |it| fatal(DiskFault::Full, it)),
+    Nemesis::new("read-only", "a disk is read-only until its host reboots; the member exits")
+        .needs(&[Capability::DiskFaults, Capability::PowerLoss])
+        .draws(Aim::Members, |it| {
+            let reboot = (it.lasts, Action::PowerLoss(it.targets()));
+            vec![(NOW, it.disk(DiskFault::ReadOnly)), reboot, (it.lasts + STEP, it.start())]
+        }),
+    Nemesis::new("sync-error", "one sync fails on at most a minority, which exits and restarts")
+        .needs(&[Capability::DiskFaults])
+        .draws(Aim::Expendable, |it| fatal(DiskFault::SyncError, it)),
+    Nemesis::new("write-error", "one write fails; the member exits and is restarted")
+        .needs(&[Capability::DiskFaults])
+        .draws(Aim::Members, |it| fatal(DiskFault::WriteError, it)),
+    Nemesis::new("read-error", "a member is killed, fails to read its log, and is restarted later")
+        .needs(&[Capability::DiskFaults])
+        .draws(Aim::Members, |it| {
+            vec![
+                (NOW, Action::Kill(it.targets())),
+                (NOW, it.disk(DiskFault::ReadError)),
+                (STEP, it.start()),
+                (it.lasts, it.disk(DiskFault::Recover)),
+                (it.lasts + STEP, it.start()),
+            ]
+        }),
+    Nemesis::new("lies", "at most a minority loses synced writes in a power loss, and stays down")
+        .takes(&[TARGETS, ABOUT, EVERY, FOR])
+        .needs(&[Capability::DiskFaults, Capability::PowerLoss])
+        .draws(Aim::Expendable, |it| {
+            let fault = match it.word("about") {
+                "syncs" => DiskFault::SyncsLie,
+                "names" => DiskFault::NamesLie,
+                "lost-write" => DiskFault::LostWrite,
+                _ => DiskFault::MisdirectedWrite,
+            };
+            let power_loss = (it.lasts, Action::PowerLoss(it.targets()));
+            vec![(NOW, it.disk(fault)), power_loss, (it.lasts, it.disk(DiskFault::Recover))]
+        }),
+];
+
+/// A constant sync latency.
+pub fn slow_syncs(latency: Duration) -> DiskFault {
+    DiskFault::SyncLatency(OperationTime::constant(latency.as_nanos() as u64))
+}
+
+fn for_a_while(fault: DiskFault, it: &Strike<'_>) -> Parts {
+    it.between(it.disk(fault), it.disk(DiskFault::Recover))
+}
+
+/// A fault that makes members exit, so that they must be started after it.
+fn fatal(fault: DiskFault, it: &Strike<'_>) -> Parts {
+    [for_a_while(fault, it), vec![(it.lasts + STEP, it.start())]].concat()
+}
+
+/// `disk TARGETS FAULT`.
+pub fn disk<'a>(targets: &'a mut Targets, fault: &'a DiskFault) -> Injection<'a> {
+    let noun = noun_of(&Action::Disk(targets.clone(), fault.clone()), targets.len());
+    let injection = Injection::on_members(targets, move |control, member| match active(fault) {
+        Some(active) => inject(control, member, fault, active),
+        None if *fault == DiskFault::Recover => recover(control, member).map(|()| true),
+        None => damage_files(control, member, fault),
+    });
+    let why_needless = |cluster: &Cluster| {
+        let is_fine = |member| !cluster.faults.has_any(member, ends_with_recovery);
+        cluster.members.indices().all(is_fine).then_some("no disk had a fault")
+    };
+    match fault {
+        DiskFault::Recover => Injection { why_needless, ..injection },
+        DiskFault::Remember => injection,
+        _ => injection.called(&*noun),
+    }
+}
+
+/// The state in which a fault leaves the device, unless it changes only files.
+fn active(fault: &DiskFault) -> Option<ActiveFault> {
+    use DiskFault::*;
+    Some(match fault {
+        Hang => HUNG,
+        SyncLatency(_) | Bandwidth(_) => SLOW,
+        Full => REFUSES.with(Detail::Disk(&Full)),
+        ReadOnly => READ_ONLY,
+        ReadError => FAILS.with(Detail::Disk(&ReadError)).impairing(Impairs::Nothing),
+        WriteError => FAILS.with(Detail::Disk(&WriteError)),
+        SyncError => FAILS.with(Detail::Disk(&SyncError)),
+        LostWrite | MisdirectedWrite => LOSES_WRITE,
+        SyncsLie => LIES.with(Detail::Disk(&SyncsLie)),
+        NamesLie => LIES.with(Detail::Disk(&NamesLie)),
+        Lose(_) | FileDamage(_) | TearLogTail | CorruptLogMiddle | Rot => return None,
+        Remember | RollBack | Recover => return None,
+    })
+}
+
+fn inject(
+    control: &mut Control<'_>,
+    member: MemberIndex,
+    fault: &DiskFault,
+    active: ActiveFault,
+) -> Result<bool, WorldError> {
+    use DiskFault::{Full, ReadError, ReadOnly, SyncError, WriteError};
+    let is_scheduled = control.source == Source::Schedule;
+    if is_scheduled && *fault == ReadError && control.cluster[member].is_up() {
+        return Ok(false);
+    }
+    let target = FaultTarget::Member(member);
+    let before = control.world.effect_counts(target);
+    let is_pending = control.pending_disk_errors(member).contains(fault);
+    control.world.inject(Fault::Disk(member, fault.clone()))?;
+    control.cluster.faults.begin(active, target, before);
+    let disk = &mut control.cluster[member].disk;
+    // Data whose sync failed may stay readable until a power loss discards it.
+    disk.is_volatile |= fault.loses() || *fault == SyncError;
+    if matches!(fault, Full | ReadOnly | ReadError | WriteError | SyncError) {
+        disk.is_healed = false;
+        disk.errors.extend((!is_pending).then(|| fault.clone()));
+    }
+    Ok(true)
+}
+
+/// Cancels the errors that have not occurred, and makes the data of faked syncs durable.
+fn recover(control: &mut Control<'_>, index: MemberIndex) -> Result<(), WorldError> {
+    let pending = control.pending_disk_errors(index);
+    control.world.inject(Fault::Disk(index, DiskFault::Recover))?;
+    let (member, faults) = (&mut control.cluster.members[index], &mut control.cluster.faults);
+    let has = |fault| faults.has_any(index, |it| it.with(Detail::None) == fault);
+    member.disk.is_volatile &= !(has(LIES) || has(FAILS) && member.is_up());
+    member.disk.forget_errors(&pending);
+    faults.end(FaultTarget::Member(index), ends_with_recovery);
+    Ok(())
+}
+
+fn ends_with_recovery(fault: ActiveFault) -> bool {
+    fault.impairs == Impairs::Disk || matches!(fault.detail, Detail::Disk(_))
+}
+
+fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError> {
+    let disk = &mut control.cluster[member].disk;
+    (disk.has_checkpoint, disk.is_healed) = (false, !disk.errors.is_empty());
+    if control.cluster.faults.has_any(member, ends_with_recovery) {
+        recover(control, member)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,48 @@
+//! `heal` ends every kind of fault, and restarts the members that a scheduled fault took down.
+
+use detsim_judge::check::bounds::JOIN_PER_PEER;
+use detsim_language::capability::Capability;
+use detsim_record::PerMember;
+
+use super::injection::{Injection, Scope};
+use crate::cluster::Control;
+use crate::cluster::active_faults::Impairs;
+use crate::world::WorldError;
+
+/// `heal`, without sides.
+pub fn heal() -> Injection<'static> {
+    Injection {
+        is_fault: false,
+        why_needless: |cluster| (!cluster.was_disturbed).then_some("no fault was injected"),
+        ..Injection::new(Scope::Cluster(Vec::new(), Box::new(|control, _| heal_all(control))))
+    }
+}
+
+fn heal_all(control: &mut Control<'_>) -> Result<(), WorldError> {
+    super::ALL.iter().try_for_each(|kind| (kind.heal_network)(control))?;
+    for member in control.cluster.members.indices() {
+        super::ALL.iter().try_for_each(|kind| (kind.heal)(control, member))?;
+        let is_left = control.cluster.faults.has_any(member, |it| it.impairs != Impairs::Nothing);
+        assert!(!is_left, "each kind of fault that delays recovery must define `heal`");
+    }
+    allow_for_joining(control);
+    Ok(())
+}
+
+/// Extends the recovery deadline: a joining member times out on each dead voter in turn. etcd
+/// answers no peer while it does that, so members that join together wait for each other too.
+fn allow_for_joining(control: &mut Control<'_>) {
+    control.note_joined();
+    let joining = control.cluster.select(|it| it.is_up() && it.is_joining()).len();
+    let gone = control.cluster.select(|it| it.is_voter() && !it.is_up()).len();
+    let silent = match joining {
+        0 => 0,
+        _ if control.world.capabilities().has(Capability::Detcd) => gone,
+        _ => gone + joining - 1,
+    };
+    control.cluster.joining_takes = JOIN_PER_PEER * silent as u32;
+    let within = control.cluster.recovery + control.cluster.joining_takes;
+    // A history has one deadline, which also holds for its earlier quiet periods.
+    let longest = &mut control.history.settings.recovery_within_ms;
+    *longest = (*longest).max(within.as_millis() as u64);
+}

@@ -1,0 +1,99 @@
+//! Describes how one action is performed. The runner resolves the targets and calls back.
+
+use detsim_language::ast::{Action, Operation, Sides, Target, Targets};
+use detsim_language::fault::End;
+use detsim_record::MemberIndex;
+
+use crate::cluster::{Cluster, Control};
+use crate::world::WorldError;
+
+type Callback<'a, On, T> = Box<dyn Fn(&mut Control<'_>, On) -> Result<T, WorldError> + 'a>;
+
+/// What an action acts on, and the function that performs it.
+pub enum Scope<'a> {
+    /// Each of some members. The function returns whether the action was possible.
+    Members(&'a mut Targets, Callback<'a, MemberIndex, bool>),
+    /// Each directed link between two sides.
+    Links(&'a mut Sides, Callback<'a, (End, End), ()>),
+    /// The cluster as a whole. The function gets one host for each target.
+    Cluster(Vec<&'a mut Target>, Callback<'a, Vec<MemberIndex>, ()>),
+    /// A client request, whose response is not awaited.
+    Request(&'a mut Operation),
+}
+
+/// How an action is performed and described.
+pub struct Injection<'a> {
+    pub scope: Scope<'a>,
+    /// Completes the action for all the members that it has hit.
+    pub finish: fn(&mut Control<'_>, &[MemberIndex]) -> Result<(), WorldError>,
+    /// The result of [`super::faults_of`].
+    pub names: Vec<(String, Targets)>,
+    /// The cluster must recover from it. This is false for a repair.
+    pub is_fault: bool,
+    /// As a statement, it waits until the members that are stopping have exited.
+    pub awaits_exits: bool,
+    /// As a statement, it may skip a member that it names.
+    pub may_skip: bool,
+    /// As a statement, it may hit nothing. The run then gets a remark, and does not fail.
+    pub may_miss: bool,
+    /// The reason that the user is given if it hits nothing.
+    pub why_missed: &'static str,
+    /// For a repair that is always possible: says why it would change nothing, if so.
+    pub why_needless: fn(&Cluster) -> Option<&'static str>,
+}
+
+impl<'a> Injection<'a> {
+    /// A fault without a name.
+    pub fn new(scope: Scope<'a>) -> Self {
+        Injection {
+            scope,
+            finish: |_, _| Ok(()),
+            names: Vec::new(),
+            is_fault: true,
+            awaits_exits: false,
+            may_skip: false,
+            may_miss: false,
+            why_missed: "it had no eligible target at that time",
+            why_needless: |_| None,
+        }
+    }
+
+    /// A fault of members.
+    pub fn on_members(
+        targets: &'a mut Targets,
+        inject: impl Fn(&mut Control<'_>, MemberIndex) -> Result<bool, WorldError> + 'a,
+    ) -> Self {
+        Injection::new(Scope::Members(targets, Box::new(inject)))
+    }
+
+    /// A fault of links.
+    pub fn on_links(
+        sides: &'a mut Sides,
+        inject: impl Fn(&mut Control<'_>, (End, End)) -> Result<(), WorldError> + 'a,
+    ) -> Self {
+        let why_missed = "there is no link between its sides";
+        Injection { why_missed, ..Injection::new(Scope::Links(sides, Box::new(inject))) }
+    }
+
+    /// Adds the fault's name in summaries, which is a singular noun. `None` adds nothing.
+    pub fn called<'n>(mut self, noun: impl Into<Option<&'n str>>) -> Self {
+        let targets = match &self.scope {
+            Scope::Members(targets, _) => targets.to_vec(),
+            _ => Vec::new(),
+        };
+        self.names.extend(noun.into().map(|noun| (noun.to_owned(), targets)));
+        self
+    }
+}
+
+/// Names a fault by its statement: `disk n1 hang` is a "disk `hang` fault".
+pub fn noun_of(action: &Action, targets: usize) -> String {
+    let text = action.to_string();
+    let words: Vec<&str> = text.split([' ', '=']).collect();
+    format!("{} `{}` fault", words[0], words[1 + targets])
+}
+
+/// Whether a member is named explicitly, in which case the action must be possible.
+pub fn is_named(targets: &[Target]) -> bool {
+    targets.iter().any(|target| matches!(target, Target::Name(_)))
+}

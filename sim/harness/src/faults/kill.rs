@@ -1,0 +1,31 @@
+//! Process kills: SIGKILL. Writes that have reached the operating system survive.
+
+use detsim_language::ast::{Action, Targets};
+use detsim_language::fault::Fault;
+
+use super::Kind;
+use super::injection::{Injection, is_named};
+use super::nemesis::{Aim, Nemesis};
+
+/// Why a fault that needs a process has missed.
+pub const NONE_RAN: &str = "none of these members ran";
+
+pub const KIND: Kind = Kind { nemeses: &[KILL], ..Kind::DEFAULT };
+
+const KILL: Nemesis = Nemesis::new("kill", "processes are killed, and started again after a while")
+    .draws(Aim::Members, |it| it.between(Action::Kill(it.targets()), it.start()));
+
+/// `kill TARGETS`.
+pub fn kill(targets: &mut Targets) -> Injection<'_> {
+    // The runner skips a named member only if it was removed and has exited.
+    let may_miss = is_named(targets);
+    let injection = Injection::on_members(targets, |control, member| {
+        let is_up = control.cluster[member].is_up();
+        if is_up {
+            control.world.inject(Fault::Kill(member))?;
+            control.went_down(member);
+        }
+        Ok(is_up)
+    });
+    Injection { may_miss, why_missed: NONE_RAN, ..injection.called("kill") }
+}

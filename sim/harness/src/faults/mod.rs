@@ -1,0 +1,105 @@
+//! The kinds of faults, one in each file. A file defines how its statements are injected and named
+//! ([`Injection`]), and how the fault is drawn, healed and shrunk ([`Kind`]). `docs/extending.md`
+//! walks through one.
+
+mod clock;
+mod connection;
+pub mod crash_point;
+pub mod damage;
+mod disk;
+mod heal;
+pub mod injection;
+mod kill;
+mod link;
+pub mod nemesis;
+mod partition;
+mod pause;
+mod power_loss;
+mod processor;
+mod request;
+mod resolve;
+mod restart;
+mod stall;
+
+use detsim_language::ast::{Action, Targets};
+use detsim_record::MemberIndex;
+
+use self::injection::Injection;
+use self::nemesis::Nemesis;
+use crate::cluster::Control;
+use crate::world::WorldError;
+
+/// All kinds, in the order in which `heal` ends them. A process is restarted after the other faults
+/// of its host have ended.
+const ALL: &[Kind] = &[
+    partition::KIND,
+    link::KIND,
+    connection::KIND,
+    resolve::KIND,
+    disk::KIND,
+    damage::KIND,
+    clock::KIND,
+    processor::KIND,
+    stall::KIND,
+    crash_point::KIND,
+    pause::KIND,
+    kill::KIND,
+    power_loss::KIND,
+    restart::KIND,
+    request::KIND,
+];
+
+/// How an action is performed. The runner writes the resolved targets back into the action.
+pub fn injection_of(action: &mut Action) -> Injection<'_> {
+    match action {
+        Action::Ask(operation) => request::ask(operation),
+        Action::Clock(targets, fault) => clock::clock(targets, *fault),
+        Action::CopyDisk(copy, of) => damage::copy_disk(copy, of),
+        Action::Cut(sides, class) => partition::cut(sides, *class),
+        Action::Disk(targets, fault) => disk::disk(targets, fault),
+        Action::HalfOpen(sides) => connection::half_open(sides),
+        Action::Heal(None) => heal::heal(),
+        Action::Heal(Some(sides)) => partition::heal(sides),
+        Action::Kill(targets) => kill::kill(targets),
+        Action::KillAt(targets, point) => crash_point::kill_at(targets, *point),
+        Action::Link(sides, settings) => link::link(sides, settings),
+        Action::Pause(targets) => pause::pause(targets),
+        Action::PowerLoss(targets) => power_loss::power_loss(targets),
+        Action::Processor(targets, step) => processor::processor(targets, *step),
+        Action::Reset(sides) => connection::reset(sides),
+        Action::Resolve(name, address) => resolve::resolve(name, address),
+        Action::Restart(start) => restart::restart(start),
+        Action::Resume(targets) => pause::resume(targets),
+        Action::Stall(targets, threads) => stall::stall(targets, threads.as_ref()),
+        Action::Start(start) => restart::start(start),
+        Action::Stop(targets) => restart::stop(targets),
+    }
+}
+
+/// A kind of fault.
+pub struct Kind {
+    /// The nemeses that draw it.
+    nemeses: &'static [Nemesis],
+    /// Ends it in the network, if it is active.
+    heal_network: fn(&mut Control<'_>) -> Result<(), WorldError>,
+    /// Ends it on one host, if it is active.
+    heal: fn(&mut Control<'_>, MemberIndex) -> Result<(), WorldError>,
+    /// The settings of its statements that the shrinker must leave as they are.
+    unshrinkable: &'static [&'static str],
+}
+
+impl Kind {
+    const DEFAULT: Kind =
+        Kind { nemeses: &[], heal_network: |_| Ok(()), heal: |_, _| Ok(()), unshrinkable: &[] };
+}
+
+/// The faults that an action injects, for a summary. Each is a singular noun such as `disk wipe`,
+/// with the members that it hits. A repair injects none.
+pub fn faults_of(action: &Action) -> Vec<(String, Targets)> {
+    injection_of(&mut action.clone()).names
+}
+
+/// Whether a word of a statement, such as `salt=7`, is a setting that must not be shrunk.
+pub fn is_unshrinkable(word: &str) -> bool {
+    ALL.iter().flat_map(|kind| kind.unshrinkable).any(|setting| word.starts_with(setting))
+}

@@ -1,0 +1,97 @@
+//! Finds the settings with which a nemesis has a target in a given cluster. For example, a cluster
+//! of two has no minority. The nemesis draws trial faults, so that no table repeats its logic.
+
+use detsim_kernel::seed::Streams;
+use detsim_language::ast::{Flag, Named};
+use detsim_language::value::{Settings, Value};
+use detsim_record::MemberIndex;
+
+use super::view::{View, timing};
+use super::{KINDS, draw_fault};
+
+/// How many faults are drawn before a choice counts as void.
+const TRIALS: usize = 12;
+
+/// A built-in nemesis without the choices that find no target in a healthy cluster of `members`
+/// with these flags, beside `spares` empty hosts. `None` if nothing is left of it.
+pub fn feasible(
+    mut nemesis: Named,
+    members: usize,
+    spares: usize,
+    flags: &[Flag],
+) -> Option<Named> {
+    let view = healthy(members, spares, flags);
+    let entry = KINDS.iter().find(|it| it.name == nemesis.kind)?;
+    let mut stream = Streams::new(0).stream("feasibility");
+    let mut strikes = |settings: &Settings| {
+        (0..TRIALS).any(|_| !draw_fault(entry.name, None, settings, &view, &mut stream).is_empty())
+    };
+    for (name, value) in nemesis.settings.with_defaults(entry.parameters).0 {
+        let Value::Words(mut words) = value else { continue };
+        let with = |words: Vec<String>| {
+            let others = nemesis.settings.0.iter().filter(|(other, _)| *other != name).cloned();
+            Settings(others.chain([(name.clone(), Value::Words(words))]).collect())
+        };
+        let count = words.len();
+        words.retain(|word| strikes(&with(vec![word.clone()]).with_defaults(entry.parameters)));
+        if words.is_empty() {
+            return None;
+        } else if words.len() < count {
+            nemesis.settings = with(words);
+        }
+    }
+    strikes(&nemesis.settings.with_defaults(entry.parameters)).then_some(nemesis)
+}
+
+fn healthy(members: usize, spares: usize, flags: &[Flag]) -> View {
+    let hosts = members + spares;
+    let flags = flags.iter().filter_map(|it| Some((it.name.clone(), it.choices.first()?.clone())));
+    let flags: Vec<(String, String)> = flags.collect();
+    View {
+        names: (1..=hosts).map(|number| format!("n{number}")).collect(),
+        members,
+        healthy: (0..members).map(MemberIndex).collect(),
+        apps: Vec::new(),
+        leader: Some(MemberIndex(0)),
+        has_cuts: false,
+        has_client_cuts: false,
+        voters: members,
+        lost: Vec::new(),
+        joining: 0,
+        spare: (members..hosts).map(MemberIndex).collect(),
+        is_config_uncertain: false,
+        is_changing: false,
+        sees_messages: true,
+        timing: vec![timing(&flags); hosts],
+        flags: vec![flags; hosts],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_language::ast::Statement;
+
+    use super::*;
+    use crate::run::Registry;
+
+    fn left_of(line: &str, members: usize) -> Option<String> {
+        let script =
+            Registry::BUILT_IN.parse("", &format!("cluster n1\nnemesis {line}\nrun 1s")).unwrap();
+        let (_, Statement::Nemesis(nemesis)) = script.statements().nth(1).unwrap() else {
+            panic!()
+        };
+        feasible(nemesis.clone(), members, 0, &[]).map(|it| Statement::Nemesis(it).to_string())
+    }
+
+    #[test]
+    fn choices_without_a_target_are_dropped() {
+        assert_eq!(left_of("partition", 1), None);
+        assert_eq!(left_of("rot", 2), None);
+        assert_eq!(left_of("narrow targets=all", 3), None);
+        assert_eq!(left_of("rot", 3).unwrap(), "nemesis rot");
+        assert_eq!(
+            left_of("kill targets=minority,follower,all", 2).unwrap(),
+            "nemesis kill targets=follower,all"
+        );
+    }
+}

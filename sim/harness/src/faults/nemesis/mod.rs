@@ -1,0 +1,243 @@
+//! Defines nemeses. A nemesis draws one fault at a time, as actions with time offsets.
+//!
+//! Faults are bounded so that etcd's guarantees remain provable. They hit only healthy members.
+//! They destroy synced data on at most a minority, which then counts as failed.
+
+pub mod feasibility;
+pub mod view;
+
+use std::time::Duration;
+
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::ast::{Action, Direction, Sides, StartAction, Target, Targets};
+use detsim_language::capability::Capability;
+use detsim_language::fault::DiskFault;
+use detsim_language::value::{Entry, Parameter, Settings, ValueType, meant};
+use detsim_record::MemberIndex;
+
+use self::view::View;
+
+/// A fault's actions, each with its offset from the fault's start.
+pub type Parts = Vec<(Duration, Action)>;
+
+/// Draws one fault from a nemesis' settings and its random stream; none if it has no target. The
+/// duration is drawn from `for=`, or zero. Some member is healthy.
+pub type DrawFault = fn(&Settings, &View, &mut Stream, Duration) -> Parts;
+
+/// The offset of a fault's first action.
+pub const NOW: Duration = Duration::ZERO;
+
+/// The parameter that schedules a nemesis. Each has it.
+pub const EVERY: Parameter =
+    parameter("every", ValueType::Span, "5s..15s", "delay before each fault");
+
+/// The parameter of a nemesis whose faults last.
+pub const FOR: Parameter = parameter("for", ValueType::Span, "1s..8s", "duration of each fault");
+
+/// The parameter that `View::targets` reads.
+pub const TARGETS: Parameter = choice(
+    "targets",
+    &["one", "leader", "follower", "minority", "majority", "all", "app"],
+    "one",
+    "the members that a fault hits; each fault draws one of the words",
+);
+/// The parameters of most nemeses.
+const USUAL_PARAMETERS: &[Parameter] = &[TARGETS, EVERY, FOR];
+
+type Text = &'static str;
+
+/// A parameter with its default value.
+pub const fn parameter(name: Text, kind: ValueType, default: Text, meaning: Text) -> Parameter {
+    Parameter { name, kind, default, meaning }
+}
+
+/// A parameter that lists words, of which each fault draws one.
+pub const fn choice(name: Text, words: &'static [Text], default: Text, meaning: Text) -> Parameter {
+    parameter(name, ValueType::Words(words), default, meaning)
+}
+
+/// The built-in nemeses.
+pub const KINDS: &[Entry] = &{
+    let mut entries = [nth(0).expect("there are nemeses"); COUNT];
+    let mut at = 0;
+    while let Some(entry) = nth(at) {
+        entries[at] = entry;
+        at += 1;
+    }
+    entries
+};
+
+const COUNT: usize = {
+    let mut count = 0;
+    while nth(count).is_some() {
+        count += 1;
+    }
+    count
+};
+
+const fn nth(mut index: usize) -> Option<Entry> {
+    let mut kinds = super::ALL;
+    while let [kind, rest @ ..] = kinds {
+        if index < kind.nemeses.len() {
+            return Some(kind.nemeses[index].entry);
+        }
+        (index, kinds) = (index - kind.nemeses.len(), rest);
+    }
+    None
+}
+
+/// A built-in nemesis.
+#[derive(Clone, Copy)]
+pub struct Nemesis {
+    entry: Entry,
+    aim: Aim,
+    draw: fn(&mut Strike<'_>) -> Parts,
+}
+
+/// What must be available before a nemesis draws a fault.
+#[derive(Clone, Copy)]
+pub enum Aim {
+    /// Some members for `targets=`, which are put into the [`Strike`].
+    Members,
+    /// The same, among the members that may lose synced data.
+    Expendable,
+    /// Peer links without a fault.
+    PeerLinks,
+    /// Nothing: the nemesis chooses its targets itself.
+    Own,
+}
+
+impl Nemesis {
+    /// A nemesis with the usual parameters that works in every world, and draws nothing yet.
+    pub const fn new(name: Text, meaning: Text) -> Nemesis {
+        let entry = Entry { name, meaning, parameters: USUAL_PARAMETERS, needs: &[] };
+        Nemesis { entry, aim: Aim::Own, draw: |_| Vec::new() }
+    }
+
+    /// Sets its parameters.
+    pub const fn takes(self, parameters: &'static [Parameter]) -> Nemesis {
+        Nemesis { entry: Entry { parameters, ..self.entry }, ..self }
+    }
+
+    /// Sets the capabilities that it needs from a world.
+    pub const fn needs(self, needs: &'static [Capability]) -> Nemesis {
+        Nemesis { entry: Entry { needs, ..self.entry }, ..self }
+    }
+
+    /// Sets how it draws a fault.
+    pub const fn draws(self, aim: Aim, draw: fn(&mut Strike<'_>) -> Parts) -> Nemesis {
+        Nemesis { aim, draw, ..self }
+    }
+}
+
+/// The inputs from which a nemesis draws one fault.
+pub struct Strike<'a> {
+    pub settings: &'a Settings,
+    pub view: &'a View,
+    pub stream: &'a mut Stream,
+    /// The fault's duration, drawn from `for=`.
+    pub lasts: Duration,
+    /// The members that [`Aim`] has chosen.
+    pub members: Vec<MemberIndex>,
+}
+
+/// Draws a fault of a built-in nemesis, or of the user's `own`. The result is empty if there is no
+/// eligible target. `settings` must include the defaults.
+pub fn draw_fault(
+    name: &str,
+    own: Option<DrawFault>,
+    settings: &Settings,
+    view: &View,
+    stream: &mut Stream,
+) -> Parts {
+    if view.healthy.is_empty() {
+        return Vec::new();
+    }
+    let lasts = settings.span("for").map_or(NOW, |(low, high)| stream.duration(low, high));
+    if let Some(draw) = own {
+        return draw(settings, view, stream, lasts);
+    }
+    let mut all = super::ALL.iter().flat_map(|kind| kind.nemeses);
+    let nemesis = all.find(|it| it.entry.name == name).expect("the registry has listed it");
+    let members = match nemesis.aim {
+        Aim::Members => Some(view.targets(settings, stream)).filter(|it| !it.is_empty()),
+        Aim::Expendable => Some(view.expendable(settings, stream)).filter(|it| !it.is_empty()),
+        Aim::PeerLinks => view.has_free_peer_links().then(Vec::new),
+        Aim::Own => Some(Vec::new()),
+    };
+    let strike = members.map(|members| Strike { settings, view, stream, lasts, members });
+    strike.map_or_else(Vec::new, |mut strike| (nemesis.draw)(&mut strike))
+}
+
+impl<'a> Strike<'a> {
+    /// The chosen members, as the targets of an action.
+    pub fn targets(&self) -> Targets {
+        self.view.named(&self.members)
+    }
+
+    /// The action that starts the chosen members.
+    pub fn start(&self) -> Action {
+        Action::Start(StartAction::plain(self.targets()))
+    }
+
+    /// The action that changes the chosen members' disks.
+    pub fn disk(&self, fault: DiskFault) -> Action {
+        Action::Disk(self.targets(), fault)
+    }
+
+    /// A fault that begins now, and ends when its duration is over.
+    pub fn between(&self, begin: Action, end: Action) -> Parts {
+        vec![(NOW, begin), (self.lasts, end)]
+    }
+
+    /// A fault that begins and ends repeatedly, with each phase lasting `period=`.
+    pub fn toggle(&mut self, begin: &Action, end: &Action) -> Parts {
+        let (mut parts, mut at, least) = (Vec::new(), NOW, Duration::from_millis(1));
+        while at < self.lasts {
+            parts.push((at, begin.clone()));
+            at += self.duration("period").max(least);
+            parts.push((at.min(self.lasts), end.clone()));
+            at += self.duration("period").max(least);
+        }
+        parts
+    }
+
+    /// The value of a numeric parameter.
+    pub fn number(&self, name: &str) -> u64 {
+        self.settings.number(name).expect("it has a default")
+    }
+
+    /// Draws a duration from a parameter's range.
+    pub fn duration(&mut self, name: &str) -> Duration {
+        let (low, high) = self.settings.span(name).expect("it has a default");
+        self.stream.duration(low, high)
+    }
+
+    /// Draws true with the probability that a parameter gives.
+    pub fn chance(&mut self, name: &str) -> bool {
+        let rate = self.number(name) as u32;
+        rate > 0 && self.stream.chance_per_10k(rate)
+    }
+
+    /// Draws one of a parameter's words.
+    pub fn word(&mut self, name: &str) -> &'a str {
+        self.stream.pick(self.settings.words(name)).as_str()
+    }
+
+    /// Draws one of a parameter's words, and looks it up in a table.
+    pub fn one_of<T: Copy>(&mut self, table: &[(&str, T)], name: &str) -> T {
+        meant(table, self.word(name)).expect("a setting holds only words of its table")
+    }
+
+    /// Draws members for `targets=`, and returns the links between them and the other members.
+    pub fn peer_links(&mut self) -> Sides {
+        let members = self.view.targets(self.settings, self.stream);
+        self.view.sides(&members, &self.view.others(&members), Direction::Both)
+    }
+
+    /// Draws members for `targets=`, and returns the links between them and the clients.
+    pub fn client_links(&mut self) -> Sides {
+        let from = self.view.named(&self.view.targets(self.settings, self.stream));
+        Sides { from, to: vec![Target::Clients], direction: Direction::Both }
+    }
+}

@@ -1,0 +1,118 @@
+//! The cluster state that a nemesis sees when it begins a fault, and target selection.
+
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::ast::{Direction, Sides, Target, Targets};
+use detsim_language::value::Settings;
+use detsim_record::MemberIndex;
+
+/// The cluster state visible to a nemesis.
+pub struct View {
+    /// Member names by index.
+    pub names: Vec<String>,
+    /// How many members are in the configuration.
+    pub members: usize,
+    /// Indices of the healthy members, ascending.
+    pub healthy: Vec<MemberIndex>,
+    /// The hosts of the applications that run.
+    pub apps: Vec<MemberIndex>,
+    /// The current leader.
+    pub leader: Option<MemberIndex>,
+    /// Some peer links are already cut or degraded.
+    pub has_cuts: bool,
+    /// Some client links are already cut or degraded.
+    pub has_client_cuts: bool,
+    /// How many members vote.
+    pub voters: usize,
+    /// Voters that have lost synced data, or will at a power loss or rollback.
+    pub lost: Vec<MemberIndex>,
+    /// The number of other voters that are still joining.
+    pub joining: usize,
+    /// Hosts that are not in the configuration and run nothing.
+    pub spare: Vec<MemberIndex>,
+    /// The configuration is not known for certain.
+    pub is_config_uncertain: bool,
+    /// A membership change is in flight.
+    pub is_changing: bool,
+    /// The world can tell raft messages apart.
+    pub sees_messages: bool,
+    /// Each member's heartbeat interval and election timeout, in milliseconds.
+    pub timing: Vec<(u64, u64)>,
+    /// The flags that each member was started with.
+    pub flags: Vec<Vec<(String, String)>>,
+}
+
+impl View {
+    /// Targets that name these members.
+    pub fn named(&self, members: &[MemberIndex]) -> Targets {
+        members.iter().map(|member| Target::Name(self.names[*member].clone())).collect()
+    }
+
+    /// The links between two sets of members.
+    pub fn sides(&self, from: &[MemberIndex], to: &[MemberIndex], direction: Direction) -> Sides {
+        Sides { from: self.named(from), to: self.named(to), direction }
+    }
+
+    /// Whether a fault of peer links may begin. Two must not overlap: ending one would heal both.
+    pub fn has_free_peer_links(&self) -> bool {
+        !self.has_cuts && self.healthy.len() >= 2
+    }
+
+    /// The healthy members not in `members`.
+    pub fn others(&self, members: &[MemberIndex]) -> Vec<MemberIndex> {
+        self.healthy.iter().copied().filter(|member| !members.contains(member)).collect()
+    }
+
+    /// The healthy members for a role, or one application, chosen at random if several qualify.
+    pub fn role(&self, role: &str, stream: &mut Stream) -> Vec<MemberIndex> {
+        let mut healthy = if role == "app" { &self.apps } else { &self.healthy }.clone();
+        stream.shuffle(&mut healthy);
+        let leads = |member: &MemberIndex| Some(*member) == self.leader;
+        let count = match role {
+            "leader" => {
+                healthy.retain(leads);
+                1
+            }
+            "follower" => {
+                healthy.retain(|member| !leads(member));
+                1
+            }
+            "minority" => (self.members - 1) / 2,
+            "majority" => self.members / 2 + 1,
+            "all" => self.members,
+            _ => 1,
+        };
+        healthy.truncate(count);
+        healthy.sort_unstable();
+        healthy
+    }
+
+    /// The members for a role drawn from `targets=`.
+    pub fn targets(&self, settings: &Settings, stream: &mut Stream) -> Vec<MemberIndex> {
+        let role = stream.pick(settings.words("targets")).clone();
+        self.role(&role, stream)
+    }
+
+    /// Like `targets`, but limited to those that may lose synced data: together with failed and
+    /// joining voters, they must remain a minority.
+    pub fn expendable(&self, settings: &Settings, stream: &mut Stream) -> Vec<MemberIndex> {
+        let mut targets = self.targets(settings, stream);
+        targets.retain(|member| !self.lost.contains(member));
+        let may_fail = self.voters.saturating_sub(1) / 2;
+        let left = if self.is_config_uncertain || self.is_changing {
+            0
+        } else {
+            may_fail.saturating_sub(self.lost.len() + self.joining)
+        };
+        targets.truncate(left);
+        targets
+    }
+}
+
+/// A member's heartbeat interval and election timeout in milliseconds.
+pub fn timing(flags: &[(String, String)]) -> (u64, u64) {
+    let of = |expected: &str, default| {
+        let value = flags.iter().find(|(name, _)| name == expected);
+        value.and_then(|(_, value)| value.parse().ok()).unwrap_or(default)
+    };
+    (of("heartbeat-interval", 100), of("election-timeout", 1_000))
+}

@@ -1,0 +1,217 @@
+//! Network partitions: links block all messages, or those of one class.
+
+use std::time::Duration;
+
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::CLASSES;
+use detsim_language::ast::{Action, Direction, Sides};
+use detsim_language::capability::Capability;
+use detsim_language::fault::{Fault, FaultEffect, FaultTarget, MessageClass, NetworkFault};
+use detsim_language::value::Parameter;
+use detsim_language::value::ValueType::Span;
+use detsim_record::{FaultKind, MemberIndex};
+
+use super::Kind;
+use super::injection::Injection;
+use super::nemesis::view::View;
+use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, TARGETS, choice, parameter};
+use crate::cluster::Control;
+use crate::cluster::active_faults::{ActiveFault, Detail, Impairs, Lifetime};
+use crate::world::WorldError;
+
+pub const KIND: Kind = Kind { nemeses: NEMESES, heal_network, ..Kind::DEFAULT };
+
+/// The words of `direction=`, which [`directed`] applies.
+pub const DIRECTIONS: &[&str] = &["both", "in", "out"];
+
+const SHAPE: Parameter = choice(
+    "shape",
+    &["leader", "one", "minority", "leader-minority", "halves", "bridge", "ring", "app"],
+    "leader,one,minority,leader-minority,halves,bridge,ring",
+    "the shape of the partition",
+);
+const DIRECTION: Parameter = choice(
+    "direction",
+    DIRECTIONS,
+    "both",
+    "in: the targets cannot receive; out: they cannot send",
+);
+const WAY: Parameter = choice(
+    "way",
+    &["leader-in", "leader-out", "one-in", "one-out"],
+    "leader-in,leader-out,one-in,one-out",
+    "the member, and whether its incoming or its outgoing messages are blocked",
+);
+const CLASS: Parameter = choice(
+    "class",
+    &["heartbeats", "appends", "votes", "read-index", "snapshots"],
+    "heartbeats,appends,votes,read-index,snapshots",
+    "the class of the messages that are lost",
+);
+const PERIOD: Parameter = parameter("period", Span, "100ms..400ms", "time between flaps");
+
+const NEMESES: &[Nemesis] = &[
+    Nemesis::new("partition", "members are partitioned from each other")
+        .takes(&[SHAPE, DIRECTION, EVERY, FOR])
+        .needs(&[Capability::LinkFaults])
+        .draws(Aim::PeerLinks, |it| {
+            let cuts = shape_cuts(it.word("shape"), it.view, it.stream).into_iter();
+            let direction = it.word("direction");
+            cut_for(it.lasts, cuts.map(|sides| directed(sides, direction)), MessageClass::All)
+        }),
+    Nemesis::new("one-way", "a member cannot receive, or cannot send")
+        .takes(&[WAY, EVERY, FOR])
+        .needs(&[Capability::LinkFaults])
+        .draws(Aim::PeerLinks, |it| {
+            let (role, direction) = it.word("way").split_once('-').expect("a way has two parts");
+            let members = it.view.role(role, it.stream);
+            let sides = it.view.sides(&members, &it.view.others(&members), Direction::Both);
+            cut_for(it.lasts, [directed(sides, direction)], MessageClass::All)
+        }),
+    Nemesis::new("flapping", "a member's links are cut and healed repeatedly")
+        .takes(&[TARGETS, PERIOD, EVERY, FOR])
+        .needs(&[Capability::LinkFaults])
+        .draws(Aim::PeerLinks, |it| {
+            let Some(sides) = nonempty(it.peer_links()) else { return Vec::new() };
+            it.toggle(&Action::Cut(sides.clone(), MessageClass::All), &Action::Heal(Some(sides)))
+        }),
+    Nemesis::new("messages", "messages of one class between a member and the others are lost")
+        .takes(&[CLASS, TARGETS, EVERY, FOR])
+        .needs(&[Capability::MessageClasses])
+        .draws(Aim::PeerLinks, |it| {
+            let class = it.one_of(&CLASSES, "class");
+            cut_for(it.lasts, [it.peer_links()], class)
+        }),
+    Nemesis::new("clients", "traffic from clients to a member, or back, is dropped")
+        .takes(&[TARGETS, Parameter { default: "both,in,out", ..DIRECTION }, EVERY, FOR])
+        .needs(&[Capability::LinkFaults])
+        .draws(Aim::Own, |it| {
+            let is_free = !it.view.has_client_cuts;
+            let sides = is_free.then(|| directed(it.client_links(), it.word("direction")));
+            cut_for(it.lasts, sides, MessageClass::All)
+        }),
+];
+
+/// Restricts links to one direction: `in` to the first side, or `out` of it.
+pub fn directed(Sides { from, to, direction }: Sides, word: &str) -> Sides {
+    match word {
+        "in" => Sides { from: to, to: from, direction: Direction::OneWay },
+        "out" => Sides { from, to, direction: Direction::OneWay },
+        _ => Sides { from, to, direction },
+    }
+}
+
+/// The sides, unless one of them is empty.
+pub fn nonempty(sides: Sides) -> Option<Sides> {
+    (!sides.from.is_empty() && !sides.to.is_empty()).then_some(sides)
+}
+
+fn cut_for(lasts: Duration, cuts: impl IntoIterator<Item = Sides>, class: MessageClass) -> Parts {
+    let cuts: Vec<Sides> = cuts.into_iter().filter_map(nonempty).collect();
+    let begin = cuts.iter().map(|sides| (NOW, Action::Cut(sides.clone(), class)));
+    begin.chain(cuts.iter().map(|sides| (lasts, Action::Heal(Some(sides.clone()))))).collect()
+}
+
+/// Which links a shape cuts.
+fn shape_cuts(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
+    let apart = |side: &[MemberIndex]| vec![view.sides(side, &view.others(side), Direction::Both)];
+    let mut order = view.healthy.clone();
+    stream.shuffle(&mut order);
+    let count = order.len();
+    match shape {
+        "leader-minority" => {
+            // The leader and as many others as leave a majority on the other side.
+            let leader = view.leader.filter(|leader| order.contains(leader));
+            let Some(leader) = leader else { return Vec::new() };
+            order.retain(|member| *member != leader);
+            order.insert(0, leader);
+            order.truncate(((view.members - 1) / 2).max(1));
+            order.sort_unstable();
+            apart(&order)
+        }
+        "halves" => {
+            order.truncate(count / 2);
+            order.sort_unstable();
+            apart(&order)
+        }
+        // Two partitioned halves, and one member connected to both.
+        "bridge" if count >= 3 => {
+            let (one, other) = order[1..].split_at((count - 1) / 2);
+            vec![view.sides(one, other, Direction::Both)]
+        }
+        // Each member reaches only its nearest neighbours, which form a distinct majority.
+        "ring" if count >= 5 => ring_cuts(count)
+            .map(|(i, j)| view.sides(&[order[i]], &[order[j]], Direction::Both))
+            .collect(),
+        "bridge" | "ring" => apart(&order[..1]),
+        role => apart(&view.role(role, stream)),
+    }
+}
+
+/// The pairs of positions in a ring that are further apart than a majority needs.
+fn ring_cuts(members: usize) -> impl Iterator<Item = (usize, usize)> {
+    let reach = (members / 2).div_ceil(2);
+    let pairs = (0..members).flat_map(move |i| (i + 1..members).map(move |j| (i, j)));
+    pairs.filter(move |(i, j)| (j - i).min(members - (j - i)) > reach)
+}
+
+/// `cut SIDES [class=CLASS]`.
+pub fn cut(sides: &mut Sides, class: MessageClass) -> Injection<'_> {
+    use FaultEffect::{ByteHeld, ConnectUnanswered, MessageHeld, MessageLost};
+    let effects: &[FaultEffect] = match class {
+        MessageClass::All => &[MessageHeld, ConnectUnanswered, ByteHeld],
+        _ => &[MessageLost],
+    };
+    let cut = ActiveFault::lasting(FaultKind::Cut, effects).with(Detail::Class(class));
+    let cut = ActiveFault { lifetime: Lifetime::UntilEnded, impairs: Impairs::Link, ..cut };
+    let injection = Injection::on_links(sides, move |control, (from, to)| {
+        control.world.inject(Fault::Network(NetworkFault::Cut { from, to, class }))?;
+        control.begin_fault_on(cut, FaultTarget::Link(from, to));
+        Ok(())
+    });
+    injection.called("partition")
+}
+
+/// `heal SIDES`.
+pub fn heal(sides: &mut Sides) -> Injection<'_> {
+    let injection = Injection::on_links(sides, |control, (from, to)| {
+        control.world.inject(Fault::Network(NetworkFault::Heal { from, to }))?;
+        control.cluster.faults.end(FaultTarget::Link(from, to), is_cut);
+        Ok(())
+    });
+    Injection {
+        is_fault: false,
+        why_needless: |it| it.faults.links(is_cut).next().is_none().then_some("no link was cut"),
+        ..injection
+    }
+}
+
+fn is_cut(fault: ActiveFault) -> bool {
+    matches!(fault.detail, Detail::Class(_))
+}
+
+/// Ends all cuts. The world restores the quality of degraded links in the same step.
+fn heal_network(control: &mut Control<'_>) -> Result<(), WorldError> {
+    if control.cluster.faults.impaired_links().next().is_some() {
+        control.world.inject(Fault::Network(NetworkFault::HealAll))?;
+        for ((from, to), quality) in control.cluster.usual_links.clone() {
+            control.world.inject(Fault::Network(NetworkFault::Quality { from, to, quality }))?;
+        }
+    }
+    control.cluster.faults.end_where(|what, _| what.impairs == Impairs::Link);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn each_member_of_a_ring_reaches_a_majority_but_not_all() {
+        for members in 5..=9 {
+            for member in 0..members {
+                let cuts = super::ring_cuts(members).filter(|(i, j)| [*i, *j].contains(&member));
+                let reached = members - cuts.count();
+                assert!(members / 2 < reached && reached < members, "{reached} of {members}");
+            }
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Power losses: hosts stop at the same moment, and writes that were not synced may be lost.
+
+use std::time::Duration;
+
+use detsim_language::ast::{Action, Targets};
+use detsim_language::capability::Capability;
+use detsim_language::fault::{DiskFault, Fault};
+use detsim_language::value::Parameter;
+use detsim_language::value::ValueType::Percent;
+use detsim_record::{FaultEvent, MemberIndex};
+
+use super::Kind;
+use super::damage::DAMAGED;
+use super::disk::{LOSES_WRITE, READ_ONLY, slow_syncs};
+use super::injection::Injection;
+use super::kill::NONE_RAN;
+use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, TARGETS, parameter};
+use crate::cluster::Control;
+use crate::world::WorldError;
+
+/// How long syncs are slowed before a power loss interrupts them.
+const BUSY: Duration = Duration::from_millis(150);
+
+pub const KIND: Kind = Kind { nemeses: &[POWER_LOSS], ..Kind::DEFAULT };
+
+const SHARE: Parameter = parameter("busy", Percent, "0%", "share of faults preceded by slow syncs");
+
+const POWER_LOSS: Nemesis =
+    Nemesis::new("power-loss", "hosts lose power together, and start again")
+        .takes(&[TARGETS, SHARE, EVERY, FOR])
+        .needs(&[Capability::PowerLoss])
+        .draws(Aim::Members, |it| match it.chance("busy") {
+            false => it.between(Action::PowerLoss(it.targets()), it.start()),
+            // Slow syncs let unsynced writes pile up.
+            true => vec![
+                (NOW, it.disk(slow_syncs(BUSY * 2))),
+                (BUSY, Action::PowerLoss(it.targets())),
+                (BUSY, it.disk(DiskFault::Recover)),
+                (BUSY + it.lasts, it.start()),
+            ],
+        });
+
+/// `power-loss TARGETS`. On a host without a process, it only ends a read-only mount.
+pub fn power_loss(targets: &mut Targets) -> Injection<'_> {
+    let injection = Injection::on_members(targets, |control, member| {
+        Ok(control.cluster[member].is_up() || control.cluster.faults.has(member, READ_ONLY))
+    });
+    Injection { finish, why_missed: NONE_RAN, ..injection.called("power loss") }
+}
+
+fn finish(control: &mut Control<'_>, members: &[MemberIndex]) -> Result<(), WorldError> {
+    control.world.inject(Fault::PowerLoss(members.to_vec()))?;
+    for &member in members {
+        if control.cluster[member].is_up() {
+            control.went_down(member);
+        }
+        control.end_member_fault(READ_ONLY, member);
+        note_lost_power(control, member);
+    }
+    Ok(())
+}
+
+/// Records a power loss, which loses any synced data that a disk fault left volatile.
+pub fn note_lost_power(control: &mut Control<'_>, member: MemberIndex) {
+    control.end_member_fault(LOSES_WRITE, member);
+    control.cluster.faults.record(FaultEvent::PowerLost(member));
+    let disk = &mut control.cluster[member].disk;
+    if std::mem::take(&mut disk.is_volatile) {
+        disk.lose_data();
+        control.begin_member_fault(DAMAGED, member);
+    }
+}

@@ -1,0 +1,50 @@
+//! A slow processor: each step of a member takes a given time.
+
+use std::time::Duration;
+
+use detsim_language::ast::{Action, Targets};
+use detsim_language::capability::Capability;
+use detsim_language::fault::{Fault, FaultEffect};
+use detsim_language::value::ValueType::Span;
+use detsim_record::{FaultKind, MemberIndex};
+
+use super::Kind;
+use super::injection::Injection;
+use super::nemesis::{Aim, EVERY, FOR, Nemesis, TARGETS, parameter};
+use crate::cluster::Control;
+use crate::cluster::active_faults::ActiveFault;
+use crate::world::WorldError;
+
+const SLOW: ActiveFault = ActiveFault::lasting(FaultKind::Processor, &[FaultEffect::StepSlowed]);
+
+pub const KIND: Kind = Kind { nemeses: &[SLOW_PROCESSOR], heal, ..Kind::DEFAULT };
+
+const SLOW_PROCESSOR: Nemesis = Nemesis::new("slow-processor", "each step of a member is slow")
+    .takes(&[TARGETS, parameter("step", Span, "500us..5ms", "duration of each step"), EVERY, FOR])
+    .needs(&[Capability::SlowProcessors])
+    .draws(Aim::Members, |it| {
+        let begin = Action::Processor(it.targets(), it.duration("step"));
+        it.between(begin, Action::Processor(it.targets(), Duration::ZERO))
+    });
+
+/// `processor TARGETS step=TIME`. A step of zero ends the fault.
+pub fn processor(targets: &mut Targets, step: Duration) -> Injection<'_> {
+    Injection::on_members(targets, move |control, member| set(control, member, step).map(|()| true))
+        .called((!step.is_zero()).then_some("slow processor"))
+}
+
+fn set(control: &mut Control<'_>, member: MemberIndex, step: Duration) -> Result<(), WorldError> {
+    control.world.inject(Fault::Processor(member, step))?;
+    match step.is_zero() {
+        true => control.end_member_fault(SLOW, member),
+        false => control.begin_member_fault(SLOW, member),
+    }
+    Ok(())
+}
+
+fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError> {
+    if control.cluster.faults.has(member, SLOW) {
+        set(control, member, Duration::ZERO)?;
+    }
+    Ok(())
+}

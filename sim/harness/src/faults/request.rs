@@ -1,0 +1,194 @@
+//! An operator's requests during faults: membership changes, leadership transfers and maintenance.
+//!
+//! Each step of a membership change is skipped if the previous one failed or is still in flight. A
+//! removed member rejoins as a new member on an empty disk.
+
+use std::time::Duration;
+
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::ast::{Action, Flag, Operation, Request, StartAction, Target};
+use detsim_language::value::{Parameter, Settings, ValueType};
+use detsim_record::{DowngradeAction, MemberIndex};
+
+use super::Kind;
+use super::injection::{Injection, Scope};
+use super::nemesis::view::View;
+use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, TARGETS, parameter};
+use crate::cluster::Control;
+use crate::cluster::active_faults::ActiveFault;
+
+/// A valid downgrade target.
+const DOWNGRADE: &str = "3.6";
+
+/// The cluster is never deliberately shrunk below this many voters.
+const VOTERS_MIN: usize = 3;
+
+pub const KIND: Kind = Kind { nemeses: NEMESES, ..Kind::DEFAULT };
+
+const CHANGES: ValueType = ValueType::Words(&["replace", "grow", "shrink", "learner"]);
+
+const CALLS: ValueType = ValueType::Words(&[
+    "compact",
+    "hash",
+    "member-list",
+    "member-update",
+    "defragment",
+    "alarm-list",
+    "alarm-disarm",
+    "status",
+    "lease-list",
+    "downgrade",
+]);
+
+const CHANGE: Parameter =
+    parameter("change", CHANGES, "replace,grow,shrink,learner", "the kind of membership change");
+
+const NEMESES: &[Nemesis] = &[
+    Nemesis::new("membership", "members are replaced, added and removed; failed ones go first")
+        .takes(&[CHANGE, TARGETS, EVERY, FOR])
+        .draws(Aim::Own, |it| membership(it.settings, it.view, it.stream, it.lasts)),
+    Nemesis::new("defragment", "members defragment their databases, one or all at once")
+        .takes(&[TARGETS, EVERY])
+        .draws(Aim::Members, |it| {
+            let targets = it.targets().into_iter();
+            targets.map(|via| (NOW, sent_to(Some(via), Request::Defragment))).collect()
+        }),
+    Nemesis::new("move-leader", "the leader is asked to transfer leadership to a follower")
+        .takes(&[EVERY])
+        .draws(Aim::Own, |it| {
+            let followers = it.view.named(&it.view.role("follower", it.stream)).into_iter();
+            followers.map(|to| (NOW, sent(Request::MoveLeader { to }))).collect()
+        }),
+    Nemesis::new("calls", "a member is asked for a compaction or other maintenance")
+        .takes(&[parameter("what", CALLS, "compact,hash,member-list", "the request"), EVERY])
+        .draws(Aim::Own, |it| call(it.settings, it.view, it.stream)),
+];
+
+/// A request in an `at` line.
+pub fn ask(operation: &mut Operation) -> Injection<'_> {
+    let noun = match operation.request {
+        Request::MemberAdd { .. }
+        | Request::MemberRemove { .. }
+        | Request::MemberUpdate { .. }
+        | Request::MemberPromote { .. } => Some("membership change"),
+        Request::MoveLeader { .. } => Some("leadership transfer"),
+        Request::Defragment => Some("defragmentation"),
+        Request::Compact { .. } => Some("compaction"),
+        Request::AlarmRaise(_) => Some("raised alarm"),
+        _ => None,
+    };
+    let finish = |control: &mut Control<'_>, via: &[MemberIndex]| {
+        control.begin_member_fault(ActiveFault::OPERATION, via[0]);
+        Ok(())
+    };
+    Injection { finish, ..Injection::new(Scope::Request(operation)).called(noun) }
+}
+
+/// Draws a membership change.
+fn membership(settings: &Settings, view: &View, stream: &mut Stream, lasts: Duration) -> Parts {
+    if view.is_config_uncertain {
+        return vec![(NOW, sent(Request::MemberList { serializable: false }))];
+    }
+    let (change, late) = (stream.pick(settings.words("change")).clone(), lasts / 2);
+    let mut spare = view.spare.clone();
+    stream.shuffle(&mut spare);
+    match (change.as_str(), spare.first()) {
+        ("grow", Some(&index)) => {
+            let member = view.names[index].clone();
+            let add = sent(Request::MemberAdd { member, learner: false, urls: None });
+            vec![(NOW, add), (late, join(view, index))]
+        }
+        ("learner", Some(&index)) => {
+            let member = view.names[index].clone();
+            let add =
+                sent(Request::MemberAdd { member: member.clone(), learner: true, urls: None });
+            let promote = sent(Request::MemberPromote { member });
+            let mut parts = vec![(NOW, add)];
+            if stream.below(2) == 0 {
+                // Promoting a learner that has not started must be rejected.
+                parts.push((late, promote.clone()));
+            }
+            parts.extend([(late, join(view, index)), (lasts, promote)]);
+            parts
+        }
+        ("shrink", _) if view.voters > VOTERS_MIN => {
+            let Some(index) = leaver(settings, view, stream) else { return Vec::new() };
+            let member = view.names[index].clone();
+            vec![
+                (NOW, sent(Request::MemberRemove { member })),
+                (lasts, Action::Kill(view.named(&[index]))),
+                // Restarts the member if its removal failed.
+                (lasts, Action::Start(StartAction::plain(view.named(&[index])))),
+            ]
+        }
+        ("replace", _) => {
+            let Some(index) = leaver(settings, view, stream) else { return Vec::new() };
+            let member = view.names[index].clone();
+            let add = Request::MemberAdd { member: member.clone(), learner: false, urls: None };
+            vec![
+                (NOW, sent(Request::MemberRemove { member })),
+                (late, Action::Kill(view.named(&[index]))),
+                (late, sent(add)),
+                (lasts, join(view, index)),
+                (lasts, Action::Start(StartAction::plain(view.named(&[index])))),
+            ]
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Draws one administrative call, or two back to back.
+fn call(settings: &Settings, view: &View, stream: &mut Stream) -> Parts {
+    let via = view.named(&view.role("one", stream)).pop();
+    let requests = match stream.pick(settings.words("what")).as_str() {
+        "compact" => {
+            vec![Request::Compact { revision: None, physical: stream.chance_per_10k(2_500) }]
+        }
+        "hash" => vec![Request::Hash { revision: stream.below(2) as i64 }],
+        "defragment" => vec![Request::Defragment],
+        "alarm-list" => vec![Request::AlarmList],
+        "alarm-disarm" => vec![Request::AlarmDisarm(None)],
+        "status" => vec![Request::Status],
+        "lease-list" => vec![Request::LeaseList],
+        "member-update" => same_urls(view, stream),
+        "downgrade" => {
+            let action = *stream.pick(&[DowngradeAction::Validate, DowngradeAction::Cancel]);
+            let version = if action == DowngradeAction::Validate { DOWNGRADE } else { "" };
+            vec![Request::Downgrade { action, version: version.to_owned() }]
+        }
+        _ => vec![Request::MemberList { serializable: stream.below(4) == 0 }],
+    };
+    requests.into_iter().map(|request| (NOW, sent_to(via.clone(), request))).collect()
+}
+
+/// Updates two members to their current URLs: no-op configuration changes, the second requested
+/// while the first is in flight.
+fn same_urls(view: &View, stream: &mut Stream) -> Vec<Request> {
+    let mut members = view.healthy.clone();
+    stream.shuffle(&mut members);
+    let update = |index: &MemberIndex| {
+        let member = view.names[*index].clone();
+        let urls = format!("${{{member}.peer}}");
+        Request::MemberUpdate { member, urls }
+    };
+    members.iter().take(2).map(update).collect()
+}
+
+/// The member to remove, preferring one that has lost synced data.
+fn leaver(settings: &Settings, view: &View, stream: &mut Stream) -> Option<MemberIndex> {
+    let drawn = view.targets(settings, stream);
+    view.lost.first().or(drawn.first()).copied()
+}
+
+fn sent_to(via: Option<Target>, request: Request) -> Action {
+    Action::Ask(Box::new(Operation { request, via, timeout: None, expect: Vec::new() }))
+}
+
+fn sent(request: Request) -> Action {
+    sent_to(None, request)
+}
+
+fn join(view: &View, member: MemberIndex) -> Action {
+    let (targets, flags) = (view.named(&[member]), vec![Flag::existing()]);
+    Action::Start(StartAction { targets, wipe: true, flags })
+}

@@ -1,0 +1,89 @@
+//! Thread stalls: single threads of a real server are delayed, which widens the windows of races.
+
+use std::time::Duration;
+
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::ast::{Action, Targets};
+use detsim_language::capability::Capability;
+use detsim_language::fault::{Fault, FaultEffect, Stall, StallSites};
+use detsim_language::value::ValueType::Count;
+use detsim_language::value::{Parameter, Settings, ValueType};
+use detsim_record::{FaultKind, MemberIndex};
+
+use super::Kind;
+use super::injection::Injection;
+use super::nemesis::{Aim, EVERY, FOR, Nemesis, TARGETS, choice, parameter};
+use crate::cluster::Control;
+use crate::cluster::active_faults::ActiveFault;
+use crate::world::WorldError;
+
+/// The salts of stalls are below this: enough to tell samples apart, and short in a plan.
+const SALTS: u64 = 1_000_000;
+
+const STALLED: ActiveFault = ActiveFault::lasting(FaultKind::Stall, &[FaultEffect::ThreadStalled]);
+
+pub const KIND: Kind = Kind {
+    nemeses: &[STALL],
+    heal,
+    // With a smaller number there would be more stalls, or other ones.
+    unshrinkable: &["one-in=", "call-sites=", "functions=", "salt="],
+    ..Kind::DEFAULT
+};
+
+const SITES: &[&str] = &["all", "call-sites", "functions"];
+
+const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server are delayed")
+    .takes(&[
+        Parameter { default: "one,all", ..TARGETS },
+        choice("sites", SITES, "all,call-sites,functions", "the places at which threads stall"),
+        parameter("sample", Count, "", "one place in this many is used: 10, or 30 for functions"),
+        parameter("one-in", Count, "", "one visit in this many stalls: 4, or 300 for `all`"),
+        parameter("longest", ValueType::Duration, "", "longest stall: 5ms, or 20ms for functions"),
+        Parameter { default: "10ms..500ms", ..EVERY },
+        Parameter { default: "3s..15s", ..FOR },
+    ])
+    .needs(&[Capability::Stalls])
+    .draws(Aim::Members, |it| {
+        let begin = Action::Stall(it.targets(), Some(draw(it.settings, it.stream)));
+        it.between(begin, Action::Stall(it.targets(), None))
+    });
+
+/// Draws where threads stall. The fewer the sites, the more often a thread stalls at each.
+fn draw(settings: &Settings, stream: &mut Stream) -> Stall {
+    let given = |name| settings.number(name).map(|count| count.clamp(1, u32::MAX.into()) as u32);
+    let (sample, salt) = (given("sample"), stream.below(SALTS));
+    let (sites, one_in, longest_ms) = match stream.pick(settings.words("sites")).as_str() {
+        "all" => (StallSites::All, 300, 5),
+        "call-sites" => (StallSites::Sample { one_in: sample.unwrap_or(10), salt }, 4, 5),
+        _ => (StallSites::Functions { one_in: sample.unwrap_or(30), salt }, 4, 20),
+    };
+    let longest = settings.duration("longest").unwrap_or(Duration::from_millis(longest_ms));
+    let longest = longest.max(Duration::from_nanos(1));
+    Stall { sites, one_in: given("one-in").unwrap_or(one_in), longest }
+}
+
+/// `stall TARGETS ...`. Without a stall, it ends the fault.
+pub fn stall<'a>(targets: &'a mut Targets, stall: Option<&'a Stall>) -> Injection<'a> {
+    let given = Action::Stall(targets.clone(), stall.cloned());
+    let injection = Injection::on_members(targets, move |control, member| {
+        control.world.inject(Fault::Stall(member, stall.cloned()))?;
+        // The member may never call a function that the script names.
+        if stall.is_some_and(|it| matches!(it.sites, StallSites::Named(_))) {
+            control.omissions.uncertain.push((member, FaultEffect::ThreadStalled, given.clone()));
+        }
+        match stall {
+            Some(_) => control.begin_member_fault(STALLED, member),
+            None => control.end_member_fault(STALLED, member),
+        }
+        Ok(true)
+    });
+    injection.called(stall.map(|_| "thread stall"))
+}
+
+fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError> {
+    if control.cluster.faults.has(member, STALLED) {
+        control.world.inject(Fault::Stall(member, None))?;
+        control.end_member_fault(STALLED, member);
+    }
+    Ok(())
+}

@@ -1,0 +1,51 @@
+//! Collects the statements that had no effect, such as a nemesis that never fired. A run with such
+//! a statement tested less than its author intended, so its summary has a remark.
+
+use std::fmt::Display;
+
+use detsim_language::ast::Action;
+use detsim_language::fault::FaultEffect;
+use detsim_record::MemberIndex;
+
+/// The omissions so far.
+#[derive(Debug, Default)]
+pub struct Omissions {
+    /// The crash points that have not fired, each with its member and its statement.
+    awaited: Vec<(MemberIndex, String)>,
+    /// Faults that may never take effect, each with the effect that shows that it did.
+    pub uncertain: Vec<(MemberIndex, FaultEffect, Action)>,
+    left_out: Vec<String>,
+}
+
+impl Omissions {
+    /// Records that a statement was not carried out.
+    pub fn leave_out(&mut self, given: &dyn Display, why: &str) {
+        let remark = format!("`{given}` {why}");
+        if !self.left_out.contains(&remark) {
+            self.left_out.push(remark);
+        }
+    }
+
+    /// Records that a crash point was armed.
+    pub fn awaits(&mut self, member: MemberIndex, action: &Action) {
+        self.awaited.push((member, action.to_string()));
+    }
+
+    /// Records that a crash point fired or was disarmed.
+    pub fn stop_awaiting(&mut self, member: MemberIndex) {
+        self.awaited.retain(|(whose, _)| *whose != member);
+    }
+
+    /// Returns the remarks. `unanswered` lists the workloads without a successful operation.
+    pub fn remarks(self, unanswered: &[&str]) -> Vec<String> {
+        let mut remarks = self.left_out;
+        for (_, given) in self.awaited {
+            let remark = format!("`{given}` never happened");
+            if !remarks.contains(&remark) {
+                remarks.push(remark);
+            }
+        }
+        remarks.extend(unanswered.iter().map(|kind| format!("`workload {kind}` got no answer")));
+        remarks
+    }
+}

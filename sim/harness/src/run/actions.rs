@@ -1,0 +1,136 @@
+//! Performs the actions of statements, `at` lines and nemeses. It resolves their targets, calls the
+//! fault's [`Injection`], and records the nemesis event. It treats all kinds of faults alike.
+
+use detsim_judge::check::bounds;
+use detsim_language::ast::{Action, Direction, Target};
+use detsim_language::fault::End;
+use detsim_record::{FaultKind, MemberIndex, Observed};
+
+use super::detached::request_detached;
+use super::runner::Runner;
+use crate::cluster::active_faults::ActiveFault;
+use crate::cluster::{Cluster, Control, Source};
+use crate::faults::injection::{Injection, Scope, is_named};
+use crate::faults::injection_of;
+use crate::stop::Stop;
+
+/// Performs an action. Returns it with the targets that it hit, or `None` if it hit nothing.
+pub fn act(
+    runner: &mut Runner<'_>,
+    given: &Action,
+    source: Source,
+) -> Result<Option<Action>, Stop> {
+    let mut action = given.clone();
+    if let Action::Start(start) | Action::Restart(start) = &mut action {
+        start.flags = runner.draw_flags(&start.flags, &start.targets);
+    }
+    let mut injection = injection_of(&mut action);
+    let Injection { finish, is_fault, awaits_exits, may_miss, why_missed, .. } = injection;
+    let is_statement = source == Source::Statement;
+    if is_statement && let Some(why) = (injection.why_needless)(&runner.cluster) {
+        runner.omissions.leave_out(given, &format!("did nothing: {why}"));
+    }
+    let Some(members) = inject(runner, &mut injection, source)? else {
+        if is_statement && !may_miss {
+            return Err(Stop::Impossible(format!("it cannot be done: {why_missed}")));
+        } else if is_statement {
+            runner.omissions.leave_out(given, &format!("did nothing: {why_missed}"));
+        }
+        return Ok(None);
+    };
+    drop(injection);
+    let mut control = Control { source, ..runner.control() };
+    control.note_names();
+    finish(&mut control, &members)?;
+    control.nemesis_event(members.clone(), action.to_string());
+    control.cluster.was_disturbed |= is_fault;
+    control.note_healed();
+    if is_statement && awaits_exits {
+        await_stopped(runner, &members)?;
+    }
+    Ok(Some(action))
+}
+
+/// Injects a fault and writes its resolved targets back. Returns the members that it concerns, or
+/// `None` if it hit nothing.
+fn inject(
+    runner: &mut Runner<'_>,
+    injection: &mut Injection<'_>,
+    source: Source,
+) -> Result<Option<Vec<MemberIndex>>, Stop> {
+    let mut members = Vec::new();
+    let has_hit = match &mut injection.scope {
+        Scope::Members(targets, inject) => {
+            let must_hit = source == Source::Statement && is_named(targets) && !injection.may_skip;
+            for member in runner.resolve(targets, source)? {
+                if inject(&mut Control { source, ..runner.control() }, member)? {
+                    members.push(member);
+                } else if must_hit && !runner.cluster[member].has_left() {
+                    return Err(impossible_for(&runner.cluster, member));
+                }
+            }
+            **targets = runner.cluster.named(&members);
+            !members.is_empty()
+        }
+        Scope::Links(sides, inject) => {
+            let (from, to) = runner.ends(sides, source)?;
+            let pairs = from.iter().flat_map(|one| to.iter().map(|other| (*one, *other)));
+            let links: Vec<(End, End)> = pairs.filter(|(one, other)| one != other).collect();
+            let mut control = Control { source, ..runner.control() };
+            for &(one, other) in &links {
+                inject(&mut control, (one, other))?;
+                if sides.direction == Direction::Both {
+                    inject(&mut control, (other, one))?;
+                }
+            }
+            let mut name = |end: End| {
+                let End::Member(member) = end else { return Target::Clients };
+                members.push(member);
+                runner.cluster.name_of(member)
+            };
+            [sides.from, sides.to] = [from, to].map(|it| it.into_iter().map(&mut name).collect());
+            !links.is_empty()
+        }
+        Scope::Cluster(targets, inject) => {
+            for target in targets {
+                let member = runner.one(target)?;
+                **target = runner.cluster.name_of(member);
+                members.push(member);
+            }
+            inject(&mut Control { source, ..runner.control() }, members.clone())?;
+            true
+        }
+        Scope::Request(operation) => {
+            members.extend(request_detached(runner, operation)?);
+            !members.is_empty()
+        }
+    };
+    Ok(has_hit.then_some(members))
+}
+
+fn impossible_for(cluster: &Cluster, member: MemberIndex) -> Stop {
+    let state = match cluster[member].is_up() {
+        true if cluster.is_paused(member) => "is paused",
+        true => "runs",
+        false => "does not run",
+    };
+    Stop::Impossible(format!("it cannot be done: {} {state}", cluster[member].name))
+}
+
+/// Waits until those of these members that were asked to stop have stopped. One that is paused,
+/// or whose disk hangs, cannot stop before the script goes on.
+pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Stop> {
+    let is_held = |it: ActiveFault| matches!(it.kind, FaultKind::Pause | FaultKind::Hang);
+    let stopping = |runner: &Runner<'_>| {
+        let mut stopping = members.iter().copied().filter(|it| runner.cluster[*it].is_stopping());
+        stopping.find(|member| !runner.cluster.faults.has_any(*member, is_held))
+    };
+    let within = bounds::stop(runner.election());
+    let until = runner.world.now().after(runner.time_limit(within));
+    runner.pass_until(until, &mut |runner| stopping(runner).is_none())?;
+    let Some(stuck) = stopping(runner) else { return Ok(()) };
+    let name = &runner.cluster[stuck].name;
+    let within = within.as_secs();
+    let what = format!("{name} did not stop within {within}s of being asked");
+    Err(runner.observe(Observed::StillRunning(stuck), what))
+}

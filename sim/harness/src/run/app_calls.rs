@@ -1,0 +1,87 @@
+//! Records the etcd calls and the assertions of users' applications in the history.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::{App, Call, ClientId, MemberIndex, OpId, Outcome, TimedClaim, Watched};
+
+use super::runner::Runner;
+use super::script::apps::declaration;
+use crate::stop::Stop;
+use crate::world::{AppEvent, CallId};
+
+/// The calls of applications that are under way.
+#[derive(Debug, Default)]
+pub struct AppCalls {
+    open: BTreeMap<CallId, OpId>,
+    /// The clients that have no operation, by their host and the number of its process. A client is
+    /// sequential, and is retired after an unknown outcome.
+    idle: BTreeMap<Option<(MemberIndex, u32)>, BTreeSet<ClientId>>,
+}
+
+/// The index in `History::apps` of the application on a host.
+pub fn app_index(runner: &mut Runner<'_>, host: Option<MemberIndex>) -> usize {
+    let apps = &mut runner.history.apps;
+    apps.iter().position(|app| app.host == host).unwrap_or_else(|| {
+        apps.push(App { host, ..App::default() });
+        apps.len() - 1
+    })
+}
+
+/// After an application's change of membership, `converge` must ask who the members are, and
+/// one that is removed may exit.
+fn note_reconfiguring(runner: &mut Runner<'_>, call: &Call) {
+    if let Call::MemberRemove { id } = call {
+        for member in runner.cluster.servers() {
+            runner.cluster[member].membership.is_leaving |=
+                runner.world.status(member).identity == Some(*id);
+        }
+    }
+    runner.cluster.is_config_doubtful |= matches!(
+        call,
+        Call::MemberAdd { .. } | Call::MemberRemove { .. } | Call::MemberPromote { .. }
+    );
+}
+
+pub fn app_event(
+    runner: &mut Runner<'_>,
+    host: Option<MemberIndex>,
+    event: AppEvent,
+) -> Result<(), Stop> {
+    if let AppEvent::Invoked(_, _, call) = &event {
+        note_reconfiguring(runner, call);
+    }
+    let (index, now) = (app_index(runner, host), runner.world.now());
+    let (history, AppCalls { open, idle }) = (&mut runner.history, &mut runner.app_calls);
+    let process = host.map(|host| (host, runner.cluster[host].starts));
+    let (app, idle) = (&mut history.apps[index], idle.entry(process).or_default());
+    match event {
+        AppEvent::Invoked(name, member, call) => {
+            let client = idle.pop_first().unwrap_or_else(|| runner.traffic.new_client());
+            app.clients.insert(client);
+            open.insert(name, history.invoke(client, member, call, now));
+        }
+        AppEvent::Completed(name, outcome) => {
+            let op = open.remove(&name).expect("a call completes once");
+            if !matches!(outcome, Outcome::Unknown(_)) {
+                idle.insert(history.operations[op.0 as usize].client);
+            }
+            runner.kept.answered(&outcome);
+            history.complete(op, outcome, now);
+        }
+        AppEvent::Watched(name, message) => {
+            runner.kept.watched(&message);
+            history.watched.push(Watched { op: open[&name], at: now, message });
+        }
+        AppEvent::Unread(why) => _ = app.unread.get_or_insert(why),
+        AppEvent::Dialed(callee) => _ = app.callees.insert(callee),
+        AppEvent::Proxied(proxy) => _ = app.proxy.get_or_insert(proxy),
+        AppEvent::Claimed(earliest, claim) => {
+            app.claims.push(TimedClaim { earliest, latest: now, claim });
+        }
+        AppEvent::Misbehaved(how) => {
+            let (statement, line) = declaration(runner, host.expect("its output is read"));
+            return Err(Stop::App(format!("line {line}: `{statement}` {how}")));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,283 @@
+//! Converts scripted requests to client calls. Some first need a lookup of member ids or of the
+//! latest revision.
+
+use detsim_language::ast;
+use detsim_language::ast::{Extent, Request, Target};
+use detsim_language::value::{Settings, meant};
+use detsim_record::{
+    AlarmEntry, Blob, Body, Call, Compare, ConcurrencyCall, Contender, DeleteRange, MemberEntry,
+    Operator, Outcome, Put, Range, Reply, SortOrder, Target as CompareTarget, Txn, TxnOp, Watch,
+};
+
+use super::runner::Runner;
+use crate::stop::Stop;
+
+/// The result of a lookup.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LookupResult<'a> {
+    members: &'a [MemberEntry],
+    revision: i64,
+}
+
+impl<'a> From<&'a Reply> for LookupResult<'a> {
+    fn from(reply: &'a Reply) -> LookupResult<'a> {
+        let members = match &reply.body {
+            Body::Members { members, .. } => members.as_slice(),
+            _ => &[],
+        };
+        LookupResult { members, revision: reply.header.revision }
+    }
+}
+
+/// The lookup that must precede a request, if any.
+pub fn lookup(request: &Request) -> Option<Call> {
+    match request {
+        Request::MemberRemove { .. }
+        | Request::MemberPromote { .. }
+        | Request::MemberUpdate { .. }
+        | Request::MoveLeader { .. } => Some(Call::MemberList { linearizable: false }),
+        Request::AlarmRaise(alarm) | Request::AlarmDisarm(Some(alarm)) => {
+            alarm.member.as_ref().map(|_| Call::MemberList { linearizable: false })
+        }
+        Request::Compact { revision: None, .. } => {
+            let range = Range { key: Blob::text("\0"), count_only: true, ..Range::default() };
+            Some(Call::Range(range))
+        }
+        _ => None,
+    }
+}
+
+/// Builds a request's call from the result of its lookup.
+pub fn call_with_lookup(
+    runner: &mut Runner<'_>,
+    request: &Request,
+    known: &LookupResult,
+) -> Result<Call, Stop> {
+    Ok(match request {
+        Request::Compact { revision, physical } => {
+            let revision = revision.unwrap_or(known.revision);
+            Call::Compact { revision, physical: *physical }
+        }
+        Request::MemberAdd { member, learner, urls } => {
+            let peer_urls = runner.cluster.urls(
+                runner.world,
+                runner.cluster.index_of(member)?,
+                urls.as_deref(),
+            );
+            Call::MemberAdd { peer_urls, is_learner: *learner }
+        }
+        Request::MemberRemove { member } => {
+            Call::MemberRemove { id: identity(runner, member, known)? }
+        }
+        Request::MemberPromote { member } => {
+            Call::MemberPromote { id: identity(runner, member, known)? }
+        }
+        Request::MemberUpdate { member, urls } => {
+            let peer_urls =
+                runner.cluster.urls(runner.world, runner.cluster.index_of(member)?, Some(urls));
+            Call::MemberUpdate { id: identity(runner, member, known)?, peer_urls }
+        }
+        Request::MoveLeader { to: Target::Name(name) } => {
+            Call::MoveLeader { target: identity(runner, name, known)? }
+        }
+        Request::AlarmRaise(raised) => Call::AlarmRaise(alarm_entry(runner, raised, known)?),
+        Request::AlarmDisarm(Some(disarmed)) => {
+            Call::AlarmDisarm(alarm_entry(runner, disarmed, known)?)
+        }
+        Request::Concurrency(requested) => {
+            let mut requested = requested.clone();
+            if let ConcurrencyCall::Proclaim { contender, create_revision, .. }
+            | ConcurrencyCall::Resign { contender, create_revision } = &mut requested
+            {
+                *create_revision = leader_revision(runner, contender)?;
+            }
+            Call::Concurrency(Box::new(requested))
+        }
+        other => plain_call(other),
+    })
+}
+
+/// The create revision of the key with which a contender last won its election.
+fn leader_revision(runner: &Runner<'_>, contender: &Contender) -> Result<i64, Stop> {
+    let own = contender.key();
+    let won = runner.history.operations.iter().rev().find_map(|it| match &it.outcome {
+        Some(Outcome::Ok(Reply { body: Body::Acquired { key, create_revision }, .. })) => {
+            create_revision.filter(|_| *key == own)
+        }
+        _ => None,
+    });
+    let lease = contender.lease;
+    won.ok_or_else(|| Stop::Impossible(format!("no campaign of lease {lease} has been won")))
+}
+
+/// Resolves an alarm's member to its id.
+fn alarm_entry(
+    runner: &mut Runner<'_>,
+    of: &ast::AlarmOf,
+    known: &LookupResult,
+) -> Result<AlarmEntry, Stop> {
+    let member = match &of.member {
+        Some(name) => identity(runner, name, known)?,
+        None => 0,
+    };
+    Ok(AlarmEntry { member, alarm: of.alarm })
+}
+
+/// Resolves a member's id and caches it, because its URLs may change.
+fn identity(runner: &mut Runner<'_>, name: &str, known: &LookupResult) -> Result<u64, Stop> {
+    let member = runner.cluster.index_of(name)?;
+    if let Some(entry) =
+        known.members.iter().find(|entry| runner.cluster.is_entry_of(runner.world, entry, member))
+    {
+        runner.cluster[member].membership.identity = Some(entry.id);
+    }
+    // For an unlisted member, use its last id or a bogus one, and let the server respond.
+    Ok(runner.cluster[member].membership.identity.unwrap_or(1))
+}
+
+/// The call of a request that needs no lookup.
+fn plain_call(request: &Request) -> Call {
+    match request {
+        Request::Put { .. } | Request::Get { .. } | Request::Delete { .. } => {
+            match key_operation(request) {
+                TxnOp::Range(range) => Call::Range(range),
+                TxnOp::Put(put) => Call::Put(put),
+                TxnOp::DeleteRange(delete) => Call::DeleteRange(delete),
+                TxnOp::Txn(txn) => Call::Txn(Box::new(txn)),
+            }
+        }
+        Request::Txn { compare, success, failure } => Call::Txn(Box::new(Txn {
+            compare: compare.iter().map(comparison).collect(),
+            success: success.iter().map(key_operation).collect(),
+            failure: failure.iter().map(key_operation).collect(),
+        })),
+        Request::Watch { key, extent, revision, .. } => Call::Watch(Watch {
+            key: Blob::text(key),
+            range_end: range_end(key, extent),
+            start_revision: revision.unwrap_or(0),
+            ..Watch::default()
+        }),
+        Request::LeaseGrant { id, ttl_s } => Call::LeaseGrant { id: *id, ttl_s: *ttl_s },
+        Request::LeaseRevoke { id } => Call::LeaseRevoke { id: *id },
+        Request::LeaseKeepAlive { id } => Call::LeaseKeepAlive { id: *id },
+        Request::LeaseTimeToLive { id, keys } => Call::LeaseTimeToLive { id: *id, keys: *keys },
+        Request::LeaseList => Call::LeaseLeases,
+        Request::MemberList { serializable } => Call::MemberList { linearizable: !serializable },
+        Request::HashDatabase => Call::Hash,
+        Request::Hash { revision } => Call::HashKv { revision: *revision },
+        Request::Status => Call::Status,
+        Request::Http { path } => Call::Http { path: path.clone() },
+        // Disarming all alarms starts by listing them.
+        Request::AlarmList | Request::AlarmDisarm(None) => Call::AlarmList,
+        Request::Defragment => Call::Defragment,
+        Request::Downgrade { action, version } => {
+            Call::Downgrade { action: *action, version: version.clone() }
+        }
+        Request::Login { user, password } => {
+            Call::Authenticate { user: user.clone(), password: password.clone() }
+        }
+        Request::Auth(requested) => Call::Auth(Box::new(requested.clone())),
+        Request::Save { backup } => Call::Snapshot { into: backup.clone() },
+        other => unreachable!("`{other}` needs something to be known"),
+    }
+}
+
+fn key_operation(request: &Request) -> TxnOp {
+    match request {
+        Request::Put { key, value, size, lease, prev_kv } => TxnOp::Put(Put {
+            key: Blob::text(key),
+            value: sized(value, *size),
+            lease: *lease,
+            prev_kv: *prev_kv,
+            ..Put::default()
+        }),
+        Request::Get { key, extent, how } => TxnOp::Range(Range {
+            key: Blob::text(key),
+            range_end: range_end(key, extent),
+            ..range(how)
+        }),
+        Request::Txn { .. } => match plain_call(request) {
+            Call::Txn(txn) => TxnOp::Txn(*txn),
+            _ => unreachable!("a transaction is called as one"),
+        },
+        Request::Delete { key, extent, prev_kv } => TxnOp::DeleteRange(DeleteRange {
+            key: Blob::text(key),
+            range_end: range_end(key, extent),
+            prev_kv: *prev_kv,
+        }),
+        other => unreachable!("`{other}` is not about keys"),
+    }
+}
+
+/// A range request with these options and no keys yet.
+fn range(how: &Settings) -> Range {
+    let number = |name| how.integer(name).unwrap_or(0);
+    let by = how.words("sort").first();
+    let sort_order = match (how.has("descending"), by) {
+        (true, _) => SortOrder::Descend,
+        (false, Some(_)) => SortOrder::Ascend,
+        (false, None) => SortOrder::None,
+    };
+    Range {
+        limit: number("limit"),
+        revision: number("rev"),
+        sort_order,
+        sort_target: by.and_then(|word| meant(&ast::SORTS, word)).unwrap_or_default(),
+        serializable: how.has("serializable"),
+        keys_only: how.has("keys-only"),
+        count_only: how.has("count-only"),
+        min_mod_revision: number("min-mod"),
+        max_mod_revision: number("max-mod"),
+        min_create_revision: number("min-create"),
+        max_create_revision: number("max-create"),
+        ..Range::default()
+    }
+}
+
+/// A value repeated up to a size.
+fn sized(value: &str, size: u64) -> Blob {
+    match size {
+        0 => Blob::text(value),
+        size => Blob(Vec::from_iter(value.bytes().cycle().take(size as usize)).into()),
+    }
+}
+
+/// The extent's exclusive end, as etcd's `range_end`.
+fn range_end(key: &str, extent: &Extent) -> Blob {
+    match extent {
+        Extent::Key => Blob::default(),
+        Extent::To(end) => Blob::text(end),
+        Extent::Prefix => {
+            let mut end = key.as_bytes().to_vec();
+            while let Some(last) = end.pop() {
+                if last < u8::MAX {
+                    end.push(last + 1);
+                    return Blob(end.into());
+                }
+            }
+            // An empty prefix has no successor: all keys match.
+            Blob::text("\0")
+        }
+    }
+}
+
+fn comparison(compare: &ast::Compare) -> Compare {
+    let number = || compare.operand.parse().expect("the parser has seen a number");
+    Compare {
+        key: Blob::text(&compare.key),
+        range_end: Blob::default(),
+        operator: match compare.operator.as_str() {
+            "=" => Operator::Equal,
+            "!=" => Operator::NotEqual,
+            "<" => Operator::Less,
+            _ => Operator::Greater,
+        },
+        target: match compare.field.as_str() {
+            "value" => CompareTarget::Value(Blob::text(&compare.operand)),
+            "version" => CompareTarget::Version(number()),
+            "create" => CompareTarget::Create(number()),
+            "mod" => CompareTarget::Mod(number()),
+            _ => CompareTarget::Lease(number()),
+        },
+    }
+}

@@ -1,0 +1,130 @@
+//! Operations issued as faults. Each has its own client and is not awaited. The runner's view of
+//! the configuration is updated when the response arrives.
+
+use detsim_language::ast::{Operation, Request, Target};
+use detsim_record::{Body, Call, MemberIndex, Outcome};
+
+use super::calls::{LookupResult, call_with_lookup, lookup};
+use super::runner::Runner;
+use crate::cluster::member::Restart;
+use crate::stop::Stop;
+
+/// An operation under way.
+#[derive(Clone, Debug)]
+pub struct PendingRequest {
+    operation: Operation,
+    /// The member it was sent to.
+    via: MemberIndex,
+    /// The call in flight is the operation's preliminary lookup.
+    is_lookup: bool,
+}
+
+/// Sends the operation if that is possible and safe now. Resolves its targets, and
+/// returns the member that it was sent to.
+pub fn request_detached(
+    runner: &mut Runner<'_>,
+    operation: &mut Operation,
+) -> Result<Option<MemberIndex>, Stop> {
+    runner.control().note_joined();
+    let Some(via) = someone_for(runner, operation)? else { return Ok(None) };
+    if let Request::MoveLeader { to } = &operation.request {
+        let Some(to) = now_is(runner, to)? else { return Ok(None) };
+        operation.request = Request::MoveLeader { to: runner.cluster.name_of(to) };
+    }
+    let overlaps = operation.request.reconfigures().is_some() && is_changing(runner);
+    if !runner.cluster.may_ask(&operation.request)? || overlaps {
+        return Ok(None);
+    }
+    runner.cluster.note_leaving(&operation.request)?;
+    operation.via = Some(runner.cluster.name_of(via));
+    let lookup = lookup(&operation.request);
+    // The alarm list is the lookup for disarming all alarms.
+    let is_lookup = lookup.is_some() || matches!(operation.request, Request::AlarmDisarm(None));
+    let call = match lookup {
+        Some(lookup) => lookup,
+        None => call_with_lookup(runner, &operation.request, &LookupResult::default())?,
+    };
+    let requested = PendingRequest { operation: operation.clone(), via, is_lookup };
+    send_apart(runner, requested, call);
+    Ok(Some(via))
+}
+
+fn send_apart(runner: &mut Runner<'_>, requested: PendingRequest, call: Call) {
+    let (via, timeout) = (requested.via, requested.operation.timeout);
+    let (traffic, mut context) = runner.traffic();
+    let op = traffic.invoke_detached(via, call, timeout, &mut context);
+    runner.requested.insert(op, requested);
+}
+
+/// Handles the completion of a detached operation or its lookup.
+pub fn answered(runner: &mut Runner<'_>, requested: PendingRequest, outcome: &Outcome) {
+    if !requested.is_lookup {
+        runner.cluster.note_configuration(requested.via, &requested.operation.request, outcome);
+        note_added(runner, requested.via, &requested.operation.request, outcome);
+        let (word, text) = match outcome {
+            Outcome::Ok(_) => ("succeeds", ""),
+            Outcome::Fail(text) => ("fails: ", text.as_str()),
+            Outcome::Unknown(text) => ("may have failed: ", text.as_str()),
+        };
+        let what = format!("{} {word}{text}", requested.operation);
+        return runner.control().nemesis_event(vec![requested.via], what);
+    }
+    let Outcome::Ok(reply) = outcome else { return };
+    if let Body::Alarms(active) = &reply.body {
+        for entry in active {
+            let requested = PendingRequest { is_lookup: false, ..requested.clone() };
+            send_apart(runner, requested, Call::AlarmDisarm(*entry));
+        }
+        return;
+    }
+    if let Ok(call) =
+        call_with_lookup(runner, &requested.operation.request, &LookupResult::from(reply))
+    {
+        send_apart(runner, PendingRequest { is_lookup: false, ..requested }, call);
+    }
+}
+
+/// Marks added members as downed, so that healing starts them at the latest.
+fn note_added(runner: &mut Runner<'_>, via: MemberIndex, request: &Request, outcome: &Outcome) {
+    match (request, outcome) {
+        (Request::MemberAdd { member, .. }, Outcome::Ok(_)) => {
+            if let Ok(index) = runner.cluster.index_of(member) {
+                runner.cluster[index].restart = Restart::ByHeal;
+            }
+        }
+        (Request::MemberList { serializable: false }, Outcome::Ok(reply)) => {
+            if let Body::Members { members, .. } = &reply.body {
+                runner.cluster.learn_members(runner.world, via, members);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// The member to send to: the named one, the leader for a transfer, or any ready member.
+fn someone_for(
+    runner: &mut Runner<'_>,
+    operation: &Operation,
+) -> Result<Option<MemberIndex>, Stop> {
+    let via = match (&operation.via, &operation.request) {
+        (Some(target), _) => now_is(runner, target)?,
+        (None, Request::MoveLeader { .. }) => runner.control().leader(),
+        (None, _) => Some(runner.control().any_ready(None)),
+    };
+    let can = |member: &MemberIndex| runner.cluster.is_awake(*member);
+    Ok(via.filter(can))
+}
+
+/// Resolves a target to one member, without waiting for a leader.
+fn now_is(runner: &mut Runner<'_>, target: &Target) -> Result<Option<MemberIndex>, Stop> {
+    match target {
+        Target::Leader => Ok(runner.control().leader()),
+        Target::Follower if runner.control().leader().is_none() => Ok(None),
+        target => Ok(runner.indices_of(std::slice::from_ref(target))?.first().copied()),
+    }
+}
+
+/// Whether a detached membership change is in flight.
+pub fn is_changing(runner: &Runner<'_>) -> bool {
+    runner.requested.values().any(|requested| requested.operation.request.reconfigures().is_some())
+}

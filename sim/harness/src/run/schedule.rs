@@ -1,0 +1,270 @@
+//! Schedules the faults of a `run` statement: its `at` lines and its nemeses.
+//!
+//! A nemesis repeatedly waits, begins a fault, and ends it later. Each fault is drawn from the
+//! nemesis' own stream and written to the plan as fully resolved `at` lines, so a replay draws
+//! nothing here. A fault that would outlast its `run` ends with it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use detsim_kernel::seed::{Draw, Stream};
+use detsim_language::apps::members_of;
+use detsim_language::ast::{Action, Named, Statement};
+use detsim_language::capability::Capability;
+use detsim_language::fault::End;
+use detsim_language::value::{Settings, Value};
+use detsim_record::Time;
+
+use super::actions::act;
+use super::detached::is_changing;
+use super::plan::Plan;
+use super::registry::Registry;
+use super::runner::Runner;
+use crate::cluster::Source;
+use crate::cluster::member::{Join, Member};
+use crate::faults::injection_of;
+use crate::faults::nemesis::view::{View, timing};
+use crate::faults::nemesis::{DrawFault, draw_fault};
+use crate::stop::Stop;
+
+/// The schedule of faults during a `run`.
+#[derive(Default)]
+pub struct Schedule {
+    began: Time,
+    ends: Time,
+    pending: BTreeMap<(Time, u32), Pending>,
+    numbered: u32,
+    nemeses: Vec<Running>,
+    /// The statement after this `run` is `heal`, which ends the faults that the `run` leaves.
+    pub is_heal_next: bool,
+    /// The nemeses of earlier `run`s. Numbering continues, so that no two share a random stream.
+    earlier: usize,
+    /// What was done, as `at` lines for the plan, each with the statement behind it.
+    done: Vec<(Statement, Statement)>,
+}
+
+enum Pending {
+    /// An `at` line.
+    Timed(Action),
+    /// A nemesis begins a fault.
+    Begin(usize),
+    /// A part of a fault of this nemesis.
+    Part(usize, Action),
+}
+
+/// A nemesis of the current `run`.
+struct Running {
+    given: Statement,
+    has_struck: bool,
+    name: &'static str,
+    /// How it draws its faults, unless it is built in.
+    own: Option<DrawFault>,
+    settings: Settings,
+    stream: Stream,
+}
+
+impl Schedule {
+    /// When the next action is due.
+    pub fn next_at(&self) -> Time {
+        self.pending.first_key_value().map_or(Time::NEVER, |((at, _), _)| *at)
+    }
+
+    fn push(&mut self, at: Time, pending: Pending) {
+        assert!(self.began <= at, "no fault is due before its `run`");
+        if at < self.ends {
+            self.numbered += 1;
+            self.pending.insert((at, self.numbered), pending);
+        }
+    }
+
+    fn push_begin(&mut self, index: usize, after: Time) {
+        let nemesis = &mut self.nemeses[index];
+        let (low, high) = nemesis.settings.span("every").expect("every nemesis has it");
+        let wait = nemesis.stream.duration(low, high).max(Duration::from_millis(1));
+        self.push(after.after(wait), Pending::Begin(index));
+    }
+}
+
+/// Lets time pass with the faults of `at` and `nemesis` statements, and writes them to the plan.
+pub fn run_for(
+    runner: &mut Runner<'_>,
+    registry: &Registry,
+    plan: &mut Plan,
+    faults: Vec<Statement>,
+    time: Duration,
+) -> Result<(), Stop> {
+    assert!(runner.schedule.pending.is_empty(), "no fault outlives its `run`");
+    let Schedule { earlier, is_heal_next, .. } = runner.schedule;
+    let began = runner.world.now();
+    let mut schedule =
+        Schedule { began, ends: began.after(time), is_heal_next, ..Schedule::default() };
+    for given in faults {
+        match &given {
+            Statement::At(after, _) if *after >= time => {
+                runner.omissions.leave_out(&given, "comes after the end of its `run`");
+            }
+            Statement::At(after, action) => {
+                schedule.push(began.after(*after), Pending::Timed(action.clone()));
+            }
+            Statement::Nemesis(Named { kind, settings }) => {
+                let entry = registry.vocabulary().nemeses.iter().find(|it| it.name == kind);
+                let entry =
+                    entry.ok_or_else(|| Stop::Harness(format!("there is no nemesis `{kind}`")))?;
+                let index = schedule.nemeses.len();
+                schedule.nemeses.push(Running {
+                    name: entry.name,
+                    own: registry.own_nemesis(kind),
+                    settings: settings.with_defaults(entry.parameters),
+                    stream: runner.streams.stream(&format!("nemesis/{}/{kind}", earlier + index)),
+                    has_struck: false,
+                    given,
+                });
+                schedule.push_begin(index, began);
+            }
+            _ => unreachable!("`{given}` schedules no fault"),
+        }
+    }
+    runner.schedule = schedule;
+    let passed = do_scheduled(runner).and_then(|()| runner.pass(time));
+    runner.find_accepted_damage();
+    let schedule = std::mem::take(&mut runner.schedule);
+    runner.schedule.earlier = earlier + schedule.nemeses.len();
+    for nemesis in schedule.nemeses.iter().filter(|nemesis| !nemesis.has_struck) {
+        let why = format!("never fired in `{}`", Statement::Run(time));
+        runner.omissions.leave_out(&nemesis.given, &why);
+    }
+    plan.push_scheduled(schedule.done);
+    passed
+}
+
+/// Performs the actions that are due.
+pub fn do_scheduled(runner: &mut Runner<'_>) -> Result<(), Stop> {
+    while runner.schedule.next_at() <= runner.world.now() {
+        let Some(((at, _), pending)) = runner.schedule.pending.pop_first() else { return Ok(()) };
+        match pending {
+            Pending::Timed(mut action) => {
+                let given = Statement::At(at.since(runner.schedule.began), action.clone());
+                if !do_fault(runner, at, &action, given.clone())? {
+                    let why = injection_of(&mut action).why_missed;
+                    runner.omissions.leave_out(&given, &format!("did nothing: {why}"));
+                }
+            }
+            Pending::Part(nemesis, action) => {
+                let given = runner.schedule.nemeses[nemesis].given.clone();
+                let is_done = do_fault(runner, at, &action, given)?;
+                runner.schedule.nemeses[nemesis].has_struck |= is_done;
+            }
+            Pending::Begin(index) => begin_fault(runner, at, index),
+        }
+    }
+    Ok(())
+}
+
+/// Performs an action that an application has asked for. Only a repair may be needless.
+pub fn do_asked(runner: &mut Runner<'_>, action: &Action) -> Result<(), Stop> {
+    let (now, asked) = (runner.world.now(), Statement::Do(action.clone()));
+    let given = Statement::At(now.since(runner.schedule.began), action.clone());
+    let is_repair = matches!(action, Action::Heal(_) | Action::Start(_) | Action::Resume(_));
+    let why = match now < runner.schedule.ends {
+        true if do_fault(runner, now, action, given)? || is_repair => return Ok(()),
+        true => "which found nobody to act on",
+        false => "while the scenario was not in a `run`",
+    };
+    Err(runner.unmet("possible", format!("the application asked for `{asked}`, {why}")))
+}
+
+/// Performs an action that `given` has scheduled. Returns whether it had any effect.
+fn do_fault(
+    runner: &mut Runner<'_>,
+    at: Time,
+    action: &Action,
+    given: Statement,
+) -> Result<bool, Stop> {
+    let done = act(runner, action, Source::Schedule);
+    // What is possible at this moment depends on the seed.
+    let done = if matches!(done, Err(Stop::Impossible(_))) { None } else { done? };
+    let Some(done) = done else { return Ok(false) };
+    let after = at.since(runner.schedule.began);
+    runner.schedule.done.push((Statement::At(after, done), given));
+    Ok(true)
+}
+
+fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize) {
+    let view = view(runner);
+    let nemesis = &mut runner.schedule.nemeses[index];
+    // The steps of a membership change need their time, and are no fault to be ended.
+    let must_end = !runner.schedule.is_heal_next && nemesis.name != "membership";
+    let left = runner.schedule.ends.before(Duration::from_nanos(1)).since(at);
+    let longest = if must_end { left } else { Duration::MAX };
+    let settings = lasting_at_most(&nemesis.settings, longest);
+    let mut parts = draw_fault(nemesis.name, nemesis.own, &settings, &view, &mut nemesis.stream);
+    // Not every fault is one that an application can have.
+    let apps = view.named(&view.apps);
+    if parts.iter().flat_map(|(_, action)| members_of(action)).any(|it| apps.contains(it)) {
+        parts.clear();
+    }
+    let mut last = at;
+    for (after, action) in parts {
+        let after = after.min(longest);
+        last = last.max(at.after(after));
+        runner.schedule.push(at.after(after), Pending::Part(index, action));
+    }
+    runner.schedule.push_begin(index, last);
+}
+
+/// The cluster state visible to a nemesis.
+fn view(runner: &mut Runner<'_>) -> View {
+    let leader = runner.control().leader();
+    runner.control().note_joined();
+    let cluster = &runner.cluster;
+    let is_client = |end| !matches!(end, End::Member(host) if !runner.cluster[host].is_app());
+    let is_clients = |(from, to): (End, End)| is_client(from) || is_client(to);
+    let inside = cluster.select(Member::is_in_configuration);
+    View {
+        names: runner.cluster.members.iter().map(|member| member.name.clone()).collect(),
+        members: inside.len(),
+        healthy: inside.into_iter().filter(|index| runner.cluster.is_healthy(*index)).collect(),
+        leader,
+        apps: runner
+            .cluster
+            .apps()
+            .into_iter()
+            .filter(|host| runner.cluster.is_healthy(*host))
+            .collect(),
+        has_cuts: !runner.cluster.faults.impaired_links().all(is_clients),
+        has_client_cuts: runner.cluster.faults.impaired_links().any(is_clients),
+        voters: cluster.select(|member| member.is_voter()).len(),
+        lost: cluster.select(|member| {
+            member.is_voter() && (member.has_failed_permanently() || member.disk.has_checkpoint)
+        }),
+        joining: cluster
+            .select(|member| {
+                let is_new = member.membership.join != Join::Joined;
+                member.is_voter() && is_new && !member.has_failed_permanently()
+            })
+            .len(),
+        spare: cluster
+            .select(|member| !member.is_in_configuration() && !member.is_up() && !member.is_app()),
+        is_config_uncertain: runner.cluster.is_config_uncertain(),
+        is_changing: is_changing(runner),
+        sees_messages: runner.world.capabilities().has(Capability::MessageClasses),
+        timing: runner.cluster.members.iter().map(|member| timing(&flags(member))).collect(),
+        flags: runner.cluster.members.iter().map(flags).collect(),
+    }
+}
+
+/// The settings with `for=` cut down to `longest`.
+fn lasting_at_most(settings: &Settings, longest: Duration) -> Settings {
+    let cut = |(name, value): &(String, Value)| match value {
+        Value::Span(low, high) if name == "for" => {
+            (name.clone(), Value::Span(longest.min(*low), longest.min(*high)))
+        }
+        other => (name.clone(), other.clone()),
+    };
+    Settings(settings.0.iter().map(cut).collect())
+}
+
+/// The flags that a member was started with.
+fn flags(member: &Member) -> Vec<(String, String)> {
+    member.launch.as_ref().map(|launch| launch.flags.clone()).unwrap_or_default()
+}

@@ -1,0 +1,117 @@
+//! Declares applications, and stops them when the workloads end. Faults treat an application's host
+//! like the host of a member that is in no cluster.
+
+use std::time::Duration;
+
+use detsim_language::ast::Statement;
+use detsim_language::fault::Fault;
+use detsim_language::value::Settings;
+use detsim_record::{MemberIndex, MemberName};
+
+use crate::cluster::launch::launch;
+use crate::cluster::member::{Member, Process, Restart};
+use crate::run::app_calls::app_index;
+use crate::run::runner::Runner;
+use crate::stop::Stop;
+
+/// How long an application may take to handle SIGTERM when clients end.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// Makes the host of an application, whose program must exist.
+pub fn add_app(
+    runner: &mut Runner<'_>,
+    name: &str,
+    settings: &Settings,
+    line: u32,
+) -> Result<(), Stop> {
+    let host = runner.world.add_app(&MemberName(name.to_owned()))?;
+    let app = Some(settings.clone());
+    runner.control().note_host(host, Member { name: name.to_owned(), app, ..Member::default() });
+    let index = app_index(runner, Some(host));
+    runner.history.apps[index].line = line;
+    if runner.world.simulation().is_none() {
+        // Only a simulation sees connections between applications, so the command must tell.
+        let (command, mut callees) =
+            (settings.text("cmd").unwrap_or_default(), runner.cluster.apps());
+        let is_named =
+            |it: MemberIndex| command.contains(&format!("${{{}.", runner.cluster[it].name));
+        callees.retain(|it| *it != host && is_named(*it));
+        runner.history.apps[index].callees.extend(callees);
+    }
+    Ok(runner.world.check_flags(&launch(
+        runner.world,
+        &runner.cluster.members,
+        host,
+        &[],
+        false,
+    ))?)
+}
+
+/// An application's statement and its line, for messages.
+pub fn declaration(runner: &Runner<'_>, host: MemberIndex) -> (Statement, u32) {
+    let Member { name, app, .. } = &runner.cluster[host];
+    let (name, settings) = (name.clone(), app.clone().unwrap_or_default());
+    (Statement::App { name, settings }, runner.history.app_on(host).map_or(0, |app| app.line))
+}
+
+/// Ends the applications, as a supervisor would: SIGTERM, and later SIGKILL.
+pub fn stop_apps(runner: &mut Runner<'_>) -> Result<(), Stop> {
+    let apps = runner.cluster.apps();
+    let running = runner.cluster.select(|it| it.is_app() && it.is_up());
+    for &host in &apps {
+        let is_awake = runner.cluster.is_awake(host);
+        let app = &mut runner.cluster[host];
+        app.restart = Restart::ByScript;
+        if app.is_up() {
+            app.process = if is_awake { Process::Stopping(None) } else { Process::Running };
+        }
+        if is_awake {
+            runner.world.inject(Fault::Stop(host))?;
+        }
+    }
+    let until = runner.world.now().after(GRACE);
+    runner
+        .pass_until(until, &mut |runner| !apps.iter().any(|host| runner.cluster.is_awake(*host)))?;
+    for host in running {
+        if runner.cluster[host].is_up() {
+            runner.world.inject(Fault::Kill(host))?;
+            runner.control().went_down(host);
+            let what = format!("kill {}", runner.cluster[host].name);
+            runner.control().nemesis_event(vec![host], what);
+            // Its calls and its claims end with it.
+            runner.pass(Duration::from_millis(1))?;
+        }
+        if runner.cluster[host].process == Process::Down {
+            runner.cluster[host].process = Process::Settled;
+        }
+    }
+    Ok(())
+}
+
+/// Remarks on the applications that have tested nothing, or keep checkers from it.
+pub fn note_idle_apps(runner: &mut Runner<'_>) {
+    for host in runner.cluster.apps() {
+        let app = runner.history.app_on(host).expect("it was declared");
+        let member = &runner.cluster[host];
+        let why = match runner.history.own_exits().rfind(|exit| exit.member == host) {
+            _ if let Some(why) = &app.unread => {
+                format!("has calls that cannot be read, so much is not checked: {why}")
+            }
+            _ if let Some(proxy) = app.proxy => {
+                let proxy = &runner.cluster[proxy].name;
+                format!("calls etcd through {proxy}, whose answers are not checked")
+            }
+            _ if !app.callees.is_empty() && member.launch.is_some() => continue,
+            _ if !app.clients.is_empty() || !app.claims.is_empty() => continue,
+            // The scenario has asked what became of it.
+            Some(exit) if exit.expected && member.restart_delay().is_none() => continue,
+            _ if member.launch.is_none() => {
+                format!("was never started: `start {}`", member.name)
+            }
+            Some(exit) => format!("exited with code {} before it called a member", exit.code),
+            None => "never called a member: does it use `${endpoints}`?".to_owned(),
+        };
+        let (statement, line) = declaration(runner, host);
+        runner.omissions.leave_out(&statement, &format!("at line {line} {why}"));
+    }
+}

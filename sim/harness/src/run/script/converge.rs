@@ -1,0 +1,387 @@
+//! `converge`: after the faults, the cluster must serve again. Failing to do so is a finding only
+//! if recovery was provably possible: a quorum of the configured voters is running, connected, and
+//! has intact disks.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use detsim_judge::check::{Health, is_no_space_error};
+use detsim_language::capability::Capability;
+use detsim_language::value::show_duration;
+use detsim_record::{
+    Blob, Body, Call, MemberIndex, Observed, Outcome, PerMember, Put, QuietPeriod, Range, Reply,
+    Time,
+};
+
+use super::quiesce::{await_service, recovery_bound, settle};
+use crate::cluster::member::{Member, Restart};
+use crate::run::actions::await_stopped;
+use crate::run::runner::{Ended, Runner};
+use crate::stop::Stop;
+
+/// How long workloads continue past the recovery deadline.
+const BEYOND: Duration = Duration::from_secs(2);
+/// The longest that workloads continue after the cluster has recovered.
+const LOOKS_ON: Duration = Duration::from_secs(12);
+/// The pause before a member that the quorum needs tries to join.
+const JOIN_AGAIN: Duration = Duration::from_secs(1);
+/// A key that no workload uses.
+const PROBE: &str = "detsim-probe";
+/// A second of probes: longer than a login or a change of permissions is under way.
+const DENIALS_MAX: u32 = 20;
+
+/// The linearizable read with which a member is probed.
+pub fn probe_read() -> Call {
+    Call::Range(Range { key: Blob::text(PROBE), ..Range::default() })
+}
+
+pub fn is_denial(outcome: &Outcome) -> bool {
+    const DENIALS: [&str; 2] = ["etcdserver: permission denied", "etcdserver: user name is empty"];
+    matches!(outcome, Outcome::Fail(text) if DENIALS.contains(&text.as_str()))
+}
+
+/// Waits until all required members serve requests and have applied the same entries.
+pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(), Stop> {
+    // Recovery begins when the last restart has happened.
+    await_stopped(runner, &runner.cluster.servers())?;
+    let within = within.unwrap_or(runner.options.recovery()) + runner.cluster.joining_takes;
+    let until = runner.world.now().after(runner.time_limit(within));
+    runner.pass_until(until, &mut |runner| runner.requested.is_empty())?;
+    // A slow request, such as a physical compaction, must leave the probes time to succeed.
+    let until = until.max(runner.world.now().after(runner.time_limit(BEYOND)));
+    runner.history.survivors.clear();
+    let clusters = runner.cluster.clusters();
+    for cluster in &clusters {
+        let leads = await_agreement(runner, cluster, until)?;
+        if leads && runner.cluster.is_config_doubtful {
+            resolve_configuration(runner, until)?;
+        }
+        runner.find_accepted_damage();
+        let survivors = survivors_of(runner, cluster);
+        runner.history.survivors.extend(survivors.iter().flatten());
+        let missing = match leads {
+            true => probe(runner, cluster, until)?,
+            false => Some("no leader on which all running members agree".to_owned()),
+        };
+        if let Some(missing) = missing {
+            return Err(not_recovered(runner, &missing, within, survivors));
+        }
+    }
+    // Members that were removed in the meantime, or have failed to join, need not recover.
+    let has_failed_to_join = |it: &Member| !it.disk.is_initialized && it.restart == Restart::ByHeal;
+    let stays = |it: &Member| it.is_voter() && !has_failed_to_join(it);
+    runner.history.survivors.retain(|member| stays(&runner.cluster[*member]));
+    run_past_deadline(runner, &clusters)?;
+    settle(runner)?;
+    let until = runner.world.now().after(runner.time_limit(within));
+    for cluster in &clusters {
+        let is_level = runner.pass_until(until, &mut |runner| is_level(runner, cluster))?;
+        if !is_level && !says_level(runner, cluster)? {
+            let missing = "members have not applied the same entries";
+            return Err(not_recovered(runner, missing, within, survivors_of(runner, cluster)));
+        }
+    }
+    for cluster in &clusters {
+        hashes(runner, cluster)?;
+    }
+    note_quiet_period(runner);
+    runner.execution.met.push(format!("recovery within {}", show_duration(within)));
+    Ok(())
+}
+
+/// Waits for a leader on which the cluster agrees, and returns whether there is one. Meanwhile
+/// it starts a new voter whose vote is needed, as a supervisor would: its addition may have
+/// been answered after `heal`, or its only peer may have been starting when it tried to join.
+fn await_agreement(
+    runner: &mut Runner<'_>,
+    cluster: &[MemberIndex],
+    until: Time,
+) -> Result<bool, Stop> {
+    let agrees = |runner: &mut Runner<'_>| {
+        let mut members = cluster.to_vec();
+        members.retain(|member| !runner.cluster[*member].is_stray());
+        runner.control().agreed_leader(&members).is_some()
+    };
+    while runner.pass_until(until, &mut |it| needed_joiner(it, cluster).is_some() || agrees(it))? {
+        let Some(joiner) = needed_joiner(runner, cluster) else { return Ok(true) };
+        if runner.world.now() >= until {
+            break;
+        }
+        runner.pass(JOIN_AGAIN)?;
+        runner.control().restart_after_fault(joiner)?;
+    }
+    Ok(false)
+}
+
+/// A voter that has yet to join and is down, if those that run are no quorum.
+fn needed_joiner(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<MemberIndex> {
+    let voters = || cluster.iter().copied().filter(|it| runner.cluster[*it].is_voter());
+    let running = voters().filter(|it| runner.cluster[*it].is_up()).count();
+    let waits = |it: &Member| it.has_new_identity() && it.restart == Restart::ByHeal && !it.is_up();
+    voters().find(|it| waits(&runner.cluster[*it])).filter(|_| running * 2 <= voters().count())
+}
+
+/// Records a failed recovery with the members that could have recovered, if there are any.
+fn not_recovered(
+    runner: &mut Runner<'_>,
+    missing: &str,
+    within: Duration,
+    survivors: Result<Vec<MemberIndex>, String>,
+) -> Stop {
+    let what = format!(
+        "no recovery within {}: {missing}: {}",
+        show_duration(within),
+        runner.control().state()
+    );
+    match survivors {
+        Ok(survivors) => {
+            let names: Vec<&str> =
+                survivors.iter().map(|member| runner.cluster[*member].name.as_str()).collect();
+            let proof = format!("; {} are intact, can talk and are a quorum", names.join(", "));
+            runner.observe(Observed::NoRecovery(survivors), what + &proof)
+        }
+        Err(why) => Stop::CutShort(format!("{what}; it need not recover: {why}")),
+    }
+}
+
+/// Records a quiet period, in which the recovery guarantees apply regardless of later faults.
+fn note_quiet_period(runner: &mut Runner<'_>) {
+    let Some(healed) = runner.history.healed else { return };
+    let survivors = runner.history.survivors.clone();
+    runner.history.quiet_periods.push(QuietPeriod { healed, until: runner.world.now(), survivors });
+}
+
+/// Runs the workloads past the recovery deadline, so that checkers can verify that later
+/// requests are answered, or with `linger` until the cluster serves steadily. Only in simulated
+/// worlds, where this costs no real time.
+fn run_past_deadline(runner: &mut Runner<'_>, clusters: &[Vec<MemberIndex>]) -> Result<(), Stop> {
+    let (Some(healed), Some(_)) = (runner.history.healed, runner.world.simulation()) else {
+        return Ok(());
+    };
+    let due = healed.after(recovery_bound(runner));
+    let until = due.after(BEYOND);
+    let left = until.since(runner.world.now());
+    // Real servers are costly even when idle, and without clients there is little to verify.
+    let is_idle =
+        runner.traffic.is_settling() && runner.world.capabilities().has(Capability::RealProcesses);
+    let linger = runner.options.linger().or(is_idle.then(|| runner.election() * 2));
+    if let Some(linger) = linger.filter(|linger| *linger < left) {
+        return await_service(runner, &runner.history.survivors.clone(), linger, due).map(drop);
+    }
+    // Even with a distant deadline, running the clients longer shows nothing new.
+    runner.pass(left.min(LOOKS_ON))?;
+    if left > LOOKS_ON {
+        runner.begin_settling();
+        runner.pass(left - LOOKS_ON)?;
+    }
+    if !left.is_zero() {
+        for cluster in clusters {
+            probe(runner, cluster, until.after(BEYOND))?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads the member list from the leader if a membership change had an unknown outcome.
+fn resolve_configuration(runner: &mut Runner<'_>, until: Time) -> Result<(), Stop> {
+    while runner.cluster.is_config_doubtful && runner.world.now() < until {
+        let Some(leader) = runner.control().leader() else { return Ok(()) };
+        let ended = attempt(runner, leader, Call::MemberList { linearizable: true }, until)?;
+        if let Outcome::Ok(Reply { body: Body::Members { members, .. }, .. }) = &ended.outcome {
+            runner.cluster.learn_members(runner.world, leader, members);
+            for member in runner.cluster.members.indices() {
+                runner.control().restart_after_fault(member)?;
+            }
+        } else {
+            runner.pass(Duration::from_millis(50))?;
+        }
+    }
+    Ok(())
+}
+
+/// The voters that must serve, or the reason why the cluster need not recover.
+pub fn survivors_of(
+    runner: &Runner<'_>,
+    cluster: &[MemberIndex],
+) -> Result<Vec<MemberIndex>, String> {
+    if runner.cluster.is_config_uncertain() {
+        return Err("the cluster's configuration is not known for certain".to_owned());
+    }
+    let is_voter = |member: &MemberIndex| runner.cluster[*member].is_voter();
+    let voters: Vec<MemberIndex> = cluster.iter().copied().filter(is_voter).collect();
+    let (health, now) = (Health::of(&runner.history, None, &[]), runner.world.now());
+    let fine = |member: &MemberIndex| {
+        health.is_unimpaired(*member, now) && runner.cluster[*member].disk.is_intact()
+    };
+    let fine: Vec<MemberIndex> = voters.iter().copied().filter(fine).collect();
+    let talking = largest_connected(&fine, |one, other| health.are_connected(one, other, now));
+    // A restored cluster also counts on founders that never entered it, or went to another.
+    let generation =
+        cluster.first().map_or(0, |member| runner.cluster[*member].membership.generation);
+    let restored = generation.checked_sub(1).map(|at| &runner.history.restored[at]);
+    let absent = restored.map_or(0, |it| {
+        let founders = it.entered.iter().take(it.founders as usize);
+        it.founders as usize - founders.filter(|it| cluster.contains(&it.0)).count()
+    });
+    if talking.len() > (voters.len() + absent) / 2 {
+        return Ok(talking);
+    }
+    Err(format!(
+        "voters: {}; running with intact disks: {}; of these, connected: {}",
+        voters.len() + absent,
+        fine.len(),
+        talking.len()
+    ))
+}
+
+/// How long a probe waits for its answer. It is then sent again, since a member that loses
+/// power never answers.
+pub fn probe_timeout(runner: &Runner<'_>) -> Duration {
+    runner.time_limit((BEYOND + runner.election() * 3).max(recovery_bound(runner) / 2))
+}
+
+/// Sends a probe once, and waits for it no longer than `until`.
+fn attempt(
+    runner: &mut Runner<'_>,
+    member: MemberIndex,
+    call: Call,
+    until: Time,
+) -> Result<Ended, Stop> {
+    let left = until.since(runner.world.now()).max(Duration::from_millis(1));
+    runner.ask(member, call, left.min(probe_timeout(runner).max(left / 2)))
+}
+
+/// Does one write, then a linearizable read through every healthy voter. Returns what failed,
+/// if anything.
+fn probe(
+    runner: &mut Runner<'_>,
+    cluster: &[MemberIndex],
+    until: Time,
+) -> Result<Option<String>, Stop> {
+    let mut denials = 0;
+    loop {
+        let Some(leader) = runner.control().leader_among(cluster) else {
+            // A restart requested before the faults ended may take the leader down only now.
+            if runner.world.now() >= until {
+                return Ok(Some("the leader was lost again".to_owned()));
+            }
+            runner.pass(Duration::from_millis(50))?;
+            continue;
+        };
+        let value = Blob::text(&format!("at {}", runner.world.now().0));
+        let put = Put { key: Blob::text(PROBE), value, ..Put::default() };
+        let ended = attempt(runner, leader, Call::Put(put), until)?;
+        denials = if is_denial(&ended.outcome) { denials + 1 } else { 0 };
+        if denials == DENIALS_MAX {
+            let why = format!("`converge` writes the key `{PROBE}`, and its client may not");
+            return Err(Stop::CutShort(format!("{why}: `login` as a user who may, first")));
+        }
+        match &ended.outcome {
+            Outcome::Ok(_) => break,
+            // `NOSPACE` counts as recovered. The checkers decide whether it is justified.
+            outcome if is_no_space_error(outcome) => break,
+            Outcome::Fail(_) | Outcome::Unknown(_) => {}
+        }
+        if runner.world.now() >= until {
+            return Ok(Some("no write succeeds".to_owned()));
+        }
+        runner.pass(Duration::from_millis(50))?;
+    }
+    for &index in cluster {
+        let member = &runner.cluster[index];
+        if !member.is_voter() || !runner.cluster.is_healthy(index) {
+            continue;
+        }
+        while runner.cluster[index].is_voter() {
+            let ended = attempt(runner, index, probe_read(), until)?;
+            if matches!(ended.outcome, Outcome::Ok(_)) {
+                break;
+            }
+            if runner.world.now() >= until {
+                let name = &runner.cluster[index].name;
+                return Ok(Some(format!("no linearizable read succeeds through {name}")));
+            }
+            runner.pass(Duration::from_millis(50))?;
+        }
+    }
+    Ok(None)
+}
+
+/// Asks every running member of a cluster for the hash of its keys at the revision that all
+/// have reached, for the checkers to compare.
+fn hashes(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<(), Stop> {
+    let runs = |index: &MemberIndex| {
+        let member = &runner.cluster[*index];
+        runner.cluster.is_healthy(*index) && member.is_in_configuration()
+    };
+    let running: Vec<MemberIndex> = cluster.iter().copied().filter(runs).collect();
+    let Some(&first) = running.first() else { return Ok(()) };
+    let revision = runner.world.status(first).revision;
+    for index in running {
+        runner.ask(index, Call::HashKv { revision }, runner.options.client_timeout())?;
+    }
+    Ok(())
+}
+
+/// Whether all running members of a cluster have applied the same entries.
+pub fn is_level(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> bool {
+    let mut applied = None;
+    for index in applying(runner, cluster) {
+        let status = runner.world.status(index);
+        let here = (status.applied, status.revision);
+        if status.is_stale || *applied.get_or_insert(here) != here {
+            return false;
+        }
+    }
+    true
+}
+
+/// The same, by the members' own answers. Real servers are watched from outside, where an entry
+/// goes unseen if it is committed late and changes no file, as that of a new leader does.
+fn says_level(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<bool, Stop> {
+    if !runner.world.capabilities().has(Capability::RealProcesses) {
+        return Ok(false);
+    }
+    let mut told = BTreeSet::new();
+    for index in applying(runner, cluster) {
+        let ended = runner.ask(index, Call::Status, runner.options.client_timeout())?;
+        let Outcome::Ok(Reply { header, body: Body::Status { raft_applied_index, .. } }) =
+            ended.outcome
+        else {
+            return Ok(false);
+        };
+        // etcd's answer does not count a snapshot that it has just installed.
+        let applied = raft_applied_index.max(runner.world.status(index).applied);
+        told.insert((applied, header.revision));
+    }
+    Ok(told.len() <= 1)
+}
+
+/// The members of a cluster that must apply its entries.
+fn applying(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Vec<MemberIndex> {
+    let must = |it: &MemberIndex| {
+        runner.cluster.is_awake(*it) && runner.cluster[*it].is_in_configuration()
+    };
+    cluster.iter().copied().filter(must).collect()
+}
+
+/// The largest fully connected subset, built greedily from each member.
+fn largest_connected(
+    among: &[MemberIndex],
+    are_connected: impl Fn(MemberIndex, MemberIndex) -> bool,
+) -> Vec<MemberIndex> {
+    let mut largest = Vec::new();
+    for &first in among {
+        let mut set = vec![first];
+        for &next in among {
+            if next != first && set.iter().all(|member| are_connected(*member, next)) {
+                set.push(next);
+            }
+        }
+        if set.len() > largest.len() {
+            largest = set;
+        }
+    }
+    largest.sort_unstable();
+    largest
+}

@@ -1,0 +1,315 @@
+//! Continues a run until nothing is pending. That means that the surviving members serve steadily,
+//! the watches have caught up, and abandoned leases have expired. Each wait ends at the latest when
+//! the deadline of its rule has passed, so the record of a stuck run shows the violation.
+//!
+//! Only simulated worlds wait like this, since it costs them no real time.
+
+use std::time::Duration;
+
+use detsim_judge::check::{Checker, bounds, is_no_space_error, pending};
+use detsim_language::fault::LinkQuality;
+use detsim_record::{
+    Alarm, Awaited, Body, Call, MemberIndex, Observed, Operation, Outcome, PerMember, Policy,
+    QuietPeriod, Reply, Time, Wait,
+};
+
+use super::apps::stop_apps;
+use super::converge::{is_denial, is_level, probe_read, probe_timeout, survivors_of};
+use crate::run::runner::Runner;
+use crate::run::traffic::LOGGED_OUT;
+use crate::stop::Stop;
+
+/// How long watches stay open after the last operation at least, to show events that are not due.
+const DELIVERY: Duration = Duration::from_secs(2);
+/// How long a process takes to check its flags and files.
+const STARTUP: Duration = Duration::from_secs(1);
+/// How often the runner looks at watches and leases. etcd looks for expired leases this often.
+const POLL: Duration = Duration::from_millis(500);
+/// The refusal of every read while a `CORRUPT` alarm is raised.
+const CORRUPT: &str = "etcdserver: corrupt cluster";
+
+/// Stops the workloads and the applications, and waits for their operations. Watches get time
+/// to deliver first.
+pub fn settle(runner: &mut Runner<'_>) -> Result<(), Stop> {
+    runner.begin_settling();
+    stop_apps(runner)?;
+    // The world guarantees that every operation completes by its timeout.
+    let until =
+        runner.world.now().after(runner.traffic.longest_timeout() + Duration::from_secs(60));
+    if !runner.pass_until(until, &mut |runner| runner.traffic.is_quiet())? {
+        return Err(Stop::Harness("operations outlive their timeouts".to_owned()));
+    }
+    if !runner.traffic.has_watches() {
+        return Ok(());
+    }
+    await_delivery(runner)?;
+    runner.traffic.close_watches(&mut *runner.world);
+    let until = runner.world.now().after(Duration::from_secs(60));
+    if runner.pass_until(until, &mut |runner| !runner.traffic.has_watches())? {
+        return Ok(());
+    }
+    Err(Stop::Harness("watches outlive their end".to_owned()))
+}
+
+/// Waits until processes that were just started serve or exit, and for exits that are under
+/// way, so that none is missed at the end of a run.
+pub fn await_starts(runner: &mut Runner<'_>) -> Result<(), Stop> {
+    let within = runner.time_limit(STARTUP);
+    runner.pass_until(runner.world.now().after(within), &mut |runner| {
+        runner.cluster.members.indices().all(|member| {
+            let is_recent = runner.world.now() < runner.cluster[member].started.after(within);
+            !runner.cluster.is_awake(member) || {
+                let status = runner.world.status(member);
+                status.running && (status.ready || !is_recent)
+            }
+        })
+    })?;
+    Ok(())
+}
+
+/// Ends a script that has run to its end, waiting for what its checkers need.
+pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
+    let is_last = |it: &QuietPeriod| Some(it.healed) == runner.history.healed;
+    if runner.history.quiet_periods.last().is_some_and(is_last) {
+        read_after_loss(runner, policy)?;
+        return await_expiries(runner, policy);
+    }
+    // Those of an earlier `converge` say nothing about the faults since.
+    runner.history.survivors.clear();
+    let quorums = match required_quorums(runner) {
+        Ok(quorums) => quorums,
+        Err(why) => {
+            runner.execution.limits.push(format!("recovery at the end of the run: {why}"));
+            return read_after_loss(runner, policy);
+        }
+    };
+    let (healed, due) =
+        (undisturbed_since(runner), runner.world.now().after(recovery_bound(runner)));
+    for quorum in quorums.iter().filter(|_| policy.checks(Checker::Recovery.name())) {
+        if !await_service(runner, quorum, runner.election() * 2, due)? {
+            return Ok(());
+        }
+        runner.pass_until(due, &mut |runner| is_level(runner, quorum))?;
+    }
+    read_after_loss(runner, policy)?;
+    if required_quorums(runner).is_ok_and(|now| now == quorums) {
+        await_expiries(runner, policy)?;
+        let (until, survivors) = (runner.world.now(), quorums.concat());
+        runner.history.quiet_periods.push(QuietPeriod { healed, until, survivors });
+    }
+    Ok(())
+}
+
+/// The survivors of each cluster that must make progress now, or why none must.
+fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String> {
+    if runner.world.simulation().is_none() {
+        return Err("this world waits for it only in `converge`".to_owned());
+    }
+    if runner.cluster.was_disturbed && runner.history.healed.is_none() {
+        return Err("a fault was not healed".to_owned());
+    }
+    runner.cluster.usual_links.values().try_for_each(|link| check_link(runner, link))?;
+    let quorum = |cluster: &Vec<MemberIndex>| {
+        let survivors = survivors_of(runner, cluster)?;
+        match survivors.iter().find(|it| may_be_misconfigured(runner, **it)) {
+            Some(it) => Err(format!(
+                "the flags of {} may keep it out of its cluster",
+                runner.cluster[*it].name
+            )),
+            None => Ok(survivors),
+        }
+    };
+    let mut quorums: Vec<_> = runner.cluster.clusters().iter().map(quorum).collect();
+    if quorums.iter().any(Result::is_ok) {
+        quorums.retain(Result::is_ok);
+    }
+    quorums.into_iter().collect()
+}
+
+/// Says why a usual link is too slow for the bounds of recovery, if it is.
+fn check_link(runner: &Runner<'_>, link: &LinkQuality) -> Result<(), &'static str> {
+    // Raft needs round trips well within an election timeout (Raft paper, section 5.6).
+    if link.latency.1 * 2 >= runner.election() {
+        return Err("a usual round trip takes an election timeout");
+    }
+    if link.bandwidth > 0
+        && bounds::transfer(&runner.history, link.bandwidth) > recovery_bound(runner)
+    {
+        return Err("a usual link cannot carry the data within `option recovery=`");
+    }
+    Ok(())
+}
+
+/// Whether a member's flags may keep it out of its cluster, as a script can intend.
+fn may_be_misconfigured(runner: &Runner<'_>, member: MemberIndex) -> bool {
+    let own = || runner.history.processes.iter().filter(|it| it.member == member);
+    let Some((first, last)) = own().next().zip(own().next_back()) else { return true };
+    let mut places =
+        last.flags.iter().filter(|it| it.0.ends_with("-dir") || it.0.ends_with("-urls"));
+    let joins = || own().any(|it| it.flag("initial-cluster-state") == Some("existing"));
+    places.any(|it| !first.flags.contains(it)) || runner.cluster[member].is_joining() && !joins()
+}
+
+/// Reads once, and lists the leases, if only that can show what a quorum's disks have lost.
+fn read_after_loss(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
+    let lists =
+        policy.checks(Checker::Leases.name()) && pending::may_have_lost_leases(&runner.history);
+    let reads =
+        policy.checks(Checker::Linearizability.name()) && pending::has_unread_loss(&runner.history);
+    if reads || lists {
+        // A list is served from local state, which the read brings up to date.
+        let member = runner.control().any_ready(None);
+        for call in [probe_read()].into_iter().chain(lists.then_some(Call::LeaseLeases)) {
+            runner.ask(member, call, probe_timeout(runner))?;
+        }
+    }
+    Ok(())
+}
+
+/// From when a script without `converge` has left the cluster alone. A run that had no fault to
+/// recover from may have overloaded it on purpose, so there that is when its clients stopped.
+fn undisturbed_since(runner: &Runner<'_>) -> Time {
+    let history = &runner.history;
+    let is_server = |host: &MemberIndex| history.app_on(*host).is_none();
+    let event = history.nemesis_events.iter().rfind(|it| it.members.iter().any(is_server));
+    let requests = history
+        .operations
+        .iter()
+        .filter(|it| is_administrative(it) || it.outcome.as_ref().is_some_and(is_no_space_error));
+    let times =
+        requests.map(|it| it.completed.min(runner.world.now())).chain(event.map(|it| it.at));
+    let last = times.fold(runner.traffic.last_expected_error, Time::max);
+    let stopped = || history.waits.last().map(|it| it.from).filter(|from| *from >= last);
+    history.healed.or_else(stopped).unwrap_or(runner.world.now()).max(last)
+}
+
+pub fn recovery_bound(runner: &Runner<'_>) -> Duration {
+    Duration::from_millis(runner.history.settings.recovery_within_ms)
+}
+
+fn note_wait(runner: &mut Runner<'_>, what: Awaited, members: Vec<MemberIndex>, from: Time) {
+    runner.history.waits.push(Wait { what, members, from, until: runner.world.now() });
+}
+
+/// Waits for a stretch of time in which each survivor answers a read, no request to one fails,
+/// and none changes its term or leader. The last stretch that is tried begins after `due`.
+/// Returns false if the cluster refuses the script's client, so that its probes show nothing.
+pub fn await_service(
+    runner: &mut Runner<'_>,
+    survivors: &[MemberIndex],
+    stretch: Duration,
+    due: Time,
+) -> Result<bool, Stop> {
+    loop {
+        let mut survivors = survivors.to_vec();
+        survivors.retain(|it| runner.cluster.is_awake(*it) && runner.cluster[*it].is_voter());
+        let (from, before) = (runner.world.now(), leadership(runner, &survivors));
+        let mut unanswered = None;
+        for &member in &survivors {
+            match runner.ask(member, probe_read(), probe_timeout(runner))?.outcome {
+                Outcome::Ok(_) => {}
+                // The rules decide whether the member had to know the token.
+                Outcome::Fail(text) if text.contains(LOGGED_OUT) => {}
+                ref outcome @ Outcome::Fail(ref text) if text == CORRUPT || is_denial(outcome) => {
+                    runner
+                        .execution
+                        .limits
+                        .push(format!("recovery: its probe is refused with {text:?}"));
+                    return Ok(false);
+                }
+                Outcome::Fail(_) | Outcome::Unknown(_) => unanswered = Some(member),
+            }
+        }
+        runner.pass(stretch.max(Duration::from_millis(50)))?;
+        if unanswered.is_none()
+            && before == leadership(runner, &survivors)
+            && !pending::has_failed_request(&runner.history, &survivors, from)
+        {
+            note_wait(runner, Awaited::Service, survivors, from);
+            return Ok(true);
+        }
+        if from >= due {
+            if let Some(member) = unanswered {
+                let (state, name) = (runner.control().state(), &runner.cluster[member].name);
+                let what = format!(
+                    "no linearizable read succeeds through {name} within `option recovery=`: \
+                     {state}"
+                );
+                runner.observe(Observed::NoRecovery(survivors), what);
+            }
+            return Ok(true);
+        }
+    }
+}
+
+/// The term and the leader of each of these members.
+fn leadership(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Vec<(u64, Option<MemberIndex>)> {
+    let statuses = members.iter().map(|member| runner.world.status(*member));
+    statuses.map(|it| (it.term, it.leader)).collect()
+}
+
+/// Waits until the survivors' watches have every acknowledged change. No request is under way.
+pub fn await_delivery(runner: &mut Runner<'_>) -> Result<(), Stop> {
+    let from = runner.world.now();
+    runner.pass(DELIVERY)?;
+    let Ok(survivors) = required_quorums(runner).map(|it| it.concat()) else { return Ok(()) };
+    // A restart may have outlasted the last request.
+    let from = from.max(runner.history.healed.unwrap_or_default());
+    let due = from.after(recovery_bound(runner));
+    while runner.world.now() <= due
+        && pending::has_lagging_watch(&runner.history, &survivors, from, runner.world.now())
+    {
+        runner.pass(POLL)?;
+    }
+    note_wait(runner, Awaited::Delivery, survivors, from);
+    Ok(())
+}
+
+fn has_corrupt_alarm(runner: &mut Runner<'_>, member: MemberIndex) -> Result<bool, Stop> {
+    Ok(match runner.ask(member, Call::AlarmList, probe_timeout(runner))?.outcome {
+        Outcome::Ok(Reply { body: Body::Alarms(raised), .. }) => {
+            raised.iter().any(|it| it.alarm == Alarm::Corrupt)
+        }
+        _ => false,
+    })
+}
+
+/// Lists the leases until those that were about to expire are gone.
+fn await_expiries(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
+    if runner.world.simulation().is_none() || !policy.checks(Checker::Leases.name()) {
+        return Ok(());
+    }
+    let from = runner.world.now();
+    let (abandoned, due) = pending::abandoned_leases(&runner.history, from);
+    if abandoned.is_empty() {
+        return Ok(());
+    }
+    loop {
+        let is_last = runner.world.now() > due;
+        let member = runner.control().leader().unwrap_or_else(|| runner.control().any_ready(None));
+        let is_over = match runner.ask(member, Call::LeaseLeases, probe_timeout(runner))?.outcome {
+            Outcome::Ok(Reply { body: Body::LeaseLeases { ids }, .. }) => {
+                !ids.iter().any(|id| abandoned.contains(id))
+            }
+            outcome => is_denial(&outcome),
+        };
+        if !is_over && is_last && has_corrupt_alarm(runner, member)? {
+            let what = "leases: whether they expire, since a CORRUPT alarm forbids revokes";
+            runner.execution.limits.push(what.to_owned());
+            return Ok(());
+        }
+        if is_over || is_last {
+            note_wait(runner, Awaited::Expiry, vec![member], from);
+            return Ok(());
+        }
+        runner.pass(POLL)?;
+    }
+}
+
+/// Whether an operation may interrupt the service of other clients by design.
+fn is_administrative(operation: &Operation) -> bool {
+    use Call::{AlarmDisarm, AlarmRaise, Auth, Defragment, MoveLeader};
+    let call = &operation.call;
+    call.is_membership_change()
+        || matches!(call, MoveLeader { .. } | Auth(_) | AlarmRaise(_) | AlarmDisarm(_) | Defragment)
+}

@@ -1,0 +1,160 @@
+//! Restores clusters from saved snapshots. A host whose data directory is restored belongs to a new
+//! cluster from then on.
+//!
+//! A killed restore leaves partial output behind. Like an operator, the harness retries, expects a
+//! refusal if anything was left, and then starts over on an empty disk.
+
+use std::time::Duration;
+
+use detsim_language::ast;
+use detsim_language::value::Value;
+use detsim_record::{Call, FaultEvent, MemberIndex, Observed, OpId, Outcome};
+
+use super::offline::{idle_hosts, unmet};
+use crate::cluster::active_faults::ActiveFault;
+use crate::cluster::launch::{expand, launch, listed, set_flag};
+use crate::run::runner::{Runner, ToolExit};
+use crate::stop::Stop;
+use crate::world::{Exit, Restore};
+
+/// The time limit for an offline tool.
+const WITHIN: Duration = Duration::from_secs(120);
+/// How long an operator takes to notice that a tool was killed.
+pub const OPERATOR_DELAY: Duration = Duration::from_millis(200);
+/// The tool's errors for a non-empty directory.
+const NOT_EMPTY: [&str; 2] = ["not empty or could not be read", "exists"];
+
+/// The member flags that are also passed to a restore.
+const OF_A_START: [&str; 5] =
+    ["name", "data-dir", "initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"];
+
+/// Restores data directories from a snapshot. Returns the statement with targets resolved.
+pub fn restore(runner: &mut Runner<'_>, restore: &ast::Restore) -> Result<ast::Restore, Stop> {
+    runner.execution.has_expectations = true;
+    let members = idle_hosts(runner, &restore.targets)?;
+    let concrete = ast::Restore { targets: runner.cluster.named(&members), ..restore.clone() };
+    let from = restore.settings.text("from").unwrap_or_default();
+    let saved = saved(runner, from)?;
+    for &member in &members {
+        runner.control().begin_member_fault(ActiveFault::OPERATION, member);
+        runner.cluster.faults.record(FaultEvent::Restored(member));
+    }
+    runner.control().nemesis_event(members.clone(), concrete.to_string());
+    let mut done = Vec::new();
+    for &member in &members {
+        let arguments = arguments(runner, member, &members, restore);
+        let result = restore_host(runner, member, &arguments)?;
+        done.push((member, arguments, result));
+    }
+    for (member, arguments, result) in done {
+        if let Some((answer, found)) = unmet(&restore.expect, &result) {
+            let name = &runner.cluster[member].name;
+            let what = format!("`{concrete}` on {name}: expected {answer}, found {found}");
+            return Err(runner.unmet("restore", what));
+        }
+        if result.is_ok() {
+            runner.control().enter_restored(member, saved, &arguments);
+        }
+    }
+    runner.cluster.was_disturbed = true;
+    runner.control().note_healed();
+    Ok(concrete)
+}
+
+/// The last successful operation that saved a snapshot under this name.
+fn saved(runner: &Runner<'_>, name: &str) -> Result<OpId, Stop> {
+    let predicate = |call: &Call| matches!(call, Call::Snapshot { into } if into == name);
+    let is_saved = |outcome: &Option<Outcome>| matches!(outcome, Some(Outcome::Ok(_)));
+    let operations = runner.history.operations.iter();
+    let saved = operations.filter(|it| predicate(&it.call) && is_saved(&it.outcome));
+    let saved = saved.max_by_key(|it| it.completed);
+    let none = || Stop::Harness(format!("no snapshot {name} was saved"));
+    saved.map(|operation| operation.id).ok_or_else(none)
+}
+
+/// The restore's arguments for one host.
+fn arguments(
+    runner: &Runner<'_>,
+    member: MemberIndex,
+    all: &[MemberIndex],
+    restore: &ast::Restore,
+) -> Restore {
+    let start = launch(runner.world, &runner.cluster.members, member, &[], false);
+    let of_a_start = |name: &str| OF_A_START.contains(&name) || name == "compat-version";
+    let mut flags: Vec<(String, String)> =
+        start.flags.into_iter().filter(|(name, _)| of_a_start(name)).collect();
+    let listed = all.iter().map(|&member| listed(runner.world, &runner.cluster.members, member));
+    let listed = listed.collect::<Vec<String>>().join(",");
+
+    set_flag(&mut flags, "initial-cluster", listed);
+    for (name, value) in &restore.settings.0 {
+        let name = if name == "token" { "initial-cluster-token" } else { name };
+        let value = match value {
+            Value::Switch => String::new(),
+            Value::Text(text) => expand(runner.world, &runner.cluster.members, text),
+            value => value.to_string(),
+        };
+        if name != "from" {
+            set_flag(&mut flags, name, value);
+        }
+    }
+    let from = restore.settings.text("from").unwrap_or_default().to_owned();
+    Restore { from, wipe: restore.wipe, flags }
+}
+
+/// Restores one data directory, retrying if the tool is killed.
+fn restore_host(
+    runner: &mut Runner<'_>,
+    member: MemberIndex,
+    arguments: &Restore,
+) -> Result<Result<(), Exit>, Stop> {
+    let first = restore_once(runner, member, arguments)?;
+    let pause = match first {
+        ToolExit::Done(result) => return Ok(result),
+        ToolExit::Killed(pause) => pause,
+    };
+    runner.pass(pause.unwrap_or(OPERATOR_DELAY))?;
+    let again = Restore { wipe: false, ..arguments.clone() };
+    if let ToolExit::Done(result) = restore_once(runner, member, &again)? {
+        match result {
+            // The first attempt left nothing behind.
+            Ok(()) => return Ok(Ok(())),
+            Err(exit) if NOT_EMPTY.iter().any(|text| exit.reason.contains(text)) => {}
+            Err(exit) => {
+                let name = &runner.cluster[member].name;
+                let what = format!(
+                    "on {name}, where a restore was killed, another fails with {:?}, and not \
+                     because something is there",
+                    exit.reason
+                );
+                return Err(runner.observe(Observed::RestoreFailedAgain(member), what));
+            }
+        }
+    }
+    let anew = Restore { wipe: true, ..arguments.clone() };
+    match restore_once(runner, member, &anew)? {
+        ToolExit::Done(result) => Ok(result),
+        ToolExit::Killed(_) => Err(Stop::Harness("a restore is killed again".to_owned())),
+    }
+}
+
+fn restore_once(
+    runner: &mut Runner<'_>,
+    member: MemberIndex,
+    arguments: &Restore,
+) -> Result<ToolExit, Stop> {
+    runner.tool = Some((member, None));
+    runner.backups()?.restore(member, arguments)?;
+    tool_ends(runner)
+}
+
+/// Waits for the running tool to terminate.
+pub fn tool_ends(runner: &mut Runner<'_>) -> Result<ToolExit, Stop> {
+    let until = runner.world.now().after(WITHIN);
+    let has_ended = |runner: &mut Runner<'_>| matches!(runner.tool, Some((_, Some(_))));
+    runner.pass_until(until, &mut { has_ended })?;
+    match runner.tool.take() {
+        Some((_, Some(ending))) => Ok(ending),
+        _ => Err(Stop::Harness("a tool does not end".to_owned())),
+    }
+}

@@ -1,0 +1,124 @@
+//! Starts workloads. They avoid the requests that trigger a server's known defects, so that those
+//! defects mask no other bug.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_judge::defects::{NEWEST_MINOR, Workaround};
+use detsim_language::ast::Named;
+use detsim_language::value::{Entry, Settings, Value, ValueType};
+use detsim_record::FaultEvent;
+
+use crate::run::options::Options;
+use crate::run::registry::Registry;
+use crate::run::runner::Runner;
+use crate::stop::Stop;
+
+const AVOID: &str = "avoid";
+
+/// The workloads that have begun.
+#[derive(Debug, Default)]
+pub struct Workloads {
+    /// The key prefixes of the workloads that write each element once.
+    prefixes: BTreeSet<String>,
+    /// How many workloads of each kind have begun.
+    rounds: BTreeMap<String, u64>,
+    /// The values of their `avoid=`.
+    avoided: BTreeSet<String>,
+}
+
+impl Workloads {
+    /// Starts a workload, and completes its settings for the plan.
+    pub fn begin(
+        &mut self,
+        runner: &mut Runner<'_>,
+        registry: &Registry,
+        named: &mut Named,
+    ) -> Result<(), Stop> {
+        let Some((entry, build)) = registry.workload(&named.kind) else {
+            return Err(Stop::Harness(format!("there is no workload `{}`", named.kind)));
+        };
+        let settings = self.avoiding(runner, named, entry).with_defaults(entry.parameters);
+        let settings = self.with_fresh_keys(&named.kind, settings);
+        let earlier = self.rounds.entry(named.kind.clone()).or_default();
+        let round = (crate::workload::ROUND.to_owned(), Value::Count(*earlier));
+        *earlier += 1;
+        let workload = build(&Settings([&settings.0[..], &[round]].concat()));
+        // What was expected before the first workload only prepared the test.
+        runner.execution.has_expectations &= runner.execution.has_workloads;
+        runner.execution.has_workloads = true;
+        let streams = runner.streams.clone();
+        let (traffic, mut context) = runner.traffic();
+        traffic.add(&named.kind, workload, &streams, &mut context);
+        named.settings = settings;
+        Ok(())
+    }
+
+    /// The settings with another `prefix=`, if the workload's checkers need every element to be
+    /// written once and an earlier workload had these keys, as in a `repeat`.
+    fn with_fresh_keys(&mut self, kind: &str, mut settings: Settings) -> Settings {
+        let prefix = settings.0.iter_mut().find(|(name, _)| name == "prefix");
+        if let Some((_, Value::Text(prefix))) = prefix
+            && matches!(kind, "append" | "wr" | "set")
+        {
+            let numbered = (2..).map(|number| format!("{number}{prefix}"));
+            let mut all = std::iter::once(prefix.clone()).chain(numbered);
+            let fresh = all.find(|it| self.prefixes.insert(it.clone()));
+            *prefix = fresh.expect("numbers do not end");
+        }
+        settings
+    }
+
+    /// A workload's settings with an `avoid=` for the servers' known defects, unless it has one.
+    fn avoiding(&mut self, runner: &Runner<'_>, named: &Named, entry: &Entry) -> Settings {
+        let mut settings = named.settings.clone();
+        let parameter = entry.parameters.iter().find(|parameter| parameter.name == AVOID);
+        let Some(ValueType::Words(words)) = parameter.map(|it| it.kind) else { return settings };
+        let mut defects = runner.world.known_defects();
+        defects.retain(|defect| !runner.options.reproduces(defect.name));
+        let avoidable = defects.iter().filter_map(|defect| match defect.workaround? {
+            Workaround::Avoid(word) if words.contains(&word) => Some(word.to_owned()),
+            _ => None,
+        });
+        let avoidable: Vec<String> = avoidable.collect();
+        if !settings.has(AVOID) && !avoidable.is_empty() {
+            settings.0.push((AVOID.to_owned(), Value::Words(avoidable)));
+        }
+        self.avoided.extend(settings.words(AVOID).iter().cloned());
+        settings
+    }
+
+    /// What the run has left out or changed because of known defects, in sentences.
+    pub fn workarounds(&self, runner: &mut Runner<'_>) -> Vec<String> {
+        let defects = runner.world.known_defects();
+        for name in runner.options.reproduced().filter(|name| *name != Options::ALL) {
+            if defects.iter().all(|it| it.name != name) {
+                let what = format!("`{name}`: it is no known defect of these servers");
+                runner.execution.limits.push(what);
+            }
+        }
+        let newer =
+            runner.world.releases().into_iter().flatten().filter(|it| it.minor > NEWEST_MINOR);
+        let inherited = newer.map(|release| {
+            format!(
+                "etcd {release} is taken to have the defects that 3.{NEWEST_MINOR} has not fixed."
+            )
+        });
+        let mut events = runner.history.nemesis_events.iter().flat_map(|it| &it.fault_events);
+        let has_lost_power = events.any(|it| matches!(it, FaultEvent::PowerLost(_)));
+        let done = defects.iter().filter_map(|defect| {
+            let what = match defect.workaround? {
+                Workaround::Avoid(word) if self.avoided.contains(word) => {
+                    format!("Workloads had `avoid={word}`")
+                }
+                Workaround::SyncRename(ending)
+                    if has_lost_power && !runner.options.reproduces(defect.name) =>
+                {
+                    format!("Renames of `*{ending}` were synced for the server")
+                }
+                _ => return None,
+            };
+            Some(format!("{what}, because of the known defect {}: {}.", defect.name, defect.what))
+        });
+        inherited.chain(done).collect()
+    }
+}

@@ -1,0 +1,157 @@
+//! Resolves targets such as `leader` or `minority` to members. This may wait for an election.
+
+use std::time::Duration;
+
+use detsim_kernel::seed::Draw;
+use detsim_language::ast::{Sides, Target};
+use detsim_language::fault::End;
+use detsim_record::MemberIndex;
+
+use super::runner::Runner;
+use crate::cluster::Source;
+use crate::cluster::member::Member;
+use crate::stop::Stop;
+
+/// How long a statement that names the leader waits for one.
+const LEADER_WITHIN: Duration = Duration::from_secs(10);
+
+/// The error for a target that selects no member.
+fn selects_nobody(target: &Target) -> Stop {
+    let why = match target {
+        Target::Minority => "a cluster of one or two needs all its members",
+        Target::Follower => "no member runs beside the leader",
+        Target::Followers => "the leader is the only member",
+        Target::Any => "no member runs",
+        Target::Rest => "`let` has named every member",
+        _ => "the cluster has none",
+    };
+    Stop::Impossible(format!("`{target}` selects no member: {why}"))
+}
+
+impl Runner<'_> {
+    /// Resolves a target to one member.
+    pub fn one(&mut self, target: &Target) -> Result<MemberIndex, Stop> {
+        let members = self.indices_of(std::slice::from_ref(target))?;
+        match members.first() {
+            Some(member) => Ok(*member),
+            None => Err(selects_nobody(target)),
+        }
+    }
+
+    /// Resolves targets to members, in order and without duplicates.
+    pub fn indices_of(&mut self, targets: &[Target]) -> Result<Vec<MemberIndex>, Stop> {
+        self.resolve(targets, Source::Statement)
+    }
+
+    /// Like `indices_of`, but the target of a scheduled fault may select nobody.
+    pub fn resolve(
+        &mut self,
+        targets: &[Target],
+        source: Source,
+    ) -> Result<Vec<MemberIndex>, Stop> {
+        let mut members = Vec::new();
+        for target in targets {
+            let selected = self.expand_target(target)?;
+            // What a scheduled fault finds depends on the seed: it gets a remark instead.
+            if selected.is_empty() && source == Source::Statement {
+                return Err(selects_nobody(target));
+            }
+            for member in selected {
+                if !members.contains(&member) {
+                    members.push(member);
+                }
+            }
+        }
+        Ok(members)
+    }
+
+    fn expand_target(&mut self, target: &Target) -> Result<Vec<MemberIndex>, Stop> {
+        let inside = self.cluster.select(Member::is_in_configuration);
+        Ok(match target {
+            Target::Name(name) => vec![self.cluster.index_of(name)?],
+            Target::All => inside,
+            Target::Leader => vec![self.awaited_leader()?],
+            Target::Followers => {
+                let leader = self.awaited_leader()?;
+                inside.into_iter().filter(|member| *member != leader).collect()
+            }
+            Target::Follower => {
+                let leader = self.awaited_leader()?;
+                let follows =
+                    |member: &MemberIndex| *member != leader && self.cluster[*member].is_up();
+                let followers = inside.into_iter().filter(follows).collect();
+                self.drawn(followers, 1)
+            }
+            Target::Minority => {
+                let count = (inside.len().max(1) - 1) / 2;
+                self.drawn(inside, count)
+            }
+            Target::Majority => {
+                let count = inside.len() / 2 + 1;
+                self.drawn(inside, count)
+            }
+            Target::Any => {
+                let up =
+                    inside.into_iter().filter(|member| self.cluster[*member].is_up()).collect();
+                self.drawn(up, 1)
+            }
+            Target::Rest => {
+                inside.into_iter().filter(|it| self.cluster[*it].aliases.is_empty()).collect()
+            }
+            Target::Clients => Vec::new(),
+        })
+    }
+
+    /// A random subset of `count` members, in ascending order.
+    fn drawn(&mut self, mut members: Vec<MemberIndex>, count: usize) -> Vec<MemberIndex> {
+        self.target_stream.shuffle(&mut members);
+        members.truncate(count);
+        members.sort_unstable();
+        members
+    }
+
+    fn awaited_leader(&mut self) -> Result<MemberIndex, Stop> {
+        // Without pre-vote, a candidate whose log lags may spoil several elections in a row.
+        let within = LEADER_WITHIN.max(self.options.recovery());
+        let until = self.world.now().after(self.time_limit(within));
+        let mut leader = None;
+        self.pass_until(until, &mut |runner| {
+            leader = runner.control().leader();
+            leader.is_some()
+        })?;
+        leader.ok_or_else(|| {
+            self.unmet("leader", format!("no member has led for {}s", within.as_secs()))
+        })
+    }
+
+    /// The ends of the links between two sides, in one direction.
+    pub fn ends(&mut self, sides: &Sides, source: Source) -> Result<(Vec<End>, Vec<End>), Stop> {
+        let named = |side: &[Target]| -> Vec<Target> {
+            let plain = |target: &&Target| !matches!(target, Target::Rest | Target::Clients);
+            side.iter().filter(plain).cloned().collect()
+        };
+        let from = self.resolve(&named(&sides.from), source)?;
+        let to: Vec<MemberIndex> = self.resolve(&named(&sides.to), source)?;
+        let from_ends = self.side_ends(&sides.from, &from, &to);
+        let to_ends = self.side_ends(&sides.to, &to, &from);
+        Ok((from_ends, to_ends))
+    }
+
+    fn side_ends(&self, side: &[Target], named: &[MemberIndex], other: &[MemberIndex]) -> Vec<End> {
+        let mut ends: Vec<End> = named.iter().map(|member| End::Member(*member)).collect();
+        if side.contains(&Target::Rest) {
+            let rest = self
+                .cluster
+                .servers()
+                .into_iter()
+                .filter(|member| !named.contains(member) && !other.contains(member));
+            ends.extend(rest.map(End::Member));
+        }
+        if side.contains(&Target::Clients) {
+            let is_free = |app: &MemberIndex| !named.contains(app) && !other.contains(app);
+            ends.extend(self.cluster.apps().into_iter().filter(is_free).map(End::Member));
+            ends.push(End::Clients);
+        }
+        ends
+    }
+}

@@ -1,0 +1,31 @@
+//! The reasons for which a run ends before its script does.
+
+use crate::world::WorldError;
+
+/// Why a script is not executed any further.
+#[derive(Debug)]
+pub enum Stop {
+    /// A deviation invalidates the rest of the script.
+    Failed,
+    /// The run reached its `until=` time, or the user has ended it.
+    Ended,
+    /// The world does not support a statement.
+    Unsupported(String),
+    /// A condition could be neither proved nor refuted.
+    CutShort(String),
+    /// A statement is impossible in the current state.
+    Impossible(String),
+    /// An error in the harness.
+    Harness(String),
+    /// An error in an application, with the line that declares it.
+    App(String),
+}
+
+impl From<WorldError> for Stop {
+    fn from(error: WorldError) -> Stop {
+        match error {
+            WorldError::Unsupported { .. } => Stop::Unsupported(error.to_string()),
+            WorldError::Harness(what) => Stop::Harness(what),
+        }
+    }
+}

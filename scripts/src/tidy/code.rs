@@ -71,6 +71,13 @@ const BANS: &[Ban] = &[
         instead: "rates are integers per 10,000: floats differ between machines",
     },
     Ban {
+        rule: "part",
+        words: &["Server"],
+        within: &["server/src/member/"],
+        except: &["server/src/member/mod.rs", "server/src/member/server/"],
+        instead: "a part owns its state: take `Facts` and narrow borrows, and return an `Action`",
+    },
+    Ban {
         rule: "unfinished",
         words: &["todo!", "unimplemented!"],
         within: EVERYWHERE,

@@ -1,4 +1,5 @@
-//! Module layering within a crate: a module may use only those listed before it. Tests are exempt.
+//! Module layering within a crate or a folder: a module may use only those listed before it, so no
+//! two of them import each other. Tests are exempt.
 
 use super::{Finding, Tree};
 
@@ -30,6 +31,29 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "server/src/member/",
+        &[
+            "identity",
+            "shutdown",
+            "events",
+            "work",
+            "io",
+            "part",
+            "bootstrap",
+            "watch",
+            "leases",
+            "cluster",
+            "maintenance",
+            "raft",
+            "persistence",
+            "clients",
+            "auth",
+            "server",
+            "metrics",
+            "stats",
+        ],
+    ),
+    (
         "sim/judge/src/",
         &["model", "objects", "check", "defects", "verdict", "invariance", "import"],
     ),
@@ -45,13 +69,11 @@ const LAYERS: &[(&str, &[&str])] = &[
 
 /// Reports modules that use a higher layer or are not listed.
 pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
-    for (path, source) in tree.ending(".rs") {
-        let Some((folder, order)) = LAYERS.iter().find(|(folder, _)| path.starts_with(folder))
-        else {
-            continue;
-        };
-        let name = path[folder.len()..].split(['/', '.']).next().unwrap_or_default();
-        if matches!(name, "lib" | "main") || path.contains("test") {
+    let files = tree.ending(".rs").flat_map(|file| LAYERS.iter().map(move |layers| (file, layers)));
+    for ((path, source), (folder, order)) in files {
+        let Some(file) = path.strip_prefix(folder) else { continue };
+        let name = file.split(['/', '.']).next().unwrap_or_default();
+        if matches!(name, "lib" | "main" | "mod") || path.contains("test") {
             continue;
         }
         let mut finding = |line, message| {
@@ -61,6 +83,7 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
             finding(0, format!("`{name}` has no layer: add it to `scripts/src/tidy/layers.rs`"));
             continue;
         };
+        let prefixes = prefixes(folder, file);
         let mut is_test = false;
         for (at, line) in source.code.lines().enumerate() {
             if std::mem::replace(&mut is_test, line == "#[cfg(test)]") {
@@ -70,7 +93,7 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
                 }
                 continue;
             }
-            let used = line.split("crate::").skip(1).map(|rest| {
+            let used = prefixes.iter().flat_map(|prefix| line.split(prefix).skip(1)).map(|rest| {
                 rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default()
             });
             for behind in used.filter(|used| order[index + 1..].contains(used)) {
@@ -81,4 +104,11 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
             }
         }
     }
+}
+
+/// The absolute and the relative path by which `file` names the module of `folder`.
+fn prefixes(folder: &str, file: &str) -> [String; 2] {
+    let module = folder.rsplit("src/").next().unwrap_or_default().replace('/', "::");
+    let depth = file.trim_end_matches("/mod.rs").split('/').count();
+    [format!("crate::{module}"), "super::".repeat(depth)]
 }

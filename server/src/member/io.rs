@@ -11,9 +11,10 @@
 
 use bytes::Bytes;
 use std::iter::repeat_n;
+use std::net::IpAddr;
 use std::time::Duration;
 
-use super::bootstrap::Resolution;
+pub use super::work::{SLICE_BUDGET, STEP_BUDGET};
 use super::work::{Work, WorkDone};
 use crate::api::{CallError, Request, Response};
 use crate::id::{CallId, ClusterId, MemberId, RequestId, StreamId};
@@ -28,6 +29,9 @@ use crate::storage::database::{
     SnapshotTask,
 };
 use crate::storage::log::{LogDurable, LogEntry, Staged};
+
+/// The first address of a host, or the resolver's reason for having none: `no such host`.
+pub type Resolution = Result<IpAddr, String>;
 
 /// Options from a call's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -571,18 +575,6 @@ pub struct Outputs {
     exempt: u64,
 }
 
-/// Units a step may spend, whatever its input: a unit is one key, entry, event or watcher visited,
-/// or a kibibyte of values. Work is begun only in the first half of the budget, in slices.
-///
-/// One revision is exempt, since its events go to each watcher as a whole. If it has more changes
-/// than `Config::step_keys_max`, a worker makes them, and the step only passes them on.
-pub const STEP_BUDGET: u64 = 20_000;
-
-/// The most that a request or a slice of background work may cost within a step. A larger request
-/// becomes `Output::Work`.
-pub const SLICE_BUDGET: u64 = STEP_BUDGET / 4;
-const _: () = assert!(crate::config::STEP_KEYS_MAX as u64 <= SLICE_BUDGET);
-
 impl Outputs {
     /// Creates an empty buffer.
     pub fn new() -> Outputs {
@@ -605,6 +597,11 @@ impl Outputs {
     #[inline]
     pub fn push(&mut self, output: Output) {
         self.items.push(output);
+    }
+
+    /// Adds a line for the log.
+    pub(super) fn log(&mut self, line: LogLine) {
+        self.push(Output::LogLine(line));
     }
 
     /// Adds lines for the log.

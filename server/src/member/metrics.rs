@@ -1,26 +1,9 @@
 //! What a member contributes to `/metrics`. Nothing here affects its behavior.
 
-use super::{Member, Server};
+use super::Member;
 use crate::config::CompatVersion;
 use crate::id::MemberId;
-use crate::lease::{LeaseId, RenewError};
-use crate::time::Monotonic;
 use crate::version::Version;
-
-/// Counters of lease operations since the process began.
-#[derive(Debug, Default)]
-pub(super) struct LeaseCounts {
-    pub granted: u64,
-    pub renewed: u64,
-    pub revoked: u64,
-    pub expired: u64,
-}
-
-impl Server {
-    pub(super) fn renew_counted(&mut self, id: LeaseId, now: Monotonic) -> Result<i64, RenewError> {
-        self.state.lessor.renew(id, now).inspect(|_| self.lease_counts.renewed += 1)
-    }
-}
 
 /// A name, a help text and a value.
 type Sample = (&'static str, &'static str, u64);
@@ -29,7 +12,8 @@ impl Member {
     /// The member's counters under etcd's names, with help texts.
     pub fn counters(&self) -> Vec<Sample> {
         let Some(server) = self.running() else { return Vec::new() };
-        let (store, leases) = (&server.state.store.counts, &server.lease_counts);
+        let (store, leases) = (&server.state.store.counts, &server.leases.counts);
+        let expired = server.expiry.expired;
         let (reads, failed) = (&server.waiting.reads, server.waiting.proposals.failed);
         let mut samples = vec![
             ("etcd_server_proposals_failed_total", "Proposals timed out or given up.", failed),
@@ -41,7 +25,7 @@ impl Member {
             ("etcd_debugging_lease_granted_total", "Leases granted.", leases.granted),
             ("etcd_debugging_lease_renewed_total", "Renewals as the leader.", leases.renewed),
             ("etcd_debugging_lease_revoked_total", "Leases revoked.", leases.revoked),
-            ("etcd_debugging_server_lease_expired_total", "Expiries proposed.", leases.expired),
+            ("etcd_debugging_server_lease_expired_total", "Expiries proposed.", expired),
             ("etcd_server_slow_read_indexes_total", "Stale or timed-out read indexes.", reads.slow),
             ("etcd_server_read_indexes_failed_total", "Lost to a leader change.", reads.failed),
         ];
@@ -84,7 +68,7 @@ impl Member {
     /// For each peer, whether it is connected and how often it was disconnected.
     pub fn peer_activity(&self) -> Vec<(MemberId, bool, u64)> {
         let Some(server) = self.running() else { return Vec::new() };
-        let table = &server.peer_table;
+        let table = &server.cluster.peers;
         let disconnects = |id| table.disconnects.get(&id).copied().unwrap_or(0);
         table
             .all()

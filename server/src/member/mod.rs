@@ -10,19 +10,20 @@
 //!    └──────────refused──────────────────────────────┴───────────┘
 //! ```
 
-mod apply;
 mod auth;
 pub mod bootstrap;
 mod clients;
 mod cluster;
+mod events;
 pub mod identity;
 pub mod io;
+mod leases;
 mod maintenance;
 mod metrics;
+mod part;
 mod persistence;
 mod raft;
 mod server;
-mod services;
 mod shutdown;
 mod stats;
 pub mod watch;
@@ -51,15 +52,11 @@ use crate::storage::database::DatabaseSize;
 use crate::storage::log::{HardState, LogEntry, LogImage, LogNumber, LogWrite, Staged};
 use crate::storage::schema::DatabaseImage;
 use crate::time::{Monotonic, Now};
-use auth::logins;
 use bootstrap::{Action, Bootstrap, Decision, Event};
-use clients::{pending_requests, quota, streams};
-use cluster::{calls, peer_table, publish};
+use clients::quota;
 use io::{Input, Output, Outputs, PeerAnswer, PeerCallError};
 use maintenance::corruption::{InitialCheck, Progress};
-use raft::{consensus, leadership, snapshots};
-use server::{Database, Start};
-use services::concurrency;
+use server::{Database, Server, Start};
 
 /// What a member finds on its disk when it starts.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -94,41 +91,6 @@ enum Phase {
     Checking(Box<Start>, Box<InitialCheck>),
     Running(Box<Server>),
     Stopped,
-}
-
-/// A member after its bootstrap; `server` has its step. It is declared here so that its fields are
-/// private to the modules below, each of which implements one concern.
-struct Server {
-    config: Config,
-    identity: Identity,
-    ids: identity::RequestIds,
-    lease_counts: metrics::LeaseCounts,
-
-    // The cluster.
-    consensus: consensus::Consensus,
-    leadership: leadership::Leadership,
-    peer_table: peer_table::PeerTable,
-    calls: calls::Calls,
-
-    // The replicated state and its persistence.
-    state: State,
-    applied: apply::AppliedPosition,
-    large_entry: Option<apply::LargeEntry>,
-    persistence: persistence::DatabaseQueue,
-    snapshots: snapshots::Snapshots,
-
-    // Clients.
-    waiting: pending_requests::Waiting,
-    streams: streams::Streams,
-    hub: watch::WatchHub,
-    logins: logins::Logins,
-    concurrency: concurrency::Contenders,
-
-    // The process lifecycle.
-    publish: publish::Publish,
-    maintenance: maintenance::Maintenance,
-    pace: server::Schedule,
-    ending: shutdown::Shutdown,
 }
 
 impl Member {
@@ -366,9 +328,7 @@ impl Member {
                     Ok(forced) => forced,
                     Err(stop) => return self.stop(stop, out),
                 };
-            for line in forced.lines {
-                out.push(Output::LogLine(line));
-            }
+            out.extend_lines(forced.lines);
             let write = LogWrite::Save {
                 entries: forced.appended,
                 hard_state: Some(forced.image.hard_state),
@@ -448,9 +408,7 @@ impl Member {
     }
 
     fn run(&mut self, start: Start, now: Now, out: &mut Outputs) {
-        for line in quota::lines(&self.config) {
-            out.push(Output::LogLine(line));
-        }
+        out.extend_lines(quota::lines(&self.config));
         match Server::new(self.config.clone(), self.seed, start, now, out) {
             Ok(running) => {
                 self.phase = Phase::Running(Box::new(running));
@@ -493,14 +451,14 @@ impl Member {
 
     /// Whether the member serves clients, having emitted `Output::Ready`.
     pub fn is_ready(&self) -> bool {
-        self.running().is_some_and(|running| running.publish.is_ready())
+        self.running().is_some_and(|running| running.cluster.publish.is_ready())
     }
 
     /// What the gRPC health service reports. With the gate `StopGRPCServiceOnDefrag`, a member is
     /// not serving while it defragments, so that clients with health checks use another one. Calls
     /// that arrive anyway are answered.
     pub fn is_grpc_serving(&self) -> bool {
-        self.running().is_none_or(|running| running.is_grpc_serving())
+        self.running().is_none_or(|running| running.maintenance.tasks.is_grpc_serving())
     }
 
     /// The headers that the member sends with a dial or POST to `to`.

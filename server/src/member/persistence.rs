@@ -7,15 +7,17 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::Server;
 use super::io::{Output, Outputs};
+use super::raft::consensus::Consensus;
 use crate::config::Config;
-use crate::planted::{Defect, Stash};
+use crate::mvcc::Store;
+use crate::planted::{Defect, Planted, Stash};
+use crate::state::State;
 use crate::storage::database::{
     BucketChange, DatabaseNumber, DatabaseReceipt, DatabaseSize, DatabaseWrite, concat_changes,
 };
 use crate::storage::schema;
-use crate::time::{Monotonic, Now};
+use crate::time::Monotonic;
 
 /// The backlog at which applying pauses.
 const BACKLOG_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -51,6 +53,7 @@ impl Load {
 #[derive(Debug, Default)]
 pub(super) struct DatabaseQueue {
     keeps: bool,
+    defect: Planted,
     batch_interval: Duration,
     batch_limit: usize,
     /// Index and term of the last entry that the replicated state includes.
@@ -86,8 +89,14 @@ impl DatabaseQueue {
     ) -> DatabaseQueue {
         let (batch_interval, batch_limit) =
             (config.backend_batch_interval, config.backend_batch_limit);
-        let mut persistence =
-            DatabaseQueue { keeps, batch_interval, batch_limit, size, ..DatabaseQueue::default() };
+        let mut persistence = DatabaseQueue {
+            keeps,
+            defect: config.defect(),
+            batch_interval,
+            batch_limit,
+            size,
+            ..DatabaseQueue::default()
+        };
         persistence.set_consistent(consistent);
         persistence
     }
@@ -175,8 +184,12 @@ impl DatabaseQueue {
         self.collected.push(change);
     }
 
-    /// Adds changed rows to the batch.
-    fn record_all(&mut self, changes: Vec<BucketChange>) {
+    /// Moves the replicated state's changed rows into the batch.
+    pub(super) fn record_rows(&mut self, state: &mut State) {
+        if !self.keeps {
+            return;
+        }
+        let changes = state.take_rows();
         changes.iter().for_each(|change| self.load.add(Load::of(change)));
         self.collected = concat_changes(std::mem::take(&mut self.collected), changes);
     }
@@ -197,7 +210,7 @@ impl DatabaseQueue {
     }
 
     /// Whether the batch must be written now. Starts the batch timer if there are new changes.
-    fn is_due(&mut self, now: Monotonic) -> bool {
+    pub(super) fn is_due(&mut self, now: Monotonic) -> bool {
         if self.load.changes > 0 {
             self.since.get_or_insert(now);
         }
@@ -232,79 +245,64 @@ impl DatabaseQueue {
         self.size = size;
     }
 
-    /// The database's size, if known: the size in the last receipt plus an estimate for later
-    /// changes. New rows fill free pages first.
-    pub(super) fn size(&self) -> Option<DatabaseSize> {
+    /// The database's size: the size in the last receipt plus an estimate for later changes. New
+    /// rows fill free pages first. Without a receipt, the size is estimated from the store.
+    pub(super) fn size(&self, store: &Store) -> DatabaseSize {
         if self.size.total_bytes == 0 {
-            return None;
+            let footprint = store.footprint();
+            let (total_bytes, in_use_bytes) = (footprint.allocated(), footprint.in_use());
+            return DatabaseSize { total_bytes, in_use_bytes };
         }
         let in_use_bytes = self.size.in_use_bytes + self.backlog().bytes;
         let total_bytes = self.size.total_bytes.max(in_use_bytes);
-        Some(DatabaseSize { total_bytes, in_use_bytes })
-    }
-}
-
-impl Server {
-    /// Adds the replicated state's changed rows to the batch.
-    pub(super) fn record_rows(&mut self) {
-        if self.persistence.has_database() {
-            self.persistence.record_all(self.state.take_rows());
-        }
-    }
-
-    /// Writes the batch if it is due.
-    pub(super) fn write_due(&mut self, now: Now, out: &mut Outputs) {
-        if self.persistence.is_due(now.monotonic) {
-            self.write_changes(out);
-        }
+        DatabaseSize { total_bytes, in_use_bytes }
     }
 
     /// Writes everything that the database lacks, even if that is only the consistent index.
-    pub(super) fn write_changes(&mut self, out: &mut Outputs) {
-        let is_partial = self.config.defect().is(Defect::ApplyCiBeforeData);
-        self.write_up_to(is_partial, out);
+    pub(super) fn write_changes(&mut self, consensus: &Consensus, out: &mut Outputs) {
+        let is_partial = self.defect.is(Defect::ApplyCiBeforeData);
+        self.write_up_to(is_partial, consensus, out);
     }
 
     /// Like `write_changes`, before a defragmentation.
-    pub(super) fn write_before_copy(&mut self, out: &mut Outputs) {
-        let is_partial = self.config.defect().is(Defect::BackendDefragCi);
-        self.write_up_to(is_partial, out);
+    pub(super) fn write_before_copy(&mut self, consensus: &Consensus, out: &mut Outputs) {
+        let is_partial = self.defect.is(Defect::BackendDefragCi);
+        self.write_up_to(is_partial, consensus, out);
     }
 
     /// `is_partial`: a planted defect withholds the last entry's changes.
-    fn write_up_to(&mut self, is_partial: bool, out: &mut Outputs) {
-        let conf_state = self.persistence.conf_changed.then(|| self.consensus.conf_state());
-        let defect = self.config.defect();
+    fn write_up_to(&mut self, is_partial: bool, consensus: &Consensus, out: &mut Outputs) {
+        let conf_state = self.conf_changed.then(|| consensus.conf_state());
+        let defect = self.defect;
         let may_fall = defect.is(Defect::SnapCiOverwrite) || defect.is(Defect::WalCiAhead);
         let withholds = defect.is(Defect::ApplyCiBeforeData) || defect.is(Defect::BackendDefragCi);
-        let persistence = &mut self.persistence;
-        let consistent = persistence.consistent.max(persistence.ahead.read(|it| *it));
-        let is_behind = consistent.0 > persistence.written;
-        let is_complete = persistence.collected.is_empty() && !is_behind && conf_state.is_none();
-        if !persistence.keeps || is_complete {
+        let consistent = self.consistent.max(self.ahead.read(|it| *it));
+        let is_behind = consistent.0 > self.written;
+        let is_complete = self.collected.is_empty() && !is_behind && conf_state.is_none();
+        if !self.keeps || is_complete {
             return;
         }
-        assert!(consistent.0 >= persistence.written || may_fall, "the consistent index only rises");
-        persistence.since = None;
-        persistence.is_urgent = false;
-        persistence.conf_changed = false;
-        persistence.written = consistent.0;
-        persistence.last_number += 1;
-        let number = DatabaseNumber(persistence.last_number);
-        let load = std::mem::take(&mut persistence.load);
+        assert!(consistent.0 >= self.written || may_fall, "the consistent index only rises");
+        self.since = None;
+        self.is_urgent = false;
+        self.conf_changed = false;
+        self.written = consistent.0;
+        self.last_number += 1;
+        let number = DatabaseNumber(self.last_number);
+        let load = std::mem::take(&mut self.load);
         assert!(
-            load.changes == persistence.collected.len() || withholds,
+            load.changes == self.collected.len() || withholds,
             "the backlog counts every collected row"
         );
-        persistence.on_the_way.push_back((number, consistent.0, load));
+        self.on_the_way.push_back((number, consistent.0, load));
         let (index, term) = consistent;
         // The next write will be about as large.
-        let usual = persistence.collected.len().min(persistence.batch_limit);
+        let usual = self.collected.len().min(self.batch_limit);
         let empty = Vec::with_capacity(usual + 3);
-        let mut changes = std::mem::replace(&mut persistence.collected, empty);
+        let mut changes = std::mem::replace(&mut self.collected, empty);
         if is_partial {
-            persistence.collected = changes.split_off(persistence.last_entry_at.min(changes.len()));
-            persistence.last_entry_at = 0;
+            self.collected = changes.split_off(self.last_entry_at.min(changes.len()));
+            self.last_entry_at = 0;
         }
         changes.extend(schema::consistent(index, term));
         changes.extend(conf_state.as_ref().map(schema::conf_state));

@@ -66,7 +66,7 @@ impl Member {
         let (snapshot, holds, is_log_held) = running.snapshots.stats(now);
         let keeps = running.persistence.has_database();
         let (leases, lease_timer_count) = running.state.lessor.stats();
-        let size = running.database_size();
+        let size = running.persistence.size(&running.state.store);
         Some(MemberStats {
             log_base: running.consensus.log_base(),
             log_last: running.consensus.view().last_index,

@@ -8,15 +8,25 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
-use super::io::{Output, SLICE_BUDGET};
-use super::server::WorkWaiter;
-use super::watch::{LargeEvents, LargeRevision};
+use super::events::large::{LargeEvents, LargeRevision};
 use crate::api::ApiError;
 use crate::auth::password;
 use crate::mvcc::{Counting, Store, View, units_of};
 use crate::proto::etcdserverpb as pb;
 use crate::state::{Fork, Forked};
 use crate::stored::{Pins, ReadError, StoredRow};
+
+/// Units a step may spend, whatever its input: a unit is one key, entry, event or watcher visited,
+/// or a kibibyte of values. Work is begun only in the first half of the budget, in slices.
+///
+/// One revision is exempt, since its events go to each watcher as a whole. If it has more changes
+/// than `Config::step_keys_max`, a worker makes them, and the step only passes them on.
+pub const STEP_BUDGET: u64 = 20_000;
+
+/// The most that a request or a slice of background work may cost within a step. A larger request
+/// becomes `Output::Work`.
+pub const SLICE_BUDGET: u64 = STEP_BUDGET / 4;
+const _: () = assert!(crate::config::STEP_KEYS_MAX as u64 <= SLICE_BUDGET);
 
 /// Names a unit of work; chosen by the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -182,15 +192,19 @@ impl Work {
 }
 
 /// The waiters for work that was handed to the driver.
-#[derive(Debug, Default)]
-pub(super) struct PendingWork {
+#[derive(Debug)]
+pub(super) struct PendingWork<W> {
     /// Each with what its `Work::waiter` points to.
-    waiters: BTreeMap<WorkId, (WorkWaiter, Arc<()>)>,
+    waiters: BTreeMap<WorkId, (W, Arc<()>)>,
     last: u64,
 }
 
-impl PendingWork {
-    pub fn register(&mut self, waiter: WorkWaiter, job: Job, store: &Store) -> Work {
+impl<W> PendingWork<W> {
+    pub fn new() -> PendingWork<W> {
+        PendingWork { waiters: BTreeMap::new(), last: 0 }
+    }
+
+    pub fn register(&mut self, waiter: W, job: Job, store: &Store) -> Work {
         self.last += 1;
         let (id, present) = (WorkId(self.last), Arc::new(()));
         let (view, queue) = (store.view(), job.queue(store));
@@ -200,18 +214,18 @@ impl PendingWork {
     }
 
     /// Work that frees the memory of a view and of something else.
-    pub fn discard(&mut self, view: View, garbage: impl Any + Send) -> Output {
+    pub fn discard(&mut self, view: View, garbage: impl Any + Send) -> Box<Work> {
         self.last += 1;
         let (id, queue) = (WorkId(self.last), WorkQueue::LongReads);
         let job = Job::Discard(Garbage { _value: Box::new(garbage) });
-        Output::Work(Box::new(Work { id, view, job, queue, waiter: Weak::new() }))
+        Box::new(Work { id, view, job, queue, waiter: Weak::new() })
     }
 
-    pub fn take(&mut self, id: WorkId) -> Option<WorkWaiter> {
+    pub fn take(&mut self, id: WorkId) -> Option<W> {
         self.waiters.remove(&id).map(|(waiter, _)| waiter)
     }
 
-    pub fn drain(&mut self) -> impl Iterator<Item = WorkWaiter> + use<> {
+    pub fn drain(&mut self) -> impl Iterator<Item = W> + use<W> {
         std::mem::take(&mut self.waiters).into_values().map(|(waiter, _)| waiter)
     }
 }

@@ -4,42 +4,33 @@
 //! served, and for other requests here, on arrival. A call that stays open acts for its `Owner`,
 //! with the permissions that this user has at the time.
 
+use super::logins::Logins;
 use crate::api::{ApiError, Request};
-use crate::auth::{AuthStore, Caller, ROOT};
-use crate::member::Server;
+use crate::auth::{Caller, ROOT};
+use crate::member::clients::lock_keys::keys_of;
+use crate::member::clients::streams::Owner;
 use crate::member::cluster::reconfigure::parse_urls;
 use crate::member::io::Credentials;
-use crate::member::server::ReadWaiter;
-use crate::member::services::concurrency::keys_of;
+use crate::member::part::waiters::ReadWaiter;
 use crate::proto::etcdserverpb as pb;
+use crate::state::State;
 use pb::alarm_request::AlarmAction;
 
-/// The user for whom an open call acts; anonymous by default. It outlives the call's token.
-#[derive(Clone, Debug, Default)]
-pub(in crate::member) struct Owner(String);
-
-impl Owner {
-    /// The owner as a caller who has just authenticated.
-    pub(in crate::member) fn caller(&self, auth: &AuthStore) -> Caller {
-        if self.0.is_empty() || !auth.is_enabled() {
-            return Caller::default();
-        }
-        Caller { user: self.0.clone(), revision: auth.revision() }
-    }
+/// A read-only view that identifies callers and checks their permissions.
+pub struct Callers<'a> {
+    pub logins: &'a Logins,
+    pub state: &'a State,
 }
 
-impl Server {
+impl Callers<'_> {
     /// The user that the credentials identify, even while auth is disabled.
-    pub(in crate::member) fn owner_of(&self, credentials: &Credentials) -> Option<Owner> {
+    pub fn owner_of(&self, credentials: &Credentials) -> Option<Owner> {
         let caller = self.identify(credentials).ok()?;
         Some(Owner(caller.user))
     }
 
     /// The user that the credentials currently identify; anonymous if auth is disabled.
-    pub(in crate::member) fn caller_of(
-        &self,
-        credentials: &Credentials,
-    ) -> Result<Caller, ApiError> {
+    pub fn caller_of(&self, credentials: &Credentials) -> Result<Caller, ApiError> {
         if self.state.auth.is_enabled() {
             self.identify(credentials)
         } else {
@@ -59,11 +50,7 @@ impl Server {
     }
 
     /// Checks a request's permissions on arrival.
-    pub(in crate::member) fn authorize(
-        &self,
-        request: &Request,
-        credentials: &Credentials,
-    ) -> Result<(), ApiError> {
+    pub fn authorize(&self, request: &Request, credentials: &Credentials) -> Result<(), ApiError> {
         let auth = &self.state.auth;
         if !auth.is_enabled() {
             return Ok(());
@@ -119,7 +106,7 @@ impl Server {
     }
 
     /// Checks the permissions for a read.
-    pub(in crate::member) fn may_read(&self, reader: &ReadWaiter) -> Result<(), ApiError> {
+    pub fn may_read(&self, reader: &ReadWaiter) -> Result<(), ApiError> {
         let auth = &self.state.auth;
         if !auth.is_enabled() {
             return Ok(());
@@ -141,16 +128,12 @@ impl Server {
     }
 
     /// Checks that the caller may read an election's leader.
-    pub(in crate::member) fn may_observe(
-        &self,
-        credentials: &Credentials,
-        name: &[u8],
-    ) -> Result<(), ApiError> {
+    pub fn may_observe(&self, credentials: &Credentials, name: &[u8]) -> Result<(), ApiError> {
         let (key, range_end) = keys_of(name);
         self.may_read_keys(credentials, &key, &range_end)
     }
 
-    pub(in crate::member) fn may_read_keys(
+    pub fn may_read_keys(
         &self,
         credentials: &Credentials,
         key: &[u8],
@@ -160,7 +143,7 @@ impl Server {
     }
 
     /// Checks the permissions for a new watcher.
-    pub(in crate::member) fn may_watch(
+    pub fn may_watch(
         &self,
         credentials: &Credentials,
         request: &pb::WatchCreateRequest,
@@ -174,11 +157,7 @@ impl Server {
     }
 
     /// Whether a lease may be renewed.
-    pub(in crate::member) fn may_keep_alive(
-        &self,
-        credentials: &Credentials,
-        lease: i64,
-    ) -> Result<(), ApiError> {
+    pub fn may_keep_alive(&self, credentials: &Credentials, lease: i64) -> Result<(), ApiError> {
         if !self.state.auth.is_enabled() {
             return Ok(());
         }
@@ -186,4 +165,14 @@ impl Server {
         self.state.auth.require_user(&caller)?;
         self.state.allows_use_of(lease, &caller)
     }
+}
+
+/// Formats a watch's authorization error as Go prints a gRPC status (contract-api.md, section 3.9).
+pub fn as_status(error: ApiError) -> String {
+    let (code, error) = match error {
+        ApiError::UserEmpty | ApiError::AuthRevisionOld => ("InvalidArgument", error),
+        ApiError::InvalidAuthToken => ("Unauthenticated", error),
+        _ => ("PermissionDenied", ApiError::PermissionDenied),
+    };
+    format!("rpc error: code = {code} desc = {error}")
 }

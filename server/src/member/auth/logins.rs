@@ -10,10 +10,10 @@ use crate::api::{ApiError, AuthRequest, AuthResponse, Response};
 use crate::auth::{AuthStore, Caller, SignedTokens, Tokens};
 use crate::config::Config;
 use crate::id::RequestId;
-use crate::member::Server;
-use crate::member::apply::Answer;
-use crate::member::io::{Credentials, Output, Outputs};
-use crate::member::server::{ProposalWaiter, WorkWaiter};
+use crate::member::io::{Credentials, Outputs};
+use crate::member::part::Action;
+use crate::member::part::facts::completed;
+use crate::member::part::waiters::{Answer, Login, ProposalWaiter, WorkWaiter};
 use crate::member::work::{Job, WorkResult};
 use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};
@@ -22,44 +22,28 @@ use crate::time::{Monotonic, Now};
 
 /// The token state with which a member authenticates callers.
 #[derive(Debug)]
-pub(in crate::member) struct Logins {
+pub struct Logins {
     /// Simple tokens; empty if tokens are signed.
-    pub tokens: Tokens,
+    tokens: Tokens,
     signed: Option<SignedTokens>,
     entropy: ChaCha8Rng,
-}
-
-/// A client that is logging in.
-#[derive(Debug)]
-pub(in crate::member) struct Login {
-    pub client: RequestId,
-    request: pb::AuthenticateRequest,
-    /// The auth revision when the password was verified.
-    revision: u64,
-}
-
-impl Login {
-    pub(in crate::member) fn new(
-        client: RequestId,
-        request: pb::AuthenticateRequest,
-    ) -> Box<Login> {
-        Box::new(Login { client, request, revision: 0 })
-    }
+    bcrypt_cost: u64,
 }
 
 impl Logins {
-    pub(in crate::member) fn new(config: &Config, entropy: ChaCha8Rng) -> Logins {
+    pub fn new(config: &Config, entropy: ChaCha8Rng) -> Logins {
         let signed = config.signer.clone().map(SignedTokens::new);
-        Logins { tokens: Tokens::new(config.auth_token_ttl), signed, entropy }
+        let tokens = Tokens::new(config.auth_token_ttl);
+        Logins { tokens, signed, entropy, bcrypt_cost: config.bcrypt_cost }
     }
 
     /// Replaces the random stream.
-    pub(in crate::member) fn reseed(&mut self, entropy: ChaCha8Rng) {
+    pub fn reseed(&mut self, entropy: ChaCha8Rng) {
         self.entropy = entropy;
     }
 
     /// Records the use of a token, even with auth disabled: it may be enabled before the response.
-    pub(in crate::member) fn touch(
+    pub fn touch(
         &mut self,
         credentials: &Credentials,
         auth: &AuthStore,
@@ -72,16 +56,12 @@ impl Logins {
             && auth.is_enabled()
         {
             let line = LogLine::new(Level::Warn, "failed to parse a JWT token");
-            out.push(Output::LogLine(line.with("error", error.to_string())));
+            out.log(line.with("error", error.to_string()));
         }
     }
 
     /// The caller that a token identifies. Only a signed token carries its own auth revision.
-    pub(in crate::member) fn caller(
-        &self,
-        token: &[u8],
-        revision: u64,
-    ) -> Result<Caller, ApiError> {
+    pub fn caller(&self, token: &[u8], revision: u64) -> Result<Caller, ApiError> {
         if let Some(signed) = &self.signed {
             return signed.caller(token);
         }
@@ -90,7 +70,7 @@ impl Logins {
     }
 
     /// Invalidates the tokens that a user was issued before this auth revision.
-    pub(in crate::member) fn log_out(&mut self, user: &str, revision: u64) {
+    pub fn log_out(&mut self, user: &str, revision: u64) {
         self.tokens.forget(Some(user));
         if let Some(signed) = &mut self.signed {
             signed.revoke(user, revision);
@@ -98,7 +78,7 @@ impl Logins {
     }
 
     /// Registers the simple token of an applied login.
-    pub(in crate::member) fn add(&mut self, token: String, user: String, now: Monotonic) {
+    pub fn add(&mut self, token: String, user: String, now: Monotonic) {
         if self.signed.is_none() {
             self.tokens.add(token, user, now);
         }
@@ -127,81 +107,61 @@ impl Logins {
         };
         (0..16).map(|_| letter()).collect()
     }
-}
 
-impl Server {
-    /// Starts verifying a login's password, once its read index is applied.
-    pub(in crate::member) fn log_in(&mut self, mut login: Box<Login>, out: &mut Outputs) {
-        login.revision = self.state.auth.revision();
-        match self.state.auth.password(&login.request.name) {
-            Ok(hash) => {
-                let (password, hash) = (login.request.password.clone(), hash.clone());
-                let job = Job::CheckPassword { password, hash };
-                self.start_work(WorkWaiter::Login(login), job, out);
-            }
-            Err(error) => self.refuse_login(&login, error, out),
-        }
-    }
-
-    fn refuse_login(&mut self, login: &Login, error: ApiError, out: &mut Outputs) {
-        if error != ApiError::AuthNotEnabled {
-            let line = LogLine::new(Level::Warn, "invalid authentication was requested");
-            let line = line.with("user", &*login.request.name).with("error", error.text());
-            out.push(Output::LogLine(line));
-        }
-        self.reply(login.client, Err(error), out);
+    /// Forgets all simple tokens.
+    pub fn log_out_all(&mut self) {
+        self.tokens.forget(None);
     }
 
     /// If the password matched, proposes the token so that all members learn it.
-    pub(in crate::member) fn password_checked(
+    pub fn password_checked(
         &mut self,
         login: Box<Login>,
         result: Result<WorkResult, ApiError>,
-        now: Now,
         out: &mut Outputs,
-    ) {
+    ) -> Action {
         if !matches!(result, Ok(WorkResult::PasswordMatches(true))) {
             let line = LogLine::new(Level::Info, "invalid password");
-            out.push(Output::LogLine(line.with("user-name", &*login.request.name)));
-            return self.refuse_login(&login, ApiError::AuthFailed, out);
+            out.log(line.with("user-name", &*login.request.name));
+            return refuse_login(&login, ApiError::AuthFailed, out);
         }
         let command = Command::Authenticate(pb::InternalAuthenticateRequest {
             name: login.request.name.clone(),
-            simple_token: self.logins.word(),
+            simple_token: self.word(),
             ..pb::InternalAuthenticateRequest::default()
         });
-        self.submit(command, ProposalWaiter::Login(login), now, out);
+        Action::Submit(command, Some(ProposalWaiter::Login(login)))
     }
 
     /// Answers an applied login. If the auth revision has changed meanwhile, the password is
     /// verified again.
-    pub(in crate::member) fn logged_in(
-        &mut self,
+    pub fn logged_in(
+        &self,
         login: Box<Login>,
         answer: Answer,
+        header: pb::ResponseHeader,
+        auth: &AuthStore,
         now: Now,
         out: &mut Outputs,
-    ) {
-        let revision = self.state.auth.revision();
+    ) -> Action {
+        let revision = auth.revision();
         if answer.is_ok() && login.revision != revision {
             let text = "revision when password checked became stale; retrying";
-            self.log(Level::Info, text, out);
-            return self.log_in(login, out);
+            out.log(LogLine::new(Level::Info, text));
+            return log_in(login, auth, out);
         }
         let caller = Caller { user: login.request.name.clone(), revision };
-        let answer = self.logins.answer(answer, &caller, now);
-        self.reply(login.client, self.completed(answer), out);
+        let answer = self.answer(answer, &caller, now);
+        Action::Reply(login.client, completed(answer, header))
     }
 
     /// Handles a request of the auth service.
-    pub(in crate::member) fn auth(
+    pub fn request(
         &mut self,
         id: RequestId,
         request: Box<AuthRequest>,
-        credentials: &Credentials,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<(), ApiError> {
+        credentials: Credentials,
+    ) -> Action {
         let password = match &*request {
             AuthRequest::UserAdd(add)
                 if !add.options.is_some_and(|options| options.no_password) =>
@@ -214,39 +174,14 @@ impl Server {
             AuthRequest::UserAdd(add) => {
                 // An unused password must not enter the log.
                 let add = pb::AuthUserAddRequest { password: String::new(), ..add.clone() };
-                let command = Command::Auth(Box::new(AuthRequest::UserAdd(add)));
-                return self.write(id, command, credentials, now, out);
+                return write(id, Box::new(AuthRequest::UserAdd(add)), credentials);
             }
-            _ => return self.write(id, Command::Auth(request), credentials, now, out),
+            _ => return write(id, request, credentials),
         };
         let mut salt = [0; 16];
-        self.logins.entropy.fill_bytes(&mut salt);
-        let job = Job::HashPassword { password, cost: self.config.bcrypt_cost, salt };
-        self.start_work(WorkWaiter::Password(id, credentials.clone(), request), job, out);
-        Ok(())
-    }
-
-    /// Proposes a request once its password is hashed.
-    pub(in crate::member) fn password_hashed(
-        &mut self,
-        id: RequestId,
-        credentials: &Credentials,
-        request: AuthRequest,
-        result: Result<WorkResult, ApiError>,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let written = match result {
-            Ok(WorkResult::Password(hash)) => {
-                let command = Command::Auth(Box::new(with_password(request, &hash)));
-                self.write(id, command, credentials, now, out)
-            }
-            Ok(_) => Err(ApiError::UnknownMethod),
-            Err(error) => Err(error),
-        };
-        if let Err(error) = written {
-            self.reply(id, Err(error), out);
-        }
+        self.entropy.fill_bytes(&mut salt);
+        let job = Job::HashPassword { password, cost: self.bcrypt_cost, salt };
+        Action::Work(WorkWaiter::Password(id, credentials, request), job)
     }
 }
 
@@ -264,4 +199,52 @@ fn with_password(request: AuthRequest, hash: &str) -> AuthRequest {
         }
         other => other,
     }
+}
+
+/// Starts verifying a login's password, once its read index is applied.
+pub fn log_in(mut login: Box<Login>, auth: &AuthStore, out: &mut Outputs) -> Action {
+    login.revision = auth.revision();
+    match auth.password(&login.request.name) {
+        Ok(hash) => {
+            let (password, hash) = (login.request.password.clone(), hash.clone());
+            let job = Job::CheckPassword { password, hash };
+            Action::Work(WorkWaiter::Login(login), job)
+        }
+        Err(error) => refuse_login(&login, error, out),
+    }
+}
+
+fn refuse_login(login: &Login, error: ApiError, out: &mut Outputs) -> Action {
+    if error != ApiError::AuthNotEnabled {
+        let line = LogLine::new(Level::Warn, "invalid authentication was requested");
+        let line = line.with("user", &*login.request.name).with("error", error.text());
+        out.log(line);
+    }
+    Action::Reply(login.client, Err(error))
+}
+
+/// Proposes a request once its password is hashed.
+pub fn password_hashed(
+    id: RequestId,
+    credentials: Credentials,
+    request: AuthRequest,
+    result: Result<WorkResult, ApiError>,
+) -> Action {
+    match result {
+        Ok(WorkResult::Password(hash)) => {
+            write(id, Box::new(with_password(request, &hash)), credentials)
+        }
+        Ok(_) => unreachable!("hashing a password gives a hash"),
+        Err(error) => Action::Reply(id, Err(error)),
+    }
+}
+
+fn write(id: RequestId, request: Box<AuthRequest>, credentials: Credentials) -> Action {
+    let password = match &*request {
+        AuthRequest::UserAdd(add) => add.password.as_str(),
+        AuthRequest::UserChangePassword(change) => change.password.as_str(),
+        _ => "",
+    };
+    assert!(password.is_empty(), "no password enters the log in plain text");
+    Action::Write(id, Command::Auth(request), credentials)
 }

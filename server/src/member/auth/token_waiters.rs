@@ -7,10 +7,11 @@ use std::time::Duration;
 use crate::api::ApiError;
 use crate::auth::Tokens;
 use crate::id::{RequestId, StreamId};
-use crate::member::Server;
-use crate::member::clients::pending_requests::WaitReason;
-use crate::member::io::{CallOptions, Credentials, Input, Output, Outputs, PeerCall};
-use crate::time::{Monotonic, Now};
+use crate::member::cluster::promotions;
+use crate::member::io::{CallOptions, Credentials, Input, PeerCall};
+use crate::member::part::Action;
+use crate::member::part::waiters::Promoter;
+use crate::time::Monotonic;
 
 /// The limit on waiters, since tokens can be forged. Further requests are checked at once.
 const WAITING_MAX: usize = 1_000;
@@ -20,7 +21,7 @@ const MESSAGES_MAX: usize = 10_000;
 
 /// The delayed inputs, in arrival order.
 #[derive(Debug)]
-pub(in crate::member) struct TokenWaiters {
+pub struct TokenWaiters {
     timeout: Duration,
     waiting: VecDeque<Arrival>,
 }
@@ -34,18 +35,28 @@ struct Arrival {
     input: Input,
 }
 
+/// What the server must do about an input that has arrived.
+pub enum Admission {
+    /// Process the input.
+    Now(Input),
+    /// The input was queued. If it is a unary request, this is its ID.
+    Later(Option<RequestId>),
+    /// The queue was full. Process all its inputs, of which the new one is the last.
+    Overflow(Vec<Input>),
+}
+
 impl TokenWaiters {
-    pub(in crate::member) fn new(timeout: Duration) -> TokenWaiters {
+    pub fn new(timeout: Duration) -> TokenWaiters {
         TokenWaiters { timeout, waiting: VecDeque::new() }
     }
 
     /// Drops a canceled request.
-    pub(in crate::member) fn forget(&mut self, request: RequestId) {
+    pub fn forget(&mut self, request: RequestId) {
         self.waiting
             .retain(|arrival| !matches!(arrival.input, Input::Request { id, .. } if id == request));
     }
 
-    pub(in crate::member) fn next_deadline(&self) -> Option<Monotonic> {
+    pub fn next_deadline(&self) -> Option<Monotonic> {
         self.waiting.iter().map(|arrival| arrival.until).min()
     }
 
@@ -74,78 +85,58 @@ impl TokenWaiters {
             _ => None,
         }
     }
+
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Queues an input if its token was issued after the `applied` index.
+    pub fn arrive(&mut self, input: Input, applied: u64, now: Monotonic) -> Admission {
+        let Some((index, until)) = self.wait(&input, applied, now) else {
+            return Admission::Now(input);
+        };
+        assert!(self.waiting.len() <= WAITING_MAX + MESSAGES_MAX, "the queue is bounded");
+        let is_first = matches!(
+            input,
+            Input::Request { .. } | Input::StreamOpen { .. } | Input::PeerCall { .. }
+        );
+        if is_first && self.waiting.len() >= WAITING_MAX {
+            return Admission::Now(input);
+        }
+        let client = if let Input::Request { id, .. } = input { Some(id) } else { None };
+        self.waiting.push_back(Arrival { index, until, input });
+        if self.waiting.len() > WAITING_MAX + MESSAGES_MAX {
+            return Admission::Overflow(self.take_due(u64::MAX, now));
+        }
+        Admission::Later(client)
+    }
+
+    /// Takes the inputs whose index is applied or whose deadline has passed.
+    pub fn take_due(&mut self, applied: u64, now: Monotonic) -> Vec<Input> {
+        if self.waiting.is_empty() {
+            return Vec::new();
+        }
+        let is_due = |arrival: &Arrival| arrival.index <= applied || arrival.until <= now;
+        let (due, waiting) = std::mem::take(&mut self.waiting).into_iter().partition(is_due);
+        self.waiting = waiting;
+        due.into_iter().map(|arrival| arrival.input).collect()
+    }
+
+    /// Fails all waiters when the member stops.
+    pub fn fail_all(&mut self, error: ApiError) -> Vec<Action> {
+        let fail = |arrival: Arrival| match arrival.input {
+            Input::Request { id, .. } => Some(Action::Reply(id, Err(error))),
+            Input::StreamOpen { id, .. } => Some(Action::EndStream(id, Err(error.into()))),
+            Input::PeerCall { id, .. } => Some(promotions::refuse(Promoter::Peer(id), error)),
+            _ => None,
+        };
+        self.waiting.drain(..).filter_map(fail).collect()
+    }
 }
 
 fn token_index(options: &CallOptions) -> Option<u64> {
     match &options.credentials {
         Credentials::Token(token) => Tokens::index(token),
         _ => None,
-    }
-}
-
-impl Server {
-    /// Queues an input that has to wait, and returns any other.
-    pub(in crate::member) fn arrive(
-        &mut self,
-        input: Input,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Option<Input> {
-        if !self.state.auth.is_enabled() && self.waiting.token_waiters.waiting.is_empty() {
-            return Some(input);
-        }
-        let Some((index, until)) =
-            self.waiting.token_waiters.wait(&input, self.applied.index(), now.monotonic)
-        else {
-            return Some(input);
-        };
-        let is_first = matches!(
-            input,
-            Input::Request { .. } | Input::StreamOpen { .. } | Input::PeerCall { .. }
-        );
-        if is_first && self.waiting.token_waiters.waiting.len() >= WAITING_MAX {
-            return Some(input);
-        }
-        if self.waiting.token_waiters.waiting.len() >= WAITING_MAX + MESSAGES_MAX {
-            for arrival in std::mem::take(&mut self.waiting.token_waiters.waiting) {
-                self.accept(now, arrival.input, out);
-            }
-            return Some(input);
-        }
-        if let Input::Request { id, .. } = input {
-            self.waiting.pending_requests.enter(Some(id), WaitReason::Arrival);
-        }
-        self.waiting.token_waiters.waiting.push_back(Arrival { index, until, input });
-        None
-    }
-
-    /// Fails all waiters when the member stops.
-    pub(in crate::member) fn token_waiters_fail(&mut self, error: ApiError, out: &mut Outputs) {
-        for arrival in std::mem::take(&mut self.waiting.token_waiters.waiting) {
-            match arrival.input {
-                Input::Request { id, .. } => self.reply(id, Err(error), out),
-                Input::StreamOpen { id, .. } => {
-                    out.push(Output::StreamEnd { id, result: Err(error.into()) });
-                }
-                Input::PeerCall { id, .. } => self.promote_refused(id, error, out),
-                _ => {}
-            }
-        }
-    }
-
-    /// Processes the inputs whose index is applied or whose deadline has passed.
-    pub(in crate::member) fn admit_waiters(&mut self, now: Now, out: &mut Outputs) {
-        if self.waiting.token_waiters.waiting.is_empty() {
-            return;
-        }
-        let is_due = |arrival: &Arrival| {
-            arrival.index <= self.applied.index() || arrival.until <= now.monotonic
-        };
-        let waiting = std::mem::take(&mut self.waiting.token_waiters.waiting);
-        let (due, waiting) = waiting.into_iter().partition(is_due);
-        self.waiting.token_waiters.waiting = waiting;
-        for arrival in due {
-            self.accept(now, arrival.input, out);
-        }
     }
 }

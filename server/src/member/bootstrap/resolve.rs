@@ -2,11 +2,12 @@
 //! their hosts. Names are resolved one at a time, by whoever drives the comparison, and a name that
 //! does not resolve is retried until a deadline. IP addresses and `localhost` need no resolver.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::config::quote::{quote, quote_list};
 use crate::config::url::{Url, parse_ip};
+pub use crate::member::io::Resolution;
 use crate::report::{Level, LogLine};
 use crate::time::Monotonic;
 
@@ -14,9 +15,6 @@ use crate::time::Monotonic;
 pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The first address of a host, or the resolver's reason for having none: `no such host`.
-pub type Resolution = Result<IpAddr, String>;
 
 /// How far a comparison got.
 #[derive(Clone, Debug, PartialEq, Eq)]

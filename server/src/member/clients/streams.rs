@@ -1,37 +1,38 @@
-//! Client streams: opening them, routing their messages, and ending those that require a leader or
-//! have lost their permissions.
+//! The open streams of clients, each with its kind and the user for whom it acts.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use bytes::Bytes;
-
-use crate::api::ApiError;
-use crate::config::CompatVersion;
+use crate::auth::{AuthStore, Caller};
 use crate::id::StreamId;
-use crate::member::Server;
-use crate::member::auth::callers::Owner;
-use crate::member::io::{
-    CallOptions, Credentials, Output, Outputs, SLICE_BUDGET, StreamKind, StreamMessage,
-};
-use crate::member::server::WorkWaiter;
-use crate::planted::Defect;
-use crate::proto::etcdserverpb::watch_request::RequestUnion;
-use crate::time::Now;
+use crate::member::io::{Credentials, StreamKind};
+
+/// The user for whom an open call acts; anonymous by default. It outlives the call's token.
+#[derive(Clone, Debug, Default)]
+pub struct Owner(pub String);
+
+impl Owner {
+    /// The owner as a caller who has just authenticated.
+    pub fn caller(&self, auth: &AuthStore) -> Caller {
+        if self.0.is_empty() || !auth.is_enabled() {
+            return Caller::default();
+        }
+        Caller { user: self.0.clone(), revision: auth.revision() }
+    }
+}
 
 /// What a stream was opened with.
 #[derive(Debug)]
-struct OpenStream {
-    kind: StreamKind,
-    require_leader: bool,
-    credentials: Credentials,
-    owner: Owner,
+pub struct OpenStream {
+    pub kind: StreamKind,
+    pub require_leader: bool,
+    pub credentials: Credentials,
+    pub owner: Owner,
 }
 
 /// The open streams of clients, of all kinds.
 #[derive(Debug, Default)]
-pub(in crate::member) struct Streams {
-    open: BTreeMap<StreamId, OpenStream>,
+pub struct Streams {
+    pub open: BTreeMap<StreamId, OpenStream>,
 }
 
 impl Streams {
@@ -48,224 +49,7 @@ impl Streams {
         std::mem::take(&mut self.open).into_keys()
     }
 
-    fn requiring_leader(&self) -> Vec<StreamId> {
+    pub fn requiring_leader(&self) -> Vec<StreamId> {
         self.open.iter().filter(|(_, stream)| stream.require_leader).map(|(id, _)| *id).collect()
     }
-}
-
-impl Server {
-    pub(in crate::member) fn stream_open(
-        &mut self,
-        id: StreamId,
-        kind: StreamKind,
-        options: &CallOptions,
-        window_bytes: u64,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let refusal = if self.state.membership.cluster_version().is_none() {
-            Some(ApiError::NotCapable)
-        } else if self.is_learner() && kind != StreamKind::Snapshot {
-            Some(ApiError::NotSupportedForLearner)
-        } else if options.require_leader && self.consensus.leader().is_none() {
-            Some(ApiError::NoLeader)
-        } else if !self.can_open(kind) {
-            Some(ApiError::NotCapable)
-        } else {
-            self.may_open(kind, &options.credentials, now, out).err()
-        };
-        if let Some(error) = refusal {
-            return out.push(Output::StreamEnd { id, result: Err(error.into()) });
-        }
-        match kind {
-            StreamKind::Watch => self.hub.open(id, window_bytes, now.monotonic),
-            StreamKind::Snapshot => self.export_open(id, window_bytes, out),
-            StreamKind::Observe => self.observe_open(id, window_bytes),
-            StreamKind::Range => self.range_open(id, window_bytes),
-            StreamKind::KeepAlive => self.keep_alive_open(id, window_bytes),
-        }
-        let (require_leader, credentials) = (options.require_leader, options.credentials.clone());
-        let owner = self.owner_of(&credentials).unwrap_or_default();
-        self.streams.open.insert(id, OpenStream { kind, require_leader, credentials, owner });
-    }
-
-    /// How many streams the services keep, or the member if that is more.
-    pub(in crate::member) fn stream_count(&self) -> usize {
-        let kept = self.hub.counts().streams
-            + self.snapshots.exports.stream_count()
-            + self.concurrency.observers.stream_count()
-            + self.waiting.range_streams.stream_count()
-            + self.waiting.leases.stream_count();
-        kept.max(self.streams.open.len())
-    }
-
-    /// Ends whatever a stream's owner may not read. Call it when users or roles have changed,
-    /// before anything else is sent.
-    pub(in crate::member) fn reauthorize_streams(&mut self, out: &mut Outputs) {
-        if !self.state.auth.is_enabled() {
-            return;
-        }
-        let open = self.streams.open.iter();
-        let open =
-            open.map(|(id, stream)| (*id, stream.kind, stream.owner.caller(&self.state.auth)));
-        for (id, kind, caller) in open.collect::<Vec<_>>() {
-            let auth = &self.state.auth;
-            let may_read = |key: &[u8], range_end: &[u8]| auth.may_read(&caller, key, range_end);
-            let may_read_all = |keys: Option<(Bytes, Bytes)>| {
-                keys.map_or(Ok(()), |(key, range_end)| may_read(&key, &range_end))
-            };
-            let allowed = match kind {
-                StreamKind::Watch => {
-                    let refusal = |key: &[u8], end: &[u8]| may_read(key, end).err().map(as_status);
-                    self.hub.cancel_refused(id, refusal, &self.state.store, out);
-                    Ok(())
-                }
-                // Each renewal is checked when it begins.
-                StreamKind::KeepAlive => Ok(()),
-                StreamKind::Snapshot => auth.require_root(&caller),
-                StreamKind::Range => may_read_all(self.unsent_range(id)),
-                StreamKind::Observe => may_read_all(self.observed_range(id)),
-            };
-            match allowed {
-                Ok(()) => {}
-                Err(error) if kind == StreamKind::Observe => self.observe_fail(id, error, out),
-                Err(error) => {
-                    self.stream_close(id, out);
-                    out.push(Output::StreamEnd { id, result: Err(error.into()) });
-                }
-            }
-        }
-    }
-
-    /// A snapshot stream requires root. Other streams are authorized per message.
-    fn may_open(
-        &mut self,
-        kind: StreamKind,
-        credentials: &Credentials,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<(), ApiError> {
-        self.logins.touch(credentials, &self.state.auth, now, out);
-        match kind {
-            StreamKind::Snapshot => self.state.auth.require_root(&self.caller_of(credentials)?),
-            _ => Ok(()),
-        }
-    }
-
-    /// Not every driver has a database to stream.
-    fn can_open(&self, kind: StreamKind) -> bool {
-        match kind {
-            StreamKind::Watch | StreamKind::KeepAlive | StreamKind::Observe => true,
-            StreamKind::Snapshot => self.persistence.has_database(),
-            StreamKind::Range => self.config.compat >= CompatVersion::V3_7,
-        }
-    }
-
-    pub(in crate::member) fn stream_message(
-        &mut self,
-        id: StreamId,
-        message: StreamMessage,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let Some(stream) = self.streams.open.get(&id) else { return };
-        self.logins.touch(&stream.credentials, &self.state.auth, now, out);
-        // This member may have learned of the token only after the stream was opened.
-        let owner = self.owner_of(&stream.credentials);
-        let Some(stream) = self.streams.open.get_mut(&id) else { return };
-        if let Some(owner) = owner {
-            stream.owner = owner;
-        }
-        let stream = &self.streams.open[&id];
-        match (stream.kind, message) {
-            (StreamKind::Watch, StreamMessage::Watch(request)) => {
-                let allowed = match &request.request_union {
-                    Some(RequestUnion::CreateRequest(create)) => {
-                        self.may_watch(&stream.credentials, create)
-                    }
-                    _ => Ok(()),
-                };
-                let store = &self.state.store;
-                match allowed {
-                    Ok(()) => self.hub.message(id, &request, store, now.monotonic, out),
-                    Err(error) => self.hub.refuse(id, &as_status(error), store, out),
-                }
-            }
-            (StreamKind::KeepAlive, StreamMessage::KeepAlive(request)) => {
-                self.keep_alive(id, request.id, now, out);
-            }
-            (StreamKind::Observe, StreamMessage::Observe(request)) => {
-                match self.may_observe(&stream.credentials, &request.name) {
-                    Ok(()) => self.observe(id, request.name, now, out),
-                    Err(error) => self.observe_fail(id, error, out),
-                }
-            }
-            (StreamKind::Range, StreamMessage::Range(request)) => {
-                self.range_ask(id, request, now, out);
-            }
-            // A message of another method cannot arrive on this one.
-            _ => {}
-        }
-    }
-
-    /// Grows a stream's flow-control window.
-    pub(in crate::member) fn stream_window(
-        &mut self,
-        id: StreamId,
-        bytes: u64,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        match self.streams.open.get(&id).map(|stream| stream.kind) {
-            Some(StreamKind::Watch) => self.hub.window(id, bytes, now.monotonic, out),
-            Some(StreamKind::Snapshot) => self.export_window(id, bytes, out),
-            Some(StreamKind::Observe) => self.observe_window(id, bytes, now, out),
-            Some(StreamKind::Range) => self.range_window(id, bytes, out),
-            Some(StreamKind::KeepAlive) => self.keep_alive_window(id, bytes, now, out),
-            None => {}
-        }
-    }
-
-    pub(in crate::member) fn stream_close(&mut self, id: StreamId, out: &mut Outputs) {
-        if let Some(stream) = self.streams.open.remove(&id) {
-            match stream.kind {
-                StreamKind::Watch => self.hub.close(id),
-                StreamKind::KeepAlive => self.keep_alive_close(id),
-                StreamKind::Snapshot => self.export_close(id, out),
-                StreamKind::Observe => self.observe_close(id),
-                StreamKind::Range => self.range_close(id),
-            }
-        }
-    }
-
-    /// Lets watchers catch up, and ends streams that require a leader when there has been none for
-    /// three election timeouts.
-    pub(in crate::member) fn stream_timers(&mut self, now: Now, out: &mut Outputs) {
-        if self.hub.next_deadline().is_some_and(|at| at <= now.monotonic) && out.has_budget() {
-            let spent = self.hub.tick(&self.state.store, now.monotonic, SLICE_BUDGET, out);
-            out.spend(spent);
-            if let Some(job) = self.hub.take_job() {
-                self.hand_out(WorkWaiter::Watchers, job, out);
-            }
-        }
-        let timeout = Duration::from_millis(3 * self.config.election_timeout_ms);
-        let is_hopeless = self.leadership.is_leaderless_for(timeout, now.monotonic);
-        if !is_hopeless || self.config.defect().is(Defect::WatchNoRequireLeader) {
-            return;
-        }
-        for id in self.streams.requiring_leader() {
-            self.stream_close(id, out);
-            out.push(Output::StreamEnd { id, result: Err(ApiError::NoLeader.into()) });
-        }
-    }
-}
-
-/// Formats a watch's authorization error as Go prints a gRPC status (contract-api.md, section 3.9).
-fn as_status(error: ApiError) -> String {
-    let (code, error) = match error {
-        ApiError::UserEmpty | ApiError::AuthRevisionOld => ("InvalidArgument", error),
-        ApiError::InvalidAuthToken => ("Unauthenticated", error),
-        _ => ("PermissionDenied", ApiError::PermissionDenied),
-    };
-    format!("rpc error: code = {code} desc = {error}")
 }

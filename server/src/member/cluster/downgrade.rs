@@ -7,246 +7,115 @@
 //! downgrade once all have reached the target.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use super::versions::ask_versions;
 use crate::api::{ApiError, Response};
 use crate::config::CompatVersion;
 use crate::id::{CallId, MemberId, RequestId};
-use crate::member::Server;
-use crate::member::io::{Output, Outputs, PeerAnswer, PeerCallError};
-use crate::member::server::{ProposalWaiter, ReadWaiter};
-use crate::membership::Downgrade;
+use crate::member::io::{Outputs, PeerAnswer};
+use crate::member::part::calls::PeerResult;
+use crate::member::part::waiters::{PendingDowngrade, ProposalWaiter, ReadWaiter};
+use crate::member::part::{Action, Calls, Facts};
+use crate::membership::{Downgrade, Membership};
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::downgrade_request::DowngradeAction;
 use crate::report::{Level, LogLine};
 use crate::state::Command;
-use crate::storage::log::EntryKind;
-use crate::time::{Monotonic, Now};
+use crate::time::Monotonic;
 use crate::version::Version;
 
 const CANCEL_FAILED: &str = "failed to cancel downgrade";
-
-/// A downgrade request, executed after a linearizable read.
-#[derive(Clone, Debug)]
-pub(in crate::member) enum PendingDowngrade {
-    /// Check whether the cluster can be downgraded to this version.
-    Validate(RequestId, Version),
-    /// Start a downgrade to this version.
-    Enable(RequestId, Version),
-    /// Cancel the downgrade; `None` if the member itself requests it.
-    Cancel(Option<RequestId>),
-}
-
-impl PendingDowngrade {
-    pub(in crate::member) fn client(&self) -> Option<RequestId> {
-        match self {
-            PendingDowngrade::Validate(id, _) | PendingDowngrade::Enable(id, _) => Some(*id),
-            PendingDowngrade::Cancel(id) => *id,
-        }
-    }
-}
 
 /// The server and cluster versions that a member reports.
 type ReportedVersions = Option<(String, String)>;
 
 /// The leader's check for a completed downgrade. One poll runs at a time.
 #[derive(Debug, Default)]
-pub(in crate::member) struct DowngradeMonitor {
+pub struct DowngradeMonitor {
     next_at: Option<Monotonic>,
     calls: BTreeMap<CallId, MemberId>,
     reported: BTreeMap<MemberId, ReportedVersions>,
 }
 
-impl Server {
-    /// Handles a client's `Downgrade` request.
-    pub(in crate::member) fn downgrade(
-        &mut self,
-        id: RequestId,
-        request: &pb::DowngradeRequest,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<(), ApiError> {
-        let pending = match DowngradeAction::try_from(request.action) {
-            Ok(DowngradeAction::Validate) => {
-                PendingDowngrade::Validate(id, target(&request.version)?)
-            }
-            Ok(DowngradeAction::Enable) => match target(&request.version) {
-                Ok(version) => PendingDowngrade::Enable(id, version),
-                Err(error) => return Err(rejected(error, out)),
-            },
-            Ok(DowngradeAction::Cancel) => PendingDowngrade::Cancel(Some(id)),
-            Err(_) => return Err(ApiError::UnknownMethod),
-        };
-        self.register_read(ReadWaiter::Downgrade(pending), now, out);
-        Ok(())
-    }
-
-    /// Executes a request once its read index is applied.
-    pub(in crate::member) fn downgrade_confirmed(
-        &mut self,
-        pending: PendingDowngrade,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let set = match &pending {
-            PendingDowngrade::Validate(id, version) => {
-                let result = self.may_downgrade(version).map(|()| self.downgrade_response());
-                return self.reply(*id, result, out);
-            }
-            PendingDowngrade::Enable(_, version) => self
-                .may_downgrade(version)
-                .map(|()| Downgrade { enabled: true, target: version.to_string() }),
-            PendingDowngrade::Cancel(_) if self.state.membership.downgrade().enabled => {
-                Ok(Downgrade::default())
-            }
-            PendingDowngrade::Cancel(_) => Err(ApiError::NoInflightDowngrade),
-        };
-        let set = match set {
-            Ok(set) => set,
-            Err(error) => return self.downgrade_refused(pending, error, out),
-        };
-        let proposal = self.internal_proposal(Command::Downgrade(set));
-        let id = proposal.id;
-        if let Some(request) = pending.client() {
-            out.push(Output::Note(crate::member::io::Note::Proposed { request, entry_id: id }));
-        }
-        let (data, waiter) = (proposal.encode().into(), ProposalWaiter::Downgrade(pending));
-        self.propose(id, EntryKind::Normal, data, waiter, now, out);
-    }
-
-    /// Fails a request. Since etcd 3.6, a failed cancel still reports success to the client.
-    pub(in crate::member) fn downgrade_refused(
-        &mut self,
-        pending: PendingDowngrade,
-        error: ApiError,
-        out: &mut Outputs,
-    ) {
-        let is_lenient = self.config.compat >= CompatVersion::V3_6;
-        match pending {
-            PendingDowngrade::Validate(id, _) => self.reply(id, Err(error), out),
-            PendingDowngrade::Enable(id, _) => {
-                let error = rejected(error, out);
-                self.reply(id, Err(error), out);
-            }
-            PendingDowngrade::Cancel(Some(id)) if !is_lenient => self.reply(id, Err(error), out),
-            PendingDowngrade::Cancel(client) => {
-                let line = LogLine::new(Level::Warn, CANCEL_FAILED).with("error", error.text());
-                out.push(Output::LogLine(line));
-                if let Some(id) = client {
-                    let response = self.downgrade_response();
-                    self.reply(id, Ok(response), out);
-                }
-            }
-        }
-    }
-
-    /// Answers a request once its entry is applied.
-    pub(in crate::member) fn downgrade_set(
-        &mut self,
-        pending: &PendingDowngrade,
-        out: &mut Outputs,
-    ) {
-        if let Some(id) = pending.client() {
-            let response = self.downgrade_response();
-            self.reply(id, Ok(response), out);
-        }
-    }
-
-    fn downgrade_response(&self) -> Response {
-        let compat = self.config.compat;
-        let show = |version: &Version| match compat {
-            CompatVersion::V3_5 => version.to_string(),
-            _ => version.short(),
-        };
-        Response::Downgrade(pb::DowngradeResponse {
-            header: Some(self.header(self.state.store.revision())),
-            version: self.state.membership.cluster_version().map_or_else(String::new, show),
-        })
-    }
-
-    /// The target must be one minor version below the cluster's, with no downgrade in progress.
-    fn may_downgrade(&self, target: &Version) -> Result<(), ApiError> {
-        let Some(cluster) = self.state.membership.cluster_version() else {
-            return Err(ApiError::ClusterVersionUnavailable);
-        };
-        if target.next_minor() != cluster.major_minor() {
-            return Err(ApiError::InvalidDowngradeTarget);
-        }
-        if self.state.membership.downgrade().enabled {
-            return Err(ApiError::DowngradeInProcess);
-        }
-        Ok(())
-    }
-
+impl DowngradeMonitor {
     /// Polls all members for their versions during a downgrade.
-    pub(in crate::member) fn downgrade_timer(&mut self, now: Now, out: &mut Outputs) {
-        let period = self.config.downgrade_check_time;
-        let is_watched = self.state.membership.downgrade().enabled && !period.is_zero();
-        if !is_watched || !self.consensus.is_leader() {
-            if self.maintenance.downgrades.next_at.is_some() {
-                self.maintenance.downgrades = DowngradeMonitor::default();
-            }
-            return;
+    pub fn timer(
+        &mut self,
+        period: Duration,
+        facts: &Facts,
+        membership: &Membership,
+        calls: &mut Calls,
+        out: &mut Outputs,
+    ) -> Option<Action> {
+        let is_watched = membership.downgrade().enabled && !period.is_zero();
+        if !is_watched || !facts.is_leader {
+            *self = DowngradeMonitor::default();
+            return None;
         }
-        let at = *self.maintenance.downgrades.next_at.get_or_insert(now.monotonic.after(period));
-        if now.monotonic < at {
-            return;
+        let at = *self.next_at.get_or_insert(facts.now.after(period));
+        if facts.now < at {
+            return None;
         }
-        self.maintenance.downgrades.next_at = Some(now.monotonic.after(period));
-        let cluster = self.state.membership.cluster_version().map(Version::to_string);
-        let own = (self.config.compat.server_version().to_owned(), cluster.unwrap_or_default());
-        let (calls, unreachable) = self.ask_versions(out);
-        let mut reported = BTreeMap::from([(self.id(), Some(own))]);
+        self.next_at = Some(facts.now.after(period));
+        let cluster = membership.cluster_version().map(Version::to_string);
+        let own = (facts.compat.server_version().to_owned(), cluster.unwrap_or_default());
+        let (calls, unreachable) = ask_versions(facts, membership, calls, out);
+        let mut reported = BTreeMap::from([(facts.id(), Some(own))]);
         reported.extend(unreachable.into_iter().map(|peer| (peer, None)));
-        (self.maintenance.downgrades.calls, self.maintenance.downgrades.reported) =
-            (calls, reported);
-        self.end_downgrade(now, out);
+        (self.calls, self.reported) = (calls, reported);
+        self.conclude(facts, membership, out)
     }
 
-    /// Handles a peer's response. Returns whether it belonged to the current poll.
-    pub(super) fn downgrade_answer(
+    /// Handles a peer's response, if it belongs to the current poll.
+    pub(super) fn answered(
         &mut self,
         call: CallId,
-        result: &Result<PeerAnswer, PeerCallError>,
-        now: Now,
+        result: &PeerResult,
+        facts: &Facts,
+        membership: &Membership,
         out: &mut Outputs,
-    ) -> bool {
-        let Some(peer) = self.maintenance.downgrades.calls.remove(&call) else { return false };
+    ) -> Option<Action> {
+        let peer = self.calls.remove(&call)?;
         let reported = match result {
             Ok(PeerAnswer::Version { server, cluster }) => Some((server.clone(), cluster.clone())),
             _ => None,
         };
-        self.maintenance.downgrades.reported.insert(peer, reported);
-        self.end_downgrade(now, out);
-        true
+        let earlier = self.reported.insert(peer, reported);
+        assert!(earlier.is_none(), "a poll asks each member once");
+        self.conclude(facts, membership, out)
     }
 
     /// Once the poll has finished, cancels the downgrade if it is complete.
-    fn end_downgrade(&mut self, now: Now, out: &mut Outputs) {
-        let target = self.state.membership.downgrade().target.clone();
-        if !self.maintenance.downgrades.calls.is_empty()
-            || self.maintenance.downgrades.reported.is_empty()
-        {
-            return;
+    fn conclude(
+        &mut self,
+        facts: &Facts,
+        membership: &Membership,
+        out: &mut Outputs,
+    ) -> Option<Action> {
+        let target = membership.downgrade().target.clone();
+        if !self.calls.is_empty() || self.reported.is_empty() {
+            return None;
         }
-        let reported = std::mem::take(&mut self.maintenance.downgrades.reported);
-        let Ok(target_version) = Version::parse(&target) else { return };
+        let reported = std::mem::take(&mut self.reported);
+        let target_version = Version::parse(&target).ok()?;
         // etcd 3.5 only requires that all members report the lowered cluster version.
-        let is_of_cluster = self.config.compat == CompatVersion::V3_5;
+        let is_of_cluster = facts.compat == CompatVersion::V3_5;
         for (member, reported) in reported {
-            let Some((server, cluster)) = reported else { return };
+            let (server, cluster) = reported?;
             let text = if is_of_cluster { &cluster } else { &server };
             let version = match Version::parse(text) {
                 Ok(version) if is_of_cluster => version,
                 Ok(version) => version.major_minor(),
                 Err(error) => {
                     let text = "failed to parse server version of the remote member";
-                    out.push(Output::LogLine(
+                    out.log(
                         LogLine::new(Level::Warn, text)
                             .with("remote-member-id", member.to_string())
                             .with("remote-member-version", server)
                             .with("error", error.to_string()),
-                    ));
-                    return;
+                    );
+                    return None;
                 }
             };
             if version != target_version {
@@ -254,14 +123,114 @@ impl Server {
                     .with("remote-member-id", member.to_string())
                     .with("current-server-version", version.to_string())
                     .with("target-version", target_version.to_string());
-                return out.push(Output::LogLine(line));
+                out.log(line);
+                return None;
             }
         }
         let line = LogLine::new(Level::Info, "the cluster has been downgraded")
             .with("cluster-version", target);
-        out.push(Output::LogLine(line));
-        self.register_read(ReadWaiter::Downgrade(PendingDowngrade::Cancel(None)), now, out);
+        out.log(line);
+        Some(Action::Read(ReadWaiter::Downgrade(PendingDowngrade::Cancel(None))))
     }
+}
+
+/// Handles a client's `Downgrade` request.
+pub fn request(
+    id: RequestId,
+    request: &pb::DowngradeRequest,
+
+    out: &mut Outputs,
+) -> Result<Action, ApiError> {
+    let pending = match DowngradeAction::try_from(request.action) {
+        Ok(DowngradeAction::Validate) => PendingDowngrade::Validate(id, target(&request.version)?),
+        Ok(DowngradeAction::Enable) => match target(&request.version) {
+            Ok(version) => PendingDowngrade::Enable(id, version),
+            Err(error) => return Err(rejected(error, out)),
+        },
+        Ok(DowngradeAction::Cancel) => PendingDowngrade::Cancel(Some(id)),
+        Err(_) => return Err(ApiError::UnknownMethod),
+    };
+    Ok(Action::Read(ReadWaiter::Downgrade(pending)))
+}
+
+/// Executes a request once its read index is applied.
+pub fn confirmed(
+    pending: PendingDowngrade,
+    facts: &Facts,
+    membership: &Membership,
+    out: &mut Outputs,
+) -> Option<Action> {
+    let set = match &pending {
+        PendingDowngrade::Validate(id, version) => {
+            let result = may_downgrade(version, membership).map(|()| response(facts, membership));
+            return Some(Action::Reply(*id, result));
+        }
+        PendingDowngrade::Enable(_, version) => may_downgrade(version, membership)
+            .map(|()| Downgrade { enabled: true, target: version.to_string() }),
+        PendingDowngrade::Cancel(_) if membership.downgrade().enabled => Ok(Downgrade::default()),
+        PendingDowngrade::Cancel(_) => Err(ApiError::NoInflightDowngrade),
+    };
+    match set {
+        Ok(set) => {
+            Some(Action::Submit(Command::Downgrade(set), Some(ProposalWaiter::Downgrade(pending))))
+        }
+        Err(error) => failed(&pending, error, facts, membership, out),
+    }
+}
+
+/// Fails a request. Since etcd 3.6, a failed cancel still reports success to the client.
+pub fn failed(
+    pending: &PendingDowngrade,
+    error: ApiError,
+    facts: &Facts,
+    membership: &Membership,
+    out: &mut Outputs,
+) -> Option<Action> {
+    let is_lenient = facts.compat >= CompatVersion::V3_6;
+    match *pending {
+        PendingDowngrade::Validate(id, _) => Some(Action::Reply(id, Err(error))),
+        PendingDowngrade::Enable(id, _) => Some(Action::Reply(id, Err(rejected(error, out)))),
+        PendingDowngrade::Cancel(Some(id)) if !is_lenient => Some(Action::Reply(id, Err(error))),
+        PendingDowngrade::Cancel(_) => {
+            out.log(LogLine::new(Level::Warn, CANCEL_FAILED).with("error", error.text()));
+            succeeded(pending, facts, membership)
+        }
+    }
+}
+
+/// Reports success to the client of a request, if it has one.
+pub fn succeeded(
+    pending: &PendingDowngrade,
+    facts: &Facts,
+    membership: &Membership,
+) -> Option<Action> {
+    pending.client().map(|id| Action::Reply(id, Ok(response(facts, membership))))
+}
+
+fn response(facts: &Facts, membership: &Membership) -> Response {
+    let compat = facts.compat;
+    let show = |version: &Version| match compat {
+        CompatVersion::V3_5 => version.to_string(),
+        _ => version.short(),
+    };
+    Response::Downgrade(pb::DowngradeResponse {
+        header: Some(facts.header()),
+        version: membership.cluster_version().map_or_else(String::new, show),
+    })
+}
+
+/// The target must be one minor version below the cluster's, with no downgrade in progress.
+fn may_downgrade(target: &Version, membership: &Membership) -> Result<(), ApiError> {
+    let Some(cluster) = membership.cluster_version() else {
+        return Err(ApiError::ClusterVersionUnavailable);
+    };
+    if target.next_minor() != cluster.major_minor() {
+        return Err(ApiError::InvalidDowngradeTarget);
+    }
+    if membership.downgrade().enabled {
+        return Err(ApiError::DowngradeInProcess);
+    }
+    Ok(())
 }
 
 /// Parses `X.Y` or `X.Y.Z`, ignoring the patch version.
@@ -274,6 +243,6 @@ fn target(text: &str) -> Result<Version, ApiError> {
 
 fn rejected(error: ApiError, out: &mut Outputs) -> ApiError {
     let text = "reject downgrade request";
-    out.push(Output::LogLine(LogLine::new(Level::Warn, text).with("error", error.text())));
+    out.log(LogLine::new(Level::Warn, text).with("error", error.text()));
     error
 }

@@ -2,12 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::id::MemberId;
+use super::dial::{Local, check_dial, refusal_line};
+use crate::id::{CallId, MemberId};
+use crate::member::io::{DialRefusal, Output, Outputs, PeerChange, PeerHeader};
+use crate::member::part::Facts;
+use crate::membership::{MemberChange, Membership};
+use crate::report::{Level, LogLine};
 use crate::time::Monotonic;
 
 /// The other members known to the transport.
 #[derive(Debug, Default)]
-pub(in crate::member) struct PeerTable {
+pub struct PeerTable {
     known: BTreeSet<MemberId>,
     active_since: BTreeMap<MemberId, Monotonic>,
     /// How often each peer was disconnected, for the metrics.
@@ -15,20 +20,15 @@ pub(in crate::member) struct PeerTable {
 }
 
 impl PeerTable {
-    /// Adds a peer.
-    pub fn add(&mut self, peer: MemberId) {
-        self.known.insert(peer);
-    }
-
     /// Removes a peer.
-    pub fn remove(&mut self, peer: MemberId) {
+    fn remove(&mut self, peer: MemberId) {
         self.disconnects.remove(&peer);
         self.known.remove(&peer);
         self.active_since.remove(&peer);
     }
 
     /// Whether the transport knows this peer.
-    pub fn has(&self, peer: MemberId) -> bool {
+    fn has(&self, peer: MemberId) -> bool {
         self.known.contains(&peer)
     }
 
@@ -44,13 +44,13 @@ impl PeerTable {
         is_new
     }
 
-    /// Marks a peer unreachable. False if it already was.
-    pub fn lost(&mut self, peer: MemberId) -> bool {
-        let was_active = self.active_since.remove(&peer).is_some();
-        if was_active {
+    /// Marks a peer unreachable.
+    pub fn lost(&mut self, peer: MemberId, out: &mut Outputs) {
+        if self.active_since.remove(&peer).is_some() {
             *self.disconnects.entry(peer).or_default() += 1;
+            let text = "peer became inactive (message send to peer failed)";
+            out.log(LogLine::new(Level::Warn, text).with("peer-id", peer.to_string()));
         }
-        was_active
     }
 
     /// The reachable peers, each with the time at which it became reachable.
@@ -61,6 +61,88 @@ impl PeerTable {
     /// Whether a peer has been continuously reachable since `since`.
     pub fn is_active_since(&self, peer: MemberId, since: Monotonic) -> bool {
         self.active_since.get(&peer).is_some_and(|active| *active <= since)
+    }
+
+    /// Applies a change to the peer table and passes it to the transport.
+    pub fn change(&mut self, change: PeerChange, out: &mut Outputs) {
+        match &change {
+            PeerChange::Add { id, .. } => _ = self.known.insert(*id),
+            PeerChange::Remove(id) => self.remove(*id),
+            PeerChange::Remote { .. } | PeerChange::Update { .. } => {}
+        }
+        out.push(Output::Peers(change));
+    }
+
+    /// Updates the transport's peers to match the current membership.
+    pub fn adopt(
+        &mut self,
+        own: MemberId,
+        before: &Membership,
+        membership: &Membership,
+        out: &mut Outputs,
+    ) {
+        let mut changes = Vec::new();
+        for id in self.all().filter(|id| membership.get(*id).is_none()) {
+            changes.push(PeerChange::Remove(id));
+        }
+        for member in membership.members().filter(|member| member.id != own) {
+            let (id, urls) = (member.id, member.peer_urls.clone());
+            let is_moved = before.get(id).is_none_or(|known| known.peer_urls != urls);
+            match self.has(id) {
+                false => changes.push(PeerChange::Add { id, urls }),
+                true if is_moved => changes.push(PeerChange::Update { id, urls }),
+                true => {}
+            }
+        }
+        changes.into_iter().for_each(|change| self.change(change, out));
+    }
+
+    /// Updates the transport's peers after a change of membership.
+    pub fn follow(&mut self, own: MemberId, change: &MemberChange, out: &mut Outputs) {
+        let change = match change {
+            MemberChange::Add(member) if member.id != own => {
+                PeerChange::Add { id: member.id, urls: member.peer_urls.clone() }
+            }
+            MemberChange::Remove(id) if *id != own => PeerChange::Remove(*id),
+            MemberChange::Update { id, peer_urls } if *id != own => {
+                PeerChange::Update { id: *id, urls: peer_urls.clone() }
+            }
+            _ => return,
+        };
+        self.change(change, out);
+    }
+
+    /// Accepts or refuses a peer's connection.
+    pub fn dialed(
+        &self,
+        id: CallId,
+        header: &PeerHeader,
+        facts: &Facts,
+        membership: &Membership,
+        out: &mut Outputs,
+    ) {
+        let local = Local {
+            identity: facts.identity,
+            compat: facts.compat,
+            is_removed: &|member| membership.is_removed(member),
+            is_peer: &|member| self.has(member),
+        };
+        let result = check_dial(local, header);
+        if let Err(refusal) = result
+            && let Some(line) = refusal_line(local, header, refusal)
+        {
+            out.log(line);
+        }
+        // Register an unknown sender so that it can be answered. Otherwise a member that lacks the
+        // entries which add its peers could never receive them.
+        let is_unknown = !self.has(header.from) && header.from != facts.id();
+        let is_reached = matches!(result, Ok(()) | Err(DialRefusal::SenderNotFound));
+        let is_removed = membership.is_removed(header.from);
+        if is_unknown && is_reached && !is_removed && !header.peer_urls.is_empty() {
+            let (id, urls) = (header.from, header.peer_urls.clone());
+            out.push(Output::Peers(PeerChange::Remote { id, urls }));
+        }
+        out.push(Output::DialAnswer { id, result });
     }
 }
 

@@ -6,36 +6,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::peers::NOT_LEARNER;
-use super::reconfigure::to_proto;
+use super::reconfigure;
 use crate::api::{ApiError, Response};
 use crate::id::{CallId, MemberId, RequestId};
-use crate::member::Server;
-use crate::member::clients::pending_requests::WaitReason;
 use crate::member::io::{Output, Outputs, PeerAnswer, PeerCall, PeerCallError};
-use crate::member::server::ProposalWaiter;
-use crate::membership::MemberInfo;
+use crate::member::part::calls::{PeerResult, peer_refusal};
+use crate::member::part::waiters::Promoter;
+use crate::member::part::{Action, Calls, Facts};
+use crate::membership::{MemberInfo, Membership};
 use crate::proto::etcdserverpb as pb;
-use crate::time::{Monotonic, Now};
+use crate::time::Monotonic;
+
+/// The peer protocol's text for `ApiError::NotLearner`.
+const NOT_LEARNER: &str = "membership: can only promote a learner member";
 
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-
-/// Who asked for a promotion.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::member) enum Requester {
-    Client(RequestId),
-    /// A peer that believes this member is the leader.
-    Peer(CallId),
-}
-
-impl From<Requester> for ProposalWaiter {
-    fn from(requester: Requester) -> ProposalWaiter {
-        match requester {
-            Requester::Client(id) => ProposalWaiter::Client(id),
-            Requester::Peer(id) => ProposalWaiter::PeerPromote(id),
-        }
-    }
-}
 
 #[derive(Debug)]
 struct Promotion {
@@ -56,87 +41,83 @@ impl Promotion {
 
 /// The forwarded promotions that have no answer yet.
 #[derive(Debug, Default)]
-pub(in crate::member) struct Promotions(BTreeMap<Requester, Promotion>);
+pub struct Promotions(BTreeMap<Promoter, Promotion>);
 
 impl Promotions {
     pub fn forget(&mut self, id: RequestId) {
-        self.0.remove(&Requester::Client(id));
+        self.0.remove(&Promoter::Client(id));
     }
 
-    pub fn drain(&mut self) -> impl Iterator<Item = Requester> + use<> {
-        std::mem::take(&mut self.0).into_keys()
+    /// Fails all promotions when the member stops.
+    pub fn fail_all(&mut self, error: ApiError) -> Vec<Action> {
+        std::mem::take(&mut self.0).into_keys().map(|id| refuse(id, error)).collect()
     }
 
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.0.values().map(Promotion::deadline).min()
     }
-}
 
-impl Server {
-    pub(super) fn forward_promotion(
+    /// Begins a promotion. Only the leader knows a learner's progress, so any other member returns
+    /// no action and keeps the request. The caller must then `attempt` it.
+    pub fn begin(
         &mut self,
-        id: Requester,
+        id: Promoter,
         learner: MemberId,
         token: Option<Bytes>,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let until = now.monotonic.after(self.request_timeout());
-        let promotion = Promotion { learner, token, call: None, retry_at: None, until };
-        if let Requester::Client(id) = id {
-            self.waiting.pending_requests.enter(Some(id), WaitReason::Promotion);
+        facts: &Facts,
+    ) -> Option<Action> {
+        if facts.is_leader {
+            return Some(Action::Promote(id, learner));
         }
-        self.attempt_promotion(id, promotion, now, out);
+        let until = facts.now.after(facts.request_timeout);
+        self.0.insert(id, Promotion { learner, token, call: None, retry_at: None, until });
+        None
     }
 
-    pub(in crate::member) fn promotion_timers(&mut self, now: Now, out: &mut Outputs) {
-        for (id, promotion) in std::mem::take(&mut self.waiting.promotions.0) {
-            if promotion.deadline() <= now.monotonic {
-                self.attempt_promotion(id, promotion, now, out);
-            } else {
-                self.waiting.promotions.0.insert(id, promotion);
-            }
-        }
+    /// The promotions that need another `attempt`.
+    pub fn due(&self, now: Monotonic) -> Vec<Promoter> {
+        self.0.iter().filter(|(_, it)| it.deadline() <= now).map(|(id, _)| *id).collect()
     }
 
-    fn attempt_promotion(
+    /// Asks the leader for a promotion, unless it has timed out.
+    pub fn attempt(
         &mut self,
-        id: Requester,
-        mut promotion: Promotion,
-        now: Now,
+        id: Promoter,
+        facts: &Facts,
+        membership: &Membership,
+        calls: &mut Calls,
         out: &mut Outputs,
-    ) {
-        if now.monotonic >= promotion.until {
+    ) -> Option<Action> {
+        let mut promotion = self.0.remove(&id).expect("only a pending promotion is attempted");
+        if facts.now >= promotion.until {
             // Clients take "no leader" to mean that nothing happened.
             let error =
                 if promotion.call.is_some() { ApiError::Timeout } else { ApiError::NoLeader };
-            return self.end_promotion(id, Err(error), out);
+            return Some(refuse(id, error));
         }
+        let is_in_flight = promotion.call.is_some() && promotion.retry_at.is_none();
+        assert!(!is_in_flight, "a promotion makes one call at a time");
         // Raft ignores a change of members until a new leader has applied an entry of its term.
-        if self.consensus.is_leader() && self.applied.term() == self.consensus.term() {
-            let proposed = self.promote(promotion.learner, id.into(), now, out);
-            return proposed.unwrap_or_else(|error| self.end_promotion(id, Err(error), out));
+        if facts.is_leader && facts.applied_term == facts.term {
+            return Some(Action::Promote(id, promotion.learner));
         }
-        let leader = self.consensus.leader().filter(|leader| *leader != self.id());
+        let leader = facts.leader.filter(|leader| *leader != facts.id());
         let question = PeerCall::Promote(promotion.learner, promotion.token.clone());
-        let call = leader.and_then(|leader| self.call_member(leader, question, out));
+        let call = leader.and_then(|id| calls.call_member(membership.get(id)?, question, out));
         promotion.call = call.or(promotion.call);
-        promotion.retry_at = call.is_none().then(|| now.monotonic.after(RETRY_PAUSE));
-        self.waiting.promotions.0.insert(id, promotion);
+        promotion.retry_at = call.is_none().then(|| facts.now.after(RETRY_PAUSE));
+        self.0.insert(id, promotion);
+        None
     }
 
-    /// Handles the result of a call. False if no promotion waits for it.
-    pub(super) fn promotion_answer(
+    /// Handles the result of a call, if a promotion waits for it.
+    pub(super) fn answered(
         &mut self,
         call: CallId,
-        result: &Result<PeerAnswer, PeerCallError>,
-        now: Now,
-        out: &mut Outputs,
-    ) -> bool {
-        let mut all = self.waiting.promotions.0.iter_mut();
-        let Some((&id, promotion)) = all.find(|(_, it)| it.call == Some(call)) else {
-            return false;
-        };
+        result: &PeerResult,
+        facts: &Facts,
+    ) -> Option<Action> {
+        let (&id, promotion) = self.0.iter_mut().find(|(_, it)| it.call == Some(call))?;
         let answer = match result {
             Ok(PeerAnswer::Promoted(members)) => Ok(members.clone()),
             Err(PeerCallError::Refused { status: 404, .. }) => Err(ApiError::MemberNotFound),
@@ -149,32 +130,44 @@ impl Server {
                 Err(ApiError::LearnerNotReady)
             }
             _ => {
-                promotion.retry_at = Some(now.monotonic.after(RETRY_PAUSE));
-                return true;
+                promotion.retry_at = Some(facts.now.after(RETRY_PAUSE));
+                return None;
             }
         };
-        self.waiting.promotions.0.remove(&id);
-        self.end_promotion(id, answer, out);
-        true
+        self.0.remove(&id);
+        Some(answer.map_or_else(|error| refuse(id, error), |members| promoted(id, members, facts)))
     }
+}
 
-    pub(in crate::member) fn end_promotion(
-        &mut self,
-        requester: Requester,
-        result: Result<Vec<MemberInfo>, ApiError>,
-        out: &mut Outputs,
-    ) {
-        match (requester, result) {
-            (Requester::Client(id), Ok(members)) => {
-                let members = members.iter().map(to_proto).collect();
-                let response = pb::MemberPromoteResponse { header: Some(self.header(0)), members };
-                self.reply(id, Ok(Response::MemberPromote(response)), out);
-            }
-            (Requester::Client(id), Err(error)) => self.reply(id, Err(error), out),
-            (Requester::Peer(id), Ok(members)) => {
-                out.push(Output::PeerAnswer { id, result: Ok(PeerAnswer::Promoted(members)) });
-            }
-            (Requester::Peer(id), Err(error)) => self.promote_refused(id, error, out),
+/// Reports a successful promotion, with the members after it.
+pub fn promoted(promoter: Promoter, members: Vec<MemberInfo>, facts: &Facts) -> Action {
+    match promoter {
+        Promoter::Client(id) => {
+            let (header, members) = reconfigure::listing(members.iter(), facts);
+            let response = pb::MemberPromoteResponse { header, members };
+            Action::Reply(id, Ok(Response::MemberPromote(response)))
+        }
+        Promoter::Peer(id) => {
+            Action::Emit(Output::PeerAnswer { id, result: Ok(PeerAnswer::Promoted(members)) })
         }
     }
+}
+
+/// Reports a failed promotion.
+pub fn refuse(promoter: Promoter, error: ApiError) -> Action {
+    let id = match promoter {
+        Promoter::Client(id) => return Action::Reply(id, Err(error)),
+        Promoter::Peer(id) => id,
+    };
+    let status = match error {
+        ApiError::MemberNotFound => 404,
+        ApiError::Timeout | ApiError::TimeoutLeaderFailure | ApiError::TimeoutConnectionLost => 408,
+        _ => 412,
+    };
+    let text = match error {
+        ApiError::MemberNotFound => "membership: ID not found",
+        ApiError::NotLearner => NOT_LEARNER,
+        other => other.text(),
+    };
+    Action::Emit(peer_refusal(id, status, text))
 }

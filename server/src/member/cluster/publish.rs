@@ -7,19 +7,19 @@ use std::time::Duration;
 use prost::Message as _;
 
 use crate::api::ApiError;
-use crate::config::CompatVersion;
-use crate::member::Server;
+use crate::config::{CompatVersion, Config};
 use crate::member::io::{Output, Outputs};
-use crate::member::server::ProposalWaiter;
+use crate::member::part::waiters::ProposalWaiter;
+use crate::member::part::{Action, Facts};
+use crate::membership::Membership;
 use crate::proto::{etcdserverpb as pb, v2pb};
 use crate::report::{Level, LogLine};
 use crate::state::Command;
-use crate::storage::log::EntryKind;
-use crate::time::{Monotonic, Now};
+use crate::time::Monotonic;
 
 /// The progress of the publication, and when to retry.
 #[derive(Debug, Default)]
-pub(in crate::member) struct Publish {
+pub struct Publish {
     requested_at: Option<Monotonic>,
     retry_at: Option<Monotonic>,
     is_done: bool,
@@ -28,85 +28,69 @@ pub(in crate::member) struct Publish {
 
 impl Publish {
     /// Whether the member has announced readiness.
-    pub(in crate::member) fn is_ready(&self) -> bool {
+    pub fn is_ready(&self) -> bool {
         self.is_ready
     }
-}
 
-impl Server {
     /// Proposes this member's attributes.
-    pub(in crate::member) fn publish_attributes(&mut self, now: Now, out: &mut Outputs) {
-        self.publish.requested_at = Some(now.monotonic);
-        let (id, data) = if self.config.compat == CompatVersion::V3_5 {
-            let id = self.ids.next_id();
-            (id, self.v2_attributes(id))
-        } else {
-            let attributes = pb::Attributes {
-                name: self.config.name.clone(),
-                client_urls: self.config.advertise_client_urls.clone(),
-            };
-            let proposal = self.internal_proposal(Command::Attributes(self.id(), attributes));
-            (proposal.id, proposal.encode())
-        };
-        self.propose(id, EntryKind::Normal, data.into(), ProposalWaiter::Publish, now, out);
+    pub fn propose(&mut self, facts: &Facts, config: &Config) -> Action {
+        assert!(!self.is_done, "a process publishes its attributes once");
+        self.requested_at = Some(facts.now);
+        let (name, client_urls) = (config.name.clone(), config.advertise_client_urls.clone());
+        let waiter = Some(ProposalWaiter::Publish);
+        if facts.compat == CompatVersion::V3_5 {
+            let path = format!("/0/members/{}/attributes", facts.id());
+            let value = serde_json::json!({ "name": name, "clientURLs": client_urls }).to_string();
+            return Action::SubmitV2 { path, value, waiter };
+        }
+        Action::Submit(
+            Command::Attributes(facts.id(), pb::Attributes { name, client_urls }),
+            waiter,
+        )
     }
 
-    fn v2_attributes(&self, id: u64) -> Vec<u8> {
-        let value = serde_json::json!({
-            "name": self.config.name,
-            "clientURLs": self.config.advertise_client_urls,
-        });
-        v2_put(id, format!("/0/members/{}/attributes", self.id()), value.to_string())
-    }
-
-    pub(in crate::member) fn published(&mut self, _now: Now, out: &mut Outputs) {
-        out.push(Output::LogLine(
+    pub fn published(&mut self, facts: &Facts, out: &mut Outputs) {
+        out.log(
             LogLine::new(Level::Info, "published local member to cluster through raft")
-                .with("local-member-id", self.id().to_string())
-                .with("cluster-id", self.cluster_id().to_string()),
-        ));
-        self.publish.is_done = true;
+                .with("local-member-id", facts.id().to_string())
+                .with("cluster-id", facts.identity.cluster.to_string()),
+        );
+        self.is_done = true;
     }
 
     /// Announces readiness, once. This waits for a cluster version, without which every request
     /// would be refused.
-    pub(in crate::member) fn announce_ready(&mut self, out: &mut Outputs) {
-        let has_version = self.state.membership.cluster_version().is_some();
-        if !self.publish.is_ready && self.publish.is_done && has_version {
-            self.publish.is_ready = true;
-            self.log(Level::Info, "ready to serve client requests", out);
+    pub fn announce_ready(&mut self, membership: &Membership, out: &mut Outputs) {
+        let has_version = membership.cluster_version().is_some();
+        if !self.is_ready && self.is_done && has_version {
+            self.is_ready = true;
+            out.log(LogLine::new(Level::Info, "ready to serve client requests"));
             out.push(Output::Ready);
         }
     }
 
-    pub(in crate::member) fn publish_failed(
-        &mut self,
-        error: ApiError,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        out.push(Output::LogLine(
+    pub fn failed(&mut self, error: ApiError, facts: &Facts, config: &Config, out: &mut Outputs) {
+        assert!(self.retry_at.is_none(), "one publication is in flight at a time");
+        out.log(
             LogLine::new(Level::Warn, "failed to publish local member to cluster through raft")
-                .with("local-member-id", self.id().to_string())
+                .with("local-member-id", facts.id().to_string())
                 .with("error", error.text()),
-        ));
+        );
         // etcd retries at once, but an immediate refusal would repeat until raft makes progress.
-        let heartbeat = Duration::from_millis(self.config.heartbeat_interval_ms);
-        let is_refused = self.publish.requested_at == Some(now.monotonic);
+        let heartbeat = Duration::from_millis(config.heartbeat_interval_ms);
+        let is_refused = self.requested_at == Some(facts.now);
         let pause = if is_refused { heartbeat } else { Duration::ZERO };
-        self.publish.retry_at = Some(now.monotonic.after(pause));
+        self.retry_at = Some(facts.now.after(pause));
     }
 
-    pub(in crate::member) fn publish_timer(&mut self, now: Now, out: &mut Outputs) {
-        if self.publish.retry_at.is_some_and(|at| now.monotonic >= at) {
-            self.publish.retry_at = None;
-            self.publish_attributes(now, out);
-        }
+    /// Proposes the attributes again if a retry is due.
+    pub fn timer(&mut self, facts: &Facts, config: &Config) -> Option<Action> {
+        self.retry_at.take_if(|at| *at <= facts.now).map(|_| self.propose(facts, config))
     }
 }
 
 /// Encodes a v2 store PUT, with every field that etcd sets.
-pub(super) fn v2_put(id: u64, path: String, value: String) -> Vec<u8> {
+pub fn v2_put(id: u64, path: String, value: String) -> Vec<u8> {
     v2pb::Request {
         id: Some(id),
         method: Some("PUT".to_owned()),

@@ -1,34 +1,42 @@
-//! Requests that change or list members, and what a committed change does to this member.
+//! Requests that change or list members: the checks before a proposal, and the responses.
 
-use prost::Message as _;
-
-use super::promotions::Requester;
+use super::peer_table::PeerTable;
 use crate::api::{ApiError, Response};
-use crate::config::url;
+use crate::config::{Config, url};
 use crate::id::{MemberId, RequestId};
-use crate::member::Server;
 use crate::member::identity::added_member_id;
-use crate::member::io::{Credentials, Note, Output, Outputs, PeerChange};
-use crate::member::server::ProposalWaiter;
-use crate::membership::{Connectivity, MemberChange, MemberInfo, Refused, learner_is_ready};
+use crate::member::io::Outputs;
+use crate::member::part::waiters::ProposalWaiter;
+use crate::member::part::{Action, Facts};
+use crate::membership::{
+    Connectivity, Identity, MemberChange, MemberInfo, Membership, Refused, learner_is_ready,
+};
 use crate::planted::Defect;
-use crate::proto::{etcdserverpb as pb, raftpb};
+use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};
-use crate::storage::log::EntryKind;
 use crate::time::{Now, Wall};
 
-impl Server {
-    pub(in crate::member) fn member_add(
-        &mut self,
+/// A read-only view that turns requests for changes of membership into proposals, or refuses them.
+pub struct Reconfigure<'a> {
+    pub now: Now,
+    pub identity: Identity,
+    pub config: &'a Config,
+    pub membership: &'a Membership,
+    pub peers: &'a PeerTable,
+}
+
+impl Reconfigure<'_> {
+    pub fn add(
+        &self,
         id: RequestId,
         request: pb::MemberAddRequest,
-        now: Now,
+
         out: &mut Outputs,
-    ) -> Result<(), ApiError> {
+    ) -> Result<Action, ApiError> {
         let peer_urls = parse_urls(&request.peer_ur_ls)?;
         let salt = match self.config.defect().is(Defect::MemberIdReuse) {
             true => Wall::default(),
-            false => now.wall,
+            false => self.now.wall,
         };
         let member = MemberInfo {
             id: added_member_id(&peer_urls, salt),
@@ -37,84 +45,57 @@ impl Server {
             ..MemberInfo::default()
         };
         if self.config.strict_reconfig_check {
-            let refusal =
-                self.state.membership.may_add(&member, self.identity, self.connectivity(now));
+            let refusal = self.membership.may_add(&member, self.identity, self.connectivity());
             refused(refusal, out)?;
             if self.config.defect().is(Defect::MemberQuorumMath) && !self.reaches_all_voters() {
                 return Err(ApiError::Unhealthy);
             }
         }
-        self.configure(MemberChange::Add(member), ProposalWaiter::Client(id), now, out);
-        Ok(())
+        Ok(Action::Configure(MemberChange::Add(member), ProposalWaiter::Client(id)))
     }
 
-    pub(in crate::member) fn member_remove(
-        &mut self,
+    pub fn remove(
+        &self,
         id: RequestId,
         request: &pb::MemberRemoveRequest,
-        now: Now,
+
         out: &mut Outputs,
-    ) -> Result<(), ApiError> {
+    ) -> Result<Action, ApiError> {
         let member = MemberId(request.id);
-        if self.config.strict_reconfig_check && self.state.membership.get(member).is_some() {
-            let refusal =
-                self.state.membership.may_remove(member, self.identity, self.connectivity(now));
+        if self.config.strict_reconfig_check && self.membership.get(member).is_some() {
+            let refusal = self.membership.may_remove(member, self.identity, self.connectivity());
             refused(refusal, out)?;
         }
-        self.configure(MemberChange::Remove(member), ProposalWaiter::Client(id), now, out);
-        Ok(())
+        Ok(Action::Configure(MemberChange::Remove(member), ProposalWaiter::Client(id)))
     }
 
-    pub(in crate::member) fn member_update(
-        &mut self,
+    pub fn update(
+        &self,
         id: RequestId,
         request: pb::MemberUpdateRequest,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<(), ApiError> {
-        let is_known = self.state.membership.get(MemberId(request.id)).is_some();
+    ) -> Result<Action, ApiError> {
+        let is_known = self.membership.get(MemberId(request.id)).is_some();
         let peer_urls = parse_urls(&request.peer_ur_ls)
             .map_err(|error| if is_known { error } else { ApiError::MemberNotFound })?;
         let change = MemberChange::Update { id: MemberId(request.id), peer_urls };
-        self.configure(change, ProposalWaiter::Client(id), now, out);
-        Ok(())
+        Ok(Action::Configure(change, ProposalWaiter::Client(id)))
     }
 
-    /// Only the leader knows a learner's progress, so other members forward the request.
-    pub(in crate::member) fn member_promote(
-        &mut self,
-        id: RequestId,
-        request: &pb::MemberPromoteRequest,
-        credentials: &Credentials,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Result<(), ApiError> {
-        let member = MemberId(request.id);
-        if self.consensus.is_leader() {
-            return self.promote(member, ProposalWaiter::Client(id), now, out);
-        }
-        // As in etcd, a client with only a certificate must contact the leader directly.
-        let token = match credentials {
-            Credentials::Token(token) if self.state.auth.is_enabled() => Some(token.clone()),
-            _ => None,
-        };
-        self.forward_promotion(Requester::Client(id), member, token, now, out);
-        Ok(())
-    }
-
-    pub(in crate::member) fn promote(
-        &mut self,
+    /// `matched` gives the last index that the leader knows to be in a member's log.
+    pub fn promote(
+        &self,
         member: MemberId,
         waiter: ProposalWaiter,
-        now: Now,
+        matched: impl Fn(MemberId) -> Option<u64>,
+
         out: &mut Outputs,
-    ) -> Result<(), ApiError> {
-        let info = self.state.membership.get(member).ok_or(ApiError::MemberNotFound)?;
+    ) -> Result<Action, ApiError> {
+        let info = self.membership.get(member).ok_or(ApiError::MemberNotFound)?;
         if !info.is_learner {
             return Err(ApiError::NotLearner);
         }
-        let leader_match = self.consensus.matched(self.id()).unwrap_or_default();
-        let mut learner_match = self.consensus.matched(member).unwrap_or_default();
+        let leader_match = matched(self.identity.member).unwrap_or_default();
+        let mut learner_match = matched(member).unwrap_or_default();
         if self.config.defect().is(Defect::MemberPromoteUnstarted) && learner_match == 0 {
             learner_match = leader_match;
         }
@@ -122,188 +103,71 @@ impl Server {
             return Err(ApiError::LearnerNotReady);
         }
         if self.config.strict_reconfig_check {
-            refused(self.state.membership.may_promote(member, self.identity), out)?;
+            refused(self.membership.may_promote(member, self.identity), out)?;
         }
-        self.configure(MemberChange::Promote(member), waiter, now, out);
-        Ok(())
-    }
-
-    /// Proposes a configuration change.
-    fn configure(
-        &mut self,
-        change: MemberChange,
-        waiter: ProposalWaiter,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let id = self.ids.next_id();
-        if let ProposalWaiter::Client(request) = waiter {
-            out.push(Output::Note(Note::Proposed { request, entry_id: id }));
-        }
-        let data = change.encode(Some(id)).encode_to_vec();
-        self.propose(id, EntryKind::ConfChange, data.into(), waiter, now, out);
+        Ok(Action::Configure(MemberChange::Promote(member), waiter))
     }
 
     /// The precondition that a planted defect adds.
     fn reaches_all_voters(&self) -> bool {
-        let mut voters = self.state.membership.voters();
+        let mut voters = self.membership.voters();
         voters.all(|voter| {
-            voter.id == self.id() || self.peer_table.active_since().contains_key(&voter.id)
+            voter.id == self.identity.member || self.peers.active_since().contains_key(&voter.id)
         })
     }
 
-    fn connectivity(&self, now: Now) -> Connectivity<'_> {
-        Connectivity { now: now.monotonic, active_since: self.peer_table.active_since() }
+    fn connectivity(&self) -> Connectivity<'_> {
+        Connectivity { now: self.now.monotonic, active_since: self.peers.active_since() }
     }
+}
 
-    pub(in crate::member) fn member_list(&mut self, id: RequestId, out: &mut Outputs) {
-        let response =
-            pb::MemberListResponse { header: Some(self.header(0)), members: self.members() };
-        self.reply(id, Ok(Response::MemberList(response)), out);
-    }
+/// Answers `MemberList`.
+pub fn member_list(id: RequestId, facts: &Facts, membership: &Membership) -> Action {
+    let (header, members) = listing(membership.members(), facts);
+    Action::Reply(id, Ok(Response::MemberList(pb::MemberListResponse { header, members })))
+}
 
-    fn members(&self) -> Vec<pb::Member> {
-        self.state.membership.members().map(to_proto).collect()
+/// The response to the client of a change that was just applied.
+pub fn change_response(change: &MemberChange, facts: &Facts, membership: &Membership) -> Response {
+    let (header, members) = listing(membership.members(), facts);
+    match change {
+        MemberChange::Add(added) => {
+            let member = Some(to_proto(added));
+            Response::MemberAdd(pb::MemberAddResponse { header, member, members })
+        }
+        MemberChange::Remove(_) => {
+            Response::MemberRemove(pb::MemberRemoveResponse { header, members })
+        }
+        MemberChange::Update { .. } => {
+            Response::MemberUpdate(pb::MemberUpdateResponse { header, members })
+        }
+        MemberChange::Promote(_) => {
+            Response::MemberPromote(pb::MemberPromoteResponse { header, members })
+        }
     }
+}
 
-    /// Applies a committed configuration change, or reports why it is invalid.
-    pub(in crate::member) fn apply_member_change(
-        &mut self,
-        entry: &raftpb::ConfChange,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let change = match MemberChange::decode(entry) {
-            Ok(change) => change,
-            Err(error) => return self.panic(error.to_string()),
-        };
-        let waiter = self.waiting.proposals.take(entry.id());
-        if self.config.defect().is(Defect::MemberIdReuse) {
-            self.state.membership.readmit(change.id());
-        }
-        if let Err(error) = self.state.membership.validate(&change, self.config.max_learners) {
-            let line = LogLine::new(Level::Error, "Validation on configuration change failed")
-                .with("shouldApplyV3", "true")
-                .with("error", error.to_string());
-            out.push(Output::LogLine(line));
-            if let Some(waiter) = waiter {
-                self.fail(waiter, error.api(), now, out);
-            }
-            return;
-        }
-        if let Err(error) = self.consensus.apply_conf_change(entry) {
-            return self.panic(error);
-        }
-        let (voters, learners) = self.consensus.configuration();
-        let index = self.applied.next_index();
-        out.push(Output::LogLine(configuration_line(self.id(), &voters, &learners)));
-        let line = LogLine::new(Level::Info, "applied a configuration change through raft")
-            .with("local-member-id", self.id().to_string())
-            .with("raft-conf-change", entry.r#type().as_str_name())
-            .with("raft-conf-change-node-id", MemberId(entry.node_id()).to_string());
-        out.push(Output::LogLine(line));
-        out.push(Output::Note(Note::Configured { index, voters, learners }));
-        self.changed_peers(&change, out);
-        let response = self.change_response(&change);
-        let is_unlisted = self.config.defect().is(Defect::MemberPromoteUnlisted)
-            && matches!(change, MemberChange::Promote(_));
-        if !is_unlisted {
-            let line = self.state.change_members(change, self.identity);
-            out.push(Output::LogLine(line));
-            self.persistence.configured();
-        }
-        if self.state.membership.is_removed(self.id()) {
-            self.removed(now, out);
-        }
-        let Some(waiter) = waiter else { return };
-        match waiter {
-            ProposalWaiter::Client(id) => {
-                let response = self.with_members(response);
-                self.reply(id, Ok(response), out);
-            }
-            ProposalWaiter::PeerPromote(call) => self.promoted(call, None, out),
-            ProposalWaiter::Publish
-            | ProposalWaiter::NoSpace(_)
-            | ProposalWaiter::Compactor
-            | ProposalWaiter::Downgrade(_)
-            | ProposalWaiter::Login(_)
-            | ProposalWaiter::ContenderStep(_)
-            | ProposalWaiter::Unawaited => {}
-        }
-    }
-
-    fn changed_peers(&mut self, change: &MemberChange, out: &mut Outputs) {
-        let own = self.id();
-        let change = match change {
-            MemberChange::Add(member) if member.id != own => {
-                PeerChange::Add { id: member.id, urls: member.peer_urls.clone() }
-            }
-            MemberChange::Remove(id) if *id != own => PeerChange::Remove(*id),
-            MemberChange::Update { id, peer_urls } if *id != own => {
-                PeerChange::Update { id: *id, urls: peer_urls.clone() }
-            }
-            _ => return,
-        };
-        self.change_peers(change, out);
-    }
-
-    fn change_response(&self, change: &MemberChange) -> Response {
-        match change {
-            MemberChange::Add(member) => Response::MemberAdd(pb::MemberAddResponse {
-                member: Some(to_proto(member)),
-                ..pb::MemberAddResponse::default()
-            }),
-            MemberChange::Remove(_) => Response::MemberRemove(pb::MemberRemoveResponse::default()),
-            MemberChange::Update { .. } => {
-                Response::MemberUpdate(pb::MemberUpdateResponse::default())
-            }
-            MemberChange::Promote(_) => {
-                Response::MemberPromote(pb::MemberPromoteResponse::default())
-            }
-        }
-    }
-
-    /// Fills in the header and the current members. Member responses carry no revision.
-    fn with_members(&self, mut response: Response) -> Response {
-        let (header, members) = match &mut response {
-            Response::MemberAdd(response) => (&mut response.header, &mut response.members),
-            Response::MemberRemove(response) => (&mut response.header, &mut response.members),
-            Response::MemberUpdate(response) => (&mut response.header, &mut response.members),
-            Response::MemberPromote(response) => (&mut response.header, &mut response.members),
-            _ => return response,
-        };
-        *header = Some(self.header(0));
-        *members = self.members();
-        response
-    }
-
-    /// Handles this member's removal. It lingers for a second so that peers learn of it, then
-    /// stops.
-    pub(in crate::member) fn removed(&mut self, now: Now, out: &mut Outputs) {
-        if self.ending.removed(now.monotonic) {
-            // Raft keeps this member as leader, but its successor would miss its lease renewals.
-            // etcd keeps renewing.
-            self.state.lessor.demote();
-            self.removed_lines(out);
-        }
-    }
+/// The header and the members of a response. Responses about members carry no revision.
+pub(super) fn listing<'a>(
+    members: impl Iterator<Item = &'a MemberInfo>,
+    facts: &Facts,
+) -> (Option<pb::ResponseHeader>, Vec<pb::Member>) {
+    (Some(pb::ResponseHeader { revision: 0, ..facts.header() }), members.map(to_proto).collect())
 }
 
 fn refused(result: Result<(), Refused>, out: &mut Outputs) -> Result<(), ApiError> {
     result.map_err(|refused| {
-        for line in refused.lines {
-            out.push(Output::LogLine(line));
-        }
+        out.extend_lines(refused.lines);
         refused.error
     })
 }
 
-pub(in crate::member) fn parse_urls(texts: &[String]) -> Result<Vec<String>, ApiError> {
+pub fn parse_urls(texts: &[String]) -> Result<Vec<String>, ApiError> {
     let urls = url::parse_list(texts.iter().map(String::as_str));
     urls.map(|urls| url::print(&urls)).map_err(|_| ApiError::BadMemberUrls)
 }
 
-pub(super) fn to_proto(member: &MemberInfo) -> pb::Member {
+fn to_proto(member: &MemberInfo) -> pb::Member {
     pb::Member {
         id: member.id.0,
         name: member.name.clone(),
@@ -314,7 +178,7 @@ pub(super) fn to_proto(member: &MemberInfo) -> pb::Member {
 }
 
 /// The line of etcd's raft library for a new configuration. Its lists have decimal IDs.
-fn configuration_line(own: MemberId, voters: &[MemberId], learners: &[MemberId]) -> LogLine {
+pub fn configuration_line(own: MemberId, voters: &[MemberId], learners: &[MemberId]) -> LogLine {
     let list = |ids: &[MemberId]| ids.iter().map(|id| id.0.to_string()).collect::<Vec<_>>();
     let mut text = format!("{own} switched to configuration voters=({})", list(voters).join(" "));
     if !learners.is_empty() {

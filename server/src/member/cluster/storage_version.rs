@@ -7,18 +7,20 @@
 use std::time::Duration;
 
 use crate::config::CompatVersion;
-use crate::member::Server;
-use crate::member::io::{Output, Outputs};
+use crate::member::io::Outputs;
+use crate::member::part::Facts;
+use crate::membership::Membership;
 use crate::report::{Level, LogLine};
+use crate::storage::database::BucketChange;
 use crate::storage::schema;
-use crate::time::{Monotonic, Now};
+use crate::time::Monotonic;
 use crate::version::Version;
 
 const INTERVAL: Duration = Duration::from_secs(4);
 
 /// The stored version, and the time of the next check.
 #[derive(Debug, Default)]
-pub(in crate::member) struct StorageVersion {
+pub struct StorageVersion {
     /// The version recorded in the database, since etcd 3.6.
     stored: Option<Version>,
     next_at: Option<Monotonic>,
@@ -26,80 +28,97 @@ pub(in crate::member) struct StorageVersion {
 
 impl StorageVersion {
     /// Schedules an immediate check after the cluster version changed.
-    pub(in crate::member) fn schedule_check(&mut self) {
+    pub fn schedule_check(&mut self) {
         self.next_at = Some(Monotonic::ZERO);
     }
 
-    pub(in crate::member) fn next_deadline(&self) -> Option<Monotonic> {
+    pub fn next_deadline(&self) -> Option<Monotonic> {
         self.next_at
     }
-}
 
-impl Server {
     /// The storage version. If none is recorded, a stored term implies 3.5, the first to write one.
-    pub(in crate::member) fn storage_version(&self) -> Option<Version> {
-        let unwritten =
-            || (self.persistence.consistent().1 > 0).then_some(schema::UNWRITTEN_VERSION);
-        self.maintenance.storage.stored.clone().or_else(unwritten)
+    /// `term` is the term of the last entry that the database includes.
+    pub fn current(&self, term: u64) -> Option<Version> {
+        let unwritten = || (term > 0).then_some(schema::UNWRITTEN_VERSION);
+        self.stored.clone().or_else(unwritten)
     }
 
     /// Adopts a loaded database's version, and schedules a check if it needs migration.
-    pub(in crate::member) fn adopt_storage_version(&mut self, stored: Option<Version>, now: Now) {
-        self.maintenance.storage.stored = stored;
-        self.maintenance.storage.next_at =
-            self.target_version().map(|_| now.monotonic.after(INTERVAL));
+    pub fn adopt(
+        &mut self,
+        stored: Option<Version>,
+        term: u64,
+        facts: &Facts,
+        membership: &Membership,
+    ) {
+        self.stored = stored;
+        self.next_at = self.target(term, facts, membership).map(|_| facts.now.after(INTERVAL));
     }
 
     /// The cluster version, if the storage version differs from it.
-    fn target_version(&self) -> Option<Version> {
-        let target = self.state.membership.cluster_version()?.major_minor();
-        let is_known = self.config.compat >= CompatVersion::V3_6
+    fn target(&self, term: u64, facts: &Facts, membership: &Membership) -> Option<Version> {
+        let target = membership.cluster_version()?.major_minor();
+        let is_known = facts.compat >= CompatVersion::V3_6
             && target >= schema::UNWRITTEN_VERSION
-            && self.storage_version().is_some_and(|stored| stored.major_minor() != target);
+            && self.current(term).is_some_and(|stored| stored.major_minor() != target);
         is_known.then_some(target)
     }
 
-    pub(in crate::member) fn storage_version_timer(&mut self, now: Now, out: &mut Outputs) {
-        if self.maintenance.storage.next_at.take_if(|at| *at <= now.monotonic).is_none() {
-            return;
+    /// Migrates the database if a check is due, and returns the rows to write. `log_version` gives
+    /// the highest version that an entry after the last snapshot requires.
+    pub fn timer(
+        &mut self,
+        term: u64,
+        log_version: impl FnOnce() -> Option<Version>,
+        facts: &Facts,
+        membership: &Membership,
+        out: &mut Outputs,
+    ) -> Vec<BucketChange> {
+        if self.next_at.take_if(|at| *at <= facts.now).is_none() {
+            return Vec::new();
         }
-        let (Some(target), Some(stored)) = (self.target_version(), self.storage_version()) else {
-            return;
+        let (Some(target), Some(stored)) =
+            (self.target(term, facts, membership), self.current(term))
+        else {
+            return Vec::new();
         };
         let text = "cluster version differs from storage version.";
-        out.push(Output::LogLine(
+        out.log(
             LogLine::new(Level::Info, text)
                 .with("cluster-version", target.to_string())
                 .with("storage-version", stored.to_string()),
-        ));
+        );
         if target < stored
-            && let Some(error) = schema::refusal(&target, self.log_version())
+            && let Some(error) = schema::refusal(&target, log_version())
         {
-            out.push(Output::LogLine(
+            out.log(
                 LogLine::new(Level::Error, "failed to update storage version")
                     .with("cluster-version", target.to_string())
                     .with("error", error),
-            ));
-            self.maintenance.storage.next_at = Some(now.monotonic.after(INTERVAL));
-            return;
+            );
+            self.next_at = Some(facts.now.after(INTERVAL));
+            return Vec::new();
         }
+        let mut rows = Vec::new();
         for (step, change) in schema::migration(&stored, &target) {
-            self.persistence.record(|| change);
+            rows.push(change);
             let line = LogLine::new(Level::Info, "updated storage version");
-            out.push(Output::LogLine(line.with("new-storage-version", step.to_string())));
+            out.log(line.with("new-storage-version", step.to_string()));
         }
-        self.maintenance.storage.stored = (target > schema::UNWRITTEN_VERSION).then_some(target);
-        let downgrade = self.state.membership.downgrade();
+        self.stored = (target > schema::UNWRITTEN_VERSION).then_some(target);
+        assert!(self.target(term, facts, membership).is_none(), "a migration reaches its target");
+        let downgrade = membership.downgrade();
         if downgrade.enabled {
-            self.ready_to_downgrade(&downgrade.target.clone(), out);
+            ready_to_downgrade(&downgrade.target, facts.compat, out);
         }
+        rows
     }
+}
 
-    /// Logs that this member can be restarted with the target version.
-    pub(in crate::member) fn ready_to_downgrade(&self, target: &str, out: &mut Outputs) {
-        let line = LogLine::new(Level::Info, "The server is ready to downgrade")
-            .with("target-version", target)
-            .with("server-version", self.config.compat.server_version());
-        out.push(Output::LogLine(line));
-    }
+/// Logs that this member can be restarted with the target version.
+pub fn ready_to_downgrade(target: &str, compat: CompatVersion, out: &mut Outputs) {
+    let line = LogLine::new(Level::Info, "The server is ready to downgrade")
+        .with("target-version", target)
+        .with("server-version", compat.server_version());
+    out.log(line);
 }

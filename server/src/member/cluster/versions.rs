@@ -5,21 +5,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::publish::v2_put;
 use crate::config::CompatVersion;
 use crate::id::{CallId, MemberId};
-use crate::member::Server;
-use crate::member::io::{Outputs, PeerAnswer, PeerCall, PeerCallError};
+use crate::member::io::{Outputs, PeerAnswer, PeerCall};
+use crate::member::part::calls::PeerResult;
+use crate::member::part::{Action, Calls, Facts};
+use crate::membership::Membership;
 use crate::state::Command;
-use crate::storage::log::EntryKind;
-use crate::time::{Monotonic, Now};
+use crate::time::Monotonic;
 use crate::version::Version;
 
 const INTERVAL: Duration = Duration::from_secs(4);
 
 /// The monitor's state. One poll runs at a time.
 #[derive(Debug, Default)]
-pub(in crate::member) struct VersionMonitor {
+pub struct VersionMonitor {
     next_at: Option<Monotonic>,
     is_due: bool,
     calls: BTreeMap<CallId, MemberId>,
@@ -29,101 +29,79 @@ pub(in crate::member) struct VersionMonitor {
 
 impl VersionMonitor {
     /// Schedules an immediate poll, after the leader's first commit in its term.
-    pub(in crate::member) fn check_now(&mut self) {
+    pub fn check_now(&mut self) {
         self.is_due = true;
     }
 
-    fn is_idle(&self) -> bool {
-        let VersionMonitor { next_at, is_due, calls, answers } = self;
-        next_at.is_none() && !is_due && calls.is_empty() && answers.is_none()
-    }
-
-    pub(in crate::member) fn next_deadline(&self, is_leader: bool) -> Option<Monotonic> {
+    pub fn next_deadline(&self, is_leader: bool) -> Option<Monotonic> {
         if !is_leader {
             return None;
         }
         if self.is_due { Some(Monotonic::ZERO) } else { self.next_at }
     }
-}
 
-impl Server {
-    pub(in crate::member) fn version_timer(&mut self, now: Now, out: &mut Outputs) {
-        if !self.consensus.is_leader() {
-            if !self.maintenance.versions.is_idle() {
-                self.maintenance.versions = VersionMonitor::default();
-            }
-            return;
-        }
-        let next_at =
-            *self.maintenance.versions.next_at.get_or_insert(now.monotonic.after(INTERVAL));
-        if !self.maintenance.versions.is_due && now.monotonic < next_at {
-            return;
-        }
-        self.maintenance.versions.is_due = false;
-        self.maintenance.versions.next_at = Some(now.monotonic.after(INTERVAL));
-        let own = Version::parse(self.config.compat.server_version());
-        self.maintenance.versions.answers = Some(own.into_iter().collect());
-        let (calls, unreachable) = self.ask_versions(out);
-        self.maintenance.versions.calls = calls;
-        if !unreachable.is_empty() {
-            self.maintenance.versions.answers = None;
-        }
-        self.decide_version();
-    }
-
-    /// Requests all peers' versions. Returns the peer of each call, and the peers without a URL.
-    pub(super) fn ask_versions(
+    /// Begins a poll if one is due.
+    pub fn timer(
         &mut self,
+        facts: &Facts,
+        membership: &Membership,
+        calls: &mut Calls,
         out: &mut Outputs,
-    ) -> (BTreeMap<CallId, MemberId>, Vec<MemberId>) {
-        let others = self.state.membership.members().filter(|member| member.id != self.id());
-        let others: Vec<MemberId> = others.map(|member| member.id).collect();
-        let (mut calls, mut unreachable) = (BTreeMap::new(), Vec::new());
-        for peer in others {
-            match self.call_member(peer, PeerCall::Version, out) {
-                Some(call) => _ = calls.insert(call, peer),
-                None => unreachable.push(peer),
-            }
+    ) -> Option<Action> {
+        if !facts.is_leader {
+            *self = VersionMonitor::default();
+            return None;
         }
-        (calls, unreachable)
+        let next_at = *self.next_at.get_or_insert(facts.now.after(INTERVAL));
+        if !self.is_due && facts.now < next_at {
+            return None;
+        }
+        self.is_due = false;
+        self.next_at = Some(facts.now.after(INTERVAL));
+        let own = Version::parse(facts.compat.server_version());
+        self.answers = Some(own.into_iter().collect());
+        let (calls, unreachable) = ask_versions(facts, membership, calls, out);
+        self.calls = calls;
+        if !unreachable.is_empty() {
+            self.answers = None;
+        }
+        self.decide(facts, membership)
     }
 
-    /// Handles a peer's response. Returns whether it belonged to the current poll.
-    pub(super) fn version_answer(
+    /// Handles a peer's response, if it belongs to the current poll.
+    pub(super) fn answered(
         &mut self,
         call: CallId,
-        result: &Result<PeerAnswer, PeerCallError>,
-    ) -> bool {
-        if self.maintenance.versions.calls.remove(&call).is_none() {
-            return false;
-        }
+        result: &PeerResult,
+        facts: &Facts,
+        membership: &Membership,
+    ) -> Option<Action> {
+        self.calls.remove(&call)?;
         let version = match result {
             Ok(PeerAnswer::Version { server, .. }) => Version::parse(server).ok(),
             _ => None,
         };
-        match (version, &mut self.maintenance.versions.answers) {
+        match (version, &mut self.answers) {
             (Some(version), Some(answers)) => answers.push(version),
-            _ => self.maintenance.versions.answers = None,
+            _ => self.answers = None,
         }
-        self.decide_version();
-        true
+        self.decide(facts, membership)
     }
 
     /// Decides the cluster version once the poll has finished.
-    fn decide_version(&mut self) {
-        if !self.maintenance.versions.calls.is_empty() || !self.consensus.is_leader() {
-            return;
+    fn decide(&mut self, facts: &Facts, membership: &Membership) -> Option<Action> {
+        if !self.calls.is_empty() || !facts.is_leader {
+            return None;
         }
-        let lowest =
-            self.maintenance.versions.answers.take().and_then(|answers| answers.into_iter().min());
-        let downgrade = self.state.membership.downgrade();
-        let target = match (self.state.membership.cluster_version(), lowest) {
+        let lowest = self.answers.take().and_then(|answers| answers.into_iter().min());
+        let downgrade = membership.downgrade();
+        let target = match (membership.cluster_version(), lowest) {
             // etcd 3.5 follows the lowest member version, up or one minor version down.
-            (Some(version), Some(lowest)) if self.config.compat == CompatVersion::V3_5 => {
+            (Some(version), Some(lowest)) if facts.compat == CompatVersion::V3_5 => {
                 let lowest = lowest.major_minor();
                 match *version < lowest || lowest.next_minor() == *version {
                     true => lowest,
-                    false => return,
+                    false => return None,
                 }
             }
             (Some(version), Some(lowest)) if downgrade.enabled => {
@@ -134,22 +112,40 @@ impl Server {
                     {
                         target.major_minor()
                     }
-                    _ => return,
+                    _ => return None,
                 }
             }
             (None, lowest) => lowest.unwrap_or(Version::MIN_CLUSTER).major_minor(),
             (Some(version), Some(lowest)) if *version < lowest.major_minor() => {
                 lowest.major_minor()
             }
-            _ => return,
+            _ => return None,
         };
+        assert_ne!(membership.cluster_version(), Some(&target), "only a new version is proposed");
         // No waiter is needed: if the proposal is lost, the next poll repeats it.
-        if self.config.compat == CompatVersion::V3_5 {
-            let id = self.ids.next_id();
-            let data = v2_put(id, "/0/version".to_owned(), target.to_string());
-            let _ = self.consensus.propose([(EntryKind::Normal, data.into())]);
+        if facts.compat == CompatVersion::V3_5 {
+            let (path, value) = ("/0/version".to_owned(), target.to_string());
+            Some(Action::SubmitV2 { path, value, waiter: None })
         } else {
-            self.submit_unawaited(Command::ClusterVersion(target.to_string()));
+            Some(Action::Submit(Command::ClusterVersion(target.to_string()), None))
         }
     }
+}
+
+/// Requests all peers' versions. Returns the peer of each call, and the peers without a URL.
+pub(super) fn ask_versions(
+    facts: &Facts,
+    membership: &Membership,
+    calls: &mut Calls,
+    out: &mut Outputs,
+) -> (BTreeMap<CallId, MemberId>, Vec<MemberId>) {
+    assert!(facts.is_leader, "only the leader polls versions");
+    let (mut asked, mut unreachable) = (BTreeMap::new(), Vec::new());
+    for peer in membership.members().filter(|member| member.id != facts.id()) {
+        match calls.call_member(peer, PeerCall::Version, out) {
+            Some(call) => _ = asked.insert(call, peer.id),
+            None => unreachable.push(peer.id),
+        }
+    }
+    (asked, unreachable)
 }

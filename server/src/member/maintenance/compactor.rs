@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use crate::api::ApiError;
 use crate::config::{AutoCompaction, quote};
-use crate::member::Server;
-use crate::member::io::{Output, Outputs};
-use crate::member::server::ProposalWaiter;
+use crate::member::io::Outputs;
+use crate::member::part::waiters::ProposalWaiter;
+use crate::member::part::{Action, Facts};
 use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};
 use crate::state::Command;
-use crate::time::{Monotonic, Now};
+use crate::time::Monotonic;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 /// Samples in a period, or in an hour if that is shorter.
@@ -26,7 +26,7 @@ const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The retention policy and the progress of automatic compaction.
 #[derive(Debug)]
-pub(in crate::member) struct Compactor {
+pub struct Compactor {
     mode: AutoCompaction,
     /// Revisions at past samples, oldest first: the first is a period old once there are enough.
     samples: VecDeque<i64>,
@@ -47,7 +47,7 @@ enum CompactorState {
 
 impl Compactor {
     /// Creates the compactor of a member that starts at `revision`.
-    pub(in crate::member) fn new(mode: AutoCompaction, revision: i64, now: Monotonic) -> Compactor {
+    pub fn new(mode: AutoCompaction, revision: i64, now: Monotonic) -> Compactor {
         let timeout = match mode {
             AutoCompaction::Periodic(period) => period,
             AutoCompaction::Off | AutoCompaction::Revisions(_) => Duration::ZERO,
@@ -112,14 +112,16 @@ impl Compactor {
     }
 
     /// Ends the running compaction. Returns its revision and start time.
-    fn ended(&mut self, is_done: bool, newest: i64, now: Monotonic) -> Option<(i64, Monotonic)> {
-        let CompactorState::Compacting { revision, since } = self.state else { return None };
+    fn ended(&mut self, is_done: bool, newest: i64, now: Monotonic) -> (i64, Monotonic) {
+        let CompactorState::Compacting { revision, since } = self.state else {
+            unreachable!("only a running compaction ends")
+        };
         if is_done {
             self.last_revision = revision;
             self.last_at = now;
         }
         self.wait(newest, now);
-        Some((revision, since))
+        (revision, since)
     }
 
     fn name(&self) -> &'static str {
@@ -140,63 +142,45 @@ impl Compactor {
             AutoCompaction::Off => line,
         }
     }
+
+    /// Proposes a compaction if one is due. It fails if the member is refusing new proposals.
+    pub fn timer(
+        &mut self,
+        is_overloaded: bool,
+        facts: &Facts,
+        out: &mut Outputs,
+    ) -> Option<Action> {
+        let revision = self.advance(facts.is_leader, facts.revision, facts.now)?;
+        // The first compaction waits for the whole period, later ones for an hour at most.
+        self.timeout = self.timeout.min(HOUR);
+        out.log(self.line(Level::Info, "starting", revision));
+        if is_overloaded {
+            self.compacted(Err(ApiError::TooManyRequests), facts, out);
+            return None;
+        }
+        let command = Command::Compact(pb::CompactionRequest { revision, physical: false });
+        Some(Action::Submit(command, Some(ProposalWaiter::Compactor)))
+    }
+
+    /// Handles the result of an automatic compaction. `Compacted` counts as success.
+    pub fn compacted(&mut self, result: Result<(), ApiError>, facts: &Facts, out: &mut Outputs) {
+        let is_done = matches!(result, Ok(_) | Err(ApiError::Compacted));
+        let (revision, since) = self.ended(is_done, facts.revision, facts.now);
+        let line = match result {
+            Err(error) if !is_done => self
+                .line(Level::Warn, "failed", revision)
+                .with("retry-interval", span(self.interval()))
+                .with("error", error.text()),
+            _ => self
+                .line(Level::Info, "completed", revision)
+                .with("took", span(facts.now.since(since))),
+        };
+        out.log(line);
+    }
 }
 
 fn span(duration: Duration) -> String {
     quote::duration(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
-}
-
-impl Server {
-    /// Proposes a compaction if one is due.
-    pub(super) fn compactor_timer(&mut self, now: Now, out: &mut Outputs) {
-        let (is_leader, revision) = (self.consensus.is_leader(), self.state.store.revision());
-        let Some(revision) = self.maintenance.compactor.advance(is_leader, revision, now.monotonic)
-        else {
-            return;
-        };
-        // The first compaction waits for the whole period, later ones for an hour at most.
-        self.maintenance.compactor.timeout = self.maintenance.compactor.timeout.min(HOUR);
-        out.push(Output::LogLine(self.maintenance.compactor.line(
-            Level::Info,
-            "starting",
-            revision,
-        )));
-        if self.has_apply_gap() {
-            return self.auto_compacted(Err(ApiError::TooManyRequests), now, out);
-        }
-        let command = Command::Compact(pb::CompactionRequest { revision, physical: false });
-        self.submit(command, ProposalWaiter::Compactor, now, out);
-    }
-
-    /// Handles the result of an automatic compaction. `Compacted` counts as success.
-    pub(in crate::member) fn auto_compacted(
-        &mut self,
-        result: Result<(), ApiError>,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let is_done = matches!(result, Ok(_) | Err(ApiError::Compacted));
-        let newest = self.state.store.revision();
-        let Some((revision, since)) =
-            self.maintenance.compactor.ended(is_done, newest, now.monotonic)
-        else {
-            return;
-        };
-        let line = match result {
-            Err(error) if !is_done => self
-                .maintenance
-                .compactor
-                .line(Level::Warn, "failed", revision)
-                .with("retry-interval", span(self.maintenance.compactor.interval()))
-                .with("error", error.text()),
-            _ => self
-                .maintenance
-                .compactor
-                .line(Level::Info, "completed", revision)
-                .with("took", span(now.monotonic.since(since))),
-        };
-        out.push(Output::LogLine(line));
-    }
 }
 
 #[cfg(test)]

@@ -1,40 +1,43 @@
-//! A member's periodic background tasks. Some run only on the leader.
+//! The maintenance part. In the background it compacts history, checks for corruption and purges
+//! old files. For clients it defragments, streams snapshots and transfers leadership.
 
 mod compactor;
 pub(super) mod corruption;
-pub(super) mod removal;
+mod database_tasks;
+mod exports;
+mod removal;
+pub(super) mod transfer;
 
 use std::time::Duration;
 
-use super::Server;
-use super::cluster::downgrade::DowngradeMonitor;
-use super::cluster::storage_version::StorageVersion;
-use super::cluster::versions::VersionMonitor;
+use self::compactor::Compactor;
+use self::corruption::{CompactCheck, PeriodicCheck};
+use self::database_tasks::DatabaseTasks;
+use self::exports::Exports;
+use self::removal::Removal;
+use self::transfer::Transfers;
 use super::io::{Output, Outputs};
-use super::services::lease_expiry::LeaseScan;
 use crate::config::Config;
 use crate::membership::Identity;
 use crate::mvcc::Store;
 use crate::report::{Level, LogLine};
 use crate::state::Recovered;
 use crate::storage::database::SnapshotTask;
-use crate::time::{Monotonic, Now};
-use compactor::Compactor;
-use corruption::{CompactCheck, PeriodicCheck};
+use crate::time::Monotonic;
 
 /// How often excess snapshots and log segments are purged.
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The tasks, each with its own timer.
+/// The state of the maintenance part.
 #[derive(Debug)]
 pub(super) struct Maintenance {
     pub compactor: Compactor,
     pub periodic: PeriodicCheck,
     pub compact: CompactCheck,
-    pub storage: StorageVersion,
-    pub downgrades: DowngradeMonitor,
-    pub versions: VersionMonitor,
-    pub lease_scan: LeaseScan,
+    pub removal: Removal,
+    pub tasks: DatabaseTasks,
+    pub exports: Exports,
+    pub transfers: Transfers,
     /// The time of the next purge; `None` if purging is disabled.
     purge_at: Option<Monotonic>,
 }
@@ -55,25 +58,23 @@ impl Maintenance {
             compactor: Compactor::new(config.auto_compaction, revision, now),
             periodic: PeriodicCheck::new(config.corrupt_check_time, now),
             compact: CompactCheck::new(compact, now),
-            storage: StorageVersion::default(),
-            downgrades: DowngradeMonitor::default(),
-            versions: VersionMonitor::default(),
-            lease_scan: LeaseScan::default(),
+            removal: Removal::default(),
+            tasks: DatabaseTasks::new(config),
+            exports: Exports::default(),
+            transfers: Transfers::default(),
             purge_at: None,
         };
         out.extend_lines(maintenance.periodic.line(identity.member));
         maintenance
     }
-}
 
-impl Server {
     /// Logs the purge settings, and purges the files that an earlier process left.
-    pub(super) fn begin_purging(&mut self, now: Now, out: &mut Outputs) {
-        let Config { max_snapshots, max_wals, .. } = self.config;
-        if !self.persistence.has_database() || max_snapshots.max(max_wals) == 0 {
+    pub(super) fn begin_purging(&mut self, config: &Config, now: Monotonic, out: &mut Outputs) {
+        let Config { max_snapshots, max_wals, .. } = *config;
+        if max_snapshots.max(max_wals) == 0 {
             return;
         }
-        let (snap_dir, wal_dir) = (self.config.snap_dir(), self.config.wal_dir());
+        let (snap_dir, wal_dir) = (config.snap_dir(), config.wal_dir());
         let purged = [
             (&snap_dir, "snap.db", max_snapshots),
             (&snap_dir, "snap", max_snapshots),
@@ -85,24 +86,17 @@ impl Server {
                 .with("suffix", suffix)
                 .with("max", max.to_string())
                 .with("interval", format!("{}s", PURGE_INTERVAL.as_secs()));
-            out.push(Output::LogLine(line));
+            out.log(line);
         }
-        self.purge(now, out);
+        self.purge_at = Some(now);
+        self.purge_timer(now, out);
     }
 
-    fn purge(&mut self, now: Now, out: &mut Outputs) {
-        self.maintenance.purge_at = Some(now.monotonic.after(PURGE_INTERVAL));
-        out.push(Output::Snapshot(SnapshotTask::Purge));
-    }
-
-    pub(super) fn maintenance_timers(&mut self, now: Now, out: &mut Outputs) {
-        if self.maintenance.purge_at.is_some_and(|at| at <= now.monotonic) {
-            self.purge(now, out);
+    /// Purges excess files if that is due.
+    pub(super) fn purge_timer(&mut self, now: Monotonic, out: &mut Outputs) {
+        if self.purge_at.is_some_and(|at| at <= now) {
+            self.purge_at = Some(now.after(PURGE_INTERVAL));
+            out.push(Output::Snapshot(SnapshotTask::Purge));
         }
-        self.storage_version_timer(now, out);
-        self.downgrade_timer(now, out);
-        self.compactor_timer(now, out);
-        self.periodic_check_timer(now, out);
-        self.compact_check_timer(now, out);
     }
 }

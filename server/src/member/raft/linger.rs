@@ -41,7 +41,7 @@ impl Linger {
     }
 
     /// Whether a round for `waiting` readers must wait for more. If not, the caller starts it.
-    pub(in crate::member) fn holds(&mut self, waiting: usize, now: Monotonic) -> bool {
+    pub fn holds(&mut self, waiting: usize, now: Monotonic) -> bool {
         if let Linger::Waiting { readers, until } = *self {
             if waiting >= readers {
                 *self = Linger::Idle;
@@ -53,7 +53,7 @@ impl Linger {
     }
 
     /// When a held round starts at the latest.
-    pub(in crate::member) fn deadline(&self) -> Option<Monotonic> {
+    pub fn deadline(&self) -> Option<Monotonic> {
         if let Linger::Waiting { until, .. } = *self { Some(until) } else { None }
     }
 }

@@ -50,7 +50,7 @@ pub(in crate::member) struct Proposals<W> {
 }
 
 impl<W> Proposals<W> {
-    pub(in crate::member) fn new(timeout: Duration) -> Proposals<W> {
+    pub fn new(timeout: Duration) -> Proposals<W> {
         Proposals {
             timeout,
             waiting: BTreeMap::new(),
@@ -61,13 +61,13 @@ impl<W> Proposals<W> {
     }
 
     /// Registers a waiter for the result of entry `id`.
-    pub(in crate::member) fn register(&mut self, id: u64, waiter: W, now: Monotonic) {
+    pub fn register(&mut self, id: u64, waiter: W, now: Monotonic) {
         self.waiting.insert(id, Waiting { waiter, since: now, held: None });
         self.deadlines.push_back((now.after(self.timeout), id));
     }
 
     /// Holds a proposal back until there is a leader or its waiter is removed.
-    pub(in crate::member) fn hold(&mut self, Unsent { id, kind, data }: Unsent) {
+    pub fn hold(&mut self, Unsent { id, kind, data }: Unsent) {
         let waiting =
             self.waiting.get_mut(&id).expect("a proposal is registered before it is held");
         waiting.held = Some((kind, data));
@@ -75,7 +75,7 @@ impl<W> Proposals<W> {
     }
 
     /// Takes the oldest held proposals until they total `enough_bytes`: at least one, if any.
-    pub(in crate::member) fn take_unsent(&mut self, enough_bytes: usize) -> Vec<Unsent> {
+    pub fn take_unsent(&mut self, enough_bytes: usize) -> Vec<Unsent> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while bytes < enough_bytes
             && let Some(id) = self.unsent.pop_front()
@@ -95,22 +95,22 @@ impl<W> Proposals<W> {
         }
     }
 
-    pub(in crate::member) fn has_unsent(&self) -> bool {
+    pub fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
     }
 
     /// Whether entry `id` has a waiter.
-    pub(in crate::member) fn has(&self, id: u64) -> bool {
+    pub fn has(&self, id: u64) -> bool {
         self.waiting.contains_key(&id)
     }
 
     /// Removes a waiter that has its result.
-    pub(in crate::member) fn take(&mut self, id: u64) -> Option<W> {
+    pub fn take(&mut self, id: u64) -> Option<W> {
         self.remove(id).map(|waiting| waiting.waiter)
     }
 
     /// Removes a waiter that will get no result. A proposal still held is dropped.
-    pub(in crate::member) fn give_up(&mut self, id: u64) -> Option<W> {
+    pub fn give_up(&mut self, id: u64) -> Option<W> {
         self.take(id).inspect(|_| self.failed += 1)
     }
 
@@ -125,7 +125,7 @@ impl<W> Proposals<W> {
     }
 
     /// Takes the next waiter that has timed out.
-    pub(in crate::member) fn expire(&mut self, now: Monotonic) -> Option<Expired<W>> {
+    pub fn expire(&mut self, now: Monotonic) -> Option<Expired<W>> {
         let (_, id) = *self.deadlines.front().filter(|(deadline, _)| *deadline <= now)?;
         let Waiting { waiter, since, held } =
             self.remove(id).expect("the first deadline is a waiter's");
@@ -134,22 +134,22 @@ impl<W> Proposals<W> {
     }
 
     /// The number of waiters.
-    pub(in crate::member) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.waiting.len()
     }
 
     /// How long the oldest waiter has waited.
-    pub(in crate::member) fn longest_wait(&self, now: Monotonic) -> Duration {
+    pub fn longest_wait(&self, now: Monotonic) -> Duration {
         let waits = self.waiting.values().map(|waiting| now.since(waiting.since));
         waits.max().unwrap_or_default()
     }
 
-    pub(in crate::member) fn next_deadline(&self) -> Option<Monotonic> {
+    pub fn next_deadline(&self) -> Option<Monotonic> {
         self.deadlines.front().map(|(deadline, _)| *deadline)
     }
 
     /// Removes all waiters when the member stops.
-    pub(in crate::member) fn drain(&mut self) -> Vec<W> {
+    pub fn drain(&mut self) -> Vec<W> {
         self.unsent.clear();
         self.deadlines.clear();
         std::mem::take(&mut self.waiting).into_values().map(|waiting| waiting.waiter).collect()

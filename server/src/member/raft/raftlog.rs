@@ -7,11 +7,10 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
-use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
+use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
-use super::consensus::to_raft_entry;
-use crate::storage::log::LogEntry;
+use crate::storage::log::{EntryKind, LogEntry};
 
 /// Snapshots for peers that need compacted entries. raft-rs asks for one when it is about to send
 /// it, and retries later if none is available.
@@ -39,7 +38,7 @@ pub(in crate::member) struct RaftLog {
 
 impl RaftLog {
     /// A log that follows a snapshot; (0, 0) for none.
-    pub(in crate::member) fn new(
+    pub fn new(
         hard_state: HardState,
         conf_state: ConfState,
         (base_index, base_term): (u64, u64),
@@ -53,7 +52,7 @@ impl RaftLog {
         RaftLog { hard_state, conf_state, base_index, base_term, entries, exchange }
     }
 
-    pub(in crate::member) fn hard_state(&self) -> &HardState {
+    pub fn hard_state(&self) -> &HardState {
         &self.hard_state
     }
 
@@ -67,12 +66,12 @@ impl RaftLog {
     }
 
     /// The index of the last entry, or the base if there is none.
-    pub(in crate::member) fn last(&self) -> u64 {
+    pub fn last(&self) -> u64 {
         self.base_index + self.entries.len() as u64
     }
 
     /// Appends entries, first truncating the log at the index of the first one.
-    pub(in crate::member) fn append(&mut self, entries: &[LogEntry]) {
+    pub fn append(&mut self, entries: &[LogEntry]) {
         let Some(first) = entries.first() else { return };
         assert!(first.index > self.base_index, "{} is gone", first.index);
         assert!(first.index <= self.last() + 1, "no gap before {}", first.index);
@@ -83,18 +82,18 @@ impl RaftLog {
     }
 
     /// The entry at an index, if the log holds it.
-    pub(in crate::member) fn get(&self, index: u64) -> Option<&LogEntry> {
+    pub fn get(&self, index: u64) -> Option<&LogEntry> {
         let at = index.checked_sub(self.base_index + 1)?;
         self.entries.get(at as usize)
     }
 
     /// The entries after `index`.
-    pub(in crate::member) fn after(&self, index: u64) -> impl Iterator<Item = &LogEntry> {
+    pub fn after(&self, index: u64) -> impl Iterator<Item = &LogEntry> {
         self.entries.iter().skip(index.saturating_sub(self.base_index) as usize)
     }
 
     /// Discards entries up to an index. Returns whether there were any.
-    pub(in crate::member) fn compact(&mut self, index: u64) -> bool {
+    pub fn compact(&mut self, index: u64) -> bool {
         let index = index.min(self.last());
         let Some(entry) = self.get(index) else { return false };
         assert_eq!(entry.index, index, "an entry's position follows from its index");
@@ -105,7 +104,7 @@ impl RaftLog {
     }
 
     /// Replaces all entries with a snapshot.
-    pub(in crate::member) fn install(&mut self, index: u64, term: u64) {
+    pub fn install(&mut self, index: u64, term: u64) {
         assert!(index >= self.base_index, "a snapshot never precedes the log that it replaces");
         self.entries.clear();
         self.base_index = index;
@@ -120,12 +119,12 @@ impl RaftLog {
     }
 
     /// The next time raft-rs asks for a snapshot for this peer, it gets this one.
-    pub(in crate::member) fn offer(&self, to: u64, snapshot: Snapshot) {
+    pub fn offer(&self, to: u64, snapshot: Snapshot) {
         self.exchange.borrow_mut().offered.insert(to, snapshot);
     }
 
     /// Withdraws the offer for a peer.
-    pub(in crate::member) fn withdraw(&self, to: u64) {
+    pub fn withdraw(&self, to: u64) {
         self.exchange.borrow_mut().offered.remove(&to);
     }
 }
@@ -193,6 +192,18 @@ impl Storage for RaftLog {
             }
         }
     }
+}
+
+pub(super) fn to_raft_kind(kind: EntryKind) -> EntryType {
+    match kind {
+        EntryKind::Normal => EntryType::EntryNormal,
+        EntryKind::ConfChange => EntryType::EntryConfChange,
+    }
+}
+
+fn to_raft_entry(entry: &LogEntry) -> Entry {
+    let (entry_type, data) = (to_raft_kind(entry.kind), entry.data.clone());
+    Entry { entry_type, term: entry.term, index: entry.index, data, ..Entry::default() }
 }
 
 #[cfg(test)]

@@ -69,11 +69,7 @@ pub(in crate::member) enum ReadAction<W> {
 }
 
 impl<W> Reads<W> {
-    pub(in crate::member) fn new(
-        request_timeout: Duration,
-        linger: Option<Linger>,
-        defect: Planted,
-    ) -> Reads<W> {
+    pub fn new(request_timeout: Duration, linger: Option<Linger>, defect: Planted) -> Reads<W> {
         let leased_until = Stash::default();
         let waiting = Batch::new();
         Reads {
@@ -91,7 +87,7 @@ impl<W> Reads<W> {
     }
 
     /// Adds a reader to the next round. Returns its number, for `forget`.
-    pub(in crate::member) fn register(&mut self, waiter: W) -> u64 {
+    pub fn register(&mut self, waiter: W) -> u64 {
         let number = self.next;
         self.next += 1;
         if self.defect.is(Defect::ReadJoinInflightBatch)
@@ -105,7 +101,7 @@ impl<W> Reads<W> {
     }
 
     /// Starts a round if readers are waiting and no round is in progress.
-    pub(in crate::member) fn start(&mut self, now: Monotonic) -> Option<ReadAction<W>> {
+    pub fn start(&mut self, now: Monotonic) -> Option<ReadAction<W>> {
         if self.round.is_some() || self.waiting.is_empty() {
             return None;
         }
@@ -125,14 +121,14 @@ impl<W> Reads<W> {
     }
 
     /// Records the ID of a read index request of the current round.
-    pub(in crate::member) fn requested(&mut self, context: u64) {
+    pub fn requested(&mut self, context: u64) {
         if let Some(round) = &mut self.round {
             round.contexts.push(context);
         }
     }
 
     /// Handles a read index that raft confirmed.
-    pub(in crate::member) fn confirmed(
+    pub fn confirmed(
         &mut self,
         context: u64,
         index: u64,
@@ -158,11 +154,7 @@ impl<W> Reads<W> {
     }
 
     /// Serves the current round if its read index is applied.
-    pub(in crate::member) fn applied(
-        &mut self,
-        applied: u64,
-        now: Monotonic,
-    ) -> Vec<ReadAction<W>> {
+    pub fn applied(&mut self, applied: u64, now: Monotonic) -> Vec<ReadAction<W>> {
         let ready = self.round.as_ref().and_then(|round| round.confirmed);
         if ready.is_none_or(|index| index > applied) {
             return Vec::new();
@@ -178,7 +170,7 @@ impl<W> Reads<W> {
     }
 
     /// Fails an unconfirmed round, because the old leader may never respond.
-    pub(in crate::member) fn leader_changed(&mut self, now: Monotonic) -> Vec<ReadAction<W>> {
+    pub fn leader_changed(&mut self, now: Monotonic) -> Vec<ReadAction<W>> {
         if self.defect.is(Defect::ReadNoLeaderRecheck)
             && let Some(round) = self.round.take()
         {
@@ -205,10 +197,7 @@ impl<W> Reads<W> {
     }
 
     /// Resends the request after the leader's first commit in its term.
-    pub(in crate::member) fn first_commit_in_term(
-        &mut self,
-        now: Monotonic,
-    ) -> Option<ReadAction<W>> {
+    pub fn first_commit_in_term(&mut self, now: Monotonic) -> Option<ReadAction<W>> {
         let round = self.round.as_mut().filter(|round| round.confirmed.is_none())?;
         if self.defect.is(Defect::ReadNoResend) {
             return None;
@@ -218,11 +207,7 @@ impl<W> Reads<W> {
     }
 
     /// Starts a round that has lingered, resends the request, or times the round out.
-    pub(in crate::member) fn deadline(
-        &mut self,
-        now: Monotonic,
-        out: &mut Outputs,
-    ) -> Vec<ReadAction<W>> {
+    pub fn deadline(&mut self, now: Monotonic, out: &mut Outputs) -> Vec<ReadAction<W>> {
         let Some(round) = &mut self.round else { return Vec::from_iter(self.start(now)) };
         if round.confirmed.is_some() {
             return Vec::new();
@@ -248,7 +233,7 @@ impl<W> Reads<W> {
         Vec::new()
     }
 
-    pub(in crate::member) fn next_deadline(&self) -> Option<Monotonic> {
+    pub fn next_deadline(&self) -> Option<Monotonic> {
         if self.round.is_none() && !self.waiting.is_empty() {
             return self.linger.as_ref().and_then(Linger::deadline);
         }
@@ -257,7 +242,7 @@ impl<W> Reads<W> {
     }
 
     /// Drops a canceled reader.
-    pub(in crate::member) fn forget(&mut self, number: u64) {
+    pub fn forget(&mut self, number: u64) {
         if self.waiting.remove(&number).is_none()
             && let Some(round) = &mut self.round
         {
@@ -266,7 +251,7 @@ impl<W> Reads<W> {
     }
 
     /// Removes all readers when the member stops.
-    pub(in crate::member) fn drain(&mut self) -> Vec<W> {
+    pub fn drain(&mut self) -> Vec<W> {
         let mut all = self.round.take().map(|round| round.batch).unwrap_or_default();
         all.append(&mut self.waiting);
         all.into_values().collect()

@@ -1,69 +1,18 @@
-//! Revisions with more changes or events than a step may visit, such as the deletion of a long
-//! range. Synced watchers that may be concerned fall behind, a turn ends before such a revision,
-//! and a worker makes its events for a few watchers at a time. Each still gets the revision in one
-//! response.
-
-use std::sync::Arc;
+//! Revisions that have too many changes or events for one step, such as the deletion of a long
+//! range. The affected watchers become unsynced, and a worker makes their events, for a few
+//! watchers at a time. Each watcher still gets the whole revision in one response.
 
 use super::matcher::Matcher;
-use super::watcher::{Slot, SyncState, Watcher};
-use super::{Changes, WatchHub};
+use super::{LargeEvents, LargeRevision, WatchHub};
+use crate::member::events::watcher::{Slot, SyncState};
 use crate::member::io::Outputs;
 use crate::mvcc::Change;
-use crate::proto::mvccpb::Event;
-use crate::stored::{Pins, ReadError};
 use crate::time::Monotonic;
 
 /// How many events of one revision a step makes for all watchers together, as a multiple of
 /// `step_keys_max`. Either takes 10 to 20 ms: synced watchers share their events, others do not.
 pub(super) const SYNCED_FACTOR: usize = 20;
 pub(super) const UNSYNCED_FACTOR: usize = 4;
-
-/// A large revision, and watchers that have had all earlier ones.
-#[derive(Debug, Hash)]
-pub struct LargeRevision {
-    revision: i64,
-    watchers: Vec<(Slot, Watcher)>,
-    /// No further watcher of several changes is served once there are so many events.
-    events_max: usize,
-}
-
-/// The events of a large revision, for some of its watchers.
-#[derive(Debug, Hash)]
-pub struct LargeEvents(Vec<(Slot, Watcher, Vec<Event>)>);
-
-impl LargeRevision {
-    /// Makes the events, and may wait for the disk. `history` must have the revision.
-    ///
-    /// # Errors
-    ///
-    /// If a value cannot be read from the database's file.
-    pub fn read(self, history: &impl Changes) -> Result<LargeEvents, ReadError> {
-        let changes = history.events(self.revision);
-        let mut changes: Vec<&Change> =
-            changes.take_while(|change| change.revision().main == self.revision).collect();
-        changes.sort_by_key(|change| change.key());
-        let (mut served, mut count) = (Vec::new(), 0);
-        for (slot, watcher) in self.watchers {
-            let range = &watcher.range;
-            let rest = &changes[changes.partition_point(|it| it.key() < range.fields().0)..];
-            let within = rest[..rest.partition_point(|it| range.contains(it.key()))].iter();
-            // A watcher of one key or of none does not wait for those of many.
-            if count >= self.events_max && within.len() > 1 {
-                continue;
-            }
-            let mut wanted: Vec<&Change> = within.copied().filter(|it| watcher.wants(it)).collect();
-            wanted.sort_by_key(|change| change.revision());
-            let sources = wanted.iter().flat_map(|change| watcher.sources(change, history));
-            let rows: Vec<_> = sources.filter_map(Change::stored_row).map(Arc::clone).collect();
-            let _pins = Pins::load(&rows)?;
-            let events: Vec<Event> = wanted.iter().map(|it| watcher.event(it, history)).collect();
-            count += events.len();
-            served.push((slot, watcher, events));
-        }
-        Ok(LargeEvents(served))
-    }
-}
 
 impl WatchHub {
     /// Whether a revision is too large for a step that serves these watchers. A single change never

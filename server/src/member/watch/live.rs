@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use prost::Message;
 
 use super::large::SYNCED_FACTOR;
-use super::watcher::{Slot, SyncState};
 use super::{History, WatchHub};
+use crate::member::events::watcher::{Slot, SyncState};
 use crate::member::io::Outputs;
 use crate::mvcc::{Change, units_of};
 use crate::planted::Defect;

@@ -1,7 +1,6 @@
-//! What watchers need a worker for: values that the page cache lacks, and large revisions. A turn
-//! ends before such a revision and names a job. No turn is taken until that is done. After rows
-//! were loaded, the next one begins at their revision, so watchers advance even if nothing is ever
-//! cached.
+//! Jobs that a worker runs for watchers that are catching up: loading values that the page cache
+//! lacks, and making the events of a large revision. Catching up (`sync`) pauses until the job is
+//! done. It resumes at the loaded revision, so watchers advance even if nothing is ever cached.
 
 use super::WatchHub;
 use crate::member::io::Outputs;

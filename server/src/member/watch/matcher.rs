@@ -9,7 +9,7 @@ use bytes::Bytes;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::range::{End, KeyRange};
+use crate::member::events::range::{End, KeyRange};
 
 /// Watchers, identified by `W` and indexed by key or range.
 #[derive(Debug)]

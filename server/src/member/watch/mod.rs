@@ -22,7 +22,7 @@ use crate::api::ApiError;
 use crate::config::{Config, STEP_KEYS_MAX};
 use crate::id::{ClusterId, MemberId, StreamId};
 use crate::member::io::{Output, Outputs};
-use crate::mvcc::{Change, Store, View};
+use crate::mvcc::{Change, Store};
 use crate::planted::{Defect, Planted};
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
@@ -33,36 +33,26 @@ mod live;
 mod load;
 mod matcher;
 mod progress;
-mod range;
 mod stream;
 mod sync;
-mod watcher;
 
 #[cfg(test)]
 mod tests;
 
-pub use large::{LargeEvents, LargeRevision};
+pub use crate::member::events::large::{LargeEvents, LargeRevision};
+use crate::member::events::range::KeyRange;
+pub use crate::member::events::watcher::Changes;
+use crate::member::events::watcher::{Slot, SyncState, Watcher, Watchers};
 use load::Load;
 use matcher::Matcher;
-use range::KeyRange;
 use stream::{NO_WATCHER, Overflow, Sender, Stream, Ticker};
 use sync::Waiting;
-use watcher::{Slot, SyncState, Watcher, Watchers};
 
 /// By how much a response may exceed the request size limit before it is fragmented.
 const FRAGMENT_MARGIN: usize = 512 * 1024;
 
 /// The shortest interval between progress ticks.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
-
-/// The part of the store's interface that a worker needs for events.
-pub trait Changes {
-    /// The changes of a revision and of all later ones, in order.
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change>;
-
-    /// The put visible at a revision; `None` if the key is absent or the revision is compacted.
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change>;
-}
 
 /// The part of the store's interface that watchers use.
 pub trait History: Changes {
@@ -77,26 +67,6 @@ pub trait History: Changes {
 
     /// Whether changes must be pinned before their values are read.
     fn has_stored_values(&self) -> bool;
-}
-
-impl Changes for Store {
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
-        Store::events(self, from_revision)
-    }
-
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
-        Store::kv_at(self, key, revision)
-    }
-}
-
-impl Changes for View {
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
-        View::events(self, from_revision)
-    }
-
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
-        View::kv_at(self, key, revision)
-    }
 }
 
 impl History for Store {

@@ -3,9 +3,9 @@
 //! have reached their start revision, and on the same path as events.
 
 use super::stream::{NO_WATCHER, Stream};
-use super::watcher::{Slot, SyncState, Watcher};
 use super::{WatchHub, revision_header};
 use crate::id::StreamId;
+use crate::member::events::watcher::{Slot, SyncState, Watcher};
 use crate::member::io::Outputs;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::WatchResponse;

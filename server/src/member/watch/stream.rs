@@ -10,8 +10,8 @@ use prost::encoding::encoded_len_varint;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::watcher::{Slot, encoded_bytes};
 use crate::id::StreamId;
+use crate::member::events::watcher::{Slot, encoded_bytes};
 use crate::member::io::{Output, Outputs, Recipient, StreamItem};
 use crate::proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use crate::time::Monotonic;

@@ -7,19 +7,21 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::survey::{PeerHash, PeerPoll};
+use super::survey::{PeerHash, PeerPoll, raise_corrupt};
 use crate::config::quote;
-use crate::id::MemberId;
-use crate::member::Server;
-use crate::member::io::{Output, Outputs, PeerAnswer, PeerCallError};
-use crate::mvcc::CompactionHash;
+use crate::id::{CallId, MemberId};
+use crate::member::io::Outputs;
+use crate::member::part::calls::PeerResult;
+use crate::member::part::{Action, Calls, Facts};
+use crate::membership::Membership;
+use crate::mvcc::{CompactionHash, Store};
 use crate::planted::Defect;
 use crate::report::{Level, LogLine};
-use crate::time::{Monotonic, Now};
+use crate::time::Monotonic;
 
 /// The state and schedule of the check.
 #[derive(Debug)]
-pub(in crate::member) struct CompactCheck {
+pub struct CompactCheck {
     interval: Duration,
     stage: CompactCheckStage,
     /// The newest compaction revision on which all members agreed.
@@ -46,18 +48,112 @@ struct Round {
 
 impl CompactCheck {
     /// An interval of `None` disables the check.
-    pub(in crate::member) fn new(interval: Option<Duration>, now: Monotonic) -> CompactCheck {
+    pub fn new(interval: Option<Duration>, now: Monotonic) -> CompactCheck {
         let stage = interval.map_or(CompactCheckStage::Off, |interval| {
             CompactCheckStage::Waiting(now.after(interval))
         });
         CompactCheck { interval: interval.unwrap_or_default(), stage, checked: 0 }
     }
 
-    pub(super) fn survey(&self) -> Option<&PeerPoll> {
-        match &self.stage {
-            CompactCheckStage::Asking(round) => Some(&round.survey),
-            CompactCheckStage::Off | CompactCheckStage::Waiting(_) => None,
+    /// Begins a check if one is due.
+    pub fn timer(
+        &mut self,
+        store: &Store,
+        facts: &Facts,
+        membership: &Membership,
+        calls: &mut Calls,
+        out: &mut Outputs,
+    ) {
+        match self.stage {
+            CompactCheckStage::Waiting(until) if until <= facts.now => {}
+            _ => return,
         }
+        if !facts.is_leader {
+            return self.wait(facts);
+        }
+        let timeout = facts.request_timeout.as_nanos() as i64;
+        out.log(
+            LogLine::new(Level::Info, "starting compact hash check")
+                .with("local-member-id", facts.id().to_string())
+                .with("timeout", quote::duration(timeout)),
+        );
+        let stored = store.compaction_hashes().iter().rev();
+        let unchecked = stored.take_while(|hash| hash.revision > self.checked);
+        let rest = unchecked.copied().collect();
+        self.next_hash(rest, 0, facts, membership, calls, out);
+    }
+
+    fn wait(&mut self, facts: &Facts) {
+        let until = facts.now.after(self.interval);
+        self.stage = CompactCheckStage::Waiting(until);
+    }
+
+    fn finish(&mut self, count: usize, facts: &Facts, out: &mut Outputs) {
+        let line = LogLine::new(Level::Info, "finished compaction hash check");
+        out.log(line.with("number-of-hashes-checked", count.to_string()));
+        self.wait(facts);
+    }
+
+    /// Polls the peers for the next hash. Finishes if there are no more hashes, or no peers.
+    fn next_hash(
+        &mut self,
+        mut rest: VecDeque<CompactionHash>,
+        count: usize,
+        facts: &Facts,
+        membership: &Membership,
+        calls: &mut Calls,
+        out: &mut Outputs,
+    ) {
+        let Some(current) = rest.pop_front() else {
+            return self.finish(count, facts, out);
+        };
+        assert!(current.revision > self.checked, "an agreed hash is not checked again");
+        let mut survey = PeerPoll::new(current.revision, facts.identity, membership.members());
+        if survey.ask_next(calls, out) {
+            let round = Round { current, survey, rest, count: count + 1 };
+            self.stage = CompactCheckStage::Asking(round);
+        } else {
+            self.finish(count + 1 + rest.len(), facts, out);
+        }
+    }
+
+    /// Handles the result of a call, if the check made that call.
+    pub fn answered(
+        &mut self,
+        call: CallId,
+        result: &PeerResult,
+        facts: &Facts,
+        membership: &Membership,
+        calls: &mut Calls,
+        out: &mut Outputs,
+    ) -> Vec<Action> {
+        let mut round = match std::mem::replace(&mut self.stage, CompactCheckStage::Off) {
+            CompactCheckStage::Asking(round) if round.survey.awaits(call) => round,
+            other => {
+                self.stage = other;
+                return Vec::new();
+            }
+        };
+        out.extend_lines(round.survey.answered(result));
+        if round.survey.ask_next(calls, out) {
+            self.stage = CompactCheckStage::Asking(round);
+            return Vec::new();
+        }
+        let Round { current, survey, rest, count } = round;
+        let peers = survey.hashes();
+        match judge(current, &peers, facts, out) {
+            Verdict::Incomplete => self.next_hash(rest, count, facts, membership, calls, out),
+            Verdict::Agreed => {
+                self.checked = self.checked.max(current.revision);
+                self.finish(count, facts, out);
+            }
+            Verdict::Differs { wrong, has_quorum } => {
+                self.finish(count, facts, out);
+                let blamed = if has_quorum { wrong } else { vec![MemberId(0)] };
+                return blamed.into_iter().map(|member| raise_corrupt(member, facts)).collect();
+            }
+        }
+        Vec::new()
     }
 }
 
@@ -70,160 +166,6 @@ enum Verdict {
     Incomplete,
     /// These members differ from a quorum. Without a quorum, the corrupt member is unknown.
     Differs { wrong: Vec<MemberId>, has_quorum: bool },
-}
-
-impl Server {
-    pub(in crate::member) fn compact_check_timer(&mut self, now: Now, out: &mut Outputs) {
-        match self.maintenance.compact.stage {
-            CompactCheckStage::Waiting(until) if until <= now.monotonic => {}
-            _ => return,
-        }
-        if !self.consensus.is_leader() {
-            return self.compact_check_later(now);
-        }
-        let timeout = self.config.request_timeout().as_nanos() as i64;
-        out.push(Output::LogLine(
-            LogLine::new(Level::Info, "starting compact hash check")
-                .with("local-member-id", self.id().to_string())
-                .with("timeout", quote::duration(timeout)),
-        ));
-        let stored = self.state.store.compaction_hashes().iter().rev();
-        let unchecked = stored.take_while(|hash| hash.revision > self.maintenance.compact.checked);
-        let rest = unchecked.copied().collect();
-        self.next_hash(rest, 0, now, out);
-    }
-
-    fn compact_check_later(&mut self, now: Now) {
-        let until = now.monotonic.after(self.maintenance.compact.interval);
-        self.maintenance.compact.stage = CompactCheckStage::Waiting(until);
-    }
-
-    fn finish_compact_check(&mut self, count: usize, now: Now, out: &mut Outputs) {
-        let line = LogLine::new(Level::Info, "finished compaction hash check");
-        out.push(Output::LogLine(line.with("number-of-hashes-checked", count.to_string())));
-        self.compact_check_later(now);
-    }
-
-    /// Polls the peers for the next hash. Finishes if there are no more hashes, or no peers.
-    fn next_hash(
-        &mut self,
-        mut rest: VecDeque<CompactionHash>,
-        count: usize,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let Some(current) = rest.pop_front() else {
-            return self.finish_compact_check(count, now, out);
-        };
-        let mut survey = self.survey(current.revision);
-        if self.ask_next(&mut survey, out) {
-            let round = Round { current, survey, rest, count: count + 1 };
-            self.maintenance.compact.stage = CompactCheckStage::Asking(round);
-        } else {
-            self.finish_compact_check(count + 1 + rest.len(), now, out);
-        }
-    }
-
-    pub(super) fn compact_check_answer(
-        &mut self,
-        result: &Result<PeerAnswer, PeerCallError>,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let waiting = CompactCheckStage::Waiting(now.monotonic);
-        let stage = std::mem::replace(&mut self.maintenance.compact.stage, waiting);
-        let CompactCheckStage::Asking(mut round) = stage else { return };
-        out.extend_lines(round.survey.answered(result));
-        if self.ask_next(&mut round.survey, out) {
-            self.maintenance.compact.stage = CompactCheckStage::Asking(round);
-            return;
-        }
-        let Round { current, survey, rest, count } = round;
-        let peers = survey.hashes();
-        match self.judge(current, &peers, out) {
-            Verdict::Incomplete => self.next_hash(rest, count, now, out),
-            Verdict::Agreed => {
-                self.maintenance.compact.checked =
-                    self.maintenance.compact.checked.max(current.revision);
-                self.finish_compact_check(count, now, out);
-            }
-            Verdict::Differs { wrong, has_quorum } => {
-                let nobody = [MemberId(0)];
-                for member in if has_quorum { &wrong[..] } else { &nobody } {
-                    self.raise_corrupt(*member, now, out);
-                }
-                self.finish_compact_check(count, now, out);
-            }
-        }
-    }
-
-    fn judge(&self, own: CompactionHash, peers: &[PeerHash], out: &mut Outputs) -> Verdict {
-        let mut groups = BTreeMap::from([(own.hash, vec![self.id()])]);
-        let mut checked = 0;
-        for peer in peers {
-            let reason = match &peer.answer {
-                Err(_) => "no response".to_owned(),
-                Ok(answer) if answer.compact_revision != own.compact_revision => format!(
-                    "the peer's CompactRevision {} doesn't match leader's CompactRevision {}",
-                    answer.compact_revision, own.compact_revision
-                ),
-                Ok(answer) => {
-                    groups.entry(answer.hash).or_default().push(peer.member);
-                    checked += 1;
-                    continue;
-                }
-            };
-            if self.config.defect().is(Defect::HashIgnoreErrors) {
-                checked += 1;
-            }
-            out.push(Output::LogLine(self.skipped_line(peer, peers.len(), reason)));
-        }
-        if groups.len() == 1 {
-            out.push(Output::LogLine(agreed_line(own, checked, peers.len())));
-            let is_whole = checked == peers.len();
-            return if is_whole { Verdict::Agreed } else { Verdict::Incomplete };
-        }
-        let members = peers.len() + 1;
-        let quorum = members / 2 + 1;
-        let right = groups.iter().find(|(_, members)| members.len() >= quorum);
-        let right = right.map(|(hash, _)| *hash);
-        match right {
-            Some(hash) => groups.remove(&hash),
-            None => {
-                let text = "Detected compaction hash mismatch but cannot identify the corrupted \
-                            members, so intentionally set the memberID as 0";
-                out.push(Output::LogLine(self.mismatch_line(text, own)));
-                None
-            }
-        };
-        let has_quorum = right.is_some();
-        for (hash, members) in &groups {
-            let line = self.mismatch_line("Detected compaction hash mismatch", own);
-            let ids: Vec<String> = members.iter().map(ToString::to_string).collect();
-            out.push(Output::LogLine(
-                line.with("peer-hash", hash.to_string())
-                    .with("peer-ids", ids.join(","))
-                    .with("quorum-exist", has_quorum.to_string()),
-            ));
-        }
-        Verdict::Differs { wrong: groups.into_values().flatten().collect(), has_quorum }
-    }
-
-    fn skipped_line(&self, peer: &PeerHash, peers: usize, reason: String) -> LogLine {
-        LogLine::new(Level::Warn, "Skipped peer's hash")
-            .with("number-of-peers", peers.to_string())
-            .with("leader-id", self.id().to_string())
-            .with("peer-id", peer.member.to_string())
-            .with("reason", reason)
-    }
-
-    fn mismatch_line(&self, text: &str, own: CompactionHash) -> LogLine {
-        LogLine::new(Level::Error, text)
-            .with("leader-id", self.id().to_string())
-            .with("leader-revision", own.revision.to_string())
-            .with("leader-compact-revision", own.compact_revision.to_string())
-            .with("leader-hash", own.hash.to_string())
-    }
 }
 
 /// The log line for a hash without mismatches. Some peers may not have responded.
@@ -239,4 +181,72 @@ fn agreed_line(own: CompactionHash, checked: usize, peers: usize) -> LogLine {
     };
     line.with("revision", own.revision.to_string())
         .with("compactRevision", own.compact_revision.to_string())
+}
+
+fn judge(own: CompactionHash, peers: &[PeerHash], facts: &Facts, out: &mut Outputs) -> Verdict {
+    let mut groups = BTreeMap::from([(own.hash, vec![facts.id()])]);
+    let mut checked = 0;
+    for peer in peers {
+        let reason = match &peer.answer {
+            Err(_) => "no response".to_owned(),
+            Ok(answer) if answer.compact_revision != own.compact_revision => format!(
+                "the peer's CompactRevision {} doesn't match leader's CompactRevision {}",
+                answer.compact_revision, own.compact_revision
+            ),
+            Ok(answer) => {
+                groups.entry(answer.hash).or_default().push(peer.member);
+                checked += 1;
+                continue;
+            }
+        };
+        if facts.defect.is(Defect::HashIgnoreErrors) {
+            checked += 1;
+        }
+        out.log(skipped_line(facts, peer, peers.len(), reason));
+    }
+    if groups.len() == 1 {
+        out.log(agreed_line(own, checked, peers.len()));
+        let is_whole = checked == peers.len();
+        return if is_whole { Verdict::Agreed } else { Verdict::Incomplete };
+    }
+    let members = peers.len() + 1;
+    let quorum = members / 2 + 1;
+    let right = groups.iter().find(|(_, members)| members.len() >= quorum);
+    let right = right.map(|(hash, _)| *hash);
+    match right {
+        Some(hash) => groups.remove(&hash),
+        None => {
+            let text = "Detected compaction hash mismatch but cannot identify the corrupted \
+                            members, so intentionally set the memberID as 0";
+            out.log(mismatch_line(facts, text, own));
+            None
+        }
+    };
+    let has_quorum = right.is_some();
+    for (hash, members) in &groups {
+        let line = mismatch_line(facts, "Detected compaction hash mismatch", own);
+        let ids: Vec<String> = members.iter().map(ToString::to_string).collect();
+        out.log(
+            line.with("peer-hash", hash.to_string())
+                .with("peer-ids", ids.join(","))
+                .with("quorum-exist", has_quorum.to_string()),
+        );
+    }
+    Verdict::Differs { wrong: groups.into_values().flatten().collect(), has_quorum }
+}
+
+fn skipped_line(facts: &Facts, peer: &PeerHash, peers: usize, reason: String) -> LogLine {
+    LogLine::new(Level::Warn, "Skipped peer's hash")
+        .with("number-of-peers", peers.to_string())
+        .with("leader-id", facts.id().to_string())
+        .with("peer-id", peer.member.to_string())
+        .with("reason", reason)
+}
+
+fn mismatch_line(facts: &Facts, text: &str, own: CompactionHash) -> LogLine {
+    LogLine::new(Level::Error, text)
+        .with("leader-id", facts.id().to_string())
+        .with("leader-revision", own.revision.to_string())
+        .with("leader-compact-revision", own.compact_revision.to_string())
+        .with("leader-hash", own.hash.to_string())
 }

@@ -38,7 +38,7 @@ pub(in crate::member) enum Progress {
 
 impl InitialCheck {
     /// Creates a check without sending a request. IDs below `next_call` were used by the bootstrap.
-    pub(in crate::member) fn new<'a>(
+    pub fn new<'a>(
         identity: Identity,
         timeout: Duration,
         view: &View,
@@ -58,12 +58,12 @@ impl InitialCheck {
     }
 
     /// The first unused call ID.
-    pub(in crate::member) fn next_call(&self) -> CallId {
+    pub fn next_call(&self) -> CallId {
         CallId(self.calls)
     }
 
     /// Sends the next request, or concludes the check.
-    pub(in crate::member) fn advance(&mut self, out: &mut Outputs) -> Progress {
+    pub fn advance(&mut self, out: &mut Outputs) -> Progress {
         match self.survey.next_url() {
             None => self.conclude(out),
             Some(url) => {
@@ -77,7 +77,7 @@ impl InitialCheck {
     }
 
     /// Handles a response if it belongs to the request in flight.
-    pub(in crate::member) fn answered(
+    pub fn answered(
         &mut self,
         call: CallId,
         result: &Result<PeerAnswer, PeerCallError>,

@@ -7,32 +7,34 @@
 
 use std::time::Duration;
 
-use super::survey::{NoHash, PeerHash, PeerPoll};
+use super::survey::{NoHash, PeerHash, PeerPoll, raise_corrupt};
 use crate::api::ApiError;
 use crate::config::quote;
-use crate::id::MemberId;
-use crate::member::Server;
-use crate::member::io::{Output, Outputs, PeerAnswer, PeerCallError};
-use crate::member::server::{ReadWaiter, WorkWaiter};
+use crate::id::{CallId, MemberId};
+use crate::member::io::Outputs;
+use crate::member::part::calls::PeerResult;
+use crate::member::part::waiters::{ReadWaiter, WorkWaiter};
+use crate::member::part::{Action, Calls, Facts};
 use crate::member::work::{Job, WorkResult};
+use crate::membership::Membership;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};
-use crate::time::{Monotonic, Now};
+use crate::time::Monotonic;
 
 /// The state and schedule of the check.
 #[derive(Debug)]
-pub(in crate::member) struct PeriodicCheck {
+pub struct PeriodicCheck {
     interval: Duration,
     /// The next tick; `None` if the check is disabled.
     next_at: Option<Monotonic>,
     /// A tick is pending. Ticks that arrive during a check coalesce into one.
     is_late: bool,
-    stage: PeriodicCheckStage,
+    stage: Stage,
 }
 
 #[derive(Debug)]
-enum PeriodicCheckStage {
+enum Stage {
     Idle,
     Own,
     Peers(pb::HashKvResponse, PeerPoll),
@@ -42,26 +44,19 @@ enum PeriodicCheckStage {
 
 impl PeriodicCheck {
     /// An interval of zero disables the check.
-    pub(in crate::member) fn new(interval: Duration, now: Monotonic) -> PeriodicCheck {
+    pub fn new(interval: Duration, now: Monotonic) -> PeriodicCheck {
         let next_at = (!interval.is_zero()).then(|| now.after(interval));
-        PeriodicCheck { interval, next_at, is_late: false, stage: PeriodicCheckStage::Idle }
+        PeriodicCheck { interval, next_at, is_late: false, stage: Stage::Idle }
     }
 
     /// The line to log at startup, if the check is enabled.
-    pub(in crate::member) fn line(&self, member: MemberId) -> Option<LogLine> {
+    pub fn line(&self, member: MemberId) -> Option<LogLine> {
         let nanos = i64::try_from(self.interval.as_nanos()).unwrap_or(i64::MAX);
         self.next_at.map(|_| {
             LogLine::new(Level::Info, "enabled corruption checking")
                 .with("local-member-id", member.to_string())
                 .with("interval", quote::duration(nanos))
         })
-    }
-
-    pub(super) fn survey(&self) -> Option<&PeerPoll> {
-        match &self.stage {
-            PeriodicCheckStage::Peers(_, survey) => Some(survey),
-            _ => None,
-        }
     }
 
     /// Whether a check begins now.
@@ -72,41 +67,45 @@ impl PeriodicCheck {
             let ticks = u32::try_from(late + 1).unwrap_or(u32::MAX);
             self.next_at = Some(next_at.after(self.interval.saturating_mul(ticks)));
         }
-        self.is_late && matches!(self.stage, PeriodicCheckStage::Idle)
+        self.is_late && matches!(self.stage, Stage::Idle)
     }
-}
 
-impl Server {
-    pub(in crate::member) fn periodic_check_timer(&mut self, now: Now, out: &mut Outputs) {
-        if !self.maintenance.periodic.is_due(now.monotonic) {
-            return;
+    /// Begins a check if one is due.
+    pub fn timer(&mut self, facts: &Facts) -> Option<Action> {
+        if !self.is_due(facts.now) {
+            return None;
         }
-        self.maintenance.periodic.is_late = false;
-        if self.consensus.is_leader() {
-            self.maintenance.periodic.stage = PeriodicCheckStage::Own;
-            self.start_work(WorkWaiter::CorruptionCheck, Job::HashKv(0), out);
-        }
+        self.is_late = false;
+        facts.is_leader.then(|| self.start_hash(Stage::Own))
+    }
+
+    fn start_hash(&mut self, stage: Stage) -> Action {
+        self.stage = stage;
+        Action::Work(WorkWaiter::CorruptionCheck, Job::HashKv(0))
     }
 
     /// Handles this member's first or second hash.
-    pub(in crate::member) fn own_hash(
+    pub fn hashed(
         &mut self,
         result: Result<WorkResult, ApiError>,
-        now: Now,
+        facts: &Facts,
+        membership: &Membership,
+        calls: &mut Calls,
         out: &mut Outputs,
-    ) {
-        let hash = match result {
-            Ok(WorkResult::HashKv(hash)) => hash,
-            Ok(_) => return,
-            Err(error) => return self.check_failed(error, out),
-        };
-        match std::mem::replace(&mut self.maintenance.periodic.stage, PeriodicCheckStage::Idle) {
-            PeriodicCheckStage::Own => {
-                let survey = self.survey(hash.hash_revision);
-                self.ask_about(hash, survey, now, out);
+    ) -> Option<Action> {
+        match (std::mem::replace(&mut self.stage, Stage::Idle), result) {
+            (_, Err(error)) => {
+                self.failed(error, out);
+                None
             }
-            PeriodicCheckStage::Again(own, peers) => self.compare(own, hash, &peers, now, out),
-            other => self.maintenance.periodic.stage = other,
+            (Stage::Own, Ok(WorkResult::HashKv(own))) => {
+                let survey = PeerPoll::new(own.hash_revision, facts.identity, membership.members());
+                self.ask_about(own, survey, calls, out)
+            }
+            (Stage::Again(own, peers), Ok(WorkResult::HashKv(again))) => {
+                compare(own, again, &peers, facts, out)
+            }
+            other => unreachable!("a check gets only the hashes that it asked for: {other:?}"),
         }
     }
 
@@ -114,85 +113,50 @@ impl Server {
         &mut self,
         own: pb::HashKvResponse,
         mut survey: PeerPoll,
-        now: Now,
+        calls: &mut Calls,
         out: &mut Outputs,
-    ) {
-        if self.ask_next(&mut survey, out) {
-            self.maintenance.periodic.stage = PeriodicCheckStage::Peers(own, survey);
-        } else {
-            self.maintenance.periodic.stage = PeriodicCheckStage::Confirming(own, survey.hashes());
-            self.register_read(ReadWaiter::CorruptionCheck, now, out);
+    ) -> Option<Action> {
+        if survey.ask_next(calls, out) {
+            self.stage = Stage::Peers(own, survey);
+            return None;
         }
+        self.stage = Stage::Confirming(own, survey.hashes());
+        Some(Action::Read(ReadWaiter::CorruptionCheck))
     }
 
-    pub(super) fn periodic_answer(
+    /// Handles the result of a call, if the check made that call.
+    pub fn answered(
         &mut self,
-        result: &Result<PeerAnswer, PeerCallError>,
-        now: Now,
+        call: CallId,
+        result: &PeerResult,
+        calls: &mut Calls,
         out: &mut Outputs,
-    ) {
-        let stage =
-            std::mem::replace(&mut self.maintenance.periodic.stage, PeriodicCheckStage::Idle);
-        let PeriodicCheckStage::Peers(own, mut survey) = stage else { return };
-        out.extend_lines(survey.answered(result));
-        self.ask_about(own, survey, now, out);
+    ) -> Option<Action> {
+        match std::mem::replace(&mut self.stage, Stage::Idle) {
+            Stage::Peers(own, mut survey) if survey.awaits(call) => {
+                out.extend_lines(survey.answered(result));
+                self.ask_about(own, survey, calls, out)
+            }
+            other => {
+                self.stage = other;
+                None
+            }
+        }
     }
 
     /// Starts the second hash once the read index is applied.
-    pub(in crate::member) fn check_confirmed(&mut self, out: &mut Outputs) {
-        match std::mem::replace(&mut self.maintenance.periodic.stage, PeriodicCheckStage::Idle) {
-            PeriodicCheckStage::Confirming(own, peers) => {
-                self.maintenance.periodic.stage = PeriodicCheckStage::Again(own, peers);
-                self.start_work(WorkWaiter::CorruptionCheck, Job::HashKv(0), out);
-            }
-            other => self.maintenance.periodic.stage = other,
-        }
+    pub fn confirmed(&mut self) -> Action {
+        let Stage::Confirming(own, peers) = std::mem::replace(&mut self.stage, Stage::Idle) else {
+            unreachable!("a check waits for its read index")
+        };
+        self.start_hash(Stage::Again(own, peers))
     }
 
     /// Aborts the check.
-    pub(in crate::member) fn check_failed(&mut self, error: ApiError, out: &mut Outputs) {
-        self.maintenance.periodic.stage = PeriodicCheckStage::Idle;
+    pub fn failed(&mut self, error: ApiError, out: &mut Outputs) {
+        self.stage = Stage::Idle;
         let line = LogLine::new(Level::Warn, "failed to check hash KV");
-        out.push(Output::LogLine(line.with("error", error.text())));
-    }
-
-    /// Compares all hashes, and raises an alarm for the first member that mismatches.
-    fn compare(
-        &mut self,
-        own: pb::HashKvResponse,
-        again: pb::HashKvResponse,
-        peers: &[PeerHash],
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let mut wrong = None;
-        let is_same_point = (own.hash_revision, own.compact_revision)
-            == (again.hash_revision, again.compact_revision);
-        if is_same_point && own.hash != again.hash {
-            out.push(Output::LogLine(changed_line(own, again)));
-            wrong = Some(self.id());
-        }
-        let mut checked = 0;
-        for peer in peers {
-            let answer = match &peer.answer {
-                Ok(answer) => answer,
-                Err(NoHash::Compacted) if self.config.defect().is(Defect::HashCompacted) => {
-                    wrong = wrong.or(Some(peer.member));
-                    continue;
-                }
-                Err(_) => continue,
-            };
-            checked += 1;
-            for line in differences(own, again, peer.member, answer) {
-                out.push(Output::LogLine(line));
-                wrong = wrong.or(Some(peer.member));
-            }
-        }
-        if let Some(member) = wrong {
-            self.raise_corrupt(member, now, out);
-        }
-        let line = LogLine::new(Level::Info, "finished peer corruption check");
-        out.push(Output::LogLine(line.with("number-of-peers-checked", checked.to_string())));
+        out.log(line.with("error", error.text()));
     }
 }
 
@@ -245,4 +209,40 @@ fn differences(
         );
     }
     lines
+}
+
+/// Compares all hashes, and raises an alarm for the first member that mismatches.
+fn compare(
+    own: pb::HashKvResponse,
+    again: pb::HashKvResponse,
+    peers: &[PeerHash],
+    facts: &Facts,
+    out: &mut Outputs,
+) -> Option<Action> {
+    let mut wrong = None;
+    let is_same_point =
+        (own.hash_revision, own.compact_revision) == (again.hash_revision, again.compact_revision);
+    if is_same_point && own.hash != again.hash {
+        out.log(changed_line(own, again));
+        wrong = Some(facts.id());
+    }
+    let mut checked = 0;
+    for peer in peers {
+        let answer = match &peer.answer {
+            Ok(answer) => answer,
+            Err(NoHash::Compacted) if facts.defect.is(Defect::HashCompacted) => {
+                wrong = wrong.or(Some(peer.member));
+                continue;
+            }
+            Err(_) => continue,
+        };
+        checked += 1;
+        for line in differences(own, again, peer.member, answer) {
+            out.log(line);
+            wrong = wrong.or(Some(peer.member));
+        }
+    }
+    let line = LogLine::new(Level::Info, "finished peer corruption check");
+    out.log(line.with("number-of-peers-checked", checked.to_string()));
+    wrong.map(|member| raise_corrupt(member, facts))
 }

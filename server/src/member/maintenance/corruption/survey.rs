@@ -4,9 +4,12 @@
 use crate::api::ApiError;
 use crate::config::quote;
 use crate::id::{CallId, MemberId};
-use crate::member::io::{PeerAnswer, PeerCall, PeerCallError};
-use crate::membership::Identity;
-use crate::membership::MemberInfo;
+use crate::member::io::{Outputs, PeerAnswer, PeerCall, PeerCallError};
+use crate::member::part::calls::PeerResult;
+use crate::member::part::waiters::ProposalWaiter;
+use crate::member::part::{Action, Calls, Facts};
+use crate::membership::{Identity, MemberInfo};
+use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};
 
@@ -99,6 +102,7 @@ impl PeerPoll {
     }
 
     pub(super) fn call_sent(&mut self, call: CallId) {
+        assert!(self.call.is_none(), "a poll makes one call at a time");
         self.call = Some(call);
     }
 
@@ -107,10 +111,7 @@ impl PeerPoll {
     }
 
     /// Records a result, and returns a line to log if it is a failure.
-    pub(super) fn answered(
-        &mut self,
-        result: &Result<PeerAnswer, PeerCallError>,
-    ) -> Option<LogLine> {
+    pub(super) fn answered(&mut self, result: &PeerResult) -> Option<LogLine> {
         self.call = None;
         let (member, urls) = self.members.get(self.hashes.len()).expect("somebody was asked");
         let (member, urls) = (*member, urls.clone());
@@ -145,4 +146,17 @@ impl PeerPoll {
     pub(super) fn hashes(self) -> Vec<PeerHash> {
         self.hashes
     }
+
+    /// Sends the next request. Returns false when the poll is complete.
+    pub(super) fn ask_next(&mut self, calls: &mut Calls, out: &mut Outputs) -> bool {
+        let Some(url) = self.next_url() else { return false };
+        self.call_sent(calls.call(url, self.question(), out));
+        true
+    }
+}
+
+/// Proposes a CORRUPT alarm for a member, without waiting for the result.
+pub(super) fn raise_corrupt(member: MemberId, facts: &Facts) -> Action {
+    let member = if facts.defect.is(Defect::AlarmZeroId) { MemberId(0) } else { member };
+    Action::alarm(member, pb::AlarmType::Corrupt, ProposalWaiter::Unawaited)
 }

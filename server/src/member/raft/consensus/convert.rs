@@ -31,22 +31,6 @@ pub(super) fn addressed(
     })
 }
 
-pub(super) fn to_raft_kind(kind: EntryKind) -> EntryType {
-    match kind {
-        EntryKind::Normal => EntryType::EntryNormal,
-        EntryKind::ConfChange => EntryType::EntryConfChange,
-    }
-}
-
-pub(in crate::member) fn to_raft_entry(entry: &LogEntry) -> Entry {
-    let mut result = Entry::default();
-    result.entry_type = to_raft_kind(entry.kind);
-    result.term = entry.term;
-    result.index = entry.index;
-    result.data = entry.data.clone();
-    result
-}
-
 pub(super) fn to_hard_state(state: &eraftpb::HardState) -> HardState {
     HardState { term: state.term, vote: state.vote, commit: state.commit }
 }

@@ -28,7 +28,7 @@ use raft::{RawNode, Ready, StateRole};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
-use super::raftlog::RaftLog;
+use super::raftlog::{RaftLog, to_raft_kind};
 use crate::config::{CompatVersion, Config, quote};
 use crate::id::MemberId;
 use crate::member::io::{Note, Output, Outputs, Role};
@@ -40,8 +40,8 @@ use crate::storage::log::{
     EntryKind, HardState, LogDurable, LogEntry, LogNumber, LogWrite, Staged,
 };
 use crate::time::Monotonic;
-use convert::{addressed, role, to_hard_state, to_raft_hard_state, to_raft_kind};
-pub(in crate::member) use convert::{into_log_entry, to_raft_entry};
+pub(in crate::member) use convert::into_log_entry;
+use convert::{addressed, role, to_hard_state, to_raft_hard_state};
 pub use status::{RaftProgress, RaftStatus};
 use thrifty::Thrifty;
 
@@ -172,7 +172,7 @@ pub(in crate::member) struct Consensus {
 
 impl Consensus {
     /// Starts raft from its durable state.
-    pub(in crate::member) fn new(
+    pub fn new(
         config: &Config,
         id: MemberId,
         origin: Origin<'_>,
@@ -226,18 +226,18 @@ impl Consensus {
         Ok(consensus)
     }
 
-    pub(in crate::member) fn next_tick(&self) -> Monotonic {
+    pub fn next_tick(&self) -> Monotonic {
         self.next_tick
     }
 
     /// When raft last ticked. A leader that has not ticked for three intervals may have been
     /// deposed without knowing.
-    pub(in crate::member) fn last_tick(&self) -> Monotonic {
+    pub fn last_tick(&self) -> Monotonic {
         self.last_tick
     }
 
     /// Ticks once if a tick is due, however many were missed.
-    pub(in crate::member) fn tick_if_due(&mut self, now: Monotonic) {
+    pub fn tick_if_due(&mut self, now: Monotonic) {
         if now < self.next_tick {
             return;
         }
@@ -267,7 +267,7 @@ impl Consensus {
     }
 
     /// Advances the election clock at start, when peers are connected or there are none.
-    pub(in crate::member) fn fast_forward(&mut self, ticks: usize) {
+    pub fn fast_forward(&mut self, ticks: usize) {
         for _ in 0..ticks {
             self.node.tick();
             self.draw_election_timeout();
@@ -295,7 +295,7 @@ impl Consensus {
     }
 
     /// Replaces the random stream.
-    pub(in crate::member) fn reseed(&mut self, entropy: ChaCha8Rng) {
+    pub fn reseed(&mut self, entropy: ChaCha8Rng) {
         self.entropy = entropy;
     }
 
@@ -315,7 +315,7 @@ impl Consensus {
     }
 
     /// Steps a message from a peer.
-    pub(in crate::member) fn step(&mut self, message: RaftMessage) -> Result<(), Refusal> {
+    pub fn step(&mut self, message: RaftMessage) -> Result<(), Refusal> {
         let mut message = message.0;
         self.check_form(&message)?;
         self.check_fatal(&message).map_err(Refusal::Fatal)?;
@@ -393,7 +393,7 @@ impl Consensus {
     }
 
     /// Appends entries, or forwards them to the leader in one message, fire and forget.
-    pub(in crate::member) fn propose(
+    pub fn propose(
         &mut self,
         entries: impl IntoIterator<Item = (EntryKind, Bytes)>,
     ) -> Result<(), Dropped> {
@@ -439,7 +439,7 @@ impl Consensus {
     }
 
     /// Requests a read index under `context`. Without a leader the request is dropped.
-    pub(in crate::member) fn read_index(&mut self, context: u64, now: Monotonic) {
+    pub fn read_index(&mut self, context: u64, now: Monotonic) {
         if self.is_leader() && self.confirms_alone() {
             let index = self.commit();
             self.unguarded.update(|it| it.push(ReadState { context, index }));
@@ -459,21 +459,16 @@ impl Consensus {
     }
 
     /// Tells raft to hand leadership to a voter.
-    pub(super) fn transfer_leader(&mut self, to: MemberId) {
+    pub fn transfer_leader(&mut self, to: MemberId) {
         self.node.transfer_leader(to.0);
     }
 
-    pub(in crate::member) fn report_unreachable(&mut self, peer: MemberId) {
+    pub fn report_unreachable(&mut self, peer: MemberId) {
         self.node.report_unreachable(peer.0);
     }
 
     /// Handles a staged write becoming durable.
-    pub(in crate::member) fn durable(
-        &mut self,
-        durable: LogDurable,
-        now: Monotonic,
-        out: &mut Outputs,
-    ) {
+    pub fn durable(&mut self, durable: LogDurable, now: Monotonic, out: &mut Outputs) {
         let number = durable.number();
         assert!(number.0 < self.next_number, "only a staged write becomes durable");
         assert!(
@@ -538,7 +533,7 @@ impl Consensus {
 
     /// Processes all of raft's readies: stages writes, sends the messages that need not wait, and
     /// queues committed entries.
-    pub(in crate::member) fn pump(&mut self, now: Monotonic, out: &mut Outputs) -> Changes {
+    pub fn pump(&mut self, now: Monotonic, out: &mut Outputs) -> Changes {
         let mut changes = Changes { read_states: self.unguarded.take(), soft_state: false };
         self.tamper();
         while self.node.has_ready() {
@@ -726,7 +721,7 @@ impl Consensus {
     }
 
     /// The next entry to apply.
-    pub(in crate::member) fn next_to_apply(&mut self) -> Option<Entry> {
+    pub fn next_to_apply(&mut self) -> Option<Entry> {
         let entry = self.to_apply.pop_front()?;
         let log = &self.node.raft.raft_log;
         assert!(entry.index <= log.committed, "only a committed entry is applied");
@@ -735,29 +730,26 @@ impl Consensus {
     }
 
     /// Whether raft has something that `pump` would take.
-    pub(in crate::member) fn has_ready(&self) -> bool {
+    pub fn has_ready(&self) -> bool {
         self.node.has_ready() || self.unguarded.read(|it| !it.is_empty())
     }
 
     /// Makes an entry that was taken and not applied the next one again.
-    pub(in crate::member) fn apply_later(&mut self, entry: Entry) {
+    pub fn apply_later(&mut self, entry: Entry) {
         self.to_apply.push_front(entry);
     }
 
-    pub(in crate::member) fn has_to_apply(&self) -> bool {
+    pub fn has_to_apply(&self) -> bool {
         !self.to_apply.is_empty()
     }
 
     /// Tells raft that all entries up to `index` are applied.
-    pub(in crate::member) fn applied_to(&mut self, index: u64) {
+    pub fn applied_to(&mut self, index: u64) {
         self.node.advance_apply_to(index);
     }
 
     /// Applies a configuration change that was committed.
-    pub(in crate::member) fn apply_conf_change(
-        &mut self,
-        change: &raftpb::ConfChange,
-    ) -> Result<(), String> {
+    pub fn apply_conf_change(&mut self, change: &raftpb::ConfChange) -> Result<(), String> {
         let mut single = eraftpb::ConfChange::default();
         single.node_id = change.node_id();
         single.change_type = match change.r#type() {
@@ -780,25 +772,25 @@ impl Consensus {
         Ok(())
     }
 
-    pub(in crate::member) fn is_leader(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
-    pub(in crate::member) fn leader(&self) -> Option<MemberId> {
+    pub fn leader(&self) -> Option<MemberId> {
         let leader = self.node.raft.leader_id;
         (leader != 0).then_some(MemberId(leader))
     }
 
-    pub(in crate::member) fn term(&self) -> u64 {
+    pub fn term(&self) -> u64 {
         self.node.raft.term
     }
 
-    pub(in crate::member) fn commit(&self) -> u64 {
+    pub fn commit(&self) -> u64 {
         self.node.raft.raft_log.committed
     }
 
     /// The largest number of appends in flight to any peer; 0 on a non-leader.
-    pub(in crate::member) fn appends_in_flight(&self) -> usize {
+    pub fn appends_in_flight(&self) -> usize {
         let raft = &self.node.raft;
         let is_leader = raft.state == StateRole::Leader;
         let peers = raft.prs().iter().filter(|_| is_leader);
@@ -806,16 +798,16 @@ impl Consensus {
     }
 
     /// A peer's match index.
-    pub(in crate::member) fn matched(&self, peer: MemberId) -> Option<u64> {
+    pub fn matched(&self, peer: MemberId) -> Option<u64> {
         self.node.raft.prs().get(peer.0).map(|progress| progress.matched)
     }
 
-    pub(super) fn is_voter(&self, peer: MemberId) -> bool {
+    pub fn is_voter(&self, peer: MemberId) -> bool {
         self.node.raft.prs().conf().voters().contains(peer.0)
     }
 
     /// Voters and learners, in ascending order.
-    pub(in crate::member) fn configuration(&self) -> (Vec<MemberId>, Vec<MemberId>) {
+    pub fn configuration(&self) -> (Vec<MemberId>, Vec<MemberId>) {
         let conf = self.node.raft.prs().conf();
         let mut voters: Vec<_> = conf.voters().ids().iter().map(MemberId).collect();
         let mut learners: Vec<_> = conf.learners().iter().copied().map(MemberId).collect();
@@ -825,11 +817,11 @@ impl Consensus {
     }
 
     /// The entry at an index of the log.
-    pub(in crate::member) fn entry(&self, index: u64) -> Option<LogEntry> {
+    pub fn entry(&self, index: u64) -> Option<LogEntry> {
         self.node.store().get(index).cloned()
     }
 
-    pub(in crate::member) fn view(&self) -> RaftView {
+    pub fn view(&self) -> RaftView {
         let raft = &self.node.raft;
         RaftView {
             term: raft.term,

@@ -19,13 +19,13 @@ use crate::time::Monotonic;
 
 impl Consensus {
     /// The snapshot that was stepped, if raft has accepted it.
-    pub(in crate::member) fn take_accepted(&mut self) -> Option<SnapshotMark> {
+    pub fn take_accepted(&mut self) -> Option<SnapshotMark> {
         self.accepted.take()
     }
 
     /// Steps a snapshot message whose database has arrived. The outcome shows after the next
     /// `pump`. Raft ignores a snapshot older than the local commit index.
-    pub(in crate::member) fn step_snapshot(&mut self, message: RaftMessage) -> Result<(), Refusal> {
+    pub fn step_snapshot(&mut self, message: RaftMessage) -> Result<(), Refusal> {
         if message.0.msg_type != MessageType::MsgSnapshot {
             return Err(Refusal::Malformed("a database comes with a snapshot"));
         }
@@ -33,7 +33,7 @@ impl Consensus {
     }
 
     /// Whether a snapshot is being written to disk. Another that arrives meanwhile must be resent.
-    pub(in crate::member) fn is_installing(&self) -> bool {
+    pub fn is_installing(&self) -> bool {
         self.installing.is_some()
     }
 
@@ -64,31 +64,29 @@ impl Consensus {
     }
 
     /// The in-memory entries after `index`.
-    pub(in crate::member) fn entries_after(&self, index: u64) -> impl Iterator<Item = &LogEntry> {
+    pub fn entries_after(&self, index: u64) -> impl Iterator<Item = &LogEntry> {
         self.node.store().after(index)
     }
 
     /// Discards applied entries up to `index`. Returns the last discarded index.
-    pub(in crate::member) fn compact_log(&mut self, index: u64) -> Option<u64> {
+    pub fn compact_log(&mut self, index: u64) -> Option<u64> {
         let index = index.min(self.node.raft.raft_log.applied);
         assert!(index <= self.node.store().hard_state().commit, "applied entries are committed");
         self.node.mut_store().compact(index).then(|| self.node.store().base())
     }
 
     /// The index before the first in-memory entry.
-    pub(in crate::member) fn log_base(&self) -> u64 {
+    pub fn log_base(&self) -> u64 {
         self.node.store().base()
     }
 
     /// Peers that need a snapshot and got none since the last call.
-    pub(in crate::member) fn take_snapshot_requests(
-        &self,
-    ) -> impl Iterator<Item = MemberId> + use<> {
+    pub fn take_snapshot_requests(&self) -> impl Iterator<Item = MemberId> + use<> {
         self.node.store().take_requested().into_iter().map(MemberId)
     }
 
     /// Offers raft a snapshot for a peer. Returns false if the snapshot is of no use to the peer.
-    pub(in crate::member) fn offer_snapshot(&mut self, to: MemberId, mark: &SnapshotMark) -> bool {
+    pub fn offer_snapshot(&mut self, to: MemberId, mark: &SnapshotMark) -> bool {
         let is_complete = mark.index > 0 && mark.conf_state.is_some();
         let is_peer = self.is_leader() && self.node.raft.prs().get(to.0).is_some();
         if !is_complete || !is_peer || mark.index < self.node.store().base() {
@@ -100,24 +98,24 @@ impl Consensus {
     }
 
     /// Withdraws an offer that raft has not taken.
-    pub(in crate::member) fn withdraw_snapshot(&mut self, to: MemberId) {
+    pub fn withdraw_snapshot(&mut self, to: MemberId) {
         self.node.store().withdraw(to.0);
     }
 
     /// Messages with snapshots, which are sent together with a database.
-    pub(in crate::member) fn take_snapshots(&mut self) -> Vec<(MemberId, RaftMessage)> {
+    pub fn take_snapshots(&mut self) -> Vec<(MemberId, RaftMessage)> {
         std::mem::take(&mut self.snapshots)
     }
 
     /// Tells raft whether a snapshot was delivered.
-    pub(in crate::member) fn report_snapshot(&mut self, peer: MemberId, delivered: bool) {
+    pub fn report_snapshot(&mut self, peer: MemberId, delivered: bool) {
         let status =
             if delivered { raft::SnapshotStatus::Finish } else { raft::SnapshotStatus::Failure };
         self.node.report_snapshot(peer.0, status);
     }
 
     /// The raft configuration in its stored form.
-    pub(in crate::member) fn conf_state(&self) -> raftpb::ConfState {
+    pub fn conf_state(&self) -> raftpb::ConfState {
         let (voters, learners) = self.configuration();
         let ids = |members: Vec<MemberId>| members.into_iter().map(|id| id.0).collect();
         raftpb::ConfState {

@@ -30,7 +30,7 @@ pub struct RaftStatus {
 }
 
 impl Consensus {
-    pub(in crate::member) fn status(&self) -> RaftStatus {
+    pub fn status(&self) -> RaftStatus {
         let raft = &self.node.raft;
         let members = raft.prs().iter().filter(|_| self.is_leader());
         let progress = members.map(|(member, progress)| RaftProgress {

@@ -63,12 +63,12 @@ impl Consensus {
     }
 
     /// When `release_heartbeats` is due.
-    pub(in crate::member) fn withheld_until(&self) -> Option<Monotonic> {
+    pub fn withheld_until(&self) -> Option<Monotonic> {
         self.thrifty.as_ref()?.withheld.as_ref().map(|(until, _)| *until)
     }
 
     /// Sends the withheld heartbeats of a round that is taking too long.
-    pub(in crate::member) fn release_heartbeats(&mut self, now: Monotonic) {
+    pub fn release_heartbeats(&mut self, now: Monotonic) {
         if let Some(thrifty) = &mut self.thrifty
             && let Some((_, heartbeats)) = thrifty.withheld.take_if(|(until, _)| *until <= now)
         {

@@ -1,4 +1,5 @@
-//! The invariants of what raft is given from a disk or a peer. raft-rs assumes them.
+//! Validates the log that was read from disk, and each message from a peer. raft-rs assumes that
+//! both are well formed.
 
 use raft::eraftpb::{ConfState, Entry, Message, MessageType};
 

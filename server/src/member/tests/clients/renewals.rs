@@ -3,7 +3,7 @@
 use crate::api::{ApiError, Request};
 use crate::id::StreamId;
 use crate::member::io::{Input, StreamItem, StreamKind, StreamMessage};
-use crate::member::services::leases::RENEWALS_MAX;
+use crate::member::leases::tasks::RENEWALS_MAX;
 use crate::member::tests::SECOND;
 use crate::member::tests::cluster::Cluster;
 use crate::proto::etcdserverpb as pb;

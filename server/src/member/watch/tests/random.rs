@@ -8,9 +8,9 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::super::range::KeyRange;
 use super::tape::{Stored, Tape, Write, Written};
 use crate::id::StreamId;
+use crate::member::events::range::KeyRange;
 use crate::member::io::{Output, Outputs, StreamItem};
 use crate::member::watch::{History, WatchHub, WatchSettings};
 use crate::member::work::{Job, WorkResult};

@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 use crate::api::CallError;
 use crate::config::CompatVersion;
 use crate::id::StreamId;
-use crate::member::Server;
 use crate::member::io::{Output, Outputs, StreamItem};
-use crate::planted::Defect;
+use crate::member::part::Action;
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::report::{Level, LogLine};
 use crate::storage::database::{PinId, SnapshotTask};
@@ -32,34 +31,29 @@ struct Export {
 
 /// All exports in progress.
 #[derive(Debug, Default)]
-pub(in crate::member) struct Exports(BTreeMap<PinId, Export>);
+pub struct Exports(BTreeMap<PinId, Export>);
 
 impl Exports {
-    pub(in crate::member) fn stream_count(&self) -> usize {
+    pub fn stream_count(&self) -> usize {
         self.0.len()
     }
 
     fn of(&mut self, stream: StreamId) -> Option<PinId> {
         self.0.iter().find(|(_, export)| export.stream == stream).map(|(pin, _)| *pin)
     }
-}
 
-impl Server {
     /// Starts an export for a client.
-    pub(super) fn export_open(&mut self, stream: StreamId, window_bytes: u64, out: &mut Outputs) {
-        let pin = match self.config.defect().is(Defect::BackupStaleSave) {
-            true => self.pin_written(out),
-            false => self.pin_applied(out),
-        };
+    pub fn open(&mut self, stream: StreamId, pin: PinId, window_bytes: u64) {
         let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
         let export = Export { stream, window, is_held: false, is_reading: false, bytes: None };
-        self.snapshots.exports.0.insert(pin, export);
+        let replaced = self.0.insert(pin, export);
+        assert!(replaced.is_none(), "each export has its own pin");
     }
 
     /// Grows the client's window by `bytes`.
-    pub(super) fn export_window(&mut self, stream: StreamId, bytes: u64, out: &mut Outputs) {
-        if let Some(pin) = self.snapshots.exports.of(stream)
-            && let Some(export) = self.snapshots.exports.0.get_mut(&pin)
+    pub fn window(&mut self, stream: StreamId, bytes: u64, out: &mut Outputs) {
+        if let Some(pin) = self.of(stream)
+            && let Some(export) = self.0.get_mut(&pin)
         {
             export.window = export.window.saturating_add_unsigned(bytes);
             self.read_next_chunk(pin, out);
@@ -67,8 +61,8 @@ impl Server {
     }
 
     /// Starts reading a pinned database, if the pin belongs to an export.
-    pub(in crate::member) fn export_held(&mut self, pin: PinId, out: &mut Outputs) {
-        if let Some(export) = self.snapshots.exports.0.get_mut(&pin) {
+    pub fn held(&mut self, pin: PinId, out: &mut Outputs) {
+        if let Some(export) = self.0.get_mut(&pin) {
             assert!(!export.is_held, "a pin is reported once");
             export.is_held = true;
             self.read_next_chunk(pin, out);
@@ -76,7 +70,7 @@ impl Server {
     }
 
     fn read_next_chunk(&mut self, pin: PinId, out: &mut Outputs) {
-        let export = self.snapshots.exports.0.get_mut(&pin).expect("only an open export is read");
+        let export = self.0.get_mut(&pin).expect("only an open export is read");
         if export.is_held && !export.is_reading && export.window > 0 {
             export.is_reading = true;
             out.push(Output::Snapshot(SnapshotTask::Read(pin)));
@@ -84,13 +78,14 @@ impl Server {
     }
 
     /// Sends the next chunk, or ends the stream if reading it failed.
-    pub(in crate::member) fn export_read(
+    pub fn read(
         &mut self,
         pin: PinId,
         chunk: Result<SnapshotResponse, String>,
+        compat: CompatVersion,
         out: &mut Outputs,
-    ) {
-        let Some(export) = self.snapshots.exports.0.get_mut(&pin) else { return };
+    ) -> Option<Action> {
+        let export = self.0.get_mut(&pin)?;
         assert!(export.is_reading, "each chunk was asked for, one at a time");
         export.is_reading = false;
         let stream = export.stream;
@@ -98,10 +93,8 @@ impl Server {
             Ok(chunk) => chunk,
             Err(error) => {
                 let line = LogLine::new(Level::Warn, "failed to send database snapshot to client");
-                out.push(Output::LogLine(line.with("error", &*error)));
-                self.stream_close(stream, out);
-                let result = Err(CallError::Disk(error));
-                return out.push(Output::StreamEnd { id: stream, result });
+                out.log(line.with("error", &*error));
+                return Some(Action::EndStream(stream, Err(CallError::Disk(error))));
             }
         };
         let bytes = chunk.blob.len() as u64;
@@ -109,36 +102,33 @@ impl Server {
         let is_hash = export.bytes.is_some_and(|(_, left)| left == 0);
         let response =
             |text: &str| LogLine::new(Level::Info, text).with("total-bytes", total.to_string());
-        let versioned = |line: LogLine| match self.config.compat {
+        let versioned = |line: LogLine| match compat {
             CompatVersion::V3_5 => line,
             _ => line.with("storage-version", &*chunk.version),
         };
         if export.bytes.is_none() {
             let line = versioned(response("sending database snapshot to client"));
-            out.push(Output::LogLine(line));
+            out.log(line);
         } else if is_hash {
             let line = response("sending database sha256 checksum to client");
-            out.push(Output::LogLine(line.with("checksum-size", bytes.to_string())));
-            out.push(Output::LogLine(versioned(response(
-                "successfully sent database snapshot to client",
-            ))));
+            out.log(line.with("checksum-size", bytes.to_string()));
+            out.log(versioned(response("successfully sent database snapshot to client")));
         }
         export.bytes = Some((total, chunk.remaining_bytes));
         export.window = export.window.saturating_sub_unsigned(bytes);
         let item = Box::new(StreamItem::Snapshot(chunk));
         out.push(Output::StreamItem { id: stream, item, bytes });
         if is_hash {
-            self.stream_close(stream, out);
-            out.push(Output::StreamEnd { id: stream, result: Ok(()) });
-        } else {
-            self.read_next_chunk(pin, out);
+            return Some(Action::EndStream(stream, Ok(())));
         }
+        self.read_next_chunk(pin, out);
+        None
     }
 
     /// Releases the pin of a closed stream.
-    pub(in crate::member) fn export_close(&mut self, stream: StreamId, out: &mut Outputs) {
-        if let Some(pin) = self.snapshots.exports.of(stream) {
-            self.snapshots.exports.0.remove(&pin);
+    pub fn close(&mut self, stream: StreamId, out: &mut Outputs) {
+        if let Some(pin) = self.of(stream) {
+            self.0.remove(&pin);
             out.push(Output::Snapshot(SnapshotTask::Unpin(pin)));
         }
     }

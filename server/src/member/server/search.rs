@@ -1,43 +1,21 @@
-//! Finds the key that a lock or an election depends on. All keys under the name are visited, so a
-//! worker does it if they are many, or if the key's value is on the disk. Its answer is then that
-//! of an earlier revision.
+//! Finds an election's leader key, or the key that a contender waits behind. The search visits all
+//! keys of the lock or election. A worker runs it if they are many, or if the value must be read
+//! from disk. The worker's result may be outdated when it arrives.
 
 use bytes::Bytes;
 
-use super::concurrency::first_of;
+use super::Server;
 use crate::api::ApiError;
-use crate::id::{RequestId, StreamId};
-use crate::member::Server;
+use crate::member::clients::lock_keys::first_of;
 use crate::member::clients::pending_requests::WaitReason;
 use crate::member::io::Outputs;
-use crate::member::server::WorkWaiter;
+use crate::member::part::waiters::{Search, WorkWaiter};
 use crate::member::work::{Job, WorkId, WorkResult};
 use crate::mvcc::Counting;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::mvccpb::KeyValue;
 use crate::stored::Pins;
 use crate::time::Now;
-
-/// What is looked for, and for whom.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::member) enum Search {
-    /// The oldest key, for a `Leader` request.
-    Leader(RequestId),
-    /// The oldest key, for an `Observe` stream.
-    Observer(StreamId),
-    /// The newest key created before this revision, for a contender. It comes without its value.
-    Predecessor(RequestId, i64),
-}
-
-impl Search {
-    /// The client whose cancellation drops the search.
-    pub fn client(self) -> Option<RequestId> {
-        match self {
-            Search::Leader(client) | Search::Predecessor(client, _) => Some(client),
-            Search::Observer(_) => None,
-        }
-    }
-}
 
 impl Server {
     /// Searches the keys under `name`, and goes on with the result. Returns the work, if that is
@@ -106,7 +84,7 @@ impl Server {
     }
 
     /// Handles a worker's result.
-    pub(in crate::member) fn searched(
+    pub(super) fn searched(
         &mut self,
         search: Search,
         result: Result<WorkResult, ApiError>,

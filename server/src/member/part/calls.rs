@@ -4,9 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::id::{CallId, MemberId};
-use crate::member::Server;
+use crate::config::Config;
+use crate::id::CallId;
 use crate::member::io::{Output, Outputs, PeerAnswer, PeerCall, PeerCallError};
+use crate::membership::MemberInfo;
+
+/// The outcome of a request to a peer.
+pub type PeerResult = Result<PeerAnswer, PeerCallError>;
 
 /// One attempt at a peer request.
 #[derive(Debug)]
@@ -19,64 +23,64 @@ struct Attempt {
 
 /// The peer requests in flight.
 #[derive(Debug)]
-pub(in crate::member) struct Calls {
+pub struct Calls {
     next: u64,
+    dial_timeout: Duration,
+    request_timeout: Duration,
     attempts: BTreeMap<CallId, Attempt>,
 }
 
 impl Calls {
     /// IDs below `next` were used by the bootstrap.
-    pub(in crate::member) fn new(next: CallId) -> Calls {
-        Calls { next: next.0, attempts: BTreeMap::new() }
+    pub fn new(next: CallId, config: &Config) -> Calls {
+        let (dial_timeout, request_timeout) = (config.dial_timeout(), config.request_timeout());
+        Calls { next: next.0, dial_timeout, request_timeout, attempts: BTreeMap::new() }
     }
-}
 
-impl Server {
     /// Sends a request to a URL. The result arrives as `Input::PeerCallDone` with the returned ID.
-    pub(in crate::member) fn call(
-        &mut self,
-        url: String,
-        call: PeerCall,
-        out: &mut Outputs,
-    ) -> CallId {
-        let id = CallId(self.calls.next);
-        self.calls.next += 1;
-        let dial = Duration::from_millis(1_000 + self.config.election_timeout_ms);
+    pub fn call(&mut self, url: String, call: PeerCall, out: &mut Outputs) -> CallId {
+        let id = CallId(self.next);
+        self.next += 1;
         let timeout = match call {
-            PeerCall::Promote(..) | PeerCall::HashKv { .. } => self.request_timeout(),
-            _ => dial,
+            PeerCall::Promote(..) | PeerCall::HashKv { .. } => self.request_timeout,
+            _ => self.dial_timeout,
         };
         out.push(Output::PeerCall { id, url, call, timeout });
         id
     }
 
     /// Sends a request to a member, unless it has no peer URL.
-    pub(in crate::member) fn call_member(
+    pub fn call_member(
         &mut self,
-        peer: MemberId,
+        peer: &MemberInfo,
         call: PeerCall,
         out: &mut Outputs,
     ) -> Option<CallId> {
-        let mut untried = self.state.membership.get(peer)?.peer_urls.clone().into_iter();
+        let mut untried = peer.peer_urls.clone().into_iter();
         let id = self.call(untried.next()?, call.clone(), out);
-        self.calls.attempts.insert(id, Attempt { known_as: id, call, untried });
+        self.attempts.insert(id, Attempt { known_as: id, call, untried });
         Some(id)
     }
 
     /// Returns the call that this result completes, or `None` if it is retried at another URL.
-    pub(super) fn call_ended(
+    pub fn call_ended(
         &mut self,
         id: CallId,
-        result: &Result<PeerAnswer, PeerCallError>,
+        result: &PeerResult,
         out: &mut Outputs,
     ) -> Option<CallId> {
-        let Some(mut attempt) = self.calls.attempts.remove(&id) else { return Some(id) };
+        let Some(mut attempt) = self.attempts.remove(&id) else { return Some(id) };
         let (Err(PeerCallError::Unreachable(_)), Some(url)) = (result, attempt.untried.next())
         else {
             return Some(attempt.known_as);
         };
         let next = self.call(url, attempt.call.clone(), out);
-        self.calls.attempts.insert(next, attempt);
+        self.attempts.insert(next, attempt);
         None
     }
+}
+
+/// The output that refuses a peer's request with an HTTP status and a text.
+pub fn peer_refusal(id: CallId, status: u16, text: &str) -> Output {
+    Output::PeerAnswer { id, result: Err(PeerCallError::Refused { status, body: text.to_owned() }) }
 }

@@ -6,13 +6,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::concurrency::{is_key_of, keys_of};
-use super::search::Search;
+use super::Server;
 use crate::api::{ApiError, CallError};
 use crate::id::StreamId;
-use crate::member::Server;
+use crate::member::clients::lock_keys::{is_key_of, keys_of};
 use crate::member::io::{Output, Outputs, StreamItem};
-use crate::member::server::ReadWaiter;
+use crate::member::part::waiters::{ReadWaiter, Search};
 use crate::member::work::WorkId;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::RangeRequest;
@@ -40,16 +39,16 @@ struct Observer {
 
 /// All observers, by stream.
 #[derive(Debug, Default)]
-pub(in crate::member) struct Observers(BTreeMap<StreamId, Observer>);
+pub struct Observers(BTreeMap<StreamId, Observer>);
 
 impl Observers {
-    pub(in crate::member) fn stream_count(&self) -> usize {
+    pub fn stream_count(&self) -> usize {
         self.0.len()
     }
 }
 
 impl Server {
-    pub(in crate::member) fn observe_open(&mut self, id: StreamId, window_bytes: u64) {
+    pub(super) fn observe_open(&mut self, id: StreamId, window_bytes: u64) {
         let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
         let observer = Observer {
             name: None,
@@ -63,13 +62,7 @@ impl Server {
     }
 
     /// Handles the request that names the election to observe.
-    pub(in crate::member) fn observe(
-        &mut self,
-        id: StreamId,
-        name: Bytes,
-        now: Now,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn observe(&mut self, id: StreamId, name: Bytes, now: Now, out: &mut Outputs) {
         if let Some(observer) = self.concurrency.observers.0.get_mut(&id)
             && observer.name.is_none()
         {
@@ -79,36 +72,24 @@ impl Server {
     }
 
     /// The key and range end of the election that a stream observes.
-    pub(in crate::member) fn observed_range(&self, id: StreamId) -> Option<(Bytes, Bytes)> {
+    pub(super) fn observed_range(&self, id: StreamId) -> Option<(Bytes, Bytes)> {
         self.concurrency.observers.0.get(&id)?.name.as_deref().map(keys_of)
     }
 
-    pub(in crate::member) fn observe_begin(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
+    pub(super) fn observe_begin(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
         if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
             observer.is_served = true;
             self.observe_send(id, now, out);
         }
     }
 
-    pub(in crate::member) fn observe_fail(
-        &mut self,
-        id: StreamId,
-        error: ApiError,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn observe_fail(&mut self, id: StreamId, error: ApiError, out: &mut Outputs) {
         if self.concurrency.observers.0.contains_key(&id) {
-            self.stream_close(id, out);
-            out.push(Output::StreamEnd { id, result: Err(CallError::Relayed(error)) });
+            self.stream_end(id, Err(CallError::Relayed(error)), out);
         }
     }
 
-    pub(in crate::member) fn observe_window(
-        &mut self,
-        id: StreamId,
-        bytes: u64,
-        now: Now,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn observe_window(&mut self, id: StreamId, bytes: u64, now: Now, out: &mut Outputs) {
         if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
             let was_blocked = observer.window <= 0;
             observer.window = observer.window.saturating_add_unsigned(bytes);
@@ -118,7 +99,7 @@ impl Server {
         }
     }
 
-    pub(in crate::member) fn observe_close(&mut self, id: StreamId) {
+    pub(super) fn observe_close(&mut self, id: StreamId) {
         if let Some(work) = self.concurrency.observers.0.remove(&id).and_then(|it| it.search) {
             self.waiting.work.take(work);
         }
@@ -186,7 +167,7 @@ impl Server {
         // The token must be valid for each new leader.
         if !is_same && let Some(credentials) = self.streams.credentials(id) {
             self.logins.touch(credentials, &self.state.auth, now, out);
-            if let Err(error) = self.may_observe(credentials, name) {
+            if let Err(error) = self.callers().may_observe(credentials, name) {
                 return self.observe_fail(id, error, out);
             }
         }
@@ -202,7 +183,7 @@ impl Server {
     }
 
     /// Notifies the observers of elections whose keys the last entry changed.
-    pub(in crate::member) fn observers_advance(&mut self, now: Now, out: &mut Outputs) {
+    pub(super) fn observers_advance(&mut self, now: Now, out: &mut Outputs) {
         if self.concurrency.observers.0.is_empty() {
             return;
         }
@@ -223,7 +204,7 @@ impl Server {
     }
 
     /// Updates all observers after the store was replaced.
-    pub(in crate::member) fn observers_resync(&mut self, now: Now, out: &mut Outputs) {
+    pub(super) fn observers_resync(&mut self, now: Now, out: &mut Outputs) {
         let ids: Vec<StreamId> = self.concurrency.observers.0.keys().copied().collect();
         for id in ids {
             self.observe_send(id, now, out);

@@ -2,14 +2,42 @@
 
 use prost::Message;
 
-use super::Changes;
 use super::range::KeyRange;
 use crate::id::StreamId;
-use crate::mvcc::Change;
+use crate::mvcc::{Change, Store, View};
 use crate::proto::etcdserverpb::WatchCreateRequest;
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
 use crate::proto::mvccpb::Event;
 use crate::proto::mvccpb::event::EventType;
+
+/// The part of the store's interface that a worker needs for events.
+pub trait Changes {
+    /// The changes of a revision and of all later ones, in order.
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change>;
+
+    /// The put visible at a revision; `None` if the key is absent or the revision is compacted.
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change>;
+}
+
+impl Changes for Store {
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
+        Store::events(self, from_revision)
+    }
+
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+        Store::kv_at(self, key, revision)
+    }
+}
+
+impl Changes for View {
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
+        View::events(self, from_revision)
+    }
+
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+        View::kv_at(self, key, revision)
+    }
+}
 
 /// A watcher's index in the hub's table; reused after the watcher is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

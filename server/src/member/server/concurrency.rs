@@ -10,24 +10,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::Server;
 use super::observers::Observers;
-use super::search::Search;
 use crate::api::{ApiError, CallError, Response};
 use crate::id::RequestId;
 use crate::lease::LeaseId;
-use crate::member::Server;
-use crate::member::apply::Answer;
-use crate::member::auth::callers::Owner;
+use crate::member::clients::lock_keys::{
+    first_of, get_op, is_created_at, keys_of, leave, ops, proclaim,
+};
+use crate::member::clients::streams::Owner;
 use crate::member::io::{Credentials, Outputs};
-use crate::member::server::{ProposalWaiter, ReadWaiter};
+use crate::member::part::facts::completed;
+use crate::member::part::waiters::{Answer, ContenderStep, ProposalWaiter, ReadWaiter, Search};
 use crate::planted::Defect;
-use crate::proto::etcdserverpb as pb;
 use crate::proto::mvccpb::KeyValue;
-use crate::proto::{v3electionpb, v3lockpb};
+use crate::proto::{etcdserverpb as pb, v3electionpb, v3lockpb};
 use crate::state::{Command, Proposal};
 use crate::storage::log::EntryKind;
 use crate::time::Now;
-use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as Op;
 use pb::response_op::Response as OpResponse;
 
@@ -36,7 +36,7 @@ const TTL_SECONDS: i64 = 60;
 
 /// What a client contends for.
 #[derive(Clone, Debug)]
-pub(in crate::member) enum Primitive {
+pub enum Primitive {
     Lock,
     /// Leadership of an election, with the value to proclaim.
     Election(Bytes),
@@ -66,116 +66,16 @@ struct Contender {
 
 /// All contenders, by request ID.
 #[derive(Debug, Default)]
-pub(in crate::member) struct Contenders {
+pub struct Contenders {
     all: BTreeMap<RequestId, Contender>,
     /// Waiting contenders, by the key whose deletion they wait for.
     waiting: BTreeSet<(Bytes, RequestId)>,
     pub observers: Observers,
 }
 
-/// What an entry was proposed for.
-#[derive(Debug)]
-pub(in crate::member) enum ContenderStep {
-    Grant(RequestId),
-    Enter(RequestId),
-    /// Updates a contender's key that already existed with another value.
-    Update(RequestId),
-    Unlock(RequestId),
-    /// Grants a lease to a leader that named none; holds the proclamation that follows.
-    GrantToProclaim(RequestId, Box<(Command, Credentials)>),
-    Proclaim(RequestId),
-    Resign(RequestId),
-}
-
-impl ContenderStep {
-    pub(in crate::member) fn client(&self) -> RequestId {
-        match self {
-            ContenderStep::Grant(id) | ContenderStep::Enter(id) | ContenderStep::Update(id) => *id,
-            ContenderStep::Unlock(id) | ContenderStep::Proclaim(id) | ContenderStep::Resign(id) => {
-                *id
-            }
-            ContenderStep::GrantToProclaim(id, _) => *id,
-        }
-    }
-
-    /// The client whose cancellation drops this step. Steps that lead to a new key are kept,
-    /// because that key must be deleted again.
-    pub(in crate::member) fn cancelled_with(&self) -> Option<RequestId> {
-        let is_kept = matches!(self, ContenderStep::Grant(_) | ContenderStep::Enter(_));
-        (!is_kept).then(|| self.client())
-    }
-}
-
-/// The key range of all contenders for `name`.
-pub(in crate::member) fn keys_of(name: &[u8]) -> (Bytes, Bytes) {
-    ([name, b"/"].concat().into(), [name, b"0"].concat().into())
-}
-
-/// Whether a key is in `keys_of(name)`. Called for every write, so it does not allocate.
-pub(super) fn is_key_of(name: &[u8], key: &[u8]) -> bool {
-    key.strip_prefix(name).is_some_and(|rest| rest.starts_with(b"/"))
-}
-
-/// A request for the oldest key under `name`, or the newest created before a revision.
-pub(super) fn first_of(name: &[u8], before: Option<i64>) -> pb::RangeRequest {
-    let (key, range_end) = keys_of(name);
-    let order = match before {
-        None => pb::range_request::SortOrder::Ascend,
-        Some(_) => pb::range_request::SortOrder::Descend,
-    };
-    pb::RangeRequest {
-        key,
-        range_end,
-        limit: 1,
-        sort_order: order as i32,
-        sort_target: pb::range_request::SortTarget::Create as i32,
-        max_create_revision: before.map_or(0, |revision| revision - 1),
-        ..pb::RangeRequest::default()
-    }
-}
-
-/// Compares a key's create revision with `revision`; 0 means that the key does not exist.
-fn is_created_at(key: Bytes, revision: i64) -> pb::Compare {
-    pb::Compare {
-        result: CompareResult::Equal as i32,
-        target: CompareTarget::Create as i32,
-        key,
-        target_union: Some(TargetUnion::CreateRevision(revision)),
-        ..pb::Compare::default()
-    }
-}
-
-fn ops(all: impl IntoIterator<Item = Op>) -> Vec<pb::RequestOp> {
-    all.into_iter().map(|op| pb::RequestOp { request: Some(op) }).collect()
-}
-
-/// Deletes a key if its create revision is still `created`.
-fn leave(key: Bytes, created: i64) -> Command {
-    let delete = pb::DeleteRangeRequest { key: key.clone(), ..pb::DeleteRangeRequest::default() };
-    Command::Txn(pb::TxnRequest {
-        compare: vec![is_created_at(key, created)],
-        success: ops([Op::RequestDeleteRange(delete)]),
-        failure: Vec::new(),
-    })
-}
-
-/// Writes a new value if the key's create revision is still `created`.
-fn proclaim(key: Bytes, created: i64, value: Bytes, lease: LeaseId) -> Command {
-    let put = pb::PutRequest { key: key.clone(), value, lease, ..pb::PutRequest::default() };
-    Command::Txn(pb::TxnRequest {
-        compare: vec![is_created_at(key, created)],
-        success: ops([Op::RequestPut(put)]),
-        failure: Vec::new(),
-    })
-}
-
-fn get_op(key: Bytes) -> Op {
-    Op::RequestRange(pb::RangeRequest { key, ..pb::RangeRequest::default() })
-}
-
 impl Server {
     /// Starts a `Lock` or `Campaign` request.
-    pub(in crate::member) fn contend(
+    pub(super) fn contend(
         &mut self,
         client: RequestId,
         (name, lease): (Bytes, LeaseId),
@@ -190,7 +90,7 @@ impl Server {
         let key = [&keys_of(&name).0, hex.as_bytes()].concat().into();
         let contender = Contender {
             credentials: credentials.clone(),
-            owner: self.owner_of(credentials).unwrap_or_default(),
+            owner: self.callers().owner_of(credentials).unwrap_or_default(),
             primitive,
             name,
             lease,
@@ -241,7 +141,7 @@ impl Server {
     }
 
     /// Handles a step that was applied or has failed.
-    pub(in crate::member) fn step_done(
+    pub(super) fn step_done(
         &mut self,
         purpose: ContenderStep,
         answer: Answer,
@@ -249,7 +149,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         let client = purpose.client();
-        let response = match self.completed(answer) {
+        let response = match completed(answer, self.header(0)) {
             Ok(response) => response,
             Err(error) => return self.contender_fail(client, error, out),
         };
@@ -341,7 +241,7 @@ impl Server {
     ) -> Result<(), ApiError> {
         let Some(contender) = self.concurrency.all.get(&client) else { return Ok(()) };
         self.logins.touch(&contender.credentials, &self.state.auth, now, out);
-        self.may_observe(&contender.credentials, &contender.name)
+        self.callers().may_observe(&contender.credentials, &contender.name)
     }
 
     /// Waits behind the preceding contender, or proceeds if there is none.
@@ -383,12 +283,7 @@ impl Server {
     }
 
     /// Continues once this member has applied the read index taken when the client became first.
-    pub(in crate::member) fn contender_confirmed(
-        &mut self,
-        client: RequestId,
-        now: Now,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn contender_confirmed(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
         if let Err(error) = self.may_read_contenders(client, now, out) {
             return self.contender_fail(client, error, out);
         }
@@ -420,12 +315,7 @@ impl Server {
     }
 
     /// Fails the request with a relayed error, which keeps its text but loses its code.
-    pub(in crate::member) fn contender_fail(
-        &mut self,
-        client: RequestId,
-        error: ApiError,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn contender_fail(&mut self, client: RequestId, error: ApiError, out: &mut Outputs) {
         let contender = self.concurrency.all.remove(&client);
         if contender.is_none_or(|contender| !contender.is_left) {
             self.answer(client, Err(CallError::Relayed(error)), out);
@@ -449,12 +339,7 @@ impl Server {
     }
 
     /// Handles a contender's cancellation.
-    pub(in crate::member) fn contender_cancel(
-        &mut self,
-        client: RequestId,
-        now: Now,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn contender_cancel(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
         let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
         contender.is_left = true;
         if contender.created > 0 {
@@ -463,7 +348,7 @@ impl Server {
     }
 
     /// Fails a contender whose read index request failed.
-    pub(in crate::member) fn contender_unconfirmed(
+    pub(super) fn contender_unconfirmed(
         &mut self,
         client: RequestId,
         error: ApiError,
@@ -475,7 +360,7 @@ impl Server {
     }
 
     /// Wakes the contenders that wait for keys which the last entry deleted.
-    pub(in crate::member) fn contenders_advance(&mut self, now: Now, out: &mut Outputs) {
+    pub(super) fn contenders_advance(&mut self, now: Now, out: &mut Outputs) {
         if self.concurrency.waiting.is_empty() {
             return;
         }
@@ -493,14 +378,14 @@ impl Server {
     }
 
     /// Rechecks all waiting contenders after the store was replaced.
-    pub(in crate::member) fn contenders_recheck(&mut self, now: Now, out: &mut Outputs) {
+    pub(super) fn contenders_recheck(&mut self, now: Now, out: &mut Outputs) {
         for (_, client) in std::mem::take(&mut self.concurrency.waiting) {
             self.check_predecessor(client, now, out);
         }
     }
 
     /// Fails all contenders when the member stops.
-    pub(in crate::member) fn contenders_fail(&mut self, error: ApiError, out: &mut Outputs) {
+    pub(super) fn contenders_fail(&mut self, error: ApiError, out: &mut Outputs) {
         self.concurrency.waiting.clear();
         for (client, contender) in std::mem::take(&mut self.concurrency.all) {
             if !contender.is_left {
@@ -510,7 +395,7 @@ impl Server {
     }
 
     /// `Unlock`: any client that knows the key may release the lock.
-    pub(in crate::member) fn unlock(
+    pub(super) fn unlock(
         &mut self,
         client: RequestId,
         key: Bytes,
@@ -527,7 +412,7 @@ impl Server {
     }
 
     /// `Proclaim` if there is a value, otherwise `Resign`.
-    pub(in crate::member) fn proclaim_or_resign(
+    pub(super) fn proclaim_or_resign(
         &mut self,
         client: RequestId,
         leader: Option<v3electionpb::LeaderKey>,
@@ -554,17 +439,6 @@ impl Server {
             None => (ContenderStep::Resign(client), leave(key, rev)),
         };
         self.propose_step_as(purpose, command, credentials, now, out);
-    }
-
-    /// Serves `Leader` once its read index is applied.
-    pub(in crate::member) fn find_leader(
-        &mut self,
-        client: RequestId,
-        name: &Bytes,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        self.search(Search::Leader(client), name, now, out);
     }
 
     pub(super) fn reply_with_leader(

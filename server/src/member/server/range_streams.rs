@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 
+use super::Server;
 use crate::api::{ApiError, check};
 use crate::id::StreamId;
-use crate::member::Server;
 use crate::member::io::{Output, Outputs, StreamItem};
-use crate::member::server::{ReadWaiter, WorkWaiter};
+use crate::member::part::waiters::{ReadWaiter, WorkWaiter};
 use crate::member::work::{Job, WorkId, WorkResult};
 use crate::mvcc::{Counting, units_of};
 use crate::planted::Defect;
@@ -50,10 +50,10 @@ impl RangeStream {
 
 /// All open range streams.
 #[derive(Debug, Default)]
-pub(in crate::member) struct RangeStreams(BTreeMap<StreamId, RangeStream>);
+pub struct RangeStreams(BTreeMap<StreamId, RangeStream>);
 
 impl RangeStreams {
-    pub(in crate::member) fn stream_count(&self) -> usize {
+    pub fn stream_count(&self) -> usize {
         self.0.len()
     }
 }
@@ -112,7 +112,7 @@ impl Server {
         }
         stream.header = Some(header);
         let (key, end) = (stream.rest.key.clone(), stream.rest.range_end.clone());
-        match self.may_read_keys(credentials, &key, &end) {
+        match self.callers().may_read_keys(credentials, &key, &end) {
             Ok(()) => self.range_resume(id, out),
             Err(error) => self.range_fail(id, error, out),
         }
@@ -200,15 +200,13 @@ impl Server {
         let item = Box::new(StreamItem::Range(response));
         out.push(Output::StreamItem { id, item, bytes: bytes as u64 });
         if is_last {
-            self.stream_close(id, out);
-            out.push(Output::StreamEnd { id, result: Ok(()) });
+            self.stream_end(id, Ok(()), out);
         }
     }
 
     pub(super) fn range_fail(&mut self, id: StreamId, error: ApiError, out: &mut Outputs) {
         if self.waiting.range_streams.0.contains_key(&id) {
-            self.stream_close(id, out);
-            out.push(Output::StreamEnd { id, result: Err(error.into()) });
+            self.stream_end(id, Err(error.into()), out);
         }
     }
 

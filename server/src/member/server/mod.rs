@@ -1,113 +1,131 @@
-//! A member after its bootstrap: raft, the replicated state, and pending requests.
+//! A member after its bootstrap. `Server` drives raft, applies entries, routes inputs to the parts,
+//! and performs the actions that they return (`parts`). No part may name `Server`.
 //!
 //! A step handles the input, fires due timers, and then settles: it processes raft's readies,
 //! applies a bounded slice of committed entries, and serves their waiters, until no work remains.
 //! Long because it is one state machine.
 
+mod apply;
+mod concurrency;
+mod observers;
+mod parts;
+mod peers;
+mod range_streams;
+mod request;
+mod results;
+mod search;
+mod snapshots;
+mod streams;
+
 use std::time::Duration;
 
-use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
-use super::Server;
-use super::apply::AppliedPosition;
-use super::auth::logins::{Login, Logins};
-use super::clients::pending_requests::{WaitReason, Waiting};
+use self::concurrency::Contenders;
+use self::range_streams::RangeStreams;
+use self::snapshots::Snapshots;
+use super::auth::logins::Logins;
+use super::auth::token_waiters::TokenWaiters;
+use super::clients::pending_requests::{PendingRequests, WaitReason};
 use super::clients::streams::Streams;
-use super::cluster::calls::Calls;
-use super::cluster::peer_table::PeerTable;
-use super::cluster::publish::Publish;
+use super::cluster::{Cluster, downgrade, promotions};
 use super::identity::RequestIds;
-use super::io::{Credentials, Input, Note, Output, Outputs, PeerChange};
+use super::io::{Credentials, Input, Note, Output, Outputs, PeerChange, PeerHeader};
+use super::leases::expiry::LeaseScan;
+use super::leases::tasks::LeaseTasks;
 use super::maintenance::Maintenance;
-use super::metrics::LeaseCounts;
+use super::part::Calls;
+use super::part::facts::response_header;
+use super::part::waiters::{Promoter, ProposalWaiter, ReadWaiter, WorkWaiter};
 use super::persistence::DatabaseQueue;
+use super::raft::applied::AppliedPosition;
 use super::raft::consensus::{Consensus, Fatal, MAX_SIZE_PER_MESSAGE, Origin};
 use super::raft::leadership::Leadership;
-use super::raft::proposals::Unsent;
-use super::raft::reads::ReadAction;
-use super::raft::snapshots::Snapshots;
-use super::services::concurrency::{ContenderStep, Contenders};
+use super::raft::linger::Linger;
+use super::raft::proposals::{Proposals, Unsent};
+use super::raft::reads::{ReadAction, Reads};
 use super::shutdown::Shutdown;
-use crate::api::{ApiError, AuthRequest, Request, check};
+use super::watch::{WatchHub, WatchSettings};
+use super::work::{PendingWork, WorkId};
+use crate::api::ApiError;
 use crate::config::{CompatVersion, Config};
-use crate::id::{CallId, ClusterId, MemberId, RequestId, StreamId};
-use crate::member::services::search::Search;
-use crate::member::watch::{WatchHub, WatchSettings};
+use crate::id::{CallId, ClusterId, MemberId};
 use crate::membership::{Identity, MemberInfo};
 use crate::message::SnapshotMark;
 use crate::mvcc::{Store, units_of};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
-use crate::report::{Level, LogLine, Stop};
-use crate::state::{Command, Proposal, Recovered, State};
+use crate::report::Stop;
+use crate::state::{Command, Forked, Proposal, Recovered, State};
 use crate::storage::database::DatabaseSize;
 use crate::storage::log::{EntryKind, HardState, LogEntry};
-use crate::storage::schema::{self, DatabaseImage};
+use crate::storage::schema;
+use crate::storage::schema::DatabaseImage;
 use crate::time::{Monotonic, Now, Wall};
 
-/// A waiter for the result of an entry.
-#[derive(Debug)]
-pub(super) enum ProposalWaiter {
-    Client(RequestId),
-    /// A promotion that a follower asked this leader for.
-    PeerPromote(CallId),
-    /// The publication of this member's own attributes.
-    Publish,
-    /// This member's NOSPACE alarm, with the request that exceeded the quota.
-    NoSpace(Option<RequestId>),
-    /// An automatic compaction.
-    Compactor,
-    /// The start or cancellation of a downgrade.
-    Downgrade(super::cluster::downgrade::PendingDowngrade),
-    Login(Box<Login>),
-    /// A step of a lock or an election.
-    ContenderStep(ContenderStep),
-    Unawaited,
+/// A member after its bootstrap. `Member` reads the public fields for metrics and white-box checks.
+pub(super) struct Server {
+    pub config: Config,
+    identity: Identity,
+    ids: RequestIds,
+    pub pace: Schedule,
+    pub ending: Shutdown,
+
+    // Raft, the replicated state and its persistence.
+    pub consensus: Consensus,
+    leadership: Leadership,
+    pub state: State,
+    pub applied: AppliedPosition,
+    large_entry: Option<LargeEntry>,
+    pub persistence: DatabaseQueue,
+    pub snapshots: Snapshots,
+
+    // Requests in progress.
+    pub waiting: Waiting,
+    streams: Streams,
+    calls: Calls,
+    concurrency: Contenders,
+
+    // The parts.
+    pub leases: LeaseTasks,
+    pub expiry: LeaseScan,
+    pub hub: WatchHub,
+    logins: Logins,
+    pub cluster: Cluster,
+    pub maintenance: Maintenance,
 }
 
-/// A waiter for a linearizable read.
-#[derive(Debug)]
-pub(super) enum ReadWaiter {
-    Range(RequestId, Credentials, pb::RangeRequest),
-    Txn(RequestId, Credentials, pb::TxnRequest),
-    MemberList(RequestId),
-    Login(Box<Login>),
-    /// A lock or election contender that has reached the front of the queue.
-    Contender(RequestId),
-    /// `Election.Leader`, with the election's name.
-    ElectionLeader(RequestId, Credentials, Bytes),
-    Observer(StreamId),
-    RangeStream(StreamId),
-    /// `GET /downgrade/enabled` of a peer.
-    DowngradeEnabled(CallId),
-    /// A downgrade request.
-    Downgrade(super::cluster::downgrade::PendingDowngrade),
-    /// A lease task of a leader that must confirm its leadership.
-    LeaseTask(u64),
-    LeaseScan,
-    CorruptionCheck,
+/// The queues in which requests wait for a token, for raft or for a worker.
+pub struct Waiting {
+    /// The queue that each client request is in.
+    pub pending_requests: PendingRequests,
+    token_waiters: TokenWaiters,
+    pub proposals: Proposals<ProposalWaiter>,
+    pub reads: Reads<ReadWaiter>,
+    range_streams: RangeStreams,
+    work: PendingWork<WorkWaiter>,
 }
 
-/// A waiter for work on a view.
+impl Waiting {
+    pub fn new(config: &Config) -> Waiting {
+        let timeout = config.request_timeout();
+        Waiting {
+            pending_requests: PendingRequests::default(),
+            token_waiters: TokenWaiters::new(timeout),
+            proposals: Proposals::new(timeout),
+            reads: Reads::new(timeout, config.thrifty_reads.then(Linger::default), config.defect()),
+            range_streams: RangeStreams::default(),
+            work: PendingWork::new(),
+        }
+    }
+}
+
+/// The next entry to apply, if it is too large for a step.
 #[derive(Debug)]
-pub(super) enum WorkWaiter {
-    Client(RequestId),
-    PeerHashKv(CallId),
-    CorruptionCheck,
-    /// A login whose password is being verified.
-    Login(Box<Login>),
-    /// An auth request whose password is being hashed.
-    Password(RequestId, Credentials, Box<AuthRequest>),
-    /// The next chunk of a stream.
-    RangeStream(StreamId),
-    /// The next entry to apply.
-    LargeEntry,
-    /// Values or events for watchers that are behind.
-    Watchers,
-    /// A key of a lock or an election.
-    Search(Search),
+pub(super) enum LargeEntry {
+    Running(WorkId),
+    Done(Box<Forked>),
 }
 
 /// When the next step is due.
@@ -223,13 +241,13 @@ impl Server {
             snapshots: Snapshots::new(start.snapshot.index),
             hub,
             waiting: Waiting::new(&config),
-            calls: Calls::new(start.next_call),
+            calls: Calls::new(start.next_call, &config),
             streams: Streams::default(),
             logins: Logins::new(&config, logins),
             concurrency: Contenders::default(),
-            publish: Publish::default(),
+            cluster: Cluster::default(),
             maintenance,
-            peer_table: PeerTable::default(),
+            leases: LeaseTasks::new(&config),
             applied: AppliedPosition::new(
                 &start.snapshot,
                 start.hard_state.commit.max(consistent.0),
@@ -238,7 +256,7 @@ impl Server {
             leadership: Leadership::new(now.monotonic),
             ending: Shutdown::default(),
             pace: Schedule::default(),
-            lease_counts: LeaseCounts::default(),
+            expiry: LeaseScan::default(),
             config,
         };
         if let Some(recovered) = recovered {
@@ -256,7 +274,7 @@ impl Server {
         let own = self.id();
         for member in remotes.iter().filter(|peer| peer.id != own) {
             let urls = member.peer_urls.clone();
-            self.change_peers(PeerChange::Add { id: member.id, urls }, out);
+            self.cluster.peers.change(PeerChange::Add { id: member.id, urls }, out);
         }
     }
 
@@ -265,8 +283,11 @@ impl Server {
         self.add_known_peers(remotes, out);
         self.settle(now, out);
         self.fast_forward_alone(out);
-        self.publish_attributes(now, out);
-        self.begin_purging(now, out);
+        let action = self.cluster.publish.propose(&self.facts(now), &self.config);
+        self.perform(action, now, out);
+        if self.persistence.has_database() {
+            self.maintenance.begin_purging(&self.config, now.monotonic, out);
+        }
         self.settle(now, out);
         self.pace.wake_at = self.next_timer();
     }
@@ -278,18 +299,14 @@ impl Server {
         {
             let text = "started as single-node; fast-forwarding election ticks";
             let line = self.fast_forward_line(text, self.election_ticks() - 1);
-            out.push(Output::LogLine(line));
+            out.log(line);
             self.consensus.fast_forward(self.election_ticks() - 1);
             self.leadership.end_fast_forward();
         }
     }
 
-    pub(super) fn election_ticks(&self) -> usize {
+    fn election_ticks(&self) -> usize {
         (self.config.election_timeout_ms / self.config.heartbeat_interval_ms) as usize
-    }
-
-    pub(super) fn request_timeout(&self) -> Duration {
-        self.config.request_timeout()
     }
 
     pub(super) fn cluster_id(&self) -> ClusterId {
@@ -297,8 +314,8 @@ impl Server {
     }
 
     /// The headers that this member sends to peers.
-    pub(super) fn peer_header(&self, to: Option<MemberId>) -> super::io::PeerHeader {
-        super::io::PeerHeader {
+    pub(super) fn peer_header(&self, to: Option<MemberId>) -> PeerHeader {
+        PeerHeader {
             from: self.id(),
             to,
             cluster: self.cluster_id(),
@@ -312,18 +329,8 @@ impl Server {
         self.identity.member
     }
 
-    pub(super) fn header(&self, revision: i64) -> pb::ResponseHeader {
-        pb::ResponseHeader {
-            cluster_id: self.identity.cluster.0,
-            member_id: self.identity.member.0,
-            revision,
-            raft_term: self.consensus.term(),
-        }
-    }
-
-    #[track_caller]
-    pub(super) fn log(&self, level: Level, message: &str, out: &mut Outputs) {
-        out.push(Output::LogLine(LogLine::new(level, message)));
+    fn header(&self, revision: i64) -> pb::ResponseHeader {
+        response_header(self.identity, self.consensus.term(), revision)
     }
 
     /// Handles an input when more are ready, batching requests.
@@ -347,7 +354,7 @@ impl Server {
     }
 
     /// Requests a read index for waiting readers, unless more are being gathered.
-    pub(super) fn start_reads(&mut self, now: Now, out: &mut Outputs) {
+    fn start_reads(&mut self, now: Now, out: &mut Outputs) {
         if !self.pace.is_gathering {
             let action = self.waiting.reads.start(now.monotonic);
             self.read_actions(action, now, out);
@@ -360,7 +367,9 @@ impl Server {
         if self.consensus.is_leader() && silent > 3 * tick {
             self.leadership.doubt(now.monotonic);
         }
-        if let Some(input) = self.arrive(input, now, out) {
+        if self.state.auth.is_enabled() || !self.waiting.token_waiters.is_empty() {
+            self.await_token(input, now, out);
+        } else {
             self.accept(now, input, out);
         }
         if self.pace.is_gathering
@@ -377,7 +386,7 @@ impl Server {
         self.pace.wake_at = self.next_timer();
     }
 
-    pub(super) fn accept(&mut self, now: Now, input: Input, out: &mut Outputs) {
+    fn accept(&mut self, now: Now, input: Input, out: &mut Outputs) {
         match input {
             Input::Request { id, request, options } => {
                 self.logins.touch(&options.credentials, &self.state.auth, now, out);
@@ -391,22 +400,36 @@ impl Server {
             Input::StreamWindow { id, bytes } => self.stream_window(id, bytes, now, out),
             Input::StreamClose(id) => self.stream_close(id, out),
             Input::Raft { from, message } => self.raft_message(from, message, out),
-            Input::PeerDial { id, header } => self.peer_dial(id, &header, out),
+            Input::PeerDial { id, header } => {
+                self.cluster.peers.dialed(
+                    id,
+                    &header,
+                    &self.facts(now),
+                    &self.state.membership,
+                    out,
+                );
+            }
             Input::DialRefused { peer, refusal } => self.dial_refused(peer, refusal, out),
             Input::PeerActive(peer) => self.peer_active(peer, now, out),
-            Input::PeerUnreachable(peer) => self.peer_unreachable(peer, out),
+            Input::PeerUnreachable(peer) => {
+                self.cluster.peers.lost(peer, out);
+                self.consensus.report_unreachable(peer);
+            }
             Input::MessageLost(peer) => self.consensus.report_unreachable(peer),
             Input::SnapshotStatus { peer, delivered } => {
                 self.snapshot_status(peer, delivered, now, out);
             }
             Input::DatabaseDurable(receipt) => self.persistence.received(receipt),
-            Input::DatabaseTaskDone { id, answer } => self.task_done(id, answer, out),
+            Input::DatabaseTaskDone { id, answer } => self.task_done(id, answer, now, out),
             Input::SnapshotDone(mark) => self.snapshot_saved(&mark, now, out),
             Input::SnapshotPinned { pin, mark } => {
                 self.snapshot_pinned(pin, &mark, out);
-                self.export_held(pin, out);
+                self.maintenance.exports.held(pin, out);
             }
-            Input::SnapshotRead { pin, chunk } => self.export_read(pin, *chunk, out),
+            Input::SnapshotRead { pin, chunk } => {
+                let actions = self.maintenance.exports.read(pin, *chunk, self.config.compat, out);
+                self.perform_all(actions, now, out);
+            }
             Input::SnapshotArrived { from, message, state } => {
                 self.snapshot_arrived(from, message, *state, now, out);
             }
@@ -437,15 +460,7 @@ impl Server {
             self.read_actions(actions, now, out);
         }
         self.admit_waiters(now, out);
-        self.publish_timer(now, out);
-        self.version_timer(now, out);
-        self.lease_timers(now, out);
-        self.promotion_timers(now, out);
-        self.transfer_timers(now, out);
-        self.stream_timers(now, out);
-        self.snapshot_timers(now, out);
-        self.maintenance_timers(now, out);
-        self.removal_timer(now, out);
+        self.part_timers(now, out);
         if self.ending.has_lingered(now.monotonic) {
             self.stop_removed(out);
         }
@@ -471,15 +486,16 @@ impl Server {
         consider(self.waiting.reads.next_deadline());
         consider(self.waiting.token_waiters.next_deadline());
         consider(self.hub.next_deadline());
-        consider(self.lease_deadline());
-        consider(self.waiting.promotions.next_deadline());
-        consider(self.maintenance.storage.next_deadline());
-        consider(self.maintenance.versions.next_deadline(self.consensus.is_leader()));
+        consider(self.leases.next_deadline());
+        consider(self.expiry.next_deadline(&self.state.lessor));
+        consider(self.cluster.promotions.next_deadline());
+        consider(self.cluster.storage.next_deadline());
+        consider(self.cluster.versions.next_deadline(self.consensus.is_leader()));
         next
     }
 
     /// Processes all consequences of the input.
-    pub(super) fn settle(&mut self, now: Now, out: &mut Outputs) {
+    fn settle(&mut self, now: Now, out: &mut Outputs) {
         let mut slice = APPLY_SLICE;
         while self.ending.stop_reason().is_none() {
             self.pump(now, out);
@@ -500,8 +516,10 @@ impl Server {
         }
         if self.ending.stop_reason().is_none() {
             self.take_snapshots(now, out);
-            self.write_due(now, out);
-            self.announce_ready(out);
+            if self.persistence.is_due(now.monotonic) {
+                self.persistence.write_changes(&self.consensus, out);
+            }
+            self.cluster.publish.announce_ready(&self.state.membership, out);
             debug_assert!(!self.consensus.has_ready(), "a step leaves nothing of raft's behind");
         }
         self.after_settling(now, out);
@@ -511,12 +529,12 @@ impl Server {
     fn may_apply(&self) -> bool {
         self.consensus.has_to_apply()
             && !self.persistence.is_full()
-            && !self.waiting.tasks.is_defragmenting()
+            && !self.maintenance.tasks.is_defragmenting()
             && !self.awaits_large_entry()
     }
 
     /// Processes raft's readies, without applying entries.
-    pub(super) fn pump(&mut self, now: Now, out: &mut Outputs) {
+    fn pump(&mut self, now: Now, out: &mut Outputs) {
         let changes = self.consensus.pump(now.monotonic, out);
         self.hub.set_header(self.cluster_id(), self.id(), self.consensus.term());
         // Handle a leader change first, so that the old leader's confirmations are ignored.
@@ -541,7 +559,7 @@ impl Server {
         }
         if let Some(stop) = self.ending.stop_reason() {
             if stop.exit_code == 0 {
-                self.write_changes(out);
+                self.persistence.write_changes(&self.consensus, out);
             }
             self.fail_all_waiters(ApiError::Stopped, now, out);
         }
@@ -581,7 +599,8 @@ impl Server {
         }
         if leader.is_some() {
             if self.config.defect().is(Defect::LeaseStaleRevoke) && !is_leader {
-                self.revoke_stale();
+                let actions = self.expiry.revoke_stale();
+                self.perform_all(actions, now, out);
             }
             let actions = self.waiting.reads.leader_changed(now.monotonic);
             self.read_actions(actions, now, out);
@@ -590,7 +609,7 @@ impl Server {
         self.transfer_timers(now, out);
     }
 
-    pub(super) fn read_actions(
+    fn read_actions(
         &mut self,
         actions: impl IntoIterator<Item = ReadAction<ReadWaiter>>,
         now: Now,
@@ -630,7 +649,7 @@ impl Server {
     }
 
     /// Builds a proposal for an internal command, which runs as root.
-    pub(super) fn internal_proposal(&mut self, command: Command) -> Proposal {
+    fn internal_proposal(&mut self, command: Command) -> Proposal {
         let defect = self.config.defect();
         let is_nobody = defect.is(Defect::AuthRevokeDenied)
             || defect.is(Defect::AuthLeaseVersion) && self.config.compat == CompatVersion::V3_5;
@@ -638,31 +657,12 @@ impl Server {
             true => Credentials::None,
             false => Credentials::Process,
         };
-        let caller = self.caller_of(&credentials).unwrap_or_default();
+        let caller = self.callers().caller_of(&credentials).unwrap_or_default();
         Proposal { id: self.ids.next_id(), caller, command }
     }
 
-    /// Proposes an internal command with a waiter.
-    pub(super) fn submit(
-        &mut self,
-        command: Command,
-        waiter: ProposalWaiter,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        let proposal = self.internal_proposal(command);
-        let id = proposal.id;
-        self.propose(id, EntryKind::Normal, proposal.encode().into(), waiter, now, out);
-    }
-
-    /// Proposes a command without a waiter. If it is dropped, a timer proposes it again.
-    pub(super) fn submit_unawaited(&mut self, command: Command) {
-        let proposal = self.internal_proposal(command);
-        let _ = self.consensus.propose([(EntryKind::Normal, proposal.encode().into())]);
-    }
-
     /// Proposes an entry under its ID. It is held back without a leader, or while gathering.
-    pub(super) fn propose(
+    fn propose(
         &mut self,
         id: u64,
         kind: EntryKind,
@@ -695,35 +695,39 @@ impl Server {
         }
     }
 
-    pub(super) fn fail(
-        &mut self,
-        waiter: ProposalWaiter,
-        error: ApiError,
-        now: Now,
-        out: &mut Outputs,
-    ) {
+    fn fail(&mut self, waiter: ProposalWaiter, error: ApiError, now: Now, out: &mut Outputs) {
         match waiter {
             ProposalWaiter::Client(id) => self.reply(id, Err(error), out),
-            ProposalWaiter::PeerPromote(id) => self.promote_refused(id, error, out),
-            ProposalWaiter::Publish => self.publish_failed(error, now, out),
-            ProposalWaiter::NoSpace(client) => self.no_space(client, out),
-            ProposalWaiter::Compactor => self.auto_compacted(Err(error), now, out),
-            ProposalWaiter::Downgrade(pending) => self.downgrade_refused(pending, error, out),
+            ProposalWaiter::PeerPromote(id) => {
+                self.perform(promotions::refuse(Promoter::Peer(id), error), now, out)
+            }
+            ProposalWaiter::Publish => {
+                self.cluster.publish.failed(error, &self.facts(now), &self.config, out)
+            }
+            ProposalWaiter::NoSpace(Some(id)) => self.reply(id, Err(ApiError::NoSpace), out),
+            ProposalWaiter::Compactor => {
+                self.maintenance.compactor.compacted(Err(error), &self.facts(now), out)
+            }
+            ProposalWaiter::Downgrade(pending) => {
+                let (facts, membership) = (&self.facts(now), &self.state.membership);
+                let actions = downgrade::failed(&pending, error, facts, membership, out);
+                self.perform_all(actions, now, out);
+            }
             ProposalWaiter::Login(login) => self.reply(login.client, Err(error), out),
             ProposalWaiter::ContenderStep(purpose) => {
                 self.contender_fail(purpose.client(), error, out)
             }
-            ProposalWaiter::Unawaited => {}
+            ProposalWaiter::NoSpace(None) | ProposalWaiter::Unawaited => {}
         }
     }
 
     /// Chooses among etcd's timeout errors (contract-cluster.md, section 4.6).
-    pub(super) fn timeout_error(&self, since: Monotonic) -> ApiError {
+    fn timeout_error(&self, since: Monotonic) -> ApiError {
         let election = Duration::from_millis(2 * self.config.election_timeout_ms);
         if self.leadership.was_elected_within(since, election) {
             return ApiError::TimeoutLeaderFailure;
         }
-        let connected_since = |peer: MemberId| self.peer_table.is_active_since(peer, since);
+        let connected_since = |peer: MemberId| self.cluster.peers.is_active_since(peer, since);
         match self.consensus.leader() {
             None => ApiError::Timeout,
             Some(leader) if leader == self.id() => {
@@ -755,76 +759,25 @@ impl Server {
             self.fail_read(reader, error, now, out);
         }
         for id in self.streams.drain() {
-            self.export_close(id, out);
+            self.maintenance.exports.close(id, out);
             out.push(Output::StreamEnd { id, result: Err(error.into()) });
         }
-        for request in self.waiting.promotions.drain() {
-            self.end_promotion(request, Err(error), out);
-        }
-        self.removal_fails(error, out);
-        for id in self.waiting.transfers.drain() {
+        let mut actions = self.cluster.promotions.fail_all(error);
+        actions.extend(self.maintenance.removal.answer_all(Err(error)));
+        self.perform_all(actions, now, out);
+        for id in self.maintenance.transfers.drain() {
             self.reply(id, Err(error), out);
         }
-        for id in self.waiting.tasks.take_waiters() {
+        for id in self.maintenance.tasks.take_waiters() {
             self.reply(id, Err(error), out);
         }
         for waiter in self.waiting.work.drain() {
             self.fail_work(waiter, error, now, out);
         }
-        self.token_waiters_fail(error, out);
-        self.lease_fail_all(error, out);
+        let mut actions = self.waiting.token_waiters.fail_all(error);
+        actions.extend(self.leases.fail_all(error));
+        self.perform_all(actions, now, out);
         self.contenders_fail(error, out);
-    }
-
-    /// Admits, authorizes and dispatches a client request.
-    fn request(
-        &mut self,
-        id: RequestId,
-        request: Request,
-        options: &super::io::CallOptions,
-        now: Now,
-        out: &mut Outputs,
-    ) {
-        // What even a refusal may visit. Checking an operation is as slow as visiting 16 keys.
-        let units = match &request {
-            Request::LeaseLeases(_) => self.state.lessor.key_sets().len() as u64,
-            Request::Txn(txn) => 16 * check::operations(txn),
-            _ => 0,
-        };
-        out.spend(units);
-        out.exempt(units);
-        let admitted = self.admit(&request, options);
-        if let Err(error) = admitted.and_then(|()| self.authorize(&request, &options.credentials)) {
-            return self.reply(id, Err(error), out);
-        }
-        self.dispatch(id, request, &options.credentials, now, out);
-    }
-
-    fn admit(&self, request: &Request, options: &super::io::CallOptions) -> Result<(), ApiError> {
-        if self.ending.leaves_by().is_some() {
-            return Err(ApiError::Stopped);
-        }
-        // The rest are rules for clients' calls. A health check reads directly, also at a learner.
-        if options.credentials == Credentials::Process {
-            return Ok(());
-        }
-        if self.state.membership.cluster_version().is_none() {
-            return Err(ApiError::NotCapable);
-        }
-        if self.is_learner() {
-            let is_served = match request {
-                Request::Status(_) => true,
-                Request::Range(range) => range.serializable,
-                _ => false,
-            };
-            if !is_served {
-                return Err(ApiError::NotSupportedForLearner);
-            }
-        }
-        if options.require_leader && self.consensus.leader().is_none() {
-            return Err(ApiError::NoLeader);
-        }
-        Ok(())
     }
 
     /// Replaces the random seed.
@@ -835,7 +788,7 @@ impl Server {
         self.logins.reseed(logins);
     }
 
-    pub(super) fn is_learner(&self) -> bool {
+    fn is_learner(&self) -> bool {
         self.state.membership.get(self.id()).is_some_and(|member| member.is_learner)
     }
 }

@@ -3,81 +3,80 @@
 
 use std::collections::BTreeMap;
 
-use super::pending_requests::WaitReason;
 use crate::api::{CallError, Response};
+use crate::config::Config;
 use crate::id::RequestId;
-use crate::member::Server;
-use crate::member::io::{Output, Outputs};
+use crate::member::io::Outputs;
+use crate::member::part::{Action, Facts};
 use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};
 use crate::storage::database::{DatabaseAnswer, DatabaseTask, DatabaseTaskId};
 
 /// The running tasks and their waiting clients.
 #[derive(Debug, Default)]
-pub(in crate::member) struct DatabaseTasks {
+pub struct DatabaseTasks {
     waiting: BTreeMap<DatabaseTaskId, (DatabaseTask, Option<RequestId>)>,
     last: u64,
+    /// The feature gate `StopGRPCServiceOnDefrag`.
+    stops_grpc: bool,
 }
 
 impl DatabaseTasks {
+    pub fn new(config: &Config) -> DatabaseTasks {
+        DatabaseTasks { stops_grpc: config.stop_grpc_service_on_defrag, ..DatabaseTasks::default() }
+    }
+
     /// Whether the database is being copied: nothing is applied meanwhile.
-    pub(in crate::member) fn is_defragmenting(&self) -> bool {
+    pub fn is_defragmenting(&self) -> bool {
         self.waiting.values().any(|(task, _)| *task == DatabaseTask::Defragment)
     }
 
     /// Drops a task's waiter. The task keeps running.
-    pub(in crate::member) fn forget(&mut self, id: DatabaseTaskId) {
+    pub fn forget(&mut self, id: DatabaseTaskId) {
         if let Some((_, waiter)) = self.waiting.get_mut(&id) {
             *waiter = None;
         }
     }
 
     /// Removes and returns all waiters.
-    pub(in crate::member) fn take_waiters(&mut self) -> Vec<RequestId> {
+    pub fn take_waiters(&mut self) -> Vec<RequestId> {
         let waiting = std::mem::take(&mut self.waiting);
         waiting.into_values().filter_map(|(_, waiter)| waiter).collect()
     }
-}
 
-impl Server {
     /// Begins a task for a client.
-    pub(super) fn start_task(&mut self, request: RequestId, task: DatabaseTask, out: &mut Outputs) {
+    pub fn start(&mut self, request: RequestId, task: DatabaseTask, out: &mut Outputs) -> Action {
         if task == DatabaseTask::Defragment {
-            self.log(Level::Info, "starting defragment", out);
-            if self.config.stop_grpc_service_on_defrag {
+            out.log(LogLine::new(Level::Info, "starting defragment"));
+            if self.stops_grpc {
                 let line = health_line(Level::Warn, "NOT_SERVING");
-                out.push(Output::LogLine(line.with("reason", "defrag is active")));
+                out.log(line.with("reason", "defrag is active"));
             }
-            self.write_before_copy(out);
-        } else {
-            self.write_changes(out);
         }
-        self.waiting.tasks.last += 1;
-        let id = DatabaseTaskId(self.waiting.tasks.last);
-        self.waiting.pending_requests.enter(Some(request), WaitReason::Task(id));
-        self.waiting.tasks.waiting.insert(id, (task, Some(request)));
-        out.push(Output::DatabaseTask { id, task });
+        self.last += 1;
+        let id = DatabaseTaskId(self.last);
+        self.waiting.insert(id, (task, Some(request)));
+        Action::Database(request, id, task)
     }
 
     /// Handles a finished task.
-    pub(in crate::member) fn task_done(
+    pub fn done(
         &mut self,
         id: DatabaseTaskId,
         answer: DatabaseAnswer,
+        facts: &Facts,
         out: &mut Outputs,
-    ) {
-        let (task, waiter) = self.waiting.tasks.waiting.remove(&id).expect("a task finishes once");
+    ) -> Option<Action> {
+        let (task, waiter) = self.waiting.remove(&id).expect("a task finishes once");
         let result = match answer {
-            DatabaseAnswer::Defragmented(size) => {
+            DatabaseAnswer::Defragmented(_) => {
                 assert_eq!(task, DatabaseTask::Defragment, "an answer is of its task's kind");
-                self.persistence.resized(size);
-                self.state.store.defragment();
-                self.log(Level::Info, "finished defragment", out);
+                out.log(LogLine::new(Level::Info, "finished defragment"));
                 Ok(Response::Defragment(pb::DefragmentResponse::default()))
             }
             DatabaseAnswer::Hash(hash) => {
                 assert_eq!(task, DatabaseTask::Hash, "an answer is of its task's kind");
-                let header = Some(self.header(self.state.store.revision()));
+                let header = Some(facts.header());
                 Ok(Response::Hash(pb::HashResponse { header, hash }))
             }
             DatabaseAnswer::Failed(error) => {
@@ -85,22 +84,22 @@ impl Server {
                     DatabaseTask::Defragment => "failed to defragment",
                     DatabaseTask::Hash => "failed to hash the whole database",
                 };
-                out.push(Output::LogLine(LogLine::new(Level::Warn, text).with("error", &*error)));
+                out.log(LogLine::new(Level::Warn, text).with("error", &*error));
                 Err(CallError::Disk(error))
             }
         };
-        let is_stopping = self.config.stop_grpc_service_on_defrag;
-        if is_stopping && task == DatabaseTask::Defragment && self.is_grpc_serving() {
-            out.push(Output::LogLine(health_line(Level::Info, "SERVING")));
+        if self.stops_grpc && task == DatabaseTask::Defragment && self.is_grpc_serving() {
+            out.log(health_line(Level::Info, "SERVING"));
         }
-        if let Some(id) = waiter {
-            self.answer(id, result, out);
-        }
+        waiter.map(|id| match result {
+            Ok(response) => Action::Reply(id, Ok(response)),
+            Err(error) => Action::Fail(id, error),
+        })
     }
 
     /// See `Member::is_grpc_serving`.
-    pub(in crate::member) fn is_grpc_serving(&self) -> bool {
-        !self.config.stop_grpc_service_on_defrag || !self.waiting.tasks.is_defragmenting()
+    pub fn is_grpc_serving(&self) -> bool {
+        !self.stops_grpc || !self.is_defragmenting()
     }
 }
 

@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::Server;
 use crate::config::CompatVersion;
 use crate::id::MemberId;
-use crate::member::Server;
-use crate::member::clients::exports::Exports;
-use crate::member::io::{Note, Output, Outputs, PeerChange};
+use crate::member::io::{Note, Output, Outputs};
+use crate::member::raft::consensus::Consensus;
 use crate::membership::{Membership, check_downgrade};
 use crate::message::{RaftMessage, SnapshotMark};
 use crate::planted::Defect;
@@ -53,15 +53,13 @@ struct Saving {
 
 /// The member's snapshots.
 #[derive(Debug, Default)]
-pub(in crate::member) struct Snapshots {
+pub struct Snapshots {
     /// Index of the last snapshot on disk.
     saved: u64,
     saving: Option<Saving>,
     /// Take a snapshot as soon as any entry has been applied since the last one.
     is_forced: bool,
     pins: BTreeMap<PinId, Pin>,
-    /// Database pins for clients.
-    pub(in crate::member) exports: Exports,
     last_pin: u64,
     /// The log is kept for a peer until then.
     hold_until: Option<Monotonic>,
@@ -82,7 +80,7 @@ impl Snapshots {
     }
 
     /// `saved` is the index of the snapshot that the log follows at startup.
-    pub(in crate::member) fn new(saved: u64) -> Snapshots {
+    pub fn new(saved: u64) -> Snapshots {
         Snapshots { saved, compacted_at: saved, ..Snapshots::default() }
     }
 
@@ -91,12 +89,12 @@ impl Snapshots {
     }
 
     /// The newest snapshot's index, the total number of pins, and whether the log is retained.
-    pub(in crate::member) fn stats(&self, now: Monotonic) -> (u64, u64, bool) {
+    pub fn stats(&self, now: Monotonic) -> (u64, u64, bool) {
         (self.saved, self.last_pin, self.holds_log(now))
     }
 
     /// How many pins wait for raft to send their snapshot.
-    pub(in crate::member) fn offers(&self) -> usize {
+    pub fn offers(&self) -> usize {
         self.pins.values().filter(|pin| !pin.is_sent).count()
     }
 
@@ -104,11 +102,17 @@ impl Snapshots {
     fn holds_log(&self, now: Monotonic) -> bool {
         !self.pins.is_empty() || self.hold_until.is_some_and(|until| now < until)
     }
+
+    /// The highest etcd version required by an in-memory entry after the last snapshot.
+    pub fn log_version(&self, consensus: &Consensus) -> Option<Version> {
+        let entries = consensus.entries_after(self.saved);
+        entries.filter_map(Proposal::min_version).max()
+    }
 }
 
 impl Server {
     /// Takes a snapshot if enough entries were applied since the last one, and compacts the log.
-    pub(in crate::member) fn take_snapshots(&mut self, now: Now, out: &mut Outputs) {
+    pub(super) fn take_snapshots(&mut self, now: Now, out: &mut Outputs) {
         if !self.persistence.has_database() {
             return;
         }
@@ -129,12 +133,7 @@ impl Server {
 
     /// Forces a snapshot after the cluster version was lowered, so that the older binary replays no
     /// entry that it does not understand.
-    pub(in crate::member) fn force_snapshot(
-        &mut self,
-        from: &Version,
-        to: &Version,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn force_snapshot(&mut self, from: &Version, to: &Version, out: &mut Outputs) {
         if self.config.compat < CompatVersion::V3_6 {
             return;
         }
@@ -142,14 +141,8 @@ impl Server {
             LogLine::new(Level::Info, "Cluster version downgrade detected, forcing snapshot")
                 .with("prev-cluster-version", from.to_string())
                 .with("new-cluster-version", to.to_string());
-        out.push(Output::LogLine(line));
+        out.log(line);
         self.snapshots.is_forced = true;
-    }
-
-    /// The highest etcd version required by an in-memory entry after the last snapshot.
-    pub(in crate::member) fn log_version(&self) -> Option<Version> {
-        let entries = self.consensus.entries_after(self.snapshots.saved);
-        entries.filter_map(Proposal::min_version).max()
     }
 
     fn begin_saving(&mut self, out: &mut Outputs) {
@@ -162,7 +155,7 @@ impl Server {
             line = line.with("snapshot-forced", self.snapshots.is_forced.to_string());
         }
         self.snapshots.is_forced = false;
-        out.push(Output::LogLine(line));
+        out.log(line);
         let conf_state = Some(self.consensus.conf_state());
         let mark =
             SnapshotMark { index: self.applied.index(), term: self.applied.term(), conf_state };
@@ -171,7 +164,7 @@ impl Server {
         let members = Some(self.snapshots.members_at(&mark, &self.state.membership));
         self.snapshots.saving = Some(Saving { mark, members });
         if !self.config.defect().is(Defect::SnapRecordBeforeDb) {
-            self.write_changes(out);
+            self.persistence.write_changes(&self.consensus, out);
         }
     }
 
@@ -191,12 +184,7 @@ impl Server {
     }
 
     /// Compacts the log after a snapshot was saved.
-    pub(in crate::member) fn snapshot_saved(
-        &mut self,
-        mark: &SnapshotMark,
-        now: Now,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn snapshot_saved(&mut self, mark: &SnapshotMark, now: Now, out: &mut Outputs) {
         if self.snapshots.saving.take_if(|saving| saving.mark == *mark).is_none() {
             return;
         }
@@ -210,7 +198,7 @@ impl Server {
             _ => "saved snapshot to disk",
         };
         let line = LogLine::new(Level::Info, text).with("snapshot-index", mark.index.to_string());
-        out.push(Output::LogLine(line));
+        out.log(line);
         self.compact_log(mark.index, now, out);
     }
 
@@ -219,7 +207,7 @@ impl Server {
         self.snapshots.compacted_at = self.applied.index();
         if self.snapshots.holds_log(now.monotonic) {
             let text = "skip compaction since there is an inflight snapshot";
-            return self.log(Level::Info, text, out);
+            return out.log(LogLine::new(Level::Info, text));
         }
         let kept = self.config.snapshot_catchup_entries;
         if self.config.defect().is(Defect::RaftLogKept) {
@@ -232,14 +220,14 @@ impl Server {
                 CompatVersion::V3_5 => Level::Info,
                 _ => Level::Debug,
             };
-            out.push(Output::LogLine(
+            out.log(
                 LogLine::new(level, "compacted Raft logs").with("compact-index", index.to_string()),
-            ));
+            );
         }
     }
 
     /// Pins the database for peers that need a snapshot, and sends raft's snapshot messages.
-    pub(in crate::member) fn send_snapshots(&mut self, now: Now, out: &mut Outputs) {
+    pub(super) fn send_snapshots(&mut self, now: Now, out: &mut Outputs) {
         for to in self.consensus.take_snapshot_requests() {
             if self.persistence.has_database() && self.snapshots.pin_for(to).is_none() {
                 self.pin(to, now, out);
@@ -276,13 +264,13 @@ impl Server {
     }
 
     /// Pins the database with everything applied so far.
-    pub(in crate::member) fn pin_applied(&mut self, out: &mut Outputs) -> PinId {
-        self.write_changes(out);
+    pub(super) fn pin_applied(&mut self, out: &mut Outputs) -> PinId {
+        self.persistence.write_changes(&self.consensus, out);
         self.pin_written(out)
     }
 
     /// Pins the database as of the writes already issued.
-    pub(in crate::member) fn pin_written(&mut self, out: &mut Outputs) -> PinId {
+    pub(super) fn pin_written(&mut self, out: &mut Outputs) -> PinId {
         self.snapshots.last_pin += 1;
         let id = PinId(self.snapshots.last_pin);
         out.push(Output::Snapshot(SnapshotTask::Pin(id)));
@@ -290,12 +278,7 @@ impl Server {
     }
 
     /// Offers raft the mark of a pinned database.
-    pub(in crate::member) fn snapshot_pinned(
-        &mut self,
-        id: PinId,
-        mark: &SnapshotMark,
-        out: &mut Outputs,
-    ) {
+    pub(super) fn snapshot_pinned(&mut self, id: PinId, mark: &SnapshotMark, out: &mut Outputs) {
         let Some(pin) = self.snapshots.pins.get(&id) else { return };
         if !self.consensus.offer_snapshot(pin.to, mark) {
             self.unpin(id, out);
@@ -309,7 +292,7 @@ impl Server {
     }
 
     /// Handles the outcome of sending a snapshot.
-    pub(in crate::member) fn snapshot_status(
+    pub(super) fn snapshot_status(
         &mut self,
         peer: MemberId,
         delivered: bool,
@@ -328,7 +311,7 @@ impl Server {
     }
 
     /// Releases pins that have timed out.
-    pub(in crate::member) fn snapshot_timers(&mut self, now: Now, out: &mut Outputs) {
+    pub(super) fn snapshot_timers(&mut self, now: Now, out: &mut Outputs) {
         let is_late = |pin: &Pin| now.monotonic >= pin.until;
         let pins = &self.snapshots.pins;
         if pins.is_empty() {
@@ -347,7 +330,7 @@ impl Server {
     }
 
     /// Handles a peer's snapshot and its database.
-    pub(in crate::member) fn snapshot_arrived(
+    pub(super) fn snapshot_arrived(
         &mut self,
         from: MemberId,
         message: RaftMessage,
@@ -357,7 +340,7 @@ impl Server {
     ) {
         let Some(snapshot) = message.snapshot() else { return };
         let defect = self.config.defect();
-        let is_busy = self.consensus.is_installing() || self.waiting.tasks.is_defragmenting();
+        let is_busy = self.consensus.is_installing() || self.maintenance.tasks.is_defragmenting();
         let is_foreign = message.to() != self.id() || self.state.membership.is_removed(from);
         if !self.persistence.has_database() || is_busy || is_foreign {
             return;
@@ -369,11 +352,11 @@ impl Server {
         // is rejected.
         if !is_void && state.mark.index < snapshot.index {
             let text = "database snapshot is older than its message";
-            return out.push(Output::LogLine(
+            return out.log(
                 LogLine::new(Level::Error, text)
                     .with("consistent-index", state.mark.index.to_string())
                     .with("snapshot-index", snapshot.index.to_string()),
-            ));
+            );
         }
         if let Err(refusal) = self.consensus.step_snapshot(message) {
             return self.message_refused(from, refusal, out);
@@ -412,31 +395,31 @@ impl Server {
         };
         let applied = self.applied.index();
         let line = LogLine::new(Level::Info, "applied incoming Raft snapshot");
-        out.push(Output::LogLine(line.with("snapshot-index", mark.index.to_string())));
-        out.push(Output::LogLine(log_line("applying snapshot", &self.snapshots, applied)));
+        out.log(line.with("snapshot-index", mark.index.to_string()));
+        out.log(log_line("applying snapshot", &self.snapshots, applied));
         let consistent = (recovered.mark.index, recovered.mark.term);
-        out.push(Output::LogLine(
+        out.log(
             LogLine::new(Level::Info, "restored mvcc store")
                 .with("consistent-index", consistent.0.to_string()),
-        ));
+        );
         let before = self.persistence.consistent();
         self.persistence.replaced(consistent);
         if self.config.defect().is(Defect::SnapCiOverwrite) {
             self.persistence.overwrite(before);
-            self.write_changes(out);
+            self.persistence.write_changes(&self.consensus, out);
             self.persistence.advance(consistent.0, consistent.1);
         }
         self.applied.skip_to(mark);
         self.abandon_large_entry();
         self.snapshots.saving = None;
         // Tokens may have been invalidated by the entries that this member skipped.
-        self.logins.tokens.forget(None);
+        self.logins.log_out_all();
         let mut recovered = recovered;
         if self.config.defect().is(Defect::SnapAlarmsKept) {
             recovered.state.alarms = self.state.alarms.clone();
         }
         self.adopt(recovered, now, out);
-        out.push(Output::LogLine(log_line("applied snapshot", &self.snapshots, applied)));
+        out.log(log_line("applied snapshot", &self.snapshots, applied));
         self.snapshots.saved = mark.index;
         self.snapshots.compacted_at = mark.index;
         let actions = self.waiting.reads.applied(self.applied.index(), now.monotonic);
@@ -444,10 +427,8 @@ impl Server {
     }
 
     /// Adopts the state loaded from a database, at startup or from a snapshot.
-    pub(in crate::member) fn adopt(&mut self, recovered: Recovered, now: Now, out: &mut Outputs) {
-        for line in recovered.lines(self.identity) {
-            out.push(Output::LogLine(line));
-        }
+    pub(super) fn adopt(&mut self, recovered: Recovered, now: Now, out: &mut Outputs) {
+        out.extend_lines(recovered.lines(self.identity));
         let before = std::mem::replace(&mut self.state, recovered.state);
         self.state.store.counts = before.store.counts.clone();
         self.state.note_rows();
@@ -456,8 +437,9 @@ impl Server {
         {
             self.ending.stop_as(stop);
         }
-        self.adopt_storage_version(recovered.storage_version, now);
-        self.adopt_peers(&before.membership, out);
+        let (term, membership) = (self.persistence.consistent().1, &self.state.membership);
+        self.cluster.storage.adopt(recovered.storage_version, term, &self.facts(now), membership);
+        self.cluster.peers.adopt(self.id(), &before.membership, membership, out);
         let SnapshotMark { index, term, .. } = recovered.mark;
         if index > 0 {
             let (revision, digest) = (self.state.store.revision(), self.state.digest());
@@ -481,32 +463,7 @@ impl Server {
         self.reauthorize_streams(out);
         self.contenders_recheck(now, out);
         self.observers_resync(now, out);
-        self.waiting.removal.forget_begun();
-        if let Some(revision) = self.state.store.compacting() {
-            let line = LogLine::new(Level::Info, "resume scheduled compaction")
-                .with("scheduled-compact-revision", revision.to_string());
-            out.push(Output::LogLine(line));
-            self.removal_begins(now.monotonic, out);
-        } else {
-            self.compacted(out);
-        }
-    }
-
-    /// Updates the transport's peers to match the current membership.
-    fn adopt_peers(&mut self, before: &crate::membership::Membership, out: &mut Outputs) {
-        let mut changes = Vec::new();
-        for id in self.peer_table.all().filter(|id| self.state.membership.get(*id).is_none()) {
-            changes.push(PeerChange::Remove(id));
-        }
-        for member in self.state.membership.members().filter(|member| member.id != self.id()) {
-            let (id, urls) = (member.id, member.peer_urls.clone());
-            let is_moved = before.get(id).is_none_or(|known| known.peer_urls != urls);
-            match self.peer_table.has(id) {
-                false => changes.push(PeerChange::Add { id, urls }),
-                true if is_moved => changes.push(PeerChange::Update { id, urls }),
-                true => {}
-            }
-        }
-        changes.into_iter().for_each(|change| self.change_peers(change, out));
+        let actions = self.maintenance.removal.adopt(&self.state.store, now.monotonic, out);
+        self.perform_all(actions, now, out);
     }
 }

@@ -12,73 +12,29 @@ use std::time::Duration;
 use prost::Message as _;
 use raft::eraftpb::{Entry, EntryType};
 
-use super::Server;
-use super::io::{Note, Output, Outputs, SLICE_BUDGET};
-use super::raft::consensus::into_log_entry;
-use super::server::{ProposalWaiter, WorkWaiter};
-use super::work::{Job, WorkId, WorkResult};
+use super::{LargeEntry, Server};
 use crate::api::{ApiError, Response};
 use crate::auth::{Caller, LoggedOut};
 use crate::config::CompatVersion;
-use crate::message::SnapshotMark;
+use crate::id::MemberId;
+use crate::member::clients::pending_requests::WaitReason;
+use crate::member::clients::quota;
+use crate::member::cluster::reconfigure::{change_response, configuration_line};
+use crate::member::cluster::storage_version::ready_to_downgrade;
+use crate::member::cluster::{downgrade, promotions};
+use crate::member::io::{Note, Output, Outputs};
+use crate::member::part::facts::completed;
+use crate::member::part::waiters::{Answer, Promoter, ProposalWaiter, WorkWaiter};
+use crate::member::raft::consensus::into_log_entry;
+use crate::member::work::{Job, SLICE_BUDGET, WorkResult};
+use crate::membership::MemberChange;
 use crate::planted::Defect;
 use crate::proto::{etcdserverpb as pb, raftpb};
 use crate::report::{Level, LogLine};
-use crate::state::{Applied, Applier, Command, Consequence, Forked, Prepared, Proposal};
+use crate::state::{Applied, Applier, Command, Consequence, Prepared, Proposal};
 use crate::storage::snap::V2Data;
 use crate::stored::Pins;
 use crate::time::{Monotonic, Now};
-
-/// The result of applying an entry, for its waiter.
-pub(super) type Answer = Result<Option<Response>, ApiError>;
-
-/// The last entry that was applied. Only an entry or a snapshot moves it.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct AppliedPosition {
-    index: u64,
-    term: u64,
-    /// The commit index when the member started.
-    replayed_to: u64,
-}
-
-impl AppliedPosition {
-    pub fn new(snapshot: &SnapshotMark, replayed_to: u64) -> AppliedPosition {
-        AppliedPosition { index: snapshot.index, term: snapshot.term, replayed_to }
-    }
-
-    pub fn index(&self) -> u64 {
-        self.index
-    }
-
-    pub fn term(&self) -> u64 {
-        self.term
-    }
-
-    /// The index of the entry that is being applied, or is next.
-    pub fn next_index(&self) -> u64 {
-        self.index + 1
-    }
-
-    /// Whether an earlier process of this member may have applied the entry at this index.
-    pub fn is_replayed(&self, index: u64) -> bool {
-        index <= self.replayed_to
-    }
-
-    pub fn skip_to(&mut self, snapshot: &SnapshotMark) {
-        (self.index, self.term) = (snapshot.index, snapshot.term);
-    }
-
-    fn advance(&mut self, entry: &Entry) {
-        (self.index, self.term) = (entry.index, entry.term);
-    }
-}
-
-/// The next entry to apply, if it is too large for a step.
-#[derive(Debug)]
-pub(super) enum LargeEntry {
-    Running(WorkId),
-    Done(Box<Forked>),
-}
 
 impl Server {
     /// Whether the next entry is with a worker.
@@ -123,7 +79,7 @@ impl Server {
             return self.consensus.apply_later(owned);
         }
         self.applied.advance(entry);
-        self.record_rows();
+        self.persistence.record_rows(&mut self.state);
         let have_users_changed = self.state.auth.revision() != users_before;
         let is_uncounted = self.config.defect().is(Defect::AuthNoCi) && have_users_changed;
         if !is_uncounted {
@@ -168,14 +124,14 @@ impl Server {
         let action = self.waiting.reads.first_commit_in_term(now.monotonic);
         if action.is_some() {
             let text = "first commit in current term: resending ReadIndex request";
-            self.log(Level::Info, text, out);
+            out.log(LogLine::new(Level::Info, text));
         }
         self.read_actions(action, now, out);
         // A leader may commit its own removal together with the first entry of its term.
         if self.consensus.is_leader() && !self.ending.is_removed() {
             let extend = Duration::from_millis(self.config.election_timeout_ms);
             self.state.lessor.promote(now.monotonic, extend);
-            self.maintenance.versions.check_now();
+            self.cluster.versions.check_now();
         }
     }
 
@@ -210,7 +166,7 @@ impl Server {
             self.finish(waiter, answer, now, out);
         } else if is_large && let Ok(Some(response)) = answer {
             // Its client may have left while the fork ran.
-            out.push(self.waiting.work.discard(self.state.store.view(), response));
+            out.push(Output::Work(self.waiting.work.discard(self.state.store.view(), response)));
         }
     }
 
@@ -251,7 +207,7 @@ impl Server {
             Ok(line) => out.extend_lines(line),
             Err(error) => {
                 let line = LogLine::new(Level::Fatal, "illegal v2store content");
-                out.push(Output::LogLine(line.with("error", error.to_string())));
+                out.log(line.with("error", error.to_string()));
                 self.ending.stop(1, "illegal v2store content");
             }
         }
@@ -273,7 +229,8 @@ impl Server {
             out.spend(SLICE_BUDGET);
         }
         let is_overlooked = matches!(&command, Command::Txn(txn) if self.state.skips_quota(txn));
-        let has_space = is_overlooked || self.has_space(command.cost());
+        let has_space = is_overlooked
+            || quota::has_space(command.cost(), &self.config, &self.persistence, &self.state.store);
         let (identity, config, index) = (self.identity, &self.config, self.applied.next_index());
         let by = Applier { identity, config, now: now.monotonic, index, caller, is_answered };
         let before = self.state.store.revision();
@@ -281,7 +238,7 @@ impl Server {
             None => self.state.apply(command, &by),
             Some(LargeEntry::Done(forked)) => {
                 // Only rows and leases are left to move, and a worker frees the old index.
-                out.push(self.waiting.work.discard(self.state.store.view(), ()));
+                out.push(Output::Work(self.waiting.work.discard(self.state.store.view(), ())));
                 out.spend(SLICE_BUDGET);
                 self.state.join(&command, *forked)
             }
@@ -290,14 +247,7 @@ impl Server {
         let added = self.state.store.revision() - before;
         assert!(matches!(added, 0 | 1), "a command makes at most one revision");
         assert!(added == 0 || answer.is_ok(), "a command that fails changes no key");
-        match &answer {
-            Ok(Some(Response::LeaseGrant(lease))) => {
-                self.lease_counts.granted += 1;
-                out.push(Output::Note(Note::Granted(lease.ttl)));
-            }
-            Ok(Some(Response::LeaseRevoke(_))) => self.lease_counts.revoked += 1,
-            _ => {}
-        }
+        self.leases.count(&answer, out);
         out.spend(self.state.store.take_units());
         out.extend_lines(lines);
         if let Some(consequence) = consequence {
@@ -320,10 +270,10 @@ impl Server {
         match consequence {
             Consequence::Stop(stop) => self.ending.stop_as(stop),
             Consequence::Compacting { is_physical } => {
-                self.removal_begins(now, out);
+                self.maintenance.removal.begin(&self.state.store, now, out);
                 self.persistence.flush_soon();
                 if is_physical {
-                    self.waiting.removal.set_awaited_index(self.applied.next_index());
+                    self.maintenance.removal.set_awaited_index(self.applied.next_index());
                 }
             }
             Consequence::VersionSet(before) => {
@@ -333,15 +283,15 @@ impl Server {
                 {
                     self.force_snapshot(&before, &version, out);
                 }
-                self.maintenance.storage.schedule_check();
+                self.cluster.storage.schedule_check();
             }
             Consequence::Downgrading(target) if self.config.compat == CompatVersion::V3_5 => {
-                self.ready_to_downgrade(&target, out);
+                ready_to_downgrade(&target, self.config.compat, out);
             }
             // Later versions are ready once their database is in the older format.
             Consequence::Downgrading(_) => {}
             Consequence::LoggedIn { token, user } => self.logins.add(token, user, now),
-            Consequence::LoggedOut(LoggedOut::All) => self.logins.tokens.forget(None),
+            Consequence::LoggedOut(LoggedOut::All) => self.logins.log_out_all(),
             Consequence::LoggedOut(LoggedOut::User(_))
                 if self.config.defect().is(Defect::AuthTokensKept) => {}
             Consequence::LoggedOut(LoggedOut::User(user)) => {
@@ -352,47 +302,42 @@ impl Server {
 
     fn finish(&mut self, waiter: ProposalWaiter, answer: Answer, now: Now, out: &mut Outputs) {
         match waiter {
-            ProposalWaiter::Client(id) => {
-                let result = self.completed(answer);
-                match result {
-                    Ok(response @ Response::Compact(_)) => {
-                        self.compaction_applied(id, response, out);
-                    }
-                    result => self.reply(id, result, out),
+            ProposalWaiter::Client(id) => match completed(answer, self.header(0)) {
+                Ok(response @ Response::Compact(_)) => {
+                    self.waiting.pending_requests.enter(Some(id), WaitReason::Compaction);
+                    let (index, store) = (self.applied.next_index(), &self.state.store);
+                    let actions = self.maintenance.removal.applied(id, response, index, store);
+                    self.perform_all(actions, now, out);
                 }
+                result => self.reply(id, result, out),
+            },
+            ProposalWaiter::PeerPromote(call) => {
+                let by = Promoter::Peer(call);
+                let members = self.state.membership.members().cloned().collect();
+                let action = match answer {
+                    Ok(_) => promotions::promoted(by, members, &self.facts(now)),
+                    Err(error) => promotions::refuse(by, error),
+                };
+                self.perform(action, now, out);
             }
-            ProposalWaiter::PeerPromote(call) => self.promoted(call, answer.err(), out),
-            ProposalWaiter::Publish => self.published(now, out),
-            ProposalWaiter::NoSpace(client) => self.no_space(client, out),
-            ProposalWaiter::Compactor => self.auto_compacted(answer.map(|_| ()), now, out),
-            ProposalWaiter::Downgrade(pending) => self.downgrade_set(&pending, out),
-            ProposalWaiter::Login(login) => self.logged_in(login, answer, now, out),
+            ProposalWaiter::Publish => self.cluster.publish.published(&self.facts(now), out),
+            ProposalWaiter::NoSpace(Some(id)) => self.reply(id, Err(ApiError::NoSpace), out),
+            ProposalWaiter::Compactor => {
+                self.maintenance.compactor.compacted(answer.map(|_| ()), &self.facts(now), out)
+            }
+            ProposalWaiter::Downgrade(pending) => {
+                let actions =
+                    downgrade::succeeded(&pending, &self.facts(now), &self.state.membership);
+                self.perform_all(actions, now, out);
+            }
+            ProposalWaiter::Login(login) => {
+                let (header, auth) = (self.header(0), &self.state.auth);
+                let action = self.logins.logged_in(login, answer, header, auth, now, out);
+                self.perform(action, now, out);
+            }
             ProposalWaiter::ContenderStep(purpose) => self.step_done(purpose, answer, now, out),
-            ProposalWaiter::Unawaited => {}
+            ProposalWaiter::NoSpace(None) | ProposalWaiter::Unawaited => {}
         }
-    }
-
-    /// Turns an answer into the client's response.
-    pub(super) fn completed(&self, answer: Answer) -> Result<Response, ApiError> {
-        let mut response = answer?.ok_or(ApiError::UnknownMethod)?;
-        self.complete(&mut response);
-        Ok(response)
-    }
-
-    /// Fills in the response header fields that the state does not know.
-    fn complete(&self, response: &mut Response) {
-        let header = match response {
-            Response::Put(response) => &mut response.header,
-            Response::DeleteRange(response) => &mut response.header,
-            Response::Txn(response) => &mut response.header,
-            Response::Compact(response) => &mut response.header,
-            Response::LeaseGrant(response) => &mut response.header,
-            Response::LeaseRevoke(response) => &mut response.header,
-            Response::Alarm(response) => &mut response.header,
-            Response::Auth(response) => response.header_mut(),
-            _ => return,
-        };
-        self.complete_header(header);
     }
 
     fn apply_conf_change(&mut self, entry: &Entry, now: Now, out: &mut Outputs) {
@@ -400,6 +345,94 @@ impl Server {
             Ok(change) => self.apply_member_change(&change, now, out),
             Err(error) => self.panic(format!("unmarshal should never fail ({error})")),
         }
+    }
+
+    /// Applies a committed configuration change, or reports why it is invalid.
+    fn apply_member_change(&mut self, entry: &raftpb::ConfChange, now: Now, out: &mut Outputs) {
+        let change = match MemberChange::decode(entry) {
+            Ok(change) => change,
+            Err(error) => return self.panic(error.to_string()),
+        };
+        let waiter = self.waiting.proposals.take(entry.id());
+        if self.config.defect().is(Defect::MemberIdReuse) {
+            self.state.membership.readmit(change.id());
+        }
+        if let Err(error) = self.state.membership.validate(&change, self.config.max_learners) {
+            let line = LogLine::new(Level::Error, "Validation on configuration change failed")
+                .with("shouldApplyV3", "true")
+                .with("error", error.to_string());
+            out.log(line);
+            if let Some(waiter) = waiter {
+                self.fail(waiter, error.api(), now, out);
+            }
+            return;
+        }
+        if let Err(error) = self.consensus.apply_conf_change(entry) {
+            return self.panic(error);
+        }
+        let (voters, learners) = self.consensus.configuration();
+        let index = self.applied.next_index();
+        out.log(configuration_line(self.id(), &voters, &learners));
+        let line = LogLine::new(Level::Info, "applied a configuration change through raft")
+            .with("local-member-id", self.id().to_string())
+            .with("raft-conf-change", entry.r#type().as_str_name())
+            .with("raft-conf-change-node-id", MemberId(entry.node_id()).to_string());
+        out.log(line);
+        out.push(Output::Note(Note::Configured { index, voters, learners }));
+        self.cluster.peers.follow(self.id(), &change, out);
+        let is_unlisted = self.config.defect().is(Defect::MemberPromoteUnlisted)
+            && matches!(change, MemberChange::Promote(_));
+        if !is_unlisted {
+            let line = self.state.change_members(change.clone(), self.identity);
+            out.log(line);
+            self.persistence.configured();
+        }
+        if self.state.membership.is_removed(self.id()) {
+            self.removed(now, out);
+        }
+        match waiter {
+            Some(ProposalWaiter::Client(id)) => {
+                let response = change_response(&change, &self.facts(now), &self.state.membership);
+                self.reply(id, Ok(response), out);
+            }
+            Some(waiter @ ProposalWaiter::PeerPromote(_)) => {
+                self.finish(waiter, Ok(None), now, out)
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles this member's removal. It lingers for a second so that peers learn of it, then
+    /// stops.
+    fn removed(&mut self, now: Now, out: &mut Outputs) {
+        if self.ending.removed(now.monotonic) {
+            // Raft keeps this member as leader, but its successor would miss its lease renewals.
+            // etcd keeps renewing.
+            self.state.lessor.demote();
+            self.removed_lines(out);
+        }
+    }
+
+    /// Whether an entry exceeded this member's quota and the alarm is not raised yet. False during
+    /// replay after a restart, because the alarm may have been disarmed since.
+    fn has_just_exceeded(&self, answer: &Answer, index: u64) -> bool {
+        matches!(answer, Err(ApiError::NoSpace))
+            && !self.state.alarms.is_active(pb::AlarmType::Nospace)
+            && !self.applied.is_replayed(index)
+    }
+
+    /// Raises the alarm after an entry was applied. The entry's client waits for the alarm.
+    fn quota_exceeded(&mut self, waiter: Option<ProposalWaiter>, now: Now, out: &mut Outputs) {
+        out.log(quota::exceeded_line(&self.config));
+        let client = match waiter {
+            Some(ProposalWaiter::Client(id)) => Some(id),
+            Some(other) => {
+                self.fail(other, ApiError::NoSpace, now, out);
+                None
+            }
+            None => None,
+        };
+        self.perform(quota::raise_alarm(self.id(), client), now, out);
     }
 }
 

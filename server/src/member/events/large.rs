@@ -1,0 +1,54 @@
+//! The job in which a worker makes the events of a revision that is too large for one step.
+
+use std::sync::Arc;
+
+use super::watcher::{Changes, Slot, Watcher};
+use crate::mvcc::Change;
+use crate::proto::mvccpb::Event;
+use crate::stored::{Pins, ReadError};
+
+/// A large revision, and watchers that have had all earlier ones.
+#[derive(Debug, Hash)]
+pub struct LargeRevision {
+    pub(in crate::member) revision: i64,
+    pub(in crate::member) watchers: Vec<(Slot, Watcher)>,
+    /// No further watcher of several changes is served once there are so many events.
+    pub(in crate::member) events_max: usize,
+}
+
+/// The events of a large revision, for some of its watchers.
+#[derive(Debug, Hash)]
+pub struct LargeEvents(pub(in crate::member) Vec<(Slot, Watcher, Vec<Event>)>);
+
+impl LargeRevision {
+    /// Makes the events, and may wait for the disk. `history` must have the revision.
+    ///
+    /// # Errors
+    ///
+    /// If a value cannot be read from the database's file.
+    pub fn read(self, history: &impl Changes) -> Result<LargeEvents, ReadError> {
+        let changes = history.events(self.revision);
+        let mut changes: Vec<&Change> =
+            changes.take_while(|change| change.revision().main == self.revision).collect();
+        changes.sort_by_key(|change| change.key());
+        let (mut served, mut count) = (Vec::new(), 0);
+        for (slot, watcher) in self.watchers {
+            let range = &watcher.range;
+            let rest = &changes[changes.partition_point(|it| it.key() < range.fields().0)..];
+            let within = rest[..rest.partition_point(|it| range.contains(it.key()))].iter();
+            // A watcher of one key or of none does not wait for those of many.
+            if count >= self.events_max && within.len() > 1 {
+                continue;
+            }
+            let mut wanted: Vec<&Change> = within.copied().filter(|it| watcher.wants(it)).collect();
+            wanted.sort_by_key(|change| change.revision());
+            let sources = wanted.iter().flat_map(|change| watcher.sources(change, history));
+            let rows: Vec<_> = sources.filter_map(Change::stored_row).map(Arc::clone).collect();
+            let _pins = Pins::load(&rows)?;
+            let events: Vec<Event> = wanted.iter().map(|it| watcher.event(it, history)).collect();
+            count += events.len();
+            served.push((slot, watcher, events));
+        }
+        Ok(LargeEvents(served))
+    }
+}

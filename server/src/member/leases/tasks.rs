@@ -1,0 +1,514 @@
+//! Lease renewals and time-to-live requests. Only the leader can serve them; other members forward
+//! them (contract-api.md, section 4).
+//!
+//! Each request is a task. The leader confirms its leadership (only if it has missed ticks), waits
+//! until it has applied the commit index as of the request's arrival, and responds. Other members
+//! call the leader, and retry after a pause until the request timeout.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use prost::Message as _;
+
+use super::expiry::checkpoint;
+use crate::api::{ApiError, Response};
+use crate::auth::{AuthStore, Caller};
+use crate::config::{CompatVersion, Config};
+use crate::id::{CallId, MemberId, RequestId, StreamId};
+use crate::lease::{LeaseId, Lessor, RenewError};
+use crate::member::io::{Note, Output, Outputs, PeerAnswer, PeerCall, PeerCallError, StreamItem};
+use crate::member::part::calls::{PeerResult, peer_refusal};
+use crate::member::part::waiters::{Answer, ReadWaiter};
+use crate::member::part::{Action, Calls, Facts};
+use crate::membership::Membership;
+use crate::planted::Defect;
+use crate::proto::etcdserverpb as pb;
+use crate::time::Monotonic;
+
+const APPLY_WAIT: Duration = Duration::from_secs(1);
+const CALL_PAUSE: Duration = Duration::from_millis(50);
+/// Between two lists of a crowded lease's keys, so that each has its own turn of the loop.
+const LISTING_PAUSE: Duration = Duration::from_millis(1);
+
+/// The limit on queued renewals per stream: ten for each of 100,000 leases, since clients resend
+/// renewals that are not answered soon.
+pub const RENEWALS_MAX: usize = 1_000_000;
+
+/// The origin of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Requester {
+    /// A keep-alive stream on this member, whose renewals are answered in order.
+    Stream(StreamId),
+    /// `LeaseTimeToLive` of a client.
+    Client(RequestId, Caller),
+    /// A follower.
+    Peer(CallId),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseRequest {
+    Renew,
+    TimeToLive { keys: bool },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LeaseStage {
+    /// Not started, or to be restarted.
+    Start,
+    /// Waiting for a read index to confirm leadership.
+    Confirming,
+    /// Waiting for this index to be applied, until this deadline.
+    Applying(u64, Monotonic),
+    /// The lease has expired; waiting for its revocation.
+    Expiring,
+    /// Waiting for the entry that clears the lease's checkpoint. Otherwise a later leader could
+    /// expire the lease early despite an acknowledged renewal.
+    Clearing,
+    /// Waiting for this leader's response.
+    Calling(CallId, MemberId),
+    /// Waiting to retry.
+    Pausing(Monotonic),
+}
+
+#[derive(Clone, Debug)]
+struct Task {
+    requester: Requester,
+    question: LeaseRequest,
+    lease: LeaseId,
+    until: Monotonic,
+    stage: LeaseStage,
+    /// Taken when the task began, so that its revision is never newer than the renewal.
+    header: pb::ResponseHeader,
+    /// This member started the task as the leader.
+    led: bool,
+}
+
+/// A keep-alive stream.
+#[derive(Debug, Default)]
+struct Renewals {
+    /// The requests that have not begun.
+    queue: VecDeque<LeaseId>,
+    /// The remaining flow-control window, in bytes. Renewals pause while it is exhausted.
+    window: i64,
+    /// A request is in progress.
+    is_busy: bool,
+}
+
+/// Tasks in progress, and the queued requests of keep-alive streams.
+#[derive(Debug, Default)]
+pub struct LeaseTasks {
+    tasks: BTreeMap<u64, Task>,
+    next: u64,
+    streams: BTreeMap<StreamId, Renewals>,
+    /// When the keys of a crowded lease may next be listed.
+    listing_at: Monotonic,
+    /// A lease with more keys than this is crowded.
+    step_keys_max: usize,
+    /// Whether a known lease is renewed without waiting for the commit index to be applied.
+    renews_at_once: bool,
+    pub counts: LeaseCounts,
+}
+
+/// Counters of lease operations since the process began.
+#[derive(Debug, Default)]
+pub struct LeaseCounts {
+    pub granted: u64,
+    pub renewed: u64,
+    pub revoked: u64,
+}
+
+/// What a task borrows while it advances.
+pub struct LeaseView<'a> {
+    pub facts: &'a Facts,
+    pub lessor: &'a mut Lessor,
+    /// Decides whether a client may see a lease's keys.
+    pub auth: &'a AuthStore,
+    /// Has the leader's URLs.
+    pub membership: &'a Membership,
+    pub calls: &'a mut Calls,
+}
+
+impl LeaseTasks {
+    pub fn new(config: &Config) -> LeaseTasks {
+        let renews_at_once = config.fast_lease_keep_alive && config.compat >= CompatVersion::V3_7;
+        LeaseTasks { renews_at_once, step_keys_max: config.step_keys_max, ..LeaseTasks::default() }
+    }
+
+    pub fn stream_count(&self) -> usize {
+        self.streams.len()
+    }
+
+    /// Drops a task whose client canceled.
+    pub fn forget(&mut self, id: u64) {
+        self.tasks.remove(&id);
+    }
+
+    /// Counts the grant or revocation that an applied entry made, if any.
+    pub fn count(&mut self, answer: &Answer, out: &mut Outputs) {
+        match answer {
+            Ok(Some(Response::LeaseGrant(lease))) => {
+                self.counts.granted += 1;
+                out.push(Output::Note(Note::Granted(lease.ttl)));
+            }
+            Ok(Some(Response::LeaseRevoke(_))) => self.counts.revoked += 1,
+            _ => {}
+        }
+    }
+
+    /// Opens a keep-alive stream.
+    pub fn open(&mut self, stream: StreamId, window_bytes: u64) {
+        let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
+        self.streams.insert(stream, Renewals { window, ..Renewals::default() });
+    }
+
+    pub fn close(&mut self, stream: StreamId) {
+        self.streams.remove(&stream);
+        self.tasks.retain(|_, task| task.requester != Requester::Stream(stream));
+    }
+
+    /// Queues a renewal from a client's stream.
+    pub fn keep_alive(&mut self, stream: StreamId, lease: LeaseId) -> Option<Action> {
+        let renewals = self.streams.get_mut(&stream)?;
+        if renewals.queue.len() >= RENEWALS_MAX {
+            return Some(Action::EndStream(stream, Err(ApiError::TooManyRequests.into())));
+        }
+        renewals.queue.push_back(lease);
+        Some(Action::Renew(stream))
+    }
+
+    /// Grows a stream's flow-control window.
+    pub fn window(&mut self, stream: StreamId, bytes: u64) -> Option<Action> {
+        let renewals = self.streams.get_mut(&stream)?;
+        renewals.window = renewals.window.saturating_add_unsigned(bytes);
+        Some(Action::Renew(stream))
+    }
+
+    /// Takes a stream's next renewal, if it may begin. The caller must `add` it or end the stream.
+    pub fn next_renewal(&mut self, stream: StreamId) -> Option<LeaseId> {
+        let renewals = self.streams.get_mut(&stream).filter(|it| !it.is_busy && it.window > 0)?;
+        renewals.queue.pop_front().inspect(|_| renewals.is_busy = true)
+    }
+
+    /// Adds a task. Returns its ID, which the caller must pass to `advance`.
+    pub fn add(
+        &mut self,
+        requester: Requester,
+        question: LeaseRequest,
+        lease: LeaseId,
+        facts: &Facts,
+    ) -> u64 {
+        let (id, stage) = (self.next, LeaseStage::Start);
+        self.next += 1;
+        let (until, header) = (facts.now.after(facts.request_timeout), facts.header());
+        self.tasks
+            .insert(id, Task { requester, question, lease, until, stage, header, led: false });
+        id
+    }
+
+    /// The IDs of all tasks, oldest first.
+    pub fn ids(&self) -> Vec<u64> {
+        self.tasks.keys().copied().collect()
+    }
+
+    /// Advances a task as far as possible.
+    pub fn advance(
+        &mut self,
+        id: u64,
+        view: &mut LeaseView<'_>,
+        out: &mut Outputs,
+    ) -> Option<Action> {
+        let (task, facts) = (self.tasks.get(&id)?.clone(), view.facts);
+        if facts.now >= task.until {
+            let error = if facts.leader.is_none() { ApiError::NoLeader } else { ApiError::Timeout };
+            return self.finish(id, Outcome::Failed(error), view.auth, out);
+        }
+        let asks_client = matches!(task.requester, Requester::Client(..));
+        if task.led && asks_client && !facts.is_leader {
+            return self.finish(id, Outcome::Failed(ApiError::LeaderChanged), view.auth, out);
+        }
+        let stage = match task.stage {
+            LeaseStage::Start => self.start(&task, view, out),
+            LeaseStage::Applying(index, _) if facts.applied >= index => {
+                return self.answer_locally(id, &task, view, out);
+            }
+            LeaseStage::Applying(_, until) if facts.now >= until => {
+                let answer = Outcome::Failed(ApiError::TimeoutWaitAppliedIndex);
+                return self.finish(id, answer, view.auth, out);
+            }
+            LeaseStage::Expiring if !view.lessor.exists(task.lease) => {
+                return self.finish(id, Outcome::Renewed(0), view.auth, out);
+            }
+            LeaseStage::Clearing if !view.lessor.is_checkpointed(task.lease, facts.now) => {
+                return self.answer_locally(id, &task, view, out);
+            }
+            LeaseStage::Expiring | LeaseStage::Clearing if !facts.is_leader => LeaseStage::Start,
+            LeaseStage::Pausing(until) if facts.now >= until => LeaseStage::Start,
+            // The lease could expire at the new leader before the call to the old one times out.
+            LeaseStage::Calling(_, callee)
+                if task.question == LeaseRequest::Renew
+                    && facts.leader.is_some_and(|leader| leader != callee) =>
+            {
+                LeaseStage::Start
+            }
+            other => other,
+        };
+        if stage == task.stage {
+            return None;
+        }
+        if let Some(task) = self.tasks.get_mut(&id) {
+            task.stage = stage;
+            task.led |= matches!(stage, LeaseStage::Confirming | LeaseStage::Applying(..));
+        }
+        match stage {
+            LeaseStage::Confirming => Some(Action::Read(ReadWaiter::LeaseTask(id))),
+            LeaseStage::Start | LeaseStage::Applying(..) => self.advance(id, view, out),
+            _ => None,
+        }
+    }
+
+    /// The first stage of a task, which depends on this member's role.
+    fn start(&self, task: &Task, view: &mut LeaseView<'_>, out: &mut Outputs) -> LeaseStage {
+        let facts = view.facts;
+        if facts.is_leader {
+            if facts.is_doubtful {
+                return LeaseStage::Confirming;
+            }
+            let is_fast = self.renews_at_once && task.question == LeaseRequest::Renew;
+            if is_fast && view.lessor.exists(task.lease) {
+                return LeaseStage::Applying(0, facts.now);
+            }
+            let is_racing = facts.defect.is(Defect::LeaseGrantRace);
+            let index = if is_racing { 0 } else { facts.commit };
+            return LeaseStage::Applying(index, facts.now.after(APPLY_WAIT));
+        }
+        let pause = LeaseStage::Pausing(facts.now.after(CALL_PAUSE));
+        if matches!(task.requester, Requester::Peer(_)) {
+            // This leads to a refusal; the peer finds the leader by itself.
+            return LeaseStage::Applying(0, facts.now);
+        }
+        let Some(leader) = facts.leader.and_then(|id| view.membership.get(id)) else {
+            return pause;
+        };
+        let call = match task.question {
+            LeaseRequest::Renew => {
+                PeerCall::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: task.lease })
+            }
+            LeaseRequest::TimeToLive { keys } => {
+                PeerCall::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id: task.lease, keys })
+            }
+        };
+        let call = view.calls.call_member(leader, call, out);
+        call.map_or(pause, |call| LeaseStage::Calling(call, leader.id))
+    }
+
+    /// The leader answers from its own lessor.
+    fn answer_locally(
+        &mut self,
+        id: u64,
+        task: &Task,
+        view: &mut LeaseView<'_>,
+        out: &mut Outputs,
+    ) -> Option<Action> {
+        let (lessor, lease, now) = (&mut *view.lessor, task.lease, view.facts.now);
+        let outcome = match task.question {
+            LeaseRequest::Renew if lessor.is_checkpointed(lease, now) => {
+                self.wait(id, LeaseStage::Clearing);
+                return checkpoint(&[(lease, 0)], view.facts);
+            }
+            LeaseRequest::Renew => match lessor.renew(lease, now) {
+                Ok(ttl_seconds) => {
+                    self.counts.renewed += 1;
+                    Outcome::Renewed(ttl_seconds)
+                }
+                Err(RenewError::NotFound) => Outcome::Renewed(0),
+                Err(RenewError::Expired) => return self.wait(id, LeaseStage::Expiring),
+                Err(RenewError::NotPrimary) => return self.not_primary(id, task, now),
+            },
+            LeaseRequest::TimeToLive { .. } if !lessor.is_primary() => match task.requester {
+                Requester::Client(..) if lessor.exists(lease) => {
+                    Outcome::Failed(ApiError::LeaderChanged)
+                }
+                _ => return self.not_primary(id, task, now),
+            },
+            LeaseRequest::TimeToLive { keys } => {
+                if keys && lessor.key_count(lease) > self.step_keys_max {
+                    if now < self.listing_at {
+                        return self.wait(id, LeaseStage::Pausing(self.listing_at));
+                    }
+                    self.listing_at = now.after(LISTING_PAUSE);
+                }
+                let mut response = not_found(lease, view.facts);
+                if let Some(left) = lessor.time_to_live(lease, now) {
+                    response.ttl = left.ttl_seconds;
+                    response.granted_ttl = left.granted_seconds;
+                    if keys {
+                        response.keys = lessor.keys(lease);
+                    }
+                }
+                Outcome::TimeToLive(response)
+            }
+        };
+        self.finish(id, outcome, view.auth, out)
+    }
+
+    fn not_primary(&mut self, id: u64, task: &Task, now: Monotonic) -> Option<Action> {
+        if let Requester::Peer(call) = task.requester {
+            self.tasks.remove(&id);
+            return Some(Action::Emit(peer_refusal(call, 400, "not a primary lessor")));
+        }
+        self.wait(id, LeaseStage::Pausing(now.after(CALL_PAUSE)))
+    }
+
+    /// Leaves a task waiting in a stage, which needs no action.
+    fn wait(&mut self, id: u64, stage: LeaseStage) -> Option<Action> {
+        self.tasks.get_mut(&id).expect("only an unfinished task waits").stage = stage;
+        None
+    }
+
+    /// Records that a task's read index is applied. The caller must `advance` the task.
+    pub fn confirmed(&mut self, id: u64, facts: &Facts) {
+        let applying = LeaseStage::Applying(facts.commit, facts.now.after(APPLY_WAIT));
+        self.end_confirming(id, if facts.is_leader { applying } else { LeaseStage::Start });
+    }
+
+    /// Records that a task's read index request failed.
+    pub fn unconfirmed(&mut self, id: u64) {
+        self.end_confirming(id, LeaseStage::Pausing(Monotonic::ZERO));
+    }
+
+    fn end_confirming(&mut self, id: u64, next: LeaseStage) {
+        let Some(task) = self.tasks.get_mut(&id) else { return };
+        assert_eq!(task.stage, LeaseStage::Confirming, "a task waits for its read index");
+        task.stage = next;
+    }
+
+    /// Handles the result of a call, if a task made that call to the leader.
+    pub fn answered(
+        &mut self,
+        call: CallId,
+        result: PeerResult,
+        facts: &Facts,
+        auth: &AuthStore,
+        out: &mut Outputs,
+    ) -> Option<Action> {
+        let is_caller =
+            |task: &Task| matches!(task.stage, LeaseStage::Calling(id, _) if id == call);
+        let (&id, task) = self.tasks.iter().find(|(_, task)| is_caller(task))?;
+        assert!(!matches!(task.requester, Requester::Peer(_)), "a request is forwarded only once");
+        let outcome = match result {
+            Ok(PeerAnswer::LeaseKeepAlive(response)) => Outcome::Renewed(response.ttl),
+            Ok(PeerAnswer::LeaseTimeToLive(mut response)) => {
+                response.header = Some(facts.header());
+                Outcome::TimeToLive(response)
+            }
+            Err(PeerCallError::Refused { status: 404, .. }) => match task.question {
+                LeaseRequest::Renew => Outcome::Renewed(0),
+                LeaseRequest::TimeToLive { .. } => {
+                    Outcome::TimeToLive(not_found(task.lease, facts))
+                }
+            },
+            _ => return self.wait(id, LeaseStage::Pausing(facts.now.after(CALL_PAUSE))),
+        };
+        self.finish(id, outcome, auth, out)
+    }
+
+    fn finish(
+        &mut self,
+        id: u64,
+        outcome: Outcome,
+        auth: &AuthStore,
+        out: &mut Outputs,
+    ) -> Option<Action> {
+        let task = self.tasks.remove(&id).expect("a task finishes once");
+        Some(match task.requester {
+            Requester::Stream(stream) => self.answer_stream(stream, &task, outcome, out),
+            Requester::Client(id, caller) => Action::Reply(id, outcome.for_client(&caller, auth)),
+            Requester::Peer(call) => Action::Emit(outcome.for_peer(call, task.lease)),
+        })
+    }
+
+    fn answer_stream(
+        &mut self,
+        stream: StreamId,
+        task: &Task,
+        outcome: Outcome,
+        out: &mut Outputs,
+    ) -> Action {
+        let ttl = match outcome {
+            Outcome::Renewed(ttl) => ttl,
+            Outcome::TimeToLive(_) => 0,
+            Outcome::Failed(error) => return Action::EndStream(stream, Err(error.into())),
+        };
+        let response =
+            pb::LeaseKeepAliveResponse { header: Some(task.header), id: task.lease, ttl };
+        let bytes = response.encoded_len() as u64;
+        let item = Box::new(StreamItem::KeepAlive(response));
+        out.push(Output::StreamItem { id: stream, item, bytes });
+        let renewals = self.streams.get_mut(&stream).expect("no task outlives its stream");
+        assert!(renewals.is_busy, "a stream has one renewal in progress at a time");
+        renewals.window = renewals.window.saturating_sub_unsigned(bytes);
+        renewals.is_busy = false;
+        Action::Renew(stream)
+    }
+
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        let tasks = self.tasks.values().map(|task| match task.stage {
+            LeaseStage::Applying(_, at) | LeaseStage::Pausing(at) => at.min(task.until),
+            _ => task.until,
+        });
+        tasks.min()
+    }
+
+    /// Fails all tasks when the member stops.
+    pub fn fail_all(&mut self, error: ApiError) -> Vec<Action> {
+        self.streams.clear();
+        let fail = |task: Task| match task.requester {
+            Requester::Client(request, _) => Some(Action::Reply(request, Err(error))),
+            Requester::Peer(call) => Some(Action::Emit(peer_refusal(call, 400, error.text()))),
+            // The stream has ended.
+            Requester::Stream(_) => None,
+        };
+        std::mem::take(&mut self.tasks).into_values().filter_map(fail).collect()
+    }
+}
+
+enum Outcome {
+    Renewed(i64),
+    TimeToLive(pb::LeaseTimeToLiveResponse),
+    Failed(ApiError),
+}
+
+impl Outcome {
+    /// The response to a client, who must be allowed to read the keys that it lists.
+    fn for_client(self, caller: &Caller, auth: &AuthStore) -> Result<Response, ApiError> {
+        let response = match self {
+            Outcome::TimeToLive(response) => response,
+            Outcome::Failed(error) => return Err(error),
+            Outcome::Renewed(_) => return Err(ApiError::UnknownMethod),
+        };
+        if auth.require_root(caller).is_err() {
+            response.keys.iter().try_for_each(|key| auth.may_read(caller, key, b""))?;
+        }
+        Ok(Response::LeaseTimeToLive(response))
+    }
+
+    fn for_peer(self, call: CallId, id: LeaseId) -> Output {
+        let answer = match self {
+            Outcome::Renewed(0) => return peer_refusal(call, 404, "lease not found"),
+            Outcome::Renewed(ttl) => {
+                PeerAnswer::LeaseKeepAlive(pb::LeaseKeepAliveResponse { header: None, id, ttl })
+            }
+            Outcome::TimeToLive(response) => PeerAnswer::LeaseTimeToLive(response),
+            Outcome::Failed(_) => {
+                let text = "waiting for node to catch up its applied index has timed out";
+                return peer_refusal(call, 408, text);
+            }
+        };
+        Output::PeerAnswer { id: call, result: Ok(answer) }
+    }
+}
+
+/// The time-to-live response for a lease that does not exist.
+fn not_found(id: LeaseId, facts: &Facts) -> pb::LeaseTimeToLiveResponse {
+    pb::LeaseTimeToLiveResponse { header: Some(facts.header()), id, ttl: -1, ..Default::default() }
+}

@@ -1,0 +1,67 @@
+//! The values that every part may know about its member, and the response headers made from them.
+
+use std::time::Duration;
+
+use super::waiters::Answer;
+use crate::api::{ApiError, Response};
+use crate::config::CompatVersion;
+use crate::id::MemberId;
+use crate::membership::Identity;
+use crate::planted::Planted;
+use crate::proto::etcdserverpb as pb;
+use crate::time::Monotonic;
+
+/// A copy of the member's role and progress, taken just before a part is called.
+#[derive(Clone, Copy, Debug)]
+pub struct Facts {
+    pub now: Monotonic,
+    pub identity: Identity,
+    pub compat: CompatVersion,
+    pub defect: Planted,
+    pub request_timeout: Duration,
+    pub leader: Option<MemberId>,
+    pub is_leader: bool,
+    /// This leader has missed ticks, so it may have been deposed without knowing.
+    pub is_doubtful: bool,
+    pub term: u64,
+    pub commit: u64,
+    /// The index of the last applied entry.
+    pub applied: u64,
+    pub applied_term: u64,
+    /// The store's revision.
+    pub revision: i64,
+}
+
+impl Facts {
+    pub fn id(&self) -> MemberId {
+        self.identity.member
+    }
+
+    /// The response header at the store's revision.
+    pub fn header(&self) -> pb::ResponseHeader {
+        response_header(self.identity, self.term, self.revision)
+    }
+}
+
+pub fn response_header(identity: Identity, raft_term: u64, revision: i64) -> pb::ResponseHeader {
+    let (cluster_id, member_id) = (identity.cluster.0, identity.member.0);
+    pb::ResponseHeader { cluster_id, member_id, revision, raft_term }
+}
+
+/// Turns an entry's result into a response. Its header is `own`, with the result's revision.
+pub fn completed(answer: Answer, own: pb::ResponseHeader) -> Result<Response, ApiError> {
+    let mut response = answer?.ok_or(ApiError::UnknownMethod)?;
+    let header = match &mut response {
+        Response::Put(response) => &mut response.header,
+        Response::DeleteRange(response) => &mut response.header,
+        Response::Txn(response) => &mut response.header,
+        Response::Compact(response) => &mut response.header,
+        Response::LeaseGrant(response) => &mut response.header,
+        Response::LeaseRevoke(response) => &mut response.header,
+        Response::Alarm(response) => &mut response.header,
+        Response::Auth(response) => response.header_mut(),
+        _ => return Ok(response),
+    };
+    *header = Some(pb::ResponseHeader { revision: header.map_or(0, |it| it.revision), ..own });
+    Ok(response)
+}

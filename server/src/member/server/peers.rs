@@ -1,0 +1,191 @@
+//! Inputs from peers: raft messages, changes of connectivity, and requests on the peer port
+//! (contract-cluster.md, sections 5.1 to 5.3).
+
+use bytes::Bytes;
+
+use super::Server;
+use crate::api::ApiError;
+use crate::config::quote;
+use crate::id::{CallId, MemberId};
+use crate::member::cluster::dial::refused_line;
+use crate::member::io::{Credentials, DialRefusal, Output, Outputs, PeerAnswer, PeerCall};
+use crate::member::leases::tasks::{LeaseRequest, Requester};
+use crate::member::part::calls::peer_refusal;
+use crate::member::part::waiters::{Promoter, ReadWaiter, WorkWaiter};
+use crate::member::raft::consensus::{Fatal, Refusal};
+use crate::member::work::{Job, WorkResult};
+use crate::message::RaftMessage;
+use crate::planted::Defect;
+use crate::report::{Level, LogLine};
+use crate::time::Now;
+
+const REMOVED: &str = "the member has been permanently removed from the cluster";
+
+impl Server {
+    pub(super) fn dial_refused(&mut self, peer: MemberId, refusal: DialRefusal, out: &mut Outputs) {
+        self.cluster.peers.lost(peer, out);
+        if let Some(line) = refused_line(self.identity, peer, refusal) {
+            out.log(line);
+        }
+        if refusal == DialRefusal::Removed && !self.ending.is_removed() {
+            self.removed_lines(out);
+            self.stop_removed(out);
+        }
+    }
+
+    pub(super) fn removed_lines(&self, out: &mut Outputs) {
+        out.log(LogLine::new(Level::Warn, "server error").with("error", REMOVED));
+        out.log(LogLine::new(Level::Warn, "data-dir used by this member must be removed"));
+    }
+
+    /// Stops a removed member. Before readiness this counts as a failed start.
+    pub(super) fn stop_removed(&mut self, out: &mut Outputs) {
+        if self.cluster.publish.is_ready() {
+            return self.ending.stop(0, REMOVED);
+        }
+        let reason = "server is stopping";
+        let line = LogLine::new(Level::Fatal, "listener failed").with("error", reason);
+        out.log(line);
+        self.ending.stop(1, reason);
+    }
+
+    pub(super) fn peer_active(&mut self, peer: MemberId, now: Now, out: &mut Outputs) {
+        if self.cluster.peers.found(peer, now.monotonic) {
+            out.log(
+                LogLine::new(Level::Info, "peer became active").with("peer-id", peer.to_string()),
+            );
+        }
+        if self.config.initial_election_tick_advance
+            && self.leadership.may_fast_forward(now.monotonic)
+            && self.cluster.peers.active_since().len() > 1
+            && self.consensus.leader().is_none()
+        {
+            self.leadership.end_fast_forward();
+            let text = "initialized peer connections; fast-forwarding election ticks";
+            let line = self.fast_forward_line(text, self.election_ticks() - 2);
+            let active = self.cluster.peers.active_since().len().to_string();
+            out.log(line.with("active-remote-members", active));
+            self.consensus.fast_forward(self.election_ticks() - 2);
+        }
+    }
+
+    pub(super) fn raft_message(&mut self, from: MemberId, message: RaftMessage, out: &mut Outputs) {
+        let is_foreign = message.to() != self.id();
+        // A snapshot is accepted only with its database, as `Input::SnapshotArrived`.
+        if is_foreign || message.snapshot_index() > 0 {
+            return;
+        }
+        if self.state.membership.is_removed(from) {
+            let line = LogLine::new(Level::Warn, "rejected Raft message from removed member")
+                .with("local-member-id", self.id().to_string());
+            return out.log(line.with("removed-member-id", from.to_string()));
+        }
+        if let Err(refusal) = self.consensus.step(message) {
+            self.message_refused(from, refusal, out);
+        }
+    }
+
+    pub(super) fn message_refused(&mut self, from: MemberId, refusal: Refusal, out: &mut Outputs) {
+        match refusal {
+            Refusal::Fatal(Fatal(reason)) => self.panic(reason),
+            Refusal::Malformed(invariant) => {
+                let line = LogLine::new(Level::Warn, "dropped a malformed Raft message");
+                let line = line.with("from", from.to_string()).with("expected", invariant);
+                out.log(line);
+            }
+        }
+    }
+
+    /// The log line for fast-forwarding the first election.
+    pub(super) fn fast_forward_line(&self, text: &str, ticks: usize) -> LogLine {
+        let tick_nanos = self.config.heartbeat_interval_ms as i64 * 1_000_000;
+        let duration = |ticks: usize| quote::duration(ticks as i64 * tick_nanos);
+        LogLine::new(Level::Info, text)
+            .with("local-member-id", self.id().to_string())
+            .with("forward-ticks", ticks.to_string())
+            .with("forward-duration", duration(ticks))
+            .with("election-ticks", self.election_ticks().to_string())
+            .with("election-timeout", duration(self.election_ticks()))
+    }
+
+    /// Serves a peer's request.
+    pub(super) fn peer_call(&mut self, id: CallId, call: PeerCall, now: Now, out: &mut Outputs) {
+        let answer = match call {
+            PeerCall::Members => PeerAnswer::Members {
+                cluster: self.cluster_id(),
+                members: self.state.membership.members().cloned().collect(),
+            },
+            PeerCall::Version => PeerAnswer::Version {
+                server: self.config.compat.server_version().to_owned(),
+                cluster: self
+                    .state
+                    .membership
+                    .cluster_version()
+                    .map_or_else(|| "not_decided".to_owned(), ToString::to_string),
+            },
+            PeerCall::DowngradeEnabled => {
+                return self.register_read(ReadWaiter::DowngradeEnabled(id), now, out);
+            }
+            PeerCall::Promote(member, token) => {
+                return self.peer_promote(id, member, token, now, out);
+            }
+            PeerCall::LeaseKeepAlive(request) => {
+                let (peer, question) = (Requester::Peer(id), LeaseRequest::Renew);
+                let task = self.leases.add(peer, question, request.id, &self.facts(now));
+                return self.advance_lease(task, now, out);
+            }
+            PeerCall::LeaseTimeToLive(request) => {
+                let (peer, question) =
+                    (Requester::Peer(id), LeaseRequest::TimeToLive { keys: request.keys });
+                let task = self.leases.add(peer, question, request.id, &self.facts(now));
+                return self.advance_lease(task, now, out);
+            }
+            PeerCall::HashKv { cluster, revision } => {
+                let is_foreign = cluster.is_some_and(|cluster| cluster != self.cluster_id());
+                if is_foreign && !self.config.defect().is(Defect::HashNoClusterId) {
+                    return out.push(peer_refusal(id, 412, "cluster ID mismatch"));
+                }
+                return self.start_work(WorkWaiter::PeerHashKv(id), Job::HashKv(revision), out);
+            }
+        };
+        out.push(Output::PeerAnswer { id, result: Ok(answer) });
+    }
+
+    /// Handles a forwarded promotion, which requires root. As in etcd, other users get no reason.
+    fn peer_promote(
+        &mut self,
+        id: CallId,
+        member: MemberId,
+        token: Option<Bytes>,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let credentials = &token.clone().map_or(Credentials::None, Credentials::Token);
+        self.logins.touch(credentials, &self.state.auth, now, out);
+        let caller = self.callers().caller_of(credentials);
+        if caller.and_then(|who| self.state.auth.require_root(&who)).is_err() {
+            return out.push(peer_refusal(id, 500, r#"{"message":"Internal Server Error"}"#));
+        }
+        self.promote(Promoter::Peer(id), member, token, now, out);
+    }
+
+    pub(super) fn answer_hash_kv(
+        &self,
+        id: CallId,
+        result: Result<WorkResult, ApiError>,
+        out: &mut Outputs,
+    ) {
+        match result {
+            Ok(WorkResult::HashKv(mut response)) => {
+                response.hash_revision = self.reported_hash_revision(&response);
+                let result = Ok(PeerAnswer::HashKv(response));
+                out.push(Output::PeerAnswer { id, result });
+            }
+            Ok(_) => out.push(peer_refusal(id, 500, "unexpected result")),
+            // The peer path answers without the API's prefix.
+            Err(error) => {
+                out.push(peer_refusal(id, 400, error.text().trim_start_matches("etcdserver: ")))
+            }
+        }
+    }
+}

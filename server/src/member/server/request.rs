@@ -1,0 +1,378 @@
+//! Unary requests of clients. Each is admitted, authorized and checked against the quota. It then
+//! becomes a proposal, a read, or an input of a part.
+
+use super::Server;
+use super::concurrency::Primitive;
+use crate::api::{ApiError, Request, Response, check};
+use crate::config::CompatVersion;
+use crate::id::{MemberId, RequestId};
+use crate::member::clients::pending_requests::WaitReason;
+use crate::member::clients::quota;
+use crate::member::cluster::downgrade;
+use crate::member::cluster::reconfigure::member_list;
+use crate::member::io::{CallOptions, Credentials, Note, Output, Outputs};
+use crate::member::leases::tasks::{LeaseRequest, Requester};
+use crate::member::maintenance::transfer;
+use crate::member::part::Action;
+use crate::member::part::waiters::{Login, Promoter, ProposalWaiter, ReadWaiter, WorkWaiter};
+use crate::member::work::Job;
+use crate::planted::Defect;
+use crate::proto::etcdserverpb as pb;
+use crate::proto::v3electionpb::{CampaignRequest, ProclaimRequest};
+use crate::proto::v3lockpb::LockRequest;
+use crate::state::{Command, Proposal};
+use crate::storage::database::DatabaseTask;
+use crate::storage::log::EntryKind;
+use crate::time::{Monotonic, Now, Wall};
+
+/// Committed entries may be this far ahead of applied ones before new proposals are refused.
+const APPLY_GAP_MAX: u64 = 5_000;
+
+impl Server {
+    /// Admits, authorizes and dispatches a client request.
+    pub(super) fn request(
+        &mut self,
+        id: RequestId,
+        request: Request,
+        options: &CallOptions,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        // What even a refusal may visit. Checking an operation is as slow as visiting 16 keys.
+        let units = match &request {
+            Request::LeaseLeases(_) => self.state.lessor.key_sets().len() as u64,
+            Request::Txn(txn) => 16 * check::operations(txn),
+            _ => 0,
+        };
+        out.spend(units);
+        out.exempt(units);
+        let admitted = self.admit(&request, options);
+        if let Err(error) =
+            admitted.and_then(|()| self.callers().authorize(&request, &options.credentials))
+        {
+            return self.reply(id, Err(error), out);
+        }
+        let cost = quota::request_cost(&request, &self.state, self.config.defect());
+        if !quota::has_space(cost, &self.config, &self.persistence, &self.state.store) {
+            self.perform(quota::raise_alarm(self.id(), Some(id)), now, out);
+        } else if let Err(error) = self.route(id, request, &options.credentials, now, out) {
+            self.reply(id, Err(error), out);
+        }
+    }
+
+    fn admit(&self, request: &Request, options: &CallOptions) -> Result<(), ApiError> {
+        if self.ending.leaves_by().is_some() {
+            return Err(ApiError::Stopped);
+        }
+        // The rest are rules for clients' calls. A health check reads directly, also at a learner.
+        if options.credentials == Credentials::Process {
+            return Ok(());
+        }
+        if self.state.membership.cluster_version().is_none() {
+            return Err(ApiError::NotCapable);
+        }
+        if self.is_learner() {
+            let is_served = match request {
+                Request::Status(_) => true,
+                Request::Range(range) => range.serializable,
+                _ => false,
+            };
+            if !is_served {
+                return Err(ApiError::NotSupportedForLearner);
+            }
+        }
+        if options.require_leader && self.consensus.leader().is_none() {
+            return Err(ApiError::NoLeader);
+        }
+        Ok(())
+    }
+
+    fn route(
+        &mut self,
+        id: RequestId,
+        request: Request,
+        credentials: &Credentials,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<(), ApiError> {
+        match request {
+            Request::Range(range) => {
+                check::range(&range)?;
+                let reader = ReadWaiter::Range(id, credentials.clone(), range);
+                self.read(reader, now, out);
+            }
+            Request::Put(put) => {
+                check::put(&put)?;
+                self.write(id, Command::Put(put), credentials, now, out)?;
+            }
+            Request::DeleteRange(delete) => {
+                check::delete_range(&delete)?;
+                self.write(id, Command::DeleteRange(delete), credentials, now, out)?;
+            }
+            Request::Txn(txn) => {
+                check::txn(&txn, self.config.max_txn_ops)?;
+                if check::is_read_only(&txn) {
+                    self.read(ReadWaiter::Txn(id, credentials.clone(), txn), now, out);
+                } else {
+                    self.write(id, Command::Txn(txn), credentials, now, out)?;
+                }
+            }
+            Request::Compact(compaction) => {
+                self.write(id, Command::Compact(compaction), credentials, now, out)?;
+            }
+            Request::LeaseGrant(mut grant) => {
+                check::lease_grant(&grant)?;
+                if grant.id == 0 {
+                    grant.id = self.ids.next_lease_id();
+                }
+                self.write(id, Command::LeaseGrant(grant), credentials, now, out)?;
+            }
+            Request::LeaseRevoke(revoke) => {
+                self.write(id, Command::LeaseRevoke(revoke), credentials, now, out)?;
+            }
+            Request::Alarm(alarm) => self.alarm(id, alarm, credentials, now, out)?,
+            Request::Authenticate(request) => {
+                self.register_read(ReadWaiter::Login(Login::new(id, request)), now, out);
+            }
+            Request::LeaseTimeToLive(request) => {
+                let requester = Requester::Client(id, self.callers().caller_of(credentials)?);
+                let question = LeaseRequest::TimeToLive { keys: request.keys };
+                let task = self.leases.add(requester, question, request.id, &self.facts(now));
+                self.waiting.pending_requests.enter(Some(id), WaitReason::Lease(task));
+                self.advance_lease(task, now, out);
+            }
+            other => return self.route_concurrency(id, other, credentials, now, out),
+        }
+        Ok(())
+    }
+
+    /// Routes lock and election requests.
+    fn route_concurrency(
+        &mut self,
+        id: RequestId,
+        request: Request,
+        credentials: &Credentials,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<(), ApiError> {
+        match request {
+            Request::Lock(LockRequest { name, lease }) => {
+                self.contend(id, (name, lease), Primitive::Lock, credentials, now, out);
+            }
+            Request::Campaign(CampaignRequest { name, lease, value }) => {
+                self.contend(id, (name, lease), Primitive::Election(value), credentials, now, out);
+            }
+            Request::Unlock(request) => self.unlock(id, request.key, credentials, now, out),
+            Request::Proclaim(ProclaimRequest { leader, value }) => {
+                self.proclaim_or_resign(id, leader, Some(value), credentials, now, out);
+            }
+            Request::Resign(request) => {
+                self.proclaim_or_resign(id, request.leader, None, credentials, now, out);
+            }
+            Request::Leader(request) => {
+                let reader = ReadWaiter::ElectionLeader(id, credentials.clone(), request.name);
+                self.register_read(reader, now, out);
+            }
+            other => self.route_cluster(id, other, credentials, now, out)?,
+        }
+        Ok(())
+    }
+
+    /// Routes requests about users, members and maintenance.
+    fn route_cluster(
+        &mut self,
+        id: RequestId,
+        request: Request,
+        credentials: &Credentials,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<(), ApiError> {
+        let (facts, membership) = (&self.facts(now), &self.state.membership);
+        let action = match request {
+            Request::LeaseLeases(_) => {
+                let leases =
+                    self.state.lessor.leases().into_iter().map(|id| pb::LeaseStatus { id });
+                let response = pb::LeaseLeasesResponse {
+                    header: Some(facts.header()),
+                    leases: leases.collect(),
+                };
+                Action::Reply(id, Ok(Response::LeaseLeases(response)))
+            }
+            Request::Auth(request) => self.logins.request(id, request, credentials.clone()),
+            Request::Downgrade(request) => downgrade::request(id, &request, out)?,
+            Request::MemberAdd(request) => self.reconfigure(now).add(id, request, out)?,
+            Request::MemberRemove(request) => self.reconfigure(now).remove(id, &request, out)?,
+            Request::MemberUpdate(request) => self.reconfigure(now).update(id, request)?,
+            Request::MemberPromote(request) => {
+                // As in etcd, a client with only a certificate must contact the leader directly.
+                let token = match credentials {
+                    Credentials::Token(it) if self.state.auth.is_enabled() => Some(it.clone()),
+                    _ => None,
+                };
+                self.waiting.pending_requests.enter(Some(id), WaitReason::Promotion);
+                self.promote(Promoter::Client(id), MemberId(request.id), token, now, out);
+                return Ok(());
+            }
+            Request::MemberList(it) if it.linearizable => Action::Read(ReadWaiter::MemberList(id)),
+            Request::MemberList(_) => member_list(id, facts, membership),
+            Request::Status(_) => Action::Reply(id, Ok(Response::Status(Box::new(self.status())))),
+            Request::Defragment(_) if self.persistence.has_database() => {
+                self.maintenance.tasks.start(id, DatabaseTask::Defragment, out)
+            }
+            Request::Defragment(_) => {
+                self.state.store.defragment();
+                Action::Reply(id, Ok(Response::Defragment(pb::DefragmentResponse::default())))
+            }
+            Request::Hash(_) if self.persistence.has_database() => {
+                self.maintenance.tasks.start(id, DatabaseTask::Hash, out)
+            }
+            Request::Hash(_) => Action::Work(WorkWaiter::Client(id), Job::Hash),
+            Request::HashKv(it) => Action::Work(WorkWaiter::Client(id), Job::HashKv(it.revision)),
+            Request::MoveLeader(request) => {
+                let to = MemberId(request.target_id);
+                transfer::may_move_leader(to, facts, membership)?;
+                self.transfer(Some(id), to, now, out);
+                return Ok(());
+            }
+            _ => return Err(ApiError::UnknownMethod),
+        };
+        self.perform(action, now, out);
+        Ok(())
+    }
+
+    /// Whether new proposals are refused until more is applied.
+    pub(super) fn has_apply_gap(&self) -> bool {
+        let is_planted = self.config.defect().is(Defect::RaftNoBacklogLimit);
+        self.consensus.commit() > self.applied.index() + APPLY_GAP_MAX && !is_planted
+    }
+
+    /// Proposes a client's write.
+    pub(super) fn write(
+        &mut self,
+        request: RequestId,
+        command: Command,
+        credentials: &Credentials,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<(), ApiError> {
+        let waiter = ProposalWaiter::Client(request);
+        self.write_for(waiter, request, command, credentials, now, out)
+    }
+
+    /// Proposes a command on behalf of a client, with the given waiter.
+    pub(super) fn write_for(
+        &mut self,
+        waiter: ProposalWaiter,
+        request: RequestId,
+        command: Command,
+        credentials: &Credentials,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<(), ApiError> {
+        if self.has_apply_gap() {
+            return Err(ApiError::TooManyRequests);
+        }
+        let caller = self.callers().caller_of(credentials)?;
+        let id = self.ids.next_id();
+        let data = Proposal { id, caller, command }.encode();
+        if data.len() > self.config.max_request_bytes {
+            return Err(ApiError::RequestTooLarge);
+        }
+        out.push(Output::Note(Note::Proposed { request, entry_id: id }));
+        self.propose(id, EntryKind::Normal, data.into(), waiter, now, out);
+        Ok(())
+    }
+
+    fn alarm(
+        &mut self,
+        id: RequestId,
+        alarm: pb::AlarmRequest,
+        credentials: &Credentials,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<(), ApiError> {
+        if self.config.defect().is(Defect::WalCiAhead) && self.consensus.is_leader() {
+            let view = self.consensus.view();
+            self.persistence.run_ahead((view.last_index + 1, view.term));
+            self.persistence.write_changes(&self.consensus, out);
+        }
+        self.write(id, Command::Alarm(alarm), credentials, now, out)
+    }
+
+    /// Serves a serializable read at once, and registers any other.
+    fn read(&mut self, reader: ReadWaiter, now: Now, out: &mut Outputs) {
+        let is_serializable = match &reader {
+            ReadWaiter::Range(_, _, range) => range.serializable,
+            ReadWaiter::Txn(_, _, txn) => check::is_serializable(txn),
+            _ => false,
+        };
+        let is_leased = self.config.defect().is(Defect::ReadLeaseWallclock)
+            && self.waiting.reads.leased_until.read(|until| now.wall < *until);
+        let is_planted =
+            (self.config.defect().is(Defect::ReadLocal) || is_leased) && self.consensus.is_leader();
+        if is_serializable || is_planted {
+            self.serve_read(reader, now, out);
+        } else {
+            self.register_read(reader, now, out);
+        }
+    }
+
+    /// Planted defect: treats a quorum's confirmation as a wall-clock lease of one election
+    /// timeout.
+    pub(super) fn extend_read_lease(&mut self, requested_at: Monotonic, now: Now) {
+        let since = now.wall.unix_nanos() - now.monotonic.since(requested_at).as_nanos() as i64;
+        let timeout = self.config.election_timeout_ms as i64 * 1_000_000;
+        let until = Wall::from_unix_nanos(since + timeout);
+        self.waiting.reads.leased_until.update(|it| *it = until);
+    }
+
+    pub(super) fn register_read(&mut self, reader: ReadWaiter, now: Now, out: &mut Outputs) {
+        let client = reader.client();
+        let number = self.waiting.reads.register(reader);
+        self.waiting.pending_requests.enter(client, WaitReason::Read(number));
+        self.start_reads(now, out);
+    }
+
+    fn downgrade_info(&self) -> pb::DowngradeInfo {
+        let crate::membership::Downgrade { enabled, target } =
+            self.state.membership.downgrade().clone();
+        pb::DowngradeInfo { enabled, target_version: target }
+    }
+
+    fn status(&self) -> pb::StatusResponse {
+        let compat = self.config.compat;
+        let mut errors = Vec::new();
+        if self.consensus.leader().is_none() {
+            errors.push(ApiError::NoLeader.text().to_owned());
+        }
+        for alarm in self.state.alarms.all() {
+            let name = alarm.alarm().as_str_name();
+            let end = if compat >= CompatVersion::V3_7 { "" } else { " " };
+            errors.push(format!("memberID:{} alarm:{name}{end}", alarm.member_id));
+        }
+        let is_36 = compat >= CompatVersion::V3_6;
+        let quota = quota::limit(&self.config).unwrap_or_default();
+        let size = self.persistence.size(&self.state.store);
+        let view = self.consensus.view();
+        pb::StatusResponse {
+            header: Some(self.header(self.state.store.revision())),
+            version: compat.server_version().to_owned(),
+            leader: view.leader.0,
+            raft_index: view.commit,
+            raft_term: view.term,
+            raft_applied_index: self.applied.index(),
+            errors,
+            is_learner: self.is_learner(),
+            storage_version: self
+                .cluster
+                .storage
+                .current(self.persistence.consistent().1)
+                .filter(|_| is_36)
+                .map_or_else(String::new, |version| version.to_string()),
+            db_size_quota: if is_36 { quota as i64 } else { 0 },
+            downgrade_info: is_36.then(|| self.downgrade_info()),
+            db_size: size.total_bytes as i64,
+            db_size_in_use: size.in_use_bytes as i64,
+        }
+    }
+}

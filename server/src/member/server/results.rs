@@ -1,0 +1,299 @@
+//! Routes the results of read indexes and of jobs to their waiters, and answers clients.
+
+use super::Server;
+use crate::api::{ApiError, CallError, Response};
+use crate::config::CompatVersion;
+use crate::id::RequestId;
+use crate::member::auth::logins;
+use crate::member::clients::pending_requests::WaitReason;
+use crate::member::cluster::downgrade;
+use crate::member::cluster::reconfigure::member_list;
+use crate::member::io::{Output, Outputs, PeerAnswer};
+use crate::member::part::calls::peer_refusal;
+use crate::member::part::waiters::{ReadWaiter, Search, WorkWaiter};
+use crate::member::work::{Job, SLICE_BUDGET, WorkDone, WorkId, WorkResult};
+use crate::mvcc::Counting;
+use crate::planted::Defect;
+use crate::proto::etcdserverpb as pb;
+use crate::report::{Level, LogLine};
+use crate::time::Now;
+
+impl Server {
+    /// Answers a client.
+    pub(super) fn reply(
+        &mut self,
+        id: RequestId,
+        result: Result<Response, ApiError>,
+        out: &mut Outputs,
+    ) {
+        let is_lost = self.config.defect().is(Defect::ApiLostCode);
+        let error = |error| if is_lost { CallError::Relayed(error) } else { CallError::Api(error) };
+        self.answer(id, result.map_err(error), out);
+    }
+
+    /// Like `reply`, but also takes errors that are not API errors.
+    pub(super) fn answer(
+        &mut self,
+        id: RequestId,
+        result: Result<Response, CallError>,
+        out: &mut Outputs,
+    ) {
+        self.waiting.pending_requests.remove(id);
+        out.push(Output::Reply { id, result: Box::new(result) });
+    }
+
+    /// Drops a canceled request. It may still take effect.
+    pub(super) fn cancel(&mut self, id: RequestId, now: Now, out: &mut Outputs) {
+        let is_kept = self.config.defect().is(Defect::ReadKept)
+            && matches!(self.waiting.pending_requests.reason(id), Some(WaitReason::Read(_)));
+        if !is_kept {
+            match self.waiting.pending_requests.remove(id) {
+                Some(WaitReason::Read(number)) => self.waiting.reads.forget(number),
+                Some(WaitReason::Proposal(entry)) => drop(self.waiting.proposals.give_up(entry)),
+                Some(WaitReason::Arrival) => self.waiting.token_waiters.forget(id),
+                Some(WaitReason::Work(work)) => drop(self.waiting.work.take(work)),
+                Some(WaitReason::Promotion) => self.cluster.promotions.forget(id),
+                Some(WaitReason::Lease(task)) => self.leases.forget(task),
+                Some(WaitReason::Compaction) => self.maintenance.removal.forget(id),
+                Some(WaitReason::Transfer) => self.maintenance.transfers.forget(id),
+                Some(WaitReason::Task(task)) => self.maintenance.tasks.forget(task),
+                None => {}
+            }
+        }
+        self.contender_cancel(id, now, out);
+    }
+
+    /// Answers a read from the present state.
+    pub(super) fn serve_read(&mut self, reader: ReadWaiter, now: Now, out: &mut Outputs) {
+        if let Err(error) = self.callers().may_read(&reader) {
+            return self.fail_read(reader, error, now, out);
+        }
+        match reader {
+            ReadWaiter::Range(id, _, range) => self.serve_range(id, range, out),
+            ReadWaiter::Txn(id, _, txn) => self.serve_txn(id, txn, out),
+            ReadWaiter::MemberList(id) => {
+                self.perform(member_list(id, &self.facts(now), &self.state.membership), now, out)
+            }
+            ReadWaiter::Login(login) => {
+                self.perform(logins::log_in(login, &self.state.auth, out), now, out)
+            }
+            ReadWaiter::Contender(id) => self.contender_confirmed(id, now, out),
+            ReadWaiter::ElectionLeader(id, _, name) => {
+                self.search(Search::Leader(id), &name, now, out);
+            }
+            ReadWaiter::Observer(id) => self.observe_begin(id, now, out),
+            ReadWaiter::RangeStream(id) => self.range_begin(id, out),
+            ReadWaiter::DowngradeEnabled(id) => {
+                let answer =
+                    PeerAnswer::DowngradeEnabled(self.state.membership.downgrade().enabled);
+                out.push(Output::PeerAnswer { id, result: Ok(answer) });
+            }
+            ReadWaiter::Downgrade(pending) => {
+                let actions =
+                    downgrade::confirmed(pending, &self.facts(now), &self.state.membership, out);
+                self.perform_all(actions, now, out);
+            }
+            ReadWaiter::LeaseTask(task) => {
+                self.leases.confirmed(task, &self.facts(now));
+                self.advance_lease(task, now, out);
+            }
+            ReadWaiter::LeaseScan => {
+                let actions = self.expiry.scan(&self.facts(now), &mut self.state.lessor, out);
+                self.perform_all(actions, now, out);
+            }
+            ReadWaiter::CorruptionCheck => {
+                let action = self.maintenance.periodic.confirmed();
+                self.perform(action, now, out);
+            }
+        }
+    }
+
+    fn serve_range(&mut self, id: RequestId, range: pb::RangeRequest, out: &mut Outputs) {
+        let store = &self.state.store;
+        let is_cheap =
+            range.range_end.is_empty() && (out.has_budget() || !store.has_stored_values());
+        let pins = is_cheap.then(|| store.pin_range(&range)).flatten();
+        let result = pins.map(|_pins| store.range(&range));
+        out.spend(store.take_units());
+        let Some(result) = result else {
+            store.counts.add_range();
+            return self.start_work(
+                WorkWaiter::Client(id),
+                Job::Range(range, Counting::Range),
+                out,
+            );
+        };
+        let header = Some(self.header(store.revision()));
+        self.reply(id, result.map(|it| Response::Range(pb::RangeResponse { header, ..it })), out);
+    }
+
+    fn serve_txn(&mut self, id: RequestId, txn: pb::TxnRequest, out: &mut Outputs) {
+        let store = &self.state.store;
+        let is_cheap = out.affords(store.txn_cost(&txn, SLICE_BUDGET));
+        let pins = is_cheap.then(|| store.pin_txn(&txn, true)).flatten();
+        let result = pins.map(|_pins| store.read_txn(&txn));
+        out.spend(store.take_units());
+        let Some(result) = result else {
+            return self.start_work(WorkWaiter::Client(id), Job::Txn(txn), out);
+        };
+        let header = Some(self.header(store.revision()));
+        self.reply(id, result.map(|it| Response::Txn(pb::TxnResponse { header, ..it })), out);
+    }
+
+    pub(super) fn fail_read(
+        &mut self,
+        reader: ReadWaiter,
+        error: ApiError,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        match reader {
+            ReadWaiter::Range(id, ..) | ReadWaiter::Txn(id, ..) | ReadWaiter::MemberList(id) => {
+                self.reply(id, Err(error), out);
+            }
+            ReadWaiter::Login(login) => self.reply(login.client, Err(error), out),
+            ReadWaiter::Contender(id) => self.contender_unconfirmed(id, error, now, out),
+            ReadWaiter::ElectionLeader(id, ..) => self.contender_fail(id, error, out),
+            ReadWaiter::Observer(id) => self.observe_fail(id, error, out),
+            ReadWaiter::RangeStream(id) => self.range_fail(id, error, out),
+            ReadWaiter::DowngradeEnabled(call) => {
+                out.push(peer_refusal(call, 500, &format!("failed linearized read: {error}")))
+            }
+            ReadWaiter::Downgrade(pending) => {
+                let (facts, membership) = (&self.facts(now), &self.state.membership);
+                let actions = downgrade::failed(&pending, error, facts, membership, out);
+                self.perform_all(actions, now, out);
+            }
+            ReadWaiter::LeaseTask(task) => self.leases.unconfirmed(task),
+            // The next scan retries.
+            ReadWaiter::LeaseScan => self.expiry.unconfirmed(),
+            ReadWaiter::CorruptionCheck => self.maintenance.periodic.failed(error, out),
+        }
+    }
+
+    pub(super) fn start_work(&mut self, worker: WorkWaiter, job: Job, out: &mut Outputs) {
+        let client = worker.client();
+        let id = self.hand_out(worker, job, out);
+        self.waiting.pending_requests.enter(client, WaitReason::Work(id));
+    }
+
+    /// Like `start_work`, for a waiter that keeps the ID in order to give the work up.
+    pub(super) fn hand_out(&mut self, worker: WorkWaiter, job: Job, out: &mut Outputs) -> WorkId {
+        let work = self.waiting.work.register(worker, job, &self.state.store);
+        let id = work.id;
+        out.push(Output::Work(Box::new(work)));
+        id
+    }
+
+    /// Fails the waiter of unfinished work.
+    pub(super) fn fail_work(
+        &mut self,
+        waiter: WorkWaiter,
+        error: ApiError,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        match waiter {
+            WorkWaiter::Client(id) | WorkWaiter::Password(id, ..) => {
+                self.reply(id, Err(error), out);
+            }
+            WorkWaiter::Login(login) => self.reply(login.client, Err(error), out),
+            WorkWaiter::PeerHashKv(call) => self.answer_hash_kv(call, Err(error), out),
+            WorkWaiter::Search(Search::Leader(id)) => self.contender_fail(id, error, out),
+            WorkWaiter::Search(Search::Observer(id)) => self.observe_fail(id, error, out),
+            WorkWaiter::Search(Search::Predecessor(id, _)) => {
+                self.contender_unconfirmed(id, error, now, out);
+            }
+            WorkWaiter::CorruptionCheck
+            | WorkWaiter::LargeEntry
+            | WorkWaiter::RangeStream(_)
+            | WorkWaiter::Watchers => {}
+        }
+    }
+
+    pub(super) fn work_done(&mut self, done: WorkDone, now: Now, out: &mut Outputs) {
+        if let Some(error) = done.read_failure {
+            let text = "failed to read a value from the database";
+            out.log(LogLine::new(Level::Fatal, text).with("error", &*error));
+            return self.ending.stop(1, format!("{text}: {error}"));
+        }
+        let Some(worker) = self.waiting.work.take(done.id) else {
+            if let Ok(result) = done.result {
+                out.push(Output::Work(self.waiting.work.discard(self.state.store.view(), result)));
+            }
+            return;
+        };
+        let result = done.result;
+        match worker {
+            WorkWaiter::Client(id) => self.reply(id, result.map(|it| self.work_response(it)), out),
+            WorkWaiter::PeerHashKv(call) => self.answer_hash_kv(call, result, out),
+            WorkWaiter::CorruptionCheck => {
+                let (facts, check) = (&self.facts(now), &mut self.maintenance.periodic);
+                let actions =
+                    check.hashed(result, facts, &self.state.membership, &mut self.calls, out);
+                self.perform_all(actions, now, out);
+            }
+            WorkWaiter::Login(login) => {
+                let action = self.logins.password_checked(login, result, out);
+                self.perform(action, now, out);
+            }
+            WorkWaiter::Password(id, credentials, request) => {
+                self.perform(logins::password_hashed(id, credentials, *request, result), now, out);
+            }
+            WorkWaiter::LargeEntry => self.large_entry_done(result),
+            WorkWaiter::RangeStream(id) => self.range_read(id, result, out),
+            WorkWaiter::Watchers => {
+                let result = result.expect("their job is done or the member stops");
+                self.hub.job_done(result, now.monotonic, out);
+            }
+            WorkWaiter::Search(search) => self.searched(search, result, now, out),
+        }
+    }
+
+    /// Turns the result of a client's job into its response.
+    fn work_response(&self, result: WorkResult) -> Response {
+        match result {
+            WorkResult::Range(mut response) => {
+                self.complete_header(&mut response.header);
+                Response::Range(response)
+            }
+            WorkResult::Txn(mut response) => {
+                self.state.store.counts.add_read(&response);
+                self.complete_header(&mut response.header);
+                Response::Txn(response)
+            }
+            WorkResult::HashKv(mut response) => {
+                let hashed = response.header.as_ref().map(|header| header.revision);
+                let is_newest = hashed == Some(response.hash_revision);
+                self.complete_header(&mut response.header);
+                response.hash_revision = self.reported_hash_revision(&response);
+                if self.config.defect().is(Defect::HashLateRevision) && is_newest {
+                    response.hash_revision = self.state.store.revision();
+                }
+                Response::HashKv(response)
+            }
+            WorkResult::Hash(hash) => Response::Hash(pb::HashResponse {
+                header: Some(self.header(self.state.store.revision())),
+                hash,
+            }),
+            WorkResult::Password(_)
+            | WorkResult::PasswordMatches(_)
+            | WorkResult::Entry(_)
+            | WorkResult::Events(_)
+            | WorkResult::Loaded(_) => {
+                unreachable!("no job of a client has such a result")
+            }
+        }
+    }
+
+    /// Before etcd 3.6, the response omits the hashed revision.
+    pub(super) fn reported_hash_revision(&self, response: &pb::HashKvResponse) -> i64 {
+        if self.config.compat == CompatVersion::V3_5 { 0 } else { response.hash_revision }
+    }
+
+    /// Fills in the header fields that the store does not know: all but the revision.
+    pub(super) fn complete_header(&self, header: &mut Option<pb::ResponseHeader>) {
+        let revision = header.as_ref().map_or(0, |header| header.revision);
+        *header = Some(self.header(revision));
+    }
+}

@@ -1,0 +1,241 @@
+//! Client streams: opening them, routing their messages, and ending those that require a leader or
+//! have lost their permissions.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::Server;
+use crate::api::{ApiError, CallError};
+use crate::config::CompatVersion;
+use crate::id::StreamId;
+use crate::member::auth::callers::as_status;
+use crate::member::clients::streams::OpenStream;
+use crate::member::io::{CallOptions, Credentials, Output, Outputs, StreamKind, StreamMessage};
+use crate::member::part::waiters::WorkWaiter;
+use crate::member::work::SLICE_BUDGET;
+use crate::planted::Defect;
+use crate::proto::etcdserverpb::watch_request::RequestUnion;
+use crate::time::Now;
+
+impl Server {
+    pub(super) fn stream_open(
+        &mut self,
+        id: StreamId,
+        kind: StreamKind,
+        options: &CallOptions,
+        window_bytes: u64,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let refusal = if self.state.membership.cluster_version().is_none() {
+            Some(ApiError::NotCapable)
+        } else if self.is_learner() && kind != StreamKind::Snapshot {
+            Some(ApiError::NotSupportedForLearner)
+        } else if options.require_leader && self.consensus.leader().is_none() {
+            Some(ApiError::NoLeader)
+        } else if !self.can_open(kind) {
+            Some(ApiError::NotCapable)
+        } else {
+            self.may_open(kind, &options.credentials, now, out).err()
+        };
+        if let Some(error) = refusal {
+            return out.push(Output::StreamEnd { id, result: Err(error.into()) });
+        }
+        match kind {
+            StreamKind::Watch => self.hub.open(id, window_bytes, now.monotonic),
+            StreamKind::Snapshot => {
+                let pin = match self.config.defect().is(Defect::BackupStaleSave) {
+                    true => self.pin_written(out),
+                    false => self.pin_applied(out),
+                };
+                self.maintenance.exports.open(id, pin, window_bytes);
+            }
+            StreamKind::Observe => self.observe_open(id, window_bytes),
+            StreamKind::Range => self.range_open(id, window_bytes),
+            StreamKind::KeepAlive => self.leases.open(id, window_bytes),
+        }
+        let (require_leader, credentials) = (options.require_leader, options.credentials.clone());
+        let owner = self.callers().owner_of(&credentials).unwrap_or_default();
+        self.streams.open.insert(id, OpenStream { kind, require_leader, credentials, owner });
+    }
+
+    /// How many streams the services keep, or the member if that is more.
+    pub(in crate::member) fn stream_count(&self) -> usize {
+        let kept = self.hub.counts().streams
+            + self.maintenance.exports.stream_count()
+            + self.concurrency.observers.stream_count()
+            + self.waiting.range_streams.stream_count()
+            + self.leases.stream_count();
+        kept.max(self.streams.open.len())
+    }
+
+    /// Ends whatever a stream's owner may not read. Call it when users or roles have changed,
+    /// before anything else is sent.
+    pub(super) fn reauthorize_streams(&mut self, out: &mut Outputs) {
+        if !self.state.auth.is_enabled() {
+            return;
+        }
+        let open = self.streams.open.iter();
+        let open =
+            open.map(|(id, stream)| (*id, stream.kind, stream.owner.caller(&self.state.auth)));
+        for (id, kind, caller) in open.collect::<Vec<_>>() {
+            let auth = &self.state.auth;
+            let may_read = |key: &[u8], range_end: &[u8]| auth.may_read(&caller, key, range_end);
+            let may_read_all = |keys: Option<(Bytes, Bytes)>| {
+                keys.map_or(Ok(()), |(key, range_end)| may_read(&key, &range_end))
+            };
+            let allowed = match kind {
+                StreamKind::Watch => {
+                    let refusal = |key: &[u8], end: &[u8]| may_read(key, end).err().map(as_status);
+                    self.hub.cancel_refused(id, refusal, &self.state.store, out);
+                    Ok(())
+                }
+                // Each renewal is checked when it begins.
+                StreamKind::KeepAlive => Ok(()),
+                StreamKind::Snapshot => auth.require_root(&caller),
+                StreamKind::Range => may_read_all(self.unsent_range(id)),
+                StreamKind::Observe => may_read_all(self.observed_range(id)),
+            };
+            match allowed {
+                Ok(()) => {}
+                Err(error) if kind == StreamKind::Observe => self.observe_fail(id, error, out),
+                Err(error) => {
+                    self.stream_end(id, Err(error.into()), out);
+                }
+            }
+        }
+    }
+
+    /// A snapshot stream requires root. Other streams are authorized per message.
+    fn may_open(
+        &mut self,
+        kind: StreamKind,
+        credentials: &Credentials,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<(), ApiError> {
+        self.logins.touch(credentials, &self.state.auth, now, out);
+        match kind {
+            StreamKind::Snapshot => {
+                self.state.auth.require_root(&self.callers().caller_of(credentials)?)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Not every driver has a database to stream.
+    fn can_open(&self, kind: StreamKind) -> bool {
+        match kind {
+            StreamKind::Watch | StreamKind::KeepAlive | StreamKind::Observe => true,
+            StreamKind::Snapshot => self.persistence.has_database(),
+            StreamKind::Range => self.config.compat >= CompatVersion::V3_7,
+        }
+    }
+
+    pub(super) fn stream_message(
+        &mut self,
+        id: StreamId,
+        message: StreamMessage,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let Some(stream) = self.streams.open.get(&id) else { return };
+        self.logins.touch(&stream.credentials, &self.state.auth, now, out);
+        // This member may have learned of the token only after the stream was opened.
+        let owner = self.callers().owner_of(&stream.credentials);
+        let Some(stream) = self.streams.open.get_mut(&id) else { return };
+        if let Some(owner) = owner {
+            stream.owner = owner;
+        }
+        let stream = &self.streams.open[&id];
+        match (stream.kind, message) {
+            (StreamKind::Watch, StreamMessage::Watch(request)) => {
+                let allowed = match &request.request_union {
+                    Some(RequestUnion::CreateRequest(create)) => {
+                        self.callers().may_watch(&stream.credentials, create)
+                    }
+                    _ => Ok(()),
+                };
+                let store = &self.state.store;
+                match allowed {
+                    Ok(()) => self.hub.message(id, &request, store, now.monotonic, out),
+                    Err(error) => self.hub.refuse(id, &as_status(error), store, out),
+                }
+            }
+            (StreamKind::KeepAlive, StreamMessage::KeepAlive(request)) => {
+                let actions = self.leases.keep_alive(id, request.id);
+                self.perform_all(actions, now, out);
+            }
+            (StreamKind::Observe, StreamMessage::Observe(request)) => {
+                match self.callers().may_observe(&stream.credentials, &request.name) {
+                    Ok(()) => self.observe(id, request.name, now, out),
+                    Err(error) => self.observe_fail(id, error, out),
+                }
+            }
+            (StreamKind::Range, StreamMessage::Range(request)) => {
+                self.range_ask(id, request, now, out);
+            }
+            // A message of another method cannot arrive on this one.
+            _ => {}
+        }
+    }
+
+    /// Grows a stream's flow-control window.
+    pub(super) fn stream_window(&mut self, id: StreamId, bytes: u64, now: Now, out: &mut Outputs) {
+        match self.streams.open.get(&id).map(|stream| stream.kind) {
+            Some(StreamKind::Watch) => self.hub.window(id, bytes, now.monotonic, out),
+            Some(StreamKind::Snapshot) => self.maintenance.exports.window(id, bytes, out),
+            Some(StreamKind::Observe) => self.observe_window(id, bytes, now, out),
+            Some(StreamKind::Range) => self.range_window(id, bytes, out),
+            Some(StreamKind::KeepAlive) => {
+                let actions = self.leases.window(id, bytes);
+                self.perform_all(actions, now, out);
+            }
+            None => {}
+        }
+    }
+
+    /// Closes a stream and sends its final status.
+    pub(super) fn stream_end(
+        &mut self,
+        id: StreamId,
+        result: Result<(), CallError>,
+        out: &mut Outputs,
+    ) {
+        self.stream_close(id, out);
+        out.push(Output::StreamEnd { id, result });
+    }
+
+    pub(super) fn stream_close(&mut self, id: StreamId, out: &mut Outputs) {
+        if let Some(stream) = self.streams.open.remove(&id) {
+            match stream.kind {
+                StreamKind::Watch => self.hub.close(id),
+                StreamKind::KeepAlive => self.leases.close(id),
+                StreamKind::Snapshot => self.maintenance.exports.close(id, out),
+                StreamKind::Observe => self.observe_close(id),
+                StreamKind::Range => self.range_close(id),
+            }
+        }
+    }
+
+    /// Lets watchers catch up, and ends streams that require a leader when there has been none for
+    /// three election timeouts.
+    pub(super) fn stream_timers(&mut self, now: Now, out: &mut Outputs) {
+        if self.hub.next_deadline().is_some_and(|at| at <= now.monotonic) && out.has_budget() {
+            let spent = self.hub.tick(&self.state.store, now.monotonic, SLICE_BUDGET, out);
+            out.spend(spent);
+            if let Some(job) = self.hub.take_job() {
+                self.hand_out(WorkWaiter::Watchers, job, out);
+            }
+        }
+        let timeout = Duration::from_millis(3 * self.config.election_timeout_ms);
+        let is_hopeless = self.leadership.is_leaderless_for(timeout, now.monotonic);
+        if !is_hopeless || self.config.defect().is(Defect::WatchNoRequireLeader) {
+            return;
+        }
+        for id in self.streams.requiring_leader() {
+            self.stream_end(id, Err(ApiError::NoLeader.into()), out);
+        }
+    }
+}

@@ -1,6 +1,8 @@
-//! What a script may say of an application.
+//! The parameters and variables of the `app` statement, which declares a user's own program that
+//! runs beside the cluster.
 
-use super::ast::{Action, Operation, Request, Statement, Target};
+use super::ast::{Action, Target};
+use super::statements::actions::ACTION;
 use super::value::{Parameter, ValueType, parameter};
 
 /// The parameters of `app`.
@@ -36,34 +38,7 @@ pub fn split(command: &str) -> Option<Words> {
     (!words.is_empty()).then_some((environment, words))
 }
 
-/// The targets of a statement that must be members.
-pub fn members_only(statement: &Statement) -> Vec<&Target> {
-    match statement {
-        Statement::Do(action) | Statement::At(_, action) => members_of(action),
-        Statement::Operation(operation) => of_operation(operation),
-        Statement::Let { target, .. } => vec![target],
-        Statement::Restore(restore) => restore.targets.iter().collect(),
-        Statement::DefragmentOffline { targets, .. } => targets.iter().collect(),
-        _ => Vec::new(),
-    }
-}
-
-/// The targets of an action that must be members.
+/// The targets of an action that must be members, and cannot be applications.
 pub fn members_of(action: &Action) -> Vec<&Target> {
-    match action {
-        Action::Start(start) | Action::Restart(start) if !start.flags.is_empty() => {
-            start.targets.iter().collect()
-        }
-        Action::KillAt(targets, _) | Action::Disk(targets, _) | Action::Stall(targets, _) => {
-            targets.iter().collect()
-        }
-        Action::CopyDisk(copy, of) => vec![copy, of],
-        Action::Ask(operation) => of_operation(operation),
-        _ => Vec::new(),
-    }
-}
-
-fn of_operation(operation: &Operation) -> Vec<&Target> {
-    let to = if let Request::MoveLeader { to } = &operation.request { Some(to) } else { None };
-    operation.via.iter().chain(to).collect()
+    (ACTION.members)(action)
 }

@@ -1,9 +1,6 @@
 //! Budgets: expectations on the latency, outages, errors and throughput that clients see.
 
-use std::fmt;
 use std::time::Duration;
-
-use super::value::{Value, show_duration, word_for};
 
 /// The percentile that `max` stands for, in hundredths of a percent.
 pub const MAX: u32 = 10_000;
@@ -65,28 +62,4 @@ impl RequestClass {
         ("watch", RequestClass::Watch),
         ("all", RequestClass::All),
     ];
-}
-
-impl fmt::Display for RequestClass {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(word_for(&RequestClass::WORDS, self))
-    }
-}
-
-impl fmt::Display for Budget {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.limit {
-            Limit::Latency { percentile: MAX, of, below } => {
-                write!(f, "max {of} < {}", show_duration(below))
-            }
-            Limit::Latency { percentile, of, below } => {
-                let share = Value::Percent(percentile).to_string();
-                write!(f, "p{} {of} < {}", share.trim_end_matches('%'), show_duration(below))
-            }
-            Limit::Outage { below } => write!(f, "outage < {}", show_duration(below)),
-            Limit::Errors { of, below } => write!(f, "errors {of} < {}", Value::Percent(below)),
-            Limit::Throughput { of, above } => write!(f, "throughput {of} > {above}/s"),
-        }?;
-        self.last.map_or(Ok(()), |last| write!(f, " last={}", show_duration(last)))
-    }
 }

@@ -1,5 +1,7 @@
-//! What a world may or may not be able to do. Worlds declare their capabilities, and statements and
-//! nemeses their needs (`language::needs`), so a scenario names no world.
+//! Capabilities: things that only some worlds can do, such as cutting a host's power.
+//!
+//! Each world declares the capabilities that it has. Each statement, workload and nemesis declares
+//! those that it needs. A world skips a scenario if it lacks one of them.
 
 use std::borrow::Cow;
 
@@ -25,8 +27,8 @@ macro_rules! capabilities {
 
 capabilities! {
     VirtualTime "virtual-time" "run in virtual time";
-    ExactLatency "exact-latency" "keep to the latency of a link";
-    Internals "internals" "look into its members";
+    ExactLatency "exact-latency" "give a link an exact latency";
+    Internals "internals" "inspect the internal state of members";
     RealProcesses "real-processes" "run real processes";
     SharedFiles "shared-files" "let members open each other's files";
     LinkFaults "link-faults" "break links";

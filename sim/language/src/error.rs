@@ -54,9 +54,9 @@ impl fmt::Display for SyntaxError {
 
 impl std::error::Error for SyntaxError {}
 
-fn either(items: &[String]) -> String {
+pub(crate) fn either(items: &[String]) -> String {
     match items {
-        [] => "nothing more".to_owned(),
+        [] => "the end of the line".to_owned(),
         [one] => one.clone(),
         [firsts @ .., last] => format!("{} or {last}", firsts.join(", ")),
     }

@@ -1,6 +1,6 @@
-//! The names of etcd's flags and, where simple, their legal values. A misspelt flag is thus a
-//! script error, instead of being ignored or failing a member for the wrong reason. Source:
-//! contract-cluster.md, sections 1.2, 1.3.
+//! The etcd flags that a script may set, and the valid values of the simple ones. The parser uses
+//! this list to reject a misspelt flag before any member starts. The source is
+//! `docs/contract-cluster.md`, sections 1.2 and 1.3.
 
 use std::net::IpAddr;
 
@@ -141,7 +141,7 @@ pub const FLAGS: [(&str, &str, &str); 82] = [
     ("compact-hash-check-time", "1m", "interval of the compaction hash check"),
     ("compaction-batch-limit", "1000", "revisions deleted per compaction batch"),
     ("compaction-sleep-interval", "10ms", "pause between compaction batches"),
-    ("config-file", "etcd.yaml", "a file in place of all flags"),
+    ("config-file", "etcd.yaml", "a configuration file that replaces all flags"),
     ("corrupt-check-time", "10s", "interval of the leader's corruption check"),
     ("cors", "*", "allowed CORS origins"),
     ("data-dir", "other", "data directory"),
@@ -159,16 +159,16 @@ pub const FLAGS: [(&str, &str, &str); 82] = [
     ("discovery-token", "one", "the cluster's discovery token"),
     ("distributed-tracing-sampling-rate", "1000", "calls traced per million, since 3.6"),
     ("downgrade-check-time", "5s", "interval of the downgrade check"),
-    ("election-timeout", "1000", "in milliseconds; at least five heartbeats"),
+    ("election-timeout", "1000", "election timeout in ms; at least five heartbeat intervals"),
     ("enable-distributed-tracing", "false", "exports traces, since 3.6"),
     ("enable-grpc-gateway", "true", "enables the JSON gateway"),
     ("enable-pprof", "false", "enables profiling"),
     ("feature-gates", "LeaseCheckpoint=true", "features that are on or off, since 3.6"),
-    ("force-new-cluster", "true", "forgets all members but this one"),
+    ("force-new-cluster", "true", "removes all other members from the cluster at startup"),
     ("grpc-keepalive-interval", "2h", "keepalive ping interval"),
     ("grpc-keepalive-min-time", "5s", "minimum interval between client pings"),
     ("grpc-keepalive-timeout", "20s", "keepalive ping timeout"),
-    ("heartbeat-interval", "100", "in milliseconds"),
+    ("heartbeat-interval", "100", "time between the leader's heartbeats, in ms"),
     ("host-whitelist", "*", "allowed host names"),
     ("initial-advertise-peer-urls", "${n1.peer}", "peer URLs to advertise"),
     ("initial-cluster", "n1=${n1.peer},n2=${n2.peer}", "the initial members"),
@@ -205,7 +205,7 @@ pub const FLAGS: [(&str, &str, &str); 82] = [
     ("raft-read-timeout", "5s", "read timeout of peer connections"),
     ("raft-write-timeout", "5s", "write timeout of peer connections"),
     ("snapshot-catchup-entries", "5000", "entries kept behind a snapshot for slow peers"),
-    ("snapshot-count", "1000", "entries between two snapshots"),
+    ("snapshot-count", "1000", "number of raft entries between two snapshots"),
     ("strict-reconfig-check", "false", "whether changes that endanger the quorum are refused"),
     ("tls-max-version", "TLS1.3", "maximum TLS version"),
     ("tls-min-version", "TLS1.2", "minimum TLS version"),

@@ -1,8 +1,9 @@
-//! The scenario language: scenarios, plans and findings are scripts in it. `scenarios/README.md`
-//! documents the grammar.
+//! The scenario language, in which scenarios and plans are written. `scenarios/README.md`
+//! introduces it to users.
 //!
-//! `parse` reads a script, printing gives its canonical text, and the two round-trip. `refuse_idle`
-//! finds statements that can never take effect. The `run` module executes scripts.
+//! `parse` turns text into a `Script`. Displaying a `Script` gives its canonical text, which parses
+//! to the same statements. `statements` defines each statement once, for the parser, the printer
+//! and the help. This crate runs nothing: `detsim-harness` executes scripts.
 
 pub mod apps;
 pub mod ast;
@@ -11,6 +12,7 @@ pub mod capability;
 mod error;
 pub mod fault;
 pub mod flags;
+mod grammar;
 mod idle;
 mod lexer;
 mod needs;
@@ -19,10 +21,13 @@ mod print;
 pub mod promises;
 pub mod statements;
 pub mod steps;
+mod syntax;
 pub mod value;
 
 pub use ast::Script;
 pub use error::{Problem, SyntaxError, did_you_mean, nearest};
+pub use grammar::textmate_grammar;
 pub use idle::refuse_idle;
 pub use needs::{Need, needs, statement_needs};
-pub use parser::{CLASSES, CRASH_TRIGGER_WORDS, CRASH_TRIGGERS, USUAL, Vocabulary, parse};
+pub use parser::{Vocabulary, parse};
+pub use statements::actions::{CLASSES, CRASH_TRIGGER_WORDS, CRASH_TRIGGERS, USUAL};

@@ -1,7 +1,7 @@
-//! What holds a member to each of its flags. A flag that promises something has a rule, or
-//! scenarios that expect its effect.
+//! Maps each server flag to the rule or the scenarios that test its effect. `detsim list flags`
+//! shows this map.
 
-/// Where a broken promise shows.
+/// Where a flag's effect is tested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
     /// In every run, as a finding of one of these rules.
@@ -82,7 +82,7 @@ impl std::fmt::Display for Check {
             Rules(rules) => write!(f, "checked by {}", rules.join(", ")),
             Scenarios(folder) => write!(f, "checked by the scenarios in {folder}/"),
             Process => f.write_str("not simulated"),
-            Tuning => f.write_str("no answer depends on it"),
+            Tuning => f.write_str("affects only performance"),
         }
     }
 }

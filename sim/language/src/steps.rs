@@ -1,4 +1,5 @@
-//! A script as it is executed: every `repeat` unrolled, and with the pins that shrinking respects.
+//! Lists the statements of a script in the order of execution, with every `repeat` unrolled.
+//! Each step also says whether its line has the comment `# pin`, which protects it from shrinking.
 
 use super::ast::{Line, Repeat, Script, Statement};
 

@@ -254,7 +254,7 @@ impl Settings {
     }
 }
 
-fn digits(text: &str) -> Option<u64> {
+pub(crate) fn digits(text: &str) -> Option<u64> {
     let plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     plain.then(|| text.parse().ok()).flatten()
 }
@@ -306,7 +306,7 @@ pub fn show_duration(duration: Duration) -> String {
 }
 
 /// Reads `2.5%` as 250 of 10,000.
-fn percent(text: &str) -> Option<u32> {
+pub(crate) fn percent(text: &str) -> Option<u32> {
     let rate = decimal(text.strip_suffix('%')?, 2)?;
     (rate <= 10_000).then_some(rate as u32)
 }
@@ -318,7 +318,7 @@ pub fn show_percent(rate: u32) -> String {
 
 const SIZE_UNITS: [(&str, u64); 3] = [("GB", 1 << 30), ("MB", 1 << 20), ("KB", 1 << 10)];
 
-fn size(text: &str) -> Option<u64> {
+pub(crate) fn size(text: &str) -> Option<u64> {
     for (unit, bytes) in SIZE_UNITS {
         if let Some(number) = text.strip_suffix(unit) {
             return digits(number)?.checked_mul(bytes);

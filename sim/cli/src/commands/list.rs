@@ -1,4 +1,5 @@
-//! `detsim list`, `detsim show` and `detsim fmt`.
+//! Three commands that run nothing: `detsim list` lists scenarios and the words of the language,
+//! `detsim show` prints a scenario, and `detsim fmt` formats scenario files.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -9,7 +10,8 @@ use serde_json::json;
 use detsim::check::{Checker, Definition, Exemption};
 use detsim::language::flags::FLAGS;
 use detsim::language::promises::check_of;
-use detsim::language::statements::STATEMENTS;
+use detsim::language::statements::examples;
+use detsim::language::textmate_grammar;
 use detsim::language::value::{Entry, Parameter, ValueType};
 use detsim_campaign::folder::write;
 use detsim_campaign::library::registry;
@@ -28,14 +30,16 @@ pub enum ListTopic {
     Workloads,
     /// Fault generators and their parameters.
     Nemeses,
-    /// Run options.
+    /// The settings of the `option` statement.
     Options,
-    /// Member flags, with examples, and what holds members to them.
+    /// The etcd flags that a scenario can set, each with an example and how it is tested.
     Flags,
     /// The available checkers, with their rules.
     Checkers,
-    /// The reasons for which checkers waive an obligation.
+    /// The situations in which a checker does not apply a rule, such as during a fault.
     Exemptions,
+    /// A TextMate grammar in JSON, with which editors highlight scenario files.
+    Grammar,
 }
 
 /// Lists scenarios, or the vocabulary of the scenario language.
@@ -43,9 +47,10 @@ pub(crate) fn list(what: ListTopic, world: Option<&str>, is_json: bool) -> Resul
     match what {
         ListTopic::Scenarios => list_scenarios(world, is_json)?,
         ListTopic::Statements => {
-            let rows = STATEMENTS.iter().map(|it| (it.word, it.example.to_owned(), it.meaning));
+            let rows = examples().map(|it| (it.keyword(), it.text.to_owned(), it.meaning));
             list_examples(rows, is_json);
         }
+        ListTopic::Grammar => println!("{:#}", textmate_grammar(registry().vocabulary())),
         ListTopic::Workloads => list_entries(registry().vocabulary().workloads, is_json),
         ListTopic::Nemeses => list_entries(registry().vocabulary().nemeses, is_json),
         ListTopic::Options => list_parameters("", registry().vocabulary().options, is_json),

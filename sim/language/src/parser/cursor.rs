@@ -1,258 +1,297 @@
-//! A cursor over a line's tokens. It tracks what is legal at its position, so that an error can say
-//! what was expected and suggest a correction.
+//! Reads the tokens of one line. Each attempt that does not match leaves a hint. An error message
+//! uses the hints to say what was expected, and to suggest a correction.
 
-use std::time::Duration;
+use std::cmp::Ordering;
+use std::collections::VecDeque;
+use std::mem::replace;
+use std::ops::RangeInclusive;
 
-use super::super::error::{Problem, did_you_mean, nearest};
-use super::super::lexer::{Token, TokenKind};
-use super::super::value::{Parameter, Settings, Value, ValueType};
+use super::Parser;
+use crate::error::{Problem, did_you_mean, either, nearest};
+use crate::lexer::{Token, TokenKind};
+use crate::syntax::{Parse, Syntax};
+use crate::value::{Parameter, Settings, Value, ValueType};
 
-/// An error's column and reason; the file and line are added by the caller.
-pub type ParseError = (u32, Problem);
+/// Why a part of a line cannot be parsed.
+#[derive(Clone, Debug)]
+pub(crate) enum Failure {
+    /// The next token does not fit. The hints say what would.
+    Mismatch,
+    /// Any other problem, with its column.
+    At(u32, Problem),
+}
 
-/// A result of parsing a part of a line.
-pub type Parsed<T> = Result<T, ParseError>;
+/// The result of parsing a part of a line.
+pub(crate) type Parsed<T> = Result<T, Failure>;
 
-/// A position in a line.
-pub struct Cursor {
-    tokens: Vec<Token>,
-    at: usize,
-    end: u32,
-    /// Descriptions of what is legal here, for error messages.
-    expected: Vec<String>,
-    /// Legal words, for suggestions.
-    legal: Vec<String>,
+/// Fails with a message about the token in this column.
+pub(crate) fn invalid<T>(column: u32, what: impl Into<String>) -> Parsed<T> {
+    Err(Failure::At(column, Problem::Invalid(what.into())))
+}
+
+/// Something that the parser would have accepted.
+enum Hint {
+    Word(&'static str),
+    Setting(&'static str),
+    /// A description, and the words that it covers.
+    Described(String, Vec<String>),
+}
+
+/// The unread part of a line.
+#[derive(Default)]
+pub(super) struct Cursor {
+    rest: VecDeque<Token>,
+    /// The column of the first semicolon.
+    semicolon: Option<u32>,
+    /// The column after the last token.
+    pub end: u32,
+    /// Each hint, with the columns to which it applies.
+    hints: Vec<(RangeInclusive<u32>, Hint)>,
 }
 
 impl Cursor {
-    /// Starts at the line's first token. `end` is the column after its last.
     pub fn new(tokens: Vec<Token>, end: u32) -> Cursor {
-        Cursor { tokens, at: 0, end, expected: Vec::new(), legal: Vec::new() }
+        let semicolon = tokens.iter().find(|it| it.kind == TokenKind::Semicolon);
+        let semicolon = semicolon.map(|it| it.column);
+        Cursor { rest: tokens.into(), semicolon, end, hints: Vec::new() }
     }
+}
 
+impl Parser {
     /// The column of the next token.
     pub fn column(&self) -> u32 {
-        self.tokens.get(self.at).map_or(self.end, |token| token.column)
+        self.cursor.rest.front().map_or(self.cursor.end, |token| token.column)
     }
 
-    /// How many characters the line has up to the end of its last token.
-    pub fn width(&self) -> usize {
-        self.end as usize - 1
+    /// The unread tokens.
+    pub fn rest(&self) -> impl Iterator<Item = &TokenKind> {
+        self.cursor.rest.iter().map(|token| &token.kind)
     }
 
-    /// The next token.
     pub fn peek(&self) -> Option<&TokenKind> {
-        self.tokens.get(self.at).map(|token| &token.kind)
+        self.rest().next()
     }
 
-    /// The token after the next one.
-    pub fn peek_second(&self) -> Option<&TokenKind> {
-        self.tokens.get(self.at + 1).map(|token| &token.kind)
-    }
-
-    /// Removes the named setting from anywhere before the next semicolon. Returns its column and
-    /// value.
-    pub fn pull(&mut self, expected: &str) -> Option<(u32, String)> {
-        let mut rest = self.tokens.iter().enumerate().skip(self.at);
-        let (at, _) = rest.find(|(_, token)| match &token.kind {
-            TokenKind::Setting { name, .. } => name == expected,
-            kind => *kind == TokenKind::Semicolon,
-        })?;
-        match &self.tokens[at].kind {
-            TokenKind::Setting { value, .. } => {
-                let pulled = (self.tokens[at].column, value.clone());
-                self.tokens.remove(at);
-                Some(pulled)
-            }
-            _ => None,
-        }
-    }
-
-    /// The next token, if it is a word.
     pub fn peek_word(&self) -> Option<&str> {
-        match self.peek() {
-            Some(TokenKind::Word(word)) => Some(word),
-            _ => None,
-        }
+        if let Some(TokenKind::Word(word)) = self.peek() { Some(word) } else { None }
     }
 
-    /// Whether nothing follows.
-    pub fn at_end(&self) -> bool {
-        self.at >= self.tokens.len()
-    }
-
-    /// Takes the next token.
     pub fn advance(&mut self) {
-        self.at += 1;
-        self.expected.clear();
-        self.legal.clear();
+        self.cursor.rest.pop_front();
     }
 
-    /// Remembers what would have been legal here.
+    /// Leaves a hint for the next token, and for `more` tokens after it.
+    fn hint(&mut self, more: usize, hint: Hint) {
+        let last = self.cursor.rest.get(more).map_or(self.cursor.end, |token| token.column);
+        self.cursor.hints.push((self.column()..=last, hint));
+    }
+
+    /// Notes what would have been valid here. `words` are the candidates for a suggestion.
     pub fn would_take<'w>(&mut self, what: &str, words: impl IntoIterator<Item = &'w str>) {
-        if !what.is_empty() {
-            self.expected.push(what.to_owned());
+        let words = words.into_iter().map(str::to_owned).collect();
+        self.hint(0, Hint::Described(what.to_owned(), words));
+    }
+
+    /// Descriptions of what would have been valid here, and the valid words.
+    fn expected(&self) -> (Vec<String>, Vec<&str>) {
+        let (mut expected, mut valid) = (Vec::new(), Vec::new());
+        for (_, hint) in self.cursor.hints.iter().filter(|it| it.0.contains(&self.column())) {
+            let (what, words) = match hint {
+                Hint::Word(word) => (format!("`{word}`"), vec![*word]),
+                Hint::Setting(name) => (format!("`{name}=`"), vec![*name]),
+                Hint::Described(what, all) => (what.clone(), all.iter().map(|it| &**it).collect()),
+            };
+            valid.extend(words);
+            if !expected.contains(&what) {
+                expected.push(what);
+            }
         }
-        self.legal.extend(words.into_iter().map(str::to_owned));
+        (expected, valid)
     }
 
-    /// The error that says what was legal here.
-    pub fn unexpected(&self) -> ParseError {
+    /// The column and the reason of the failure that has just ended the parsing of a line.
+    pub(super) fn explain(&self, failure: Failure) -> (u32, Problem) {
+        if let Failure::At(column, problem) = failure {
+            return (column, problem);
+        }
+        let (expected, valid) = self.expected();
         let found = self.peek().map(TokenKind::show).unwrap_or_default();
-        let word = match self.peek() {
-            Some(TokenKind::Word(word)) => word.as_str(),
-            Some(TokenKind::Setting { name, .. }) => name.as_str(),
-            _ => "",
-        };
-        let suggestion = nearest(word, self.legal.iter().map(String::as_str));
-        (self.column(), Problem::Unexpected { expected: self.expected.clone(), found, suggestion })
-    }
-
-    /// The error that says what is wrong with the next token.
-    pub fn invalid<T>(&self, what: impl Into<String>) -> Parsed<T> {
-        Err((self.column(), Problem::Invalid(what.into())))
+        let word = found.split('=').next().filter(|word| !word.is_empty());
+        let suggestion = word.and_then(|word| nearest(word, valid));
+        (self.column(), Problem::Unexpected { expected, found, suggestion })
     }
 
     /// Takes this word if it is next.
-    pub fn takes(&mut self, word: &str) -> bool {
+    pub fn takes(&mut self, word: &'static str) -> bool {
         let is_next = self.peek_word() == Some(word);
-        if is_next {
-            self.advance();
-        } else {
-            self.would_take(&format!("`{word}`"), [word]);
+        match is_next {
+            true => self.advance(),
+            false => self.hint(0, Hint::Word(word)),
         }
         is_next
     }
 
-    /// Takes this word, which must be next.
-    pub fn must_take(&mut self, word: &str) -> Parsed<()> {
-        if self.takes(word) { Ok(()) } else { Err(self.unexpected()) }
+    pub fn must_take(&mut self, word: &'static str) -> Parsed<()> {
+        if self.takes(word) { Ok(()) } else { Err(Failure::Mismatch) }
     }
 
-    /// Takes one of these words and returns it.
-    pub fn one_of(&mut self, what: &str, words: &[&'static str]) -> Parsed<&'static str> {
-        let found = words.iter().find(|word| self.peek_word() == Some(word));
+    /// Takes one of these words, and returns its index.
+    pub fn one_of(&mut self, what: &str, words: &[impl AsRef<str>]) -> Parsed<usize> {
+        let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
+        let found = words.iter().position(|word| self.peek_word() == Some(word));
         match found {
-            Some(word) => {
-                self.advance();
-                Ok(word)
+            Some(_) => self.advance(),
+            None => self.would_take(&format!("{what} ({})", words.join(", ")), words),
+        }
+        found.ok_or(Failure::Mismatch)
+    }
+
+    /// Takes one of these words, and returns it.
+    pub fn word_of(&mut self, what: &str, words: &[impl AsRef<str>]) -> Parsed<String> {
+        Ok(words[self.one_of(what, words)?].as_ref().to_owned())
+    }
+
+    /// Parses a part if it is there. A part that begins but is incomplete is an error.
+    pub fn optional<T>(&mut self, part: &dyn Syntax<Value = T>) -> Parsed<Option<T>> {
+        let unread = self.cursor.rest.len();
+        match part.parse(self) {
+            Err(Failure::Mismatch) if self.cursor.rest.len() == unread => Ok(None),
+            parsed => parsed.map(Some),
+        }
+    }
+
+    /// Tries every alternative, and keeps the one that reads the most tokens, even if it fails.
+    /// In a tie, a success is preferred to a specific error, and that to a mismatch.
+    pub fn longest<T>(&mut self, alternatives: &[Parse<T>]) -> Parsed<T> {
+        let rank = |it: &Parsed<T>| (it.is_ok(), matches!(it, Err(Failure::At(..))));
+        let (start, first_hint) = (self.cursor.rest.clone(), self.cursor.hints.len());
+        let (mut best, mut best_rest) = (Err(Failure::Mismatch), start.clone());
+        for parse in alternatives {
+            let own_hints = self.cursor.hints.len();
+            let parsed = parse(self);
+            let progress = best_rest.len().cmp(&self.cursor.rest.len());
+            match progress {
+                Ordering::Less => self.cursor.hints.truncate(own_hints),
+                Ordering::Equal => {}
+                Ordering::Greater => drop(self.cursor.hints.drain(first_hint..own_hints)),
             }
-            None => {
-                self.would_take(what, words.iter().copied());
-                Err(self.unexpected())
+            if progress.then(rank(&parsed).cmp(&rank(&best))).is_gt() {
+                (best, best_rest) = (parsed, replace(&mut self.cursor.rest, start.clone()));
+            } else if self.cursor.rest.len() < start.len() {
+                self.cursor.rest.clone_from(&start);
             }
         }
+        self.cursor.rest = best_rest;
+        best
     }
 
-    /// Takes any word or quoted text.
-    pub fn free(&mut self, what: &str) -> Parsed<String> {
-        match self.peek() {
-            Some(TokenKind::Word(text) | TokenKind::Quoted(text)) => {
-                let text = text.clone();
-                self.advance();
-                Ok(text)
-            }
-            _ => {
-                self.would_take(what, []);
-                Err(self.unexpected())
-            }
+    /// How many of the next tokens may be settings of the current statement, or of the current
+    /// request in a transaction. After `;` the order matters, so only the next token counts.
+    pub fn settings_len(&self) -> usize {
+        if self.cursor.semicolon.is_some_and(|column| column < self.column()) {
+            return 1;
+        }
+        let goes_on = |token: &&TokenKind| match token {
+            TokenKind::Word(word) => !["and", "else", ")"].contains(&word.as_str()),
+            other => **other != TokenKind::Semicolon,
+        };
+        self.rest().take_while(goes_on).count()
+    }
+
+    /// Takes the setting with this name from among the next `len` tokens.
+    pub fn take_setting(&mut self, wanted: &'static str, len: usize) -> Parsed<Token> {
+        let is_it =
+            |it: &TokenKind| matches!(it, TokenKind::Setting { name, .. } if name == wanted);
+        self.pull(wanted, len, Hint::Setting, &is_it)?.ok_or(Failure::Mismatch)
+    }
+
+    /// Takes this word from among the settings, if it is there.
+    pub fn take_switch(&mut self, name: &'static str) -> Parsed<bool> {
+        let is_it = |it: &TokenKind| matches!(it, TokenKind::Word(word) if word == name);
+        Ok(self.pull(name, self.settings_len(), Hint::Word, &is_it)?.is_some())
+    }
+
+    fn pull(
+        &mut self,
+        name: &'static str,
+        len: usize,
+        hint: fn(&'static str) -> Hint,
+        is_it: &dyn Fn(&TokenKind) -> bool,
+    ) -> Parsed<Option<Token>> {
+        let Some(index) = self.rest().take(len).position(is_it) else {
+            self.hint(len.saturating_sub(1), hint(name));
+            return Ok(None);
+        };
+        let token = self.cursor.rest.remove(index);
+        match self.cursor.rest.iter().take(len - 1).find(|token| is_it(&token.kind)) {
+            Some(again) => invalid(again.column, format!("`{name}` is given twice")),
+            None => Ok(token),
         }
     }
 
-    /// Takes a positional value of this kind.
-    pub fn value(&mut self, kind: ValueType) -> Parsed<Value> {
-        if let Some(value) = self.peek_word().and_then(|word| kind.read(word)) {
-            self.advance();
-            return Ok(value);
+    /// Parses the value of a setting, as if it were a line of one word.
+    pub fn value_of<T>(&mut self, setting: Token, syntax: &dyn Syntax<Value = T>) -> Parsed<T> {
+        let Token { column, kind: TokenKind::Setting { name, value, .. } } = setting else {
+            unreachable!("the token comes from `take_setting`")
+        };
+        let word = Token { column, kind: TokenKind::Word(value.clone()) };
+        let line = replace(&mut self.cursor, Cursor::new(vec![word], column));
+        let mut parsed = syntax.parse(self);
+        if let Err(Failure::Mismatch) = parsed {
+            let (expected, valid) = self.expected();
+            parsed = wrong_value(column, &name, &value, &either(&expected), &valid);
         }
-        self.would_take(&kind.describe(), []);
-        Err(self.unexpected())
+        self.cursor = line;
+        parsed
     }
 
-    /// Takes a duration.
-    pub fn duration(&mut self) -> Parsed<Duration> {
-        match self.value(ValueType::Duration)? {
-            Value::Duration(duration) => Ok(duration),
-            _ => unreachable!("a duration reads as a duration"),
-        }
-    }
-
-    /// Takes a whole number, which may be negative.
-    pub fn integer(&mut self, what: &str) -> Parsed<i64> {
-        if let Some(number) = self.peek_word().and_then(|word| word.parse().ok()) {
-            self.advance();
-            return Ok(number);
-        }
-        self.would_take(what, []);
-        Err(self.unexpected())
-    }
-
-    /// Takes all following settings and switches that are in `parameters`, in any order.
+    /// Takes all following settings and switches that are in `parameters`.
     pub fn settings(&mut self, parameters: &[Parameter]) -> Parsed<Settings> {
         let mut settings = Settings::default();
-        while let Some((name, value)) = self.setting(parameters)? {
-            if settings.has(&name) {
-                self.at -= 1;
-                return self.invalid(format!("`{name}` is given twice"));
+        while let Some((Parameter { name, kind, .. }, text)) = self.parameter(parameters) {
+            let column = self.column();
+            self.advance();
+            if settings.has(name) {
+                return invalid(column, format!("`{name}` is given twice"));
             }
-            settings.0.push((name, value));
+            let switch = (kind == ValueType::Switch).then_some(Value::Switch);
+            let Some(value) = kind.read(&text).or(switch) else {
+                let valid = if let ValueType::Words(words) = kind { words } else { &[] };
+                return wrong_value(column, name, &text, &kind.describe(), valid);
+            };
+            settings.0.push((name.to_owned(), value));
         }
-        Ok(settings)
+        for it in parameters {
+            let hint = if it.kind == ValueType::Switch { Hint::Word } else { Hint::Setting };
+            self.hint(0, hint(it.name));
+        }
+        match self.peek() {
+            Some(TokenKind::Setting { .. }) => Err(Failure::Mismatch),
+            _ => Ok(settings),
+        }
     }
 
-    /// Takes one of these settings or switches, if one is next.
-    pub fn setting(&mut self, parameters: &[Parameter]) -> Parsed<Option<(String, Value)>> {
-        let (name, is_word) = match self.peek() {
-            Some(TokenKind::Setting { name, .. }) => (name.clone(), false),
-            Some(TokenKind::Word(word)) => (word.clone(), true),
-            _ => (String::new(), false),
+    /// The parameter that the next token sets, and the text of its value.
+    fn parameter(&self, parameters: &[Parameter]) -> Option<(Parameter, String)> {
+        let (name, value) = match self.peek()? {
+            TokenKind::Setting { name, value, .. } => (name, Some(value)),
+            TokenKind::Word(word) => (word, None),
+            _ => return None,
         };
-        let known = parameters
-            .iter()
-            .find(|it| it.name == name && (it.kind == ValueType::Switch) == is_word);
-        let Some(parameter) = known else {
-            for parameter in parameters {
-                let sign = if parameter.kind == ValueType::Switch { "" } else { "=" };
-                self.would_take(&format!("`{}{sign}`", parameter.name), [parameter.name]);
-            }
-            return match self.peek() {
-                Some(TokenKind::Setting { .. }) => Err(self.unexpected()),
-                _ => Ok(None),
-            };
-        };
-        let value = match self.peek() {
-            Some(TokenKind::Setting { value, .. }) => match parameter.kind.read(value) {
-                Some(value) => value,
-                None => {
-                    let expected = parameter.kind.describe();
-                    let meant = match parameter.kind {
-                        ValueType::Words(legal) => meant(value, legal),
-                        _ => String::new(),
-                    };
-                    let what = format!("`{name}=` takes {expected}, found `{value}`{meant}");
-                    return self.invalid(what);
-                }
-            },
-            _ => Value::Switch,
-        };
-        self.advance();
-        Ok(Some((parameter.name.to_owned(), value)))
+        let mut named = parameters.iter().filter(|it| it.name == name);
+        let parameter = named.find(|it| (it.kind == ValueType::Switch) == value.is_none())?;
+        Some((*parameter, value.cloned().unwrap_or_default()))
     }
 
     /// Requires the end of the line.
-    pub fn end(&mut self) -> Parsed<()> {
-        if self.at_end() {
-            return Ok(());
-        }
-        if self.expected.is_empty() {
-            self.would_take("the end of the line", []);
-        }
-        Err(self.unexpected())
+    pub(super) fn end(&self) -> Parsed<()> {
+        self.peek().map_or(Ok(()), |_| Err(Failure::Mismatch))
     }
 }
 
-/// Suggests a correction for the first illegal word of a list.
-fn meant(value: &str, legal: &[&str]) -> String {
-    let wrong = value.split(',').find(|word| !legal.contains(word)).unwrap_or_default();
-    did_you_mean(wrong, legal.iter().copied())
+/// Rejects the value of a setting. For a list, it suggests a correction of the first wrong word.
+fn wrong_value<T>(column: u32, name: &str, found: &str, takes: &str, valid: &[&str]) -> Parsed<T> {
+    let wrong = found.split(',').find(|word| !valid.contains(word)).unwrap_or_default();
+    let suggestion = did_you_mean(wrong, valid.iter().copied());
+    invalid(column, format!("`{name}=` takes {takes}, found `{found}`{suggestion}"))
 }

@@ -1,9 +1,8 @@
 //! Parses `repeat N`, its `end`, and the statements between them that mention `${round}`.
 
-use super::super::ast::{Repeat, Statement};
-use super::super::error::Problem;
-use super::cursor::{Cursor, Parsed};
-use super::{Scope, number, tokens};
+use super::{Parsed, Parser, invalid};
+use crate::ast::{Repeat, Statement};
+use crate::statements::script::REPEAT;
 
 /// Stands for the number of the innermost `repeat`'s round, from 1.
 pub(super) const ROUND: &str = "${round}";
@@ -19,52 +18,43 @@ pub(super) struct OpenRepeat {
     statements: usize,
 }
 
-impl Scope {
+impl Parser {
     /// Parses `repeat N` or `end`, if the line is one of them.
-    pub(super) fn repeat(&mut self, line: u32, cursor: &mut Cursor) -> Parsed<Option<Repeat>> {
-        let column = cursor.column();
-        let invalid = |what: &str| Err((column, Problem::Invalid(what.to_owned())));
-        match cursor.peek_word() {
-            Some("repeat") => {
-                cursor.advance();
-                let outer: u64 = self.repeats.iter().map(|it| it.rounds).product();
-                let given = number(cursor);
-                let rounds = given.clone().ok().filter(|it| (1..=ROUNDS_MAX / outer).contains(it));
-                // Open it even if it is invalid, so that its `end` is no further error.
-                let statements = self.statements;
-                self.repeats.push(OpenRepeat { line, rounds: rounds.unwrap_or(1), statements });
-                given?;
-                match rounds {
-                    Some(rounds) => Ok(Some(Repeat::Begin(rounds))),
-                    None => invalid(&format!(
-                        "`repeat` takes 1 to {ROUNDS_MAX} rounds, those of outer ones included"
-                    )),
+    pub(super) fn repeat(&mut self, line: u32) -> Parsed<Option<Repeat>> {
+        let (column, statements) = (self.column(), self.statements);
+        let outer: u64 = self.repeats.iter().map(|it| it.rounds).product();
+        let parsed = self.optional(&REPEAT);
+        match parsed {
+            Ok(None) => {}
+            Ok(Some(Repeat::End)) => match self.repeats.pop() {
+                None => return invalid(column, "`end` has no `repeat N` above it"),
+                Some(OpenRepeat { line, statements: before, .. }) if before == statements => {
+                    return invalid(column, format!("the `repeat` in line {line} repeats nothing"));
                 }
+                Some(_) => {}
+            },
+            Ok(Some(Repeat::Begin(rounds))) if (1..=ROUNDS_MAX / outer).contains(&rounds) => {
+                self.repeats.push(OpenRepeat { line, rounds, statements });
             }
-            Some("end") => {
-                cursor.advance();
-                match self.repeats.pop() {
-                    None => invalid("`end` has no `repeat N` above it"),
-                    Some(open) if open.statements == self.statements => {
-                        invalid(&format!("the `repeat` in line {} repeats nothing", open.line))
-                    }
-                    Some(_) => Ok(Some(Repeat::End)),
-                }
+            _ => {
+                // Open an invalid `repeat` too, so that its `end` is no further error.
+                self.repeats.push(OpenRepeat { line, rounds: 1, statements });
+                let what = format!("`repeat` takes 1 to {ROUNDS_MAX} rounds; nested ones multiply");
+                return parsed.and(invalid(column, what));
             }
-            _ => Ok(None),
         }
+        parsed
     }
 
     /// Parses a statement that mentions `${round}` at the byte `at`, once for each round.
     pub(super) fn rounds(&mut self, text: &str, at: usize) -> Parsed<Vec<Statement>> {
         let Some(rounds) = self.repeats.last().map(|open| open.rounds) else {
             let what = format!("`{ROUND}` has a value only between `repeat N` and `end`");
-            return Err((text[..at].chars().count() as u32 + 1, Problem::Invalid(what)));
+            return invalid(text[..at].chars().count() as u32 + 1, what);
         };
         let of_round = |round: u64| {
-            let (mut cursor, _) = tokens(&text.replace(ROUND, &round.to_string()))?;
-            let statement = self.statement(&mut cursor)?;
-            cursor.end().map(|()| statement)
+            self.begin(&text.replace(ROUND, &round.to_string()))?;
+            self.statement()
         };
         (1..=rounds).map(of_round).collect()
     }

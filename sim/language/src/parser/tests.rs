@@ -297,8 +297,8 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
     );
     refused(
         "cut n1 -> n2 class=heartbeat",
-        "test:2:14: expected a class of messages (all, heartbeats, appends, votes, read-index, \
-         snapshots), found `heartbeat`; did you mean `heartbeats`?",
+        "test:2:14: `class=` takes a class of messages (all, heartbeats, appends, votes, \
+         read-index, snapshots), found `heartbeat`; did you mean `heartbeats`?",
     );
     refused(
         "start n1 stat=existing",
@@ -317,12 +317,13 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
     );
     refused(
         "put k v via=n9",
-        "test:2:9: `via=` takes a member (n1, n2, n3), leader, follower or any, found `n9`",
+        "test:2:9: `via=` takes a member (n1, n2, n3) or leader, follower, any, found `n9`; did \
+         you mean `n1`?",
     );
     refused("put k \"v", "test:2:7: expected a closing `\"`: this quote is never closed");
     refused("member n1", "test:2:8: `n1` is already declared");
     refused("member heal", "test:2:8: `heal` is a keyword, not a name");
-    refused("cluster n4", "test:2:9: there is one cluster already; later hosts are `member`s");
+    refused("cluster n4", "test:2:9: a script has only one `cluster`: add hosts with `member`");
     refused(
         "start n1 initial-cluster=n1=${n9.peer}",
         "test:2:10: expected `${MEMBER.peer}` or `${MEMBER.client}` with a declared member",
@@ -330,8 +331,8 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
     refused("run 5", "test:2:5: expected a duration like `1.5s`, found `5`");
     refused(
         "disk n1 hung",
-        "test:2:9: expected a member (n1, n2, n3) or all, leader, follower, followers, minority, \
-         majority, any, rest, `copy-of`, `sync-latency=`, `tail=`, `bandwidth=`, `hang`, \
+        "test:2:9: expected `copy-of`, a member (n1, n2, n3) or all, leader, follower, followers, \
+         minority, majority, any, rest, `sync-latency=`, `bandwidth=`, `hang`, \
          `sync-error`, `write-error`, `full`, `read-only`, \
          `tear-tail`, `corrupt-middle`, `read-error`, `rot`, `lost-write`, `misdirected-write`, \
          `syncs-lie`, `names-lie`, `remember`, `roll-back`, `lose-first-segment`, `lose-last-segment`, \
@@ -340,7 +341,8 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
     );
     refused(
         "clock n1 jump=5",
-        "test:2:10: a clock takes one of `jump=+5s`, `jump=-200ms`, `drift=+200ppm`",
+        "test:2:10: `jump=` takes a duration in whole milliseconds, like `+5s` or `-200ms`, \
+         found `5`",
     );
 }
 
@@ -363,21 +365,25 @@ fn values_of_flags_are_checked_unless_they_are_quoted() {
 
 #[test]
 fn faults_that_make_no_sense_are_refused() {
-    for kill in
-        ["after=sync before=sync", "never count=2", "after=sync,write", "before=sync count=0"]
-    {
-        refused(
-            &format!("kill-at n1 {kill}"),
-            "test:2:12: a kill takes one of `after=sync count=3`, `before=appends`, `never`",
-        );
+    for (kill, error) in [
+        ("before=sync after=sync", "24: expected `count=`, `power` or `back=`, found `after=sync`"),
+        ("never count=2", "18: expected the end of the line, found `count=2`"),
+        (
+            "after=sync,write",
+            "12: `after=` takes an event (write, sync, name, disk, message, heartbeats, \
+             appends, votes, read-index, snapshots), found `sync,write`",
+        ),
+        ("before=sync count=0", "24: `count=` takes 1 to 4294967295, found `0`"),
+    ] {
+        refused(&format!("kill-at n1 {kill}"), &format!("test:2:{error}"));
     }
     refused(
         "half-open n1 | n2",
-        "test:2:11: `half-open` takes `->`, from the side that is not notified",
+        "test:2:11: `half-open` takes `->`, not `|`: the side left of the arrow is not notified",
     );
     refused(
         "at 1s put k v; expect ok\nrun 2s",
-        "test:2:7: an operation scheduled with `at` is not awaited: it takes no `; expect`",
+        "test:2:7: `at` does not wait for the response to a request: remove `; expect`",
     );
 }
 
@@ -400,11 +406,12 @@ fn snapshots_are_saved_damaged_and_restored() {
     );
     refused(
         "save monday\nrestore n1 from=monday; expect value=v",
-        "test:3:23: a tool ends with `ok`, `fail \"text\"` or `any`",
+        "test:3:23: this statement can only expect `ok`, `fail \"text\"` or `any`",
     );
     refused(
         "save monday\nbackup monday status; expect value=v",
-        "test:3:21: a status is `revision=`, `count=`, `hash=`, `ok`, `fail \"text\"` or `any`",
+        "test:3:21: `status` can only expect `revision=`, `count=`, `hash=`, `ok`, \
+         `fail \"text\"` or `any`",
     );
 }
 
@@ -462,7 +469,7 @@ fn a_wrong_repeat_or_budget_gets_one_error() {
         ("repeat 2\nkill n${round}\nend", "3:6: expected a member"),
         ("put k ${round}", "2:7: `${round}` has a value only between `repeat N` and `end`"),
         ("expect p101 put < 1s", "2:8: a percentile is above p0 and at most p100"),
-        ("expect p99 pot < 1s", "2:12: expected `<` or a request"),
+        ("expect p99 pot < 1s", "2:12: expected a request (put, "),
         ("expect outage > 2s", "2:15: expected `<`"),
     ] {
         let errors = parse("", &format!("cluster n1\n{lines}\n"), VOCABULARY).expect_err(lines);

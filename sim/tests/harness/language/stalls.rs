@@ -8,11 +8,11 @@ fn a_stall_that_means_nothing_is_refused() {
     for (settings, problem) in [
         ("one-in=0 longest=1ms", "`one-in=` takes 1 to"),
         ("functions=4294967296 longest=1ms", "`functions=` takes 1 to"),
-        ("one-in=3", "needs `longest=`"),
-        ("longest=0s", "needs `longest=`"),
-        ("salt=1 longest=1ms", "`salt=` needs"),
-        ("functions=3 function=f longest=1ms", "takes one of"),
-        ("function=\"\" longest=1ms", "the end of a name"),
+        ("one-in=3", "expected `longest=`"),
+        ("longest=0s", "`longest=` must be more than 0s"),
+        ("salt=1 longest=1ms", "found `salt=1`"),
+        ("functions=3 function=f longest=1ms", "found `function=f`"),
+        ("function=\"\" longest=1ms", "the end of a function's name"),
     ] {
         let text = format!("cluster n1\nstall n1 {settings}\n");
         let error = parse("", &text, VOCABULARY).unwrap_err()[0].to_string();

@@ -1,10 +1,10 @@
-//! The examples in the help parse.
+//! The examples in the help are valid, and the grammar for editors knows their words.
 
-use detsim::language::parse;
 use detsim::language::statements::*;
+use detsim::language::{parse, textmate_grammar};
 use detsim::run::VOCABULARY;
 
-/// Parses a statement with all the names it may use declared.
+/// Parses a statement with all the names it may use declared, and prints it back.
 fn check(statement: &str) {
     let begins = matches!(
         statement.split(' ').next(),
@@ -22,23 +22,43 @@ fn check(statement: &str) {
     };
     let above = above
         .replace("member n4\n", if statement.starts_with("member ") { "" } else { "member n4\n" });
-    if let Err(errors) = parse("it", &format!("{above}{statement}{below}\n"), VOCABULARY) {
-        panic!("{statement}: {}", errors[0]);
+    let text = format!("{above}{statement}{below}\n");
+    match parse("it", &text, VOCABULARY) {
+        Ok(script) => assert_eq!(script.to_string().replace("\n  ", "\n"), text),
+        Err(errors) => panic!("{statement}: {}", errors[0]),
     }
 }
 
 #[test]
-fn every_example_is_legal_and_begins_with_its_word() {
-    for phrase in STATEMENTS {
-        assert_eq!(phrase.example.split(' ').next(), Some(phrase.word));
-        check(phrase.example);
+fn every_keyword_has_an_example_and_every_example_is_canonical() {
+    examples().for_each(|example| check(example.text));
+    for keyword in keywords() {
+        assert!(examples().any(|example| example.keyword() == keyword), "{keyword}");
     }
 }
 
 #[test]
 fn synonyms_are_not_keywords_and_suggest_valid_statements() {
-    for (theirs, ours) in ELSEWHERE {
-        assert!(!WORDS.contains(&theirs), "{theirs}");
-        check(ours);
+    for example in examples() {
+        for theirs in example.synonyms {
+            let error = parse("it", theirs, VOCABULARY).expect_err(theirs)[0].to_string();
+            assert!(error.ends_with(&format!("did you mean `{}`?", example.text)), "{error}");
+        }
     }
+}
+
+#[test]
+fn the_grammar_has_every_keyword_and_the_words_of_nested_tables() {
+    let grammar = textmate_grammar(VOCABULARY);
+    let rules = grammar["patterns"].as_array().expect("a list of rules");
+    let has = |scope: &str, word: &str| {
+        let of_scope = rules.iter().filter(|rule| rule.to_string().contains(scope));
+        let mut regexes = of_scope.filter_map(|rule| rule["match"].as_str());
+        regexes.any(|regex| regex.split([':', '|', ')']).any(|it| it == word))
+    };
+    keywords().for_each(|word| assert!(has("keyword.control", word), "{word}"));
+    for word in "lose-log heartbeats minority not-succeeded prev-kv same-data else".split(' ') {
+        assert!(has("support.constant", word), "{word}");
+    }
+    assert!(VOCABULARY.nemeses.iter().all(|nemesis| has("support.type", nemesis.name)));
 }

@@ -1,0 +1,290 @@
+//! The statements that start and stop members and inject faults. `at` can schedule each of them.
+
+use std::time::Duration;
+
+use super::flags::{FLAGS, needs_of};
+use super::names::{ONE, TARGET, TARGETS};
+use super::requests::{NOT_AWAITED, REQUEST, members_of};
+use crate::ast::{Action, Address, Direction, Sides, StartAction, Target};
+use crate::capability::Capability::*;
+use crate::fault::*;
+use crate::flags::host_name;
+use crate::syntax::*;
+use crate::value::{self, Parameter, Value, ValueType, parameter, words};
+
+syntax! {
+    pub const ACTION: Action;
+
+    "start n1 n2": "starts members that are not running"
+    Action::Start(start) = ["start" {start: START}],
+        needs needs_of(&start.flags), members (START.members)(start);
+
+    "restart n2 heartbeat-interval=50" or "reboot": "restarts a member with a changed flag"
+    Action::Restart(start) = ["restart" {start: START}],
+        needs needs_of(&start.flags), members (START.members)(start);
+
+    "stop leader" or "terminate" "shutdown": "stops a process with SIGTERM, and waits for its exit"
+    Action::Stop(targets) = ["stop" {targets: TARGETS}];
+
+    "kill leader" or "crash": "kills a process with SIGKILL"
+    Action::Kill(targets) = ["kill" {targets: TARGETS}];
+
+    "kill-at n1 after=sync count=3": "kills a process after its third disk sync from now"
+    Action::KillAt(targets, Some(point)) = ["kill-at" {targets: TARGETS} {point: CRASH_POINT}],
+        needs [match point.occasion { CrashTrigger::Send(_) => MessageClasses, _ => CrashPoints }],
+        members targets;
+
+    "kill-at n1 never": "cancels a pending `kill-at`"
+    Action::KillAt(targets, None) = ["kill-at" {targets: TARGETS} "never"], members targets;
+
+    "power-loss n1" or "poweroff" "power-off": "cuts a host's power; unsynced writes may be lost"
+    Action::PowerLoss(targets) = ["power-loss" {targets: TARGETS}], needs [PowerLoss];
+
+    "pause n1" or "freeze" "suspend": "freezes a process, as SIGSTOP does"
+    Action::Pause(targets) = ["pause" {targets: TARGETS}];
+
+    "resume n1" or "continue": "lets a paused process continue"
+    Action::Resume(targets) = ["resume" {targets: TARGETS}];
+
+    "cut leader | rest" or "partition" "isolate" "disconnect" "block": "partitions the network"
+    "cut n1 -> n2 class=heartbeats": "drops one class of raft messages, in one direction"
+    Action::Cut(sides, class) = ["cut" {sides: SIDES}
+        {class: Or(Set("class", OneOf("a class of messages", &CLASSES)), MessageClass::All)}],
+        needs [if *class == MessageClass::All { LinkFaults } else { MessageClasses }];
+
+    "heal" or "reconnect" "unpartition" "repair" "recover": "ends all faults"
+    "heal n1 | n2": "ends the partition between two sides"
+    Action::Heal(sides) = ["heal" {sides: Opt(SIDES)}];
+
+    "reset n1 | n2": "resets the TCP connections between two sides"
+    Action::Reset(sides) = ["reset" {sides: SIDES}], needs [LinkFaults];
+
+    "half-open n1 -> n2": "drops the connections between n1 and n2 without notifying n1"
+    Action::HalfOpen(sides) = ["half-open" {sides: Check(SIDES,
+        |it| it.direction == Direction::OneWay,
+        "`half-open` takes `->`, not `|`: the side left of the arrow is not notified")}],
+        needs [LinkFaults];
+
+    "link n1 -> n2 latency=20ms" or "delay" "latency" "slow": "sets the latency of a link"
+    "link n1 -> n2 loss=5%" or "drop": "makes a link lose packets, which TCP then retransmits"
+    Action::Link(sides, quality) = ["link" {sides: SIDES} {quality: QUALITY}],
+        if !quality.0.is_empty(), needs [LinkFaults];
+
+    "disk n4 copy-of n1": "replaces the disk of n4 with a copy of the disk of n1"
+    Action::CopyDisk(copy, of) = ["disk" {copy: TARGET} "copy-of" {of: TARGET}], members [copy, of];
+
+    "disk n1 full": "fills a disk; other faults include `hang`, `sync-error`, `rot` and `lose-log`"
+    Action::Disk(targets, fault) = ["disk" {targets: TARGETS} {fault: DISK_FAULT}],
+        needs (DISK_FAULT.needs)(fault), members targets;
+
+    "clock n1 jump=-1.5s" or "skew": "sets the wall clock back; clocks can also drift and freeze"
+    Action::Clock(targets, fault) = ["clock" {targets: TARGETS} {fault: CLOCK_FAULT}],
+        needs [ClockFaults];
+
+    "processor n1 step=2ms": "slows a member's CPU, so that each of its steps takes this long"
+    Action::Processor(targets, step) =
+        ["processor" {targets: TARGETS} {step: Set("step", DURATION)}],
+        needs (!step.is_zero()).then_some(SlowProcessors);
+
+    "stall n1 one-in=300 longest=5ms": "delays single threads of a real server at random"
+    Action::Stall(targets, Some(stall)) = ["stall" {targets: TARGETS} {stall: STALL}],
+        needs [Stalls], members targets;
+
+    "stall n1 never": "stops delaying a server's threads"
+    Action::Stall(targets, None) = ["stall" {targets: TARGETS} "never"], members targets;
+
+    "resolve p1.test to=n1" or "dns" "hosts": "points a DNS name at a host; `to=nobody` removes it"
+    Action::Resolve(name, to) = ["resolve" {name: HOST_NAME} {to: Set("to", ADDRESS)}],
+        needs [HostNames];
+
+    Action::Ask(operation) = [{operation: NOT_AWAITED}],
+        needs (REQUEST.needs)(&operation.request), members members_of(operation);
+}
+
+syntax! {
+    pub const START: StartAction;
+    StartAction { targets, wipe, flags } =
+        [{targets: TARGETS} {wipe: Switch("wipe")} {flags: FLAGS}],
+        members targets.iter().filter(|_| !flags.is_empty());
+}
+
+pub const SIDES: Check<Table<Sides>> = Check(
+    ANY_SIDES,
+    |it| !(it.from.contains(&Target::Rest) && it.to.contains(&Target::Rest)),
+    "only one side can be `rest`, which means the members that the other side does not name",
+);
+
+syntax! {
+    const ANY_SIDES: Sides;
+    Sides { from, to, direction: Direction::Both } = [{from: Many(END)} "|" {to: Many(END)}];
+    Sides { from, to, direction: Direction::OneWay } = [{from: Many(END)} "->" {to: Many(END)}];
+}
+
+syntax! {
+    const END: Target;
+    Target::Clients = ["clients"];
+    host = [{host: TARGET}];
+}
+
+syntax! {
+    pub const ADDRESS: Address;
+    Address::Of(target) = [{target: ONE}];
+    Address::Ip(ip) = [{ip: plain::<std::net::IpAddr>("an IP address")}];
+    Address::Nobody = ["nobody"];
+}
+
+const HOST_NAME: Word<String> =
+    Word("a host name like `p1.test`", |it| host_name(&format!("http://{it}:0")), String::clone);
+
+/// The message classes by keyword.
+pub const CLASSES: [(&str, MessageClass); 6] = [
+    ("all", MessageClass::All),
+    ("heartbeats", MessageClass::Heartbeats),
+    ("appends", MessageClass::Appends),
+    ("votes", MessageClass::Votes),
+    ("read-index", MessageClass::ReadIndex),
+    ("snapshots", MessageClass::Snapshots),
+];
+
+/// Parameters of `link`.
+const QUALITY: &[Parameter] = &[
+    parameter("latency", ValueType::Span, "message latency"),
+    parameter("loss", ValueType::Percent, "share of messages that are retransmitted"),
+    parameter("duplicate", ValueType::Percent, "share of messages that are duplicated"),
+    parameter("reorder", ValueType::Percent, "share of messages that are reordered"),
+    parameter("tail", ValueType::Percent, "probability that latency doubles, applied repeatedly"),
+    parameter("bandwidth", ValueType::Size, "bytes per second"),
+    parameter(USUAL, ValueType::Switch, "the link's baseline, which `heal` keeps"),
+];
+
+/// Marks a link quality as the link's baseline rather than a fault.
+pub const USUAL: &str = "usual";
+
+// The faults without `needs` only change files at rest, which every world can do.
+syntax! {
+    pub const DISK_FAULT: DiskFault;
+    DiskFault::SyncLatency(OperationTime { min_ns, max_ns, tail_per_10k, ns_per_kib }) = [
+        {(min_ns, max_ns): Set("sync-latency", SPAN_NS)} {tail_per_10k: Or(Set("tail", PERCENT), 0)}
+        {ns_per_kib: unwritten::<u64>()}], needs [DiskFaults];
+    DiskFault::Bandwidth(bytes) = [{bytes: Check(Set("bandwidth", SIZE), |it| *it > 0,
+        "`bandwidth=` must be more than 0; to block a disk, use `hang`")}], needs [DiskFaults];
+    DiskFault::Hang = ["hang"], needs [DiskFaults];
+    DiskFault::SyncError = ["sync-error"], needs [DiskFaults];
+    DiskFault::WriteError = ["write-error"], needs [DiskFaults];
+    DiskFault::Full = ["full"], needs [FullDisks];
+    DiskFault::ReadOnly = ["read-only"], needs [DiskFaults];
+    DiskFault::TearLogTail = ["tear-tail"];
+    DiskFault::CorruptLogMiddle = ["corrupt-middle"];
+    DiskFault::ReadError = ["read-error"], needs [DiskFaults];
+    DiskFault::Rot = ["rot"];
+    DiskFault::LostWrite = ["lost-write"], needs [DiskFaults];
+    DiskFault::MisdirectedWrite = ["misdirected-write"], needs [DiskFaults];
+    DiskFault::SyncsLie = ["syncs-lie"], needs [DiskFaults];
+    DiskFault::NamesLie = ["names-lie"], needs [DiskFaults];
+    DiskFault::Remember = ["remember"];
+    DiskFault::RollBack = ["roll-back"];
+    DiskFault::Lose(Missing::FirstSegment) = ["lose-first-segment"];
+    DiskFault::Lose(Missing::LastSegment) = ["lose-last-segment"];
+    DiskFault::Lose(Missing::Log) = ["lose-log"];
+    DiskFault::FileDamage(FileDamage::RotValue) = ["rot-value"];
+    DiskFault::FileDamage(FileDamage::RotIndex) = ["rot-index"];
+    DiskFault::FileDamage(FileDamage::RotMeta) = ["rot-meta"];
+    DiskFault::FileDamage(FileDamage::RotSnapshot) = ["rot-snapshot"];
+    DiskFault::FileDamage(FileDamage::TruncateDatabase) = ["truncate-database"];
+    DiskFault::FileDamage(FileDamage::ZeroDatabase) = ["zero-database"];
+    DiskFault::FileDamage(FileDamage::LoseDatabase) = ["lose-database"];
+    DiskFault::FileDamage(FileDamage::LoseSnapshot) = ["lose-snapshot"];
+    DiskFault::Recover = ["recover"];
+}
+
+const SPAN_NS: Word<(u64, u64)> = Word(
+    "a duration or a range like `1ms..8ms`",
+    |text| match ValueType::Span.read(text)? {
+        Value::Span(low, high) => Some((low.as_nanos() as u64, high.as_nanos() as u64)),
+        _ => None,
+    },
+    |(low, high)| Value::Span(Duration::from_nanos(*low), Duration::from_nanos(*high)).to_string(),
+);
+
+/// The crash triggers by keyword.
+pub const CRASH_TRIGGERS: [(&str, CrashTrigger); 10] = [
+    ("write", CrashTrigger::Write),
+    ("sync", CrashTrigger::Sync),
+    ("name", CrashTrigger::Name),
+    ("disk", CrashTrigger::Disk),
+    ("message", CrashTrigger::Send(MessageClass::All)),
+    ("heartbeats", CrashTrigger::Send(MessageClass::Heartbeats)),
+    ("appends", CrashTrigger::Send(MessageClass::Appends)),
+    ("votes", CrashTrigger::Send(MessageClass::Votes)),
+    ("read-index", CrashTrigger::Send(MessageClass::ReadIndex)),
+    ("snapshots", CrashTrigger::Send(MessageClass::Snapshots)),
+];
+
+/// The words of `CRASH_TRIGGERS`.
+pub const CRASH_TRIGGER_WORDS: &[&str] = &words(&CRASH_TRIGGERS);
+
+const TRIGGER: OneOf<CrashTrigger> = OneOf("an event", &CRASH_TRIGGERS);
+const DISK_TRIGGER: Check<OneOf<CrashTrigger>> = Check(
+    TRIGGER,
+    |it| !matches!(it, CrashTrigger::Send(_)),
+    "`within=` takes a disk operation; for a message, use `before=` or `after=`",
+);
+const COUNT: Or<Set<Word<u32>>> = Or(Set("count", POSITIVE), 1);
+const POWER: Switch = Switch("power");
+const BACK: Opt<Set<Word<Duration>>> = Opt(Set("back", DURATION));
+
+syntax! {
+    const CRASH_POINT: CrashPoint;
+    CrashPoint { side: Side::Before, occasion, count, power, back } =
+        [{occasion: Set("before", TRIGGER)} {count: COUNT} {power: POWER} {back: BACK}];
+    CrashPoint { side: Side::Within, occasion, count, power, back } =
+        [{occasion: Set("within", DISK_TRIGGER)} {count: COUNT} {power: POWER} {back: BACK}];
+    CrashPoint { side: Side::After, occasion, count, power, back } =
+        [{occasion: Set("after", TRIGGER)} {count: COUNT} {power: POWER} {back: BACK}];
+}
+
+syntax! {
+    const CLOCK_FAULT: ClockFault;
+    ClockFault::Freeze = ["freeze"];
+    ClockFault::FreezeWall = ["freeze-wall"];
+    ClockFault::JumpWall { by_ms } = [{by_ms: Set("jump", JUMP)}];
+    ClockFault::Drift { ppm } = [{ppm: Set("drift", PPM)}];
+    ClockFault::DriftWall { ppm } = [{ppm: Set("wall-drift", PPM)}];
+}
+
+const PPM: Word<i32> = Word(
+    "parts per million like `+200ppm`, less than a million",
+    |it| it.strip_suffix("ppm")?.parse().ok().filter(|it: &i32| it.unsigned_abs() < 1_000_000),
+    |ppm| format!("{ppm:+}ppm"),
+);
+
+const JUMP: Word<i64> = Word(
+    "a duration in whole milliseconds, like `+5s` or `-200ms`",
+    |text| {
+        let by = value::duration(text.strip_prefix(['+', '-']).unwrap_or(text))?;
+        let sign = if text.starts_with('-') { -1 } else { 1 };
+        by.subsec_nanos().is_multiple_of(1_000_000).then_some(sign * by.as_millis() as i64)
+    },
+    |ms| {
+        let by = value::show_duration(Duration::from_millis(ms.unsigned_abs()));
+        format!("{}{by}", if *ms < 0 { '-' } else { '+' })
+    },
+);
+
+syntax! {
+    pub const STALL: Stall;
+    Stall { sites, one_in, longest } = [{sites: SITES} {one_in: Or(Set("one-in", POSITIVE), 1)}
+        {longest: Check(Set("longest", DURATION), |it| !it.is_zero(),
+            "`longest=` must be more than 0s; to end the stalls, use `never`")}];
+}
+
+syntax! {
+    const SITES: StallSites;
+    StallSites::All = [];
+    StallSites::Sample { one_in, salt } = [{one_in: Set("call-sites", POSITIVE)} {salt: SALT}];
+    StallSites::Functions { one_in, salt } = [{one_in: Set("functions", POSITIVE)} {salt: SALT}];
+    StallSites::Named(name) = [{name: Check(Set("function", QUOTED), |it| !it.is_empty(),
+        "`function=` takes the end of a function's name, and cannot be empty")}];
+}
+
+const SALT: OrShown<Set<Word<u64>>> = OrShown(Set("salt", NUMBER), 0);

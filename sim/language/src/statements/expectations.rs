@@ -1,0 +1,151 @@
+//! What can follow `expect`: conditions on members, on the cluster, on the performance that clients
+//! see, and on the run's findings.
+
+use std::time::Duration;
+
+use super::names::{MEMBER, ONE, TARGETS};
+use crate::ast::{Expect, Target, Targets};
+use crate::budget::{Budget, Limit, MAX, RequestClass};
+use crate::error::{Problem, nearest};
+use crate::syntax::*;
+use crate::value::{digits, percent, show_percent};
+
+syntax! {
+    pub const EXPECT: Expect;
+
+    "expect leader in n1 n2 within=3s": "the running members must agree that one of these leads"
+    Expect::Leader { among, within } =
+        ["leader" {among: Or(AMONG, vec![Target::All])} {within: WITHIN}];
+
+    "expect no-leader in n3": "these members must know no leader"
+    Expect::NoLeader { among, within } =
+        ["no-leader" {among: Or(AMONG, vec![Target::All])} {within: WITHIN}];
+
+    "expect same-data all": "the members must hold the same keys at the same revision"
+    Expect::SameData { targets, within } = ["same-data" {targets: TARGETS} {within: WITHIN}];
+
+    "expect different-data n1 n2": "the members' keys or revisions must differ"
+    Expect::DifferentData { targets } = ["different-data" {targets: TARGETS}];
+
+    "expect same-cluster all": "the members must report the same cluster id"
+    Expect::SameCluster { targets, within } = ["same-cluster" {targets: TARGETS} {within: WITHIN}];
+
+    "expect different-cluster n1 n2": "the members must report different cluster ids"
+    Expect::DifferentCluster { targets } = ["different-cluster" {targets: TARGETS}];
+
+    "expect members n1 n2 via=n1": "the member list must hold exactly these members"
+    Expect::Members { names, via, within } =
+        ["members" {names: Many(MEMBER)} {via: Opt(Set("via", ONE))} {within: WITHIN}];
+
+    "expect term below=20": "no member may have reached this raft term"
+    Expect::TermBelow(term) = ["term" {term: Set("below", NUMBER)}];
+
+    "expect reads-succeed": "linearizable reads may have failed only around elections and restarts"
+    Expect::ReadsSucceed = ["reads-succeed"];
+
+    "expect finding linearizability": "the run passes only if this checker or rule has a finding"
+    Expect::Finding(what) = ["finding" {what: FINDING}];
+
+    "expect checked \"tokens of locks\"": "a checker must report that it has checked these"
+    Expect::Checked(what) = ["checked" {what: Word("what a checker has checked", TEXT.1, TEXT.2)}];
+
+    "expect p99 put < 20ms": "limits latency; `outage`, `errors` and `throughput` work alike"
+    Expect::Budget(budget) = [{budget: BUDGET}];
+
+    "expect n1 exits code=1": "the process must exit by itself"
+    Expect::Exits { targets, code, log, within } = [{targets: TARGETS} "exits"
+        {code: Opt(Set("code", natural::<i32>()))} {log: Opt(Set("log", QUOTED))} {within: WITHIN}];
+
+    "expect n1 running for=5s": "the process must keep running for this long"
+    Expect::Running { targets, lasts } = [{targets: TARGETS} "running" {lasts: FOR}];
+
+    "expect all ready" or "assert": "the members must serve clients"
+    Expect::Ready { targets, within } = [{targets: TARGETS} "ready" {within: WITHIN}];
+
+    "expect n1 log=\"became leader\"": "the member must log this text"
+    Expect::Log { targets, text, within } =
+        [{targets: TARGETS} {text: Set("log", QUOTED)} {within: WITHIN}];
+
+    "expect n1 no-log=\"panic\" for=1s": "the member's log must stay free of this text"
+    Expect::NoLog { targets, text, lasts } =
+        [{targets: TARGETS} {text: Set("no-log", QUOTED)} {lasts: FOR}];
+}
+
+const FOR: Opt<Set<Word<Duration>>> = Opt(Set("for", DURATION));
+
+syntax! {
+    const AMONG: Targets;
+    targets = ["in" {targets: TARGETS}];
+}
+
+syntax! {
+    pub const BUDGET: Budget;
+    Budget { limit, last } = [{limit: LIMIT} {last: Opt(Set("last", DURATION))}];
+}
+
+syntax! {
+    const LIMIT: Limit;
+    Limit::Outage { below } = ["outage" "<" {below: DURATION}];
+    Limit::Errors { of, below } = ["errors" {of: CLASS} "<" {below: PERCENT}];
+    Limit::Throughput { of, above } = ["throughput" {of: CLASS} ">" {above: RATE}];
+    Limit::Latency { percentile, of, below } =
+        [{percentile: PERCENTILE} {of: CLASS} "<" {below: DURATION}];
+}
+
+pub const CLASS: OrShown<OneOf<RequestClass>> =
+    OrShown(OneOf("a request", &RequestClass::WORDS), RequestClass::All);
+const RATE: Word<u64> =
+    Word("a rate like `200/s`", |it| digits(it.strip_suffix("/s")?), |it| format!("{it}/s"));
+
+/// `p99`, `p99.9`, `median` or `max`, in hundredths of a percent.
+const PERCENTILE: Custom<u32> = Custom {
+    parse: percentile,
+    print: |share| match *share {
+        MAX => " max".to_owned(),
+        share => format!(" p{}", show_percent(share).trim_end_matches('%')),
+    },
+    words: || vec!["max", "median"],
+};
+
+fn percentile(parser: &mut Parser) -> Parsed<u32> {
+    let (column, word) = (parser.column(), parser.peek_word().unwrap_or_default());
+    let number = word.strip_prefix('p').filter(|it| it.starts_with(|it: char| it.is_ascii_digit()));
+    let share = match (word, number) {
+        ("max", _) => MAX,
+        ("median", _) => MAX / 2,
+        (_, Some(number)) => match percent(&format!("{number}%")) {
+            Some(share @ 1..) => share,
+            _ => return invalid(column, "a percentile is above p0 and at most p100, like `p99.9`"),
+        },
+        _ => {
+            parser.would_take("a percentile like `p99`", PERCENTILE.words());
+            return Err(Failure::Mismatch);
+        }
+    };
+    parser.advance();
+    Ok(share)
+}
+
+/// A checker, a rule, or `checker/rule`. The parser does not know the rules of a user's own
+/// checker, so it accepts any rule after that checker's name.
+pub const FINDING: Custom<String> = custom(finding, |it| TEXT.print(it));
+
+fn finding(parser: &mut Parser) -> Parsed<String> {
+    const WANTED: &str = "a checker, a rule, or `checker/rule`";
+    let column = parser.column();
+    let named = free(WANTED).parse(parser)?;
+    let built_in = || (parser.vocabulary.rules)().into_iter();
+    let checkers = parser.vocabulary.checkers.iter().copied().chain(built_in().map(|it| it.0));
+    let (word, known): (&str, Vec<&str>) = match named.split_once('/') {
+        Some((checker, rule)) if built_in().any(|it| it.0 == checker) => {
+            (rule, built_in().filter(|it| it.0 == checker).map(|it| it.1).collect())
+        }
+        Some((checker, _)) => (checker, checkers.collect()),
+        None => (&named, checkers.chain(built_in().map(|it| it.1)).collect()),
+    };
+    if known.contains(&word) {
+        return Ok(named);
+    }
+    let (expected, suggestion) = (vec![WANTED.to_owned()], nearest(word, known));
+    Err(Failure::At(column, Problem::Unexpected { expected, found: word.to_owned(), suggestion }))
+}

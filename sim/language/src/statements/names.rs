@@ -1,0 +1,106 @@
+//! The syntax of names and targets: how a script declares a name, and how it selects members.
+
+use super::actions::DISK_FAULT;
+use crate::ast::Target;
+use crate::syntax::*;
+use crate::value::{meant, word_for, words};
+
+/// Words that a statement could confuse with a member's name. The keywords of statements, roles
+/// and disk faults are reserved too.
+const RESERVED: &str = "clients never freeze freeze-wall wipe in exits running ready finding \
+    same-data different-data same-cluster different-cluster no-leader reads-succeed members term \
+    learner prefix serializable keys nobody";
+
+/// The words that select members by their role.
+const ROLES: [(&str, Target); 8] = [
+    ("all", Target::All),
+    ("leader", Target::Leader),
+    ("follower", Target::Follower),
+    ("followers", Target::Followers),
+    ("minority", Target::Minority),
+    ("majority", Target::Majority),
+    ("any", Target::Any),
+    ("rest", Target::Rest),
+];
+
+/// A host's name, or a role.
+pub const TARGET: Custom<Target> = Custom {
+    parse: |parser| target(parser, |_| true),
+    print: |target| match target {
+        Target::Name(name) => format!(" {name}"),
+        Target::Clients => " clients".to_owned(),
+        role => format!(" {}", word_for(&ROLES, role)),
+    },
+    words: || words(&ROLES).to_vec(),
+};
+pub const TARGETS: Many<Custom<Target>> = Many(TARGET);
+/// A target that selects a single host.
+pub const ONE: Custom<Target> = Custom { parse: |it| target(it, Target::is_one), ..TARGET };
+
+/// A member's name, or a name that `let` has bound.
+pub const MEMBER: Custom<String> =
+    name(|it| it.word_of("a member", &[&it.members[..], &it.bound].concat()));
+/// The name of a snapshot that an earlier line has saved or imported.
+pub const SAVED: Custom<String> = name(|it| it.word_of("a saved snapshot", &it.backups.clone()));
+pub const NEW_SNAPSHOT: Word<String> = plain("a name for the snapshot");
+pub const NEW_MEMBER: Custom<String> = name(|it| declare(it, |it| &mut it.members));
+pub const NEW_APP: Custom<String> = name(|it| declare(it, |it| &mut it.apps));
+/// The name that `let` binds. A script may bind the same name again.
+pub const BINDING: Custom<String> =
+    name(|parser| match parser.bound.iter().any(|name| parser.peek_word() == Some(name)) {
+        true => MEMBER.parse(parser),
+        false => declare(parser, |it| &mut it.bound),
+    });
+
+/// A word that is printed as it was read.
+pub const fn name(parse: Parse<String>) -> Custom<String> {
+    custom(parse, |name| format!(" {name}"))
+}
+
+fn target(parser: &mut Parser, is_allowed: fn(&Target) -> bool) -> Parsed<Target> {
+    let word = parser.peek_word().unwrap_or_default();
+    let host = parser.is_host(word).then(|| Target::Name(word.to_owned()));
+    if let Some(target) = host.or_else(|| meant(&ROLES, word).filter(is_allowed)) {
+        parser.advance();
+        return Ok(target);
+    }
+    let roles: Vec<&str> = ROLES.iter().filter(|it| is_allowed(&it.1)).map(|it| it.0).collect();
+    let what = format!("a member ({}) or {}", parser.members.join(", "), roles.join(", "));
+    let hosts: Vec<String> = parser.hosts().cloned().collect();
+    parser.would_take(&what, hosts.iter().map(String::as_str).chain(roles));
+    Err(Failure::Mismatch)
+}
+
+/// Takes a new name and adds it to `names`. The name stays declared even if the rest of the line is
+/// wrong, so that later lines report no further errors.
+fn declare(parser: &mut Parser, names: fn(&mut Parser) -> &mut Vec<String>) -> Parsed<String> {
+    let word = parser.peek_word().unwrap_or_default().to_owned();
+    let is_plain = word.starts_with(|first: char| first.is_ascii_alphabetic())
+        && word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter));
+    if !is_plain {
+        parser.would_take("a name like `n1`", []);
+        return Err(Failure::Mismatch);
+    }
+    if parser.is_host(&word) {
+        return invalid(parser.column(), format!("`{word}` is already declared"));
+    }
+    let keywords = super::keywords().chain(TARGET.words()).chain(DISK_FAULT.keywords());
+    if keywords.chain(RESERVED.split(' ')).any(|it| it == word) {
+        return invalid(parser.column(), format!("`{word}` is a keyword, not a name"));
+    }
+    parser.advance();
+    names(parser).push(word.clone());
+    Ok(word)
+}
+
+/// Checks that each variable in `text`, such as `${n1.peer}`, names a declared host.
+pub fn check_variables(parser: &Parser, text: &str) -> Valid {
+    let is_valid = |part: &str| {
+        let variable = part.split_once('}').and_then(|(inside, _)| inside.split_once('.'));
+        variable.is_some_and(|(name, what)| {
+            parser.is_host(name) && matches!(what, "peer" | "client" | "host" | "port")
+        })
+    };
+    let what = "expected `${MEMBER.peer}` or `${MEMBER.client}` with a declared member";
+    if text.split("${").skip(1).all(is_valid) { Ok(()) } else { Err(what.to_owned()) }
+}

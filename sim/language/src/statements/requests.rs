@@ -1,0 +1,356 @@
+//! The statements that send one client request. Each also takes `via=`, `timeout=` and `; expect`.
+
+use std::time::Duration;
+
+use detsim_record::ConcurrencyCall::{Campaign, Leader, Lock, Observe, Proclaim, Resign, Unlock};
+use detsim_record::{AuthCall, Blob, Contender, DowngradeAction, Right};
+
+use super::answers::{ANSWERS, TTL, WHOSE};
+use super::names::{MEMBER, NEW_SNAPSHOT, ONE, TARGET, check_variables};
+use crate::ast::{AlarmOf, Compare, Extent, Operation, Request, SORTS, Target};
+use crate::capability::Capability::{Backups, Http};
+use crate::lexer::TokenKind;
+use crate::syntax::*;
+use crate::value::{Parameter, Settings, ValueType, parameter, words};
+
+syntax! {
+    pub const REQUEST: Request;
+
+    "put k v" or "write" "set": "writes a key"
+    Request::Put { key, value, size, lease, prev_kv } = ["put" {key: KEY} {value: VALUE}
+        {size: Or(Set("size", SIZE), 0)} {lease: LEASE} {prev_kv: Switch("prev-kv")}];
+
+    "get k" or "read": "reads a key"
+    "get a to=z; expect count=2" or "range": "reads a range of keys, and checks the response"
+    Request::Get { key, extent, how } = ["get" {key: KEY} {extent: EXTENT}
+        {how: Check(HOW, |it| it.words("sort").len() < 2, "`sort=` takes only one field")}];
+
+    "delete k" or "del" "remove": "deletes a key"
+    Request::Delete { key, extent, prev_kv } =
+        ["delete" {key: KEY} {extent: EXTENT} {prev_kv: Switch("prev-kv")}];
+
+    "watch k prefix for=5s" or "subscribe": "watches the keys with a prefix for five seconds"
+    "watch k rev=2 for=1s; expect events=\"put k v, delete k\"": "checks the events of a watch"
+    Request::Watch { key, extent, revision, lasts } = ["watch" {key: KEY} {extent: EXTENT}
+        {revision: Opt(REV)} {lasts: OrShown(Set("for", DURATION), Duration::from_secs(1))}];
+
+    "txn if value k = a then put k b else get k" or "cas" "transaction": "runs a transaction"
+    Request::Txn { compare, success, failure } = ["txn" {compare: Clause("if", COMPARE)}
+        {success: Clause("then", IN_TXN)} {failure: Clause("else", IN_TXN)}],
+        if !(success.is_empty() && failure.is_empty());
+
+    "compact 7": "discards the history before revision 7"
+    Request::Compact { revision, physical } =
+        ["compact" {revision: Opt(plain::<i64>("a revision"))} {physical: Switch("physical")}];
+
+    "lease-grant 7 ttl=10s" or "lease": "grants a lease with the id 7"
+    Request::LeaseGrant { id, ttl_s } = ["lease-grant" {id: ID} {ttl_s: TTL}];
+
+    "lease-revoke 7": "revokes a lease, which deletes its keys"
+    Request::LeaseRevoke { id } = ["lease-revoke" {id: ID}];
+
+    "lease-keep-alive 7": "renews a lease once"
+    Request::LeaseKeepAlive { id } = ["lease-keep-alive" {id: ID}];
+
+    "lease-time-to-live 7 keys": "reads a lease's remaining TTL and its keys"
+    Request::LeaseTimeToLive { id, keys } = ["lease-time-to-live" {id: ID} {keys: Switch("keys")}];
+
+    "lease-list": "lists all leases"
+    Request::LeaseList = ["lease-list"];
+
+    "lock l lease=7": "waits until lease 7 holds the lock `l`"
+    Request::Concurrency(Lock(Contender { name, lease })) = ["lock" {name: NAME} {lease: HOLDER}];
+
+    "unlock l lease=7": "releases a lock"
+    Request::Concurrency(Unlock(Contender { name, lease })) =
+        ["unlock" {name: NAME} {lease: HOLDER}];
+
+    "campaign e v lease=7" or "elect": "waits until lease 7 wins the election `e`, with value `v`"
+    Request::Concurrency(Campaign { contender: Contender { name, lease }, value }) =
+        ["campaign" {name: NAME} {value: blob("a value")} {lease: HOLDER}];
+
+    "proclaim e w lease=7": "changes the value of an election's leader"
+    Request::Concurrency(Proclaim { contender: Contender { name, lease }, create_revision, value })
+        = ["proclaim" {name: NAME} {value: blob("a value")} {lease: HOLDER}
+            {create_revision: unwritten::<i64>()}];
+
+    "resign e lease=7": "gives up the leadership of an election"
+    Request::Concurrency(Resign { contender: Contender { name, lease }, create_revision }) =
+        ["resign" {name: NAME} {lease: HOLDER} {create_revision: unwritten::<i64>()}];
+
+    "leader e; expect value=v": "reads the key of an election's leader"
+    Request::Concurrency(Leader { name }) = ["leader" {name: NAME}];
+
+    "observe e timeout=2s": "follows an election's leaders until the timeout"
+    Request::Concurrency(Observe { name }) = ["observe" {name: NAME}];
+
+    "member-add n4 learner": "adds a member to the cluster, here as a learner"
+    Request::MemberAdd { member, learner, urls } =
+        ["member-add" {member: MEMBER} {learner: Switch("learner")} {urls: Opt(URLS)}];
+
+    "member-remove n3": "removes a member from the cluster"
+    Request::MemberRemove { member } = ["member-remove" {member: MEMBER}];
+
+    "member-update n3 urls=http://10.0.0.9:2380": "changes a member's peer URLs"
+    Request::MemberUpdate { member, urls } = ["member-update" {member: MEMBER} {urls: URLS}];
+
+    "member-promote n3": "promotes a learner to a voter"
+    Request::MemberPromote { member } = ["member-promote" {member: MEMBER}];
+
+    "member-list": "lists the members"
+    Request::MemberList { serializable } = ["member-list" {serializable: Switch("serializable")}];
+
+    "move-leader n2" or "transfer-leader": "transfers the raft leadership to a member"
+    Request::MoveLeader { to } = ["move-leader" {to: TARGET}], members [to];
+
+    "status via=n1": "reads a member's status"
+    Request::Status = ["status"];
+
+    "http /readyz via=n1": "gets an HTTP page, such as a health check or /metrics"
+    Request::Http { path } = ["http" {path: PATH}], needs [Http];
+
+    "hash rev=3": "reads the hash of a member's keys up to a revision"
+    Request::Hash { revision } = ["hash" {revision: Or(REV, 0)}];
+
+    "hash database": "reads the hash of a member's whole database"
+    Request::HashDatabase = ["hash" "database"];
+
+    "alarm-list": "lists the active alarms"
+    Request::AlarmList = ["alarm-list"];
+
+    "alarm-raise corrupt n3": "raises an alarm for a member"
+    Request::AlarmRaise(alarm) = ["alarm-raise" {alarm: ALARM}];
+
+    "alarm-disarm nospace n1": "disarms an alarm; without arguments, it disarms all alarms"
+    Request::AlarmDisarm(alarm) = ["alarm-disarm" {alarm: Opt(ALARM)}];
+
+    "defragment via=n1" or "defrag": "defragments a running member's database"
+    Request::Defragment = ["defragment"];
+
+    "auth enable": "turns authentication on; `auth` also takes `disable` and `status`"
+    Request::Auth(AuthCall::Enable) = ["auth" "enable"];
+    Request::Auth(AuthCall::Disable) = ["auth" "disable"];
+    Request::Auth(AuthCall::Status) = ["auth" "status"];
+
+    "user add anna password=word": "adds a user; `user` also takes `password`, `delete` and `get`"
+    Request::Auth(AuthCall::UserAdd { user, password }) =
+        ["user" "add" {user: USER} {password: PASSWORD}];
+    Request::Auth(AuthCall::UserPassword { user, password }) =
+        ["user" "password" {user: USER} {password: PASSWORD}];
+    Request::Auth(AuthCall::UserDelete { user }) = ["user" "delete" {user: USER}];
+    Request::Auth(AuthCall::UserGet { user }) = ["user" "get" {user: USER}];
+
+    "user list": "lists the users"
+    Request::Auth(AuthCall::UserList) = ["user" "list"];
+
+    "user grant anna r": "gives the role `r` to a user; `user revoke` takes it away"
+    Request::Auth(AuthCall::UserGrant { user, role }) = ["user" "grant" {user: USER} {role: ROLE}];
+    Request::Auth(AuthCall::UserRevoke { user, role }) =
+        ["user" "revoke" {user: USER} {role: ROLE}];
+
+    "role add r": "adds a role; `role` also takes `delete`, `get` and `list`"
+    Request::Auth(AuthCall::RoleAdd { role }) = ["role" "add" {role: ROLE}];
+    Request::Auth(AuthCall::RoleDelete { role }) = ["role" "delete" {role: ROLE}];
+    Request::Auth(AuthCall::RoleGet { role }) = ["role" "get" {role: ROLE}];
+    Request::Auth(AuthCall::RoleList) = ["role" "list"];
+
+    "role grant r write a to=b": "lets a role write a range of keys"
+    Request::Auth(AuthCall::RoleGrant { role, right, key, range_end }) = ["role" "grant"
+        {role: ROLE} {right: OneOf("a permission", &Right::WORDS)} {key: blob("a key")}
+        {range_end: Or(RANGE_END, Blob::default())}];
+
+    "role revoke r a to=b": "removes a role's permission for a range of keys"
+    Request::Auth(AuthCall::RoleRevoke { role, key, range_end }) = ["role" "revoke"
+        {role: ROLE} {key: blob("a key")} {range_end: Or(RANGE_END, Blob::default())}];
+
+    "login anna password=word": "makes all clients act as this user from now on"
+    Request::Login { user, password } = ["login" {user: USER} {password: PASSWORD}];
+
+    "downgrade enable 3.5": "begins a downgrade; `validate` only checks it, and `cancel` ends it"
+    Request::Downgrade { action: DowngradeAction::Enable, version } =
+        ["downgrade" "enable" {version: free("a version")}];
+    Request::Downgrade { action: DowngradeAction::Validate, version } =
+        ["downgrade" "validate" {version: free("a version")}];
+    Request::Downgrade { action: DowngradeAction::Cancel, version } =
+        ["downgrade" "cancel" {version: unwritten::<String>()}];
+
+    "save monday" or "snapshot": "saves a snapshot of the database under a name"
+    Request::Save { backup } = ["save" {backup: NEW_SNAPSHOT}], needs [Backups];
+}
+
+syntax! {
+    pub const ALARM: AlarmOf;
+    AlarmOf { alarm, member } = [{alarm: OneOf("an alarm", &AlarmOf::WORDS)} {member: WHOSE}];
+}
+
+const KEY: Word<String> = free("a key");
+const VALUE: Word<String> = free("a value");
+const USER: Word<String> = free("a user");
+const ROLE: Word<String> = free("a role");
+const NAME: Word<Blob> = blob("the name of a lock or an election");
+const ID: Word<i64> = plain("a lease's id");
+const REV: Set<Word<i64>> = Set("rev", INTEGER);
+const LEASE: Or<Set<Word<i64>>> = Or(Set("lease", INTEGER), 0);
+const HOLDER: Check<Or<Set<Word<i64>>>> =
+    Check(LEASE, |id| *id != 0, "this request needs a lease: add `lease=7`, after `lease-grant 7`");
+const PASSWORD: OrShown<Set<Word<String>>> = OrShown(Set("password", TEXT), String::new());
+const URLS: Then<Set<Word<String>>> = Then(Set("urls", TEXT), |it, urls| check_variables(it, urls));
+const RANGE_END: Set<Word<Blob>> =
+    Set("to", Word(KEY.0, NAME.1, |it| TEXT.text(&String::from_utf8_lossy(&it.0).into())));
+const PATH: Check<Word<String>> = Check(
+    free("a path, such as /metrics"),
+    |it| {
+        it.starts_with('/') && !it.starts_with("/v3") && it.bytes().all(|it| it.is_ascii_graphic())
+    },
+    "`http` takes the path of a page, such as /metrics or /readyz; for /v3, use `option gateway`",
+);
+
+const fn blob(what: &'static str) -> Word<Blob> {
+    Word(what, |it| Some(Blob::text(it)), |it| KEY.text(&String::from_utf8_lossy(&it.0).into()))
+}
+
+/// A request with the settings that all requests share, and its expected answers.
+pub const OPERATION: Custom<Operation> = Custom {
+    parse: operation,
+    print: |it| {
+        let settings = Opt(VIA).print(&it.via) + &Opt(TIMEOUT).print(&it.timeout);
+        REQUEST.print(&it.request) + &settings + &ANSWERS.print(&it.expect)
+    },
+    words: ANSWERS.words,
+};
+const VIA: Set<Custom<Target>> = Set("via", ONE);
+const TIMEOUT: Set<Word<Duration>> = Set("timeout", DURATION);
+
+/// An operation that `at` schedules.
+pub const NOT_AWAITED: Custom<Box<Operation>> = custom(not_awaited, |it| OPERATION.print(it));
+
+/// The targets of an operation. All of them must be members.
+pub fn members_of(operation: &Operation) -> impl Iterator<Item = &Target> {
+    operation.via.iter().chain((REQUEST.members)(&operation.request))
+}
+
+fn operation(parser: &mut Parser) -> Parsed<Operation> {
+    if !REQUEST.forms.iter().any(|form| form.keyword == parser.peek_word()) {
+        return Err(Failure::Mismatch);
+    }
+    let (via, timeout) = (anywhere(parser, &VIA)?, anywhere(parser, &TIMEOUT)?);
+    let request = REQUEST.parse(parser)?;
+    parser.would_take("`via=`, `timeout=`", [VIA.0, TIMEOUT.0]);
+    Ok(Operation { request, via, timeout, expect: ANSWERS.parse(parser)? })
+}
+
+/// Takes a setting from anywhere before the semicolon, even from inside a transaction.
+fn anywhere<S: Syntax>(parser: &mut Parser, setting: &Set<S>) -> Parsed<Option<S::Value>> {
+    let len = parser.rest().take_while(|it| **it != TokenKind::Semicolon).count();
+    let is_it = |it: &TokenKind| matches!(it, TokenKind::Setting { name, .. } if name == setting.0);
+    if !parser.rest().take(len).any(is_it) {
+        return Ok(None);
+    }
+    let token = parser.take_setting(setting.0, len)?;
+    parser.value_of(token, &setting.1).map(Some)
+}
+
+fn not_awaited(parser: &mut Parser) -> Parsed<Box<Operation>> {
+    if parser.keyword != "at" {
+        return Err(Failure::Mismatch);
+    }
+    let (column, operation) = (parser.column(), operation(parser)?);
+    if let Request::Watch { .. } = operation.request {
+        return invalid(column, "`at` cannot schedule a watch: use `workload watch`");
+    }
+    let what = "`at` does not wait for the response to a request: remove `; expect`";
+    if operation.expect.is_empty() { Ok(Box::new(operation)) } else { invalid(column, what) }
+}
+
+const PREFIX: Switch = Switch("prefix");
+const TO: Set<Word<String>> = Set("to", TEXT);
+const EXTENT: Custom<Extent> = Custom {
+    parse: |parser| match (parser.column(), PREFIX.parse(parser)?, Opt(TO).parse(parser)?) {
+        (column, true, Some(_)) => invalid(column, "`prefix` and `to=` are mutually exclusive"),
+        (_, true, None) => Ok(Extent::Prefix),
+        (_, false, end) => Ok(end.map_or(Extent::Key, Extent::To)),
+    },
+    print: |extent| match extent {
+        Extent::To(end) => TO.print(end),
+        other => PREFIX.print(&(*other == Extent::Prefix)),
+    },
+    words: || PREFIX.words(),
+};
+
+/// The options of `get`, which are put into the order of `RANGE`.
+const HOW: Custom<Settings> = Custom {
+    parse: |parser| Ok(RANGE.parse(parser)?.with_defaults(RANGE)),
+    print: Settings::to_string,
+    words: || RANGE.words(),
+};
+const RANGE: &[Parameter] = &[
+    parameter("serializable", ValueType::Switch, "reads the member's own state, without a quorum"),
+    parameter("rev", ValueType::Integer, "the revision to read at"),
+    parameter("limit", ValueType::Integer, "the most keys to return"),
+    parameter("count-only", ValueType::Switch, "returns only the number of keys"),
+    parameter("keys-only", ValueType::Switch, "returns no values"),
+    parameter("sort", ValueType::Words(&words(&SORTS)), "the field to sort by"),
+    parameter("descending", ValueType::Switch, "reverses the order"),
+    parameter("min-mod", ValueType::Integer, "the lowest modification revision"),
+    parameter("max-mod", ValueType::Integer, "the highest modification revision"),
+    parameter("min-create", ValueType::Integer, "the lowest creation revision"),
+    parameter("max-create", ValueType::Integer, "the highest creation revision"),
+];
+
+/// An optional clause of a transaction: its first word, and items that are joined by `and`.
+struct Clause<T>(&'static str, Custom<T>);
+
+impl<T> Syntax for Clause<T> {
+    type Value = Vec<T>;
+
+    fn parse(&self, parser: &mut Parser) -> Parsed<Vec<T>> {
+        let mut items = Vec::new();
+        while parser.takes(if items.is_empty() { self.0 } else { "and" }) {
+            items.push(self.1.parse(parser)?);
+        }
+        Ok(items)
+    }
+
+    fn print(&self, items: &Vec<T>) -> String {
+        let items: Vec<String> = items.iter().map(|item| self.1.print(item)).collect();
+        if items.is_empty() { String::new() } else { format!(" {}{}", self.0, items.join(" and")) }
+    }
+
+    fn words(&self) -> Vec<&'static str> {
+        [vec![self.0, "and"], self.1.words()].concat()
+    }
+}
+
+const FIELDS: [&str; 5] = ["value", "version", "create", "mod", "lease"];
+pub const COMPARE: Custom<Compare> = Custom {
+    parse: |parser| {
+        let (field, key) = (parser.word_of("a field", &FIELDS)?, KEY.parse(parser)?);
+        let operator = parser.word_of("an operator", &["=", "!=", "<", ">"])?;
+        let operand = match field.as_str() {
+            "value" => VALUE.parse(parser)?,
+            _ => INTEGER.parse(parser)?.to_string(),
+        };
+        Ok(Compare { field, key, operator, operand })
+    },
+    print: |Compare { field, key, operator, operand }| {
+        format!(" {field}{} {operator}{}", KEY.print(key), VALUE.print(operand))
+    },
+    words: || FIELDS.to_vec(),
+};
+
+/// A request inside a transaction. A nested transaction is written in parentheses.
+const IN_TXN: Custom<Request> = custom(in_txn, |request| match request {
+    Request::Txn { .. } => format!(" ( {request} )"),
+    request => REQUEST.print(request),
+});
+
+fn in_txn(parser: &mut Parser) -> Parsed<Request> {
+    let is_nested = parser.takes("(");
+    let keywords: &[&str] = if is_nested { &["txn"] } else { &["put", "get", "delete"] };
+    if !keywords.contains(&parser.peek_word().unwrap_or_default()) {
+        parser.would_take(&format!("a request ({})", keywords.join(", ")), keywords.to_vec());
+        return Err(Failure::Mismatch);
+    }
+    let request = REQUEST.parse(parser)?;
+    if is_nested { parser.must_take(")").map(|()| request) } else { Ok(request) }
+}

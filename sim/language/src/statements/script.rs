@@ -1,0 +1,261 @@
+//! The statements that set a run up, let time pass, check the result and run offline tools.
+//! Actions, requests and expectations have their own tables, to which this table refers.
+
+use detsim_kernel::seed::RandomSource;
+
+use super::actions::ACTION;
+use super::answers::{OF_STATUS, OF_TOOL};
+use super::expectations::{EXPECT, FINDING};
+use super::flags::{FLAGS, needs_of};
+use super::names::*;
+use super::requests::{OPERATION, REQUEST, members_of};
+use crate::apps;
+use crate::ast::{Action, Branch, Named, Repeat, Restore, Statement};
+use crate::capability::Capability::{self, *};
+use crate::error::did_you_mean;
+use crate::fault::BackupDamage;
+use crate::lexer::TokenKind;
+use crate::syntax::*;
+use crate::value::{Entry, Parameter, Settings, ValueType, meant, parameter, word_for, words};
+
+syntax! {
+    pub const STATEMENT: Statement;
+
+    "needs virtual-time": "skips the scenario in worlds that lack this capability"
+    Statement::Needs(all) = ["needs" {all: Many(CAPABILITY)}], place Setup, needs all.clone();
+
+    "seed 7": "sets the seed of the run; every plan has this line"
+    Statement::Seed(seed) = ["seed" {seed: NUMBER}], place Setup;
+
+    "from 7.3s draw 5 of=network": "gives the network other random numbers from that time on"
+    Statement::From(Branch { at, number, of }) =
+        ["from" {at: DURATION} "draw" {number: NUMBER} {of: SOURCES}],
+        place AboveCluster, needs [VirtualTime];
+
+    "option client-timeout=2s" or "set-option": "sets an option; see `detsim list options`"
+    Statement::Option(options) = ["option" {options: OPTIONS}],
+        place Setup, needs needs_of_options(options);
+
+    "cluster n1 n2 n3" or "nodes" "servers": "declares the initial members; etcd flags may follow"
+    Statement::Cluster { members, sizes, flags } =
+        ["cluster" {members: INITIAL} {sizes: Or(Set("size", SIZES), Vec::new())} {flags: FLAGS}],
+        place Setup, needs needs_of(flags);
+
+    "member n4 pre-vote=false" or "node" "server": "declares a host that is not in the cluster yet"
+    Statement::Member { name, flags } = ["member" {name: NEW_MEMBER} {flags: FLAGS}],
+        place Declaration, needs needs_of(flags);
+
+    "app a1 cmd=\"./app ${endpoints}\"": "declares a host for your program; `start a1` runs it"
+    Statement::App { name, settings } =
+        ["app" {name: NEW_APP} {settings: Then(&apps::PARAMETERS[..], check_app)}],
+        place Declaration, needs [Apps];
+
+    "let old = leader": "gives a name to the member that is the leader now"
+    Statement::Let { name, target } = ["let" {name: BINDING} "=" {target: ONE}], members [target];
+
+    "at 2s kill leader": "schedules an action or a request for 2s after the next `run` begins"
+    Statement::At(after, action) = ["at" {after: DURATION} {action: SCHEDULED}],
+        needs (ACTION.needs)(action), members (ACTION.members)(action);
+
+    "workload mixed clients=4" or "load" "clients": "starts clients; see `detsim list workloads`"
+    Statement::Workload(workload) = ["workload" {workload: WORKLOAD}],
+        needs (workload.settings.number("streams") > Some(0)).then_some(RangeStream);
+
+    "nemesis kill" or "fault" "faults": "injects random faults; see `detsim list nemeses`"
+    Statement::Nemesis(nemesis) = ["nemesis" {nemesis: NEMESIS}];
+
+    "run 10s" or "pass": "lets time pass, while workloads, nemeses and `at` lines act"
+    Statement::Run(time) = ["run" {time: DURATION}];
+
+    "wait 2s" or "sleep" "advance": "lets time pass, while only workloads act"
+    Statement::Wait(time) = ["wait" {time: DURATION}];
+
+    "settle": "stops the workloads, and waits for their outstanding requests"
+    Statement::Settle = ["settle"];
+
+    "converge within=10s": "waits until all members serve clients and have caught up"
+    Statement::Converge { within } = ["converge" {within: WITHIN}];
+
+    "check all" or "verify": "checks the history of the whole run; see `detsim list checkers`"
+    Statement::Check { checkers } = ["check" {checkers: CHECKERS}];
+
+    "allow finding linearizability": "lets the run pass despite findings of this checker or rule"
+    Statement::Allow(what) = ["allow" "finding" {what: FINDING}];
+
+    "restore n1 wipe from=monday": "erases a disk, and restores a saved snapshot onto it"
+    Statement::Restore(Restore { targets, wipe, settings, expect }) = ["restore" {targets: TARGETS}
+        {wipe: Switch("wipe")} {settings: Then(RESTORE, check_restore)} {expect: OF_TOOL}],
+        needs [Backups], members targets;
+
+    "defragment-offline n1": "defragments a stopped member's database"
+    Statement::DefragmentOffline { targets, expect } =
+        ["defragment-offline" {targets: TARGETS} {expect: OF_TOOL}],
+        needs [Backups], members targets;
+
+    "backup monday status": "reads the revision, the key count and the hash of a saved snapshot"
+    Statement::Inspect { backup, expect } = ["backup" {backup: SAVED} "status" {expect: OF_STATUS}],
+        needs [Backups];
+
+    "backup monday corrupt": "damages a saved snapshot; other kinds are `truncate` and `no-hash`"
+    Statement::CorruptBackup { backup, damage } = ["backup" {backup: SAVED} {damage: DAMAGE}],
+        needs [Backups];
+
+    "backup mine file=backup.db": "imports a snapshot file that etcdctl saved, under a name"
+    Statement::Import { backup, file } = ["backup" {backup: IMPORTED} {file: Set("file", TEXT)}],
+        needs [Imports];
+
+    Statement::Expect(expect) = ["expect" {expect: EXPECT}];
+    Statement::Do(action) = [{action: ACTION}],
+        needs (ACTION.needs)(action), members (ACTION.members)(action);
+    Statement::Operation(operation) = [{operation: OPERATION}],
+        needs (REQUEST.needs)(&operation.request), members members_of(operation);
+}
+
+syntax! {
+    pub const REPEAT: Repeat;
+
+    "repeat 3" or "loop" "for": "repeats the lines up to `end`; in them, `${round}` is 1, 2 and 3"
+    Repeat::Begin(rounds) = ["repeat" {rounds: NUMBER}];
+
+    "end" or "done" "}": "closes a `repeat`"
+    Repeat::End = ["end"];
+
+    // This entry only prints. `parser::repeats` parses a template, once for each round.
+    Repeat::Template { text, rounds } =
+        [{text: name(|_| Err(Failure::Mismatch))} {rounds: unwritten::<Vec<Statement>>()}];
+}
+
+syntax! {
+    const DAMAGE: BackupDamage;
+    BackupDamage::Corrupt = ["corrupt"];
+    BackupDamage::Truncate = ["truncate"];
+    BackupDamage::NoHash = ["no-hash"];
+}
+
+const CAPABILITY: Custom<Capability> = Custom {
+    parse: |parser| Ok(Capability::ALL[parser.one_of("a capability", Capability::NAMES)?]),
+    print: |capability| format!(" {}", capability.name()),
+    words: || Capability::NAMES.to_vec(),
+};
+
+const OF: &[Parameter] =
+    &[parameter("of", ValueType::Words(&words(&RandomSource::ALL)), "the sources to reseed")];
+const SOURCES: Custom<Vec<RandomSource>> = Custom {
+    parse: |parser| {
+        let given = OF.parse(parser)?;
+        Ok(given.words("of").iter().filter_map(|it| meant(&RandomSource::ALL, it)).collect())
+    },
+    print: |sources| {
+        let words: Vec<&str> = sources.iter().map(|it| word_for(&RandomSource::ALL, it)).collect();
+        if words.is_empty() { String::new() } else { format!(" of={}", words.join(",")) }
+    },
+    words: || OF.words(),
+};
+
+const OPTIONS: Custom<Settings> =
+    custom(|parser| parser.settings(parser.vocabulary.options), Settings::to_string);
+
+fn needs_of_options(options: &Settings) -> impl Iterator<Item = Capability> {
+    let plants = options.has("planted") && options.text("planted") != Some("none");
+    let speaks_http = options.has("gateway") || options.has("dialects");
+    plants.then_some(PlantedDefects).into_iter().chain(speaks_http.then_some(Http))
+}
+
+const INITIAL: Custom<Vec<String>> = custom(
+    |parser| match std::mem::replace(&mut parser.has_cluster, true) {
+        true => {
+            invalid(parser.column(), "a script has only one `cluster`: add hosts with `member`")
+        }
+        false => Many(NEW_MEMBER).parse(parser),
+    },
+    |members| Many(NEW_MEMBER).print(members),
+);
+
+const SIZES: Then<Word<Vec<usize>>> = Then(
+    Word(
+        "numbers of members like `1|3`",
+        |sizes| sizes.split('|').map(|size| size.parse().ok()).collect(),
+        |sizes| sizes.iter().map(usize::to_string).collect::<Vec<_>>().join("|"),
+    ),
+    |parser, sizes| match parser.members.len() {
+        most if sizes.iter().all(|size| (1..=most).contains(size)) => Ok(()),
+        most => Err(format!("`size=` takes 1 to {most}, the number of members in this line")),
+    },
+);
+
+const SCHEDULED: Custom<Action> = custom(
+    |parser| {
+        parser.form("an action", ACTION.forms.iter().chain(REQUEST.forms).collect())?;
+        ACTION.parse(parser)
+    },
+    ACTION.print,
+);
+
+pub const WORKLOAD: Custom<Named> = custom(
+    |parser| named(parser, "a workload", parser.vocabulary.workloads),
+    |named| format!(" {}{}", named.kind, named.settings),
+);
+const NEMESIS: Custom<Named> =
+    custom(|parser| named(parser, "a nemesis", parser.vocabulary.nemeses), WORKLOAD.print);
+
+fn named(parser: &mut Parser, what: &str, kinds: &[Entry]) -> Parsed<Named> {
+    let names: Vec<&str> = kinds.iter().map(|entry| entry.name).collect();
+    let entry = kinds[parser.one_of(what, &names)?];
+    Ok(Named { kind: entry.name.to_owned(), settings: parser.settings(entry.parameters)? })
+}
+
+const CHECKER: Custom<String> = name(|it| it.word_of("a checker", it.vocabulary.checkers));
+const CHECKERS: Custom<Vec<String>> = custom(
+    |parser| if parser.takes("all") { Ok(Vec::new()) } else { Many(CHECKER).parse(parser) },
+    |checkers| if checkers.is_empty() { " all".to_owned() } else { Many(CHECKER).print(checkers) },
+);
+
+/// The name of an imported snapshot. If no setting follows, the name is a misspelt saved snapshot.
+const IMPORTED: Custom<String> = name(|parser| {
+    let is_import = matches!(parser.rest().nth(1), Some(TokenKind::Setting { .. }));
+    if is_import { NEW_SNAPSHOT.parse(parser) } else { Err(Failure::Mismatch) }
+});
+
+/// Parameters of `restore`.
+const RESTORE: &[Parameter] = &[
+    parameter("from", ValueType::Text, "the saved snapshot"),
+    parameter("token", ValueType::Text, "the new cluster's token"),
+    parameter("initial-cluster", ValueType::Text, "the new cluster's members"),
+    parameter("initial-advertise-peer-urls", ValueType::Text, "where its peers reach the member"),
+    parameter("name", ValueType::Text, "the member's name"),
+    parameter("data-dir", ValueType::Text, "where the data goes"),
+    parameter("wal-dir", ValueType::Text, "where the log goes"),
+    parameter("bump-revision", ValueType::Count, "amount to add to the revision"),
+    parameter("mark-compacted", ValueType::Switch, "marks earlier revisions compacted"),
+    parameter("skip-hash-check", ValueType::Switch, "skips the integrity check"),
+];
+
+fn check_restore(parser: &mut Parser, settings: &Settings) -> Valid {
+    let from = settings.text("from").ok_or("`restore` needs `from=` with a saved snapshot")?;
+    if !parser.backups.iter().any(|backup| backup == from) {
+        let saved = parser.backups.join(", ");
+        let suggestion = did_you_mean(from, parser.backups.iter().map(String::as_str));
+        return Err(format!("expected a saved snapshot ({saved}), found `{from}`{suggestion}"));
+    }
+    let urls = ["initial-cluster", "initial-advertise-peer-urls"].map(|name| settings.text(name));
+    urls.into_iter().flatten().try_for_each(|urls| check_variables(parser, urls))
+}
+
+fn check_app(parser: &mut Parser, settings: &Settings) -> Valid {
+    let missing = "an application needs its command: `cmd=\"./program ${endpoints}\"`";
+    let command = settings.text("cmd").ok_or(missing)?;
+    apps::split(command).ok_or("`cmd=` names no program, or has a quote that is not closed")?;
+    if settings.duration("restart").is_some_and(|it| it.is_zero()) {
+        return Err("`restart=` must be more than zero".to_owned());
+    }
+    let known = apps::VARIABLES.into_iter().chain(parser.app_hosts.iter().map(String::as_str));
+    let rest = known.fold(command.to_owned(), |text, it| text.replace(it, ""));
+    check_variables(parser, &rest).map_err(|_| {
+        format!(
+            "`cmd=` has an unknown variable. It can use {}; ${{NAME.client}}, ${{NAME.host}} and \
+             ${{NAME.port}} of a member that is declared above; and ${{NAME.host}} of any \
+             application",
+            apps::VARIABLES.join(", ")
+        )
+    })
+}

@@ -210,7 +210,8 @@ impl<M, T> Kernel<M, T> {
         self.has_process(id) && self.hosts[id.0].incarnation == incarnation
     }
 
-    pub(crate) fn has_process(&self, id: HostId) -> bool {
+    /// Whether a process runs on a host.
+    pub fn has_process(&self, id: HostId) -> bool {
         self.hosts[id.0].process.is_some()
     }
 

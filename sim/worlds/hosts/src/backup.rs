@@ -1,5 +1,6 @@
-//! Assembles, inspects and damages the snapshot files that clients save.
+//! Assembles, stores, inspects and damages the snapshot files that clients save.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use detcd::storage::disk::Disk;
 use detcd::storage::memory::MemoryDisk;
 use detcd::storage::schema::{DatabaseImage, SchemaError, bucket};
 use detsim_client::convert::{alarms as alarms_of, key_value};
+use detsim_harness::world::WorldError;
 use detsim_kernel::seed::Streams;
 use detsim_language::fault::BackupDamage;
 use detsim_record::{Body, Event, Header, Imported, KeyValue, Outcome, Reply};
@@ -21,6 +23,43 @@ use crate::disk::{DiskTimes, VirtualDisk};
 
 /// What errors call an imported file.
 const NAME: &str = "the database";
+
+/// The snapshot files of a run, by name.
+#[derive(Debug, Default)]
+pub struct Snapshots(pub BTreeMap<String, Snapshot>);
+
+/// A snapshot file.
+#[derive(Clone, Debug)]
+pub struct Snapshot {
+    pub file: Bytes,
+    /// It comes from outside the run and may be large, so disks share its bytes.
+    pub is_imported: bool,
+}
+
+impl Snapshots {
+    /// The snapshot with this name, or an error if there is none.
+    pub fn get(&self, name: &str) -> Result<Snapshot, WorldError> {
+        let none = || WorldError::Harness(format!("no snapshot {name} was saved"));
+        self.0.get(name).filter(|it| !it.file.is_empty()).cloned().ok_or_else(none)
+    }
+
+    /// Damages the snapshot with this name, or fails if there is none.
+    pub fn corrupt(&mut self, name: &str, damage: BackupDamage) -> Result<(), WorldError> {
+        let mut file = self.get(name)?.file.to_vec();
+        corrupt_backup(&mut file, damage);
+        self.0.insert(name.to_owned(), Snapshot { file: file.into(), is_imported: false });
+        Ok(())
+    }
+
+    /// Keeps the snapshot that a client has received, if it is complete.
+    pub(crate) fn save(&mut self, name: &str, chunks: Vec<SnapshotResponse>) -> Outcome {
+        let (file, outcome) = assemble(name, chunks);
+        if let Some(file) = file {
+            self.0.insert(name.to_owned(), Snapshot { file: file.into(), is_imported: false });
+        }
+        outcome
+    }
+}
 
 /// The revision and index recorded in a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

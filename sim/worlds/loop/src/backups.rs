@@ -11,22 +11,17 @@ use detcd::backup::{self, BackupError, HashCheck, NamedPath, RestoreSettings};
 use detcd::config::{CompatVersion, Config};
 use detcd::member::io::Credentials;
 use detcd::planted::Planted;
-use detcd::proto::etcdserverpb::SnapshotResponse;
 use detcd::report::{Level, LogLine};
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::disk::Disk;
 use detsim_harness::world::{BackupStatus, Backups, Exit, Restore, WorldError};
-use detsim_hosts::backup::{assemble, corrupt_backup, disk_with, import, put_file};
-use detsim_hosts::path;
+use detsim_hosts::backup::{Snapshot, disk_with, import, put_file};
+use detsim_hosts::{host_of, path};
 use detsim_language::fault::BackupDamage;
-use detsim_record::{Imported, MemberIndex, Outcome};
+use detsim_record::{Imported, MemberIndex};
 
+use super::LoopWorld;
 use super::process::{Process, parse};
-use super::{LoopWorld, host_of};
-
-fn location(name: &str) -> NamedPath {
-    NamedPath::new(name, format!("{name}.db"))
-}
 
 /// The exit status of a failed tool.
 fn exit(error: BackupError) -> Exit {
@@ -61,20 +56,21 @@ impl Backups for LoopWorld {
     /// Copies a snapshot to a host, and restores a data directory from it.
     fn restore(&mut self, index: MemberIndex, restore: &Restore) -> Result<(), WorldError> {
         self.need_tools(index)?;
-        let file = self.saved(&restore.from)?;
-        self.shared.fact(("restore", index, format!("{restore:?}")));
+        let Snapshot { file, is_imported } = self.shared.testbed.snapshots.get(&restore.from)?;
+        self.shared.testbed.fact(("restore", index, format!("{restore:?}")));
         if restore.wipe {
-            self.shared.kernel.wipe_disk(host_of(index));
+            self.shared.testbed.kernel.wipe_disk(host_of(index));
         }
-        if let Some(imported) = self.imports.get(&restore.from) {
-            self.shared.disk(index).share_pages_with(imported.clone());
+        if is_imported {
+            self.shared.disk(index).share_pages_with(file.clone());
         }
         // The flags that the tool shares with the server have the same meaning.
         let known = restore.flags.iter().filter(|(name, _)| {
             !["bump-revision", "mark-compacted", "skip-hash-check"].contains(&name.as_str())
         });
         let known: Vec<(String, String)> = known.cloned().collect();
-        let (planted, names) = (self.shared.options.planted, self.shared.kernel.names().clone());
+        let (planted, names) =
+            (self.shared.options.planted, self.shared.testbed.kernel.names().clone());
         self.run_tool(index, |disk, lines| {
             let config = parse(&known).map_err(|(exit, _)| exit)?;
             let settings = settings(&config, restore, planted);
@@ -88,7 +84,7 @@ impl Backups for LoopWorld {
     /// Defragments the database in a data directory.
     fn defragment_offline(&mut self, index: MemberIndex, data_dir: &str) -> Result<(), WorldError> {
         self.need_tools(index)?;
-        self.shared.fact(("defragment", index, data_dir));
+        self.shared.testbed.fact(("defragment", index, data_dir));
         let dir = NamedPath::new(path(data_dir), data_dir);
         self.run_tool(index, |disk, lines| backup::defragment(disk, &dir, lines).map_err(exit));
         Ok(())
@@ -101,11 +97,12 @@ impl Backups for LoopWorld {
         let bytes = Bytes::from(std::fs::read(file).map_err(|error| fail(&error))?);
         let size = bytes.len() as u64;
         let imported = import(&bytes).map_err(|what| fail(&what))?;
-        self.shared.fact(("import", name, size, imported.revision));
-        self.imports.insert(name.to_owned(), bytes);
+        self.shared.testbed.fact(("import", name, size, imported.revision));
+        let snapshot = Snapshot { file: bytes, is_imported: true };
+        self.shared.testbed.snapshots.0.insert(name.to_owned(), snapshot);
         if imported.is_guarded {
             // The snapshot has only password hashes, so clients cannot log in by password.
-            self.shared.clients.credentials = Credentials::Certificate(ROOT.to_owned());
+            self.shared.testbed.clients.credentials = Credentials::Certificate(ROOT.to_owned());
         }
         self.shared.observer.imported(self.shared.now(), imported.clone());
         Ok((imported, size))
@@ -113,8 +110,9 @@ impl Backups for LoopWorld {
 
     /// The `snapshot status` of a saved snapshot.
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
-        let disk = disk_with(name, &self.saved(name)?);
-        let status = backup::status(&disk, &location(name), CompatVersion::default());
+        let disk = disk_with(name, &self.shared.testbed.snapshots.get(name)?.file);
+        let file = NamedPath::new(name, format!("{name}.db"));
+        let status = backup::status(&disk, &file, CompatVersion::default());
         Ok(status.map_err(exit).map(|status| BackupStatus {
             hash: status.hash,
             revision: status.revision,
@@ -125,45 +123,17 @@ impl Backups for LoopWorld {
 
     /// Damages a snapshot that was saved.
     fn corrupt_backup(&mut self, name: &str, damage: BackupDamage) -> Result<(), WorldError> {
-        self.shared.fact(("corrupt_backup", name, format!("{damage:?}")));
-        let mut bytes = self.saved(name)?.to_vec();
-        corrupt_backup(&mut bytes, damage);
-        self.imports.remove(name);
-        self.backups.put(name, bytes);
-        Ok(())
+        self.shared.testbed.fact(("corrupt_backup", name, format!("{damage:?}")));
+        self.shared.testbed.snapshots.corrupt(name, damage)
     }
 }
 
 impl LoopWorld {
-    /// Saves a fully received snapshot under its name.
-    pub(super) fn save_backup(&mut self, name: &str, chunks: Vec<SnapshotResponse>) -> Outcome {
-        let (file, outcome) = assemble(name, chunks);
-        if let Some(file) = file {
-            let path = location(name).path;
-            self.imports.remove(&path);
-            self.backups.put(&path, file);
-        }
-        outcome
-    }
-
-    fn saved(&self, name: &str) -> Result<Bytes, WorldError> {
-        let none = || WorldError::Harness(format!("no snapshot {name} was saved"));
-        let saved = || self.backups.read(name).map(Bytes::from);
-        self.imports
-            .get(name)
-            .cloned()
-            .or_else(saved)
-            .filter(|bytes| !bytes.is_empty())
-            .ok_or_else(none)
-    }
-
     /// Fails unless an offline tool can run on a host.
     fn need_tools(&self, index: MemberIndex) -> Result<(), WorldError> {
-        self.need_member(index)?;
-        if self.processes[index].is_some() || self.shared.disk(index).is_hung() {
-            let name = &self.names[index].0;
-            let what = format!("{name} is running or its disk hangs: offline tools cannot run");
-            return Err(WorldError::Harness(what));
+        self.shared.testbed.need_idle(index)?;
+        if self.shared.disk(index).is_hung() {
+            return Err(self.shared.testbed.error(index, "has a hung disk, so no tool can run"));
         }
         Ok(())
     }
@@ -175,10 +145,10 @@ impl LoopWorld {
         tool: impl FnOnce(&Arc<dyn Disk>, &mut Vec<LogLine>) -> Result<(), Exit>,
     ) {
         self.spawn(index);
-        assert!(self.shared.kernel.begin_io(host_of(index), 0), "the disk does not hang");
+        assert!(self.shared.testbed.kernel.begin_io(host_of(index), 0), "the disk does not hang");
         let (disk, mut lines): (Arc<dyn Disk>, _) = (Arc::new(self.shared.disk(index)), Vec::new());
         let result = tool(&disk, &mut lines);
-        self.shared.kernel.end_io(host_of(index), 0);
+        self.shared.testbed.kernel.end_io(host_of(index), 0);
         let error = result.as_ref().err().map(|exit| format!("Error: {}", exit.reason));
         lines.extend(error.map(|text| LogLine::new(Level::Error, text)));
         lines.into_iter().for_each(|line| self.shared.log(index, line));

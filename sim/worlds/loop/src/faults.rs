@@ -1,18 +1,17 @@
-//! Faults of links and disks, and crash points. The kernel injects them, except those that depend
-//! on etcd's messages or files.
+//! The part of fault injection that only the loop world has. It sees raft's messages, so it can
+//! drop those of one class, or crash a member when it sends one. `detsim_hosts::faults` does the
+//! rest.
 
 use detcd::id::MemberId;
 use detcd::proto::raftpb::MessageType;
-use detsim_harness::world::{Faults, World, WorldError};
-use detsim_hosts::{self as hosts, host_at};
-use detsim_language::capability::Capability;
+use detsim_harness::world::WorldError;
+use detsim_hosts::{Testbed, host_at, host_of};
 use detsim_language::fault::{
-    CrashPoint, CrashTrigger, DiskFault, EffectCounts, Fault, FaultEffect, FaultTarget,
-    LinkQuality, MessageClass, NetworkFault, Side,
+    CrashPoint, CrashTrigger, DiskFault, Fault, FaultEffect, MessageClass, NetworkFault, Side,
 };
 use detsim_record::MemberIndex;
 
-use super::{LoopWorld, Shared, host_of};
+use super::{LoopWorld, Process, Shared};
 
 /// The class of a raft message, if it has one.
 fn class_of(kind: MessageType) -> Option<MessageClass> {
@@ -46,14 +45,15 @@ impl Shared {
         let Some((from, to, _)) = cut.filter(|cut| self.class_cuts.contains(cut)) else {
             return false;
         };
-        self.kernel.count_on_link(from, to, FaultEffect::MessageLost);
+        self.testbed.kernel.count_on_link(from, to, FaultEffect::MessageLost);
         true
     }
 
     /// Counts a raft message toward a member's crash point. Returns its side if this is it.
     #[inline]
     pub(super) fn count_message(&mut self, index: MemberIndex, kind: MessageType) -> Option<Side> {
-        let CrashPoint { side, occasion, count, .. } = self.hosts[index].crash_point.as_mut()?;
+        let CrashPoint { side, occasion, count, .. } =
+            self.testbed.hosts[index].crash_point.as_mut()?;
         let CrashTrigger::Send(class) = *occasion else { return None };
         if *count == 0 || class != MessageClass::All && class_of(kind) != Some(class) {
             return None;
@@ -64,119 +64,54 @@ impl Shared {
 }
 
 impl LoopWorld {
-    /// Applies a network fault.
-    fn network_fault(&mut self, fault: &NetworkFault) -> Result<(), WorldError> {
-        hosts::members_of(fault).try_for_each(|index| self.need_member(index))?;
-        self.shared.fact(("network", format!("{fault:?}")));
-        let Shared { kernel, class_cuts, .. } = &mut self.shared;
+    /// See `OnKernel::before_fault`.
+    pub(super) fn prepare_for(&mut self, fault: &Fault) -> Result<(), WorldError> {
+        let Shared { testbed, hosts, class_cuts, observer, .. } = &mut self.shared;
+        if let Fault::Kill(it) | Fault::Stop(it) | Fault::Pause(it) | Fault::Resume(it) = *fault
+            && let Some(Process::Tool(_)) = self.processes[it]
+        {
+            return Err(testbed.error(it, "is running an offline tool, which takes no signals"));
+        }
+        trace(testbed, fault);
         match *fault {
-            NetworkFault::Cut { from, to, class } if class != MessageClass::All => {
+            Fault::Stop(member) => self.stop_process(member),
+            Fault::CrashPoint(member, _) => hosts[member].crashes_after = None,
+            Fault::Network(NetworkFault::Cut { from, to, class }) if class != MessageClass::All => {
                 class_cuts.insert((host_at(from), host_at(to), class));
             }
-            NetworkFault::Heal { from, to } => {
+            Fault::Network(NetworkFault::Heal { from, to }) => {
                 class_cuts.retain(|cut| (cut.0, cut.1) != (host_at(from), host_at(to)));
             }
-            NetworkFault::HealAll => class_cuts.clear(),
+            Fault::Network(NetworkFault::HealAll) => class_cuts.clear(),
+            Fault::Disk(member, ref fault) if fault.loses() => observer.ledger.damaged(member),
+            Fault::Disk(it, DiskFault::Recover) if testbed.kernel.disk(host_of(it)).is_hung() => {
+                if let Some(Process::Detcd(detcd)) = &self.processes[it] {
+                    detcd.count_hung_jobs(&mut testbed.kernel);
+                }
+            }
+            Fault::CopyDisk(from, to) => hosts[to].identity = hosts[from].identity.take(),
             _ => {}
         }
-        hosts::inject_network(kernel, self.names.len(), fault);
         Ok(())
-    }
-
-    /// Applies a disk fault to a member.
-    fn disk_fault(&mut self, index: MemberIndex, fault: &DiskFault) -> Result<(), WorldError> {
-        self.need_member(index)?;
-        if hosts::replaces_disk(fault) {
-            self.need_idle(index)?;
-        }
-        self.shared.fact(("disk", index, format!("{fault:?}")));
-        if fault.loses() {
-            self.shared.observer.ledger.damaged(index);
-        }
-        let kernel = &mut self.shared.kernel;
-        if let Some(super::Process::Detcd(detcd)) = &self.processes[index]
-            && *fault == DiskFault::Recover
-            && kernel.disk(host_of(index)).is_hung()
-        {
-            detcd.count_hung_jobs(kernel);
-        }
-        hosts::inject_disk(kernel, index, &self.shared.hosts[index].dirs, fault);
-        Ok(())
-    }
-
-    /// Copies one host's disk to another's, durably.
-    fn copy_host_disk(&mut self, from: MemberIndex, to: MemberIndex) -> Result<(), WorldError> {
-        self.need_idle(from)?;
-        self.need_idle(to)?;
-        self.shared.fact(("copy disk", from, to));
-        let Shared { kernel, hosts, .. } = &mut self.shared;
-        kernel.disk(host_of(to)).take_copy(kernel.disk(host_of(from)));
-        hosts[to].identity = hosts[from].identity.take();
-        Ok(())
-    }
-
-    /// Sets or clears the point at which a host's process is killed.
-    pub(super) fn set_crash_point(&mut self, index: MemberIndex, point: Option<CrashPoint>) {
-        self.shared.fact(("crash point", index, format!("{point:?}")));
-        let host = &mut self.shared.hosts[index];
-        (host.crash_point, host.crashes_after) = (point, None);
-        self.shared.kernel.set_crash_point(host_of(index), point.and_then(hosts::on_disk));
     }
 }
 
-impl Faults for LoopWorld {
-    fn inject(&mut self, fault: Fault) -> Result<(), WorldError> {
-        match fault {
-            Fault::Kill(member) => self.kill_process(member)?,
-            Fault::PowerLoss(members) => {
-                members.iter().try_for_each(|member| self.need_member(*member))?;
-                members.iter().for_each(|member| self.cut_power(*member));
-            }
-            Fault::Stop(member) => self.stop_process(member)?,
-            Fault::Pause(member) => {
-                self.need_running(member)?;
-                self.shared.fact(("pause", member));
-                self.shared.kernel.pause(host_of(member));
-            }
-            Fault::Resume(member) => {
-                self.need_running(member)?;
-                self.shared.fact(("resume", member));
-                self.shared.kernel.resume(host_of(member));
-            }
-            Fault::CrashPoint(member, point) => {
-                self.need_member(member)?;
-                self.set_crash_point(member, point);
-            }
-            Fault::Processor(member, step) => {
-                self.need_member(member)?;
-                self.slow_down(member, step);
-            }
-            Fault::Stall(member, None) => self.need_member(member)?,
-            Fault::Stall(..) => return Err(self.unsupported(Capability::Stalls)),
-            Fault::Network(fault) => self.network_fault(&fault)?,
-            Fault::Resolve(name, address) => {
-                self.shared.fact(("resolve", &name, address));
-                match address {
-                    Some(address) => self.shared.kernel.names().insert(name, address),
-                    None => self.shared.kernel.names().remove(&name),
-                };
-            }
-            Fault::Disk(member, fault) => self.disk_fault(member, &fault)?,
-            Fault::CopyDisk(from, to) => self.copy_host_disk(from, to)?,
-            Fault::Clock(member, fault) => {
-                self.need_member(member)?;
-                self.shared.fact(("clock", member, format!("{fault:?}")));
-                self.shared.kernel.skew_clocks(host_of(member), fault);
-            }
-        }
-        Ok(())
-    }
-
-    fn link_quality(&self) -> LinkQuality {
-        self.shared.options.peers.clone()
-    }
-
-    fn effect_counts(&self, target: FaultTarget) -> EffectCounts {
-        hosts::effect_counts(&self.shared.kernel, self.names.len(), target)
+/// Adds a fault to the trace. Trace hashes depend on these forms. A new fault needs no arm here.
+fn trace(testbed: &mut Testbed, fault: &Fault) {
+    match fault {
+        Fault::Kill(it) => testbed.fact(("kill", it)),
+        Fault::PowerLoss(all) => all.iter().for_each(|it| testbed.fact(("power loss", it))),
+        Fault::Stop(it) => testbed.fact(("stop", it)),
+        Fault::Pause(it) => testbed.fact(("pause", it)),
+        Fault::Resume(it) => testbed.fact(("resume", it)),
+        Fault::CrashPoint(it, point) => testbed.fact(("crash point", it, format!("{point:?}"))),
+        Fault::Processor(it, step) => testbed.fact(("processor", it, step)),
+        Fault::Stall(_, None) => {}
+        Fault::Network(fault) => testbed.fact(("network", format!("{fault:?}"))),
+        Fault::Resolve(name, address) => testbed.fact(("resolve", name, address)),
+        Fault::Disk(it, fault) => testbed.fact(("disk", it, format!("{fault:?}"))),
+        Fault::CopyDisk(from, to) => testbed.fact(("copy disk", from, to)),
+        Fault::Clock(it, fault) => testbed.fact(("clock", it, format!("{fault:?}"))),
+        other => testbed.fact(format!("{other:?}")),
     }
 }

@@ -8,7 +8,6 @@
 pub mod allocator;
 mod backups;
 pub mod bench;
-mod clients;
 mod faults;
 mod guest;
 mod interner;
@@ -21,35 +20,31 @@ mod process;
 mod tests;
 mod world;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::hash::Hash;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use detcd::config::{RESIDENT_VALUE_BYTES_MAX, STEP_KEYS_MAX};
 use detcd::id::{ClusterId, MemberId};
-use detcd::member::io::Input;
-use detcd::message::RaftMessage;
 use detcd::planted::{self, Planted, UnknownDefect};
 use detcd::report::LogLine;
 use detcd::storage::backend::{BoltEngine, Engine};
 use detcd::storage::bolt::BoltOptions;
-use detcd::storage::memory::MemoryDisk;
 use detcd::storage::wal::WalSettings;
-use detsim_client::{self as client, ClientFrame, Clients, Dialect, ServerFrame};
+use detsim_client::Dialect;
 pub use detsim_harness::run::{DatabaseKind, Wire};
-use detsim_harness::world::{Exit, Hosts, Launch, WorldEvent, host_address};
+use detsim_harness::world::{Hosts, Launch};
+use detsim_hosts::clients::{Connections, Encoding};
 use detsim_hosts::disk::{DiskTimes, Maps, PageCache, VirtualDisk};
-use detsim_hosts::{CLIENTS, NEEDS_APPS, Step, host_of};
+use detsim_hosts::{CLIENTS, Testbed, host_of, with_kernel_capabilities};
 use detsim_kernel::HostId;
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::Script;
 use detsim_language::capability::{Capabilities, Capability};
-use detsim_language::fault::{CrashPoint, LinkQuality, MessageClass};
+use detsim_language::fault::{LinkQuality, MessageClass};
 use detsim_record::{MemberIndex, MemberName, PerMember, Time};
 use rand_chacha::rand_core::RngCore;
 
-use self::clients::{ClientHost, Connections};
 use self::interner::Interner;
 use self::log::HostLog;
 use self::logical::LogicalEngine;
@@ -127,73 +122,27 @@ impl Options {
     }
 }
 
-/// A typed message on a connection.
-#[derive(Debug)]
-#[doc(hidden)]
-pub enum Frame {
-    Raft(RaftMessage),
-    Client(ClientFrame),
-    Server(ServerFrame),
-}
-
-/// What a process does next, or later.
-#[derive(Debug)]
-#[doc(hidden)]
-pub enum Task {
-    /// It opens its data directory.
-    Boot,
-    /// It gives the member the result of work or of a lookup.
-    Deliver(Box<Input>),
-    /// It handles SIGTERM.
-    Terminate,
-    /// It is an application, and takes a step.
-    App,
-}
-
-impl From<Step> for Task {
-    fn from(_: Step) -> Task {
-        Task::App
-    }
-}
-
-type Kernel = detsim_kernel::Kernel<Frame, Task>;
-
-/// Where clients find the member with this index.
-fn client_address(index: MemberIndex) -> String {
-    format!("{}:2379", host_address(index))
-}
-
-/// What the world knows of a member's host, beyond the kernel.
+/// What the world knows of a member's host, beyond the testbed.
 #[derive(Debug, Default)]
 struct Host {
-    /// Selects the random streams of its processes.
-    name: String,
     /// What its processes logged.
     log: HostLog,
-    /// Where its WAL and its snapshots were when they were last opened.
-    dirs: (String, String),
     /// The last known identity of a member here, and whether that still runs.
     identity: Option<(MemberId, ClusterId)>,
     runs_member: bool,
-    /// How its last process ended.
-    exit: Option<Exit>,
-    /// Where its process is to be killed.
-    crash_point: Option<CrashPoint>,
-    /// That is once its snapshot for this peer is over.
+    /// Its process reaches its crash point once it has sent its snapshot to this peer.
     crashes_after: Option<MemberId>,
 }
 
 /// All that a process may touch besides itself.
 struct Shared {
     options: Options,
-    kernel: Kernel,
+    testbed: Testbed,
     hosts: Vec<Host>,
     /// The classes of raft messages that links drop.
     class_cuts: BTreeSet<(HostId, HostId, MessageClass)>,
-    clients: Clients,
     /// Members take clients' connections for ones with TLS, whose records are not simulated.
     is_secure: bool,
-    connections: Connections,
     observer: Observer,
     /// The storage engine, if members have databases.
     engine: Option<Rc<dyn Engine>>,
@@ -207,11 +156,7 @@ struct Shared {
 
 impl Shared {
     fn now(&self) -> Time {
-        Time(self.kernel.now().0)
-    }
-
-    fn fact(&mut self, what: impl Hash + std::fmt::Debug) {
-        self.kernel.trace.fact(self.kernel.now(), what);
+        self.testbed.now()
     }
 
     fn log(&mut self, index: MemberIndex, line: LogLine) {
@@ -221,18 +166,14 @@ impl Shared {
 
     /// A handle to a member's disk for its current process.
     fn disk(&self, index: MemberIndex) -> VirtualDisk {
-        VirtualDisk::over(self.kernel.disk(host_of(index)).mount(), self.options.page_cache)
+        VirtualDisk::over(self.testbed.kernel.disk(host_of(index)).mount(), self.options.page_cache)
     }
 
     /// The random seed of a member's current process.
     fn entropy(&self, index: MemberIndex) -> [u8; 32] {
-        let (name, incarnation) =
-            (&self.hosts[index].name, self.kernel.incarnation(host_of(index)));
+        let incarnation = self.testbed.kernel.incarnation(host_of(index));
         let mut entropy = [0; 32];
-        self.kernel
-            .streams()
-            .stream(&format!("member/{name}/{incarnation}"))
-            .fill_bytes(&mut entropy);
+        self.testbed.entropy(index, incarnation).fill_bytes(&mut entropy);
         entropy
     }
 
@@ -246,19 +187,11 @@ impl Shared {
 
 /// A simulated world.
 pub struct LoopWorld {
-    capabilities: Capabilities,
     /// The script has named a defect that does not exist, so no member is added.
     unknown_defect: Option<UnknownDefect>,
     shared: Shared,
-    names: Vec<MemberName>,
     processes: Vec<Option<Process>>,
-    /// Snapshots that clients saved, by name.
-    backups: MemoryDisk,
-    /// External snapshots, by name. Disks and members share their bytes.
-    imports: BTreeMap<String, bytes::Bytes>,
     outside: Outside,
-    /// Events that `advance` has not returned yet.
-    happened: VecDeque<WorldEvent>,
 }
 
 /// A fresh loop world for a script's options and a seed.
@@ -271,8 +204,9 @@ pub fn loop_world(script: &Script, seed: u64) -> LoopWorld {
 /// [`LoopWorld::take_parcels`]. So all links carry bytes, whatever `option wire=` says.
 pub fn carried(script: &Script, seed: u64) -> LoopWorld {
     let mut world = with_wire(&detsim_harness::run::Options::of(script, seed), seed, Wire::Bytes);
-    world.shared.kernel.use_carrier();
-    world.capabilities.deny(Capability::ExactLatency, "the other simulator's network adds its own");
+    world.shared.testbed.kernel.use_carrier();
+    let reason = "the other simulator's network adds its own";
+    world.shared.testbed.capabilities.deny(Capability::ExactLatency, reason);
     world
 }
 
@@ -298,35 +232,22 @@ fn with_wire(options: &detsim_harness::run::Options, seed: u64, wire: Wire) -> L
     match options.planted().map_or(Ok(Planted::NONE), str::parse) {
         Ok(planted) => LoopWorld::new(Options { planted, ..settings }),
         // In any build: a typo must not pass for a missing feature.
-        Err(unknown) => LoopWorld {
-            capabilities: Capabilities::of(CAPABILITIES),
-            unknown_defect: Some(unknown),
-            ..LoopWorld::new(settings)
-        },
+        Err(unknown) => {
+            let mut world = LoopWorld::new(settings);
+            world.shared.testbed.capabilities = Capabilities::of(CAPABILITIES);
+            LoopWorld { unknown_defect: Some(unknown), ..world }
+        }
     }
 }
 
 /// What the loop world can do, if it is built and set up for it.
-pub const CAPABILITIES: &[Capability] = &[
-    Capability::Apps,
-    Capability::ExactLatency,
-    Capability::VirtualTime,
-    Capability::Internals,
-    Capability::LinkFaults,
-    Capability::MessageClasses,
-    Capability::HostNames,
-    Capability::PowerLoss,
-    Capability::CrashPoints,
-    Capability::DiskFaults,
-    Capability::FullDisks,
-    Capability::ClockFaults,
-    Capability::SlowProcessors,
-    Capability::Backups,
-    Capability::Imports,
-    Capability::RangeStream,
-    Capability::Http,
-    Capability::Detcd,
-    Capability::PlantedDefects,
+pub const CAPABILITIES: &[Capability] = with_kernel_capabilities![
+    Apps,
+    ExactLatency,
+    Internals,
+    MessageClasses,
+    Imports,
+    PlantedDefects
 ];
 
 /// Those that are left with a carrier: all but the first two.
@@ -334,7 +255,6 @@ pub const CARRIED_CAPABILITIES: &[Capability] = CAPABILITIES.split_at(2).1;
 
 fn capabilities(options: &Options) -> Capabilities {
     let mut capabilities = Capabilities::of(CAPABILITIES);
-    capabilities.deny(Capability::Apps, NEEDS_APPS);
     if options.database != DatabaseKind::Pages {
         for capability in [Capability::Backups, Capability::Imports] {
             capabilities.deny(capability, "`option database=` must be `pages`, or left out");
@@ -350,19 +270,17 @@ fn capabilities(options: &Options) -> Capabilities {
 impl LoopWorld {
     /// A world without members, at time zero.
     pub fn new(options: Options) -> LoopWorld {
-        let (window_bytes, calls_per_connection, window_update_bytes) = match options.wire {
-            // Linux's largest window. Calls on connections of their own can overtake each other.
-            Wire::Messages => (4 << 20, 1, options.client_window_bytes / 4),
-            // A window that fills up, and calls that share HTTP/2, which batches window updates.
-            Wire::Bytes => (64 << 10, usize::MAX, 1),
+        let (window_bytes, encoding) = match options.wire {
+            // Linux's largest TCP window.
+            Wire::Messages => (4 << 20, Encoding::Typed),
+            // A window that fills up.
+            Wire::Bytes => (64 << 10, Encoding::Bytes),
         };
-        let (seed, disk) = (options.seed, options.disk);
-        let mut kernel = Kernel::new(detsim_kernel::Settings { seed, disk, window_bytes });
-        kernel.add_host("all clients", |_| options.clients.clone());
-        kernel.spawn(CLIENTS);
-        let capabilities = capabilities(&options);
-        let mut clients =
-            Clients::new(client::Settings { calls_per_connection, window_update_bytes });
+        let (seed, disk, link) = (options.seed, options.disk, options.peers.clone());
+        let settings = detsim_kernel::Settings { seed, disk, window_bytes };
+        let connections = Connections::new(CLIENTS, encoding, options.client_window_bytes);
+        let mut testbed = Testbed::new("loop", capabilities(&options), settings, link, connections);
+        let Testbed { kernel, clients, .. } = &mut testbed;
         clients.use_gateway = options.gateway;
         let mut dialects = kernel.streams().stream("dialects");
         let is_secure = options.dialects && dialects.below(2) == 0;
@@ -379,29 +297,16 @@ impl LoopWorld {
             },
             work: kernel.streams().stream("scheduler/work"),
             options,
-            kernel,
+            testbed,
             hosts: Vec::new(),
             class_cuts: BTreeSet::new(),
-            clients,
             is_secure,
-            connections: Connections::default(),
             observer: Observer::default(),
             payloads: Interner::default(),
             steps: 0,
         };
-        let (unknown_defect, names, processes, imports, happened) = Default::default();
-        let backups = MemoryDisk::new();
-        LoopWorld {
-            capabilities,
-            unknown_defect,
-            shared,
-            names,
-            processes,
-            backups,
-            imports,
-            outside: Outside::default(),
-            happened,
-        }
+        let (unknown_defect, processes, outside) = Default::default();
+        LoopWorld { unknown_defect, shared, processes, outside }
     }
 
     /// A world with a cluster of `of` founding members, all started.
@@ -438,23 +343,7 @@ impl LoopWorld {
 
     /// How many inputs members took, and how many events were scheduled.
     pub fn counts(&self) -> (u64, u64) {
-        (self.shared.steps, self.shared.kernel.scheduled())
-    }
-
-    /// Calls the clients, and takes what has happened to their operations.
-    #[inline]
-    fn with_clients<T>(&mut self, call: impl FnOnce(&mut Clients, &mut ClientHost<'_>) -> T) -> T {
-        let Shared { kernel, connections, options, clients, .. } = &mut self.shared;
-        let result = call(clients, &mut ClientHost { kernel, connections, options });
-        // No fault touches the clients' clock, so it reads virtual time.
-        let due = clients.next_deadline();
-        kernel
-            .set_deadline(CLIENTS, (due != Time::NEVER).then_some(detsim_kernel::Monotonic(due.0)));
-        while let Some(event) = self.shared.clients.events.pop_front() {
-            let event = event.into_world(|name, chunks| self.save_backup(name, chunks));
-            self.happened.push_back(event);
-        }
-        result
+        (self.shared.steps, self.shared.testbed.kernel.scheduled())
     }
 
     /// Records the states of all running members.
@@ -465,14 +354,6 @@ impl LoopWorld {
             {
                 self.shared.observer.sample(seen, member);
             }
-        }
-    }
-
-    /// Adds a member's disk operations to the lines of the trace, if those are kept.
-    fn trace_disk(&self, index: MemberIndex) {
-        let kernel = &self.shared.kernel;
-        if let Some(lines) = kernel.trace.lines() {
-            kernel.disk(host_of(index)).trace_to(index.0, lines.clone());
         }
     }
 }

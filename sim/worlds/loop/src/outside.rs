@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use detsim_client::tap::Taps;
 use detsim_harness::world::{AppEvent, WorldEvent};
-use detsim_kernel::Event;
+use detsim_hosts::clients::socket_of;
+use detsim_hosts::{CLIENTS, Event, client_address};
 use detsim_kernel::net::{Cargo, Parcel, SocketId};
 use detsim_record::MemberIndex;
 
-use super::{CLIENTS, Frame, LoopWorld, Task, client_address};
+use super::LoopWorld;
 
 /// A connection of a program outside the world.
 #[derive(Debug)]
@@ -31,12 +32,8 @@ pub(super) struct Outside {
 impl Outside {
     /// The socket of an event of the clients' host, if it is a program's.
     #[inline]
-    pub fn socket_of(&self, event: &Event<Frame, Task>) -> Option<SocketId> {
-        let (Event::Writable(socket) | Event::Bytes(socket, _) | Event::Closed(socket, _)) = event
-        else {
-            return None;
-        };
-        self.connections.contains_key(socket).then_some(*socket)
+    pub fn socket_of(&self, event: &Event) -> Option<SocketId> {
+        socket_of(event).filter(|socket| self.connections.contains_key(socket))
     }
 }
 
@@ -44,17 +41,17 @@ impl Outside {
 impl LoopWorld {
     /// Takes what is to be carried, oldest first.
     pub fn take_parcels(&mut self) -> Vec<Parcel> {
-        self.shared.kernel.take_parcels()
+        self.shared.testbed.kernel.take_parcels()
     }
 
     /// Lets what was carried arrive now.
     pub fn deliver_cargo(&mut self, socket: SocketId, cargo: Cargo) {
-        self.shared.kernel.deliver_cargo(socket, cargo);
+        self.shared.testbed.kernel.deliver_cargo(socket, cargo);
     }
 
     /// Whether either end of a socket's connection is still open.
     pub fn has_connection(&self, socket: SocketId) -> bool {
-        self.shared.kernel.has_connection(socket)
+        self.shared.testbed.kernel.has_connection(socket)
     }
 }
 
@@ -62,7 +59,7 @@ impl LoopWorld {
 impl LoopWorld {
     /// Connects to a member's client port. The program may write at once.
     pub fn dial(&mut self, member: MemberIndex) -> SocketId {
-        let kernel = &mut self.shared.kernel;
+        let kernel = &mut self.shared.testbed.kernel;
         let socket = kernel.connect(CLIENTS, client_address(member), 0);
         // Its bytes have crossed the other network on their way here.
         kernel.bypass_carrier(socket);
@@ -79,7 +76,7 @@ impl LoopWorld {
             None => {
                 let events = self.outside.taps.sent(&socket, &bytes);
                 self.record(events);
-                self.shared.kernel.write(socket, bytes);
+                self.shared.testbed.kernel.write(socket, bytes);
             }
         }
     }
@@ -89,7 +86,7 @@ impl LoopWorld {
         if self.outside.connections.remove(&socket).is_some() {
             let events = self.outside.taps.close(&socket);
             self.record(events);
-            self.shared.kernel.close(socket);
+            self.shared.testbed.kernel.close(socket);
         }
     }
 
@@ -99,11 +96,12 @@ impl LoopWorld {
     }
 
     fn record(&mut self, events: Vec<AppEvent>) {
-        self.happened.extend(events.into_iter().map(|event| WorldEvent::App { host: None, event }));
+        let events = events.into_iter().map(|event| WorldEvent::App { host: None, event });
+        self.shared.testbed.happened.extend(events);
     }
 
     /// Handles an event of a program's socket.
-    pub(super) fn handle_outside(&mut self, socket: SocketId, event: Event<Frame, Task>) {
+    pub(super) fn handle_outside(&mut self, socket: SocketId, event: Event) {
         let connection = self.outside.connections.get_mut(&socket).expect("it is a program's");
         match event {
             Event::Writable(_) => {
@@ -112,7 +110,7 @@ impl LoopWorld {
                 }
             }
             Event::Bytes(_, bytes) => {
-                self.shared.kernel.consume(socket, bytes.len() as u64);
+                self.shared.testbed.kernel.consume(socket, bytes.len() as u64);
                 let events = self.outside.taps.received(&socket, &bytes);
                 self.record(events);
                 self.outside.answers.push((socket, Some(bytes)));

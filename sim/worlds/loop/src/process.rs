@@ -1,18 +1,15 @@
 //! The life of a host's process: its start, its events, signals, and its end.
 
-use std::time::Duration;
-
 use detcd::config::{Config, flags};
 use detcd::report::{Level, LogLine};
 use detsim_harness::run::DatabaseKind;
 use detsim_harness::world::{Exit, Launch, WorldError, WorldEvent, host_address};
-use detsim_hosts::{address, killed};
-use detsim_kernel::Event;
+use detsim_hosts::{Event, Task, address, client_address, host_of};
 use detsim_language::flags::host_name;
-use detsim_record::{MemberIndex, PerMember};
+use detsim_record::MemberIndex;
 
+use super::LoopWorld;
 use super::guest::{CLIENT_PORT, Detcd, End, PEER_PORT, TERMINATED, panic};
-use super::{Frame, LoopWorld, Task, client_address, host_of};
 
 /// The exit code of a Rust panic.
 const PANICKED: i32 = 101;
@@ -59,13 +56,13 @@ impl LoopWorld {
         index: MemberIndex,
         launch: &Launch,
     ) -> Result<(), WorldError> {
-        self.need_idle(index)?;
-        self.shared.fact(("start", index, &launch.flags, launch.wipe));
+        self.shared.testbed.need_idle(index)?;
+        self.shared.testbed.fact(("start", index, &launch.flags, launch.wipe));
         if launch.wipe {
-            self.shared.kernel.wipe_disk(host_of(index));
+            self.shared.testbed.kernel.wipe_disk(host_of(index));
         }
         self.spawn(index);
-        self.shared.hosts[index].exit = None;
+        self.shared.testbed.hosts[index].exit = None;
         match parse(&launch.flags).and_then(|config| self.listen(index, config)) {
             Ok(config) => {
                 let options = &self.shared.options;
@@ -100,7 +97,7 @@ impl LoopWorld {
         flags::warnings(&config).into_iter().for_each(|line| self.shared.log(index, line));
         let peers = peer_addresses(index, &config).into_iter().map(|it| (it, PEER_PORT));
         for (address, port) in peers.chain([(client_address(index), CLIENT_PORT)]) {
-            if self.shared.kernel.listen(host_of(index), &address, port).is_err() {
+            if self.shared.testbed.kernel.listen(host_of(index), &address, port).is_err() {
                 let reason = format!("listen tcp {address}: bind: address already in use");
                 let line = LogLine::new(Level::Fatal, "discovery failed").with("error", &*reason);
                 return Err((Exit { code: 1, reason }, vec![line]));
@@ -112,21 +109,22 @@ impl LoopWorld {
 
     /// Begins a process, of a member or of a tool.
     pub(super) fn spawn(&mut self, index: MemberIndex) {
-        self.shared.kernel.spawn(host_of(index));
+        self.shared.testbed.kernel.spawn(host_of(index));
         self.shared.hosts[index].log.begin_process();
     }
 
     /// Hands an event of the kernel to a host's process.
     #[inline]
-    pub(super) fn handle(&mut self, index: MemberIndex, event: Event<Frame, Task>) {
+    pub(super) fn handle(&mut self, index: MemberIndex, event: Event) {
         let process = self.processes[index].as_mut().expect("only processes have events");
         let ended = match (process, event) {
             (_, Event::Crashed) => return self.crashed(index),
             (Process::Tool(result), Event::DiskDone(_)) => {
                 let result = std::mem::replace(result, Ok(()));
-                self.shared.kernel.kill(host_of(index));
+                self.shared.testbed.kernel.kill(host_of(index));
                 self.processes[index] = None;
-                return self.happened.push_back(WorldEvent::Restored { member: index, result });
+                let restored = WorldEvent::Restored { member: index, result };
+                return self.shared.testbed.happened.push_back(restored);
             }
             (Process::Tool(_), _) => return,
             (Process::Detcd(detcd), event) => panic::guard(|| detcd.turn(&mut self.shared, event)),
@@ -139,10 +137,10 @@ impl LoopWorld {
             Ok(Err(End::Exit(exit))) => self.exit(index, exit),
             Ok(Err(End::Panic(reason))) | Err(reason) => self.panicked(index, reason),
             Ok(Err(End::Crash)) => {
-                if self.shared.hosts[index].crash_point.is_some_and(|it| it.power) {
-                    self.shared.kernel.power_off(host_of(index));
+                if self.shared.testbed.hosts[index].crash_point.is_some_and(|it| it.power) {
+                    self.shared.testbed.kernel.power_off(host_of(index));
                 } else {
-                    self.shared.kernel.kill(host_of(index));
+                    self.shared.testbed.kernel.kill(host_of(index));
                 }
                 self.crashed(index);
             }
@@ -157,98 +155,40 @@ impl LoopWorld {
 
     /// A process exits.
     fn exit(&mut self, index: MemberIndex, exit: Exit) {
-        self.shared.kernel.kill(host_of(index));
-        self.shared.fact(("exit", index, exit.code, &exit.reason));
+        self.shared.testbed.kernel.kill(host_of(index));
+        self.shared.testbed.fact(("exit", index, exit.code, &exit.reason));
         self.forget(index, exit.clone());
-        self.happened.push_back(WorldEvent::Exited { member: index, exit });
+        self.shared.testbed.happened.push_back(WorldEvent::Exited { member: index, exit });
     }
 
     /// A process has ended at its crash point.
     fn crashed(&mut self, index: MemberIndex) {
-        self.shared.fact(("crash point", index));
-        let has_lost_power = self.shared.hosts[index].crash_point.take().is_some_and(|it| it.power);
-        self.killed(index, if has_lost_power { "power loss" } else { "signal: killed" });
-        self.happened.push_back(WorldEvent::Crashed { member: index });
-    }
-
-    fn killed(&mut self, index: MemberIndex, reason: &str) {
-        self.forget(index, killed(reason));
+        let exit = self.shared.testbed.crashed(index);
+        self.forget(index, exit);
     }
 
     /// Drops a process that the kernel has ended.
-    fn forget(&mut self, index: MemberIndex, exit: Exit) {
+    pub(super) fn forget(&mut self, index: MemberIndex, exit: Exit) {
         self.processes[index] = None;
         self.shared.observer.flush_deferred(index, self.shared.now());
         let host = &mut self.shared.hosts[index];
-        (host.exit, host.runs_member, host.crashes_after) = (Some(exit), false, None);
+        (host.runs_member, host.crashes_after) = (false, None);
+        self.shared.testbed.hosts[index].exit = Some(exit);
     }
 
     /// Sends SIGTERM. A process has no handler for it until it is ready to serve clients.
-    pub(super) fn stop_process(&mut self, index: MemberIndex) -> Result<(), WorldError> {
-        self.need_running(index)?;
-        self.shared.fact(("stop", index));
+    pub(super) fn stop_process(&mut self, index: MemberIndex) {
         match &mut self.processes[index] {
             Some(Process::Detcd(detcd)) if detcd.is_ready => detcd.terminate(&mut self.shared),
             _ => {
                 self.exit(index, Exit { code: TERMINATED, reason: "signal: terminated".to_owned() })
             }
         }
-        Ok(())
-    }
-
-    /// Sends SIGKILL.
-    pub(super) fn kill_process(&mut self, index: MemberIndex) -> Result<(), WorldError> {
-        self.need_running(index)?;
-        self.shared.fact(("kill", index));
-        self.shared.kernel.kill(host_of(index));
-        self.killed(index, "signal: killed");
-        Ok(())
-    }
-
-    /// Cuts the power of a host.
-    pub(super) fn cut_power(&mut self, index: MemberIndex) {
-        self.shared.fact(("power loss", index));
-        self.shared.kernel.power_off(host_of(index));
-        if let Some(Process::Tool(_)) = self.processes[index] {
-            let result = Err(killed("power loss"));
-            self.happened.push_back(WorldEvent::Restored { member: index, result });
-        }
-        if self.processes[index].is_some() {
-            self.killed(index, "power loss");
-        }
-    }
-
-    /// Sets a host's processor time per step.
-    pub(super) fn slow_down(&mut self, index: MemberIndex, step: Duration) {
-        self.shared.fact(("processor", index, step));
-        self.shared.kernel.set_step_time(host_of(index), step);
     }
 
     /// A host's `detcd`, if one runs.
     pub(super) fn detcd(&self, index: MemberIndex) -> Option<&Detcd> {
         let Some(Process::Detcd(detcd)) = &self.processes[index] else { return None };
         Some(detcd)
-    }
-
-    /// Fails unless there is a member with this index.
-    pub(super) fn need_member(&self, index: MemberIndex) -> Result<(), WorldError> {
-        let missing = || WorldError::Harness(format!("there is no member with index {index}"));
-        self.names.at(index).map(drop).ok_or_else(missing)
-    }
-
-    /// Fails unless a member's process runs.
-    pub(super) fn need_running(&self, index: MemberIndex) -> Result<(), WorldError> {
-        self.need_member(index)?;
-        let stopped = || WorldError::Harness(format!("{} does not run", self.names[index].0));
-        self.detcd(index).map(drop).ok_or_else(stopped)
-    }
-
-    /// Fails if a process runs on a host, and so has its disk open.
-    pub(super) fn need_idle(&self, index: MemberIndex) -> Result<(), WorldError> {
-        self.need_member(index)?;
-        match self.processes[index] {
-            None => Ok(()),
-            Some(_) => Err(WorldError::Harness(format!("{} is running", self.names[index].0))),
-        }
     }
 }

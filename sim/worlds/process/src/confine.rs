@@ -4,7 +4,6 @@
 use std::path::{Path, PathBuf};
 
 use detsim_harness::world::WorldError;
-use detsim_hosts as hosts;
 use detsim_language::capability::Capability;
 use detsim_record::{MemberIndex, PerMember};
 use detsim_servers::{Flags, add_defaults};
@@ -86,7 +85,7 @@ impl ProcessWorld {
 
     /// The same for a tool. It runs on the member's disk, and quotes paths in its errors.
     pub(crate) fn place_for_tool(&self, member: MemberIndex, path: &str) -> PathBuf {
-        let (place, relative) = (self.place(member, path), hosts::path(path));
+        let (place, relative) = (self.place(member, path), detsim_hosts::path(path));
         let is_below = !relative.is_empty() && place == self.members[member].host.data(path);
         if is_below { relative.into() } else { place }
     }

@@ -31,12 +31,7 @@ impl Faults for ProcessWorld {
             Fault::CrashPoint(_, None)
             | Fault::Stall(_, None)
             | Fault::Processor(_, Duration::ZERO) => Ok(()),
-            Fault::CrashPoint(..) => Err(self.unsupported(Capability::CrashPoints)),
-            Fault::Processor(..) => Err(self.unsupported(Capability::SlowProcessors)),
-            Fault::Stall(..) => Err(self.unsupported(Capability::Stalls)),
-            Fault::PowerLoss(_) => Err(self.unsupported(Capability::PowerLoss)),
-            Fault::Resolve(..) => Err(self.unsupported(Capability::HostNames)),
-            Fault::Clock(..) => Err(self.unsupported(Capability::ClockFaults)),
+            other => Err(detsim_hosts::faults::refusal(self, &other)),
         }
     }
 

@@ -26,23 +26,3 @@ pub const NAME: &str = "sandbox";
 fn cannot(what: String) -> WorldError {
     WorldError::Unsupported { world: NAME, what }
 }
-
-/// What a process does later.
-#[derive(Debug)]
-#[doc(hidden)]
-pub enum Task {
-    /// It performs its calls that are due, and may take a turn.
-    Step,
-    /// It is asked for its status, or the answer is overdue.
-    Probe,
-}
-
-impl From<detsim_hosts::Step> for Task {
-    fn from(_: detsim_hosts::Step) -> Task {
-        Task::Step
-    }
-}
-
-/// Connections carry only bytes.
-type Kernel = detsim_kernel::Kernel<std::convert::Infallible, Task>;
-type Event = detsim_kernel::Event<std::convert::Infallible, Task>;

@@ -18,9 +18,10 @@ use detcd::report::{Level, LogLine};
 use detcd::time::{Monotonic, Now, Wall};
 use detcd_wire::node::{Node, UNREADABLE};
 use detsim_harness::world::Exit;
+use detsim_hosts::{Event, Frame, Kernel, Task, host_of};
+use detsim_kernel::HostId;
 use detsim_kernel::effects::FaultEffect;
 use detsim_kernel::seed::Draw;
-use detsim_kernel::{Event, HostId};
 use detsim_record::MemberIndex;
 
 use self::sockets::Sockets;
@@ -28,8 +29,8 @@ pub use self::sockets::{CLIENT_PORT, PEER_PORT};
 use self::tap::Tap;
 use self::typed::TypedClients;
 use self::workers::{Job, Workers};
+use super::Shared;
 use super::observer::Probe;
-use super::{Frame, Kernel, Shared, Task, host_of};
 
 /// The exit code after SIGTERM.
 pub const TERMINATED: i32 = 143;
@@ -109,25 +110,21 @@ impl Detcd {
     }
 
     /// Handles an event, and those that are ready with it, as one iteration of the shell's loop.
-    pub(crate) fn turn(
-        &mut self,
-        world: &mut Shared,
-        first: Event<Frame, Task>,
-    ) -> Result<(), End> {
+    pub(crate) fn turn(&mut self, world: &mut Shared, first: Event) -> Result<(), End> {
         let host = host_of(self.index);
-        let now = now(&world.kernel, host);
+        let now = now(&world.testbed.kernel, host);
         self.handle(world, first, now);
-        while let Some(event) = world.kernel.next_in_batch(host) {
+        while let Some(event) = world.testbed.kernel.next_in_batch(host) {
             self.handle(world, event, now);
         }
         for _ in 0..TURN_STEPS {
             self.step(world, now)?;
             if !self.has_work() {
-                world.kernel.set_deadline(host, deadline(self.node.next_deadline()));
+                world.testbed.kernel.set_deadline(host, deadline(self.node.next_deadline()));
                 return Ok(());
             }
         }
-        world.kernel.set_deadline(host, deadline(now.monotonic));
+        world.testbed.kernel.set_deadline(host, deadline(now.monotonic));
         Ok(())
     }
 
@@ -136,10 +133,10 @@ impl Detcd {
         self.node.has_touched() || self.node.core.has_work(clients)
     }
 
-    fn handle(&mut self, world: &mut Shared, event: Event<Frame, Task>, now: Now) {
+    fn handle(&mut self, world: &mut Shared, event: Event, now: Now) {
         match event {
             Event::Message(socket, Frame::Raft(message)) => {
-                let number = *world.kernel.token(socket);
+                let number = *world.testbed.kernel.token(socket);
                 if let Some(from) = self.node.wire.peers.bypassed_from(number, now) {
                     self.node.core.queues.peer_inputs.push(Input::Raft { from, message });
                 }
@@ -148,7 +145,7 @@ impl Detcd {
                 self.typed.receive(world, socket, frame, &mut self.node.core);
             }
             Event::Closed(socket, _) if self.typed.has(socket) => {
-                self.typed.closed(&mut world.kernel, socket, &mut self.node.core);
+                self.typed.closed(&mut world.testbed.kernel, socket, &mut self.node.core);
             }
             Event::Accepted(_) | Event::Writable(_) | Event::Bytes(..) | Event::Closed(..) => {
                 self.sockets.handle(world, event, (&mut self.node, &mut self.typed), now);
@@ -157,18 +154,20 @@ impl Detcd {
             Event::Task(Task::Boot) => self.workers.run(world, Job::Open, &mut self.node),
             Event::Task(Task::Deliver(input)) => self.node.core.submit(*input),
             Event::Task(Task::Terminate) => {
-                world.kernel.stop_listening(host_of(self.index), CLIENT_PORT);
+                world.testbed.kernel.stop_listening(host_of(self.index), CLIENT_PORT);
                 self.node.shut_down(now);
-                self.typed.shut_down(&mut world.kernel);
+                self.typed.shut_down(&mut world.testbed.kernel);
             }
             Event::DiskDone(lane) => self.workers.finish(world, lane, &mut self.node, now),
             Event::DiskRecovered => {
                 self.workers.resume(world, &mut self.node);
                 for (takes, task) in self.hung_work.drain(..) {
-                    world.kernel.schedule(host_of(self.index), takes, task);
+                    world.testbed.kernel.schedule(host_of(self.index), takes, task);
                 }
             }
-            Event::Message(_, Frame::Server(_)) | Event::Crashed | Event::Task(Task::App) => {
+            Event::Message(_, Frame::Server(_))
+            | Event::Crashed
+            | Event::Task(Task::Step | Task::Probe) => {
                 unreachable!("{event:?} is not for a member")
             }
         }
@@ -188,7 +187,7 @@ impl Detcd {
         self.node.core.step(now, &mut tap);
         if let Some(end) = tap.end {
             // What it has sent so far is in its sockets' buffers.
-            self.sockets.flush(&mut world.kernel, &mut self.node, now);
+            self.sockets.flush(&mut world.testbed.kernel, &mut self.node, now);
             return Err(end);
         }
         // A job may fail at once, and the node then has a line to log.
@@ -198,7 +197,7 @@ impl Detcd {
             actions.drain(..).try_for_each(|action| self.perform(world, action, now))?;
             self.actions = actions;
         }
-        self.sockets.flush(&mut world.kernel, &mut self.node, now);
+        self.sockets.flush(&mut world.testbed.kernel, &mut self.node, now);
         let Some(stop) = self.node.core.exit() else { return Ok(()) };
         let is_terminated = self.is_stopping && stop.exit_code == 0;
         let code = if is_terminated { TERMINATED } else { stop.exit_code.into() };
@@ -209,9 +208,11 @@ impl Detcd {
         let host = host_of(self.index);
         match action {
             NodeAction::Connect { connection, host: name, port, .. } => {
-                self.sockets.connect(&mut world.kernel, host, connection, (&name, &port));
+                self.sockets.connect(&mut world.testbed.kernel, host, connection, (&name, &port));
             }
-            NodeAction::Close(connection) => self.sockets.close(&mut world.kernel, connection),
+            NodeAction::Close(connection) => {
+                self.sockets.close(&mut world.testbed.kernel, connection)
+            }
             NodeAction::Log(job) => self.workers.run(world, Job::Log(job), &mut self.node),
             NodeAction::Database(job) => {
                 self.workers.run(world, Job::Database(job), &mut self.node)
@@ -219,17 +220,17 @@ impl Detcd {
             NodeAction::CloseLog => self.workers.run(world, Job::CloseLog, &mut self.node),
             NodeAction::Work(work) => {
                 let takes = world.work.duration(world.options.work.0, world.options.work.1);
-                let disk = world.kernel.disk(host);
+                let disk = world.testbed.kernel.disk(host);
                 let (done, waits) = disk.meter(|| Input::WorkDone(Box::new(work.run())));
                 let task = Task::Deliver(Box::new(done));
                 match !waits.is_zero() && disk.is_hung() {
                     true => self.hung_work.push((takes + waits, task)),
-                    false => world.kernel.schedule(host, takes + waits, task),
+                    false => world.testbed.kernel.schedule(host, takes + waits, task),
                 }
             }
             NodeAction::Resolve(name) => {
-                let answer = Input::Resolved(Box::new(world.kernel.names().resolve(&name)));
-                world.kernel.schedule(host, LOOKUP, Task::Deliver(Box::new(answer)));
+                let answer = Input::Resolved(Box::new(world.testbed.kernel.names().resolve(&name)));
+                world.testbed.kernel.schedule(host, LOOKUP, Task::Deliver(Box::new(answer)));
             }
             // Only members write to peer connections, so unreadable data is a bug.
             NodeAction::LogLine(line)
@@ -253,7 +254,7 @@ impl Detcd {
         self.is_stopping = true;
         let line = LogLine::new(Level::Info, "received signal; shutting down");
         world.log(self.index, line.with("signal", "terminated"));
-        world.kernel.schedule(host_of(self.index), Duration::ZERO, Task::Terminate);
+        world.testbed.kernel.schedule(host_of(self.index), Duration::ZERO, Task::Terminate);
     }
 
     /// Counts the jobs that a hung disk has kept from starting.

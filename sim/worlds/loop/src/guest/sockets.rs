@@ -9,10 +9,11 @@ use detcd::time::Now;
 use detcd_wire::client::{MetricsRequest, PortRole};
 use detcd_wire::node::PEER_KEEP_ALIVE;
 use detcd_wire::node::{EOF, Node, Port};
+use detsim_hosts::{Event, Kernel};
+use detsim_kernel::HostId;
 use detsim_kernel::net::{CloseReason, SocketId};
-use detsim_kernel::{Event, HostId};
 
-use super::super::{Frame, Kernel, Shared, Task, Wire};
+use super::super::{Shared, Wire};
 use super::typed::TypedClients;
 
 /// The tokens of the listeners. Those of connections are the node's numbers, which are smaller.
@@ -82,11 +83,11 @@ impl Sockets {
     pub fn handle(
         &mut self,
         world: &mut Shared,
-        event: Event<Frame, Task>,
+        event: Event,
         (node, typed): (&mut Node, &mut TypedClients),
         now: Now,
     ) {
-        let kernel = &mut world.kernel;
+        let kernel = &mut world.testbed.kernel;
         let (Event::Accepted(id)
         | Event::Writable(id)
         | Event::Bytes(id, _)
@@ -142,7 +143,7 @@ impl Sockets {
             && let Some((id, input)) = self.backlog.pop_first()
         {
             if world.options.wire == Wire::Messages {
-                typed.accept(&mut world.kernel, id);
+                typed.accept(&mut world.testbed.kernel, id);
                 continue;
             }
             let number = node.accept(port, false);
@@ -150,12 +151,12 @@ impl Sockets {
             if world.is_secure {
                 node.secured(number);
             }
-            if let Credentials::Certificate(name) = &world.clients.credentials {
+            if let Credentials::Certificate(name) = &world.testbed.clients.credentials {
                 node.certified(number, name.clone());
             }
             self.clients.insert(number, id.peer());
-            self.add(&mut world.kernel, number, id, input);
-            self.attend(&mut world.kernel, node, number, now);
+            self.add(&mut world.testbed.kernel, number, id, input);
+            self.attend(&mut world.testbed.kernel, node, number, now);
         }
     }
 

@@ -11,11 +11,12 @@ use detcd::proto::raftpb::MessageType;
 use detcd::storage::database::{PinId, SnapshotTask};
 use detcd::time::Now;
 use detcd_wire::{ids, node};
+use detsim_hosts::{Frame, Task, host_of};
 use detsim_language::fault::{SNAPSHOT_TIMEOUT, Side};
 use detsim_record::OpId;
 
 use super::super::observer::Probe;
-use super::super::{Frame, Shared, Task, Wire, host_of};
+use super::super::{Shared, Wire};
 use super::End;
 use super::sockets::Sockets;
 use super::typed::TypedClients;
@@ -44,7 +45,7 @@ impl Tap<'_> {
         }
         let is_typed = self.world.options.wire == Wire::Messages;
         let stream = is_typed.then(|| self.wire.peers.bypass_to(to, kind, node.now)).flatten();
-        let kernel = &mut self.world.kernel;
+        let kernel = &mut self.world.testbed.kernel;
         let socket = stream.and_then(|number| self.sockets.id(number));
         // Without room in the window, the production transport queues the message or drops it.
         let Some(socket) = socket.filter(|socket| kernel.is_writable(*socket)) else {
@@ -67,7 +68,8 @@ impl Tap<'_> {
         match self.world.options.wire {
             Wire::Messages => Some(OpId(own)),
             Wire::Bytes => {
-                let (socket, all) = (self.sockets.client(connection)?, &self.world.connections);
+                let (socket, all) =
+                    (self.sockets.client(connection)?, &self.world.testbed.connections);
                 [own, 0].iter().find_map(|stream| all.operations.get(&(socket, *stream)).copied())
             }
         }
@@ -86,7 +88,7 @@ impl Transport for Tap<'_> {
             | Output::StreamEnd { .. }
                 if self.world.options.wire == Wire::Messages =>
             {
-                self.typed.send(&mut self.world.kernel, output);
+                self.typed.send(&mut self.world.testbed.kernel, output);
             }
             output => self.wire.send(output, node),
         }
@@ -105,7 +107,7 @@ impl Transport for Tap<'_> {
             if self.world.drops_class(index, *to, kind) {
                 let status = Input::SnapshotStatus { peer: *to, delivered: false };
                 let task = Task::Deliver(Box::new(status));
-                return self.world.kernel.schedule(host_of(index), SNAPSHOT_TIMEOUT, task);
+                return self.world.testbed.kernel.schedule(host_of(index), SNAPSHOT_TIMEOUT, task);
             }
         }
         self.wire.on_disk_event(event, node);
@@ -127,8 +129,8 @@ impl Transport for Tap<'_> {
 
     fn shut_down(&mut self) {
         self.wire.shut_down();
-        self.typed.shut_down(&mut self.world.kernel);
-        self.world.kernel.stop_listening(host_of(self.probe.index), super::CLIENT_PORT);
+        self.typed.shut_down(&mut self.world.testbed.kernel);
+        self.world.testbed.kernel.stop_listening(host_of(self.probe.index), super::CLIENT_PORT);
     }
 
     fn clients(&self) -> usize {
@@ -144,7 +146,7 @@ impl Transport for Tap<'_> {
         }
         if self.end.is_none() {
             self.wire.on_input(input, now);
-            self.world.kernel.step(host_of(self.probe.index));
+            self.world.testbed.kernel.step(host_of(self.probe.index));
             self.probe.input(self.world, input);
         }
     }

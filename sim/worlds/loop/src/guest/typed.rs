@@ -8,10 +8,11 @@ use detcd::id::{RequestId, StreamId};
 use detcd::member::io::{Input, Output};
 use detsim_client::convert::Shape;
 use detsim_client::{ClientFrame, ServerFrame};
+use detsim_hosts::{Frame, Kernel};
 use detsim_kernel::net::SocketId;
 use detsim_record::OpId;
 
-use super::super::{Frame, Kernel, Shared};
+use super::super::Shared;
 
 #[derive(Clone, Copy, Debug)]
 struct OpenCall {
@@ -84,7 +85,7 @@ impl TypedClients {
             ClientFrame::Cancel(name) => {
                 if let Some(call) = self.calls.remove(&name) {
                     node.submit(call.cancel(name));
-                    self.close_if_draining(&mut world.kernel, socket);
+                    self.close_if_draining(&mut world.testbed.kernel, socket);
                 }
             }
             // The member has ended the stream meanwhile.

@@ -14,11 +14,11 @@ use detcd::storage::schema::DatabaseImage;
 use detcd::time::Now;
 use detcd_wire::node::Node;
 use detsim_hosts::disk::VirtualDisk;
-use detsim_hosts::path;
+use detsim_hosts::{host_of, path};
 use detsim_record::{DiskTransition, FileStats, Held, MemberIndex, Time};
 
+use super::super::Shared;
 use super::super::observer::{Transitions, WorkerCounts};
-use super::super::{Shared, host_of};
 
 /// The message that storage logs after truncating a torn log tail.
 const REPAIRED: &str = "repaired WAL";
@@ -77,7 +77,7 @@ impl Workers {
         let is_kept = |name: &&String| {
             *name == "db" || [".snap", ".snap.db", ".broken"].iter().any(|it| name.ends_with(it))
         };
-        let names = world.disk(self.index).names(&world.hosts[self.index].dirs.1);
+        let names = world.disk(self.index).names(&world.testbed.hosts[self.index].dirs.1);
         let temporary_files = (names.len() - names.iter().filter(is_kept).count()) as u64;
         let held = Held { pins: pins as u64, receipts: receipts as u64, temporary_files };
         WorkerCounts { files: self.files, held, abandoned_transfers: self.abandoned_transfers }
@@ -101,12 +101,12 @@ impl Workers {
         if node.core.exit().is_some() {
             return;
         }
-        if !world.kernel.begin_io(host, lane as usize) {
+        if !world.testbed.kernel.begin_io(host, lane as usize) {
             return self.states[lane as usize] = (WorkerState::Hung(job), began);
         }
         let state = match job {
             Job::Open => self.open(world, node).map_err(|error| {
-                node.opened(Err(error), [0; 32], super::now(&world.kernel, host));
+                node.opened(Err(error), [0; 32], super::now(&world.testbed.kernel, host));
             }),
             Job::Log(job) => self.write_log(world, job).map_err(|it| node.core.log_done(Err(it))),
             Job::Database(job) => {
@@ -119,7 +119,7 @@ impl Workers {
         };
         if let Ok(state) = state {
             self.states[lane as usize] = (state, began);
-            world.kernel.end_io(host, lane as usize);
+            world.testbed.kernel.end_io(host, lane as usize);
         }
     }
 
@@ -147,7 +147,7 @@ impl Workers {
         let has_database = disk.names(&snap_dir).iter().any(|name| name == "db");
         let engine = world.engine.as_ref().filter(|_| has_database);
         let damage = engine.and_then(|it| it.check(&disk.fork(0), &format!("{snap_dir}/db")).ok());
-        world.hosts[self.index].dirs = (wal_dir, snap_dir);
+        world.testbed.hosts[self.index].dirs = (wal_dir, snap_dir);
         let (engine, wal) = (world.engine.clone(), world.options.wal);
         let (files, mut lines): (Arc<dyn Disk>, _) = (Arc::new(disk), Vec::new());
         let opened =
@@ -188,7 +188,7 @@ impl Workers {
         let (done, lines) = (log.perform(job)?, log.take_lines());
         self.observe_job(world, (Lane::Log, name), changes, lines);
         if matches!(done, LogDone::Purged) {
-            self.count_logs(&world.disk(self.index), &world.hosts[self.index].dirs);
+            self.count_logs(&world.disk(self.index), &world.testbed.hosts[self.index].dirs);
         }
         Ok(WorkerState::Log(done))
     }
@@ -204,7 +204,7 @@ impl Workers {
         let (done, lines) = (worker.perform(job)?, worker.take_lines());
         self.observe_job(world, (Lane::Database, name), changes, lines);
         if matches!(done, DatabaseDone::Purged) {
-            let names = world.disk(self.index).names(&world.hosts[self.index].dirs.1);
+            let names = world.disk(self.index).names(&world.testbed.hosts[self.index].dirs.1);
             let received = indexes(&names, ".snap.db").filter(|index| *index < self.newest);
             self.files.received = received.count() as u64;
             self.files.done += 1;
@@ -213,7 +213,7 @@ impl Workers {
     }
 
     fn changes(&self, world: &Shared) -> u64 {
-        world.kernel.disk(host_of(self.index)).changes()
+        world.testbed.kernel.disk(host_of(self.index)).changes()
     }
 
     /// Records a job, before which the disk had seen so many `changes`.
@@ -226,7 +226,7 @@ impl Workers {
     ) {
         lines.into_iter().for_each(|line| world.log(self.index, line));
         if name != "log" {
-            world.fact((name, self.index));
+            world.testbed.fact((name, self.index));
         }
         let operations = self.changes(world) - changes;
         if operations > 0

@@ -7,13 +7,14 @@ use detcd::driver::node::Context;
 use detcd::id::{ClusterId, MemberId};
 use detcd::member::io::{Input, Note, Output, STEP_BUDGET};
 use detcd::member::{Member, RaftView};
+use detsim_hosts::host_of;
 use detsim_record::{
     FileStats, Held, LogStats, MemberIndex, OpId, ProcessFlags, RarePaths, ResourceSample,
     Retention, Time,
 };
 use thiserror::Error;
 
-use super::super::{DatabaseKind, Shared, host_of};
+use super::super::{DatabaseKind, Shared};
 use super::meter::Meter;
 use super::{Seen, raft_view, trace};
 
@@ -108,7 +109,7 @@ impl Probe {
             identity: self.identity?,
             at: world.now(),
             member: self.index,
-            incarnation: world.kernel.incarnation(host_of(self.index)) - 1,
+            incarnation: world.testbed.kernel.incarnation(host_of(self.index)) - 1,
             generation: world.observer.generation(self.index),
         })
     }
@@ -129,8 +130,8 @@ impl Probe {
 
     /// Sees an input before the member does.
     pub fn input(&mut self, world: &mut Shared, input: &Input) {
-        let now = world.kernel.now();
-        trace::input(&mut world.kernel.trace, now, self.index, input);
+        let now = world.testbed.kernel.now();
+        trace::input(&mut world.testbed.kernel.trace, now, self.index, input);
         world.steps += 1;
         self.meter.input(input, self.recorded);
         match input {
@@ -147,8 +148,8 @@ impl Probe {
     /// Sees an output before it takes effect.
     pub fn output(&mut self, world: &mut Shared, output: &Output, member: &Member) {
         self.identify(world, member);
-        let now = world.kernel.now();
-        trace::output(&mut world.kernel.trace, now, self.index, output);
+        let now = world.testbed.kernel.now();
+        trace::output(&mut world.testbed.kernel.trace, now, self.index, output);
         self.meter.output(output);
         match output {
             Output::Log(staged) => world.observer.ledger.staged(self.index, staged),
@@ -221,7 +222,7 @@ impl Probe {
             receipts: workers.held.receipts.max(receipts as u64),
             ..workers.held
         };
-        let syncs = world.kernel.disk(host_of(self.index)).syncs();
+        let syncs = world.testbed.kernel.disk(host_of(self.index)).syncs();
         world.observer.internals.measured.push(ResourceSample {
             at: seen.at,
             cluster: seen.identity.1.0,

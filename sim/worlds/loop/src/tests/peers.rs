@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use detcd_wire::node::UNREADABLE;
 use detsim_harness::world::{Faults, Hosts, WorldEvent};
+use detsim_hosts::CLIENTS;
 use detsim_language::fault::Fault;
 use detsim_language::fault::{
     CrashPoint, CrashTrigger, EffectCounts, End, FaultEffect, FaultTarget, LinkQuality,
@@ -11,7 +12,7 @@ use detsim_language::fault::{
 use detsim_record::Outcome;
 
 use super::{N1, N2, ask, cut, leader, next, on_both_wires, put, run};
-use crate::{CLIENTS, LoopWorld, Wire};
+use crate::{LoopWorld, Wire};
 
 const LOST: &str = "lost TCP streaming connection";
 
@@ -91,7 +92,7 @@ fn a_process_is_killed_before_or_after_a_message_of_a_class() {
 #[test]
 fn a_member_that_cannot_read_what_a_peer_writes_ends_as_in_a_panic() {
     on_both_wires(1, |world| {
-        let kernel = &mut world.shared.kernel;
+        let kernel = &mut world.shared.testbed.kernel;
         let socket = kernel.connect(CLIENTS, "10.0.0.1:2380".to_owned(), 0);
         kernel.next(kernel.now()).expect("it is writable");
         kernel.write(socket, Bytes::from_static(b"nonsense\r\n\r\n"));

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use detsim_harness::world::World;
 use detsim_harness::world::{Clients, Faults, Hosts};
+use detsim_hosts::host_of;
 use detsim_language::fault::Fault;
 use detsim_language::fault::{DiskFault, End, MessageClass, NetworkFault};
 use detsim_record::{Call, MemberIndex, OpId, Outcome};
 
 use super::{N1, ask, cut, get, on_both_wires, outcome, put, run};
-use crate::{LoopWorld, guest, host_of};
+use crate::{LoopWorld, guest};
 
 /// Invokes a write, operation 1, that the member takes and cannot finish.
 fn stall(world: &mut LoopWorld) {
@@ -25,7 +26,7 @@ fn invoke(world: &mut LoopWorld, op: u32, call: &Call) {
 
 /// How many requests the member works on.
 fn requests(world: &LoopWorld) -> u64 {
-    let now = guest::now(&world.shared.kernel, host_of(N1)).monotonic;
+    let now = guest::now(&world.shared.testbed.kernel, host_of(N1)).monotonic;
     let member = world.detcd(N1).and_then(|it| it.member()).expect("it runs");
     member.stats(now).expect("it serves").requests
 }

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_harness::world::{Clients, Faults, Hosts, WorldEvent};
+use detsim_hosts::host_of;
 use detsim_language::fault::Fault;
 use detsim_language::fault::{End, NetworkFault};
 use detsim_record::{Blob, Call, OpId, Outcome, Put, Watch, WatchMessage};
 
 use super::{N1, on_both_wires, run};
-use crate::{LoopWorld, Options, Wire, guest, host_of};
+use crate::{LoopWorld, Options, Wire, guest};
 
 fn serving() -> LoopWorld {
     let mut world = LoopWorld::cluster(Options::new(1), 1);
@@ -95,7 +96,7 @@ fn progress_responses_reach_all_watches_on_a_shared_stream() {
 
 /// How many watchers the member has.
 fn watchers(world: &mut LoopWorld) -> u64 {
-    let now = guest::now(&world.shared.kernel, host_of(N1)).monotonic;
+    let now = guest::now(&world.shared.testbed.kernel, host_of(N1)).monotonic;
     let member = world.detcd(N1).and_then(|it| it.member()).expect("it runs");
     member.stats(now).expect("it serves").watchers
 }

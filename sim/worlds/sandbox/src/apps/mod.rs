@@ -10,13 +10,12 @@ use std::time::Duration;
 use detsim_client::app::{self, Output, Stream};
 use detsim_client::tap::Taps;
 use detsim_guest::protocol::{self, Stalls};
-use detsim_harness::world::{AppEvent, Exit, Program, WorldError, WorldEvent};
-use detsim_hosts::{self as hosts, OnKernel, host_of};
-use detsim_kernel::{Event, HostId};
-use detsim_language::capability::{Capabilities, Capability};
+use detsim_harness::world::{AppEvent, Program, WorldError, WorldEvent};
+use detsim_hosts::{Event, OnKernel, host_of};
+use detsim_kernel::HostId;
+use detsim_language::capability::Capability;
 use detsim_record::MemberIndex;
 use detsim_servers::tls::Tls;
-use rand_chacha::rand_core::RngCore;
 
 use crate::affinity::Pinned;
 use crate::probe;
@@ -44,16 +43,14 @@ pub struct WithApps<W> {
     /// Before the world, which may have pinned the thread first, and must release it last.
     _pinned: Option<Pinned>,
     inner: W,
-    capabilities: Capabilities,
     tls: Option<&'static Tls>,
     apps: BTreeMap<MemberIndex, AppHost>,
     /// By the application's host, and the guest's number for the socket.
     taps: Taps<(MemberIndex, u32)>,
     /// The connections between applications, each until it shows a call of etcd's API.
     between_apps: Taps<(MemberIndex, u32)>,
-    /// Events that `advance` has not returned yet.
+    /// Events that `advance` has not returned yet. They precede those of the inner world.
     happened: VecDeque<WorldEvent>,
-    hashes_memory: bool,
     /// The processor time of the processes that have ended.
     cpu_time: Duration,
 }
@@ -62,33 +59,21 @@ pub struct WithApps<W> {
 struct AppHost {
     process: Option<Process>,
     output: Output,
-    exit: Option<Exit>,
     /// Its process has exited with code 0, and is not reaped yet.
     has_succeeded: bool,
 }
 
 impl<W: OnKernel> WithApps<W> {
     /// Adds applications to a world without hosts. With `tls`, they find its certificates.
-    pub fn new(inner: W, tls: Option<&'static Tls>) -> WithApps<W> {
-        let mut capabilities = inner.capabilities().clone();
+    pub fn new(mut inner: W, tls: Option<&'static Tls>) -> WithApps<W> {
+        let capabilities = &mut inner.testbed_mut().capabilities;
         match probe() {
             Ok(_) => capabilities.grant(Capability::Apps),
             Err(unavailable) => capabilities.deny(Capability::Apps, unavailable.to_string()),
         }
-        let (apps, taps, happened, hashes_memory, cpu_time) = Default::default();
+        let (apps, taps, between_apps, happened, cpu_time) = Default::default();
         let _pinned = Pinned::current_thread();
-        WithApps {
-            _pinned,
-            inner,
-            capabilities,
-            tls,
-            apps,
-            taps,
-            between_apps: Taps::default(),
-            happened,
-            hashes_memory,
-            cpu_time,
-        }
+        WithApps { _pinned, inner, tls, apps, taps, between_apps, happened, cpu_time }
     }
 
     fn app(&mut self, host: MemberIndex) -> &mut AppHost {
@@ -101,15 +86,9 @@ impl<W: OnKernel> WithApps<W> {
         WorldError::Unsupported { world: self.inner.name(), what }
     }
 
-    /// The seed of a host's process with this number.
-    fn seed_of(&mut self, host: MemberIndex, incarnation: u32) -> u64 {
-        let name = format!("app/{}/{incarnation}", self.inner.members()[host.0].0);
-        self.inner.kernel().streams().stream(&name).next_u64()
-    }
-
     fn command(&self, program: &Program) -> Result<Command, WorldError> {
         let read = |name: &String| match std::fs::read(name) {
-            Ok(content) => Ok((hosts::path(name), content.into())),
+            Ok(content) => Ok((detsim_hosts::path(name), content.into())),
             Err(error) => Err(WorldError::Harness(format!("{name}: {error}"))),
         };
         let mut files: BTreeMap<_, _> = program.files.iter().map(read).collect::<Result<_, _>>()?;
@@ -136,29 +115,21 @@ impl<W: OnKernel> WithApps<W> {
     ) -> Result<(), WorldError> {
         assert!(self.app(host).process.is_none(), "the runner starts one process at a time");
         let command = self.command(program)?;
-        let incarnation = self.inner.kernel().incarnation(host_of(host)) + 1;
-        let (seed, kernel) = (self.seed_of(host, incarnation), self.inner.kernel());
-        kernel.trace.fact(kernel.now(), ("start", host, &command.arguments, wipes));
-        if wipes {
-            kernel.wipe_disk(host_of(host));
-        }
-        let process = Process::start(kernel, host_of(host), command, seed);
+        let process = Process::launch(self.testbed_mut(), host, command, wipes);
         let mut process = process.map_err(|unavailable| self.cannot(&unavailable.0, host))?;
         process.post(&protocol::Event::Stall { stalls: preemption_points(&process.program) });
+        self.testbed_mut().hosts[host].exit = None;
         let app = self.app(host);
-        (app.process, app.exit) = (Some(process), None);
+        app.process = Some(process);
         app.output.begin_process();
         Ok(())
     }
 
-    fn handle(&mut self, host: MemberIndex, event: Event<W::Message, W::Task>) {
+    fn handle(&mut self, host: MemberIndex, event: Event) {
         let process = self.apps.get_mut(&host).and_then(|app| app.process.as_mut());
         let mut reports = Vec::new();
-        process.expect("only processes have events").handle(
-            self.inner.kernel(),
-            event,
-            &mut reports,
-        );
+        let kernel = &mut self.inner.testbed_mut().kernel;
+        process.expect("only processes have events").handle(kernel, event, &mut reports);
         reports.into_iter().for_each(|report| self.report(host, report));
     }
 
@@ -174,17 +145,17 @@ impl<W: OnKernel> WithApps<W> {
             Report::Traffic(socket, traffic) => self.overhear((host, socket), traffic),
             Report::Synced | Report::Stalled(..) => return,
             Report::Exited(status) => {
-                self.inner.kernel().kill(host_of(host));
+                self.testbed_mut().kernel.kill(host_of(host));
                 self.app(host).has_succeeded = status == Ok(0);
                 self.reap(host);
                 let exit = Command::exit(status, || self.app(host).output.last_words());
-                self.app(host).exit = Some(exit.clone());
+                self.testbed_mut().hosts[host].exit = Some(exit.clone());
                 return self.happened.push_back(WorldEvent::Exited { member: host, exit });
             }
             Report::Unsupported(what, stack) => {
                 let program = &self.app(host).process.as_ref().expect("it has reported").program;
                 let what = what + &symbols::place(program, &stack);
-                self.inner.kernel().kill(host_of(host));
+                self.testbed_mut().kernel.kill(host_of(host));
                 self.reap(host);
                 return self.happened.push_back(WorldEvent::Failed(self.cannot(&what, host)));
             }
@@ -226,8 +197,10 @@ impl<W: OnKernel> WithApps<W> {
 
     /// Ends the real process of a guest that has ended in the kernel, if there is one.
     fn reap(&mut self, host: MemberIndex) {
-        self.trace_memory(host);
-        let Some(process) = self.app(host).process.take() else { return };
+        let Some(mut process) = self.app(host).process.take() else { return };
+        if self.testbed().hashes_memory {
+            self.testbed_mut().fact(("memory", host, process.memory_hash()));
+        }
         self.cpu_time += process.cpu_time();
         let now = self.inner.now();
         let mut events = self.taps.close_all(|(owner, _)| *owner == host);
@@ -235,14 +208,5 @@ impl<W: OnKernel> WithApps<W> {
         let app = self.app(host);
         events.extend(app.output.end_process((now, now), std::mem::take(&mut app.has_succeeded)));
         self.tell(host, events);
-    }
-
-    /// Adds a guest's memory to the trace, if that is asked for.
-    fn trace_memory(&mut self, host: MemberIndex) {
-        let process = self.apps.get_mut(&host).and_then(|app| app.process.as_mut());
-        if let Some(process) = process.filter(|_| self.hashes_memory) {
-            let kernel = self.inner.kernel();
-            kernel.trace.fact(kernel.now(), ("memory", host, process.memory_hash()));
-        }
     }
 }

@@ -4,89 +4,33 @@
 use std::time::Duration;
 
 use detsim_client::app;
-use detsim_guest::protocol::Event;
-use detsim_harness::world::{
-    Backups, Clients, DiskState, Faults, Hosts, Launch, LoginScope, MemberStatus, Simulation,
-    World, WorldError, WorldEvent,
-};
-use detsim_hosts::{self as hosts, OnKernel, host_of};
-use detsim_kernel::seed::RandomSource;
-use detsim_kernel::{HostId, Kernel};
-use detsim_language::capability::Capabilities;
-use detsim_language::fault::{EffectCounts, Fault, FaultTarget, LinkQuality, Stall};
-use detsim_record::{Call, Evidence, Internals, MemberIndex, MemberName, OpId, Release, Time};
+use detsim_harness::world::{Backups, Exit, Hosts, Launch, MemberStatus, WorldError, WorldEvent};
+use detsim_hosts::{Event, OnKernel, Testbed, killed};
+use detsim_kernel::HostId;
+use detsim_language::fault::{Fault, Stall};
+use detsim_record::{Evidence, Internals, MemberIndex, MemberName, Release};
 
 use super::WithApps;
-use crate::process::{Process, SIGTERM};
+use crate::process::Process;
 
-impl<W: OnKernel> WithApps<W> {
+impl<W> WithApps<W> {
     fn hosts(&self) -> Vec<MemberIndex> {
         self.apps.keys().copied().collect()
     }
-
-    fn killed(&mut self, host: MemberIndex, reason: &str) {
-        self.reap(host);
-        self.app(host).exit = Some(hosts::killed(reason));
-    }
-
-    /// Injects a fault into the process of an application. One that has just exited has none.
-    fn signal(&mut self, host: MemberIndex, fault: &Fault) {
-        let (kernel, id) = (self.inner.kernel(), host_of(host));
-        let Some(process) = self.apps.get_mut(&host).and_then(|it| it.process.as_mut()) else {
-            return;
-        };
-        kernel.trace.fact(kernel.now(), format!("{fault:?}"));
-        match fault {
-            Fault::Stop(_) => process.notify(kernel, &Event::Signal { number: SIGTERM }),
-            Fault::Pause(_) => kernel.pause(id),
-            Fault::Resume(_) => kernel.resume(id),
-            _ => {
-                kernel.kill(id);
-                self.killed(host, "signal: killed");
-            }
-        }
-    }
 }
 
-impl<W: OnKernel> World for WithApps<W> {
-    fn name(&self) -> &'static str {
-        self.inner.name()
-    }
-
-    fn capabilities(&self) -> &Capabilities {
-        &self.capabilities
-    }
-
-    fn now(&self) -> Time {
-        self.inner.now()
-    }
-
-    fn advance(&mut self, until: Time) -> WorldEvent {
-        self.advance_alone(until)
-    }
-
-    fn backups(&mut self) -> Option<&mut dyn Backups> {
-        self.inner.backups()
-    }
-
-    fn simulation(&self) -> Option<&dyn Simulation> {
-        Some(self)
-    }
-
-    fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
-        Some(self)
-    }
-}
+detsim_hosts::implement_world!(WithApps<W>);
 
 impl<W: OnKernel> OnKernel for WithApps<W> {
-    type Message = W::Message;
-    type Task = W::Task;
-
-    fn kernel(&mut self) -> &mut Kernel<W::Message, W::Task> {
-        self.inner.kernel()
+    fn testbed(&self) -> &Testbed {
+        self.inner.testbed()
     }
 
-    fn dispatch(&mut self, id: HostId, event: detsim_kernel::Event<W::Message, W::Task>) {
+    fn testbed_mut(&mut self) -> &mut Testbed {
+        self.inner.testbed_mut()
+    }
+
+    fn dispatch(&mut self, id: HostId, event: Event) {
         match id.0.checked_sub(1).map(MemberIndex).filter(|it| self.apps.contains_key(it)) {
             Some(host) => self.handle(host, event),
             None => self.inner.dispatch(id, event),
@@ -95,6 +39,61 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
 
     fn take_event(&mut self) -> Option<WorldEvent> {
         self.happened.pop_front().or_else(|| self.inner.take_event())
+    }
+
+    fn before_fault(&mut self, fault: &Fault) -> Result<(), WorldError> {
+        if let Fault::Kill(it) | Fault::Stop(it) | Fault::Pause(it) | Fault::Resume(it) = fault
+            && let Some(process) = self.apps.get_mut(it).and_then(|app| app.process.as_mut())
+        {
+            let testbed = self.inner.testbed_mut();
+            testbed.fact(format!("{fault:?}"));
+            if let Fault::Stop(_) = fault {
+                process.terminate(&mut testbed.kernel);
+            }
+            return Ok(());
+        }
+        if let Fault::PowerLoss(hosts) = fault {
+            // Applications end before members, whatever the order of the hosts.
+            let apps = self.hosts().into_iter().filter(|host| hosts.contains(host));
+            apps.for_each(|host| self.killed(host, killed("power loss")));
+        }
+        self.inner.before_fault(fault)
+    }
+
+    fn killed(&mut self, host: MemberIndex, exit: Exit) {
+        if !self.apps.contains_key(&host) {
+            return self.inner.killed(host, exit);
+        }
+        self.reap(host);
+        self.testbed_mut().hosts[host].exit = Some(exit);
+    }
+
+    fn reseed(&mut self, host: MemberIndex) {
+        match self.apps.get_mut(&host).and_then(|app| app.process.as_mut()) {
+            Some(process) => process.reseed(self.inner.testbed(), host),
+            None => self.inner.reseed(host),
+        }
+    }
+
+    fn offline_tools(&mut self) -> Option<&mut dyn Backups> {
+        self.inner.offline_tools()
+    }
+
+    fn enter_generation(&mut self, member: MemberIndex, generation: usize) {
+        self.inner.enter_generation(member, generation);
+    }
+
+    fn take_internals(&mut self) -> Internals {
+        self.inner.take_internals()
+    }
+
+    fn check_stall_sites(&self, stall: &Stall) -> Result<(), WorldError> {
+        self.inner.check_stall_sites(stall)
+    }
+
+    fn cpu_time(&self) -> Duration {
+        let running = self.apps.values().filter_map(|app| app.process.as_ref());
+        self.inner.cpu_time() + self.cpu_time + running.map(Process::cpu_time).sum::<Duration>()
     }
 }
 
@@ -127,6 +126,7 @@ impl<W: OnKernel> Hosts for WithApps<W> {
     fn add_app(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
         let host = self.inner.add_member(name)?;
         self.apps.entry(host).or_default();
+        self.testbed_mut().hosts[host].is_app = true;
         Ok(host)
     }
 
@@ -139,7 +139,7 @@ impl<W: OnKernel> Hosts for WithApps<W> {
 
     fn status(&mut self, member: MemberIndex) -> MemberStatus {
         let Some(app) = self.apps.get(&member) else { return self.inner.status(member) };
-        let (running, exit) = (app.process.is_some(), app.exit.clone());
+        let (running, exit) = (app.process.is_some(), self.testbed().hosts[member].exit.clone());
         MemberStatus { running, ready: running, exit, ..MemberStatus::default() }
     }
 
@@ -162,97 +162,5 @@ impl<W: OnKernel> Hosts for WithApps<W> {
             evidence.logs[host] = app.output.into_record();
         }
         evidence
-    }
-}
-
-impl<W: OnKernel> Faults for WithApps<W> {
-    fn inject(&mut self, fault: Fault) -> Result<(), WorldError> {
-        match &fault {
-            Fault::Kill(host) | Fault::Stop(host) | Fault::Pause(host) | Fault::Resume(host)
-                if self.apps.contains_key(host) =>
-            {
-                self.signal(*host, &fault);
-                Ok(())
-            }
-            Fault::PowerLoss(hosts) => {
-                let apps = self.hosts().into_iter().filter(|host| hosts.contains(host));
-                apps.for_each(|host| self.killed(host, "power loss"));
-                self.inner.inject(fault)
-            }
-            _ => self.inner.inject(fault),
-        }
-    }
-
-    fn check_stall(&self, stall: &Stall) -> Result<(), WorldError> {
-        self.inner.check_stall(stall)
-    }
-
-    fn link_quality(&self) -> LinkQuality {
-        self.inner.link_quality()
-    }
-
-    fn effect_counts(&self, target: FaultTarget) -> EffectCounts {
-        self.inner.effect_counts(target)
-    }
-}
-
-impl<W: OnKernel> Clients for WithApps<W> {
-    fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
-        self.inner.invoke(op, member, call, timeout);
-    }
-
-    fn close(&mut self, op: OpId) {
-        self.inner.close(op);
-    }
-
-    fn log_in(&mut self, token: &str, scope: LoginScope) {
-        self.inner.log_in(token, scope);
-    }
-}
-
-impl<W: OnKernel> Simulation for WithApps<W> {
-    fn trace_hash(&self) -> u64 {
-        self.inner.trace_hash()
-    }
-
-    fn hash_memory(&mut self) {
-        self.hashes_memory = true;
-        self.inner.hash_memory();
-    }
-
-    fn guest_cpu_time(&self) -> Duration {
-        let running = self.apps.values().filter_map(|app| app.process.as_ref());
-        self.inner.guest_cpu_time()
-            + self.cpu_time
-            + running.map(Process::cpu_time).sum::<Duration>()
-    }
-
-    fn keep_trace(&mut self) {
-        self.inner.keep_trace();
-    }
-
-    fn trace(&self) -> Vec<String> {
-        self.inner.trace()
-    }
-
-    fn branch(&mut self, number: u64, kinds: &[RandomSource]) {
-        self.inner.branch(number, kinds);
-        for host in self.hosts().into_iter().filter(|_| kinds.contains(&RandomSource::Clocks)) {
-            let incarnation = self.inner.kernel().incarnation(host_of(host));
-            let seed = self.seed_of(host, incarnation);
-            self.app(host).process.iter_mut().for_each(|it| it.post(&Event::Seed { seed }));
-        }
-    }
-
-    fn disk(&self, member: MemberIndex) -> DiskState {
-        self.inner.disk(member)
-    }
-
-    fn enter(&mut self, member: MemberIndex, generation: usize) {
-        self.inner.enter(member, generation);
-    }
-
-    fn internals(&mut self) -> Internals {
-        self.inner.internals()
     }
 }

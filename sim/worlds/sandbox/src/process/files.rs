@@ -2,16 +2,15 @@
 //! time and meet no fault. Among those are the real machine's shared libraries.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt::Debug;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use bytes::Bytes;
 use detsim_guest::protocol::{self, FileOperation, Reply};
-use detsim_kernel::Kernel;
+use detsim_hosts::Kernel;
 use detsim_kernel::disk::{Disk, File, LANES, Metadata, digest};
 
-use super::{Process, Report, Task, dns};
+use super::{Process, Report, dns};
 use crate::cpuid;
 
 const LIBRARY_DIRECTORIES: [&str; 4] = ["lib", "lib64", "usr/lib", "usr/lib64"];
@@ -223,12 +222,7 @@ impl Files {
 }
 
 impl Process {
-    pub(super) fn request<M: Debug, T: Task>(
-        &mut self,
-        kernel: &mut Kernel<M, T>,
-        thread: u32,
-        operation: FileOperation,
-    ) {
+    pub(super) fn request(&mut self, kernel: &mut Kernel, thread: u32, operation: FileOperation) {
         if let Some(reply) = self.files.on_fixed(&operation) {
             return self.notify(kernel, &protocol::Event::Answer { thread, reply });
         }
@@ -236,7 +230,7 @@ impl Process {
         self.begin_operations(kernel);
     }
 
-    pub(super) fn begin_operations<M: Debug, T: Task>(&mut self, kernel: &mut Kernel<M, T>) {
+    pub(super) fn begin_operations(&mut self, kernel: &mut Kernel) {
         while !self.files.waiting.is_empty()
             && let Some(lane) = self.files.lanes.iter().position(Option::is_none)
             && kernel.begin_io(self.host, lane)
@@ -249,9 +243,9 @@ impl Process {
         }
     }
 
-    pub(super) fn disk_done<M: Debug, T: Task>(
+    pub(super) fn disk_done(
         &mut self,
-        kernel: &mut Kernel<M, T>,
+        kernel: &mut Kernel,
         lane: usize,
         reports: &mut Vec<Report>,
     ) {

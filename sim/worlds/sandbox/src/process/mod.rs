@@ -11,7 +11,6 @@ mod sockets;
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt::Debug;
 use std::hash::Hash;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -20,28 +19,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use detsim_guest::protocol::{self, Call, Clocks, NEVER, Program, QUANTUM_NS};
 use detsim_harness::world::Exit;
-use detsim_hosts::Step;
-use detsim_kernel::{Event, HostId, Kernel, Monotonic, Time};
+use detsim_hosts::{Event, Kernel, Task, Testbed, host_of};
+use detsim_kernel::{HostId, Monotonic, Time};
+use detsim_record::MemberIndex;
 use detsim_servers::tls::Tls;
+use rand_chacha::rand_core::RngCore;
 
 use self::files::Files;
 use self::sockets::Sockets;
 use crate::child::{Child, Unavailable, probe};
 use crate::cpuid;
 
-/// The kernel's tokens of a guest's sockets are below this.
-pub const TOKENS: u32 = 1 << 31;
-
 /// The signal that asks a process to stop.
-pub const SIGTERM: u32 = 15;
+const SIGTERM: u32 = 15;
 
 /// Where guests find their certificates.
 pub const CERTIFICATES: &str = "etc/etcd";
-
-/// The tasks of a kernel on which such a process can run.
-pub trait Task: Debug + From<Step> {}
-
-impl<T: Debug + From<Step>> Task for T {}
 
 /// The address of a host: `10.0.0.1` is that of the first member.
 pub fn address_of(host: HostId) -> Ipv4Addr {
@@ -134,8 +127,8 @@ pub struct Process {
 
 impl Process {
     /// Starts a program on a host that has no process.
-    pub fn start<M: Debug, T: Task>(
-        kernel: &mut Kernel<M, T>,
+    pub fn start(
+        kernel: &mut Kernel,
         host: HostId,
         command: Command,
         seed: u64,
@@ -185,12 +178,35 @@ impl Process {
         Ok(process)
     }
 
+    /// Starts a program on a testbed's host, with a seed from that host's random stream.
+    pub fn launch(
+        testbed: &mut Testbed,
+        member: MemberIndex,
+        command: Command,
+        wipes: bool,
+    ) -> Result<Process, Unavailable> {
+        let host = host_of(member);
+        testbed.fact(("start", member, &command.arguments, wipes));
+        if wipes {
+            testbed.kernel.wipe_disk(host);
+        }
+        let seed = testbed.entropy(member, testbed.kernel.incarnation(host) + 1).next_u64();
+        Process::start(&mut testbed.kernel, host, command, seed)
+    }
+
+    /// Gives the program a new seed, from the run's current branch.
+    pub fn reseed(&mut self, testbed: &Testbed, member: MemberIndex) {
+        let seed = testbed.entropy(member, testbed.kernel.incarnation(self.host)).next_u64();
+        self.post(&protocol::Event::Seed { seed });
+    }
+
+    /// Sends the program SIGTERM.
+    pub fn terminate(&mut self, kernel: &mut Kernel) {
+        self.notify(kernel, &protocol::Event::Signal { number: SIGTERM });
+    }
+
     /// Tells the guest something in a turn as soon as it can have one.
-    pub fn notify<M: Debug, T: Task>(
-        &mut self,
-        kernel: &mut Kernel<M, T>,
-        event: &protocol::Event,
-    ) {
+    pub fn notify(&mut self, kernel: &mut Kernel, event: &protocol::Event) {
         self.child.post(event);
         (self.ready, self.has_news) = (kernel.now(), true);
         self.arm(kernel);
@@ -214,12 +230,7 @@ impl Process {
     }
 
     /// Handles an event of the kernel. After `Exited` or `Unsupported` it must get no more.
-    pub fn handle<M: Debug, T: Task>(
-        &mut self,
-        kernel: &mut Kernel<M, T>,
-        event: Event<M, T>,
-        reports: &mut Vec<Report>,
-    ) {
+    pub fn handle(&mut self, kernel: &mut Kernel, event: Event, reports: &mut Vec<Report>) {
         match event {
             Event::Task(_) => self.step(kernel, reports),
             Event::Deadline => self.ready = kernel.now(),
@@ -232,15 +243,15 @@ impl Process {
     }
 
     /// Asks for the next step. Only steps take turns, so simultaneous events share one.
-    fn arm<M: Debug, T: Task>(&mut self, kernel: &mut Kernel<M, T>) {
+    fn arm(&mut self, kernel: &mut Kernel) {
         let next = self.calls.front().map_or(self.ready, |(at, _)| Time(*at)).max(kernel.now());
         if next < self.step_at {
             self.step_at = next;
-            kernel.schedule(self.host, next.since(kernel.now()), Step.into());
+            kernel.schedule(self.host, next.since(kernel.now()), Task::Step);
         }
     }
 
-    fn step<M: Debug, T: Task>(&mut self, kernel: &mut Kernel<M, T>, reports: &mut Vec<Report>) {
+    fn step(&mut self, kernel: &mut Kernel, reports: &mut Vec<Report>) {
         let now = kernel.now();
         if now < self.step_at {
             return;
@@ -256,7 +267,7 @@ impl Process {
         }
     }
 
-    fn turn<M: Debug, T: Task>(&mut self, kernel: &mut Kernel<M, T>) {
+    fn turn(&mut self, kernel: &mut Kernel) {
         if std::mem::take(&mut self.has_news) {
             kernel.step(self.host);
         }
@@ -273,12 +284,7 @@ impl Process {
         self.calls = self.child.exchange(&protocol::Event::Run { clocks }).into();
     }
 
-    fn perform<M: Debug, T: Task>(
-        &mut self,
-        kernel: &mut Kernel<M, T>,
-        call: Call,
-        reports: &mut Vec<Report>,
-    ) {
+    fn perform(&mut self, kernel: &mut Kernel, call: Call, reports: &mut Vec<Report>) {
         match call {
             Call::Yield { ready, deadline, .. } => {
                 self.ready = self.ready.min(Time(ready));

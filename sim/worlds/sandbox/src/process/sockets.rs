@@ -1,15 +1,14 @@
 //! A guest's sockets on the kernel's TCP. The guest's number for each is its token.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use bytes::Bytes;
 use detsim_guest::protocol::{self, Address, Reply};
+use detsim_hosts::{Event, Kernel};
 use detsim_kernel::net::{CloseReason, SocketId};
-use detsim_kernel::{Event, Kernel};
 
-use super::{Process, Report, Task, Traffic, address_of, dns};
+use super::{Process, Report, Traffic, address_of, dns};
 
 const EADDRINUSE: i32 = 98;
 const ECONNRESET: i32 = 104;
@@ -72,13 +71,7 @@ impl Process {
         SocketAddrV4::new(if is_own { address_of(self.host) } else { *ip }, port).to_string()
     }
 
-    pub(super) fn listen<M: Debug, T: Task>(
-        &mut self,
-        kernel: &mut Kernel<M, T>,
-        thread: u32,
-        socket: u32,
-        at: Address,
-    ) {
+    pub(super) fn listen(&mut self, kernel: &mut Kernel, thread: u32, socket: u32, at: Address) {
         let errno = match kernel.listen(self.host, &self.on_network(standard(at)), socket) {
             Ok(()) => 0,
             Err(_) => EADDRINUSE,
@@ -90,12 +83,7 @@ impl Process {
         );
     }
 
-    pub(super) fn connect<M: Debug, T: Task>(
-        &mut self,
-        kernel: &mut Kernel<M, T>,
-        socket: u32,
-        to: Address,
-    ) {
+    pub(super) fn connect(&mut self, kernel: &mut Kernel, socket: u32, to: Address) {
         let opened = if standard(to) == dns::SERVER {
             self.notify(kernel, &protocol::Event::Writable { socket });
             Socket::Resolver(Vec::new())
@@ -106,9 +94,9 @@ impl Process {
         self.sockets.open.insert(socket, opened);
     }
 
-    pub(super) fn send<M: Debug, T: Task>(
+    pub(super) fn send(
         &mut self,
-        kernel: &mut Kernel<M, T>,
+        kernel: &mut Kernel,
         socket: u32,
         bytes: Vec<u8>,
         reports: &mut Vec<Report>,
@@ -131,12 +119,7 @@ impl Process {
         }
     }
 
-    pub(super) fn close<M: Debug, T: Task>(
-        &mut self,
-        kernel: &mut Kernel<M, T>,
-        socket: u32,
-        reports: &mut Vec<Report>,
-    ) {
+    pub(super) fn close(&mut self, kernel: &mut Kernel, socket: u32, reports: &mut Vec<Report>) {
         reports.extend(self.sockets.tap(socket, || Traffic::Closed));
         self.sockets.dialed.iter_mut().for_each(|dialed| _ = dialed.remove(&socket));
         match self.sockets.open.remove(&socket).expect("a guest closes a socket once") {
@@ -146,10 +129,10 @@ impl Process {
         }
     }
 
-    pub(super) fn on_socket<M: Debug, T: Task>(
+    pub(super) fn on_socket(
         &mut self,
-        kernel: &mut Kernel<M, T>,
-        event: Event<M, T>,
+        kernel: &mut Kernel,
+        event: Event,
         reports: &mut Vec<Report>,
     ) {
         let event = match event {

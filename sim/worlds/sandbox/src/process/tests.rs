@@ -45,7 +45,7 @@ struct Guest {
 }
 
 struct Hosts {
-    kernel: crate::Kernel,
+    kernel: Kernel,
     seed: u64,
     guests: Vec<Guest>,
 }

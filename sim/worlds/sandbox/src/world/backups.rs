@@ -4,14 +4,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use detcd::proto::etcdserverpb::SnapshotResponse;
 use detsim_harness::world::{
     BackupStatus, Backups, Exit, Hosts, Restore, Simulation, World, WorldError, WorldEvent,
 };
-use detsim_hosts::backup;
 use detsim_language::capability::Capability;
 use detsim_language::fault::BackupDamage;
-use detsim_record::{Imported, MemberIndex, MemberName, Outcome, Time};
+use detsim_record::{Imported, MemberIndex, MemberName, Time};
 use detsim_servers::tool;
 
 use super::SandboxWorld;
@@ -28,11 +26,10 @@ fn path(name: &str) -> String {
 impl Backups for SandboxWorld {
     fn restore(&mut self, member: MemberIndex, restore: &Restore) -> Result<(), WorldError> {
         let mut restore = restore.clone();
-        restore.flags.iter_mut().for_each(|(_, value)| *value = self.with_scheme(value));
+        restore.flags.iter_mut().for_each(|(_, value)| *value = self.testbed.with_scheme(value));
         let arguments =
             tool::restore_arguments(&self.servers[0], Path::new(&path(&restore.from)), &restore);
         let command = self.tool(arguments.map_err(|it| it.in_world(NAME))?, Some(&restore.from))?;
-        self.need_idle(member)?;
         self.spawn(member, command, restore.wipe, None)
     }
 
@@ -42,14 +39,13 @@ impl Backups for SandboxWorld {
         data_dir: &str,
     ) -> Result<(), WorldError> {
         let command = self.tool(tool::defragment_arguments(data_dir), None)?;
-        self.need_idle(member)?;
         self.spawn(member, command, false, None)
     }
 
     /// The tool runs in a world of its own, so that no time passes in this one.
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
         let command = self.tool(tool::status_arguments(Path::new(&path(name))), Some(name))?;
-        let mut aside = SandboxWorld::empty(&self.servers, 0, self.link.clone(), 0);
+        let mut aside = SandboxWorld::empty(&self.servers, 0, self.testbed.link.clone(), 0);
         let member = aside.add_member(&MemberName("snapshot status".to_owned()))?;
         aside.spawn(member, command, false, None)?;
         let ended = aside.advance(Time::ZERO.after(STATUS_LIMIT));
@@ -65,11 +61,8 @@ impl Backups for SandboxWorld {
     }
 
     fn corrupt_backup(&mut self, name: &str, damage: BackupDamage) -> Result<(), WorldError> {
-        self.fact(("corrupt backup", name, format!("{damage:?}")));
-        let mut bytes = self.saved(name)?.to_vec();
-        backup::corrupt_backup(&mut bytes, damage);
-        self.backups.insert(name.to_owned(), bytes.into());
-        Ok(())
+        self.testbed.fact(("corrupt backup", name, format!("{damage:?}")));
+        self.testbed.snapshots.corrupt(name, damage)
     }
 
     fn import(&mut self, _: &str, _: &str) -> Result<(Imported, u64), WorldError> {
@@ -78,23 +71,10 @@ impl Backups for SandboxWorld {
 }
 
 impl SandboxWorld {
-    /// Saves a fully received snapshot under its name.
-    pub(super) fn save_backup(&mut self, name: &str, chunks: Vec<SnapshotResponse>) -> Outcome {
-        let (file, outcome) = backup::assemble(name, chunks);
-        self.backups.extend(file.map(|file| (name.to_owned(), file.into())));
-        outcome
-    }
-
-    fn saved(&self, name: &str) -> Result<&bytes::Bytes, WorldError> {
-        let none = || WorldError::Harness(format!("no snapshot {name} was saved"));
-        self.backups.get(name).ok_or_else(none)
-    }
-
     /// The default server's tool with these arguments, and a snapshot for it to read.
     fn tool(&self, arguments: Vec<String>, snapshot: Option<&str>) -> Result<Command, WorldError> {
-        let file =
-            snapshot.map(|name| Ok::<_, WorldError>((path(name), self.saved(name)?.clone())));
-        let files = file.transpose()?.into_iter().collect();
+        let file = |name| self.testbed.snapshots.get(name).map(|it| (path(name), it.file));
+        let files = snapshot.into_iter().map(file).collect::<Result<_, _>>()?;
         Ok(Command { program: self.servers[0].utility(), arguments, files, ..Command::default() })
     }
 }

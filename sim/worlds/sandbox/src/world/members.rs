@@ -4,40 +4,33 @@ use std::path::Path;
 use std::time::Duration;
 
 use detsim_harness::world::{
-    Exit, Hosts, Launch, MemberStatus, World, WorldError, WorldEvent, host_address,
+    Hosts, Launch, MemberStatus, World, WorldError, WorldEvent, host_address,
 };
-use detsim_hosts::{self as hosts, host_of};
+use detsim_hosts::clients::{FIRST_TOKEN, socket_of};
+use detsim_hosts::{Event, Task, address, host_of, path};
 use detsim_kernel::HostId;
 use detsim_language::fault::{LinkQuality, Stall};
 use detsim_record::{
     Evidence, MemberIndex, MemberName, PerMember, RaftState, Release, StatusSample, Time,
 };
 use detsim_servers::{Place, add_defaults, log, tls, tool};
-use rand_chacha::rand_core::RngCore;
 
-use super::clients::socket_of;
 use super::log::HostLog;
 use super::monitor::{Monitor, Seen};
 use super::{LOOPBACK, SandboxWorld};
-use crate::process::{CERTIFICATES, Command, Process, Report, TOKENS};
-use crate::{Event, NAME, Task, cannot, symbols};
+use crate::process::{CERTIFICATES, Command, Process, Report};
+use crate::{NAME, cannot, symbols};
 
 /// What every release logs when it begins to serve.
 const READY: &str = "ready to serve client requests";
 
-/// What the world knows of a member's host, beyond the kernel.
+/// What the world knows of a member's host, beyond the testbed.
 #[derive(Debug, Default)]
 pub struct Member {
     pub running: Option<Running>,
     pub log: HostLog,
-    /// Where its WAL and its snapshots are.
-    pub dirs: (String, String),
     /// The ID of the last member that ran here.
     pub identity: Option<u64>,
-    /// How its last server ended.
-    exit: Option<Exit>,
-    /// Its crash point also cuts the power.
-    pub crashes_without_power: bool,
     pub stall: Option<Stall>,
     /// The versions of the servers that it has run.
     servers: Vec<String>,
@@ -57,15 +50,15 @@ pub struct Running {
 
 impl Hosts for SandboxWorld {
     fn members(&self) -> &[MemberName] {
-        &self.names
+        &self.testbed.names
     }
 
     fn peer_url(&self, member: MemberIndex) -> String {
-        self.with_scheme(&format!("http://{}:2380", host_address(member)))
+        self.testbed.with_scheme(&format!("http://{}:2380", host_address(member)))
     }
 
     fn client_url(&self, member: MemberIndex) -> String {
-        self.with_scheme(&format!("http://{}:2379", host_address(member)))
+        self.testbed.with_scheme(&format!("http://{}:2379", host_address(member)))
     }
 
     fn releases(&self) -> Vec<Option<Release>> {
@@ -77,47 +70,40 @@ impl Hosts for SandboxWorld {
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
-        if self.names.contains(name) {
-            return Err(WorldError::Harness(format!("there is a member {} already", name.0)));
-        }
-        let member = MemberIndex(self.names.len());
-        let latency = |to: HostId| if to == host_of(member) { LOOPBACK } else { self.link.latency };
-        self.kernel
-            .add_host(&name.0, |to| LinkQuality { latency: latency(to), ..LinkQuality::LAN });
+        let (own, remote) = (host_of(MemberIndex(self.members.len())), self.testbed.link.latency);
+        let latency = |to: HostId| if to == own { LOOPBACK } else { remote };
+        let links = |to| LinkQuality { latency: latency(to), ..LinkQuality::LAN };
+        let member = self.testbed.add_host(name, links)?;
         // etcd never syncs the directory of its first WAL segment.
-        self.kernel.disk(host_of(member)).keep_journal();
-        self.clients.connections.endpoints.push(hosts::address(&self.client_url(member)));
-        self.names.push(name.clone());
+        self.testbed.kernel.disk(host_of(member)).keep_journal();
         self.members.push(Member::default());
-        self.trace_disk(member);
         Ok(member)
     }
 
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {
-        self.need_idle(member)?;
+        self.testbed.need_idle(member)?;
         let server =
             detsim_servers::choose(&self.servers, launch).map_err(|it| it.in_world(NAME))?;
         let mut flags = server.flags(launch).map_err(|it| it.in_world(NAME))?;
-        let (name, data_dir) = (self.names[member].0.clone(), "data".to_owned());
+        let (name, data_dir) = (self.testbed.names[member].0.clone(), "data".to_owned());
         let (peer_url, client_url) = (self.peer_url(member), self.client_url(member));
         add_defaults(&mut flags, Place { name, data_dir, peer_url, client_url }.flags());
-        let (tls, folder) = (self.clients.connections.tls, Path::new(CERTIFICATES));
-        flags.iter_mut().for_each(|(_, value)| *value = self.with_scheme(value));
+        let (tls, folder) = (self.testbed.connections.tls, Path::new(CERTIFICATES));
+        flags.iter_mut().for_each(|(_, value)| *value = self.testbed.with_scheme(value));
         add_defaults(&mut flags, tls.iter().flat_map(|_| tls::flags(folder)));
         let files = Command::certificates(tls);
         let flag = |name: &str| flags.iter().rfind(|it| it.0 == name).map_or("", |it| &it.1);
         let url = flag("listen-client-urls").split(',').next().unwrap_or_default();
-        let endpoint =
-            hosts::address(&url.replace("//0.0.0.0:", &format!("//{}:", host_address(member))));
-        let inside = |dir: &str| hosts::path(&format!("{}/member/{dir}", flag("data-dir")));
-        let wal = Some(hosts::path(flag("wal-dir"))).filter(|dir| !dir.is_empty());
-        let host = &mut self.members[member];
+        let endpoint = address(&url.replace("//0.0.0.0:", &format!("//{}:", host_address(member))));
+        let inside = |dir: &str| path(&format!("{}/member/{dir}", flag("data-dir")));
+        let wal = Some(path(flag("wal-dir"))).filter(|dir| !dir.is_empty());
+        let host = &mut self.testbed.hosts[member];
         (host.dirs, host.exit) = ((wal.unwrap_or_else(|| inside("wal")), inside("snap")), None);
-        if !host.servers.contains(&server.version) {
-            host.servers.push(server.version.clone());
+        if !self.members[member].servers.contains(&server.version) {
+            self.members[member].servers.push(server.version.clone());
         }
         let (program, arguments) = (server.program.clone(), detsim_servers::arguments(&flags));
-        self.clients.connections.endpoints[member].clone_from(&endpoint);
+        self.testbed.connections.endpoints[member].clone_from(&endpoint);
         let monitor = Some(Monitor::new(host_of(member), endpoint, tls));
         self.spawn(
             member,
@@ -125,14 +111,14 @@ impl Hosts for SandboxWorld {
             launch.wipe,
             monitor,
         )?;
-        self.observer.started(member, self.kernel.incarnation(host_of(member)) - 1, &flags);
+        self.observer.started(member, self.testbed.kernel.incarnation(host_of(member)) - 1, &flags);
         self.apply_stall(member)
     }
 
     fn status(&mut self, member: MemberIndex) -> MemberStatus {
-        let Member { running, exit, identity, .. } = &self.members[member];
-        let status =
-            MemberStatus { exit: exit.clone(), identity: *identity, ..MemberStatus::default() };
+        let Member { running, identity, .. } = &self.members[member];
+        let exit = self.testbed.hosts[member].exit.clone();
+        let status = MemberStatus { exit, identity: *identity, ..MemberStatus::default() };
         let Some(Running { monitor: Some(monitor), is_stopping, .. }) = running else {
             return status;
         };
@@ -152,7 +138,7 @@ impl Hosts for SandboxWorld {
     }
 
     fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
-        let text = &self.with_scheme(text);
+        let text = &self.testbed.with_scheme(text);
         // Only a text that JSON escapes can hide in a line.
         let is_plain = !text.contains(|it: char| it.is_control() || "\"\\<>&".contains(it));
         let has =
@@ -161,7 +147,7 @@ impl Hosts for SandboxWorld {
     }
 
     fn free_members(&mut self) {
-        self.names.indices().for_each(|member| _ = self.reap(member));
+        self.testbed.names.indices().for_each(|member| _ = self.reap(member));
     }
 
     fn evidence(&mut self) -> Evidence {
@@ -178,12 +164,6 @@ impl Hosts for SandboxWorld {
 }
 
 impl SandboxWorld {
-    /// The seed of a member's process with this number.
-    pub(super) fn seed_of(&self, member: MemberIndex, incarnation: u32) -> u64 {
-        let name = format!("member/{}/{incarnation}", self.names[member].0);
-        self.kernel.streams().stream(&name).next_u64()
-    }
-
     /// Starts a server, which has a monitor, or a tool.
     pub(super) fn spawn(
         &mut self,
@@ -192,14 +172,9 @@ impl SandboxWorld {
         wipes: bool,
         monitor: Option<Monitor>,
     ) -> Result<(), WorldError> {
-        let host = host_of(member);
-        self.fact(("start", member, &command.arguments, wipes));
-        if wipes {
-            self.kernel.wipe_disk(host);
-        }
-        let seed = self.seed_of(member, self.kernel.incarnation(host) + 1);
+        self.testbed.need_idle(member)?;
         let command = Command { synced_renames: self.synced_renames.clone(), ..command };
-        let process = Process::start(&mut self.kernel, host, command, seed);
+        let process = Process::launch(&mut self.testbed, member, command, wipes);
         let process = process.map_err(|unavailable| cannot(unavailable.0))?;
         let host = &mut self.members[member];
         host.running = Some(Running { process, monitor, role: None, is_stopping: false });
@@ -210,19 +185,17 @@ impl SandboxWorld {
 
     /// Hands an event of the kernel to a host's process, or to its monitor.
     pub(super) fn handle(&mut self, member: MemberIndex, event: Event) {
-        let (kernel, host) = (&mut self.kernel, &mut self.members[member]);
+        let (kernel, host) = (&mut self.testbed.kernel, &mut self.members[member]);
         let Some(running) = &mut host.running else { return };
         if let Event::Crashed = event {
-            let reason = if host.crashes_without_power { "power loss" } else { "signal: killed" };
-            self.fact(("crash point", member));
+            self.testbed.hosts[member].exit = Some(self.testbed.crashed(member));
             self.reap(member);
-            self.members[member].exit = Some(hosts::killed(reason));
-            return self.happened.push_back(WorldEvent::Crashed { member });
+            return;
         }
         let is_for_monitor = matches!(event, Event::Task(Task::Probe))
-            || socket_of(&event).is_some_and(|socket| *kernel.token(socket) >= TOKENS);
+            || socket_of(&event).is_some_and(|socket| *kernel.token(socket) >= FIRST_TOKEN);
         if let Some(monitor) = running.monitor.as_mut().filter(|_| is_for_monitor) {
-            if monitor.handle(kernel, event, &self.clients.clients.credentials) {
+            if monitor.handle(kernel, event, &self.testbed.clients.credentials) {
                 let Seen { cluster, leader, applied, .. } = monitor.seen;
                 let at = Time(kernel.now().0);
                 self.observer.answered(StatusSample { at, cluster, member, leader, applied });
@@ -243,7 +216,7 @@ impl SandboxWorld {
                 host.log.split(&bytes).into_iter().for_each(|line| self.logged(member, line));
             }
             (Report::Synced, Some(monitor)) => {
-                monitor.changed(&mut self.kernel);
+                monitor.changed(&mut self.testbed.kernel);
                 self.read_wal(member);
             }
             (Report::Synced, None) | (Report::Traffic(..), _) => {}
@@ -251,22 +224,22 @@ impl SandboxWorld {
             (Report::Exited(status), _) => self.exited(member, status),
             (Report::Unsupported(mut what, stack), _) => {
                 what += &symbols::place(&running.process.program, &stack);
-                self.kernel.kill(host_of(member));
+                self.testbed.kernel.kill(host_of(member));
                 self.reap(member);
-                let what = format!("{what}, for {}", self.names[member].0);
-                self.happened.push_back(WorldEvent::Failed(cannot(what)));
+                let what = format!("{what}, for {}", self.testbed.names[member].0);
+                self.testbed.happened.push_back(WorldEvent::Failed(cannot(what)));
             }
         }
     }
 
     fn logged(&mut self, member: MemberIndex, line: String) {
-        let (now, incarnation) = (self.now(), self.kernel.incarnation(host_of(member)) - 1);
+        let (now, incarnation) = (self.now(), self.testbed.kernel.incarnation(host_of(member)) - 1);
         let host = &mut self.members[member];
         if let Some(Running { monitor: Some(monitor), role, .. }) = &mut host.running {
             if line.contains(READY) {
                 monitor.seen.is_ready = true;
                 self.observer.serves(now, member);
-                monitor.changed(&mut self.kernel);
+                monitor.changed(&mut self.testbed.kernel);
             } else if let Some(index) = log::installed_snapshot(&line) {
                 monitor.installed(index);
                 self.observer.installed(now, member);
@@ -283,7 +256,7 @@ impl SandboxWorld {
     }
 
     fn exited(&mut self, member: MemberIndex, status: Result<i32, u32>) {
-        self.kernel.kill(host_of(member));
+        self.testbed.kernel.kill(host_of(member));
         let is_tool = self.reap(member);
         let host = &mut self.members[member];
         let printed =
@@ -292,25 +265,18 @@ impl SandboxWorld {
             true => tool::exit_reason(printed.as_bytes()),
             false => log::exit_reason(&printed),
         });
-        self.happened.push_back(if is_tool {
+        self.testbed.happened.push_back(if is_tool {
             WorldEvent::Restored { member, result: if exit.code == 0 { Ok(()) } else { Err(exit) } }
         } else {
-            WorldEvent::Exited { member, exit: host.exit.insert(exit).clone() }
+            WorldEvent::Exited {
+                member,
+                exit: self.testbed.hosts[member].exit.insert(exit).clone(),
+            }
         });
     }
 
-    /// Ends the real process of a guest that a fault has ended in the kernel.
-    pub(super) fn killed(&mut self, member: MemberIndex, reason: &str) {
-        let exit = hosts::killed(reason);
-        if self.reap(member) {
-            self.happened.push_back(WorldEvent::Restored { member, result: Err(exit) });
-        } else {
-            self.members[member].exit = Some(exit);
-        }
-    }
-
     /// Ends a guest's real process, if there is one. Returns whether that was a tool.
-    fn reap(&mut self, member: MemberIndex) -> bool {
+    pub(super) fn reap(&mut self, member: MemberIndex) -> bool {
         self.trace_memory(member);
         self.read_wal(member);
         self.observer.ended(member);
@@ -323,32 +289,11 @@ impl SandboxWorld {
 
     /// Adds a guest's memory to the trace, if that is asked for.
     pub(super) fn trace_memory(&mut self, member: MemberIndex) {
-        if let Some(running) = self.members[member].running.as_mut().filter(|_| self.hashes_memory)
+        if let Some(running) =
+            self.members[member].running.as_mut().filter(|_| self.testbed.hashes_memory)
         {
             let hash = running.process.memory_hash();
-            self.fact(("memory", member, hash));
-        }
-    }
-
-    /// Fails unless there is a member with this index.
-    pub(super) fn need_member(&self, member: MemberIndex) -> Result<(), WorldError> {
-        let missing = || WorldError::Harness(format!("there is no member with index {member}"));
-        self.names.at(member).map(drop).ok_or_else(missing)
-    }
-
-    /// Fails unless a process runs on a member's host.
-    pub(super) fn need_running(&self, member: MemberIndex) -> Result<(), WorldError> {
-        self.need_member(member)?;
-        let stopped = || WorldError::Harness(format!("{} does not run", self.names[member].0));
-        self.members[member].running.as_ref().map(drop).ok_or_else(stopped)
-    }
-
-    /// Fails if a process runs on a host, and so has its disk open.
-    pub(super) fn need_idle(&self, member: MemberIndex) -> Result<(), WorldError> {
-        self.need_member(member)?;
-        match self.members[member].running {
-            None => Ok(()),
-            Some(_) => Err(WorldError::Harness(format!("{} is running", self.names[member].0))),
+            self.testbed.fact(("memory", member, hash));
         }
     }
 }

@@ -7,13 +7,12 @@
 use std::time::Duration;
 
 use detcd::member::io::Credentials;
-use detsim_client::ClientEvent;
+use detsim_client::{ClientEvent, Clients};
+use detsim_hosts::clients::{Connections, Encoding};
+use detsim_hosts::{Event, Kernel, Task};
 use detsim_kernel::HostId;
 use detsim_record::{Body, Call, OpId, Outcome, RaftState, Reply};
 use detsim_servers::tls::Tls;
-
-use super::clients::ClientHost;
-use crate::{Event, Kernel, Task};
 
 /// The time from a sync to the next Status call: etcd commits its database this often.
 const DELAY: Duration = Duration::from_millis(100);
@@ -38,7 +37,8 @@ pub struct Seen {
 pub struct Monitor {
     pub seen: Seen,
     host: HostId,
-    client: ClientHost,
+    client: Clients,
+    connections: Connections,
     calls: u32,
     /// The server has changed since the last call was made.
     is_due: bool,
@@ -52,10 +52,22 @@ pub struct Monitor {
 
 impl Monitor {
     pub fn new(host: HostId, endpoint: String, tls: Option<&'static Tls>) -> Monitor {
-        let mut client = ClientHost::new(host, 64 << 10, vec![endpoint]);
-        client.connections.tls = tls;
+        let mut connections = Connections::new(host, Encoding::BatchedBytes, 64 << 10);
+        (connections.endpoints, connections.tls) = (vec![endpoint], tls);
+        let client = connections.new_clients();
         let (seen, calls, is_due, awaited, has_timer, has_failed, uses_token) = Default::default();
-        Monitor { seen, host, client, calls, is_due, awaited, has_timer, has_failed, uses_token }
+        Monitor {
+            seen,
+            host,
+            client,
+            connections,
+            calls,
+            is_due,
+            awaited,
+            has_timer,
+            has_failed,
+            uses_token,
+        }
     }
 
     /// Whether the server may have gone on since it last answered, and will say so soon.
@@ -97,20 +109,19 @@ impl Monitor {
     pub fn handle(&mut self, kernel: &mut Kernel, event: Event, credentials: &Credentials) -> bool {
         let is_timer = matches!(event, Event::Task(_));
         self.has_timer &= !is_timer;
-        self.client.handle(kernel, event);
+        self.connections.handle(kernel, &mut self.client, event);
         let mut has_told = false;
-        while let Some(ClientEvent::Completed(_, outcome)) = self.client.clients.events.pop_front()
-        {
+        while let Some(ClientEvent::Completed(_, outcome)) = self.client.events.pop_front() {
             self.answered(&outcome);
             has_told |= matches!(outcome, Outcome::Ok(_));
         }
         if is_timer && self.awaited.is_none() && std::mem::take(&mut self.is_due) {
             (self.calls, self.awaited) = (self.calls + 1, Some(true));
             let op = OpId(self.calls);
-            self.client.clients.credentials =
+            self.client.credentials =
                 if self.uses_token { credentials.clone() } else { Credentials::None };
-            self.client
-                .call(kernel, |clients, wire| clients.invoke(wire, op, 0, &Call::Status, TIMEOUT));
+            self.connections
+                .lend(kernel, |sockets| self.client.invoke(sockets, op, 0, &Call::Status, TIMEOUT));
         }
         if self.is_stale() {
             self.arm(kernel);

@@ -83,7 +83,7 @@ impl SandboxWorld {
         span: Duration,
         stack: &[u64],
     ) {
-        self.kernel.count_on_host(host_of(member), FaultEffect::ThreadStalled, 1);
+        self.testbed.kernel.count_on_host(host_of(member), FaultEffect::ThreadStalled, 1);
         let now = self.now();
         let host = &mut self.members[member];
         let symbols = Symbols::of(&host.running.as_ref().expect("it has reported").process.program);

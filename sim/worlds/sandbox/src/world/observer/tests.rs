@@ -1,12 +1,12 @@
 //! The log and the leaders that are inferred from hand-made WALs and roles.
 
 use detcd::proto::{raftpb, walpb};
+use detsim_hosts::Kernel;
 use detsim_kernel::Settings;
 use detsim_language::fault::LinkQuality;
 use prost::Message as _;
 
 use super::*;
-use crate::Kernel;
 
 /// A segment with entries, each as its index, its term and its data.
 fn segment(entries: &[(u64, u64, &'static str)]) -> Vec<u8> {

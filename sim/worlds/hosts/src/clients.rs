@@ -1,0 +1,219 @@
+//! Connects the clients of `detsim_client`, which do no I/O, to the kernel's TCP.
+
+use std::collections::BTreeMap;
+
+use detsim_client::{
+    ClientFrame, Clients, Codec, ConnectionId, Settings, Sockets, Speech, Unreadable,
+};
+use detsim_kernel::HostId;
+use detsim_kernel::net::SocketId;
+use detsim_record::{OpId, Time};
+use detsim_servers::tls::{Session, Tls};
+
+use crate::{Event, Frame, Kernel};
+
+/// The tokens of clients' sockets begin here. A program on the same host uses the lower ones.
+pub const FIRST_TOKEN: u32 = 1 << 31;
+
+/// How clients put their frames on a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encoding {
+    /// As [`Frame`]s, without encoding them.
+    Typed,
+    /// As bytes, with one write for each frame.
+    Bytes,
+    /// As bytes, in as few writes as gRPC would use.
+    BatchedBytes,
+}
+
+/// The connections of the clients on one host.
+#[derive(Debug)]
+pub struct Connections {
+    /// The `host:port` of each endpoint.
+    pub endpoints: Vec<String>,
+    pub tls: Option<&'static Tls>,
+    /// With [`Encoding::Bytes`], the operation of each unary call, by socket and HTTP/2 stream.
+    /// Stream 0 is the last call of a connection of HTTP/1.1.
+    pub operations: BTreeMap<(SocketId, u32), OpId>,
+    host: HostId,
+    encoding: Encoding,
+    window_bytes: u64,
+    open: Vec<Option<Connection>>,
+}
+
+#[derive(Debug)]
+struct Connection {
+    endpoint: usize,
+    socket: SocketId,
+    tls: Option<Session>,
+    /// `None` with [`Encoding::Typed`].
+    codec: Option<Codec>,
+}
+
+/// The clients' sockets, for the length of a call on the clients.
+pub struct KernelSockets<'a> {
+    kernel: &'a mut Kernel,
+    connections: &'a mut Connections,
+}
+
+/// The socket that an event concerns, if the socket is open and carries bytes.
+#[inline]
+pub fn socket_of(event: &Event) -> Option<SocketId> {
+    match *event {
+        Event::Writable(socket) | Event::Bytes(socket, _) | Event::Closed(socket, _) => {
+            Some(socket)
+        }
+        _ => None,
+    }
+}
+
+impl Connections {
+    /// No connections or endpoints yet. Each stream has a flow-control window of `window_bytes`.
+    pub fn new(host: HostId, encoding: Encoding, window_bytes: u64) -> Connections {
+        let (endpoints, tls, operations, open) = Default::default();
+        Connections { endpoints, tls, operations, host, encoding, window_bytes, open }
+    }
+
+    /// Clients whose settings suit these connections.
+    pub fn new_clients(&self) -> Clients {
+        let (calls_per_connection, window_update_bytes) = match self.encoding {
+            // Calls on connections of their own can overtake each other.
+            Encoding::Typed => (1, self.window_bytes / 4),
+            // Calls share HTTP/2, which batches window updates itself.
+            Encoding::Bytes | Encoding::BatchedBytes => (usize::MAX, 1),
+        };
+        Clients::new(Settings { calls_per_connection, window_update_bytes })
+    }
+
+    /// Lends the sockets to a call on the clients, and sends what that has written.
+    pub fn lend(&mut self, kernel: &mut Kernel, call: impl FnOnce(&mut KernelSockets<'_>)) {
+        call(&mut KernelSockets { kernel, connections: self });
+        if self.encoding == Encoding::BatchedBytes {
+            self.open.iter_mut().flatten().for_each(|it| it.flush(kernel));
+        }
+    }
+
+    /// Hands the clients an event of their sockets or their timer. If a server breaks the protocol,
+    /// they close its connection, as gRPC's clients do, and its endpoint is returned.
+    pub fn handle(
+        &mut self,
+        kernel: &mut Kernel,
+        clients: &mut Clients,
+        event: Event,
+    ) -> Option<(usize, Unreadable)> {
+        let mut unreadable = None;
+        self.lend(kernel, |sockets| match event {
+            Event::Deadline | Event::Task(_) => clients.tick(sockets),
+            Event::Message(socket, Frame::Server(frame)) => {
+                let id = sockets.id(socket);
+                clients.receive(sockets, id, frame);
+            }
+            Event::Writable(socket) => {
+                let id = sockets.id(socket);
+                sockets.flush_unless_batched(id);
+            }
+            Event::Bytes(socket, bytes) => unreadable = sockets.receive(clients, socket, &bytes),
+            Event::Closed(socket, _) => {
+                let id = sockets.id(socket);
+                clients.closed(sockets, id);
+            }
+            other => unreachable!("{other:?} is not for clients"),
+        });
+        unreadable
+    }
+}
+
+impl Connection {
+    fn flush(&mut self, kernel: &mut Kernel) {
+        let codec = self.codec.as_mut().filter(|_| kernel.is_writable(self.socket));
+        let Some(mut output) = codec.map(Codec::take_output) else { return };
+        if let Some(tls) = &mut self.tls {
+            // A session fails only when it receives, and is then closed.
+            tls.encrypt(&std::mem::take(&mut output), &mut output).expect("the session is alive");
+        }
+        if !output.is_empty() {
+            kernel.write(self.socket, output.into());
+        }
+    }
+}
+
+impl KernelSockets<'_> {
+    fn id(&mut self, socket: SocketId) -> ConnectionId {
+        (*self.kernel.token(socket) - FIRST_TOKEN) as usize
+    }
+
+    fn connection(&mut self, id: ConnectionId) -> &mut Connection {
+        self.connections.open[id].as_mut().expect("it is open")
+    }
+
+    fn flush_unless_batched(&mut self, id: ConnectionId) {
+        if self.connections.encoding == Encoding::Bytes {
+            self.connections.open[id].iter_mut().for_each(|it| it.flush(self.kernel));
+        }
+    }
+
+    fn receive(
+        &mut self,
+        clients: &mut Clients,
+        socket: SocketId,
+        bytes: &[u8],
+    ) -> Option<(usize, Unreadable)> {
+        self.kernel.consume(socket, bytes.len() as u64);
+        let (id, mut plain) = (self.id(socket), Vec::new());
+        let Connection { endpoint, tls, codec, .. } = self.connection(id);
+        let is_alive = tls.as_mut().is_none_or(|tls| tls.decrypt(bytes, &mut plain).is_ok());
+        let codec = codec.as_mut().expect("a server answers typed frames with typed frames");
+        let (frames, unreadable) = match codec.decode(if tls.is_some() { &plain } else { bytes }) {
+            Ok(frames) => (frames, None),
+            Err(error) => (Vec::new(), Some((*endpoint, error))),
+        };
+        for frame in frames {
+            if self.connections.open[id].is_some() {
+                clients.receive(self, id, frame);
+            }
+        }
+        if (!is_alive || unreadable.is_some()) && self.connections.open[id].is_some() {
+            clients.closed(self, id);
+        }
+        self.flush_unless_batched(id);
+        unreadable
+    }
+}
+
+impl Sockets for KernelSockets<'_> {
+    fn now(&self) -> Time {
+        Time(self.kernel.now().0)
+    }
+
+    fn connect(&mut self, id: ConnectionId, endpoint: usize, speech: Speech) {
+        let Connections { endpoints, host, encoding, tls, open, window_bytes, .. } =
+            self.connections;
+        let socket =
+            self.kernel.connect(*host, endpoints[endpoint].clone(), FIRST_TOKEN + id as u32);
+        let window_bytes = u32::try_from(*window_bytes).unwrap_or(u32::MAX >> 1);
+        let codec = (*encoding != Encoding::Typed).then(|| Codec::new(speech, window_bytes));
+        open.resize_with(open.len().max(id + 1), || None);
+        open[id] = Some(Connection { endpoint, socket, tls: tls.map(Tls::session), codec });
+    }
+
+    fn is_healthy(&mut self, id: ConnectionId) -> bool {
+        let socket = self.connection(id).socket;
+        self.kernel.is_healthy(socket)
+    }
+
+    fn send(&mut self, id: ConnectionId, frame: ClientFrame) {
+        let Connection { socket, codec, .. } = self.connection(id);
+        let socket = *socket;
+        let Some(codec) = codec else {
+            let bytes = frame.size_bytes();
+            return self.kernel.send(socket, Frame::Client(frame), bytes);
+        };
+        let begun = codec.encode(frame).filter(|_| self.connections.encoding == Encoding::Bytes);
+        self.connections.operations.extend(begun.map(|(op, stream)| ((socket, stream), op)));
+        self.flush_unless_batched(id);
+    }
+
+    fn close(&mut self, id: ConnectionId) {
+        self.kernel.close(self.connections.open[id].take().expect("it is open").socket);
+    }
+}

@@ -1,0 +1,212 @@
+//! Injects faults into every world on the kernel.
+//!
+//! A new `Fault` that the kernel can perform needs an arm in `requirements` and one in [`inject`].
+//! No world has to change. The process world answers a fault that it does not know with
+//! [`refusal`].
+
+use detsim_harness::world::{World, WorldError};
+use detsim_kernel::HostId;
+use detsim_language::capability::Capability;
+use detsim_language::fault::{
+    CrashPoint, CrashTrigger, DiskFault, End, Fault, FaultEffect, MessageClass, NetworkFault,
+};
+use detsim_record::MemberIndex;
+
+use crate::disk::{Fault as DeviceFault, OperationKind, PageCache, VirtualDisk};
+use crate::{Kernel, OnKernel, Testbed, host_at, host_of, killed};
+
+/// A constant list of the given capabilities, followed by those of every world on the kernel.
+#[macro_export]
+macro_rules! with_kernel_capabilities {
+    ($($own:ident),*) => {{
+        use detsim_language::capability::Capability::*;
+        &[$($own,)* VirtualTime, LinkFaults, HostNames, PowerLoss, CrashPoints, DiskFaults,
+          FullDisks, ClockFaults, SlowProcessors, Backups, RangeStream, Http, Detcd]
+    }};
+}
+
+/// The state in which a fault must find its hosts.
+#[derive(Clone, Copy)]
+enum HostState {
+    Any,
+    Running,
+    /// No process runs, so none has the disk open.
+    Idle,
+}
+
+/// The capability that a fault needs, the hosts that it affects, and the state they must be in.
+fn requirements(fault: &Fault) -> (Option<Capability>, Vec<MemberIndex>, HostState) {
+    use HostState::{Any, Idle, Running};
+    match *fault {
+        Fault::Kill(it) | Fault::Stop(it) | Fault::Pause(it) | Fault::Resume(it) => {
+            (None, vec![it], Running)
+        }
+        Fault::PowerLoss(ref all) => (Some(Capability::PowerLoss), all.clone(), Any),
+        Fault::CrashPoint(it, Some(point)) if on_disk(point).is_none() => {
+            (Some(Capability::MessageClasses), vec![it], Any)
+        }
+        Fault::CrashPoint(it, _) => (Some(Capability::CrashPoints), vec![it], Any),
+        Fault::Processor(it, _) => (Some(Capability::SlowProcessors), vec![it], Any),
+        Fault::Stall(it, ref stall) => {
+            (stall.as_ref().and(Some(Capability::Stalls)), vec![it], Any)
+        }
+        Fault::Network(ref cut @ NetworkFault::Cut { class, .. }) if class != MessageClass::All => {
+            (Some(Capability::MessageClasses), members_of(cut), Any)
+        }
+        Fault::Network(ref fault) => (Some(Capability::LinkFaults), members_of(fault), Any),
+        Fault::Resolve(..) => (Some(Capability::HostNames), Vec::new(), Any),
+        Fault::Disk(it, DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::FileDamage(_)) => {
+            (None, vec![it], Idle)
+        }
+        Fault::Disk(it, _) => (Some(Capability::DiskFaults), vec![it], Any),
+        Fault::CopyDisk(from, to) => (None, vec![from, to], Idle),
+        Fault::Clock(it, _) => (Some(Capability::ClockFaults), vec![it], Any),
+    }
+}
+
+/// Injects a fault, or ends one.
+///
+/// # Errors
+///
+/// If the world lacks the capability, or the fault does not fit the state of its hosts.
+pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError> {
+    let (testbed, (capability, members, state)) = (world.testbed(), requirements(&fault));
+    if capability.is_some_and(|it| !testbed.capabilities.has(it)) {
+        return Err(refusal(world, &fault));
+    }
+    for member in members {
+        testbed.need_member(member)?;
+        match state {
+            HostState::Running if !testbed.kernel.has_process(host_of(member)) => {
+                // An application may exit at any time, before the runner has heard of it.
+                let is_app = testbed.hosts[member].is_app;
+                return if is_app { Ok(()) } else { Err(testbed.error(member, "is not running")) };
+            }
+            HostState::Idle => testbed.need_idle(member)?,
+            HostState::Running | HostState::Any => {}
+        }
+    }
+    world.before_fault(&fault)?;
+    let Testbed { kernel, hosts, .. } = world.testbed_mut();
+    match fault {
+        Fault::Kill(member) => {
+            kernel.kill(host_of(member));
+            world.killed(member, killed("signal: killed"));
+        }
+        Fault::PowerLoss(members) => members.into_iter().for_each(|it| cut_power(world, it)),
+        // The kernel has no part in these: `before_fault` has told the process.
+        Fault::Stop(_) | Fault::Stall(..) => {}
+        Fault::Pause(member) => kernel.pause(host_of(member)),
+        Fault::Resume(member) => kernel.resume(host_of(member)),
+        Fault::CrashPoint(member, point) => {
+            hosts[member].crash_point = point;
+            kernel.set_crash_point(host_of(member), point.and_then(on_disk));
+        }
+        Fault::Processor(member, step) => kernel.set_step_time(host_of(member), step),
+        Fault::Network(fault) => inject_network(kernel, hosts.len(), &fault),
+        Fault::Resolve(name, Some(address)) => _ = kernel.names().insert(name, address),
+        Fault::Resolve(name, None) => _ = kernel.names().remove(&name),
+        Fault::Disk(member, fault) => inject_disk(world.testbed_mut(), member, &fault),
+        Fault::CopyDisk(from, to) => kernel.disk(host_of(to)).take_copy(kernel.disk(host_of(from))),
+        Fault::Clock(member, fault) => kernel.skew_clocks(host_of(member), fault),
+    }
+    Ok(())
+}
+
+/// The error of a world that cannot inject a fault. It names the capability that the fault needs.
+pub fn refusal(world: &impl World, fault: &Fault) -> WorldError {
+    match requirements(fault).0 {
+        Some(capability) => world.unsupported(capability),
+        None => WorldError::Unsupported { world: world.name(), what: format!("inject {fault:?}") },
+    }
+}
+
+fn cut_power(world: &mut impl OnKernel, member: MemberIndex) {
+    let kernel = &mut world.testbed_mut().kernel;
+    let was_running = kernel.has_process(host_of(member));
+    kernel.power_off(host_of(member));
+    if was_running {
+        world.killed(member, killed("power loss"));
+    }
+}
+
+/// The members at the ends of the link that a fault concerns.
+fn members_of(fault: &NetworkFault) -> Vec<MemberIndex> {
+    let ends = match *fault {
+        NetworkFault::Cut { from, to, .. }
+        | NetworkFault::Heal { from, to }
+        | NetworkFault::Reset { from, to }
+        | NetworkFault::HalfOpen { from, to }
+        | NetworkFault::Quality { from, to, .. } => [from, to],
+        NetworkFault::HealAll => [End::Clients; 2],
+    };
+    let member = |end| if let End::Member(it) = end { Some(it) } else { None };
+    ends.into_iter().filter_map(member).collect()
+}
+
+/// The kernel cannot tell raft's messages apart, so a cut of one class is left to `before_fault`.
+fn inject_network(kernel: &mut Kernel, members: usize, fault: &NetworkFault) {
+    match *fault {
+        NetworkFault::Cut { from, to, class: MessageClass::All } => {
+            kernel.cut(host_at(from), host_at(to))
+        }
+        NetworkFault::Cut { .. } => {}
+        NetworkFault::Heal { from, to } => kernel.heal(host_at(from), host_at(to)),
+        NetworkFault::HealAll => {
+            let hosts = || (0..=members).map(HostId);
+            for (from, to) in hosts().flat_map(|from| hosts().map(move |to| (from, to))) {
+                kernel.set_quality(from, to, None);
+                kernel.heal(from, to);
+            }
+        }
+        NetworkFault::Reset { from, to } => kernel.reset(host_at(from), host_at(to)),
+        NetworkFault::HalfOpen { from, to } => kernel.leave_half_open(host_at(from), host_at(to)),
+        NetworkFault::Quality { from, to, ref quality } => {
+            kernel.set_quality(host_at(from), host_at(to), Some(quality));
+        }
+    }
+}
+
+fn inject_disk(testbed: &mut Testbed, member: MemberIndex, fault: &DiskFault) {
+    let (kernel, (wal_dir, snap_dir)) = (&mut testbed.kernel, &testbed.hosts[member].dirs);
+    let host = host_of(member);
+    let disk = VirtualDisk::over(kernel.disk(host).clone(), PageCache::default());
+    let mut is_damaged = false;
+    match fault {
+        DiskFault::SyncLatency(time) => disk.inject(DeviceFault::SyncTime(*time)),
+        DiskFault::Bandwidth(bytes) => disk.inject(DeviceFault::Bandwidth(*bytes)),
+        DiskFault::SyncError => disk.inject(DeviceFault::SyncError),
+        DiskFault::WriteError => disk.inject(DeviceFault::WriteError),
+        DiskFault::ReadError => disk.inject(DeviceFault::ReadError),
+        DiskFault::Full => disk.inject(DeviceFault::Full),
+        DiskFault::ReadOnly => disk.inject(DeviceFault::ReadOnly),
+        DiskFault::LostWrite => disk.inject(DeviceFault::LostWrite),
+        DiskFault::MisdirectedWrite => disk.inject(DeviceFault::MisdirectedWrite),
+        DiskFault::SyncsLie => disk.inject(DeviceFault::SyncsLie),
+        DiskFault::NamesLie => disk.inject(DeviceFault::NamesLie),
+        DiskFault::Lose(missing) => is_damaged = !disk.lose_segments(wal_dir, *missing).is_empty(),
+        DiskFault::FileDamage(harm) => is_damaged = disk.harm(snap_dir, *harm).is_some(),
+        DiskFault::TearLogTail => is_damaged = disk.tear_log_tail(wal_dir).is_some(),
+        DiskFault::CorruptLogMiddle => is_damaged = disk.corrupt_log_middle(wal_dir).is_some(),
+        DiskFault::Rot => is_damaged = disk.rot_log(wal_dir).is_some(),
+        DiskFault::Hang => kernel.hang_disk(host),
+        DiskFault::Remember => kernel.remember_disk(host),
+        DiskFault::RollBack => kernel.roll_back_disk(host),
+        DiskFault::Recover => kernel.recover_disk(host),
+    }
+    kernel.count_on_host(host, FaultEffect::Damage, usize::from(is_damaged));
+}
+
+/// The kernel's crash point, unless the trigger is a message.
+fn on_disk(point: CrashPoint) -> Option<detsim_kernel::CrashPoint> {
+    use OperationKind::{Metadata, Sync, Write};
+    let CrashPoint { side, occasion, count, power, .. } = point;
+    let kinds: &[OperationKind] = match occasion {
+        CrashTrigger::Write => &[Write],
+        CrashTrigger::Sync => &[Sync],
+        CrashTrigger::Name => &[Metadata],
+        CrashTrigger::Disk => &[Write, Sync, Metadata],
+        CrashTrigger::Send(_) => return None,
+    };
+    Some(detsim_kernel::CrashPoint { kinds, count, side, cuts_power: power })
+}

@@ -1,0 +1,212 @@
+//! The state that every world on the kernel has: the kernel, the members' hosts, the clients, the
+//! saved snapshots, and the events that wait for the runner.
+
+use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::hash::Hash;
+use std::time::Duration;
+
+use detsim_client::{Clients, Unreadable};
+use detsim_harness::world::{DiskState, Exit, WorldError, WorldEvent, with_urls};
+use detsim_kernel::seed::Stream;
+use detsim_kernel::{HostId, Monotonic, Settings};
+use detsim_language::capability::{Capabilities, Capability};
+use detsim_language::fault::{CrashPoint, DiskFault, EffectCounts, FaultTarget, LinkQuality};
+use detsim_record::{Call, MemberIndex, MemberName, OpId, PerMember, Time};
+
+use crate::backup::Snapshots;
+use crate::clients::Connections;
+use crate::{CLIENTS, Event, Kernel, client_address, host_at, host_of, killed};
+
+/// What every world knows of a member's or an application's host, beyond the kernel.
+#[derive(Debug, Default)]
+pub struct Host {
+    pub is_app: bool,
+    /// The directories of its WAL and of its snapshots, at which disk faults aim.
+    pub dirs: (String, String),
+    /// How its last process ended.
+    pub exit: Option<Exit>,
+    /// Where its process is to be killed.
+    pub crash_point: Option<CrashPoint>,
+}
+
+/// A world on the kernel, without the processes on its hosts.
+#[derive(Debug)]
+pub struct Testbed {
+    /// The world's name in records and messages.
+    pub world: &'static str,
+    pub capabilities: Capabilities,
+    pub kernel: Kernel,
+    /// A healthy link between two members.
+    pub link: LinkQuality,
+    pub names: Vec<MemberName>,
+    pub hosts: Vec<Host>,
+    /// The scenario's clients, which all run on the host [`CLIENTS`].
+    pub clients: Clients,
+    pub connections: Connections,
+    pub snapshots: Snapshots,
+    /// Events that `World::advance` has not returned yet.
+    pub happened: VecDeque<WorldEvent>,
+    /// The trace hash also covers the memory of real programs.
+    pub hashes_memory: bool,
+}
+
+impl Testbed {
+    /// A testbed at time zero, with only the clients' host.
+    pub fn new(
+        world: &'static str,
+        mut capabilities: Capabilities,
+        settings: Settings,
+        link: LinkQuality,
+        connections: Connections,
+    ) -> Testbed {
+        let hint = "try `--world loop`, or in a library `detsim_sandbox::WithApps`";
+        capabilities.deny(Capability::Apps, hint);
+        let mut kernel = Kernel::new(settings);
+        assert_eq!(kernel.add_host("all clients", |_| link.clone()), CLIENTS);
+        kernel.spawn(CLIENTS);
+        Testbed {
+            world,
+            capabilities,
+            kernel,
+            link,
+            names: Vec::new(),
+            hosts: Vec::new(),
+            clients: connections.new_clients(),
+            connections,
+            snapshots: Snapshots::default(),
+            happened: VecDeque::new(),
+            hashes_memory: false,
+        }
+    }
+
+    /// The virtual time.
+    #[inline]
+    pub fn now(&self) -> Time {
+        Time(self.kernel.now().0)
+    }
+
+    /// Adds a fact to the trace, and so to its hash.
+    pub fn fact(&mut self, what: impl Hash + Debug) {
+        self.kernel.trace.fact(self.kernel.now(), what);
+    }
+
+    /// Adds a host, unless its name is taken. `links` gives its healthy link to each host.
+    pub fn add_host(
+        &mut self,
+        name: &MemberName,
+        links: impl Fn(HostId) -> LinkQuality,
+    ) -> Result<MemberIndex, WorldError> {
+        if let Some(taken) = self.names.index_where(|it| it == name) {
+            return Err(self.error(taken, "is already the name of a member"));
+        }
+        let member = MemberIndex(self.names.len());
+        assert_eq!(self.kernel.add_host(&name.0, links), host_of(member));
+        self.names.push(name.clone());
+        self.hosts.push(Host::default());
+        self.connections.endpoints.push(client_address(member));
+        self.trace_disk(member);
+        Ok(member)
+    }
+
+    /// The random stream of the process with this number on a host.
+    pub fn entropy(&self, member: MemberIndex, incarnation: u32) -> Stream {
+        let kind = if self.hosts[member].is_app { "app" } else { "member" };
+        self.kernel.streams().stream(&format!("{kind}/{}/{incarnation}", self.names[member].0))
+    }
+
+    /// Reports that a process has ended at its crash point. Returns its exit status.
+    pub fn crashed(&mut self, member: MemberIndex) -> Exit {
+        self.fact(("crash point", member));
+        self.happened.push_back(WorldEvent::Crashed { member });
+        let has_lost_power = self.hosts[member].crash_point.take().is_some_and(|it| it.power);
+        killed(if has_lost_power { "power loss" } else { "signal: killed" })
+    }
+
+    /// A harness error whose text is a member's name, followed by `predicate`.
+    pub fn error(&self, member: MemberIndex, predicate: &str) -> WorldError {
+        WorldError::Harness(format!("{} {predicate}", self.names[member].0))
+    }
+
+    pub(crate) fn need_member(&self, member: MemberIndex) -> Result<(), WorldError> {
+        let missing = || WorldError::Harness(format!("there is no member with index {member}"));
+        self.names.at(member).map(drop).ok_or_else(missing)
+    }
+
+    /// Fails if a process runs on a host, and so has its disk open.
+    pub fn need_idle(&self, member: MemberIndex) -> Result<(), WorldError> {
+        self.need_member(member)?;
+        let is_running = self.kernel.has_process(host_of(member));
+        if is_running { Err(self.error(member, "is running: stop it first")) } else { Ok(()) }
+    }
+
+    /// The effects that faults have had so far.
+    pub fn effect_counts(&self, target: FaultTarget) -> EffectCounts {
+        match target {
+            FaultTarget::Link(from, to) => self.kernel.link_effects(host_at(from), host_at(to)),
+            FaultTarget::Member(it) if it.0 >= self.hosts.len() => EffectCounts::default(),
+            FaultTarget::Member(it) => self.kernel.host_effects(host_of(it)),
+        }
+    }
+
+    /// The state of a member's disk.
+    pub fn disk_state(&self, member: MemberIndex) -> DiskState {
+        let disk = self.kernel.disk(host_of(member));
+        let errors = [DiskFault::ReadError, DiskFault::WriteError, DiskFault::SyncError];
+        let errors = errors.into_iter().zip(disk.fails_next());
+        let pending_errors = errors.filter_map(|(it, is_next)| is_next.then_some(it)).collect();
+        DiskState { changes: disk.changes(), pending_errors, busy_until: Time(disk.busy_until().0) }
+    }
+
+    /// Keeps the trace as readable lines from now on, with the operations of all disks.
+    pub fn keep_trace(&mut self) {
+        self.kernel.trace.keep_lines();
+        self.names.indices().for_each(|member| self.trace_disk(member));
+    }
+
+    fn trace_disk(&self, member: MemberIndex) {
+        if let Some(lines) = self.kernel.trace.lines() {
+            self.kernel.disk(host_of(member)).trace_to(member.0, lines.clone());
+        }
+    }
+
+    /// Changes the URLs of simulated hosts in a text to `https`, if the world uses TLS.
+    pub fn with_scheme(&self, text: &str) -> String {
+        match self.connections.tls {
+            Some(_) => text.replace("http://10.0.", "https://10.0."),
+            None => text.to_owned(),
+        }
+    }
+
+    /// Sends a client's operation to a member.
+    pub fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
+        let call = with_urls(call, |url| self.with_scheme(url));
+        let Testbed { kernel, clients, connections, .. } = self;
+        connections.lend(kernel, |sockets| clients.invoke(sockets, op, member.0, &call, timeout));
+        self.collect_from_clients();
+    }
+
+    /// Closes a client's watch.
+    pub fn close_watch(&mut self, op: OpId) {
+        self.connections.lend(&mut self.kernel, |sockets| self.clients.close_watch(sockets, op));
+        self.collect_from_clients();
+    }
+
+    /// Hands an event to the clients. Returns the member whose bytes they could not read, if any.
+    pub fn dispatch_to_clients(&mut self, event: Event) -> Option<(MemberIndex, Unreadable)> {
+        let unreadable = self.connections.handle(&mut self.kernel, &mut self.clients, event);
+        self.collect_from_clients();
+        unreadable.map(|(endpoint, error)| (MemberIndex(endpoint), error))
+    }
+
+    /// Takes what has happened to the clients' operations, and sets their timer.
+    fn collect_from_clients(&mut self) {
+        let due = self.clients.next_deadline();
+        // No fault touches the clients' clock, so it reads virtual time.
+        self.kernel.set_deadline(CLIENTS, (due != Time::NEVER).then_some(Monotonic(due.0)));
+        while let Some(event) = self.clients.events.pop_front() {
+            let event = event.into_world(|name, chunks| self.snapshots.save(name, chunks));
+            self.happened.push_back(event);
+        }
+    }
+}

@@ -1,4 +1,4 @@
-//! A client connection's frames as bytes, in either protocol.
+//! Encodes and decodes the frames of a client connection, as gRPC or as HTTP/1.1.
 
 use bytes::Bytes;
 use detcd::api::{ApiError, CallError, Code, Response};

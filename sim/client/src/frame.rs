@@ -1,5 +1,5 @@
-//! What passes between a client and a member: gRPC without its encoding. A call is named after the
-//! operation that began it.
+//! The frames that a client and a member exchange: gRPC's messages, before they are encoded. A call
+//! is identified by the ID of the operation that began it.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A client connection's frames as gRPC over HTTP/2, without I/O.
+//! Encodes and decodes the frames of a client connection as gRPC over HTTP/2, without I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A client connection's frames as HTTP/1.1, without I/O: calls of the JSON gateway, and pages such
-//! as `/metrics`. A connection carries one call at a time, and a call is cancelled by closing it.
+//! Encodes and decodes a client's frames as HTTP/1.1, for the JSON gateway and for pages such as
+//! `/metrics`. A connection carries one call at a time. Closing the connection cancels the call.
 
 use detcd::member::io::{CallOptions, Credentials, StreamKind};
 use detcd_wire::capture::{Capture, Captured, Events};

@@ -1,8 +1,11 @@
-//! The clients of a run, without I/O: they turn operations into calls on connections, and what
-//! comes back into outcomes. Their host owns the sockets and the clock.
+//! The etcd client that every world uses. It does no I/O: the world owns the sockets and the clock.
 //!
-//! A client talks only to the member that it was given, and never retries. An operation fails for
-//! certain if it was refused, or never left; a write without an answer has an unknown outcome.
+//! [`Clients`] turns a scenario's operations into requests, and responses into outcomes. [`Codec`]
+//! encodes them as gRPC or HTTP/1.1. [`convert`] maps the history's types to etcd's protobuf types.
+//! [`tap`] and [`app`] read the calls and the output of a user's application.
+//!
+//! A client talks only to the member that it was given, and never retries. An operation has failed
+//! if the member refused it or it was never sent. A write without an answer has an unknown outcome.
 
 pub mod app;
 mod codec;

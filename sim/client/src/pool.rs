@@ -1,4 +1,4 @@
-//! The clients' connections, and which of them takes the next call.
+//! The clients' connection pool, which chooses or opens a connection for each call.
 
 use detsim_record::{OpId, Time};
 

@@ -1,7 +1,6 @@
-//! Request coverage: the methods of etcd's API and the fields of their requests that a run used,
-//! with the outcomes. The rows come from the API's protobuf definitions, and a run reaches them
-//! with the bytes that its clients encode. So an empty cell shows what no workload tests, also
-//! where the harness has no word for it.
+//! Measures request coverage: which methods and request fields of etcd's API a run used, and with
+//! which outcomes. The list of fields comes from the API's protobuf definitions, and is compared
+//! with the encoded requests. So the table also shows fields that no workload is able to set.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

@@ -1,6 +1,6 @@
-//! The claims in a line of an application's output. Each is a JSON object with one member: the
-//! assertions that Antithesis' SDKs write locally, and two events of our own. Other text may share
-//! their line, as a progress message without a newline does.
+//! Parses the claims in a line of an application's output. A claim is a JSON object with one field.
+//! It is either an assertion in the format of Antithesis' SDKs, or says that the application has
+//! acquired or released a resource. A claim may share its line with other text.
 
 use detsim_record::{Assertion, AssertionKind, Claim};
 use serde::de::DeserializeOwned;
@@ -22,7 +22,7 @@ const GUIDANCE: &str = "antithesis_guidance";
 /// Why something that is meant to be a claim cannot be read.
 #[derive(Debug, Error)]
 pub enum Flaw {
-    #[error("it is cut off")]
+    #[error("its JSON is incomplete")]
     CutOff,
     #[error("{0}")]
     Malformed(String),

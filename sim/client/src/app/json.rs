@@ -1,5 +1,5 @@
-//! Takes a JSON object apart without reading its values. Python writes some that are not JSON, such
-//! as `NaN` and lone surrogates, and one of those must not make the others unreadable.
+//! Splits a JSON object into its fields without parsing their values. Python writes values that are
+//! not valid JSON, such as `NaN` and lone surrogates. The other fields must stay readable.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! What all worlds need to run a user's program: its file, and the reading of its output. Its calls
-//! are read by [`crate::tap`].
+//! Finds the executable of a user's application and reads its output, for all worlds. The
+//! application's calls to etcd are read by [`crate::tap`].
 
 mod claims;
 mod json;

@@ -1,4 +1,4 @@
-//! What the processes of an application write: its log, and its claims.
+//! Splits an application's output into log lines and claims, and limits how much it may write.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Converts etcd requests to calls.
+//! Converts etcd's protobuf requests to the calls that the history records.
 
 use detcd::api::{AuthRequest, Request};
 use detcd::proto::{etcdserverpb as pb, v3electionpb};
@@ -72,7 +72,7 @@ pub fn call(request: Request) -> Result<Option<Call>, Inexpressible> {
 
 fn contender(name: bytes::Bytes, lease: i64) -> Result<Contender, Inexpressible> {
     let contender = Some(Contender { name: Blob(name.into()), lease }).filter(|_| lease != 0);
-    contender.ok_or(Inexpressible("leaves the lease of a lock or an election to the server"))
+    contender.ok_or(Inexpressible("calls the lock or the election service without a lease"))
 }
 
 /// The contender whose key this is.
@@ -81,8 +81,7 @@ fn owner_of(key: bytes::Bytes) -> Result<Contender, Inexpressible> {
         let lease = i64::from_str_radix(str::from_utf8(&key[slash + 1..]).ok()?, 16).ok()?;
         contender(key.slice(..slash), lease).ok().filter(|it| *it.key().0 == *key)
     });
-    owner
-        .ok_or(Inexpressible("gives the lock or the election service a key that is no contender's"))
+    owner.ok_or(Inexpressible("names a lock or election key that is not of the form NAME/LEASE"))
 }
 
 fn leader(key: Option<v3electionpb::LeaderKey>) -> Result<(Contender, i64), Inexpressible> {

@@ -1,4 +1,4 @@
-//! Converts calls to etcd requests.
+//! Converts the calls that the history records to etcd's protobuf requests.
 
 use detcd::api::{AuthRequest, Request};
 use detcd::member::io::{StreamKind, StreamMessage};

@@ -1,4 +1,4 @@
-//! HTTP/2's freedoms of layout: compressed headers, split frames, padding and priorities, and the
+//! Varies how a client frames HTTP/2: compressed headers, split frames, padding, priorities, and
 //! frames that a server must ignore. HPACK comes from a library that shares no code with detcd.
 
 use detcd_wire::h2::{Fields, Framer};

@@ -1,5 +1,5 @@
-//! The habits of gRPC's clients: deadlines, compression, metadata, growing windows, pings and
-//! health checks; and mistakes, which must cost only their own call.
+//! Varies how a client uses gRPC: deadlines, compression, metadata, growing windows, pings and
+//! health checks. It also sends invalid calls, which must not affect the connection's other calls.
 
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -1,5 +1,5 @@
-//! The ways to reach the JSON gateway and the pages: HTTP/1.0, chunked bodies, `100-continue`,
-//! WebSockets, and HTTP/2 where there is TLS. Responses are translated back into HTTP/1.1.
+//! Varies how a client reaches the JSON gateway and pages such as `/metrics`: HTTP/1.0, chunked
+//! bodies, `100-continue`, WebSockets, and HTTP/2 with TLS. Responses are converted to HTTP/1.1.
 
 use std::io::{Cursor, Read};
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! Dialects: the ways in which real clients say the same thing. With `option dialects`, each
-//! connection draws one, and a member must answer them all alike.
+//! Real clients encode the same request in different ways, which we call dialects. With
+//! `option dialects`, each connection draws one. A member must give the same answers in all of
+//! them.
 //!
-//! Everything here is valid by RFC 9112, RFC 9113, RFC 6455 and gRPC's protocol, or is a mistake
-//! whose answer is the same in every release. `scenarios/operations/http` holds etcd to it too.
+//! A dialect sends only what RFC 9112, RFC 9113, RFC 6455 and gRPC allow, or an invalid request
+//! that all etcd releases answer alike. `scenarios/operations/http` checks this against real etcd.
 
 mod framing;
 pub(super) mod grpc;

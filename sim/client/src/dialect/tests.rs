@@ -1,4 +1,4 @@
-//! Wrong answers to what only dialects send are noticed.
+//! Tests that a client detects wrong answers to the extra requests that its dialect sends.
 
 use detcd::api::Code;
 use detcd_wire::grpc::{ChannelEvent, Ending, Fields};

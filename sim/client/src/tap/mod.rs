@@ -1,9 +1,9 @@
 //! Records an application's calls where they cross the network, without I/O: the bytes of its
 //! connections go in, and invocations, completions and watch messages come out.
 //!
-//! An operation is invoked when its request has left the application, and completes when its
-//! response has arrived there, so its interval lies within the one that the application sees, and
-//! holds its effect. A client library's retries are operations of their own.
+//! An operation is invoked when its request leaves the application, and completes when the response
+//! arrives there. It takes effect within this interval, which is no longer than the one that the
+//! application sees. Each retry of a client library is recorded as a separate operation.
 
 mod rpc;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The operations of one RPC. A stream of watches or of keep-alives has many.
+//! Turns one tapped RPC into operations of the history. A watch or keep-alive stream yields many.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! Conversations between our gRPC client and server, and JSON as etcd's gateway writes it.
+//! Tests the tap on traffic between our gRPC client and server, and on the JSON of etcd's gateway.
 
 use bytes::BytesMut;
 use detcd::api::{ApiError, CallError, Response};

@@ -1,5 +1,5 @@
-//! A gRPC channel that a seed decides. tonic's own does not qualify: its balancer draws from a
-//! generator of its own, its timers need tokio, and its HTTP/2 reads the real clock.
+//! A deterministic gRPC channel. tonic's own channel is not deterministic: its balancer has its own
+//! random generator, its timers need tokio, and its HTTP/2 reads the real clock.
 #![allow(clippy::disallowed_types, reason = "hyper wants `Instant`, with any clock behind it")]
 
 use std::marker::PhantomData;

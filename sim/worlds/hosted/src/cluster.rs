@@ -1,4 +1,4 @@
-//! The cluster as an application sees it: channels to its members, and faults on request.
+//! An application's handle to the cluster. It opens channels to the members and injects faults.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -90,7 +90,7 @@ impl<S: Simulator> Cluster<S> {
             invalid(error.split_once(": ").map_or(&error, |(_, why)| why))
         })?;
         let Some((_, Statement::At(_, parsed))) = script.statements().last() else {
-            return Err(invalid("expected an action"));
+            return Err(invalid("expected an action, such as `kill n1`"));
         };
         self.world.tell(Report::Asked(Box::new(parsed.clone())));
         Ok(())

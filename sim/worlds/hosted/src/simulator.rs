@@ -1,4 +1,4 @@
-//! What a cluster needs of the simulator that hosts it.
+//! The trait that another simulator, such as turmoil or madsim, implements to host a cluster.
 
 use std::cell::Cell;
 use std::error::Error;

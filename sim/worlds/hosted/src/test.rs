@@ -1,4 +1,4 @@
-//! A test of an application: a scenario with some seeds, and what a developer is told if it fails.
+//! Runs an application beside a scenario for a range of seeds, and reports the first failure.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -142,7 +142,7 @@ impl<S: Simulator> Test<S> {
                 Err(_) => Err(invalid(format!("{SEED}: expected a number, found `{given}`"))),
             },
             None if self.seeds.is_empty() => {
-                Err(invalid(format!("there are no seeds in {:?}", self.seeds)))
+                Err(invalid(format!("there are no seeds in the range {:?}", self.seeds)))
             }
             None => Ok(self.seeds.clone()),
         }
@@ -217,7 +217,7 @@ fn difference(
     let mut text = story::compare::render([one, other], ["first run", "second run"]);
     if let Some((number, one, other)) = first_difference(trace, other_trace) {
         let [one, other] = [one, other].map(|line| line.unwrap_or("nothing: the run had ended"));
-        text.push_str(&format!("\nthe traces part at their event {number}\n  {one}\n  {other}"));
+        text.push_str(&format!("\nthe traces first differ at event {number}\n  {one}\n  {other}"));
     }
     Some(text)
 }

@@ -1,4 +1,4 @@
-//! The world: the loop world and another simulator take turns on one time line, step by step.
+//! The hosted world. It advances the loop world and another simulator in turn, on one time line.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -60,7 +60,7 @@ impl Testbed {
         link: LinkQuality,
         connections: Connections,
     ) -> Testbed {
-        let hint = "try `--world loop`, or in a library `detsim_sandbox::WithApps`";
+        let hint = "use `--world loop`; in Rust code, wrap the world in `detsim_sandbox::WithApps`";
         capabilities.deny(Capability::Apps, hint);
         let mut kernel = Kernel::new(settings);
         assert_eq!(kernel.add_host("all clients", |_| link.clone()), CLIENTS);

@@ -1,7 +1,5 @@
-//! Snapshot save and restore: the operations of etcdctl and etcdutl, run on the clients' own disk
-//! and on the hosts' disks.
-//!
-//! A snapshot arrives over its client's link, and is kept only if it is complete.
+//! Runs the offline tools on a host's simulated disk: `snapshot restore`, `snapshot status` and
+//! `defrag`, with the code of `detcdutl`. It also imports snapshots from outside the run.
 
 use std::sync::Arc;
 

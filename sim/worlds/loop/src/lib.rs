@@ -1,8 +1,9 @@
-//! The loop world: members and clients as guests of the kernel, on one virtual clock, in one
-//! thread.
+//! The loop world, which is detsim's default. It runs detcd's members and their clients inside the
+//! simulator's own process, in one thread and in virtual time.
 //!
-//! A run is a function of the options, the seed, and the calls made on the world. `README.md` in
-//! this directory says how things behave, and what is not modelled.
+//! [`loop_world`] makes a [`LoopWorld`] for a scenario. Its hosts, faults and clients come from
+//! `detsim_hosts`. A run is a function of the options, the seed, and the calls made on the world.
+//! The crate's `README.md` says what is modelled and what is not.
 
 #[cfg(feature = "allocator")]
 pub mod allocator;
@@ -205,7 +206,7 @@ pub fn loop_world(script: &Script, seed: u64) -> LoopWorld {
 pub fn carried(script: &Script, seed: u64) -> LoopWorld {
     let mut world = with_wire(&detsim_harness::run::Options::of(script, seed), seed, Wire::Bytes);
     world.shared.testbed.kernel.use_carrier();
-    let reason = "the other simulator's network adds its own";
+    let reason = "the other simulator's network adds latency of its own";
     world.shared.testbed.capabilities.deny(Capability::ExactLatency, reason);
     world
 }

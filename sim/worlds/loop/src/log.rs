@@ -1,6 +1,5 @@
-//! A host's log: what the `detcd` process would write, over all processes and tools of the host, at
-//! every level. Members make their lines in any case, so keeping them costs a move. Lines that only
-//! drivers write are not part of the trace.
+//! Keeps the log lines of all processes and tools that have run on a host, at every log level. That
+//! is cheap, because members build the lines anyway. A driver's own lines are not in the trace.
 
 use std::borrow::Cow;
 

@@ -1,6 +1,6 @@
-//! What joins the loop world to another simulator: that carries the bytes between hosts, and its
-//! programs are clients. Their connections begin at the clients' host, so the faults of clients'
-//! links hit them too. Their calls are read into the history there.
+//! Connects the loop world to another simulator, such as turmoil. That simulator carries the bytes
+//! between hosts, and runs the user's programs. Their connections start at the clients' host, so
+//! faults of client links affect them too. Their calls are recorded in the history.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The life of a host's process: its start, its events, signals, and its end.
+//! Starts a host's process, hands it the kernel's events, and records how it ends.
 
 use detcd::config::{Config, flags};
 use detcd::report::{Level, LogLine};

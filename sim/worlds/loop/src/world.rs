@@ -1,4 +1,4 @@
-//! The loop world as the runner sees it.
+//! Implements the traits through which the runner drives the loop world.
 
 use detsim_harness::world::{Backups, Exit, Hosts, Launch, MemberStatus, WorldError, WorldEvent};
 use detsim_hosts::{CLIENTS, Event, OnKernel, Testbed};

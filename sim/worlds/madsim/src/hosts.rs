@@ -1,4 +1,4 @@
-//! Hosts and clients on madsim, as turmoil has them: madsim itself knows only nodes and tasks.
+//! Builds turmoil-style hosts and clients from madsim's nodes and tasks.
 
 use std::cell::Cell;
 use std::net::{IpAddr, Ipv4Addr};

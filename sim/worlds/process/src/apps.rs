@@ -1,5 +1,5 @@
-//! Applications: any program, whose calls the relays show to the world, and whose output the world
-//! reads from files.
+//! Runs users' applications as real processes. Their calls to etcd are recorded at the TCP relays,
+//! and their output is read from files.
 
 use std::collections::BTreeMap;
 use std::fs::File;

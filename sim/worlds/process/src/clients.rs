@@ -1,4 +1,4 @@
-//! The one gRPC client (`detsim_client`) on real sockets, which one thread polls.
+//! Connects the clients of `detsim_client` to real sockets, which one thread polls.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;

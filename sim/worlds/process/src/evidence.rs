@@ -1,8 +1,8 @@
-//! Reads real servers' logs for a run's record: each line at its time on the run's clock, and the
-//! roles that raft logged.
+//! Reads real servers' logs into the run's record. Each line gets its time on the run's clock, and
+//! raft's lines give the members' roles.
 //!
-//! etcd's formats differ in how they write dates and time zones, and 3.4 names no zone. Only the
-//! time of day is read. A process's first line comes right after its start, which tells the zone.
+//! etcd's log formats write dates and time zones differently, and 3.4 names no zone. So only the
+//! time of day is read. The zone is inferred from the line that a process logs right at its start.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The faults that signals, relays and files can inject.
+//! Injects faults into real processes, with signals, TCP relays and changes to files. Any other
+//! fault is refused.
 
 use std::time::Duration;
 
@@ -82,10 +83,10 @@ impl ProcessWorld {
     fn copy_disk(&mut self, from: MemberIndex, to: MemberIndex) -> Result<(), WorldError> {
         self.refuse_links()?;
         let Ok([source, target]) = self.members.get_disjoint_mut([from.0, to.0]) else {
-            return Err(WorldError::Harness("copying a disk onto itself".to_owned()));
+            return Err(WorldError::Harness("cannot copy a disk onto itself".to_owned()));
         };
         let copied = target.host.copy_disk(&source.host);
-        copied.map_err(|error| WorldError::Harness(format!("copying a disk: {error}")))?;
+        copied.map_err(|error| WorldError::Harness(format!("cannot copy a disk: {error}")))?;
         self.members[to].identity = self.members[from].identity.take();
         Ok(())
     }

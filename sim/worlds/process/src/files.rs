@@ -1,7 +1,7 @@
 //! The world's temporary directory, and copies of data directories.
 //!
-//! A member preallocates two WAL files of 64 MB, and room in its database. Copies have holes there:
-//! their files keep length and content, and take only the space of what was written.
+//! A member preallocates two WAL files of 64 MB, and room in its database. The copies are sparse
+//! files, so they take only the space of what was written.
 
 use std::fs::{self, File};
 use std::io;

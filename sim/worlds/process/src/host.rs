@@ -142,7 +142,7 @@ impl Host {
     /// Replaces the disk's content with a copy of `other`'s.
     pub fn copy_disk(&mut self, other: &Host) -> std::io::Result<()> {
         if self.is_running() || other.is_running() {
-            return Err(std::io::Error::other("a process has it open"));
+            return Err(std::io::Error::other("a running process has the disk open"));
         }
         self.set_disk_aside("copy")?;
         copy_folder(&other.directory.join("disk"), &self.directory.join("disk"))
@@ -279,8 +279,9 @@ impl Host {
         self.signal(Signal::STOP)?;
         let pid = Pid::from_child(self.child.as_ref().expect("it was just signalled"));
         let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-        waitid(WaitId::Pid(pid), changes)
-            .map_err(|error| WorldError::Harness(format!("wait for a stop: {error}")))?;
+        waitid(WaitId::Pid(pid), changes).map_err(|error| {
+            WorldError::Harness(format!("cannot wait for SIGSTOP to act: {error}"))
+        })?;
         self.is_paused = true;
         Ok(())
     }
@@ -344,7 +345,7 @@ impl Host {
 
     fn signal(&mut self, signal: Signal) -> Result<(), WorldError> {
         let Some(child) = &self.child else {
-            return Err(WorldError::Harness("the member does not run".to_owned()));
+            return Err(WorldError::Harness("the member is not running".to_owned()));
         };
         let send = if self.has_group { kill_process_group } else { kill_process };
         send(Pid::from_child(child), signal)

@@ -1,4 +1,4 @@
-//! How a member is started: its command line.
+//! Builds the command line that starts a member.
 
 use detsim_harness::world::{Hosts, Launch, WorldError};
 use detsim_record::MemberIndex;

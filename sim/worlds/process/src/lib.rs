@@ -154,19 +154,19 @@ fn capabilities(servers: &[Server], needs: &[Capability]) -> Capabilities {
         Capabilities::of(&needs.iter().filter(is_offered).copied().collect::<Vec<_>>());
     for (capability, reason) in [
         (Capability::PowerLoss, "the operating system keeps unsynced writes"),
-        (Capability::DiskFaults, "members write to this machine's"),
-        (Capability::ClockFaults, "members read this machine's"),
+        (Capability::DiskFaults, "members write to this machine's real disk"),
+        (Capability::ClockFaults, "members read this machine's real clocks"),
         (Capability::HostNames, "members ask this machine's resolver"),
     ] {
         capabilities.deny(capability, reason);
     }
     if cfg!(not(target_os = "linux")) {
         for capability in [Capability::LinkFaults, Capability::Apps] {
-            capabilities.deny(capability, "only Linux tells a relay who has dialed it");
+            capabilities.deny(capability, "its TCP relays need Linux to identify who connects");
         }
     }
     if capabilities.has(Capability::FullDisks) && SmallDisk::new().is_err() {
-        let reason = "members have none of their own, because only Linux's root may mount one";
+        let reason = "each member needs its own tmpfs, which only root on Linux can mount";
         capabilities.deny(Capability::FullDisks, reason);
     }
     detsim_servers::limit(&mut capabilities, servers);
@@ -301,7 +301,8 @@ impl ProcessWorld {
             return Err(WorldError::Unsupported { world: NAME, what });
         }
         let disk = self.capabilities.has(Capability::FullDisks).then(SmallDisk::new).transpose();
-        let disk = disk.map_err(|error| WorldError::Harness(format!("a small disk: {error}")))?;
+        let disk =
+            disk.map_err(|error| WorldError::Harness(format!("cannot mount a tmpfs: {error}")))?;
         let host = Host::new(self.directory.join(file_stem(name, member)), disk)?;
         if let Some(relays) = self.relays.as_mut().filter(|_| app.is_none()) {
             let (at, upstream) = (self.addresses.peer(member), self.addresses.behind_relay(member));

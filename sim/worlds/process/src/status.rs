@@ -1,5 +1,5 @@
-//! What members say of themselves, asked by the harness outside the history. A member that
-//! refuses to say, for lack of a login, has its leader and term in its log.
+//! Asks members for their status. These calls are not part of the history. If a member refuses
+//! because authentication is on, its leader and term are read from its log.
 
 use std::time::Duration;
 

@@ -73,7 +73,8 @@ fn calls(mut batch: &[u8]) -> impl Iterator<Item = (u64, Call)> {
 pub fn probe() -> Result<Cpu, Unavailable> {
     static PROBED: LazyLock<Result<Cpu, Unavailable>> = LazyLock::new(|| {
         let output = spawn(&["--probe"])?.wait_with_output();
-        let output = output.map_err(|error| Unavailable(format!("wait for a guest ({error})")))?;
+        let output =
+            output.map_err(|error| Unavailable(format!("wait for its test process ({error})")))?;
         if output.status.success() {
             let answer = String::from_utf8_lossy(&output.stdout);
             let name = answer.trim_end_matches(protocol::TRAPS_CPUID).to_owned();
@@ -127,7 +128,7 @@ impl Child {
         }
         let status =
             self.process.wait().map_or_else(|error| error.to_string(), |it| it.to_string());
-        let what = format!("go on without the real process of a guest ({status})");
+        let what = format!("continue after a sandboxed process has died ({status})");
         vec![(0, Call::Unsupported { what, stack: Vec::new() })]
     }
 

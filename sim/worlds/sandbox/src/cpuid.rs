@@ -1,8 +1,8 @@
-//! Finds the `CPUID` instructions of ELF files, for a guest to patch where the host cannot trap
-//! them. The host's answer would show its features, and the core on which the guest runs.
+//! Finds the `CPUID` instructions in ELF files, so that a guest can patch them on machines that
+//! cannot trap them. A real `CPUID` would make a run depend on the processor and the current core.
 //!
-//! The same two bytes also occur in operands, and in tables among the code. They count only where
-//! decoding arrives from the entry of a function, which unwind tables, symbols or Go's table name.
+//! The same two bytes also occur in operands and in data. So the code is decoded from the entry of
+//! each function. The entries come from unwind tables, symbols or Go's function table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CStr;

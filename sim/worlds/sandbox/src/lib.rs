@@ -1,9 +1,9 @@
-//! The sandbox world: unmodified `etcd` binaries as guests of the simulator's kernel, in virtual
-//! time, on its network and disks. A run is a function of the binaries, the script and the seed.
+//! The sandbox world. It runs unmodified `etcd` binaries in virtual time, on the simulated network
+//! and disks. A run is a function of the binaries, the script and the seed.
 //!
-//! `process` runs any Linux program on a host of the kernel; `world` makes a cluster of such;
-//! `apps` puts users' programs beside the members of this world or of the loop world.
-//! `README.md` says how, and what this world cannot see.
+//! The module `process` runs any Linux program, called a guest, on a simulated host. `world` builds
+//! an etcd cluster from guests. `apps` adds users' programs to this world or to the loop world. The
+//! crate's `README.md` says how this works, and what it cannot test.
 
 mod affinity;
 mod apps;

@@ -1,5 +1,5 @@
-//! What `detsim-turmoil` and `detsim-madsim` share. The second has both worlds, so that a command
-//! which needs both is not handed back and forth.
+//! The code that the binaries `detsim-turmoil` and `detsim-madsim` share. `detsim-madsim` contains
+//! both worlds, so that one process can run a command that needs both.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! The commands in the worlds of other simulators.
+//! Tests detsim's commands with `--world turmoil` and `--world madsim`.
 
 use std::path::Path;
 use std::process::Command;

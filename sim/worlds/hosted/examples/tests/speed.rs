@@ -1,5 +1,6 @@
-//! What a simulator costs: three members and 100 calls a second, with all checks, in the loop world
-//! and on each simulator in turn. The test is alone in its process, whose CPU time it reads.
+//! Measures the CPU time of one scenario in the loop world, on turmoil and on madsim: three
+//! members, 100 calls a second, all checks. It reads its process's CPU time, so it is the only test
+//! here.
 #![cfg(test)]
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What clients see of faults: a scenario's, and those that they ask for.
+//! Tests how faults affect an application's clients, whether the scenario or a client injects them.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! The tests of both `detsim-turmoil` and `detsim-madsim`, whose crates name their `library`, its
-//! `time`, and its `WORLD`. The client is tonic, so they also cover what the simulator's own
-//! clients cannot: a third-party HTTP/2 implementation against detcd's.
+//! The tests that `detsim-turmoil` and `detsim-madsim` share. Each crate defines `library`, `time`
+//! and `WORLD` before it includes them. Their client is tonic, so they also test detcd against a
+//! third-party HTTP/2 implementation.
 
 mod client;
 mod faults;

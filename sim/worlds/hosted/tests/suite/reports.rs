@@ -1,4 +1,4 @@
-//! What a developer is told when a test fails, or is wrong.
+//! Tests the messages that a developer gets when a test fails or is set up wrongly.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};

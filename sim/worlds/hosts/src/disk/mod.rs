@@ -1,5 +1,5 @@
-//! The kernel's disk as etcd uses it: behind detcd's `Disk` trait, and with damage that is aimed at
-//! etcd's files.
+//! Implements detcd's `Disk` trait on the kernel's simulated disk. It can also damage etcd's files
+//! there: the write-ahead log, the database and the snapshots.
 
 mod harm;
 mod rows;

@@ -1,4 +1,5 @@
-//! detcd as a guest of the kernel: the production node, with what its shell does around it.
+//! Runs detcd's production node on the kernel. This module does the job of `server/shell`, with
+//! simulated sockets, disks and timers.
 
 pub mod panic;
 mod sockets;

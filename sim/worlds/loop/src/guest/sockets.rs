@@ -1,4 +1,4 @@
-//! A process's sockets that carry bytes: all of peers, and those of clients with `wire=bytes`.
+//! A member's sockets that carry bytes: all peer connections, and with `wire=bytes` the clients'.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

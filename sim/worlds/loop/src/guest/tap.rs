@@ -1,6 +1,6 @@
-//! What stands between the node and its production transport for the length of a step. It shows all
-//! traffic to the observer, applies the faults that depend on a raft message's class, and lets
-//! typed messages bypass the encoders.
+//! Intercepts the traffic between a node and its production transport. It shows that traffic to the
+//! observer, applies the faults that depend on a raft message's class, and lets typed messages
+//! bypass the encoders.
 
 use detcd::driver::disk::DiskEvent;
 use detcd::driver::node::{Context, Transport};

@@ -1,5 +1,5 @@
-//! A member's end of client connections that carry typed frames: what `detcd_wire` does for gRPC,
-//! without any encoding. The ID of a request or stream is the name of its call.
+//! Serves the client connections that carry unencoded frames, as `detcd_wire` serves gRPC. A
+//! request or stream is identified by the ID of the operation that began it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

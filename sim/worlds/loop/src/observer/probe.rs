@@ -1,4 +1,4 @@
-//! Watches one process's member, step by step, for the trace and for the observer.
+//! Reports each step of one member to the trace and to the observer.
 
 use std::time::Duration;
 

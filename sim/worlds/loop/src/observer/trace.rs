@@ -1,4 +1,4 @@
-//! The trace of a member: all its inputs and outputs.
+//! Adds all inputs and outputs of a member to the trace.
 
 use std::hash::Hash;
 

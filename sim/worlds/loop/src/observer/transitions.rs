@@ -1,5 +1,5 @@
-//! Notices when a member's disk turns from one kind of job to another, which is where crashes find
-//! state half changed. Sweeps branch from these moments.
+//! Records when a member's disk switches from one kind of job to another. A crash at such a moment
+//! is likely to leave a change half done, so sweeps branch new runs from there.
 
 use detcd::driver::disk::Lane;
 

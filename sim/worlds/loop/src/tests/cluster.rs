@@ -1,4 +1,4 @@
-//! The world with members of detcd: elections, writes, restarts, power losses.
+//! Tests elections, writes, restarts and power losses in the loop world.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The production peer transport on the kernel's TCP, and faults that depend on raft's messages.
+//! Tests the production peer transport on the kernel's TCP, and the faults of raft message classes.
 
 use bytes::Bytes;
 use detcd_wire::node::UNREADABLE;

@@ -1,4 +1,4 @@
-//! What clients make of requests that meet faults: which outcomes are definite, and which unknown.
+//! Tests which requests fail for certain under a fault, and which have an unknown outcome.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Drives a load, either closed-loop or open-loop.
+//! Generates benchmark load on real servers, either closed-loop or open-loop.
 #![allow(clippy::disallowed_types, reason = "real servers answer in real time")]
 
 mod caller;
@@ -200,7 +200,8 @@ impl Clients {
                     }
                     ChannelEvent::Ended { stream, .. } => {
                         let due = self.waiting.remove(&(index, stream));
-                        let due = due.ok_or_else(|| io::Error::other("a watch has ended"))?;
+                        let due =
+                            due.ok_or_else(|| io::Error::other("the server ended a watch early"))?;
                         self.answered.push_back((index, due));
                     }
                     ChannelEvent::Ready | ChannelEvent::GoAway => {}

@@ -1,4 +1,4 @@
-//! Shows the world what passes the relays between applications and members.
+//! Copies the traffic between applications and members to the world, which records their calls.
 
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 

@@ -1,5 +1,4 @@
-//! Applications as guests, beside the members of any world on the kernel: real servers, or detcd's
-//! members in this process.
+//! Runs users' applications in the sandbox, beside the members of the loop or the sandbox world.
 
 mod world;
 

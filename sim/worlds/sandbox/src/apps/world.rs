@@ -1,5 +1,5 @@
-//! A world with applications, as the runner sees it. To the inner world, an application's host is
-//! that of a member which never starts, so the faults of links and clocks need nothing here.
+//! Routes the runner's calls and the kernel's events to an application or to the inner world. The
+//! inner world takes an application's host for that of a member which never starts.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The name server of each host. It answers at once from the kernel's table, over TCP (RFC 7766),
-//! which both Go's resolver and glibc's can be told to use.
+//! The DNS server of each simulated host. It answers at once from the kernel's table of names. It
+//! speaks TCP (RFC 7766), which both Go's resolver and glibc's can be told to use.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};

@@ -1,5 +1,5 @@
-//! A guest's file system: its host's disk, and beside that a few files that are read-only, take no
-//! time and meet no fault. Among those are the real machine's shared libraries.
+//! A guest's file system: its host's simulated disk, and a few read-only files such as the real
+//! machine's shared libraries. Reading those takes no virtual time, and no fault affects them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};

@@ -1,7 +1,8 @@
-//! A Linux program as the process of a host. It knows nothing of etcd.
+//! Runs any Linux program, the guest, as the process of a simulated host.
 //!
-//! In a turn, the guest runs ahead of the kernel's clock. Its calls are then performed at their
-//! times, so a kill in between drops the later ones. Its next turn begins when they are all done.
+//! The guest runs in turns. In each, it runs ahead of the kernel's clock and queues its system
+//! calls. Each call is performed when the clock reaches its time, so a kill drops the later ones.
+//! The next turn begins when the queue is empty.
 
 mod dns;
 mod files;

@@ -1,4 +1,4 @@
-//! A guest's sockets on the kernel's TCP. The guest's number for each is its token.
+//! Maps a guest's sockets to the kernel's TCP. A socket's token is the guest's number for it.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};

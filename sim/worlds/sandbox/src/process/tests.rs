@@ -1,4 +1,4 @@
-//! The guest kernel, tried with the programs of `guest.c`.
+//! Tests the guest kernel with the programs in `guest.c`.
 
 use std::io::Write;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Saved snapshots, and the release's own tool, which runs as a guest too. It finds a snapshot
-//! among its read-only files.
+//! Restores, inspects and defragments with the release's own tool, such as `etcdutl`. The tool runs
+//! in the sandbox too, and gets a saved snapshot as a read-only file.
 
 use std::path::Path;
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl Backups for SandboxWorld {
                 .map(Ok)
                 .map_err(|it| it.in_world(NAME)),
             WorldEvent::Failed(error) => Err(error),
-            _ => Err(WorldError::Harness(format!("`snapshot status` of {name} does not end"))),
+            _ => Err(WorldError::Harness(format!("`snapshot status` of {name} timed out"))),
         }
     }
 

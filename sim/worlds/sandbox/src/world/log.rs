@@ -1,4 +1,4 @@
-//! What the processes of a host have printed, line by line, each at its virtual time.
+//! Keeps the lines that a host's processes print, each with its virtual time.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! The life of a host's process, which is a server or a tool: its start, its events, and its end.
+//! Starts a server or a tool on a host, hands it the kernel's events, and records how it ends.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! A cluster of real servers on the kernel's hosts, as the runner sees it.
+//! A cluster of real servers on simulated hosts, with the traits through which the runner drives
+//! it.
 
 mod backups;
 mod log;
@@ -56,7 +57,7 @@ pub struct SandboxWorld {
 
 fn capabilities(servers: &[Server]) -> Capabilities {
     let mut capabilities = Capabilities::of(CAPABILITIES);
-    capabilities.deny(Capability::MessageClasses, "it sees only bytes");
+    capabilities.deny(Capability::MessageClasses, "it does not decode the traffic between peers");
     detsim_servers::limit(&mut capabilities, servers);
     capabilities
 }

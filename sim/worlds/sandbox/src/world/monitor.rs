@@ -1,8 +1,8 @@
-//! What the world knows of a server that it cannot look into.
+//! Polls a real server's Status, so that the world knows its leader, term and applied index.
 //!
-//! Asking it when the runner wants to know would change the run, and a plan asks less often than
-//! its scenario. So the monitor asks by itself, from the member's own host: after the member has
-//! synced a file, since little changes otherwise. Changes of leader come sooner, from the log.
+//! A Status call changes the run. A replayed plan asks for the status less often than its scenario,
+//! so calls on demand would make the two differ. The monitor instead calls after the member has
+//! synced a file, from the member's own host. It learns of a new leader sooner, from the log.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The fault `stall`: tells a guest where, and reports each stall in the member's log.
+//! The fault `stall`. Tells a guest where to delay its threads, and logs each delay that occurs.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A cache of a service registry. If it resumes its watch from a compaction, instead of listing
-//! again, it never learns what lay between.
+//! An example application that caches a service registry. After a compaction it must list the keys
+//! again. The faulty version only resumes its watch, and so misses the compacted changes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

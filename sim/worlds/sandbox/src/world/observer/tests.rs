@@ -1,4 +1,4 @@
-//! The log and the leaders that are inferred from hand-made WALs and roles.
+//! Tests how the raft log and the leaders are inferred, with hand-made WALs and roles.
 
 use detcd::proto::{raftpb, walpb};
 use detsim_hosts::Kernel;

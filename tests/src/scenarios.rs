@@ -56,15 +56,17 @@ fn every_scenario_is_canonical_and_has_a_description() {
 
 #[test]
 fn every_documented_example_is_valid() {
-    let text = std::fs::read_to_string(root().join("README.md")).expect("it is there");
-    let mut examples = 0;
-    for (number, block) in text.split("```scenario\n").skip(1).enumerate() {
-        let example = block.split("```").next().unwrap_or_default();
-        let name = format!("README.md, example {}", number + 1);
-        assert_eq!(script(&name, example).to_string(), example, "{name} is not canonical");
-        examples += 1;
+    for document in ["README.md", "reference.md"] {
+        let text = std::fs::read_to_string(root().join(document)).expect("it is there");
+        let mut examples = 0;
+        for block in text.split("```scenario\n").skip(1) {
+            examples += 1;
+            let example = block.split("```").next().unwrap_or_default();
+            let name = format!("{document}, example {examples}");
+            assert_eq!(script(&name, example).to_string(), example, "{name} is not canonical");
+        }
+        assert!(examples >= 5, "{document} has {examples}");
     }
-    assert!(examples >= 5, "there are {examples}");
 }
 
 #[test]

@@ -10,6 +10,7 @@ use detsim_record::{Blob, Call, FaultEvent, History, MemberIndex, Moment, Operat
 
 use super::evidence::{Case, IN_PROGRESS, is_in_progress};
 use crate::check::support::completion::{Completion, completion, is_linearizable, is_write};
+use crate::check::support::real_time::HighestRevisions;
 use crate::check::support::steps::{
     DeletableKeys, Step, attempts, deletions, had_no_effect, is_whole, ranges, taken,
 };
@@ -40,19 +41,12 @@ impl Data<'_> {
 fn regressions(history: &History) -> Vec<Regression<'_>> {
     let requests = history.operations.iter().filter(|it| is_linearizable(&it.call));
     let answered = requests.filter_map(|it| Some((it, it.reply()?)));
-    let mut by_completion: Vec<_> = answered.clone().collect();
-    by_completion.sort_by_key(|(operation, _)| operation.completion());
-    let mut by_completion = by_completion.into_iter().peekable();
-    let (mut newest, mut found) = (None, Vec::new());
+    let returned = answered.clone().map(|(it, reply)| (reply.header.revision, it));
+    let (highest, mut found) = (HighestRevisions::of(returned.collect()), Vec::new());
     for (later, reply) in answered {
-        while let Some((earlier, reply)) = by_completion.next_if(|(it, _)| it.precedes(later)) {
-            if newest.is_none_or(|(_, revision)| revision < reply.header.revision) {
-                newest = Some((earlier, reply.header.revision));
-            }
-        }
         let is_change = taken(&later.call, reply).steps.iter().any(Step::is_change);
         let met = reply.header.revision - i64::from(is_change);
-        if let Some((earlier, revision)) = newest.filter(|(_, revision)| met < *revision) {
+        if let Some((revision, earlier)) = highest.before(later).filter(|it| met < it.0) {
             found.push(Regression { earlier, later, by: (revision - met) as usize });
         }
     }

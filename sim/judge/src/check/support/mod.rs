@@ -11,6 +11,7 @@ pub(super) mod describe;
 pub(super) mod generations;
 pub(super) mod limits;
 pub(super) mod processes;
+pub(crate) mod real_time;
 pub(super) mod replay;
 pub(crate) mod steps;
 pub(super) mod unrecorded;

@@ -2,29 +2,22 @@
 //! invoked. No order explains them, so they need no search, which would stop at the first and may
 //! run out of steps before it.
 
-use detsim_record::words;
-use detsim_record::{History, Operation};
+use detsim_record::{History, words};
 
 use super::items::{Claim, Item};
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::completion::is_write;
 use crate::check::support::describe;
+use crate::check::support::real_time::HighestRevisions;
 
 /// One violation for each such operation. `required` is in the order of invocation.
 pub(super) fn find(history: &History, required: &[Item<'_>]) -> Vec<Violation> {
-    let mut by_return: Vec<&Item<'_>> = required.iter().collect();
-    by_return.sort_by_key(|item| item.returned);
-    let mut by_return = by_return.into_iter().peekable();
-    let mut newest: Option<(i64, &Operation)> = None;
+    let returned = required.iter().filter_map(|it| Some((reached(it), it.operation?)));
+    let highest = HighestRevisions::of(returned.collect());
     let mut found = Vec::new();
     for item in required {
-        while let Some(earlier) = by_return.next_if(|it| it.returned < item.invoked) {
-            if newest.is_none_or(|(revision, _)| reached(earlier) > revision) {
-                newest = earlier.operation.map(|operation| (reached(earlier), operation));
-            }
-        }
-        if let (Some((revision, earlier)), Some(later), Claim::Reply(reply)) =
-            (newest, item.operation, item.claim)
+        if let (Some(later), Claim::Reply(reply)) = (item.operation, item.claim)
+            && let Some((revision, earlier)) = highest.before(later)
             && item.met.1 < revision
         {
             // A read is merely stale as long as the cluster still has what it missed.

@@ -26,6 +26,7 @@ use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::completion::is_one_cluster;
 use crate::check::support::describe;
+use crate::check::support::real_time::HighestRevisions;
 
 /// The kind of contest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -217,19 +218,11 @@ fn shared(facts: &Facts<'_>, rules: &Rules, report: &mut Report) {
 
 /// Checks that a new token exceeds the revision of every reply received before it was requested.
 fn grows(facts: &Facts<'_>, rules: &Rules, report: &mut Report) {
-    let mut seen: Vec<(i64, &Operation)> = facts.seen.clone();
-    seen.sort_by_key(|(_, by)| by.completion());
-    let mut newest: Option<(i64, &Operation)> = None;
-    let mut seen = seen.into_iter().peekable();
+    let highest = HighestRevisions::of(facts.seen.clone());
     let mut entered: Vec<(&Operation, i64)> = facts.entered.clone();
     entered.sort_by_key(|(operation, _)| operation.invocation());
     for (operation, token) in entered {
-        while let Some((revision, by)) = seen.next_if(|(_, by)| by.precedes(operation)) {
-            if newest.is_none_or(|(newest, _)| revision > newest) {
-                newest = Some((revision, by));
-            }
-        }
-        if let Some((revision, by)) = newest.filter(|(newest, _)| *newest >= token) {
+        if let Some((revision, by)) = highest.before(operation).filter(|it| it.0 >= token) {
             let text = format!(
                 "{} entered a {} with token {token} after {} had been answered at revision \
                  {revision}",

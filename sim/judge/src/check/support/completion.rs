@@ -1,6 +1,6 @@
 //! Classifies operations: whether they took effect, and whether they must be linearizable.
 
-use detsim_record::{Body, Call, History, Operation, Outcome, Reply};
+use detsim_record::{AuthCall, Body, Call, History, Operation, Outcome, Reply};
 
 use crate::model::{Refusal, is_read_only, is_serializable};
 
@@ -106,6 +106,17 @@ pub(crate) fn is_serializable_read(call: &Call) -> bool {
         Call::Range(range) => range.serializable,
         Call::Txn(txn) => is_serializable(txn),
         _ => false,
+    }
+}
+
+/// Whether a request, if it takes effect, revokes the token of an earlier login.
+pub(crate) fn revokes_token(call: &Call, login: &Call) -> bool {
+    let (Call::Auth(change), Call::Authenticate { user: own, .. }) = (call, login) else {
+        return false;
+    };
+    match &**change {
+        AuthCall::UserPassword { user, .. } | AuthCall::UserDelete { user } => user == own,
+        change => *change == AuthCall::Disable,
     }
 }
 

@@ -15,8 +15,8 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    AuthCall, Awaited, Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome,
-    QuietPeriod, RaftRole, RaftState, Severity, StatusSample, Time, Wait,
+    Awaited, Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome, QuietPeriod,
+    RaftRole, RaftState, Severity, StatusSample, Time, Wait,
 };
 
 use self::space::SpaceEstimate;
@@ -27,7 +27,7 @@ use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::completion::{
     Completion, DENIED, INVALID_TOKEN, OLD, TOO_LARGE, completion, is_client_timeout,
-    is_no_space_error, is_timeout,
+    is_no_space_error, is_timeout, revokes_token,
 };
 use crate::check::support::describe;
 use crate::model::Model;
@@ -198,14 +198,7 @@ fn may_lack_token(history: &History, operation: &Operation) -> bool {
     };
     let mut logins = history.operations.iter().filter(is_login);
     let Some(login) = logins.rfind(|it| it.precedes(operation)) else { return false };
-    let revokes = |change: &AuthCall| match change {
-        AuthCall::UserPassword { user, .. } | AuthCall::UserDelete { user } => {
-            matches!(&login.call, Call::Authenticate { user: own, .. } if own == user)
-        }
-        change => *change == AuthCall::Disable,
-    };
-    let mut changes =
-        history.operations.iter().filter(|it| matches!(&it.call, Call::Auth(it) if revokes(it)));
+    let mut changes = history.operations.iter().filter(|it| revokes_token(&it.call, &login.call));
     history.process_of(operation).is_some_and(|it| it.started >= login.invoked)
         || changes
             .any(|it| (it.reply().is_none() || !it.precedes(login)) && !operation.precedes(it))

@@ -9,7 +9,7 @@ use detsim_record::{AuthCall, Call, Operation, Outcome, Time};
 use super::Promises;
 use crate::check::bounds::{CLOCK_RESOLUTION, TIMER_DELAY};
 use crate::check::report::{Evidence, Report};
-use crate::check::support::completion::{DENIED, INVALID_TOKEN};
+use crate::check::support::completion::{DENIED, INVALID_TOKEN, revokes_token};
 use crate::check::support::describe;
 
 /// Whether the operation's member has accepted its token, as of its response.
@@ -25,13 +25,11 @@ impl Promises<'_> {
     pub(super) fn token_ttl(&self, report: &mut Report) {
         let operations = &self.history.operations;
         let may_have_effect = |it: &&Operation| !matches!(it.outcome, Some(Outcome::Fail(_)));
-        let changes = operations.iter().filter(may_have_effect).filter_map(|it| match &it.call {
-            Call::Auth(change) => Some((it, &**change)),
-            _ => None,
-        });
-        let changes: Vec<(&Operation, &AuthCall)> = changes.collect();
+        let changes = operations.iter().filter(|it| matches!(it.call, Call::Auth(_)));
+        let changes: Vec<&Operation> = changes.filter(may_have_effect).collect();
         // Without authentication, tokens are ignored.
-        if changes.iter().any(|(_, change)| **change == AuthCall::Disable) {
+        if changes.iter().any(|it| matches!(&it.call, Call::Auth(it) if **it == AuthCall::Disable))
+        {
             return;
         }
         let mut last_uses = BTreeMap::new();
@@ -106,15 +104,9 @@ impl Promises<'_> {
 }
 
 /// Whether a change of the login's user may have invalidated its token by then.
-fn may_be_revoked(login: &Operation, by: Time, changes: &[(&Operation, &AuthCall)]) -> bool {
-    let Call::Authenticate { user: own, .. } = &login.call else { return true };
-    changes.iter().any(|(operation, change)| {
-        let (AuthCall::UserPassword { user, .. } | AuthCall::UserDelete { user }) = change else {
-            return false;
-        };
-        let is_acknowledged = matches!(operation.outcome, Some(Outcome::Ok(_)));
-        user == own
-            && operation.invoked <= by
-            && !(is_acknowledged && operation.completed < login.invoked)
-    })
+fn may_be_revoked(login: &Operation, by: Time, changes: &[&Operation]) -> bool {
+    let mut revoking =
+        changes.iter().filter(|it| it.invoked <= by && revokes_token(&it.call, &login.call));
+    !matches!(login.call, Call::Authenticate { .. })
+        || revoking.any(|it| it.reply().is_none() || it.completed >= login.invoked)
 }

@@ -10,7 +10,7 @@ use detsim_record::{
 };
 
 use crate::check::{self, Checker, Exemption, Selection};
-use crate::defects;
+use crate::defects::{self, Data};
 
 /// Checks a run's history, and its internals in worlds that show them. It adds its findings to the
 /// report, which has its name, and says there what it has checked.
@@ -49,7 +49,8 @@ pub fn rules() -> impl Iterator<Item = (&'static str, &'static str)> {
 pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     let has_begun = !matches!(run.execution.ending, Ending::NotBegun(_));
     let mut checks = if has_begun { reports(&run, own) } else { Vec::new() };
-    run.labels = take_accepted(&run, &mut checks);
+    let data = Data::default();
+    run.labels = take_accepted(&run, &data, &mut checks);
     run.checks = checks;
     run.checks.iter_mut().for_each(CheckReport::abridge);
     (run.checked, run.not_checked) = coverage(&run);
@@ -62,8 +63,9 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     (run.verdict, run.reason) = best_verdict(&run);
     diagnosis::rank(&mut run);
 
-    let labels: Vec<Label> = run.findings.iter().flat_map(defects::labeller(&run)).collect();
-    run.labels.splice(..0, labels.into_iter().map(|it| Label { is_accepted: false, ..it }));
+    let labels = run.findings.iter().flat_map(|it| defects::labels(&run, &data, it));
+    let labels: Vec<Label> = labels.map(|it| Label { is_accepted: false, ..it }).collect();
+    run.labels.splice(..0, labels);
     (run.is_vacuous, run.remarks) = Default::default();
     if run.verdict.is_green() {
         let vacuity = vacuity(&run);
@@ -102,15 +104,14 @@ fn reports(run: &RunRecord, own: &[(&str, Check)]) -> Vec<CheckReport> {
 
 /// Takes the findings that accepted defects explain out of the reports, and returns their labels.
 /// Each finding is decided alone, so the reports must still have all of them.
-fn take_accepted(run: &RunRecord, reports: &mut [CheckReport]) -> Vec<Label> {
+fn take_accepted(run: &RunRecord, data: &Data, reports: &mut [CheckReport]) -> Vec<Label> {
     let mut kept: Vec<Label> = Vec::new();
     if run.policy.accepted.is_empty() {
         return kept;
     }
-    let labels_of = defects::labeller(run);
     for report in reports {
         report.findings.retain(|finding| {
-            let labels = labels_of(finding);
+            let labels = defects::labels(run, data, finding);
             // One defect can look like another, so all that match must be accepted.
             let is_accepted = !labels.is_empty()
                 && labels.iter().all(|it| it.is_accepted)

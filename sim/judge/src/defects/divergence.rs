@@ -4,6 +4,7 @@
 //! defect says which writes it hits, which member falls behind, and by how many revisions. None
 //! changes a key that was last written before those writes.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use detsim_record::{Blob, Call, FaultEvent, History, MemberIndex, Moment, Operation, Time};
@@ -17,28 +18,27 @@ use crate::check::support::steps::{
 use crate::model::{Refusal, Span};
 
 /// A linearizable request that was served from an older revision than one that preceded it.
-struct Regression<'a> {
-    earlier: &'a Operation,
-    later: &'a Operation,
+struct Regression {
+    /// The member that served the earlier request.
+    ahead: MemberIndex,
+    /// The member that served the later request, and when.
+    behind: MemberIndex,
+    at: Time,
     /// By how many revisions.
     by: usize,
 }
 
-/// What a whole history says about its data. All findings of a run share it.
-pub(super) struct Data<'a> {
+/// What a whole history says about its data. Each part is computed when a finding first needs it,
+/// and then shared by all findings of the run.
+#[derive(Default)]
+pub(crate) struct Data {
     /// In the order of invocation.
-    regressions: Vec<Regression<'a>>,
+    regressions: OnceCell<Vec<Regression>>,
     /// The keys whose last value is certain: that value, and when it was acknowledged.
-    last_values: BTreeMap<&'a Blob, (&'a Blob, Time)>,
+    last_values: OnceCell<BTreeMap<Blob, (Blob, Time)>>,
 }
 
-impl Data<'_> {
-    pub fn of(history: &History) -> Data<'_> {
-        Data { regressions: regressions(history), last_values: last_values(history) }
-    }
-}
-
-fn regressions(history: &History) -> Vec<Regression<'_>> {
+fn regressions(history: &History) -> Vec<Regression> {
     let requests = history.operations.iter().filter(|it| is_linearizable(&it.call));
     let answered = requests.filter_map(|it| Some((it, it.reply()?)));
     let returned = answered.clone().map(|(it, reply)| (reply.header.revision, it));
@@ -47,13 +47,14 @@ fn regressions(history: &History) -> Vec<Regression<'_>> {
         let is_change = taken(&later.call, reply).steps.iter().any(Step::is_change);
         let met = reply.header.revision - i64::from(is_change);
         if let Some((revision, earlier)) = highest.before(later).filter(|it| met < it.0) {
-            found.push(Regression { earlier, later, by: (revision - met) as usize });
+            let (ahead, behind, at) = (earlier.member, later.member, later.completed);
+            found.push(Regression { ahead, behind, at, by: (revision - met) as usize });
         }
     }
     found
 }
 
-fn last_values(history: &History) -> BTreeMap<&Blob, (&Blob, Time)> {
+fn last_values(history: &History) -> BTreeMap<Blob, (Blob, Time)> {
     let (mut values, mut written_until) = (BTreeMap::new(), BTreeMap::<&Blob, Moment>::new());
     for operation in history.operations.iter().filter(|it| !had_no_effect(it)) {
         let end = operation.reply().map_or(Moment::NEVER, |_| operation.completion());
@@ -61,7 +62,7 @@ fn last_values(history: &History) -> BTreeMap<&Blob, (&Blob, Time)> {
             let until = written_until.entry(&put.key).or_default();
             let is_plain = matches!(operation.call, Call::Put(_)) && !put.ignore_value;
             match is_plain && *until < operation.invocation() {
-                true => values.insert(&put.key, (&put.value, end.at)),
+                true => values.insert(put.key.clone(), (put.value.clone(), end.at)),
                 false => values.remove(&put.key),
             };
             *until = end.max(*until);
@@ -88,6 +89,11 @@ fn shares_a_key(call: &Call, write: &Call) -> bool {
 }
 
 impl<'a> Case<'a> {
+    fn regression_after(&self, at: Time) -> Option<&Regression> {
+        let all = self.data.regressions.get_or_init(|| regressions(&self.run.history));
+        all.iter().find(|it| it.at > at)
+    }
+
     /// The writes that a member may have been applying or saving at a time.
     fn writes_at(&self, at: Time) -> Vec<&'a Operation> {
         let all = self.run.history.operations.iter().filter(|it| is_in_progress(it, at));
@@ -114,7 +120,8 @@ impl<'a> Case<'a> {
             let has = |key: &Blob, value: &Blob| {
                 reply.kvs.iter().any(|it| it.key == *key && (range.keys_only || it.value == *value))
             };
-            let known = self.data.last_values.range::<Blob, _>(bounds);
+            let known = self.data.last_values.get_or_init(|| last_values(&self.run.history));
+            let known = known.range::<Blob, _>(bounds);
             let mut owed = known.filter(|(key, _)| !spans.iter().any(|(_, span)| span.holds(key)));
             is_whole(range, reply)
                 && owed.any(|(key, (value, at))| *at < before && !has(key, value))
@@ -128,14 +135,13 @@ impl<'a> Case<'a> {
         &self,
         writes: &[&Operation],
         at: Time,
-        fits: impl Fn(&Regression<'_>) -> bool,
+        fits: impl Fn(&Regression) -> bool,
     ) -> bool {
         let Some(first) = writes.first() else { return false };
         let is_about = |write: &&Operation| {
             self.cited().any(|it| it.id == write.id || shares_a_key(&it.call, &write.call))
         };
-        let regression = self.data.regressions.iter().find(|it| it.later.completed > at);
-        regression.map_or_else(|| writes.iter().any(is_about), fits)
+        self.regression_after(at).map_or_else(|| writes.iter().any(is_about), fits)
             && !self.lacks_older_data(first.invoked, writes)
     }
 
@@ -143,11 +149,11 @@ impl<'a> Case<'a> {
     pub fn skipped_an_entry_in_a_crash(&self) -> bool {
         self.crashes().filter(|(_, at)| *at <= self.finding.at).any(|(member, at)| {
             let writes = self.writes_at(at);
-            let fits = |it: &Regression<'_>| {
+            let fits = |it: &Regression| {
                 let ends = self.fault_events().filter(|(ended, event)| {
-                    **event == FaultEvent::Ended(member) && (at..it.later.completed).contains(ended)
+                    **event == FaultEvent::Ended(member) && (at..it.at).contains(ended)
                 });
-                it.later.member == member && it.by <= ends.count()
+                it.behind == member && it.by <= ends.count()
             };
             self.follows_from(&writes, at, fits)
                 && !writes.iter().any(|it| self.is_missing_from_the_log(it))
@@ -177,9 +183,7 @@ impl<'a> Case<'a> {
             let own = self.earlier().filter(|it| it.member == member);
             own.filter(|it| it.call == Call::Defragment && is_in_progress(it, at)).any(|it| {
                 let writes = self.writes_at(it.invoked);
-                self.follows_from(&writes, at, |it| {
-                    it.earlier.member == member && it.by <= writes.len()
-                })
+                self.follows_from(&writes, at, |it| it.ahead == member && it.by <= writes.len())
             })
         })
     }
@@ -187,8 +191,7 @@ impl<'a> Case<'a> {
     /// The member's revision falls, and its keys stay as they were.
     pub fn forgot_the_revision_of_a_compacted_deletion(&self) -> bool {
         self.crashes_after_compacting_a_deletion().any(|(member, at)| {
-            let regression = self.data.regressions.iter().find(|it| it.later.completed > at);
-            regression.is_some_and(|it| it.later.member == member)
+            self.regression_after(at).is_some_and(|it| it.behind == member)
                 && !self.lacks_older_data(at.before(IN_PROGRESS), &[])
         })
     }
@@ -205,10 +208,9 @@ impl<'a> Case<'a> {
         });
         let refused: Vec<&Operation> = refused.collect();
         refused.iter().filter(|txn| txn.invoked <= self.finding.at).any(|txn| {
-            let fits = |it: &Regression<'_>| {
+            let fits = |it: &Regression| {
                 let own = refused.iter().filter(|it| it.member == txn.member);
-                it.later.member == txn.member
-                    && it.by <= own.filter(|txn| txn.invoked <= it.later.completed).count()
+                it.behind == txn.member && it.by <= own.filter(|txn| txn.invoked <= it.at).count()
             };
             let mut peers = history.processes.iter().filter(|it| it.member != txn.member);
             peers.any(|it| self.is_affected(it.member, txn.completed))

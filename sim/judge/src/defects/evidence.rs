@@ -24,7 +24,7 @@ pub(super) struct Case<'a> {
     pub run: &'a RunRecord,
     pub finding: &'a Finding,
     pub defect: &'a Defect,
-    pub data: &'a Data<'a>,
+    pub data: &'a Data,
 }
 
 /// Whether a member may have been working on a request at a time.

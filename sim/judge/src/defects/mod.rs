@@ -7,13 +7,12 @@ mod evidence;
 #[cfg(test)]
 mod tests;
 
-use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use detsim_record::{Finding, Label, Policy, Release, RunRecord};
 
 pub use self::catalog::{DEFECTS, NEWEST_MINOR};
-use self::divergence::Data;
+pub(crate) use self::divergence::Data;
 use self::evidence::Case;
 
 /// A bug of some releases.
@@ -80,13 +79,8 @@ pub fn of_releases(releases: &[Release]) -> Vec<&'static Defect> {
     DEFECTS.iter().filter(is_present).collect()
 }
 
-/// A function that gives a finding of this run a label for each defect that it has the evidence of.
-pub(crate) fn labeller(run: &RunRecord) -> impl Fn(&Finding) -> Vec<Label> {
-    let data = LazyCell::new(|| Data::of(&run.history));
-    move |finding| labels(run, &data, finding)
-}
-
-fn labels(run: &RunRecord, data: &Data<'_>, finding: &Finding) -> Vec<Label> {
+/// A label for each defect whose evidence the finding has. `data` must be used for one run only.
+pub(crate) fn labels(run: &RunRecord, data: &Data, finding: &Finding) -> Vec<Label> {
     let started = run.history.processes.iter().filter(|it| it.started <= finding.at);
     let releases: BTreeSet<Release> = started.filter_map(|it| it.release).collect();
     let label = |defect: &Defect| {

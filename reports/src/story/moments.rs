@@ -1,9 +1,10 @@
-//! All client, fault and member events as timestamped lines, for comparing and searching runs.
+//! Lists every client, fault and member event of a run as a line with its time. `detsim diff`
+//! compares these lines.
 
 use super::{MemberState, MemberTimelines};
 use detsim_record::names::Names;
 use detsim_record::words;
-use detsim_record::{Finding, MemberIndex, Outcome, PerMember, RunRecord};
+use detsim_record::{MemberIndex, Outcome, PerMember, RunRecord};
 
 /// Requests, replies, nemesis events and role changes, in chronological order.
 pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
@@ -42,19 +43,9 @@ pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
     moments
 }
 
-/// Nanoseconds between a finding and the last preceding event whose line contains `text`.
-pub fn last_before(run: &RunRecord, finding: &Finding, text: &str) -> Option<u64> {
-    let at = finding.at.0.min(run.history.ended.0);
-    let earlier = moments(run).into_iter().rev().skip_while(|(moment, _)| *moment > at);
-    let text = text.to_lowercase();
-    let mut earlier = earlier.filter(|(_, what)| what.to_lowercase().contains(&text));
-    earlier.next().map(|(moment, _)| at - moment)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detsim_record::samples::stale_read;
 
     #[test]
     fn a_restarted_member_has_nothing_of_its_role_before_the_kill() {
@@ -75,14 +66,5 @@ mod tests {
         assert_eq!(moments.join(", "), expected);
         let events = crate::story::Story::of(&history.run).events;
         assert_eq!(events.iter().filter(|it| it.text == "n1 leads in term 2").count(), 2);
-    }
-
-    #[test]
-    fn the_last_event_before_a_finding_is_matched_by_substring() {
-        let run = stale_read();
-        let before = |text: &str| last_before(&run, &run.findings[0], text);
-        let put = before("PUT X = 2").expect("it was put");
-        assert!(put > 0 && put < 10_000_000_000);
-        assert_eq!(before("no such thing"), None);
     }
 }

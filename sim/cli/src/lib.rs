@@ -28,7 +28,7 @@ use detsim_reports::run_summary::json_line;
 use detsim_reports::story;
 
 use commands::{
-    bench, check, completions, diff, explain, list, planted, planted_sweep, query, run, serve, size,
+    bench, check, completions, diff, explain, list, planted, planted_sweep, run, serve, size,
 };
 pub use hosted::hand_over;
 
@@ -101,11 +101,6 @@ enum Command {
     /// Two plans, or one with and without a fault: `detsim diff fail-3.plan --without "kill n2"`.
     /// Records may come from different builds: before and after a change.
     Diff(diff::Diff),
-    /// Report which failures were preceded by an event, and which were not.
-    ///
-    /// `detsim query "n2 leads" reports/out/sweep/latest --within 5s` searches the client, fault
-    /// and member events before each failure.
-    Query(query::Query),
     /// Check history files: run records, reports of etcd's robustness tests, Jepsen's EDN,
     /// Porcupine's JSON.
     ///
@@ -299,7 +294,6 @@ fn execute(cli: Cli) -> ExitCode {
         Some(Command::Explain(command)) => explain::explain(&command),
         Some(Command::Drill(command)) => drill::drill(&command).map(|it| it.exit_code),
         Some(Command::Size(command)) => size::size(&command),
-        Some(Command::Query(command)) => query::query(&command),
         Some(Command::Diff(command)) => diff::diff(&command),
         Some(Command::Check(command)) => check::check(&command),
         Some(Command::Completions { shell }) => {

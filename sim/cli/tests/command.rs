@@ -274,16 +274,6 @@ fn merge_fails_on_missing_or_truncated_shards() {
 }
 
 #[test]
-fn a_query_counts_all_failures_though_few_have_records() {
-    let workdir = Workdir::new("query");
-    let fails = "cluster n1\nstart all\nexpect all ready\nget k; expect value=v\n";
-    std::fs::write(workdir.0.join("fails.scenario"), fails).unwrap();
-    workdir.run(&["run", "fails.scenario", "--seeds", "1..14", "--shrink", "0s", "--out", "runs"]);
-    let printed = text(&workdir.run(&["query", "n1 leads", "runs"]).stdout);
-    assert!(printed.contains(" 14 of 14 preceded"), "{printed}");
-}
-
-#[test]
 fn a_sweep_with_json_output_shrinks_its_failures() {
     let workdir = Workdir::new("json-shrink");
     let sweep = ["sweep", "--seeds", "1..1", "--faults", "1s", "--out", "it", "--json"];

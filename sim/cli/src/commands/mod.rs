@@ -11,7 +11,6 @@ pub(super) mod explain;
 pub(super) mod list;
 pub(super) mod planted;
 pub(super) mod planted_sweep;
-pub(super) mod query;
 pub(super) mod run;
 pub(super) mod serve;
 pub(super) mod size;

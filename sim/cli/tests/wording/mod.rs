@@ -110,7 +110,6 @@ fn a_failure_has_one_name_and_one_sentence_everywhere() {
         assert!(given.find("replicas/").is_none_or(|other| first < other), "{given}");
     }
     assert!(file("out/x-1.html").contains(sentence) && file("out/index.html").contains(sentence));
-    assert!(read(&workdir, &["query", "wipe", "out"]).starts_with(name));
     let diff = read(&workdir, &["diff", "x.scenario", "--seed=1", "--without", "kill n1 n2"]);
     assert!(diff.contains("the world: kill"), "{diff}");
 }

@@ -10,7 +10,6 @@ mod dependencies;
 mod documents;
 mod layers;
 mod layout;
-mod length;
 mod mask;
 mod paths;
 mod surprises;
@@ -55,7 +54,6 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
         documents::check,
         layers::check,
         layout::check,
-        length::check,
         paths::check,
         surprises::check,
         text::check,

@@ -24,6 +24,7 @@ const RETRY: Duration = Duration::from_millis(200);
 type Contents = (i64, Vec<KeyValue>);
 
 /// Waits for a condition. Returns it with targets resolved.
+#[allow(clippy::too_many_lines, reason = "one arm for each kind of expectation")]
 pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> {
     let (mut concrete, what) = (expect.clone(), expect.to_string());
     match &mut concrete {

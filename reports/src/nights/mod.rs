@@ -39,21 +39,17 @@ pub struct Night {
     /// The first seed; no other night has run it.
     pub first_seed: u64,
     /// One more than the highest seed.
-    #[serde(default)]
     pub next_seed: u64,
     /// How many seeds were run.
     pub seeds: u64,
-    /// The number of runs of each test, without branches and skipped runs. Empty in the oldest
-    /// archives, whose only test is `GENERATED`.
-    #[serde(default)]
+    /// The number of runs of each test, without branches and skipped runs.
     pub tests: BTreeMap<String, u64>,
     /// CPU time of all runs, without that of the process world's servers.
     pub cpu_ns: u64,
     /// Failures by `failure_name`.
     pub failures: BTreeMap<String, Failure>,
-    /// The acknowledged failures, with the reasons given. `None` in the oldest archives.
-    #[serde(default)]
-    pub acknowledged: Option<BTreeMap<String, String>>,
+    /// The acknowledged failures, with the reasons given.
+    pub acknowledged: BTreeMap<String, String>,
     /// The servers, verdicts, known defects and remarks of the runs.
     #[serde(default)]
     pub tally: Tally,
@@ -86,7 +82,6 @@ pub struct Coverage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     /// The test.
-    #[serde(default = "generated")]
     pub test: String,
     /// The worst verdict among them.
     pub verdict: Verdict,
@@ -110,10 +105,6 @@ pub struct Failure {
     pub plan: String,
 }
 
-fn generated() -> String {
-    GENERATED.to_owned()
-}
-
 /// What tells a failure from others, and what a line of acknowledgement says. Many scenarios can
 /// fail the same rule for different reasons, so each has its own failures.
 pub fn failure_name(signature: &str, test: &str) -> String {
@@ -132,15 +123,12 @@ const BLIND: &str = "the harness did not find its planted defect";
 impl Night {
     /// The number of runs of a test.
     pub fn runs_of(&self, test: &str) -> u64 {
-        match self.tests.get(test) {
-            None if self.tests.is_empty() && test == GENERATED => self.seeds,
-            runs => runs.copied().unwrap_or(0),
-        }
+        self.tests.get(test).copied().unwrap_or(0)
     }
 
     /// The number of runs of all tests.
     pub fn runs(&self) -> u64 {
-        self.tests.values().sum::<u64>().max(self.runs_of(GENERATED))
+        self.tests.values().sum()
     }
 
     fn failed_runs(&self) -> u64 {
@@ -152,7 +140,7 @@ impl Night {
     }
 
     fn reason(&self, failure: &str) -> Option<&str> {
-        self.acknowledged.as_ref()?.get(failure).map(String::as_str)
+        self.acknowledged.get(failure).map(String::as_str)
     }
 
     /// Why the night is red whatever was acknowledged.
@@ -284,11 +272,7 @@ impl FailureHistory<'_> {
 
     fn is_red(&self, nights: &[Night]) -> bool {
         let mut since = nights.iter().filter(|night| night.number >= self.last);
-        // What was resolved before there were acknowledgements needs none.
-        let oldest = &nights[..nights.partition_point(|night| night.acknowledged.is_none())];
-        let was_resolved = oldest.last().is_some_and(|night| night.number > self.last)
-            && self.runs_missing(oldest) == Some(0);
-        !was_resolved && since.all(|night| night.reason(self.name).is_none())
+        since.all(|night| night.reason(self.name).is_none())
     }
 
     /// How many more runs of its test must pass before it counts as resolved; `None` if it occurred

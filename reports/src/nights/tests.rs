@@ -5,7 +5,7 @@ use super::*;
 /// Nights of 1000 generated runs each, given as failures with their numbers of failed runs.
 fn nights(failed: &[&[(&str, u64)]]) -> Vec<Night> {
     let failure = |runs| Failure {
-        test: generated(),
+        test: GENERATED.to_owned(),
         verdict: Verdict::Safety,
         runs,
         seed: 7,
@@ -20,16 +20,15 @@ fn nights(failed: &[&[(&str, u64)]]) -> Vec<Night> {
         first_seed: number * 1_000 - 999,
         next_seed: number * 1_000 + 1,
         seeds: 1_000,
-        tests: [(generated(), 1_000)].into(),
+        tests: [(GENERATED.to_owned(), 1_000)].into(),
         failures: failed.iter().map(|(it, runs)| ((*it).to_owned(), failure(*runs))).collect(),
-        acknowledged: Some(BTreeMap::new()),
         ..Night::default()
     };
     (1..).zip(failed).map(night).collect()
 }
 
 fn acknowledge(night: &mut Night, failure: &str) {
-    night.acknowledged = Some([(failure.to_owned(), "known".to_owned())].into());
+    night.acknowledged = [(failure.to_owned(), "known".to_owned())].into();
 }
 
 fn report(nights: &[Night]) -> Report<'_> {
@@ -56,16 +55,6 @@ fn a_failure_is_red_until_its_last_occurrence_is_acknowledged() {
     acknowledge(&mut nights[8], "another");
     assert_eq!(verdicts(&nights), ".XXX..X.X");
     assert_eq!(states(&nights[..7]), [("bug", FailureStatus::Back)]);
-}
-
-#[test]
-fn only_what_was_resolved_before_there_were_acknowledgements_needs_none() {
-    let mut nights = nights(&[&[("fixed", 10), ("rare", 1)], &[], &[], &[], &[]]);
-    for night in &mut nights[..2] {
-        (night.acknowledged, night.tests) = Default::default();
-    }
-    let red: Vec<_> = failure_histories(&nights).iter().map(|it| (it.name, it.is_red)).collect();
-    assert_eq!(red, [("rare", true), ("fixed", false)]);
 }
 
 #[test]

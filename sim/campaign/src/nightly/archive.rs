@@ -1,22 +1,21 @@
-//! The archive of nightly runs. Each night is a JSON file in `nights/`, and is also in an embedded
-//! database, with its single runs. Either copy repairs the other. Nothing damaged is deleted: it is
-//! moved aside, or the archive is refused as it is.
+//! The archive of nightly runs. Each night's figures and failures are one JSON file in `nights/`.
+//! The results of single runs are in an embedded database, which no verdict depends on.
 //!
-//! The oldest archives have only the database, with plans in a tree of their own.
+//! Damaged data is never deleted. A damaged database is moved aside. If a night cannot be read, the
+//! archive is refused and left unchanged.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use detsim_record::words::counted;
 use detsim_reports::nights::Night;
 use detsim_reports::sweep::results::SeedResult;
 use serde::{Deserialize, Serialize};
 use sled::Db;
 
 use crate::Usage;
-use crate::folder::{copy_tree, write};
+use crate::folder::write;
 use crate::library::shown;
 
 const NIGHTS: &str = "nights";
@@ -30,17 +29,14 @@ struct Stored<N> {
     night: N,
 }
 
-/// The nights' files by number, each with its content or with what is wrong.
-type Files = BTreeMap<u64, Result<Night, String>>;
-
 /// The archive, locked. Numeric keys are big-endian, so that they iterate in numeric order.
 pub struct Archive {
     folder: PathBuf,
     database: Db,
     /// All nights, oldest first.
     pub nights: Vec<Night>,
-    /// What was damaged, and what was done about it.
-    pub repairs: Vec<String>,
+    /// A remark for the report, if a damaged database was replaced.
+    pub repair: Option<String>,
     _lock: File,
 }
 
@@ -53,82 +49,52 @@ impl Archive {
     pub fn open(folder: &Path) -> Result<Archive, Usage> {
         let fail = |error: io::Error| fail(folder, &error);
         let lock = lock(folder).map_err(fail)?;
-        let (files, mut repairs) = (files(folder).map_err(fail)?, Vec::new());
-        let is_oldest = !folder.join(NIGHTS).exists() && !database_files(folder).is_empty();
-        if is_oldest || files.values().any(Result::is_err) {
-            require_copies(folder, &files)?;
-        }
+        let nights = Archive::read(folder)?;
         fs::create_dir_all(folder.join(NIGHTS)).map_err(fail)?;
         if !folder.join(".gitignore").exists() {
             write(&folder.join(".gitignore"), "*\n").map_err(fail)?;
         }
-        let (database, mut stored) = match open_database(folder) {
+        let mut repair = None;
+        let database = match open_database(folder) {
             Err(error) if error.kind() == ErrorKind::InvalidData => {
-                let aside = move_aside(folder, &database_files(folder)).map_err(fail)?;
-                repairs.push(format!("the archive's database was damaged, and is now in {aside}"));
+                let aside = move_database_aside(folder).map_err(fail)?;
+                repair = Some(format!(
+                    "the archive's database of single runs was damaged, and was moved to {aside}"
+                ));
                 open_database(folder).map_err(fail)?
             }
             opened => opened.map_err(fail)?,
         };
-        let mut archive = Archive {
-            folder: folder.to_owned(),
-            database,
-            nights: Vec::new(),
-            repairs,
-            _lock: lock,
-        };
-        let mut lost = Vec::new();
-        for (number, file) in files {
-            match file {
-                Ok(night) if stored.remove(&number).is_some() => archive.nights.push(night),
-                Ok(night) => lost.push(night),
-                Err(_) => _ = move_aside(folder, &[file_of(folder, number)]).map_err(fail)?,
-            }
-        }
-        archive.repair(stored.into_values().collect(), lost).map_err(fail)?;
-        if is_oldest {
-            // Nothing tells a database that was cut between two nights from a shorter one.
-            archive.repairs = vec![format!(
-                "the archive of an older build was converted, with {}; if it had more, it was \
-                 truncated: put back an earlier copy",
-                counted(archive.nights.len(), "nights")
-            )];
-        }
-        Ok(archive)
+        Ok(Archive { folder: folder.to_owned(), database, nights, repair, _lock: lock })
     }
 
-    /// The nights, for a shard. Many shards can read a sound archive at once.
+    /// Reads all nights, oldest first. It takes no lock, so many shards can read at once.
     ///
     /// # Errors
     ///
-    /// If the archive cannot be read.
+    /// If the folder is not an archive of this format, or a night cannot be read.
     pub fn read(folder: &Path) -> Result<Vec<Night>, Usage> {
-        let files = files(folder).map_err(|error| fail(folder, &error))?;
-        match files.into_values().collect::<Result<Vec<Night>, String>>() {
-            Ok(nights) if !nights.is_empty() || !folder.exists() => Ok(nights),
-            _ => Archive::open(folder).map(|archive| archive.nights),
+        let fail = |error: io::Error| fail(folder, &error);
+        require_archive(folder).map_err(fail)?;
+        let (mut nights, mut unreadable) = (Vec::new(), String::new());
+        for number in night_numbers(folder).map_err(fail)? {
+            let file = file_of(folder, number);
+            match parse_night(&fs::read(&file).map_err(fail)?, number) {
+                Ok(night) => nights.push(night),
+                Err(why) => unreadable += &format!("  {} {why}\n", shown(&file)),
+            }
         }
-    }
-
-    /// Writes the second copy of the nights that have only one.
-    fn repair(&mut self, in_database: Vec<Night>, in_files: Vec<Night>) -> io::Result<()> {
-        if let (Some(first), Some(last)) = (in_files.first(), in_files.last()) {
-            self.repairs.push(format!(
-                "the archive's database lacked nights {}..{}: their figures and failures were \
-                 restored from their files, their single runs were not",
-                first.number, last.number
-            ));
+        if unreadable.is_empty() {
+            return Ok(nights);
         }
-        for night in &in_database {
-            let file = shown(&file_of(&self.folder, night.number));
-            self.repairs.push(format!("{file} was damaged or missing, and was restored"));
-        }
-        for night in in_database.into_iter().chain(in_files) {
-            self.put(&night)?;
-            self.nights.push(night);
-        }
-        self.nights.sort_by_key(|night| night.number);
-        Ok(())
+        Err(Usage(format!(
+            "the archive in {} cannot be read:\n{unreadable}\
+             Nothing was run or changed. What you can do:\n  \
+             put back an earlier copy of the folder, such as last night's cache, or\n  \
+             replace each of these files with the night.json of that night's report, or\n  \
+             remove them, to go on without those nights and their failures",
+            shown(folder)
+        )))
     }
 
     /// Stores a night, and the runs that `runs` hands to its argument. Removes the runs of seeds
@@ -143,7 +109,8 @@ impl Archive {
         runs: impl FnOnce(&mut dyn FnMut(SeedResult)) -> Result<(), Usage>,
         oldest_seed: u64,
     ) -> Result<(), Usage> {
-        let mut written = self.put(night);
+        let json = serde_json::to_vec_pretty(&Stored { night }).expect("a night is plain data");
+        let mut written = write(&file_of(&self.folder, night.number), json);
         runs(&mut |run| {
             if written.is_ok() {
                 written = self.put_run(run);
@@ -174,13 +141,6 @@ impl Archive {
         }
         Ok(self.database.flush().map(drop)?)
     }
-
-    fn put(&self, night: &Night) -> io::Result<()> {
-        write(&file_of(&self.folder, night.number), serde_json::to_vec_pretty(&Stored { night })?)?;
-        let nights = self.database.open_tree(NIGHTS)?;
-        nights.insert(night.number.to_be_bytes(), serde_json::to_vec(night)?)?;
-        Ok(self.database.flush().map(drop)?)
-    }
 }
 
 /// Creates the folder and locks it, waiting for another command if needed.
@@ -191,6 +151,11 @@ fn lock(folder: &Path) -> io::Result<File> {
         eprintln!("waiting for another command that uses the archive in {}", shown(folder));
         lock.lock()?;
     }
+    Ok(lock)
+}
+
+/// Fails unless the folder is missing, empty, or an archive of the current format.
+fn require_archive(folder: &Path) -> io::Result<()> {
     // A name such as `db` or `nights` does not make a folder ours, so the database's settings must.
     let is_archive = fs::read(folder.join("conf")).is_ok_and(|it| it.starts_with(b"segment_size:"));
     let is_harmless = |name: &str| {
@@ -198,121 +163,76 @@ fn lock(folder: &Path) -> io::Result<File> {
             || name.starts_with("damaged-")
             || is_of_database(name)
     };
-    let mut names = fs::read_dir(folder)?.flatten().map(|entry| entry.file_name());
-    if !is_archive && !names.all(|name| is_harmless(&name.to_string_lossy())) {
+    let names = names_in(folder)?;
+    if !is_archive && !names.iter().all(|name| is_harmless(name)) {
         return Err(io::Error::other("it holds other files; name an archive or an empty folder"));
     }
-    Ok(lock)
+    if names.iter().any(|name| is_of_database(name)) && !folder.join(NIGHTS).exists() {
+        return Err(io::Error::other(
+            "it has a database but no folder `nights`. Older versions of detsim wrote that format, \
+             and this one cannot read it. Nothing was changed. To begin again with night 1, name \
+             an empty folder with `--archive`",
+        ));
+    }
+    Ok(())
 }
 
 fn file_of(folder: &Path, number: u64) -> PathBuf {
     folder.join(format!("{NIGHTS}/{number:05}.json"))
 }
 
-fn files(folder: &Path) -> io::Result<Files> {
-    let mut files = Files::new();
-    for entry in fs::read_dir(folder.join(NIGHTS)).into_iter().flatten() {
-        let path = entry?.path();
-        let number = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
-        let Some(number) = number.filter(|number| file_of(folder, *number) == path) else {
-            continue;
-        };
-        let night = match serde_json::from_slice::<Stored<Night>>(&fs::read(&path)?) {
-            Ok(Stored { night }) if night.number == number => Ok(night),
-            Ok(Stored { night }) => Err(format!("holds night {}", night.number)),
-            Err(error) if error.is_eof() => Err("is truncated".to_owned()),
-            Err(error) => Err(format!("is corrupt at line {}", error.line())),
-        };
-        files.insert(number, night);
+/// The names of a folder's entries. A missing folder has none.
+fn names_in(folder: &Path) -> io::Result<Vec<String>> {
+    match fs::read_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        entries => entries?.map(|it| Ok(it?.file_name().to_string_lossy().into_owned())).collect(),
     }
-    Ok(files)
+}
+
+fn night_numbers(folder: &Path) -> io::Result<BTreeSet<u64>> {
+    let number = |name: &String| {
+        let number = name.strip_suffix(".json")?.parse().ok()?;
+        file_of(folder, number).ends_with(name).then_some(number)
+    };
+    Ok(names_in(&folder.join(NIGHTS))?.iter().filter_map(number).collect())
+}
+
+/// Parses the file of the night with this number. An error says what is wrong with the file.
+fn parse_night(json: &[u8], number: u64) -> Result<Night, String> {
+    match serde_json::from_slice::<Stored<Night>>(json) {
+        Ok(Stored { night }) if night.number == number => Ok(night),
+        Ok(Stored { night }) => Err(format!("holds night {}", night.number)),
+        Err(error) if error.is_eof() => Err("is truncated".to_owned()),
+        Err(error) => Err(format!("is corrupt, or has an older format: {error}")),
+    }
 }
 
 fn is_of_database(name: &str) -> bool {
     ["db", "conf", "blobs"].contains(&name) || name.starts_with("snap.0")
 }
 
-fn database_files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    entries
-        .filter(|it| is_of_database(&it.file_name().to_string_lossy()))
-        .map(|it| it.path())
-        .collect()
-}
-
-/// Opens the database and reads its nights. Damage is `ErrorKind::InvalidData`.
-fn open_database(folder: &Path) -> io::Result<(Db, BTreeMap<u64, Night>)> {
+/// Opens the database. Damage is `ErrorKind::InvalidData`.
+fn open_database(folder: &Path) -> io::Result<Db> {
     let open = || -> io::Result<_> {
         let config = sled::Config::new().path(folder).cache_capacity(CACHE_BYTES);
         let database = config.open().map_err(|error| match error {
             sled::Error::Io(error) if error.kind() != ErrorKind::UnexpectedEof => error,
             _ => ErrorKind::InvalidData.into(),
         })?;
-        let nights = stored_nights(&database).map_err(|_| ErrorKind::InvalidData)?;
-        Ok((database, nights))
+        database.open_tree(SEEDS).map_err(|_| ErrorKind::InvalidData)?;
+        Ok(database)
     };
     // The library asserts what it reads.
     std::panic::catch_unwind(open).unwrap_or_else(|_| Err(ErrorKind::InvalidData.into()))
 }
 
-/// The database's nights. Those of the oldest archives get their plans and their next seed.
-fn stored_nights(database: &Db) -> io::Result<BTreeMap<u64, Night>> {
-    let (plans, mut nights) = (database.open_tree("plans")?, BTreeMap::new());
-    for value in database.open_tree(NIGHTS)?.iter().values() {
-        let mut night: Night = serde_json::from_slice(&value?)?;
-        if night.acknowledged.is_none() {
-            night.next_seed = night.first_seed + night.seeds;
-            for (signature, failure) in &mut night.failures {
-                let plan = plans.get(signature)?.unwrap_or_default();
-                failure.plan = String::from_utf8_lossy(&plan).into_owned();
-            }
-        }
-        nights.insert(night.number, night);
-    }
-    Ok(nights)
-}
-
-/// Fails unless the database has the nights that no sound file has. Opening a damaged database
-/// discards parts of it, so this opens a copy.
-fn require_copies(folder: &Path, files: &Files) -> Result<(), Usage> {
-    let copy = detsim_process::Scratch::create().map_err(|error| fail(folder, &error))?;
-    let copy = copy.as_ref();
-    let stored = copy_tree(folder, copy, &[NIGHTS]).and_then(|()| open_database(copy));
-    let stored = stored.map(|(_, nights)| nights);
-    let stored = match stored {
-        Err(error) if error.kind() != ErrorKind::InvalidData => return Err(fail(folder, &error)),
-        stored => stored.unwrap_or_default(),
-    };
-    let lost = files.iter().filter(|(number, _)| !stored.contains_key(number));
-    let lost = lost.filter_map(|(number, file)| {
-        Some(format!("  {} {}\n", shown(&file_of(folder, *number)), file.as_ref().err()?))
-    });
-    let (lost, location): (String, _) = (lost.collect(), shown(folder));
-    let (what, way_out) = if !lost.is_empty() {
-        let way_out = "replace each of these files with the night.json of that night's report, or\n  \
-                       remove them, to go on without those nights and their failures";
-        (format!("{lost}  and its database has no copy"), way_out)
-    } else if files.is_empty() && stored.is_empty() {
-        let way_out = "move the folder away, to begin again with night 1: failures that recur are \
-                       then new";
-        ("  no night can be read from its database".to_owned(), way_out)
-    } else {
-        return Ok(());
-    };
-    Err(Usage(format!(
-        "the archive in {location} is damaged:\n{what}\nNothing was run or changed. \
-         What you can do:\n  \
-         put back an earlier copy of the folder, such as last night's cache, or\n  {way_out}"
-    )))
-}
-
-/// Moves files to a new folder in the archive, and returns its path.
-fn move_aside(folder: &Path, files: &[PathBuf]) -> io::Result<String> {
+/// Moves the database's files to a new folder in the archive, and returns its path.
+fn move_database_aside(folder: &Path) -> io::Result<String> {
     let mut locations = (1..).map(|number| folder.join(format!("damaged-{number}")));
     let aside = locations.find(|location| !location.exists()).expect("numbers do not end");
     fs::create_dir(&aside)?;
-    for file in files {
-        fs::rename(file, aside.join(file.file_name().unwrap_or_default()))?;
+    for name in names_in(folder)?.iter().filter(|name| is_of_database(name)) {
+        fs::rename(folder.join(name), aside.join(name))?;
     }
     Ok(shown(&aside))
 }

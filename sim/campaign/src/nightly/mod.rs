@@ -303,8 +303,8 @@ impl End<'_> {
         recorder.head.demands.enforce(&mut recorder.results.runs, |_| Some(String::new()));
         tally::add_runs(&mut night, &recorder);
         night.remarks.extend(tally::other_servers(&night, &nights));
-        night.acknowledged = Some(self.known.reasons());
-        night.remarks.extend(self.archive.iter().flat_map(|it| it.repairs.iter().cloned()));
+        night.acknowledged = self.known.reasons();
+        night.remarks.extend(self.archive.as_ref().and_then(|it| it.repair.clone()));
         nights.push(night);
         if let Some(archive) = &self.archive {
             let oldest = self.memory.keep_runs.and_then(|it| nights.iter().nth_back(it.get() - 1));

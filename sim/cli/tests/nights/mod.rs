@@ -83,7 +83,7 @@ fn shards_are_merged_into_one_night() {
 }
 
 #[test]
-fn a_damaged_archive_is_repaired_from_its_other_copy_or_left_alone() {
+fn a_damaged_database_is_replaced_and_a_damaged_night_is_left_alone() {
     let workdir = team("night-damage");
     let truncate = |file: &str| {
         let file =
@@ -91,9 +91,9 @@ fn a_damaged_archive_is_repaired_from_its_other_copy_or_left_alone() {
         file.unwrap().set_len(100).unwrap();
     };
     workdir.night(7, &[]);
-    truncate("nights/00001.json");
-    workdir.night(7, &["00001.json was damaged or missing, and was restored", "since night 1"]);
     truncate("db");
+    workdir.night(7, &["Night 2: ", "since night 1"]);
+    workdir.write("detsim-archive/conf", "segment_size: damaged");
     workdir.night(7, &["Night 3: ", "the archive's database", "ongoing since night 1"]);
     truncate("db");
     truncate("nights/00002.json");
@@ -106,25 +106,30 @@ fn a_damaged_archive_is_repaired_from_its_other_copy_or_left_alone() {
 }
 
 #[test]
-fn an_archive_of_the_oldest_format_is_continued_and_its_plans_are_replayed() {
-    let workdir = Workdir::new("night-oldest");
-    let failure = r#"{"verdict":"unmet","runs":1,"explanation":"","needs":"","command":""}"#;
-    let night = format!(
-        r#"{{"number":1,"binary":"0","first_seed":1,"seeds":40,"cpu_ns":1,"remarks":[],
-            "failures":{{"expect/answer":{failure},"a/outdated":{failure}}}}}"#
-    );
-    let database = sled::open(workdir.0.join("written")).unwrap();
-    database.open_tree("nights").unwrap().insert(1_u64.to_be_bytes(), night.as_str()).unwrap();
-    for (signature, plan) in [("expect/answer", FAILS), ("a/outdated", "no statement")] {
-        database.open_tree("plans").unwrap().insert(signature, plan).unwrap();
-    }
-    database.flush().unwrap();
-    // A copy, because the children of other tests may inherit the original's lock for a moment.
+fn an_archive_of_the_older_format_is_refused_and_left_alone() {
+    let workdir = team("night-older");
     fs::create_dir(workdir.0.join("detsim-archive")).unwrap();
-    for file in ["db", "conf"] {
-        fs::copy(workdir.0.join("written").join(file), workdir.0.join("detsim-archive").join(file))
-            .unwrap();
-    }
+    workdir.write("detsim-archive/db", "all nights");
+    workdir.night(2, &["Older versions of detsim", "Nothing was changed"]);
+    workdir.check("nightly ci --seeds 2 --shard 1/2", 2, &["Older versions of detsim"]);
+    assert_eq!(workdir.read("detsim-archive/db"), "all nights");
+    assert_eq!(fs::read_dir(workdir.0.join("detsim-archive")).unwrap().count(), 1);
+}
+
+#[test]
+fn the_archived_plans_of_generated_scenarios_are_replayed() {
+    let workdir = Workdir::new("night-plans");
+    let failure = |plan| {
+        serde_json::json!({"test": "swarm", "verdict": "unmet", "runs": 1, "explanation": "",
+            "needs": "", "command": "", "plan": plan})
+    };
+    let night = serde_json::json!({"night": {
+        "number": 1, "binary": "0", "first_seed": 1, "next_seed": 41, "seeds": 40, "cpu_ns": 1,
+        "tests": {"swarm": 40}, "acknowledged": {}, "remarks": [],
+        "failures": {"expect/answer": failure(FAILS), "a/outdated": failure("no statement")},
+    }});
+    fs::create_dir_all(workdir.0.join("detsim-archive/nights")).unwrap();
+    workdir.write("detsim-archive/nights/00001.json", &night.to_string());
     let parts =
         ["Night 2: red", "seeds 41..41", "replay of an earlier run", "cannot replay a/outdated"];
     workdir.check("nightly --seeds 1 --faults 1s", 7, &parts);

@@ -146,7 +146,7 @@ function drawAxis() {
   }
 }
 
-function bandColour(kind) { return colours[kind === "down" ? "process" : kind] ?? colours.moment; }
+function bandColour(kind) { return colours[kind === "down" || kind === "stop" ? "process" : kind] ?? colours.moment; }
 
 function drawFaults() {
   run.bands.forEach((band, place) => {
@@ -200,7 +200,8 @@ function drawMembers() {
     drawOnMember(place, top);
     drawService(place, top + MEMBER + 1);
   });
-  for (const [at, place, what] of run.disks) drawDisk(at, memberTop(place), what.toUpperCase());
+  for (const [at, place, what] of run.disks) drawTag(at, memberTop(place), what.toUpperCase(), colours.bad);
+  for (const [at, place, version] of run.versions) drawTag(at, memberTop(place), version, colours.link);
 }
 
 // Draws what an application held, as a member's leadership is drawn.
@@ -224,26 +225,26 @@ function drawService(place, top) {
   }
 }
 
-// Marks a replaced disk prominently, since that explains many failures.
-function drawDisk(at, top, text) {
+// Marks a replaced disk or a new version prominently, since that explains many failures.
+function drawTag(at, top, text, colour) {
   if (at < state.from || at > state.to) return;
   const left = x(at);
   paint.font = `700 ${FONT}`;
   const size = paint.measureText(text).width + 12;
   const from = Math.min(left, width - size);
-  paint.fillStyle = colours.bad;
+  paint.fillStyle = colour;
   paint.fillRect(left - 1, top - 2, 3, MEMBER + 4);
-  write(text, from + 4, top + MEMBER / 2 + 0.5, size, colours.ground, { weight: "700", ground: colours.bad });
+  write(text, from + 4, top + MEMBER / 2 + 0.5, size, colours.ground, { weight: "700", ground: colour });
 }
 
-// Draws one member's faults: stripes for a pause, an underline for any other.
+// Draws one member's faults: stripes for a pause or a shutdown, an underline for any other.
 function drawOnMember(place, top) {
   for (const band of run.bands) {
     const to = band.to ?? run.ended;
     if (!band.members.includes(place) || band.from > state.to || to < state.from) continue;
     const left = Math.max(x(band.from), labels), right = Math.max(x(to), left + 2);
-    if (band.kind === "pause") {
-      paint.fillStyle = striped("", colours.pause);
+    if (band.kind === "pause" || band.kind === "stop") {
+      paint.fillStyle = striped("", bandColour(band.kind));
       paint.fillRect(left, top, right - left, MEMBER);
     } else if (band.kind !== "down") {
       paint.fillStyle = bandColour(band.kind);

@@ -4,7 +4,8 @@ use super::*;
 use crate::story::{MemberState, MemberTimelines};
 use detsim_record::samples::{History, healthy, ms, stale_read};
 use detsim_record::{
-    Blob, Effect, Fault, FaultEvent, FaultKind, Finding, MemberIndex, NemesisEvent, Severity,
+    Blob, Effect, Fault, FaultEvent, FaultKind, Finding, MemberIndex, NemesisEvent, Release,
+    ServerProcess, Severity,
 };
 
 /// The data embedded for the page's script.
@@ -233,7 +234,42 @@ fn a_member_that_is_asked_to_restart_comes_back() {
     history.nemesis_event(30, &[], "heal");
     let lives = MemberTimelines::of(&history.run);
     assert!(lives.0[0].iter().all(|it| it.state == MemberState::Up));
-    assert_eq!(band_texts(&history.run).len(), 1);
+    let shutdown = ("restart n1: n1 shuts down".to_owned(), Some(20), "n1 exits code=0".to_owned());
+    assert_eq!(band_texts(&history.run), [shutdown]);
+}
+
+#[test]
+fn a_partly_healed_fault_goes_on_where_it_was_not_healed() {
+    let cut = |links: &[(usize, usize)]| Fault {
+        id: 0,
+        kind: FaultKind::Cut,
+        members: vec![],
+        links: links.iter().map(|it| (Some(MemberIndex(it.0)), Some(MemberIndex(it.1)))).collect(),
+        rate_ppm: None,
+    };
+    let mut history = History::new(3);
+    history.marked(10, &[], "a", vec![FaultEvent::Begins(cut(&[(0, 1), (0, 2), (2, 0)]))]);
+    history.marked(20, &[], "b", vec![FaultEvent::Narrows(cut(&[(0, 2), (2, 0)]))]);
+    history.marked(30, &[], "c", vec![FaultEvent::Narrows(cut(&[(0, 2)]))]);
+    history.ends(30, &[0], "d");
+    history.marked(40, &[], "e", vec![FaultEvent::Forced(MemberIndex(0))]);
+    let expected = [("a", 20, "b"), ("a: still on n1 | n3", 30, "d"), ("e", 40, "")];
+    let expected = expected.map(|(what, to, by)| (what.to_owned(), Some(to), by.to_owned()));
+    assert_eq!(band_texts(&history.run), expected);
+    assert_eq!(view(&page(&history.run))["bands"][1]["members"], serde_json::json!([0, 2]));
+}
+
+#[test]
+fn a_change_of_version_is_in_the_story_and_on_the_members_lane() {
+    let mut run = History::new(1).run;
+    for (at, version) in [(0, "3.5.1"), (1, "3.5.1"), (2, "3.6.2")] {
+        assert_eq!(view(&page(&run))["versions"], serde_json::json!([]));
+        let (started, release) = (ms(at), Release::parse(version));
+        run.history.processes.push(ServerProcess { started, release, ..Default::default() });
+    }
+    let tags = serde_json::json!([[0, 0, "etcd 3.5.1"], [2_000_000, 0, "etcd 3.6.2"]]);
+    assert_eq!(view(&page(&run))["versions"], tags);
+    assert!(page(&run).contains("n1 changes from etcd 3.5.1 to etcd 3.6.2"));
 }
 
 #[test]

@@ -175,7 +175,7 @@ function describe(hit) {
     const { band } = hit;
     const end = band.to === null ? "to the end" : band.to > band.from ? `to ${seconds(band.to)} s (${span(band.to - band.from)})` : "";
     const lines = [band.what, `${seconds(band.from)} s ${end}`];
-    if (band.ended_by && band.ended_by !== "started again") lines.push(`ended by: ${band.ended_by}`);
+    if (band.ended_by && band.kind !== "down") lines.push(`ended by: ${band.ended_by}`);
     return lines.concat(band.effect, effects(band));
   }
   const [from, to, what, term, leader] = hit.segment;
@@ -185,6 +185,8 @@ function describe(hit) {
   for (const [since, until, host, name] of run.tenures ?? []) {
     if (host === hit.member && since <= hit.at && hit.at < until) lines.push(`holds "${name}" for ${span(until - since)}`);
   }
+  const version = run.versions.findLast(([at, member]) => member === hit.member && at <= hit.at);
+  if (version && what !== DOWN) lines.push(`runs ${version[2]}`);
   const service = run.services[hit.member]?.find(([from, to]) => from <= hit.at && hit.at < to);
   if (service) lines.push(service[2] ? "answers clients" : "does not answer clients");
   for (const band of run.bands) {

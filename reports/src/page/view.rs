@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::keys::Keys;
 use super::lanes::{self, Lanes};
 use super::observed;
-use crate::story::{Band, Segment, Story};
+use crate::story::{Band, Segment, Story, versions};
 use detsim_record::names::Names;
 use detsim_record::words;
 use detsim_record::{
@@ -49,6 +49,8 @@ pub struct View<'a> {
     services: Vec<Vec<(u64, u64, u8)>>,
     /// Disk replacements: time, member, kind.
     disks: Vec<(u64, MemberIndex, &'static str)>,
+    /// In a run with several versions, when a member began to run each: time, member, version.
+    versions: Vec<(u64, MemberIndex, String)>,
     /// What applications held: from, to, host, name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tenures: Vec<(u64, u64, Option<MemberIndex>, &'a str)>,
@@ -148,6 +150,8 @@ impl<'a> View<'a> {
         let expected = run.expected.iter().map(|finding| (finding, true));
         let findings = run.findings.iter().map(|finding| (finding, false)).chain(expected);
         let tenures = history.apps.iter().flat_map(|app| app.tenures(history.ended));
+        let versions =
+            versions(run).into_iter().map(|(_, it)| (it.started.0, it.member, it.version()));
         let of_apps = history.apps.iter().flat_map(|app| &app.clients);
         View {
             ended: history.ended.0,
@@ -165,6 +169,7 @@ impl<'a> View<'a> {
                 .map(|it| it.iter().map(|it| (it.from, it.to, u8::from(it.is_served))).collect())
                 .collect(),
             disks: disks(run),
+            versions: versions.collect(),
             tenures: tenures
                 .map(|it| (it.from.0, it.until.0, it.app.host, &*it.holding.name))
                 .collect(),

@@ -1,9 +1,15 @@
-//! Faults as time intervals, each with its cause, members, end and effects.
+//! Turns the faults of a record into bands: intervals of time, each with its members and effects.
+//!
+//! Bands come from the record's `FaultEvent`s. The text of a nemesis event is only their label. A
+//! fault that is partly healed has one band before the heal and another after it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use super::events::names;
 use super::timelines::MemberTimelines;
-use detsim_record::{Effect, Fault, FaultEvent, FaultKind, MemberIndex, NemesisEvent, RunRecord};
+use detsim_record::{
+    Effect, Fault, FaultEvent, FaultKind, LinkEnd, MemberIndex, NemesisEvent, RunRecord,
+};
 
 /// A fault from its beginning to its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,11 +18,11 @@ pub struct Band {
     pub from: u64,
     /// When it ends; `None` if it lasts to the end of the run.
     pub to: Option<u64>,
-    /// `network`, `down`, `pause`, `process`, `disk`, `clock`, or `moment` for a non-fault.
+    /// The fault's `FaultKind::group`, or `down` while a process is not running.
     pub kind: &'static str,
     /// The position in the history of the nemesis event that began it.
     pub event: usize,
-    /// That nemesis event's text.
+    /// Its label.
     pub what: String,
     /// The nemesis event that ended it.
     pub ended_by: String,
@@ -28,99 +34,156 @@ pub struct Band {
 
 /// A run's faults, ordered by start time.
 pub fn bands(run: &RunRecord, lives: &MemberTimelines) -> Vec<Band> {
-    let mut bands = Vec::new();
-    // Band indices of the active faults, by fault ID.
-    let mut open: BTreeMap<u32, usize> = BTreeMap::new();
-    // The members that were asked to stop, and have not yet.
-    let mut stopping: BTreeSet<MemberIndex> = BTreeSet::new();
+    let mut all = Bands { run, bands: Vec::new(), open: BTreeMap::new() };
     for (position, event) in run.history.nemesis_events.iter().enumerate() {
-        for fault_event in &event.fault_events {
-            match fault_event {
-                FaultEvent::Begins(fault) => {
-                    open.insert(fault.id, bands.len());
-                    bands.push(band(position, event, fault));
-                }
-                FaultEvent::Happens { fault, effect } => {
-                    stopping.extend(fault.members.iter().filter(|_| fault.kind == FaultKind::Stop));
-                    let (to, effect) = (Some(event.at.0), effect.clone());
-                    bands.push(Band { to, effect, ..band(position, event, fault) });
-                }
-                FaultEvent::Ends { fault, effect, .. } => {
-                    let Some(index) = open.remove(fault) else { continue };
-                    let band: &mut Band = &mut bands[index];
-                    band.to = Some(event.at.0);
-                    band.ended_by.clone_from(&event.what);
-                    band.effect.clone_from(effect);
-                }
-                _ => {}
-            }
-        }
-        let Some(down) = down(position, event, lives) else { continue };
-        if down.members.iter().all(|host| run.history.is_app_done(*host, event.at)) {
-            bands.push(Band { to: Some(down.from), kind: "moment", ..down });
-            continue;
-        }
-        let asked = down.members.iter().filter(|member| stopping.remove(member)).count();
-        // A graceful restart that takes no time has its band already.
-        if asked < down.members.len() || down.to != Some(down.from) {
-            bands.push(down);
+        let before = all.bands.len();
+        event.fault_events.iter().for_each(|it| all.follow(position, it));
+        all.add_downtime(position, lives);
+        let members: Vec<_> = event.fault_events.iter().filter_map(disturbed_disk).collect();
+        if all.bands.len() == before && !members.is_empty() {
+            all.bands.push(Band { to: Some(event.at.0), ..all.band(position, "disk", members) });
         }
     }
     for (fault, effect) in &run.history.unended {
-        if let Some(index) = open.get(fault) {
-            bands[*index].effect.clone_from(effect);
+        if let Some((index, _)) = all.open.get(fault) {
+            all.bands[*index].effect.clone_from(effect);
         }
     }
-    bands
+    all.bands
 }
 
-fn band(position: usize, event: &NemesisEvent, fault: &Fault) -> Band {
-    let ends = fault.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
-    let mut members: Vec<MemberIndex> = fault.members.iter().copied().chain(ends).collect();
-    members.sort_unstable();
-    members.dedup();
-    Band {
-        from: event.at.0,
-        to: None,
-        kind: name(fault.kind),
-        event: position,
-        what: event.what.clone(),
-        ended_by: String::new(),
-        members,
-        effect: Effect::new(),
+/// The bands so far. A `position` is that of a nemesis event in the history.
+struct Bands<'a> {
+    run: &'a RunRecord,
+    bands: Vec<Band>,
+    /// For the ID of each active fault: the index of its latest band, and its first band's label.
+    open: BTreeMap<u32, (usize, &'a str)>,
+}
+
+impl Bands<'_> {
+    fn band(&self, position: usize, kind: &'static str, members: Vec<MemberIndex>) -> Band {
+        let event = &self.run.history.nemesis_events[position];
+        let (what, ended_by, effect) = (event.what.clone(), String::new(), Effect::new());
+        Band { from: event.at.0, to: None, kind, event: position, what, ended_by, members, effect }
+    }
+
+    fn band_of(&self, position: usize, fault: &Fault) -> Band {
+        let ends = fault.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
+        let mut members: Vec<MemberIndex> = fault.members.iter().copied().chain(ends).collect();
+        members.sort_unstable();
+        members.dedup();
+        self.band(position, fault.kind.group(), members)
+    }
+
+    fn follow(&mut self, position: usize, fault_event: &FaultEvent) {
+        let event = &self.run.history.nemesis_events[position];
+        match fault_event {
+            FaultEvent::Begins(fault) => {
+                self.open.insert(fault.id, (self.bands.len(), &event.what));
+                self.bands.push(self.band_of(position, fault));
+            }
+            FaultEvent::Narrows(rest) => self.narrow(position, rest),
+            FaultEvent::Ends { fault, effect, .. } => {
+                let Some((index, _)) = self.open.remove(fault) else { return };
+                self.bands[index].end(event);
+                self.bands[index].effect.clone_from(effect);
+            }
+            // The request to stop is instantaneous, but the shutdown lasts until the process ends.
+            FaultEvent::Happens { fault, .. } if fault.kind == FaultKind::Stop => {
+                for &member in &fault.members {
+                    let mut band = self.band(position, fault.kind.group(), vec![member]);
+                    if event.fault_events.contains(&FaultEvent::Started(member)) {
+                        // `restart` only starts a member that is down.
+                        (band.kind, band.to) = ("moment", Some(band.from));
+                    } else {
+                        band.what += &format!(": {} shuts down", names(self.run, &[member]));
+                    }
+                    self.bands.push(band);
+                }
+            }
+            FaultEvent::Happens { fault, effect } => {
+                let (to, effect) = (Some(event.at.0), effect.clone());
+                self.bands.push(Band { to, effect, ..self.band_of(position, fault) });
+            }
+            _ => {}
+        }
+    }
+
+    /// Ends a fault's band, and begins one for the members and links that are still affected.
+    fn narrow(&mut self, position: usize, rest: &Fault) {
+        let events = &self.run.history.nemesis_events[position..];
+        // `heal` ends a fault one member at a time. Only the last change of an instant is drawn.
+        let now = events.iter().take_while(|it| it.at == events[0].at);
+        let changes = now.flat_map(|it| &it.fault_events).filter_map(|it| match it {
+            FaultEvent::Narrows(fault) if fault.id == rest.id => Some(Some(fault)),
+            FaultEvent::Ends { fault, .. } if *fault == rest.id => Some(None),
+            _ => None,
+        });
+        let is_last = changes.last() == Some(Some(rest));
+        let Some((index, label)) = self.open.get_mut(&rest.id).filter(|_| is_last) else { return };
+        self.bands[*index].end(&events[0]);
+        *index = self.bands.len();
+        let what = format!("{label}: still on {}", targets(self.run, rest));
+        self.bands.push(Band { what, ..self.band_of(position, rest) });
+    }
+
+    /// For the processes that ended in a nemesis event: ends their shutdowns, and adds a band that
+    /// lasts until all of them run again.
+    fn add_downtime(&mut self, position: usize, lives: &MemberTimelines) {
+        let event = &self.run.history.nemesis_events[position];
+        let ended = |fault_event: &FaultEvent| match fault_event {
+            FaultEvent::Ended(member) => Some(*member),
+            _ => None,
+        };
+        let members: Vec<MemberIndex> = event.fault_events.iter().filter_map(ended).collect();
+        if members.is_empty() {
+            return;
+        }
+        let mut unasked = members.clone();
+        for band in self.bands.iter_mut().filter(|it| it.kind == "stop" && it.to.is_none()) {
+            if members.contains(&band.members[0]) {
+                band.end(event);
+                unasked.retain(|member| *member != band.members[0]);
+            }
+        }
+        let mut down = self.band(position, "down", members);
+        let ups: Option<Vec<u64>> =
+            down.members.iter().map(|member| lives.up_after(*member, down.from)).collect();
+        down.to = ups.and_then(|ups| ups.into_iter().max());
+        down.ended_by.extend(down.to.map(|_| "started again"));
+        if down.members.iter().all(|host| self.run.history.is_app_done(*host, event.at)) {
+            (down.kind, down.to) = ("moment", Some(down.from));
+        } else if unasked.is_empty() && down.to == Some(down.from) {
+            // A graceful restart without downtime needs only the band of its shutdown.
+            return;
+        }
+        self.bands.push(down);
     }
 }
 
-/// The downtime of the processes that ended in a nemesis event, until all have restarted.
-fn down(position: usize, event: &NemesisEvent, lives: &MemberTimelines) -> Option<Band> {
-    let ended = |fault_event: &FaultEvent| match fault_event {
-        FaultEvent::Ended(member) => Some(*member),
+impl Band {
+    fn end(&mut self, event: &NemesisEvent) {
+        self.to = Some(event.at.0);
+        self.ended_by.clone_from(&event.what);
+    }
+}
+
+/// The member whose data an event may change, if the record has no `Fault` for that change.
+fn disturbed_disk(fault_event: &FaultEvent) -> Option<MemberIndex> {
+    use FaultEvent::{Elsewhere, Forced, PowerLost, ToolKilled};
+    match fault_event {
+        Elsewhere(it) | Forced(it) | PowerLost(it) | ToolKilled(it) => Some(*it),
         _ => None,
-    };
-    let members: Vec<MemberIndex> = event.fault_events.iter().filter_map(ended).collect();
-    let from = event.at.0;
-    let ups: Option<Vec<u64>> =
-        members.iter().map(|member| lives.up_after(*member, from)).collect();
-    let to = ups.and_then(|ups| ups.into_iter().max());
-    if members.is_empty() {
-        return None;
     }
-    let ended_by = if to.is_some() { "started again".to_owned() } else { String::new() };
-    let (what, effect) = (event.what.clone(), Effect::new());
-    Some(Band { from, to, kind: "down", event: position, what, ended_by, members, effect })
 }
 
-const fn name(kind: FaultKind) -> &'static str {
-    match kind {
-        FaultKind::Cut | FaultKind::Link | FaultKind::Connection | FaultKind::HalfOpen => "network",
-        FaultKind::Pause => "pause",
-        FaultKind::Processor | FaultKind::Stall | FaultKind::CrashPoint => "process",
-        FaultKind::Hang
-        | FaultKind::Disk
-        | FaultKind::DiskError
-        | FaultKind::Damage
-        | FaultKind::BitRot => "disk",
-        FaultKind::Clock => "clock",
-        FaultKind::Stop | FaultKind::Operation => "moment",
-    }
+/// A fault's members and links, as the scenario language writes them: `n1 | n3, n2 -> n3`.
+fn targets(run: &RunRecord, fault: &Fault) -> String {
+    let name = |end: LinkEnd| end.map_or("clients".to_owned(), |member| names(run, &[member]));
+    let links =
+        fault.links.iter().filter_map(|&(from, to)| match fault.links.contains(&(to, from)) {
+            true => (from < to).then(|| format!("{} | {}", name(from), name(to))),
+            false => Some(format!("{} -> {}", name(from), name(to))),
+        });
+    fault.members.iter().map(|it| name(Some(*it))).chain(links).collect::<Vec<_>>().join(", ")
 }

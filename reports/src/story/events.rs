@@ -1,12 +1,14 @@
 //! Candidate events for a story: faults, wiped and restored disks, elections, and changes in
 //! membership and availability. Each is one self-contained line.
 
+use std::collections::BTreeMap;
+
 use super::bands::Band;
 use super::service::Service;
 use super::timelines::{MemberState, MemberTimelines, Segment};
 use detsim_record::names::Names;
 use detsim_record::{
-    Body, Call, FaultEvent, MemberIndex, Operation, Outcome, PerMember, RunRecord,
+    Body, Call, FaultEvent, MemberIndex, Operation, Outcome, PerMember, RunRecord, ServerProcess,
 };
 
 /// What a line is about.
@@ -76,7 +78,7 @@ pub struct Event {
 const TOGETHER_NS: u64 = 1_000_000_000;
 
 /// The names of the members with these indices.
-fn names(run: &RunRecord, members: &[MemberIndex]) -> String {
+pub fn names(run: &RunRecord, members: &[MemberIndex]) -> String {
     let name =
         |member: &MemberIndex| run.history.members.at(*member).map_or("?", |it| it.0.as_str());
     members.iter().map(name).collect::<Vec<_>>().join(" ")
@@ -161,6 +163,28 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
         }
     }
     events
+}
+
+/// Each member's first process, and each later one that has another version than its predecessor,
+/// with that predecessor. Empty if the whole run has one version.
+pub fn versions(run: &RunRecord) -> Vec<(Option<&ServerProcess>, &ServerProcess)> {
+    let all = &run.history.processes;
+    if all.iter().all(|it| it.release == all[0].release) {
+        return Vec::new();
+    }
+    let mut latest = BTreeMap::new();
+    let pairs = all.iter().map(|it| (latest.insert(it.member, it), it));
+    pairs.filter(|(old, new)| old.is_none_or(|old| old.release != new.release)).collect()
+}
+
+/// Events for upgrades and downgrades.
+pub fn version_changes(run: &RunRecord) -> impl Iterator<Item = Event> {
+    versions(run).into_iter().filter_map(move |(old, new)| {
+        let (from, members) = (new.started.0, vec![new.member]);
+        let who = names(run, &members);
+        let text = format!("{who} changes from {} to {}", old?.version(), new.version());
+        Some(Event { from, to: Some(from), topic: Topic::Process, text, members })
+    })
 }
 
 /// Events for elections, naming any stale leaders.

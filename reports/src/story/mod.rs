@@ -26,7 +26,7 @@ use detsim_record::words::seconds;
 use detsim_record::{Finding, MemberIndex, RunRecord, Severity};
 
 pub use bands::{Band, bands};
-pub use events::{Event, Topic};
+pub use events::{Event, Topic, versions};
 pub use rules::{Rule, rules};
 pub use service::{Service, services};
 pub use terminal::{Detail, findings, render};
@@ -65,6 +65,7 @@ impl Story {
         let services = services(run, &lives);
         let mut events = events::faults(run, &bands, &lives);
         events.extend(events::disks(run));
+        events.extend(events::version_changes(run));
         events.extend(events::elections(run, &lives));
         events.extend(events::services(run, &services));
         events.extend(events::changes(run, &names));

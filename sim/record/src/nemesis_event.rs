@@ -68,6 +68,9 @@ pub enum FaultEvent {
     },
     /// A lasting fault begins.
     Begins(Fault),
+    /// A fault ends on some of its members or links, as in a partial heal. This is the fault with
+    /// the members and links on which it goes on.
+    Narrows(Fault),
     /// A fault ends.
     Ends {
         /// The fault's ID.
@@ -100,16 +103,7 @@ impl FaultEvent {
     pub fn effect(&self) -> Option<&Effect> {
         match self {
             FaultEvent::Ends { effect, .. } | FaultEvent::Happens { effect, .. } => Some(effect),
-            FaultEvent::Started(_)
-            | FaultEvent::Ended(_)
-            | FaultEvent::Wiped(_)
-            | FaultEvent::ToolKilled(_)
-            | FaultEvent::Restored(_)
-            | FaultEvent::Elsewhere(_)
-            | FaultEvent::Forced(_)
-            | FaultEvent::PowerLost(_)
-            | FaultEvent::Copied { .. }
-            | FaultEvent::Begins(_) => None,
+            _ => None,
         }
     }
 }
@@ -213,4 +207,25 @@ pub enum FaultKind {
     Clock,
     /// Not a fault: an operation was requested.
     Operation,
+}
+
+impl FaultKind {
+    /// The group of faults that this kind is drawn with. A page has a colour for each group.
+    pub const fn group(self) -> &'static str {
+        match self {
+            FaultKind::Cut | FaultKind::Link | FaultKind::Connection | FaultKind::HalfOpen => {
+                "network"
+            }
+            FaultKind::Pause => "pause",
+            FaultKind::Processor | FaultKind::Stall | FaultKind::CrashPoint => "process",
+            FaultKind::Hang
+            | FaultKind::Disk
+            | FaultKind::DiskError
+            | FaultKind::Damage
+            | FaultKind::BitRot => "disk",
+            FaultKind::Clock => "clock",
+            FaultKind::Stop => "stop",
+            FaultKind::Operation => "moment",
+        }
+    }
 }

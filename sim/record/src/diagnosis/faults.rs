@@ -114,7 +114,9 @@ fn struck<'a>(history: &History, event: &'a NemesisEvent, now: Time) -> Option<S
             FaultEvent::Ended(member) if has_exited(member) => (7, one(["# exited"; 2], member)),
             FaultEvent::Ended(member) if is_back(member) => (9, one(["# restarted"; 2], member)),
             FaultEvent::Ended(member) => (8, one(["# went down"; 2], member)),
-            FaultEvent::Started(_) | FaultEvent::Ends { .. } => return None,
+            FaultEvent::Started(_) | FaultEvent::Narrows(_) | FaultEvent::Ends { .. } => {
+                return None;
+            }
         })
     });
     let mut graded: Vec<(u8, Struck<'a>)> = graded.collect();

@@ -47,6 +47,11 @@ pub struct ServerProcess {
 }
 
 impl ServerProcess {
+    /// Its version for a reader: `etcd 3.6.18`, or `detcd`.
+    pub fn version(&self) -> String {
+        self.release.map_or("detcd".to_owned(), |release| format!("etcd {release}"))
+    }
+
     /// The value of a flag, if it was given.
     pub fn flag(&self, name: &str) -> Option<&str> {
         self.flags.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())

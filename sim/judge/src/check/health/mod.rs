@@ -183,7 +183,9 @@ impl<'a> Health<'a> {
                 && (it.exemption != Exemption::MemberDown || it.from > Time::ZERO)
         };
         let is_faultless = healed.is_none_or(|healed| healed < first)
-            && fault_events.all(|it| matches!(it, FaultEvent::Started(_) | FaultEvent::Wiped(_)))
+            && fault_events.all(|it| {
+                matches!(it, FaultEvent::Started(_) | FaultEvent::Wiped(_) | FaultEvent::Narrows(_))
+            })
             && !self.windows.iter().any(has_lasted);
         is_faultless.then(|| nemesis_events.last().map_or(Time::ZERO, |last| last.at))
     }

@@ -238,6 +238,7 @@ impl ActiveFaults {
             if lasting.what.lifetime == Lifetime::Momentary {
                 lasting.over.append(&mut lasting.left);
             }
+            let has_narrowed = !lasting.over.is_empty();
             let busy_until = lasting.disk_busy_until(world);
             lasting.count(world);
             let felt_until = busy_until.or(lasting.snapshot_timeout(world.now()));
@@ -255,6 +256,10 @@ impl ActiveFaults {
                         felt_until,
                         effect: effect(),
                     });
+                }
+                (false, false) if has_narrowed => {
+                    let left: Vec<_> = lasting.left.iter().map(|(target, _)| *target).collect();
+                    fault_events.push(FaultEvent::Narrows(lasting.fault_on(&left)));
                 }
                 (false, false) => {}
             }
@@ -323,8 +328,12 @@ impl Lasting {
     }
 
     fn fault(&self) -> Fault {
+        self.fault_on(&self.begun)
+    }
+
+    fn fault_on(&self, targets: &[FaultTarget]) -> Fault {
         let (mut members, mut links) = (Vec::new(), Vec::new());
-        for target in &self.begun {
+        for target in targets {
             match target {
                 FaultTarget::Member(member) => members.push(*member),
                 FaultTarget::Link(from, to) => links.push((link_end(*from), link_end(*to))),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use detsim::language::parse;
 use detsim::loop_world;
 use detsim::run::{Setup, VOCABULARY, run};
-use detsim_record::{FaultEvent, FaultKind, RunRecord, Verdict};
+use detsim_record::{FaultEvent, FaultKind, MemberIndex, RunRecord, Verdict};
 
 fn of(faults: &str) -> RunRecord {
     let text = format!(
@@ -61,6 +61,14 @@ fn a_cut_ends_when_every_link_of_it_is_healed_however_the_sides_are_written() {
     check(&format!("{cut}\nheal n1 n2 | n3"), &[(FaultKind::Cut, cut, "heal n1 n2 | n3")]);
     check(&format!("{cut}\nheal n1 | n3\nheal n3 | n2"), &[(FaultKind::Cut, cut, "heal n3 | n2")]);
     check(&format!("{cut}\nheal n1 | n3\nheal"), &[(FaultKind::Cut, cut, "heal")]);
+}
+
+#[test]
+fn a_partial_heal_records_the_links_that_stay_cut() {
+    let record = of("cut n1 n2 -> n3\nheal n1 | n3\nheal");
+    let heal = record.history.nemesis_events.iter().find(|it| it.what == "heal n1 | n3").unwrap();
+    let [FaultEvent::Narrows(rest)] = &heal.fault_events[..] else { panic!("{heal:?}") };
+    assert_eq!(rest.links, [(Some(MemberIndex(1)), Some(MemberIndex(2)))]);
 }
 
 #[test]

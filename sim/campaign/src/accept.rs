@@ -21,9 +21,9 @@ const NONE: &str = "none";
 /// The options that accept defects.
 #[derive(Args, Clone, Debug, Default)]
 pub struct AcceptArgs {
-    /// Known defects of etcd whose findings do not fail a run: `15247,20418`. `unfixed` stands for
-    /// those that no patch of the server's minor version fixes. Generated scenarios accept those
-    /// unless this has the word `none`.
+    /// Do not fail a run for these known defects of etcd, given by issue number: `15247,20418`.
+    /// `unfixed` means all defects that no patch release of the server's minor version fixes.
+    /// Generated scenarios accept `unfixed` unless you pass `none`.
     #[arg(long, value_name = "DEFECTS", value_delimiter = ',')]
     pub accept: Vec<String>,
     #[command(flatten)]

@@ -21,9 +21,9 @@ const ACCEPT: &str = "accept ";
 /// The option that names the file.
 #[derive(Args, Clone, Debug, Default)]
 pub struct FileArgs {
-    /// A file with a line for each accepted defect (`accept 15247`), each scenario that may test
-    /// nothing, and each failure that does not make a night red. Keep it under version control.
-    /// Default: `detsim-acknowledged.txt`, if it exists.
+    /// The file of problems that you know of. Each line names an accepted defect (`accept 15247`),
+    /// a scenario that may test nothing, or a failure that must not fail `nightly`. Keep the file
+    /// under version control. Default: `detsim-acknowledged.txt`, if it exists.
     #[arg(long, visible_alias = "accept-file", value_name = "FILE")]
     pub acknowledged: Option<PathBuf>,
 }

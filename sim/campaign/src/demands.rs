@@ -23,11 +23,12 @@ const STRICT: &str = "strict";
 /// What a command demands of its runs.
 #[derive(Args, Clone, Debug, Default)]
 pub struct DemandArgs {
-    /// Treat each run that was skipped, met an accepted defect or has a remark as undecided.
+    /// Report a run as undecided (exit code 6) if it was skipped, hit an accepted defect, or has a
+    /// remark in its report.
     #[arg(long)]
     pub strict: bool,
-    /// Scenarios that may be skipped or check nothing. Any other that does so is undecided, if you
-    /// name it or keep it in a folder.
+    /// Allow these scenarios to be skipped or to check nothing. By default, such a scenario is
+    /// undecided (exit code 6) if you named it or its folder.
     #[arg(long, value_name = "SCENARIOS", value_delimiter = ',')]
     pub allow_untested: Vec<String>,
 }

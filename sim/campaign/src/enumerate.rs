@@ -67,8 +67,8 @@ pub struct Enumerate {
     /// Number of parallel runs. Default: one per core.
     #[arg(long, short)]
     pub jobs: Option<usize>,
-    /// Where pages, records and plans of failed points go: an empty folder. Default: a new one
-    /// under `reports/out/enumerate` in the project, and `detsim-out/enumerate` elsewhere.
+    /// Write the report to this folder, which must be empty. Default: a new folder in
+    /// `detsim-out/enumerate` (`reports/out/enumerate` inside detsim's repository).
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
 }

@@ -35,7 +35,7 @@ const KINDS_MAX: usize = 5;
 /// The command line.
 #[derive(Args, Debug)]
 pub struct Shrink {
-    /// A plan, a record or a page of a run that failed, or a scenario's name or file.
+    /// A scenario's name or file, or the `.plan`, `.json` or `.html` file of a run.
     run: String,
     /// The seed, if the file has none. Default: the first seed that fails.
     #[arg(long)]
@@ -45,14 +45,14 @@ pub struct Shrink {
     /// Time budget: `10m`, `90s`. Shrinking stops earlier when it makes no more progress.
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "2m")]
     budget: Duration,
-    /// Keep the lines that contain this text as they are, as a comment `# pin` on them does.
+    /// Do not change lines that contain this text. The comment `# pin` on a line does the same.
     #[arg(long, value_name = "TEXT")]
     pin: Vec<String>,
     /// Number of parallel runs. Default: one per core.
     #[arg(long, short)]
     jobs: Option<usize>,
-    /// The scenario's file. Default: in a new folder under `reports/out/shrink` in the project, and
-    /// `detsim-out/shrink` elsewhere.
+    /// Write the result to this file. Default: a new folder in `detsim-out/shrink`
+    /// (`reports/out/shrink` inside detsim's repository).
     #[arg(long, short, value_name = "FILE")]
     out: Option<PathBuf>,
 }

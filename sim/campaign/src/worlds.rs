@@ -176,17 +176,17 @@ fn names(is_meant: fn(&WorldKind) -> bool) -> String {
 /// Options that select the world.
 #[derive(Args, Clone, Debug, Default)]
 pub struct WorldArgs {
-    /// The world: loop, sandbox, process, turmoil or madsim. Default: the one that a file names
-    /// with `# World:`, or else loop.
+    /// Where the cluster runs. `loop` simulates detcd. `sandbox` runs real binaries in simulated
+    /// time. `process` runs them in real time. `turmoil` and `madsim` use the networks of those
+    /// simulators. Default: the file's `# World:` line, or else `loop`.
     #[arg(long, value_name = "WORLD")]
     pub world: Option<String>,
-    /// The binary for a world of real servers: `etcd=/path/to/etcd`, `detcd=/path/to/detcd`, or a
-    /// release that is found on this machine or else built, such as `etcd=3.7` or `etcd=3.5.4`. A
-    /// second one is used by members started with `server=2`. Default: the `detcd` beside `detsim`.
+    /// The server for the worlds `sandbox` and `process`: `etcd=PATH`, `detcd=PATH`, or a release
+    /// such as `etcd=3.7` or `etcd=3.5.4`. A release is built if this machine lacks it. Repeat the
+    /// option for members that start with `server=2`. Default: the `detcd` beside `detsim`.
     #[arg(long, value_name = "NAME=PATH")]
     pub server: Vec<String>,
-    /// Real servers and their clients use mutual TLS. It needs a build with
-    /// `--features tls`.
+    /// Use mutual TLS with real servers. Needs a detsim that was built with `--features tls`.
     #[arg(long)]
     pub tls: bool,
     /// The trace hash also covers the memory of real servers, as in a check of determinism.

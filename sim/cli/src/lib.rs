@@ -8,13 +8,14 @@
 //! findings. With many runs, the worst `Verdict` decides.
 
 mod commands;
+mod help;
 mod hosted;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, FromArgMatches, Parser, Subcommand};
 use detsim::run::Registry;
 use detsim_campaign::campaign;
 use detsim_campaign::demands::{DemandArgs, Demands};
@@ -32,10 +33,6 @@ use commands::{
 };
 pub use hosted::hand_over;
 
-/// A deterministic simulator and Jepsen-style harness for etcd clusters.
-///
-/// Without a command, runs every scenario with a few fixed seeds in the loop world, for about a
-/// minute. It takes the options of `detsim run`.
 #[derive(Debug, Parser)]
 #[command(name = "detsim", max_term_width = 100, args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -50,98 +47,128 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run scenarios with seeds.
+    /// Run scenarios, each with several seeds.
+    ///
+    /// A scenario is a script that starts a cluster, sends requests and injects faults. The seed
+    /// decides every random choice of a run.
+    ///
+    /// Without arguments, all scenarios run in the simulator for about a minute.
     Run(run::Run),
-    /// Swarm testing: run a random configuration for each seed, within a seed or time budget.
+    /// Search for bugs with a random scenario for each seed.
     ///
-    /// Each seed generates a scenario (cluster size, flags, links, workloads and nemeses), which
-    /// `--show` prints and `detsim replay swarm --seed N` reruns. The output folder gets one line
-    /// per seed (`sweep.jsonl`), statistics (`sweep.json`), a page (`index.html`), and the details
-    /// of each failed run. Given scenarios or a folder of them, it runs those with each seed.
+    /// Each seed generates a cluster size, server flags, a network, workloads and faults. If you
+    /// name scenarios, the sweep runs those with each seed instead.
+    ///
+    /// `--show N` prints the scenario of seed N. `detsim replay swarm --seed N` runs it again.
+    ///
+    /// The output folder gets a report (`index.html`), statistics (`sweep.json`), one line per seed
+    /// (`sweep.jsonl`), and the details of each failed run.
     Sweep(sweep::Sweep),
-    /// Merge the shards of a sweep or a night into one report and one exit code.
+    /// Combine the shards of a sweep or nightly run into one report.
     Merge(merge::Merge),
-    /// Sweep fresh seeds within a time budget, and compare the failures with earlier nights.
+    /// Sweep new seeds, and compare the failures with earlier nights.
     ///
-    /// An archive keeps the seeds and failures of every night, and earlier failures are replayed.
-    /// A failure makes every night red until the file of acknowledgements names it.
+    /// An archive keeps the seeds and failures of every night. Earlier failures are replayed.
+    ///
+    /// Once a failure is found, every night fails until you list it in the `--acknowledged` file.
     Nightly(nightly::Nightly),
-    /// Replay one run: a plan, or a scenario with its seed.
+    /// Repeat one run from its seed or plan, and print what happened.
+    ///
+    /// A plan is a scenario with the random choices of one run written out.
     Replay(Replay),
-    /// Serve a scenario's cluster on loopback, and play its faults in real time until Ctrl-C.
+    /// Run a cluster with faults on localhost, for your own client.
     ///
-    /// It prints the endpoints, for any program of yours, and each fault. The calls of such
-    /// programs are recorded where they cross the network, and are checked at the end.
+    /// The command prints the cluster's endpoints, and injects the scenario's faults in real time.
+    /// It records your program's requests, and checks them after you press Ctrl-C.
     Serve(serve::Serve),
-    /// Shrink a failing run to the fewest members, faults, operations and lines.
+    /// Reduce a failing run to a small scenario with the same failure.
     ///
-    /// The result is a scenario with its seed, which is printed and saved; `detsim replay` reruns
-    /// it. As long as the same rule is violated, shrinking removes lines, members and flags,
-    /// reduces times and numbers, and replaces short workloads with explicit requests. It never
-    /// destroys more data than the original did, and leaves lines with the comment `# pin` alone.
+    /// Shrinking removes lines, members and flags, reduces times and numbers, and replaces short
+    /// workloads with explicit requests. It keeps a change only if the same rule is still violated
+    /// and the faults destroy no more data than before. Lines with the comment `# pin` stay.
+    ///
+    /// The result is printed and saved with its seed. `detsim replay` runs it again.
     Shrink(shrink::Shrink),
-    /// Test the harness: find every planted defect, and nothing when its trigger is off.
+    /// Test detsim itself with bugs that were planted in the server.
+    ///
+    /// Each bug must be found. Its scenario must pass without the faults that trigger the bug.
+    #[command(hide = true)]
     Planted(Planted),
-    /// Kill a member, or cut its power, at every disk operation of a scenario in turn.
+    /// Crash a member at each disk operation of a scenario in turn.
     ///
-    /// The scenario runs once unmodified to count its disk operations, then once per operation of
-    /// each member. The member crashes right after the operation or halfway through it, and
-    /// restarts a little later. Every run must pass the scenario's checkers.
+    /// A first run counts the disk operations. The scenario then runs again for each operation of
+    /// each member. The member crashes right after that operation or halfway through it, and
+    /// restarts a little later. Every run must pass the scenario's checks.
     Enumerate(enumerate::Enumerate),
-    /// Run a disaster recovery drill with your own snapshot.
+    /// Test whether a cluster can be restored from your backup.
     ///
-    /// Simulated clusters are restored from it, destroyed and restored again, under load and
-    /// faults. All the usual checks apply. The last lines say whether the backup is usable. Exit
-    /// code 8: it is truncated, compressed, foreign or damaged.
+    /// Simulated clusters are restored from the backup, destroyed and restored again, under load
+    /// and faults. The last lines of output say whether the backup is usable.
+    ///
+    /// The exit code is 8 if the file is truncated, compressed, damaged, or not a backup of etcd.
     Drill(drill::Drill),
-    /// Generate the HTML page of one run, from its record or by replaying it.
+    /// Write an HTML page with the timeline and findings of one run.
     Explain(Explain),
     /// Show two runs side by side, from the first event that differs.
     ///
-    /// Two plans, or one with and without a fault: `detsim diff fail-3.plan --without "kill n2"`.
-    /// Records may come from different builds: before and after a change.
-    Diff(diff::Diff),
-    /// Check history files: run records, reports of etcd's robustness tests, Jepsen's EDN,
-    /// Porcupine's JSON.
+    /// To see what one fault changes: `detsim diff fail-3.plan --without "kill n2"`.
     ///
-    /// Jepsen: registers (read, write, cas), sets (add, read) and Elle's transactions (append, r,
-    /// w) are supported. Porcupine: operations with ClientId, Input, Call, Output and Return, one
-    /// per line or in an array: those of etcd's robustness tests, those of key-value stores
-    /// ({"Op":"get","Key":"k"}, {"Op":"put","Key":"k","Value":"v"}, also 0 and 1,
-    /// {"Op":"cas","Key":"k","From":"v","To":"w"}, {"Op":"delete","Key":"k"}; a get's output is the
-    /// value, or {"Value":"v"}), and those of registers ({"Op":true} reads, {"Op":false,"Value":5}
-    /// writes). A file with no checkable operation, or with unsupported client events, is
-    /// undecided: exit code 6.
+    /// To see what a change of code does, compare the records (`.json`) that two builds wrote.
+    Diff(diff::Diff),
+    /// Check histories from detsim, etcd's tests, Jepsen or Porcupine.
+    ///
+    /// From detsim, it reads the records of runs. From etcd, it reads reports of robustness tests.
+    ///
+    /// From Jepsen, it reads EDN histories of registers (read, write, cas), sets (add, read) and
+    /// Elle's transactions (append, r, w).
+    ///
+    /// From Porcupine, it reads JSON operations with ClientId, Input, Call, Output and Return, one
+    /// per line or in an array. They may be those of etcd's robustness tests, a key-value store or
+    /// a register.
+    ///
+    /// The inputs of a key-value store are {"Op":"get","Key":"k"},
+    /// {"Op":"put","Key":"k","Value":"v"}, {"Op":"cas","Key":"k","From":"v","To":"w"} and
+    /// {"Op":"delete","Key":"k"}. Op 0 also means get, and 1 means put. The output of a get is the
+    /// value, or {"Value":"v"}.
+    ///
+    /// The inputs of a register are {"Op":true} to read and {"Op":false,"Value":5} to write.
+    ///
+    /// A file is undecided (exit code 6) if it has unsupported client events or nothing to check.
     Check(Check),
-    /// Print shell completions, including the current scenario names.
+    /// Print a shell script that completes commands and scenario names.
     Completions {
         /// The shell.
         shell: clap_complete::Shell,
     },
-    /// Size a cluster: measure request latency, and the write outage after losing a leader, a host
-    /// or a zone.
+    /// Predict latency and outages for your zones, disks and timeouts.
+    ///
+    /// The command simulates the cluster that the options describe. It measures request latency,
+    /// and how long writes stop after the loss of a leader, a host or a zone.
     ///
     /// `--world process --server etcd=PATH` measures the same with real processes.
     Size(size::Size),
-    /// Measure a cluster's latency, throughput and outages, as its clients see them.
+    /// Measure latency, throughput and outages as clients see them.
     ///
-    /// Without arguments: simulated clusters under steady load, with their leaders killed, and
-    /// restored from snapshots. `expect p99 put < 20ms` in a scenario holds a figure to a budget.
+    /// By default, it measures simulated clusters under steady load, after their leader is killed,
+    /// and after a restore from a snapshot.
+    ///
+    /// To make `detsim run` fail on a slow result, add a line such as `expect p99 put < 20ms` to
+    /// the scenario.
     Bench(bench::Bench),
-    /// Print a scenario, also one that is built into this program, or the plan of a run.
+    /// Print a scenario, or the plan that repeats a run.
     Show {
-        /// A scenario's name or file, or a plan, a record or a page of a run.
+        /// A scenario's name or file, or the `.plan`, `.json` or `.html` file of a run.
         scenario: String,
     },
-    /// List scenarios, or the vocabulary of the scenario language.
+    /// List scenarios, statements, workloads, nemeses or checkers.
     List(List),
-    /// Format scenarios and plans canonically.
+    /// Rewrite scenarios and plans in the standard format.
     Fmt(Fmt),
 }
 
 #[derive(Args, Debug)]
 struct Replay {
-    /// A plan, a record or a page of a run, or a scenario's name or file.
+    /// A scenario's name or file, or the `.plan`, `.json` or `.html` file of a run.
     plan: String,
     /// The seed, when the file does not name it.
     #[arg(long)]
@@ -150,7 +177,7 @@ struct Replay {
     world: WorldArgs,
     #[command(flatten)]
     demands: DemandArgs,
-    /// Also explain every consequence, and list what was and was not checked.
+    /// Also explain the violations that follow from the main one, and list what was checked.
     #[arg(long, short, conflicts_with = "json")]
     verbose: bool,
     /// Print one JSON object instead of the summary.
@@ -163,21 +190,22 @@ struct Replay {
 
 #[derive(Args, Debug)]
 struct Check {
-    /// Records, histories, or folders of reports.
+    /// History files, records of runs, or report folders of etcd's robustness tests.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// An unknown field that changes no operation's meaning. Any other makes a history undecided.
+    /// Ignore this field of operations. By default, an unknown field makes a history undecided.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     ignore_field: Vec<String>,
     /// The initial value of registers and strings, as the history writes it. Default: nil for
     /// Jepsen, and Go's zero value for Porcupine.
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     initial: Option<String>,
-    /// Treat the record of a run that met an accepted defect or has a remark as undecided.
+    /// Report a record as undecided (exit code 6) if its run hit an accepted defect or has a
+    /// remark.
     #[arg(long)]
     strict: bool,
-    /// Where pages of failures go: an empty folder. Default: a new one under `reports/out/check` in
-    /// the project, and `detsim-out/check` elsewhere.
+    /// Write the report to this folder, which must be empty. Default: a new folder in
+    /// `detsim-out/check` (`reports/out/check` inside detsim's repository).
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -205,20 +233,21 @@ struct Planted {
 
 #[derive(Args, Debug)]
 struct Explain {
-    /// A record (`.json`), a plan, or a scenario's name or file.
+    /// A scenario's name or file, or the `.plan` or `.json` file of a run.
     run: String,
     /// The seed, when the file does not name it.
     #[arg(long)]
     seed: Option<u64>,
     #[command(flatten)]
     world: WorldArgs,
-    /// Find when the failure became certain, and which source of randomness decided it. Runs
-    /// branches (identical up to some moment, reseeded from there) for this long, or for a minute.
+    /// Find when the failure became inevitable, and which source of randomness decided it. The run
+    /// is repeated with new random choices from different moments on. TIME limits this search.
+    /// Default: one minute.
     #[arg(long, value_name = "TIME", value_parser = time, num_args = 0..=1, require_equals = true,
           default_missing_value = "1m")]
     certainty: Option<Duration>,
-    /// The page's file. Default: in a new folder under `reports/out/explain` in the project, and
-    /// `detsim-out/explain` elsewhere.
+    /// Write the page to this file. Default: a new folder in `detsim-out/explain`
+    /// (`reports/out/explain` inside detsim's repository).
     #[arg(long, short, value_name = "FILE")]
     out: Option<PathBuf>,
 }
@@ -228,10 +257,10 @@ struct List {
     /// What to list.
     #[arg(value_enum, default_value = "scenarios")]
     what: list::ListTopic,
-    /// Only the scenarios whose needs this world meets.
+    /// List only the scenarios that can run in this world.
     #[arg(long, value_name = "WORLD")]
     world: Option<String>,
-    /// One JSON object per line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
 }
@@ -265,7 +294,8 @@ pub fn main_with(registry: Registry, provider: Provider) -> ExitCode {
     worlds::provide(provider);
     detsim::allocator::keep_freed_memory();
     interrupt::exit_on_broken_pipe();
-    execute(Cli::parse())
+    let matches = help::command().get_matches();
+    execute(Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
 }
 
 fn execute(cli: Cli) -> ExitCode {

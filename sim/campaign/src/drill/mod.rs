@@ -49,17 +49,17 @@ pub struct Drill {
     /// Number of members in the new cluster.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=7))]
     pub members: u64,
-    /// Seeds; each injects different faults.
+    /// The seeds to run. Each seed injects different faults.
     #[arg(long, value_name = "A..B", default_value = "1..10", value_parser = seeds::ending)]
     pub seeds: Seeds,
     /// Number of parallel runs. Default: one per core, as far as the available memory allows.
     #[arg(long, short)]
     pub jobs: Option<usize>,
-    /// Treat each run that has a remark as undecided.
+    /// Report a run as undecided (exit code 6) if it has a remark in its report.
     #[arg(long)]
     pub strict: bool,
-    /// Where scenarios and pages go: an empty folder. Default: a new one under `reports/out/drill`
-    /// in the project, and `detsim-out/drill` elsewhere.
+    /// Write the report to this folder, which must be empty. Default: a new folder in
+    /// `detsim-out/drill` (`reports/out/drill` inside detsim's repository).
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
 }

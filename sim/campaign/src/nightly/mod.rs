@@ -53,8 +53,8 @@ pub struct Nightly {
     pub suite: SuiteArgs,
     #[command(flatten)]
     pub memory: ArchiveArgs,
-    /// Where the report goes: an empty folder. Default: a new one under `reports/out/sweep` in the
-    /// project, and `detsim-out/sweep` elsewhere.
+    /// Write the report to this folder, which must be empty. Default: a new folder in
+    /// `detsim-out/sweep` (`reports/out/sweep` inside detsim's repository).
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
 }
@@ -72,8 +72,8 @@ pub struct ArchiveArgs {
     /// The archive of nights, created if missing. Keep it between nightly runs.
     #[arg(long, value_name = "DIR", default_value = "detsim-archive")]
     pub archive: PathBuf,
-    /// Keep the single runs of only this many nights; a core-hour adds some 60 MB to the archive.
-    /// Each night's figures and failures always stay. Default: all.
+    /// Keep the results of single runs for only this many nights. They take about 60 MB per
+    /// core-hour. Each night's totals and failures are always kept. Default: all nights.
     #[arg(long, value_name = "NIGHTS")]
     pub keep_runs: Option<NonZeroUsize>,
 }

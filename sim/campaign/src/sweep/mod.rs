@@ -92,8 +92,8 @@ pub struct Report {
     pub json: bool,
     #[command(flatten)]
     pub look: ColourArgs,
-    /// The output folder, which must be empty. Default: a new one below `reports/out/sweep`
-    /// in the project, and `detsim-out/sweep` elsewhere.
+    /// Write the report to this folder, which must be empty. Default: a new folder in
+    /// `detsim-out/sweep` (`reports/out/sweep` inside detsim's repository).
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
     /// Write the verdicts to this file as JUnit XML.

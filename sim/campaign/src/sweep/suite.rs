@@ -36,22 +36,24 @@ pub struct SuiteArgs {
     pub world: WorldArgs,
     #[command(flatten)]
     pub demands: DemandArgs,
-    /// Run one shard of the seeds, for one of several machines: `3/8`. `auto` reads it from a Slurm
-    /// array, `auto/8` also from an indexed Kubernetes job. `detsim merge` joins the shards.
+    /// Split the seeds among N machines, and run part I here: `3/8`. `auto` takes I and N from a
+    /// Slurm array. `auto/8` also takes I from an indexed Kubernetes job. `detsim merge` combines
+    /// the results.
     #[arg(long, value_name = "I/N")]
     pub shard: Option<Shard>,
     /// Number of parallel runs. Default: all cores.
     #[arg(long, short)]
     pub jobs: Option<usize>,
-    /// Time with faults in each generated scenario, unless its profile overrides it. Default: 16s,
-    /// and 8s for real servers in virtual time.
+    /// How long faults are injected in a generated scenario, unless its profile sets a time.
+    /// Default: 16s, or 8s for real servers in simulated time.
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub faults: Option<Duration>,
-    /// Known defects of etcd that generated scenarios do not work around: `14370,18667`, or `all`.
+    /// Let generated scenarios trigger these known defects of etcd, which they otherwise avoid:
+    /// `14370,18667`, or `all`.
     #[arg(long, value_name = "DEFECTS")]
     pub reproduce: Option<String>,
-    /// Spend this share of the CPU time on branches: short reruns of generated scenarios in which a
-    /// member crashes during a rare job of its disk.
+    /// Spend this share of the CPU time on branches. A branch repeats part of a generated scenario,
+    /// and crashes a member during a rare kind of disk work.
     #[arg(long, value_name = "SHARE", value_parser = branch_share, default_value = "0%")]
     pub branches: u32,
     #[command(flatten)]

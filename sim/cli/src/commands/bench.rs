@@ -32,10 +32,10 @@ use detsim_reports::tally::Tally;
 pub struct Bench {
     #[command(subcommand)]
     other: Option<Other>,
-    /// Scenarios by name, groups of them, or files. Only `run` enforces their budgets.
+    /// Names, groups or files of scenarios. Their performance limits fail only `detsim run`.
     #[arg(default_value = "benchmarks")]
     scenarios: Vec<String>,
-    /// The seeds whose requests are measured together.
+    /// The seeds to run. The figures cover the requests of all seeds together.
     #[arg(long, value_name = "A..B", default_value = "1..3", value_parser = seeds::ending)]
     seeds: Seeds,
     /// Number of parallel runs. Default: one per core, or 1 with real processes.
@@ -45,8 +45,8 @@ pub struct Bench {
     world: WorldArgs,
     #[command(flatten)]
     demands: DemandArgs,
-    /// The folder for the pages: an empty one. Default: a new one under `reports/out/bench` in the
-    /// project, and `detsim-out/bench` elsewhere.
+    /// Write the report to this folder, which must be empty. Default: a new folder in
+    /// `detsim-out/bench` (`reports/out/bench` inside detsim's repository).
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -56,6 +56,7 @@ enum Other {
     /// Compare real servers under full load: calls per second, CPU time and memory.
     Process(bench_process::Servers),
     /// Measure the simulator itself: simulated seconds and operations per CPU second.
+    #[command(hide = true)]
     Simulator {
         /// Default: all.
         #[arg(value_parser = clap::builder::PossibleValuesParser::new(detsim::bench::MEASURES))]

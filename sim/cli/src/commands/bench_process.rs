@@ -53,10 +53,10 @@ enum Part {
 /// The command line.
 #[derive(Args, Debug)]
 pub struct Servers {
-    /// A server: `etcd=/path/to/etcd`. Others are compared with the first.
+    /// A server to measure: `etcd=PATH`. Repeat the option to compare others with the first.
     #[arg(long = "server", value_name = "NAME=PATH", required = true)]
     servers: Vec<String>,
-    /// The loads.
+    /// Which set of workloads to run.
     #[arg(long, value_enum, default_value_t = Profile::Small)]
     profile: Profile,
     /// Use mutual TLS on all connections. Needs a detsim that was built with `--features tls`.
@@ -75,7 +75,7 @@ pub struct Servers {
     #[arg(long, value_name = "N", default_value_t = 8,
           value_parser = clap::value_parser!(u16).range(1..=1000))]
     connections: u16,
-    /// Writes per second of the open-loop load.
+    /// Writes per second in the workload that sends at a fixed rate.
     #[arg(long, value_name = "N", default_value_t = 1_000,
           value_parser = clap::value_parser!(u64).range(1..=100_000))]
     rate: u64,
@@ -93,8 +93,8 @@ pub struct Servers {
     /// Write all measurements to this CSV file.
     #[arg(long, value_name = "FILE")]
     csv: Option<PathBuf>,
-    /// The folder for the page: an empty one. Default: a new one under `reports/out/bench` in the
-    /// project, and `detsim-out/bench` elsewhere.
+    /// Write the report to this folder, which must be empty. Default: a new folder in
+    /// `detsim-out/bench` (`reports/out/bench` inside detsim's repository).
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }

@@ -18,11 +18,11 @@ use detsim_campaign::{Named, Usage};
 /// The command line.
 #[derive(Args, Debug)]
 pub struct Diff {
-    /// A record, a plan, a page of a run, or a scenario's name or file.
+    /// A scenario's name or file, or the `.plan`, `.json` or `.html` file of a run.
     one: String,
     /// The run to compare with.
     other: Option<String>,
-    /// Compare with the same run without the plan lines that contain this text, such as a fault.
+    /// Remove the plan's lines that contain this text, and compare that run with the original.
     #[arg(long, value_name = "TEXT", conflicts_with = "other")]
     without: Vec<String>,
     /// The seed, when a file does not name it.

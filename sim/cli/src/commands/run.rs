@@ -33,14 +33,14 @@ pub struct Run {
 /// How to run scenarios.
 #[derive(Args, Debug)]
 pub struct RunArgs {
-    /// One seed.
+    /// Run only this seed.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Seeds from A to B inclusive, or from A on. Without seeds or a budget: the first five, for up
-    /// to a minute.
+    /// An inclusive or open range of seeds: `1..500`, `1000..`. Without seeds or `--budget`, the
+    /// first five seeds run for up to a minute.
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
-    /// Start no run after this time, but run every scenario once: `10m`, `90s`.
+    /// Stop starting runs after this time: `10m`, `90s`. Every scenario still runs at least once.
     #[arg(long, value_name = "TIME", value_parser = time)]
     budget: Option<Duration>,
     /// Number of parallel runs. Default: one per core.
@@ -63,8 +63,8 @@ pub struct RunArgs {
     afterwards: AutoShrinkArgs,
     #[command(flatten)]
     look: ColourArgs,
-    /// Where the report goes, with pages, records and plans of failed runs: an empty folder.
-    /// Default: a new one under `reports/out/run` in the project, and `detsim-out/run` elsewhere.
+    /// Write the report to this folder, which must be empty. Default: a new folder in
+    /// `detsim-out/run` (`reports/out/run` inside detsim's repository).
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Write the verdicts to this file as JUnit XML.

@@ -28,22 +28,22 @@ const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 pub struct Serve {
     /// A scenario's name or file.
     scenario: String,
-    /// Decides the random choices of nemeses and workloads.
+    /// The seed, which decides the random faults and requests.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// The server: `etcd=3.7`, `etcd=PATH` or `detcd=PATH`. Default: the one that the file names,
     /// or else the `detcd` beside `detsim`.
     #[arg(long, value_name = "NAME=PATH")]
     server: Vec<String>,
-    /// Members and clients use mutual TLS. It needs a build with `--features tls`.
+    /// Use mutual TLS on all connections. Needs a detsim that was built with `--features tls`.
     #[arg(long)]
     tls: bool,
     #[command(flatten)]
     defects: AcceptArgs,
     #[command(flatten)]
     demands: DemandArgs,
-    /// Where the page and the record go: an empty folder. Default: a new one under
-    /// `reports/out/serve` in the project, and `detsim-out/serve` elsewhere.
+    /// Write the report to this folder, which must be empty. Default: a new folder in
+    /// `detsim-out/serve` (`reports/out/serve` inside detsim's repository).
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }

@@ -30,7 +30,7 @@ const FAULT_FREE: Duration = Duration::from_secs(5);
 /// The command line.
 #[derive(Args, Debug)]
 pub struct Size {
-    /// Members by zone: `a=2,b=2,c=1`.
+    /// Number of members in each zone: `a=2,b=2,c=1`.
     #[arg(long, value_name = "ZONE=N", value_delimiter = ',', default_value = "a=1,b=1,c=1",
           value_parser = zone)]
     zones: Vec<(String, usize)>,
@@ -41,20 +41,20 @@ pub struct Size {
     /// Disk sync latency: `2ms`, or a range like `1ms..8ms`. Default: 0.3 to 1.5 ms.
     #[arg(long, value_name = "TIME", value_parser = span)]
     sync: Option<Value>,
-    /// Tail latency, as on shared networks and disks: the probability that the latency of a message
-    /// or sync doubles, applied repeatedly up to one second.
+    /// Add tail latency. The latency of each message or disk sync doubles with this probability,
+    /// and may double again in the same way, up to one second.
     #[arg(long, value_name = "PERCENT", value_parser = percent)]
     tail: Option<Value>,
-    /// Exit as undecided if any run was skipped or met an accepted defect.
+    /// Exit with code 6 (undecided) if any run was skipped or hit an accepted defect.
     #[arg(long)]
     strict: bool,
-    /// Clients that read and write.
+    /// Number of clients that read and write.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=500))]
     clients: u32,
     /// Total requests per second.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rate: u32,
-    /// Clients that watch keys, to which one more client writes 20 times a second.
+    /// Number of clients that watch keys. An extra client writes those keys 20 times a second.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=500))]
     watchers: u32,
     /// Election timeouts to compare.
@@ -67,7 +67,7 @@ pub struct Size {
     /// How long a member is down before it rejoins.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time)]
     absence: Duration,
-    /// Seeds for each fault.
+    /// The seeds with which each fault is measured.
     #[arg(long, value_name = "A..B", default_value = "1..50", value_parser = seeds::ending)]
     seeds: Seeds,
     /// Number of parallel runs. Default: one per core, or 1 with real processes.
@@ -76,8 +76,8 @@ pub struct Size {
     /// Write all measurements to this CSV file.
     #[arg(long, value_name = "FILE")]
     csv: Option<PathBuf>,
-    /// The folder for the page: an empty one. Default: a new one under `reports/out/size` in the
-    /// project, and `detsim-out/size` elsewhere.
+    /// Write the report to this folder, which must be empty. Default: a new folder in
+    /// `detsim-out/size` (`reports/out/size` inside detsim's repository).
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     #[command(flatten)]

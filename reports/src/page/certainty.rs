@@ -1,4 +1,5 @@
-//! The page's certainty analysis: probability curve, deciding random source, and nearby events.
+//! The page's section for `explain --certainty`. It plots the probability of the failure over time,
+//! names the source of randomness that decided it, and lists the events around that moment.
 
 use maud::{Markup, html};
 

@@ -1,5 +1,5 @@
-//! Member timelines: when each member ran, its role and term, and its leader. Those of real
-//! servers are what their logs tell; where nothing tells, a member is just up or down.
+//! Member timelines: when each member ran, its role and term, and its leader. The roles of real
+//! servers come from their logs. A member whose role is unknown is shown only as up or down.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,5 @@
-//! Format rules for `findings/`, whose scripts CI cannot run: each script lies in the folder of its
-//! subject, finds the shared code from there, says in its header what it demonstrates, and is
-//! listed in the index.
+//! Checks the form of the scripts in `findings/`, which CI cannot run. Each script must be in a
+//! subject's folder, source the shared code, describe its finding in a header, and be in the index.
 
 use super::{Finding, Tree};
 

@@ -1,5 +1,5 @@
-//! `detsim bench`: runs scenarios and prints what their clients saw, in the measures that `expect`
-//! can hold to a budget. Its subcommands benchmark real servers and the simulator itself.
+//! `detsim bench`: runs scenarios, and prints the latency, throughput and outages that their
+//! clients saw. Its subcommands benchmark real servers and the simulator itself.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

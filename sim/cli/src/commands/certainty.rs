@@ -1,4 +1,5 @@
-//! `detsim explain --certainty`: runs branches of a run that failed, on all cores.
+//! `detsim explain --certainty`: finds when a failure became inevitable. It repeats the run with
+//! new random choices from different moments on, and counts how many repeats still fail.
 
 use std::time::Duration;
 

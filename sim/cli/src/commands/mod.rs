@@ -1,5 +1,5 @@
-//! The subcommands of `detsim`, and the modes of them that need a module. Campaigns are in
-//! `detsim_campaign`.
+//! The subcommands of `detsim`. `sweep`, `nightly`, `merge`, `shrink`, `enumerate` and `drill` are
+//! in the crate `detsim_campaign`.
 
 pub(super) mod bench;
 mod bench_process;

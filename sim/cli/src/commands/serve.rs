@@ -1,4 +1,4 @@
-//! `detsim serve`: a scenario in real time, for a program that the user runs by hand.
+//! `detsim serve`: runs a scenario's cluster in real time, so that a user's program can connect.
 
 use std::path::PathBuf;
 use std::time::Duration;

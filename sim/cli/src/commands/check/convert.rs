@@ -1,5 +1,5 @@
-//! Turns an imported history and its verdict into what reports show. Nothing is added that the file
-//! does not say: no member, and no unit of time.
+//! Converts another tool's history and its verdict into a run record, so that reports can show it.
+//! The record has members and a unit of time only if the file gives them.
 
 use detsim_record::{
     Body, Call, CheckReport, ClientId, Clock, Finding, Header, History, MemberIndex, OpId,

@@ -12,7 +12,6 @@ use super::{body, correlation, counts};
 use crate::cells;
 use crate::render::html::{document, grouped};
 use crate::render::table::{Cell, Column, Table};
-use detsim_record::Verdict;
 use detsim_record::words::counted;
 use detsim_record::words::seconds;
 
@@ -193,11 +192,6 @@ fn features(results: &Results) -> Markup {
             }
         }
     }
-}
-
-/// The worst verdict of a sweep.
-pub fn worst(results: &Results) -> Verdict {
-    results.runs.iter().map(|run| run.verdict).max().unwrap_or(Verdict::Skipped)
 }
 
 #[cfg(test)]

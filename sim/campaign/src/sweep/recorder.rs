@@ -175,7 +175,8 @@ impl SweepRecorder {
     pub fn conclude(mut self, command: &Report, gate: &Gate) -> u8 {
         let (mut title, mut merge_case) = ("detsim sweep".to_owned(), None);
         gate.judge_tests(&mut self.results.runs, |scenario| self.head.test(scenario));
-        let mut code = report::worst(&self.results).exit_code();
+        let worst = self.results.runs.iter().map(|run| run.verdict).max();
+        let mut code = worst.map_or(0, Verdict::exit_code);
         if !self.gaps.is_empty() {
             let explanation = format!("incomplete sweep: {}", self.gaps.join(", "));
             eprintln!("{explanation}");

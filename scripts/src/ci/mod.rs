@@ -65,10 +65,12 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
     let mut stages = Stages::new(options.from);
     stages.command("format", cargo(root).args(["fmt", "--all", "--", "--check"]));
     stages.function("tidy", || tidy_stage(root));
-    stages.command("licences", &mut deny(root, &["licenses", "sources"]));
-    stages.command("lint", lint(root).args(["--", "-D", "warnings"]));
     let planted = ["--features", "detsim/planted,detsim-cli/tls", "--", "-D", "warnings"];
-    stages.command("lint planted", lint(root).args(planted));
+    stages.command("lint", lint(root).args(planted));
+    if scope == Scope::Full {
+        stages.command("lint default", lint(root).args(["--", "-D", "warnings"]));
+        stages.command("licences", &mut deny(root, &["licenses", "sources"]));
+    }
     if peers == Peers::Needed {
         stages.command("peers", &mut find_peers(root, scope));
         if scope == Scope::Full {

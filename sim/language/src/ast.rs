@@ -645,17 +645,3 @@ pub enum Answer {
     /// The transaction took its failure branch.
     NotSucceeded,
 }
-
-impl Action {
-    /// The same action with other targets.
-    pub fn aimed_at(self, targets: Targets) -> Action {
-        match self {
-            Action::Disk(_, fault) => Action::Disk(targets, fault),
-            Action::Clock(_, fault) => Action::Clock(targets, fault),
-            Action::KillAt(_, crash_point) => Action::KillAt(targets, crash_point),
-            Action::Processor(_, step) => Action::Processor(targets, step),
-            Action::Stall(_, stall) => Action::Stall(targets, stall),
-            other => other,
-        }
-    }
-}

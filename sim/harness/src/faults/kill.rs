@@ -8,7 +8,7 @@ use super::injection::{Injection, is_named};
 use super::nemesis::{Aim, Nemesis};
 
 /// Why a fault that needs a process has missed.
-pub const NONE_RAN: &str = "none of these members ran";
+pub const NONE_RAN: &str = "none of these members was running";
 
 pub const KIND: Kind = Kind { nemeses: &[KILL], ..Kind::DEFAULT };
 

@@ -30,7 +30,10 @@ pub fn pause(targets: &mut Targets) -> Injection<'_> {
         }
         Ok(is_awake)
     });
-    Injection { why_missed: "none of these members ran unpaused", ..injection.called("pause") }
+    Injection {
+        why_missed: "all of these members were down or paused",
+        ..injection.called("pause")
+    }
 }
 
 /// `resume TARGETS`.

@@ -228,8 +228,7 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
 /// Completes the account of the script with what had no effect, and what the run cannot show.
 fn execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
     if runner.database() == Some(DatabaseKind::Logical) {
-        let what =
-            "databases: what crashes do to their pages, because the harness keeps their rows";
+        let what = "databases: the effect of crashes on pages, since `database=logical` has none";
         runner.execution.limits.push(what.to_owned());
     }
     note_idle_apps(runner);

@@ -89,7 +89,7 @@ pub const OPTIONS: &[Parameter] = &[
         name: "wal-segment",
         kind: ValueType::Words(&["drawn", "64KB", "256KB", "1MB", "4MB"]),
         default: "drawn",
-        meaning: "WAL segment size; one of several is drawn by the seed, one of all for `drawn`",
+        meaning: "WAL segment size; the seed picks one of those listed, or any for `drawn`",
     },
     Parameter {
         name: "database",
@@ -104,7 +104,7 @@ pub const OPTIONS: &[Parameter] = &[
         name: "mmap",
         kind: ValueType::Switch,
         default: "",
-        meaning: "members map a database of pages when they open it, as a detcd process does",
+        meaning: "members memory-map their bbolt files, as a detcd process does",
     },
     Parameter {
         name: "stored-values",

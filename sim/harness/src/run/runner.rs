@@ -229,7 +229,7 @@ impl<'w> Runner<'w> {
         }
         self.kept.requested(&self.history.operations);
         if self.kept.exceeds_limit() && !self.traffic.is_settling() {
-            let what = format!("clients: they end when a run keeps {KEPT_MAX_GB} GB in memory");
+            let what = format!("workloads: they were stopped at {KEPT_MAX_GB} GB of history");
             self.execution.limits.push(what);
             self.begin_settling();
         }

@@ -18,8 +18,8 @@ const LEADER_WITHIN: Duration = Duration::from_secs(10);
 /// The error for a target that selects no member.
 fn selects_nobody(target: &Target) -> Stop {
     let why = match target {
-        Target::Minority => "a cluster of one or two needs all its members",
-        Target::Follower => "no member runs beside the leader",
+        Target::Minority => "a cluster of one or two members has no minority",
+        Target::Follower => "only the leader is running",
         Target::Followers => "the leader is the only member",
         Target::Any => "no member runs",
         Target::Rest => "`let` has named every member",

@@ -21,8 +21,8 @@ fn a_fault_or_an_expectation_that_finds_nobody_is_unmet() {
         ("let old = n1\nrestart rest", "`rest` selects no member"),
         ("kill n1\nlet old = any", "`any` selects no member"),
         ("kill n1\nkill leader", "no member has led"),
-        ("kill n1\nstop all", "none of these members ran"),
-        ("pause n1\npause all", "none of these members ran unpaused"),
+        ("kill n1\nstop all", "none of these members was running"),
+        ("pause n1\npause all", "all of these members were down or paused"),
         ("pause n1\nstart n1", "n1 is paused"),
         ("cut n1 | rest", "there is no link between its sides"),
         ("defragment-offline n1", "n1 runs"),
@@ -52,7 +52,7 @@ fn a_needless_repair_or_a_scheduled_fault_that_finds_nobody_gets_a_remark() {
         ("at 1s resolve p.test to=follower\nrun 2s", "did nothing"),
         ("nemesis partition every=1s\nrun 2s", "never fired"),
         ("expect same-data all", "compared a member with itself"),
-        ("kill n1\nexpect no-leader", "none of these members ran"),
+        ("kill n1\nexpect no-leader", "none of these members was running"),
     ] {
         let record = simulate(&format!("cluster n1\nstart n1\nput k v\n{statements}\n"));
         assert_eq!(record.verdict, Verdict::Passed, "{statements}: {:?}", record.findings);

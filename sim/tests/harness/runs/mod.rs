@@ -249,7 +249,7 @@ fn a_cluster_that_does_not_recover_is_a_finding_only_if_it_could() {
     assert_eq!(record.checks.len(), 2, "what was seen is judged all the same");
     assert!(
         record.reason.ends_with(
-            "it need not recover: voters: 3; running with intact disks: 2; of these, connected: 1"
+            "recovery was not required: voters: 3; running with intact disks: 2; of these, connected: 1"
         ),
         "{}",
         record.reason
@@ -405,7 +405,7 @@ fn a_passing_run_reports_its_omissions() {
     assert_eq!(
         remarks("nemesis kill every=999ms..9h\nkill n1\nat 1s kill n1\nrun 2s\nput k v\n"),
         [
-            "`at 1s kill n1` did nothing: none of these members ran",
+            "`at 1s kill n1` did nothing: none of these members was running",
             "`nemesis kill every=999ms..9h` never fired in `run 2s`",
         ]
     );

@@ -95,7 +95,7 @@ pub fn note_idle_apps(runner: &mut Runner<'_>) {
         let member = &runner.cluster[host];
         let why = match runner.history.own_exits().rfind(|exit| exit.member == host) {
             _ if let Some(why) = &app.unread => {
-                format!("has calls that cannot be read, so much is not checked: {why}")
+                format!("made calls that detsim cannot decode, so many checks were skipped: {why}")
             }
             _ if let Some(proxy) = app.proxy => {
                 let proxy = &runner.cluster[proxy].name;

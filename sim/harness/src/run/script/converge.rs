@@ -137,10 +137,11 @@ fn not_recovered(
         Ok(survivors) => {
             let names: Vec<&str> =
                 survivors.iter().map(|member| runner.cluster[*member].name.as_str()).collect();
-            let proof = format!("; {} are intact, can talk and are a quorum", names.join(", "));
+            let proof =
+                format!("; {} have intact disks and form a connected quorum", names.join(", "));
             runner.observe(Observed::NoRecovery(survivors), what + &proof)
         }
-        Err(why) => Stop::CutShort(format!("{what}; it need not recover: {why}")),
+        Err(why) => Stop::CutShort(format!("{what}; recovery was not required: {why}")),
     }
 }
 
@@ -273,8 +274,8 @@ fn probe(
         let ended = attempt(runner, leader, Call::Put(put), until)?;
         denials = if is_denial(&ended.outcome) { denials + 1 } else { 0 };
         if denials == DENIALS_MAX {
-            let why = format!("`converge` writes the key `{PROBE}`, and its client may not");
-            return Err(Stop::CutShort(format!("{why}: `login` as a user who may, first")));
+            let why = format!("`converge` writes the key `{PROBE}`, but lacks permission");
+            return Err(Stop::CutShort(format!("{why}: first `login` as a user who has it")));
         }
         match &ended.outcome {
             Outcome::Ok(_) => break,

@@ -122,7 +122,7 @@ fn why_vacuous(runner: &mut Runner<'_>, expect: &Expect) -> Result<Option<&'stat
     };
     Ok(match expect {
         Expect::NoLeader { among, .. } if has_none(among, |it| it.is_up())? => {
-            Some("none of these members ran")
+            Some("none of these members was running")
         }
         Expect::TermBelow(_) if has_none(&[Target::All], |it| it.is_up())? => Some("no member ran"),
         Expect::NoLog { targets, .. } if has_none(targets, |it| it.launch.is_some())? => {

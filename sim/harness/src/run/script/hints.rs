@@ -20,7 +20,10 @@ pub const HINTS: [(&str, &str); 8] = [
         "database space exceeded",
         "the alarm stays until there is room: `compact`, `defragment`, `alarm-disarm nospace`",
     ),
-    ("not supported for learner", "a learner serves `get k serializable` and `status` alone"),
+    (
+        "not supported for learner",
+        "a learner serves `get k serializable` and `status`, and nothing else",
+    ),
     ("too many requests", "more is committed than the member has applied: lower the request rate"),
     ("not capable", "the members have not agreed on a version yet: `expect all ready` before this"),
 ];

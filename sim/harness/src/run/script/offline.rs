@@ -129,5 +129,5 @@ fn defragment_host(runner: &mut Runner<'_>, member: MemberIndex) -> Result<Resul
             ToolExit::Killed(pause) => runner.pass(pause.unwrap_or(OPERATOR_DELAY))?,
         }
     }
-    Err(Stop::Harness("a tool is killed again".to_owned()))
+    Err(Stop::Harness("an offline tool was killed again during its retry".to_owned()))
 }

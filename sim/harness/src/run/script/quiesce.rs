@@ -37,7 +37,9 @@ pub fn settle(runner: &mut Runner<'_>) -> Result<(), Stop> {
     let until =
         runner.world.now().after(runner.traffic.longest_timeout() + Duration::from_secs(60));
     if !runner.pass_until(until, &mut |runner| runner.traffic.is_quiet())? {
-        return Err(Stop::Harness("operations outlive their timeouts".to_owned()));
+        return Err(Stop::Harness(
+            "some operations were still open after their timeouts".to_owned(),
+        ));
     }
     if !runner.traffic.has_watches() {
         return Ok(());
@@ -48,7 +50,7 @@ pub fn settle(runner: &mut Runner<'_>) -> Result<(), Stop> {
     if runner.pass_until(until, &mut |runner| !runner.traffic.has_watches())? {
         return Ok(());
     }
-    Err(Stop::Harness("watches outlive their end".to_owned()))
+    Err(Stop::Harness("some watches were still open after being closed".to_owned()))
 }
 
 /// Waits until processes that were just started serve or exit, and for exits that are under
@@ -103,7 +105,7 @@ pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
 /// The survivors of each cluster that must make progress now, or why none must.
 fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String> {
     if runner.world.simulation().is_none() {
-        return Err("this world waits for it only in `converge`".to_owned());
+        return Err("a real-time world waits for recovery only in `converge`".to_owned());
     }
     if runner.cluster.was_disturbed && runner.history.healed.is_none() {
         return Err("a fault was not healed".to_owned());
@@ -130,12 +132,12 @@ fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String
 fn check_link(runner: &Runner<'_>, link: &LinkQuality) -> Result<(), &'static str> {
     // Raft needs round trips well within an election timeout (Raft paper, section 5.6).
     if link.latency.1 * 2 >= runner.election() {
-        return Err("a usual round trip takes an election timeout");
+        return Err("even without faults, a round trip takes an election timeout");
     }
     if link.bandwidth > 0
         && bounds::transfer(&runner.history, link.bandwidth) > recovery_bound(runner)
     {
-        return Err("a usual link cannot carry the data within `option recovery=`");
+        return Err("even without faults, a link cannot carry the data within `option recovery=`");
     }
     Ok(())
 }

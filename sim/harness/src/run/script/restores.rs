@@ -134,7 +134,7 @@ fn restore_host(
     let anew = Restore { wipe: true, ..arguments.clone() };
     match restore_once(runner, member, &anew)? {
         ToolExit::Done(result) => Ok(result),
-        ToolExit::Killed(_) => Err(Stop::Harness("a restore is killed again".to_owned())),
+        ToolExit::Killed(_) => Err(Stop::Harness("a restore was killed three times".to_owned())),
     }
 }
 
@@ -155,6 +155,6 @@ pub fn tool_ends(runner: &mut Runner<'_>) -> Result<ToolExit, Stop> {
     runner.pass_until(until, &mut { has_ended })?;
     match runner.tool.take() {
         Some((_, Some(ending))) => Ok(ending),
-        _ => Err(Stop::Harness("a tool does not end".to_owned())),
+        _ => Err(Stop::Harness("an offline tool did not finish in time".to_owned())),
     }
 }

@@ -92,7 +92,7 @@ impl Workloads {
         let defects = runner.world.known_defects();
         for name in runner.options.reproduced().filter(|name| *name != Options::ALL) {
             if defects.iter().all(|it| it.name != name) {
-                let what = format!("`{name}`: it is no known defect of these servers");
+                let what = format!("`{name}`: it is not a known defect of these servers");
                 runner.execution.limits.push(what);
             }
         }

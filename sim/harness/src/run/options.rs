@@ -82,8 +82,9 @@ pub const OPTIONS: &[Parameter] = &[
         name: "dialects",
         kind: ValueType::Switch,
         default: "",
-        meaning: "each connection draws how it says things: compressed headers and messages, split \
-                  and padded frames, deadlines, pings, health checks, HTTP/1.0, WebSockets, mistakes",
+        meaning: "each client connection uses a random set of protocol features: compression, \
+                  split and padded frames, deadlines, pings, health checks, HTTP/1.0, WebSockets \
+                  and invalid requests",
     },
     Parameter {
         name: "wal-segment",
@@ -95,10 +96,9 @@ pub const OPTIONS: &[Parameter] = &[
         name: "database",
         kind: ValueType::Words(&["none", "logical", "pages"]),
         default: "none",
-        meaning: "what members keep beside their logs: nothing, so that no log is ever truncated; a \
-                  database whose rows the harness holds and whose commits are a small write and a \
-                  sync; or one in etcd's own file format; one of several is drawn by the seed. \
-                  Unless it is set, a script that needs a database gets one",
+        meaning: "the members' backend. `pages` is a bbolt file. `logical` keeps the rows in the \
+                  harness. With `none`, the log is never truncated. The seed picks one of those \
+                  listed. If it is not set, a script that needs a backend gets one",
     },
     Parameter {
         name: "mmap",
@@ -110,15 +110,15 @@ pub const OPTIONS: &[Parameter] = &[
         name: "stored-values",
         kind: ValueType::Words(&["cached", "mixed", "uncached"]),
         default: "",
-        meaning: "members with a database of pages read all values from its file, not only those over \
-                  512 bytes, and find all, three quarters or none of them in the page cache",
+        meaning: "members read every value from the bbolt file, not only those over 512 bytes. \
+                  The page cache has all (`cached`), three quarters (`mixed`) or none of them",
     },
     Parameter {
         name: "small-steps",
         kind: ValueType::Switch,
         default: "",
-        meaning: "members leave it to a worker to make a revision's watch events, and to search a lock's \
-                  or an election's keys, if there are several keys, not only over 5,000",
+        meaning: "members use a worker thread to build watch events, and to search the keys of a \
+                  lock or an election, from 2 keys on. Normally they do so above 5,000",
     },
     Parameter {
         name: "follower-reads",

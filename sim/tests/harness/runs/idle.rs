@@ -93,7 +93,7 @@ fn converge_is_undecided_if_its_client_may_not_write() {
     let record =
         run(&Setup { scenario: "test", script: &script, seed: 1 }, &mut loop_world(&script, 1));
     assert_eq!(record.verdict, Verdict::Undecided, "{:?}", record.findings);
-    assert!(record.reason.contains("`login` as a user who may"), "{}", record.reason);
+    assert!(record.reason.contains("`login` as a user who has it"), "{}", record.reason);
 }
 
 #[test]

@@ -26,7 +26,7 @@ found=
 for plan in *.plan; do
     said=$("$detsim" replay "$plan" --server "etcd=$tools/bin/etcd" --hash-memory \
         --accept unfixed 2>&1) || true
-    if grep -q 'cannot be the same run.*host-' <<<"$said"; then
+    if grep -q 'run will differ.*host-' <<<"$said"; then
         skip "this processor lacks features that guests are to see"
     fi
     found+="$plan $(tail -n 1 <<<"$said")"$'\n'

@@ -89,7 +89,7 @@ impl Acknowledgements {
                     "is resolved; remove the line, or it will hide the failure's return".to_owned()
                 }
                 Some(FailureStatus::Untested) => {
-                    "is of a scenario that did not run; if that is gone, remove the line".to_owned()
+                    "names a scenario that did not run; remove the line if it is gone".to_owned()
                 }
                 Some(_) => return None,
                 None => {
@@ -97,7 +97,7 @@ impl Acknowledgements {
                     let begun = names.clone().find(|it| it.starts_with(name.as_str()));
                     let meant = nearest(name, names).or(begun.map(str::to_owned));
                     let meant = meant.map(|it| format!("; did you mean `{it}`?"));
-                    format!("is no failure of any night{}", meant.unwrap_or_default())
+                    format!("matches no failure of any recorded night{}", meant.unwrap_or_default())
                 }
             };
             Some(format!("{}:{number}: `{name}` {what}", shown(&self.file)))

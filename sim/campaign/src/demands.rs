@@ -123,7 +123,7 @@ fn shortfall(run: &RunSummary) -> Option<String> {
     let defects = || Vec::from_iter(run.defects.iter().map(|it| it.name.as_str())).join(", ");
     Some(match run.verdict {
         Verdict::Skipped => format!("The run was skipped: {}", run.explanation),
-        Verdict::Accepted => format!("The run met an accepted defect: {}", defects()),
+        Verdict::Accepted => format!("The run hit a known defect that is accepted: {}", defects()),
         _ if !run.remarks.is_empty() => format!("Nothing failed, but {}", run.remarks.join("; ")),
         _ if run.is_vacuous => "The run checked nothing".to_owned(),
         _ => return None,
@@ -167,7 +167,7 @@ impl Gate {
         self.demands.enforce(runs, |scenario| {
             let line = failure_name(UNTESTED, &test(scenario));
             let how = format!("`--allow-untested {scenario}`, or the line `{line}` in {file}");
-            (!reasons.contains_key(&line)).then(|| format!(" Acknowledge that with {how}."))
+            (!reasons.contains_key(&line)).then(|| format!(" To allow this, add {how}."))
         });
         runs.iter().map(|run| run.verdict).max().unwrap_or(Verdict::Skipped)
     }

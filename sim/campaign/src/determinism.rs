@@ -62,7 +62,10 @@ pub fn check(campaign: &Campaign<'_>, gate: &Gate, is_json: bool) -> Result<u8, 
         let equal = runs.iter().filter(|run| !run.was_skipped()).count();
         let mut tally = Tally::of(&runs);
         tally.failed += unequal;
-        println!("{}\n{equal} of {all} repeated event for event", tally.lines().join("\n"));
+        println!(
+            "{}\n{equal} of {all} had identical events when repeated",
+            tally.lines().join("\n")
+        );
         failed.iter().for_each(|(_, command)| println!("{command}"));
     }
     Ok(interrupt.code(failed.last().map_or(worst, |(it, _)| worst.max(*it)).exit_code()))
@@ -95,7 +98,7 @@ impl Compared {
                 println!("{line}");
             }
             Compared::Differ { hashes: [one, other], event } => {
-                println!("{scenario} with seed {seed}: traces {one} and {other}\n{event}");
+                println!("{scenario} with seed {seed}: trace hashes {one} and {other}\n{event}");
             }
             Compared::Broken(what) => eprintln!("{scenario} with seed {seed}: {what}"),
         }
@@ -149,7 +152,7 @@ impl Twice {
         let found = found.filter(|run| run.trace_hash.is_some() || run.was_skipped());
         found.ok_or_else(|| {
             let stderr = String::from_utf8_lossy(&output.stderr);
-            format!("a run in a fresh process reported no trace: {}", stderr.trim())
+            format!("a run in a fresh process reported no trace hash: {}", stderr.trim())
         })
     }
 

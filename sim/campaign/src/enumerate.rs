@@ -219,7 +219,9 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
         println!("interrupted: the scenario has {}", counted(points.len(), "points"));
     }
     if healed > 0 {
-        println!("{healed} of them had no effect: the script had healed all faults by then");
+        println!(
+            "{healed} of the crash points had no effect: the script had healed all faults by then"
+        );
     }
     failures.print_replay();
     let code = with_write_error(worst.exit_code(), failures.write_error.as_deref());
@@ -285,7 +287,8 @@ fn uninterrupted(
             "" => record.signature.clone(),
             reason => reason.to_owned(),
         };
-        let what = format!("{} does not pass unmodified with seed {}", scenario.name, command.seed);
+        let what =
+            format!("{} with seed {} must pass without a crash", scenario.name, command.seed);
         return Err(Usage(format!("{what}: {} {why}", record.verdict.name())));
     }
     Ok(record)

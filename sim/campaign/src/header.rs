@@ -80,7 +80,8 @@ pub fn find_stray(script: &Script) -> Option<String> {
         (is_meant && !(is_own(comment) && story.contains(&comment))).then(|| {
             let form = format!("`# {WORLD}sandbox` and `# {SERVER}etcd 3.7`");
             format!(
-                "{}: `# {comment}` has no effect; the first comment of a file takes {form}",
+                "{}: `# {comment}` has no effect; write lines like {form} in the file's first \
+                 comment block",
                 line.number
             )
         })

@@ -314,7 +314,7 @@ fn planned(path: &Path, text: String) -> Result<String, Usage> {
         _ => return Ok(text),
     };
     let plan = plan.filter(|plan| !plan.is_empty());
-    plan.ok_or_else(|| Usage(format!("{}: not a {what} of a run with a plan", shown(path))))
+    plan.ok_or_else(|| Usage(format!("{}: this {what} contains no plan to replay", shown(path))))
 }
 
 /// Parses a script, reporting errors by line.
@@ -391,7 +391,7 @@ mod tests {
         let record = serde_json::json!({"scenario": "it", "plan": plan});
         assert_eq!(planned(record.to_string()).as_deref(), Ok(plan));
         let refused = planned("{}".to_owned()).unwrap_err();
-        assert_eq!(refused, "run.any: not a record of a run with a plan");
+        assert_eq!(refused, "run.any: this record contains no plan to replay");
         assert!(planned("<!doctype html>".to_owned()).is_err());
     }
 }

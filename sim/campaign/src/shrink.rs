@@ -126,10 +126,10 @@ impl AutoShrinkArgs {
         let loaded = Loaded { name: run.scenario.clone(), ..plan };
         let record = run_in(workers.choice, &loaded, run.seed);
         if run_summary::signature(&record) != run.signature {
-            return Err(Usage("its plan does not fail the same way".to_owned()));
+            return Err(Usage("replaying its plan did not reproduce the failure".to_owned()));
         }
         let shrunk = shrink_run(&loaded, record, self.shrink, workers)?;
-        let unfinished = if shrunk.is_unfinished { " or less (`--shrink` ran out)" } else { "" };
+        let unfinished = if shrunk.is_unfinished { " or less (shrinking timed out)" } else { "" };
         let small = ShrunkRun {
             needs: shrink::needs(&shrunk.record, registry().vocabulary()) + unfinished,
             scenario: format!("{name}-small.scenario"),
@@ -174,7 +174,10 @@ pub fn shrink(command: &Shrink) -> Result<u8, Usage> {
     println!();
     if shrunk.is_unfinished && !interrupt.is_requested() {
         let (budget, program) = (show_duration(command.budget), output::program());
-        println!("The budget of {budget} ran out; `{program} shrink {}` goes on.", shown(&kept));
+        println!(
+            "The time budget of {budget} ran out. To continue, run `{program} shrink {}`.",
+            shown(&kept)
+        );
     }
     println!("{} replay {}", output::program(), shown(&kept));
     Ok(interrupt.code(0))
@@ -193,7 +196,7 @@ fn failing(loaded: &Loaded, seed: Option<u64>, choice: &Choice) -> Result<RunRec
     }
     let name = &loaded.name;
     let Some(record) = last.filter(|_| seeds.start() == seeds.end()) else {
-        return Err(Usage(format!("{name} fails with none of the seeds 1..{SEEDS}")));
+        return Err(Usage(format!("{name} does not fail with any of the seeds 1..{SEEDS}")));
     };
     let (verdict, seed, reason) = (record.verdict.name(), record.seed, &record.reason);
     let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
@@ -265,10 +268,11 @@ fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
         format!("Needs {needs}.{often}"),
     ];
     if record.verdict == Verdict::Unmet {
-        comments.push("The lines that its expectation may depend on were kept.".to_owned());
+        comments
+            .push("Shrinking kept all lines that the unmet expectation may depend on.".to_owned());
     }
     if *is_unfinished {
-        comments.push("Shrinking ran out of time: it may need less.".to_owned());
+        comments.push("Shrinking ran out of time: a smaller scenario may fail too.".to_owned());
     }
     let mut script = script.clone();
     let comments = comments

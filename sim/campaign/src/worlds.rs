@@ -301,7 +301,7 @@ impl Choice {
         let is_confined = WorldKind::named(world).is_ok_and(|it| it.has(Capability::VirtualTime));
         if options.world.is_none() && !is_confined && plan.needs().contains(&Capability::Apps) {
             // A plan may come from anybody.
-            let what = "its `app` lines would run as commands of this machine; to allow that, say";
+            let what = "its `app` lines would run as commands on this machine; to allow that, pass";
             return Err(wrong(format!("{what} --world {world}")));
         }
         let options = WorldArgs { world: Some(world.to_owned()), ..options.clone() };
@@ -309,7 +309,7 @@ impl Choice {
         choice.replacement = choice.replacement_of(&then);
         let now = choice.environment().filter(|now| now.world == then.world);
         if let Some(change) = now.and_then(|now| now.change_since(&then)) {
-            eprintln!("this cannot be the same run as in {}: {change}", plan.name);
+            eprintln!("this run will differ from the one recorded in {}: {change}", plan.name);
         } else if let Some(replacement) = &choice.replacement {
             eprintln!("{}: {replacement}", plan.name);
         }
@@ -330,7 +330,7 @@ impl Choice {
         };
         let (meant, used) = (describe(&named.world, &meant), describe(self.kind.name, &used));
         (!is_met || named.world != self.kind.name)
-            .then(|| format!("the file names {meant}, and the options chose {used}"))
+            .then(|| format!("the file asks for {meant}, but the command line selected {used}"))
     }
 
     /// The choice of the options, with what they leave open from an earlier run.
@@ -493,9 +493,10 @@ fn require_one_program(scenarios: &[Loaded]) -> Result<(), Usage> {
     let kinds = named.filter_map(|it| WorldKind::named(&it.world).ok());
     let hosted = kinds.filter(|it| it.name != LOOP && !it.has_servers()).map(|it| it.name);
     match Vec::from_iter(BTreeSet::from_iter(hosted))[..] {
-        [one, other, ..] => {
-            Err(Usage(format!("files of the {one} and {other} worlds need a command each")))
-        }
+        [one, other, ..] => Err(Usage(format!(
+            "scenarios for the {one} and {other} worlds cannot run together: use one command for \
+             each world"
+        ))),
         _ => Ok(()),
     }
 }

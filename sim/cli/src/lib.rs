@@ -359,7 +359,7 @@ fn unlike(before: &RunRecord, now: &RunRecord) -> String {
     let environments = now.environment.as_ref().zip(before.environment.as_ref());
     let change = environments.and_then(|(now, before)| now.change_since(before));
     let why = change.map(|change| format!("; {change}")).unwrap_or_default();
-    format!("the run differs from when {build} recorded it: {} then{why}\n", found(before))
+    format!("this run differs from the one that {build} recorded as {}{why}\n", found(before))
 }
 
 fn replay(command: Replay) -> Result<u8, Usage> {

@@ -112,7 +112,9 @@ impl Server {
         };
         let own = format!("3.{}", release.minor);
         let other = flags.extract_if(.., |(name, _)| name == COMPAT).find(|(_, it)| *it != own);
-        other.map_or(Ok(flags), |(_, other)| Err(Unsupported(format!("make etcd {own} a {other}"))))
+        other.map_or(Ok(flags), |(_, other)| {
+            Err(Unsupported(format!("run etcd {own} as version {other}")))
+        })
     }
 }
 

@@ -27,7 +27,7 @@ pub fn limit(capabilities: &mut Capabilities, servers: &[Server]) {
         capabilities.deny(Capability::Backups, format!("there is no {}", utility.display()));
     }
     if let Some(etcd) = servers.iter().find(|server| server.release.is_some()) {
-        capabilities.deny(Capability::Detcd, format!("it was given {}", etcd.version));
+        capabilities.deny(Capability::Detcd, format!("the server is {}", etcd.version));
     }
     if let Some(old) = servers.iter().find(|server| !server.streams_ranges()) {
         capabilities.deny(Capability::RangeStream, format!("{} has no RangeStream", old.version));

@@ -30,7 +30,7 @@ pub fn obtain(release: &str) -> Result<PathBuf, ServerError> {
     if let Some(found) = cached.or_else(|| on_path(release)) {
         return Ok(found);
     }
-    let failed = |why| ServerError::Unusable(format!("there is no etcd {release} here, and {why}"));
+    let failed = |why| ServerError::Unusable(format!("etcd {release} is not installed, and {why}"));
     if code == Some(USAGE) {
         return Err(failed("only 3.4 to 3.7 can be built"));
     }
@@ -48,7 +48,7 @@ fn script(
     let mut bash = Command::new("bash");
     let output = bash.args(["-c", SCRIPT, "peers.sh", switch, release]).stderr(progress).output();
     let output = output.map_err(|error| {
-        ServerError::Unusable(format!("looking for etcd {release} takes bash: {error}"))
+        ServerError::Unusable(format!("looking for etcd {release} requires bash: {error}"))
     })?;
     let (printed, label) = (String::from_utf8_lossy(&output.stdout), format!("etcd-{release}="));
     let server = printed.lines().find_map(|line| line.strip_prefix(&label));

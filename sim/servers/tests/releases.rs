@@ -37,7 +37,7 @@ const SPELLINGS: &[(&str, &str, &str)] = &[
         "--experimental-initial-corrupt-check=true --experimental-enable-lease-checkpoint=false",
     ),
     ("3.6", "compat-version=3.6 server=1 corrupt-check-time=1s", "--corrupt-check-time=1s"),
-    ("3.6", "compat-version=3.5", "cannot make etcd 3.6 a 3.5"),
+    ("3.6", "compat-version=3.5", "cannot run etcd 3.6 as version 3.5"),
     ("3.6", "feature-gates=FastLeaseKeepAlive=true", "lacks the feature FastLeaseKeepAlive"),
     ("3.7", "experimental-corrupt-check-time=1s", "--corrupt-check-time=1s"),
     ("3.7", "experimental-nonsense=1", "--experimental-nonsense=1"),

@@ -23,7 +23,7 @@ const BBOLT: &[u8] = b"\0\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\xed\xda\x0c\xed\x02\0\
 /// format, and the command that removes it.
 const WRAPPERS: &[(usize, &[u8], &str, &str, &str)] = &[
     (0, b"\x1f\x8b", "compressed", "a gzip file", "gzip -d"),
-    (0, b"\x1f\x9d", "compressed", "a file of `compress`", "gzip -d"),
+    (0, b"\x1f\x9d", "compressed", "a file compressed with `compress`", "gzip -d"),
     (0, b"\x28\xb5\x2f\xfd", "compressed", "a zstd file", "zstd -d"),
     (0, b"\x50\x2a\x4d\x18", "compressed", "a zstd file", "zstd -d"),
     (0, b"\xfd7zXZ\0", "compressed", "an xz file", "xz -d"),
@@ -35,15 +35,15 @@ const WRAPPERS: &[(usize, &[u8], &str, &str, &str)] = &[
     (0, b"PK\x03\x04", "compressed", "a zip archive", "unzip"),
     (0, b"7z\xbc\xaf\x27\x1c", "compressed", "a 7z archive", "7z x"),
     (257, b"ustar", "packed", "a tar archive", "tar -xf"),
-    (0, b"age-encryption.org/", "encrypted", "a file of age", "age -d"),
-    (0, b"-----BEGIN AGE ", "encrypted", "a file of age", "age -d"),
+    (0, b"age-encryption.org/", "encrypted", "a file encrypted with age", "age -d"),
+    (0, b"-----BEGIN AGE ", "encrypted", "a file encrypted with age", "age -d"),
     (0, b"-----BEGIN PGP MESSAGE", "encrypted", "an OpenPGP message", "gpg -d"),
-    (0, b"Salted__", "encrypted", "a file of `openssl enc`", "openssl enc -d"),
+    (0, b"Salted__", "encrypted", "a file encrypted with `openssl enc`", "openssl enc -d"),
 ];
 
 const SAVE: &str = "A backup is what `etcdctl snapshot save` writes, or a member's member/snap/db.";
-const COPY_AGAIN: &str =
-    "Copy it again from its source; if that is the same, use another backup or save a new one.";
+const COPY_AGAIN: &str = "Copy the file again from its source. If the source is damaged too, use \
+                          another backup or save a new one.";
 
 /// Whether a hash vouches for a file's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,15 +74,18 @@ pub(crate) fn examine(file: &Bytes) -> Result<(Imported, Integrity), Flaw> {
 fn integrity(file: &[u8], metas: MetaPages) -> Result<Integrity, Flaw> {
     let (len, size) = (file.len(), usize::try_from(metas.size_bytes).unwrap_or(usize::MAX));
     let Some(tail) = file.get(size..) else {
-        return Err(truncated(format!("it has {len} bytes, but its database has {size}")));
+        return Err(truncated(format!(
+            "the file has {len} bytes, but its bbolt meta page says {size}"
+        )));
     };
     if verify(file).is_ok() {
         return Ok(Integrity::Verified);
     }
     if tail.len() > HASH && verify(&file[..size + HASH]).is_ok() {
         let extra = counted(tail.len() - HASH, "bytes");
-        let advice = format!("The snapshot itself is intact: `head -c {}` keeps it.", size + HASH);
-        return Err(Flaw { advice, ..damaged(format!("{extra} too many, after its hash")) });
+        let advice =
+            format!("The snapshot itself is intact: `head -c {}` extracts it.", size + HASH);
+        return Err(Flaw { advice, ..damaged(format!("{extra} of extra data after its hash")) });
     }
     let what = match tail.len() {
         1..HASH => {
@@ -202,8 +205,8 @@ mod tests {
             flipped[at] ^= 1;
             assert_is(&flipped, "damaged: its content does not match");
         }
-        assert_is(&[&file[..], b"\n"].concat(), "damaged: 1 byte too many");
-        assert_is(&[&file[..], &[0; SECTOR - HASH]].concat(), "damaged: 480 bytes too many");
+        assert_is(&[&file[..], b"\n"].concat(), "damaged: 1 byte of extra data after");
+        assert_is(&[&file[..], &[0; SECTOR - HASH]].concat(), "damaged: 480 bytes of extra data");
         assert_is(&[b"saved\n", &file[..]].concat(), "damaged: 6 bytes before");
         assert_is(&[&[0; 2 * PAGE], &file[2 * PAGE..]].concat(), "damaged: both of its meta");
         assert_is(&vec![0; file.len()], "damaged: all of its");

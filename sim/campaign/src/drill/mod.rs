@@ -165,7 +165,7 @@ impl Backup {
             let Some(database) = found else {
                 return Ok(Err(file::foreign(format!("a directory without {}", DATABASE[0]))));
             };
-            warnings.push(format!("of this data directory, only {} is drilled", shown(&database)));
+            warnings.push(format!("the drill tests only the database file {}", shown(&database)));
             path = database;
         }
         let mut opened = File::open(&path)?;
@@ -186,7 +186,8 @@ impl Backup {
             path = folder.path().join("backup.db");
             let mut options = OpenOptions::new();
             options.write(true).create_new(true).mode(0o600).open(&path)?.write_all(&bytes)?;
-            let what = if is_in_use { "a running member has it open" } else { "it is a stream" };
+            let what =
+                if is_in_use { "a running member has the file open" } else { "it is a pipe" };
             warnings.push(format!("{what}, so the drill uses a copy: {}", shown(&path)));
         }
         let content = Content::of(&held, bytes.len() as u64);
@@ -207,14 +208,15 @@ fn risks(held: &Imported, integrity: Integrity, content: &Content) -> Vec<String
         ),
         (
             !held.alarms.is_empty(),
-            "it has an active alarm: restored clusters refuse writes until `etcdctl alarm disarm`, \
-             which the drill runs",
+            "the backup has an active alarm: restored clusters refuse writes until `etcdctl alarm \
+             disarm`, which the drill runs",
         ),
         (
             held.is_guarded,
-            "it has authentication enabled: the drill's clients present a certificate for `root`",
+            "the backup has authentication enabled: the drill's clients present a certificate for \
+             `root`",
         ),
-        (content.live_keys == 0, "it has no keys: is it of the right cluster?"),
+        (content.live_keys == 0, "the backup has no keys: was it taken from the right cluster?"),
     ];
     risks.into_iter().filter(|(applies, _)| *applies).map(|(_, risk)| risk.to_owned()).collect()
 }
@@ -233,7 +235,8 @@ fn jobs(command: &Drill, content: &Content) -> usize {
         let (needed, available) = (needed / 1_000_000, available / 1_000_000);
         let risk = if fitting < jobs { ", which may run out of memory" } else { "" };
         eprintln!(
-            "a run needs about {needed} MB, and {available} MB are available: {jobs} at a time{risk}"
+            "a run needs about {needed} MB, and {available} MB are available: running {jobs} at a \
+             time{risk}"
         );
     }
     jobs
@@ -282,7 +285,7 @@ fn conclude(runs: &[Run], interrupt: &Interrupt) -> (Conclusion, u8) {
         return (conclusion, interrupt.code(0));
     };
     if worst.verdict > Verdict::Harness && !runs.iter().any(|run| run.has_served) {
-        let flaw = file::damaged(format!("no member serves from it: {}", worst.explanation));
+        let flaw = file::damaged(format!("no restored member served: {}", worst.explanation));
         return (Conclusion::NotUsable(flaw), BAD_BACKUP);
     }
     let why = format!("{} of {} failed", failures.len(), counted(runs.len(), "runs"));

@@ -178,8 +178,10 @@ fn join(folders: &[PathBuf], into: &Folder) -> Result<Night, Usage> {
         }
         let night = joined.get_or_insert_with(|| part.clone());
         if (part.number, part.first_seed) != (night.number, night.first_seed) {
-            let what =
-                format!("is of night {}, and the first of night {}", part.number, night.number);
+            let what = format!(
+                "belongs to night {}, but the first shard belongs to night {}",
+                part.number, night.number
+            );
             return Err(Usage(format!(
                 "{} {what}: give all shards the same archive",
                 shown(folder)

@@ -89,9 +89,9 @@ impl Demonstrations {
         let Some((name, _)) = chosen.first() else {
             return self.all();
         };
-        let show = format!("`{} show {name}` prints the first", program());
+        let show = format!("`{} show {name}` prints the first scenario", program());
         format!(
-            "\nWorth opening: accidents that scenarios stage on purpose. {show}.\n{}",
+            "\nWorth opening: failures that scenarios cause on purpose. {show}.\n{}",
             paragraphs(&chosen)
         )
     }
@@ -100,7 +100,7 @@ impl Demonstrations {
 fn paragraphs(chosen: &[(&String, &Demonstration)]) -> String {
     let mut text = String::new();
     for (name, Demonstration { signature, sentence, page, command, .. }) in chosen {
-        let _ = writeln!(text, "\n{name} found {signature}, as it expects");
+        let _ = writeln!(text, "\n{name} found {signature}, as expected");
         let _ = writeln!(text, "  {sentence}\n  {page}\n  {command}");
     }
     text

@@ -124,7 +124,7 @@ impl Sweep {
 fn share(text: &str) -> Result<u32, Usage> {
     match ValueType::Percent.read(text) {
         Some(Value::Percent(rate)) => Ok(rate),
-        _ => Err(Usage(format!("expected a share like `1%`, found `{text}`"))),
+        _ => Err(Usage(format!("expected a percentage like `1%`, found `{text}`"))),
     }
 }
 
@@ -136,7 +136,7 @@ fn share(text: &str) -> Result<u32, Usage> {
 pub fn branch_share(text: &str) -> Result<u32, Usage> {
     match share(text)? {
         share @ ..10_000 => Ok(share),
-        _ => Err(Usage("fresh seeds need some of the time: expected less than 100%".into())),
+        _ => Err(Usage("expected less than 100%, so that some time is left for new seeds".into())),
     }
 }
 
@@ -158,7 +158,7 @@ pub fn sweep(command: &Sweep) -> Result<u8, Usage> {
     let (recorder, interrupt) = execute(command, &suite)?;
     let code = recorder.conclude(&command.report, &gate);
     if interrupt.is_requested() {
-        eprintln!("interrupted: not all seeds were run; add `--resume` to the command to go on");
+        eprintln!("interrupted: not all seeds were run; add `--resume` to the command to continue");
     }
     Ok(interrupt.code(code))
 }
@@ -340,7 +340,7 @@ fn compare(record: &mut RunRecord, scenario: &Loaded, choice: &Choice) {
     let here = record.trace_hash.map(|hash| format!("{hash:016x}")).unwrap_or_default();
     let explanation = match again(scenario, record.seed, choice) {
         Ok(there) if there == here => return,
-        Ok(there) => format!("the same run had trace {here} here and {there} in a fresh process"),
+        Ok(there) => format!("the trace hash was {here} here, but {there} in a fresh process"),
         Err(what) => format!("the run could not be repeated in a fresh process: {what}"),
     };
     add_determinism_finding(record, explanation);

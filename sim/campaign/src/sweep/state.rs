@@ -219,7 +219,9 @@ impl StateFile {
             let first = head.get_or_insert_with(|| done.head.clone());
             if let Some(difference) = done.head.difference(first) {
                 let path = shown(&path);
-                return Err(Usage(format!("{path} is incompatible with the first: {difference}")));
+                return Err(Usage(format!(
+                    "{path} is incompatible with the first sweep: {difference}"
+                )));
             }
             first.demands.add(done.head.demands);
             // Each sweep numbers its branches and names their files by itself.

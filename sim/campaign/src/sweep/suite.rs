@@ -143,7 +143,9 @@ fn require_known(names: &str, choice: &Choice, generates: bool) -> Result<(), Us
     let known: BTreeSet<&str> = defects.map(|defect| defect.name).collect();
     let unknown = names.split(',').find(|name| *name != Options::ALL && !known.contains(name));
     let what = match unknown {
-        _ if !generates => "it is for generated scenarios; others say `option reproduce=`".into(),
+        _ if !generates => {
+            "it applies to generated scenarios; files use `option reproduce=`".into()
+        }
         _ if known.is_empty() => "only releases of etcd have known defects".to_owned(),
         Some(name) => format!("expected all, {}; found `{name}`", Vec::from_iter(known).join(", ")),
         None => return Ok(()),

@@ -59,9 +59,7 @@ pub(crate) fn diff(command: &Diff) -> Result<u8, Usage> {
         return Ok(0);
     }
     if let Some((number, left, right)) = first_difference(&one.trace, &other.trace) {
-        println!(
-            "\ninside the cluster, invisible to clients, event {number} is the first that differs"
-        );
+        println!("\nthe first difference is internal event {number}, which clients cannot see");
         let [left, right] = [(left, &one), (right, &other)].map(|(line, run)| {
             let event = line.and_then(|line| trace_event(line, &run.record));
             event.unwrap_or_else(|| "nothing: the run had ended".to_owned())

@@ -279,9 +279,9 @@ fn print_search(scenario: &Loaded, defect: &str, search: &Search) {
 fn print_control(scenario: &Loaded, without: &str, heard: Option<&RunRecord>) {
     let name = &scenario.name;
     match heard {
-        None => println!("{name:32} silent without its {without}"),
+        None => println!("{name:32} no failure without its {without}"),
         Some(record) => println!(
-            "{name:32} NOT SILENT without its {without}: {} {} with seed {}",
+            "{name:32} DOES NOT PASS without its {without}: {} {} with seed {}",
             record.verdict.name(),
             record.signature,
             record.seed

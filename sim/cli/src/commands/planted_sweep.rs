@@ -72,7 +72,7 @@ impl Search {
 
     fn effort(&self) -> String {
         format!(
-            "after {} and {:.1} s of processor time",
+            "after {} and {:.1} s of CPU time",
             counted(self.runs, "runs"),
             self.cpu.as_secs_f64()
         )
@@ -142,7 +142,7 @@ fn summary(defects: &[String], searches: &[Search]) -> String {
     let cpu: Duration = searches.iter().map(|search| search.cpu).sum();
     let share = found * 100 / defects.len().max(1);
     text.push_str(&format!(
-        "a sweep alone found {found} of {}, {share} %, in {} s of processor time\n",
+        "a sweep alone found {found} of {}, {share} %, in {} s of CPU time\n",
         counted(defects.len(), "planted defects"),
         cpu.as_secs()
     ));

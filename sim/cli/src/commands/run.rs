@@ -124,7 +124,7 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
     }
     if left_out > 0 {
         output.remark(format!(
-            "{left_out} scenarios of planted defects were left out: `{}` looks for them",
+            "{left_out} scenarios with planted defects were not run; to run them, use `{}`",
             planted::COMMAND
         ));
     }

@@ -59,7 +59,7 @@ pub(crate) fn serve(command: Serve) -> Result<u8, Usage> {
     let mut folder = Folder::open(out.as_deref(), "serve")?;
     let interrupt = Interrupt::catch()?.shared();
     let announce = |at: Time, what: &str| println!("{:>8} s  {what}", seconds(at.0, 3));
-    eprintln!("serving {} with seed {seed}; Ctrl-C ends it, and checks the history", scenario.name);
+    eprintln!("serving {} with seed {seed}; Ctrl-C stops it and checks the history", scenario.name);
     let watched = choice.watched_by(Audience { announce, interrupt });
     let record = run_in(&watched, &scenario, seed);
     print!("\n{}", story::render(&record, story::Detail::Brief));

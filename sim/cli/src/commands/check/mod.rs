@@ -83,7 +83,7 @@ fn judge(
     if !not_understood.is_empty() {
         println!("{}: {format}", shown(path));
         not_understood.iter().for_each(|line| println!("unsupported  {line}"));
-        println!("undecided    nothing was checked, since any verdict could depend on this");
+        println!("undecided    nothing was checked: the unsupported input may affect the verdict");
         println!("{}", Verdict::Undecided.name());
         return Ok(Verdict::Undecided);
     }
@@ -113,7 +113,7 @@ fn judge(
         decided += usize::from(record.verdict == Verdict::Passed);
     }
     if is_keyed {
-        println!("checked      {} keys: {decided} passed, {failures} not", decided + failures);
+        println!("checked      {} keys: {decided} passed, {failures} did not", decided + failures);
     }
     if let Some(why) = open {
         println!("undecided    {why}");
@@ -217,12 +217,13 @@ fn report(history: &objects::History) -> CheckReport {
         Judgement::Undecided => {
             report.undecided = true;
             report.not_checked.push(format!(
-                "whether {count} operations are linearizable: {} steps of search did not decide it",
+                "whether {count} operations are linearizable: {} search steps were not enough to \
+                 decide",
                 objects::STEPS_MAX
             ));
         }
         Judgement::NotLinearizable(violations) => {
-            report.checked.push(format!("{operations} searched for a linear order"));
+            report.checked.push(format!("{operations} checked for linearizability"));
             violations.into_iter().for_each(|violation| report.add(finding(violation)));
         }
     }

@@ -103,7 +103,7 @@ pub struct Failure {
 }
 
 const OLD_CLIENTS: &str =
-    "clients and caches of the old cluster are misled, which a revision bump prevents";
+    "without --bump-revision, clients and caches from before the restore see inconsistent data";
 
 impl Content {
     /// Counts what a file of this size holds.
@@ -193,8 +193,8 @@ impl Restores {
         let mut ms: Vec<u64> = self.serves_after_ns.iter().map(|ns| ns / 1_000_000).collect();
         ms.sort_unstable();
         Some(format!(
-            "time from the restore until all members served: median {} ms, max {} ms, on \
-             simulated disks; this is no estimate of your recovery time",
+            "time from the restore until all members served: median {} ms, max {} ms, on simulated \
+             disks; this does not predict your recovery time",
             ms.get(ms.len() / 2)?,
             ms.last()?
         ))

@@ -108,7 +108,7 @@ impl DefectMet {
 
 impl fmt::Display for DefectMet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = if self.is_accepted { "accepted" } else { "failed by" };
+        let word = if self.is_accepted { "accepted" } else { "failed because of" };
         write!(f, "{word} known defect {}: {}; ", self.name, self.what)?;
         match &self.fixed_in {
             Some(release) => write!(f, "fixed in etcd {release}"),

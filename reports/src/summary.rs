@@ -140,7 +140,7 @@ pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> St
     if !goals.is_empty() {
         let never: Vec<&&str> = goals.keys().filter(|goal| goals[**goal] == 0).collect();
         let (reached, all) = (goals.len() - never.len(), goals.len());
-        table.note(format!("{reached} of {all} goals of the applications reached"));
+        table.note(format!("{reached} of {all} coverage goals of the applications reached"));
         never.iter().for_each(|goal| table.note(format!("never: {goal}")));
     }
     table.text()

@@ -37,7 +37,7 @@ pub(super) fn changes(nights: &[Night]) -> Vec<String> {
         }
     }
     if changes.is_empty() {
-        changes.push(format!("Nothing since night {}", last.number));
+        changes.push(format!("Nothing has changed since night {}", last.number));
     }
     changes
 }

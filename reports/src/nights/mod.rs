@@ -118,7 +118,8 @@ pub fn failure_name(signature: &str, test: &str) -> String {
 pub const NOTHING_RAN: &str = "no scenario could run";
 
 /// The message for a night that missed its planted defect.
-const BLIND: &str = "the harness did not find its planted defect";
+const BLIND: &str =
+    "the harness failed its self-test: it did not find a deliberately planted defect";
 
 impl Night {
     /// The number of runs of a test.
@@ -191,7 +192,7 @@ impl FailureStatus {
             FailureStatus::Ongoing => "ongoing".to_owned(),
             FailureStatus::Rare => "rare".to_owned(),
             FailureStatus::Silent(runs) => {
-                format!("silent, resolved after {}", counted(runs, "more runs"))
+                format!("not seen tonight, counts as resolved after {}", counted(runs, "more runs"))
             }
             FailureStatus::Untested => "not run".to_owned(),
             FailureStatus::Resolved => "resolved".to_owned(),

@@ -160,10 +160,11 @@ impl<'a> Report<'a> {
         let reached = night.goals_reached();
         let found = match night.found_defect.as_str() {
             "" => String::new(),
-            defect => format!("; the harness found its planted defect, {defect}"),
+            defect => format!("; the self-test found the planted defect {defect}"),
         };
         format!(
-            "{reached} of {goals} goals reached, {occurred} of {outcomes} request outcomes{found}"
+            "{reached} of {goals} coverage goals reached, {occurred} of {outcomes} request \
+             outcomes{found}"
         )
     }
 
@@ -181,7 +182,7 @@ impl<'a> Report<'a> {
             let name = Cell::from(goal.name).class("name");
             goals.row_with_class((runs == 0).then_some("never"), cells![name, goal.meaning, runs]);
         }
-        [("Scenarios", tests), ("Goals: conditions that long runs should sometimes reach", goals)]
+        [("Scenarios", tests), ("Coverage goals: rare states to reach in some run", goals)]
     }
 
     /// The night as a text.

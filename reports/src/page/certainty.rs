@@ -17,7 +17,7 @@ pub fn section(run: &RunRecord, story: &Story) -> Markup {
     let around = certainty::around(story, found);
     html! {
         section.certainty {
-            h2 { "When did it become certain?" }
+            h2 { "When did the failure become certain?" }
             @for line in certainty::verdict(found) { p { (line) } }
             (plot(found))
             div.why {
@@ -65,5 +65,6 @@ fn kinds(found: &Certainty) -> Markup {
     for (kind, odds) in &found.kinds {
         table.row(cells![kind, certainty::share(*odds), certainty::meaning(kind)]);
     }
-    html! { div { h3 { "Reseeding one source at " (seconds(first.at, 3)) " s" } (table) } }
+    html! { div { h3 { "Branches that reseed only one source of randomness, \
+    at " (seconds(first.at, 3)) " s" } (table) } }
 }

@@ -58,13 +58,13 @@ pub fn section(run: &RunRecord, names: &Names, folder: Option<&str>) -> Markup {
             p.v id="logs-line" hidden {}
             @if (rows.len() as u64) < held + dropped {
                 p.cut {
-                    "Cut: this page has " (grouped(rows.len() as u64)) " of "
+                    "The logs are truncated: this page has " (grouped(rows.len() as u64)) " of "
                     (grouped(held + dropped)) " lines. "
                     @if (rows.len() as u64) < held {
-                        "Of messages that repeat, it keeps the first and those nearest to the \
-                         finding. "
+                        "Of a repeated message, the page keeps the first occurrence and those \
+                         nearest to the finding. "
                     }
-                    @if dropped > 0 { "The " (grouped(dropped)) " oldest were not recorded." }
+                    @if dropped > 0 { "The " (grouped(dropped)) " oldest lines were not recorded." }
                 }
             }
             @if let Some(folder) = folder { (files(run, folder)) }
@@ -174,6 +174,6 @@ mod tests {
         assert!(!whole.contains("Cut") && !whole.contains("</script><b>"), "{whole}");
         assert!(whole.contains("a%20b.members/n1.log\">log<"), "{whole}");
         assert!(!whole.contains("data directories"));
-        assert!(shown(lines, 5).contains("The 5 oldest were not recorded"));
+        assert!(shown(lines, 5).contains("The 5 oldest lines were not recorded"));
     }
 }

@@ -45,7 +45,7 @@ pub fn section(run: &RunRecord, names: &Names) -> Markup {
             p {
                 @match count {
                     0 => "No operation can come first, so nothing explains ",
-                    1 => "1 operation has a legal place. After it, nothing explains ",
+                    1 => "1 operation has a legal order. After it, nothing explains ",
                     _ => {
                         (grouped(count as u64)) " operations have a legal order. After them, "
                         "nothing explains "
@@ -56,8 +56,9 @@ pub fn section(run: &RunRecord, names: &Names) -> Markup {
             }
             div.scrolls { (figure.svg(run)) }
             p.hint {
-                "The end of the order. A box lasts from invocation to return, not to scale; its "
-                "dot is where it takes effect. Dashed boxes have no place in the order."
+                "The figure shows the end of that order. A box spans an operation from invocation \
+                 to return, not to scale. Its "
+                "dot is the linearization point. Dashed operations could not be linearized."
             }
             details.rules {
                 summary {

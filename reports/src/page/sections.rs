@@ -120,8 +120,8 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
         section.findings {
             @if run.findings.is_empty() && run.labels.is_empty() {
                 p.nothing {
-                    @if run.expected.is_empty() { "Nothing was found." }
-                    @else { "Only expected findings." }
+                    @if run.expected.is_empty() { "No checker found a violation." }
+                    @else { "The scenario expects or allows all of these findings." }
                 }
             }
             @if let Some(diagnosis) = Diagnosis::of(run).or_else(|| Diagnosis::expected(run)) {

@@ -117,7 +117,7 @@ fn a_finding_shows_the_cluster_state_at_its_time() {
 #[test]
 fn a_run_without_findings_says_so() {
     let text = page(&healthy());
-    assert!(text.contains("Nothing was found."));
+    assert!(text.contains("No checker found a violation."));
     assert!(text.contains("class=\"verdict passed\""));
     let data = view(&text);
     assert_eq!(data["ops"]["outcome"], "oo");
@@ -334,7 +334,7 @@ fn an_empty_record_has_a_page() {
         fault_events,
         ..NemesisEvent::plain(ms(1), vec![MemberIndex(4)], "kill n5")
     });
-    assert!(page(&run).contains("Nothing was found."));
+    assert!(page(&run).contains("No checker found a violation."));
 }
 
 #[test]

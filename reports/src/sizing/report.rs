@@ -301,9 +301,9 @@ impl Report {
         // The rule of three.
         let rare = show_time(Duration::from_secs(fault_free.as_secs() / 3));
         let mut text = format!(
-            "Use {setting}: after {fault}, the median write outage is {}, the shortest of the \
-             settings without a spurious election. With 95% confidence, such an election occurs \
-             at most once every {rare}.",
+            "Use {setting}: after {fault}, the median write outage is {}. That is the shortest \
+             among the settings that had no spurious election. With 95% confidence, such an \
+             election occurs at most once every {rare}.",
             Unit::Nanoseconds.show(outage)
         );
         let others = (0..self.settings.len()).filter(|index| *index != best);
@@ -346,7 +346,7 @@ impl Report {
                 section {
                     h2 { "Distributions" }
                     p.rest {
-                        "A curve shows the share of samples up to a value. It needs "
+                        "Each curve is a cumulative distribution. A curve needs at least "
                         (SAMPLES_MIN) " samples."
                     }
                     @for rows in &metrics { (self.distribution(rows)) }

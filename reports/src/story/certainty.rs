@@ -40,12 +40,12 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
     let at = |odds: BranchOutcomes| format!("{} s", seconds(odds.at, 3));
     let find = |at: u64| certainty.moments.iter().find(|odds| odds.at == at).copied();
     let Some(from) = certainty.certain_from().and_then(find) else {
-        return vec!["It never became certain: the last requests and faults decided it.".into()];
+        return vec!["The failure was never certain: the last events decided it.".into()];
     };
     if from.runs < BRANCHES_MIN {
         return vec![format!(
-            "Time ran out before it was known when it became certain: {} branches from {} fail \
-             the same way, which may be chance.",
+            "The analysis ran out of time: {} branches from {} fail the same way, which is too few \
+             to rule out chance.",
             share(from),
             at(from)
         )];
@@ -53,8 +53,8 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
     let first = certainty.moments.first().copied().unwrap_or_default();
     if from == first {
         return vec![format!(
-            "It was certain from the beginning: {} branches from {} fail the same way, whatever \
-             the random choices.",
+            "The failure was certain from the beginning: {} branches from {} fail the same way, \
+             whatever the random choices.",
             share(from),
             at(from)
         )];
@@ -64,8 +64,8 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
         let earlier = certainty.moments.iter().rfind(|odds| odds.at < from.at);
         let earlier = earlier.copied().unwrap_or_default();
         rendered.push(format!(
-            "It was not certain before it happened, at {} s: {} branches from {} fail the same \
-             way.",
+            "The failure was not certain before it happened, at {} s: {} branches from {} fail the \
+             same way.",
             seconds(certainty.at, 3),
             share(earlier),
             at(earlier)
@@ -74,16 +74,16 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
         return rendered;
     }
     let certain = format!(
-        "It was certain from {} on: {} branches from there fail the same way.",
+        "The failure was certain from {} on: {} branches from there fail the same way.",
         at(from),
         share(from)
     );
     let decided = certainty.decided.and_then(|(from, to)| Some((find(from)?, find(to)?)));
     let Some((before, behind)) = decided else {
-        return vec![certain, "Its probability rose gradually, with no decisive moment.".into()];
+        return vec![certain, "The risk of failure rose gradually, at no decisive moment.".into()];
     };
     let rise = format!(
-        "between {} and {}: {} branches fail from the first, {} from the second.",
+        "between {} and {}: {} branches fail from the earlier time, and {} from the later one.",
         at(before),
         at(behind),
         share(before),
@@ -93,14 +93,14 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
     let mut open = certainty.moments.iter().filter(|odds| odds.failed < odds.runs);
     match open.rfind(|odds| odds.at >= behind.at) {
         None => {
-            rendered.extend([certain, format!("It was decided {rise}")]);
+            rendered.extend([certain, format!("The outcome was decided {rise}")]);
             rendered.extend(decisive(certainty, before));
         }
         Some(open) => {
-            rendered.push(format!("Its probability rose most {rise}"));
+            rendered.push(format!("The risk of failure rose most {rise}"));
             rendered.extend(decisive(certainty, before));
             let (then, odds) = (at(*open), share(*open));
-            rendered.push(format!("It could still be averted at {then}: {odds} branches fail."));
+            rendered.push(format!("The failure was avoidable at {then}: {odds} branches fail."));
             rendered.push(certain);
         }
     }
@@ -118,13 +118,14 @@ fn decisive(certainty: &Certainty, before: BranchOutcomes) -> Option<String> {
     }
     if most - odds.per_mille() < 300 {
         let what = match odds.per_mille() > before.per_mille() + 300 {
-            true => "No single source of randomness decided it",
-            false => "Any source of randomness could have averted it",
+            true => "No single source of randomness decided the outcome",
+            false => "Reseeding any one source of randomness could have averted the failure",
         };
         return Some(format!("{what}."));
     }
     Some(format!(
-        "The deciding source was the {kind}: {}. With only this source reseeded at {} s, {} fail.",
+        "The deciding source of randomness was the {kind}: {}. With only this source reseeded at \
+         {} s, {} fail.",
         meaning(kind),
         seconds(odds.at, 3),
         share(*odds)
@@ -171,7 +172,8 @@ pub fn render(run: &RunRecord) -> String {
         let at = show(odds.at);
         let _ = writeln!(
             text,
-            "\n  a branch is a line above `cluster`: `from {at} draw 1`, `draw 2`, …"
+            "\n  a branch repeats the run up to a time, and then makes new random choices\n  to \
+             run one, add `from {at} draw 1` (or `draw 2`, …) above the line `cluster`"
         );
     }
     let around = around(&story, certainty);
@@ -213,11 +215,12 @@ mod tests {
         let rendered = verdict(&of(&moments, &kinds)).join("\n");
         assert_eq!(
             rendered,
-            "It was certain from 5.000 s on: 8 of 8 branches from there fail the same way.\n\
-             It was decided between 4.000 s and 5.000 s: 2 of 8 branches fail from the first, 8 of \
-             8 from the second.\n\
-             The deciding source was the network: message latency and loss. With only this source \
-             reseeded at 4.000 s, 1 of 12 fail."
+            "The failure was certain from 5.000 s on: 8 of 8 branches from there fail the same \
+             way.\n\
+             The outcome was decided between 4.000 s and 5.000 s: 2 of 8 branches fail from the \
+             earlier time, and 8 of 8 from the later one.\n\
+             The deciding source of randomness was the network: message latency and loss. With \
+             only this source reseeded at 4.000 s, 1 of 12 fail."
         );
     }
 
@@ -227,10 +230,11 @@ mod tests {
         assert_eq!(
             verdict(&of(&moments, &[])),
             [
-                "Its probability rose most between 0.007 s and 0.010 s: 1 of 8 branches fail from \
-                 the first, 8 of 8 from the second.",
-                "It could still be averted at 0.300 s: 6 of 8 branches fail.",
-                "It was certain from 0.664 s on: 8 of 8 branches from there fail the same way."
+                "The risk of failure rose most between 0.007 s and 0.010 s: 1 of 8 branches fail \
+                 from the earlier time, and 8 of 8 from the later one.",
+                "The failure was avoidable at 0.300 s: 6 of 8 branches fail.",
+                "The failure was certain from 0.664 s on: 8 of 8 branches from there fail the same \
+                 way."
             ]
         );
     }
@@ -241,8 +245,8 @@ mod tests {
         let rendered = verdict(&of(&moments, &[("workload", odds(5_990, 2, 12))]));
         assert_eq!(
             rendered[0],
-            "It was not certain before it happened, at 6.000 s: 3 of 8 branches from 5.990 s fail \
-             the same way."
+            "The failure was not certain before it happened, at 6.000 s: 3 of 8 branches from \
+             5.990 s fail the same way."
         );
         assert_eq!(rendered.len(), 2);
     }
@@ -252,7 +256,7 @@ mod tests {
         let rendered = verdict(&of(&[odds(0, 8, 8), odds(4_000, 8, 8)], &[]));
         assert_eq!(rendered.len(), 1);
         assert!(
-            rendered[0].starts_with("It was certain from the beginning: 8 of 8"),
+            rendered[0].starts_with("The failure was certain from the beginning: 8 of 8"),
             "{rendered:?}"
         );
     }
@@ -260,13 +264,13 @@ mod tests {
     #[test]
     fn two_branches_prove_no_certainty() {
         let rendered = verdict(&of(&[odds(0, 0, 2), odds(4_000, 2, 2)], &[]));
-        assert!(rendered[0].starts_with("Time ran out"), "{rendered:?}");
+        assert!(rendered[0].starts_with("The analysis ran out of time"), "{rendered:?}");
     }
 
     #[test]
     fn a_failure_that_stays_avoidable_was_never_certain() {
         let rendered = verdict(&of(&[odds(0, 1, 8), odds(4_000, 7, 8)], &[]));
-        assert!(rendered[0].starts_with("It never became certain"), "{rendered:?}");
+        assert!(rendered[0].starts_with("The failure was never certain"), "{rendered:?}");
     }
 
     #[test]

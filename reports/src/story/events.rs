@@ -102,7 +102,7 @@ pub fn faults(run: &RunRecord, bands: &[Band], lives: &MemberTimelines) -> Vec<E
         if band.kind != "down" || !(1..band.members.len()).contains(&last.len()) {
             return band.what.clone();
         }
-        let completion = if band.to.is_some() { "back last" } else { "down" };
+        let completion = if band.to.is_some() { "restarted last" } else { "down" };
         format!("{}; {} {completion}", band.what, names(run, &last))
     };
     let event = |band: &Band| Event {
@@ -207,7 +207,7 @@ pub fn elections(run: &RunRecord, lives: &MemberTimelines) -> Vec<Event> {
             let mut text = format!("{} leads in term {}", names(run, &[member]), segment.term);
             if !deaf.is_empty() {
                 let verb = if deaf.len() == 1 { "does" } else { "do" };
-                text.push_str(&format!("; {} still {verb} in an earlier one", names(run, &deaf)));
+                text.push_str(&format!("; {} still {verb} in an earlier term", names(run, &deaf)));
             }
             let members = [vec![member], deaf].concat();
             let to = Some(segment.from);

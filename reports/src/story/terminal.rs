@@ -40,7 +40,7 @@ pub fn render(run: &RunRecord, detail: Detail) -> String {
     let servers = if servers.is_empty() { servers } else { format!(" with {servers}") };
     let mut text = format!("{name} with seed {seed} in the {world} world{servers}: {verdict}");
     let is_expected = run.findings.is_empty() && !run.expected.is_empty();
-    text.push_str(if is_expected { ", with a finding that it expects\n" } else { "\n" });
+    text.push_str(if is_expected { ", with a finding that the scenario expects\n" } else { "\n" });
     if !run.reason.is_empty() {
         let _ = writeln!(text, "{}", run.reason);
     }
@@ -119,7 +119,7 @@ fn checks(text: &mut String, run: &RunRecord, detail: Detail) {
     } else if !run.checks.is_empty() {
         let _ = writeln!(
             text,
-            "{} made {} and left out {}; --verbose lists them",
+            "{} made {} and skipped {}; --verbose lists them",
             words::counted(run.checks.len(), "checkers"),
             words::counted(run.checked.len(), "checks"),
             run.not_checked.len()
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!(text.matches("saw revision 2").count(), 1, "{text}");
         let brief = render(&run, Detail::Brief);
         assert!(brief.lines().nth(1).unwrap().starts_with("2 linearizable reads"), "{brief}");
-        assert!(brief.contains("1 checker made 1 check and left out 1;"), "{brief}");
+        assert!(brief.contains("1 checker made 1 check and skipped 1;"), "{brief}");
         assert!(!brief.contains("not checked"), "{brief}");
     }
 }

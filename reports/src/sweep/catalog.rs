@@ -73,7 +73,7 @@ impl Catalog {
         html! {
             @if !self.found.is_empty() {
                 section {
-                    h2 { "Accidents that scenarios stage on purpose" }
+                    h2 { "Failures that scenarios cause on purpose" }
                     @for it in &self.found {
                         p.explanation {
                             a href=(address(&it.page)) { (it.scenario) } ": " (it.sentence)

@@ -121,7 +121,8 @@ pub fn summary(runs: &Traits) -> String {
         let Some(first) = common.first() else { continue };
         let _ = writeln!(
             text,
-            "{signature}: `{}` is in {} of {}, and in {} of {passed} that passed",
+            "{signature}: `{}` occurs in {} of {} with this failure, and in {} of {passed} that \
+             passed",
             first.name,
             first.failed,
             counted(failed, "runs"),
@@ -200,8 +201,8 @@ mod tests {
         assert_eq!(names, ["nemesis pause", "pre-vote false"]);
         assert_eq!(
             summary(&runs),
-            "linearizability/stale-read: `nemesis pause` is in 10 of 10 runs, and in 0 of 90 that \
-             passed\n"
+            "linearizability/stale-read: `nemesis pause` occurs in 10 of 10 runs with this \
+             failure, and in 0 of 90 that passed\n"
         );
         assert!(section(&runs).0.contains("<td>pre-vote false</td><td class=\"n\">10 of 10"));
     }

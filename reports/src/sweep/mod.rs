@@ -64,8 +64,9 @@ fn app_goals(runs: &[RunSummary]) -> Markup {
     html! {
         @if !table.is_empty() {
             section {
-                h2 { "Goals of the applications" }
-                p.rest { "What their assertions ask some run to reach, and how many runs did." }
+                h2 { "Coverage goals of the applications" }
+                p.rest { "Conditions that the applications' assertions expect some run to reach, \
+                          and how many runs reached each." }
                 (table)
             }
         }

@@ -52,14 +52,14 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
         let _ = writeln!(text, "{rate} seeds per core-hour");
     }
     if let count @ 1.. = results.branches() {
-        let _ = writeln!(text, "branches: {count} of {runs}");
+        let _ = writeln!(text, "{count} of {runs} branched off an earlier run");
     }
     if results.repeated > 0 {
-        let _ = writeln!(text, "{} of {runs} repeated and compared", results.repeated);
+        let _ = writeln!(text, "{} of {runs} repeated to check determinism", results.repeated);
     }
     let reached = reached(results, &coverage.goals);
     let met = reached.iter().filter(|(_, count)| *count > 0).count();
-    let _ = writeln!(text, "{met} of {} goals reached", coverage.goals.len());
+    let _ = writeln!(text, "{met} of {} coverage goals reached", coverage.goals.len());
     for (aim, _) in reached.iter().filter(|(_, count)| *count == 0) {
         let _ = writeln!(text, "  never: {} ({})", aim.name, aim.meaning);
     }
@@ -67,7 +67,7 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     text.push_str(&results.obligations.listing(&coverage.rules).summary());
     let (learned, seeds) = (results.last_new_coverage(), results.seeds().count());
     if learned < seeds {
-        let _ = writeln!(text, "nothing new in the last {} of {seeds} seeds", seeds - learned);
+        let _ = writeln!(text, "no new coverage in the last {} of {seeds} seeds", seeds - learned);
     }
     text + &correlation::summary(&results.traits)
 }
@@ -116,7 +116,7 @@ pub fn page(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
     }
     more.extend(results.per_core_hour().map(|rate| ("seeds per core-hour", grouped(rate))));
     more.extend((results.repeated > 0).then(|| ("repeated", grouped(results.repeated))));
-    more.push(("nothing new since seed no.", grouped(results.last_new_coverage() as u64)));
+    more.push(("seeds until the last new coverage", grouped(results.last_new_coverage() as u64)));
     let own = html! {
         (correlation::section(&results.traits))
         section { details {
@@ -238,10 +238,10 @@ mod tests {
     #[test]
     fn goals_are_counted_and_those_never_reached_are_named() {
         let text = summary(&runs(), &coverage());
-        let expected = "7200 seeds per core-hour\n1 of 3 runs repeated and compared\n\
-                        1 of 2 goals reached\n  never: torn-tail (a tail was torn <off>)\n\
+        let expected = "7200 seeds per core-hour\n1 of 3 runs repeated to check determinism\n\
+                        1 of 2 coverage goals reached\n  never: torn-tail (a tail was torn <off>)\n\
                         1 of 4 request outcomes covered\n\
-                        nothing new in the last 2 of 3 seeds\n";
+                        no new coverage in the last 2 of 3 seeds\n";
         assert_eq!(text, expected);
         let line: serde_json::Value = serde_json::from_str(&json(&runs(), &coverage())).unwrap();
         assert_eq!(line["goals"]["split-vote"], 2);

@@ -95,7 +95,8 @@ fn reports(run: &RunRecord, own: &[(&str, Check)]) -> Vec<CheckReport> {
     // A saved record may come from a program with other checkers of its own.
     for name in names.iter().filter(|it| *it != Policy::ALL && it.parse::<Checker>().is_err()) {
         if reports.iter().all(|it| it.checker != *name) {
-            let not_checked = vec!["anything: this program does not have that checker".to_owned()];
+            let not_checked =
+                vec!["all rules: this program does not include that checker".to_owned()];
             reports.push(CheckReport { not_checked, undecided: true, ..named(name) });
         }
     }
@@ -168,14 +169,17 @@ fn findings_of_ending(run: &RunRecord) -> Vec<Finding> {
         Ending::Completed => {
             for name in &run.policy.expected {
                 if !run.expected.iter().any(|finding| finding.is_named(name)) {
-                    let text = format!("expected to find {name}, and did not");
+                    let text = format!(
+                        "the scenario expects the finding {name}, but no checker reported it"
+                    );
                     findings.push(unmet("finding", text));
                 }
             }
             for what in &run.policy.expected_checks {
                 if !run.checked.iter().any(|checked| checked.contains(what.as_str())) {
-                    let text =
-                        format!("expected to check {what:?}, and there was nothing to check");
+                    let text = format!(
+                        "the scenario expects a check of {what:?}, but no checker made one"
+                    );
                     findings.push(unmet("checked", text));
                 }
             }
@@ -205,7 +209,7 @@ fn coverage(run: &RunRecord) -> (Vec<String>, Vec<String>) {
         not_checked.push(format!("the rest of the script: {why}"));
     }
     if run.policy.checkers.is_empty() {
-        not_checked.push("the history: the scenario does not say `check`".to_owned());
+        not_checked.push("the history: the scenario has no `check` statement".to_owned());
     }
     for report in &run.checks {
         checked.extend(report.checked.iter().map(|what| report.named(what)));

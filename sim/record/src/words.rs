@@ -80,7 +80,7 @@ pub fn call(call: &Call) -> String {
         Call::Range(it) => range(it),
         Call::Put(it) => {
             let mut text = match it.ignore_value {
-                true => format!("put {} with its value", blob(&it.key)),
+                true => format!("put {} with ignore_value", blob(&it.key)),
                 false => format!("put {} = {}", blob(&it.key), blob(&it.value)),
             };
             if it.lease != 0 {

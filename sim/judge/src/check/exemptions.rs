@@ -69,43 +69,46 @@ exemptions! {
     /// Raft is available only while a majority runs (Raft paper, section 2).
     MemberDown "member-down" LED,
         "a member is down, starting or stopping",
-        "its requests, its vote, and its followers if it leads",
+        "requests to that member, its part in a quorum, and its followers if it is the leader",
         "when it is ready to serve";
     /// As `MemberDown`.
     Paused "paused" TIMED,
         "a process is paused",
-        "its requests and timers, its vote, and its followers if it leads",
+        "that member's requests, timers and part in a quorum, and its followers if it is the \
+         leader",
         "when it resumes";
     /// Progress needs messages handled well within an election timeout (Raft paper, section 5.6).
     SlowProcessor "slow-processor" TIMED,
         "a process's steps are slowed down, or its threads stalled",
-        "its requests and timers, its vote, and its followers if it leads",
-        "with the fault";
+        "that member's requests, timers and part in a quorum, and its followers if it is the \
+         leader",
+        "when the fault ends";
     /// Entries are durable before they are acknowledged (Raft paper, figure 2).
     SlowDisk "slow-disk" LED,
         "a disk hangs, is slow, full or read-only",
-        "its member's requests, its vote, and its followers if it leads",
+        "requests to that member, its part in a quorum, and its followers if it is the leader",
         "when the operations that were issued under the fault have completed";
     /// Timers run on the monotonic clock. Faults of the wall clock exempt nothing.
     ClockDrift "clock-drift" TIMED,
         "a monotonic clock drifts or is frozen",
-        "its member's requests and timers, its vote, and its followers if it leads",
-        "with the fault";
+        "that member's requests, timers and part in a quorum, and its followers if it is the \
+         leader",
+        "when the fault ends";
     /// TCP doubles its retransmission timeout after each attempt (RFC 6298, section 5).
     Partition "partition" TIMED,
         "a link is cut",
-        "what needs that link",
-        "as long after the cut as it lasted, at TCP's next retransmission, or when a snapshot that \
-         it dropped has timed out";
+        "requests and quorums that depend on that link",
+        "at TCP's next retransmission (after the heal, at most the cut's duration later), or when \
+         a snapshot that the cut dropped has timed out";
     /// TCP delivers in order, so a late segment delays those behind it.
     DegradedLink "degraded-link" TIMED,
         "a link is slow, narrow or lossy",
-        "what needs that link",
-        "when what was sent under the fault has arrived";
+        "requests and quorums that depend on that link",
+        "when the data sent during the fault has arrived";
     /// etcd's peer transport does not resend, and a forwarded proposal is not retried.
     ConnectionLoss "connection-loss" LED,
         "connections between two members are reset or half-open",
-        "what needs that link",
+        "requests and quorums that depend on that link",
         "at once after a reset; otherwise when the streams have timed out and are dialed again";
     /// A client that only receives never notices that its peer is gone (RFC 9293, section 3.5.1).
     DeadConnection "dead-connection"
@@ -116,7 +119,7 @@ exemptions! {
     /// Raft is unavailable for about an election timeout (Raft paper, section 5.6).
     NoLeader "no-leader" LED,
         "a member knows no leader, or one that no longer leads",
-        "its requests and its vote",
+        "requests to that member, and its part in a quorum",
         "when it follows a leader";
     /// As `MemberDown`.
     NoQuorum "no-quorum" LED,
@@ -135,7 +138,7 @@ exemptions! {
         &["hangs", "unanswered", "not-serving", "expired-late", "unsafe-change"],
         "a client asked for a membership change",
         "other changes at that time, a change that may have been lost, and the deadlines of leases",
-        "with its response";
+        "when the change is answered";
     /// Nobody knows whether the member would have answered in time.
     ClientTimeout "client-timeout" &["hangs", "not-serving"],
         "the client gave up before the member's deadline",
@@ -145,12 +148,13 @@ exemptions! {
     Unhealed "unhealed"
         &["not-serving", "no-leader", "election-storm", "lagging", "undelivered",
           "progress-unanswered", "not-converged", "not-listed-again", "expired-late"],
-        "a fault is active or recent, or a member is not one of the survivors",
+        "a fault is active or recent, or a member is not among those required to recover",
         "recovery, the delivery of events and the expiry of leases",
-        "one recovery bound after healing, or when the run has waited and seen the obligation met";
+        "at the recovery deadline after healing, or earlier if the run waited and saw the \
+         obligation met";
     /// etcd refuses writes above `--quota-backend-bytes` until the alarm is disarmed.
     Quota "quota" &["not-serving"],
-        "enough was put to fill the database, or a client raised the NOSPACE alarm",
+        "clients wrote enough to fill the database, or a client raised the NOSPACE alarm",
         "refusals for lack of space",
         "when all members are compacted and defragmented, and the alarm is disarmed";
     /// The watches of a stream share its flow-control window (RFC 9113, section 5.2).
@@ -158,8 +162,8 @@ exemptions! {
         &["undelivered", "progress-unanswered", "not-converged", "kept-without-leader",
           "needless-end", "progress-missed"],
         "a client reads a watch at a limited rate",
-        "when the responses of that watch and its stream arrive",
-        "with the stream";
+        "the delivery deadlines of all watches on that stream",
+        "when the stream closes";
     /// etcd reports progress only if every watcher of the stream is synced (etcd-io/etcd#15237).
     FutureRevision "future-revision" &["progress-unanswered"],
         "a watch waits for a revision that does not exist yet",
@@ -169,12 +173,13 @@ exemptions! {
     StaleLeader "stale-leader" &["expired-early", "resurrected", "wrong-ttl"],
         "a leader that may be deposed or behind answered a keep-alive or a TTL request",
         "that response",
-        "with a response of the renewal's term, or one response time into a quiet period";
+        "when a response comes from the term in which the lease was renewed, or one response \
+         deadline into a fault-free period";
     /// Renewals are not replicated, so a new leader counts a lease's TTL from its own election.
     DeposedRenewal "deposed-renewal" &["expired-early"],
         "a leader acknowledged a keep-alive after its successor had been elected",
-        "as much of that renewal's TTL as had passed since the election",
-        "with a renewal by the successor";
+        "the lease may expire early, by the time between that election and the keep-alive",
+        "when the successor renews the lease";
     /// A leader revokes expired leases in nobody's name until it has applied `auth enable`.
     ExpiryInFlight "expiry-in-flight" &["expiry-refused"],
         "the expiry of a lease was in flight when authentication was enabled",
@@ -184,7 +189,7 @@ exemptions! {
     RepeatedWallTime "repeated-wall-time" &["id-taken"],
         "a member's clock was wrong before its process started",
         "the lease IDs which that process chooses",
-        "with the process";
+        "when that process exits";
     /// A request that timed out may take effect at any later time (etcd's API guarantees).
     UnknownAuthChange "unknown-auth-change" &["not-allowed", "denied", "outdated", "wrong-reply"],
         "a change of users or roles has an unknown outcome",
@@ -199,13 +204,14 @@ exemptions! {
     /// A client's write that is lost in this way is still a finding.
     ForcedNewCluster "forced-new-cluster" &["leader-completeness", "log-matching"],
         "a forced new cluster has discarded committed entries",
-        "the white-box rules, which need one log: the run is checked as one of real processes is",
-        "with the run";
+        "the white-box rules, which need a single raft log; the run is checked like a run of real \
+         processes",
+        "when the run ends";
     /// etcd exits when it cannot write or read its files.
     DiskError "disk-error" &["unexpected-exit"],
         "an injected I/O error has occurred, or the disk was full or read-only",
         "an exit of that process with that error",
-        "with the process";
+        "when that process exits";
     /// etcd refuses to start from files that fail their checks.
     DamagedFiles "damaged-files" &["unexpected-exit"],
         "a member's log, database or snapshot was damaged",

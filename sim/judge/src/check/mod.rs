@@ -179,9 +179,11 @@ impl Cluster {
         let mut cluster = Cluster { linear: OnceCell::new(), reports: BTreeMap::new() };
         let unread = own.0.apps.iter().find_map(|app| {
             let (name, why) = (own.0.app_name(app), app.unread.as_ref()?);
-            Some(format!("anything, since a connection of {name} cannot be read: {why}"))
+            Some(format!("all rules, because a connection of {name} cannot be decoded: {why}"))
         });
-        let unknown = unread.or(unknown.map(|why| format!("its initial state: {why}")));
+        let unknown = unread.or(unknown.map(|why| {
+            format!("all rules, because the cluster's initial state is unknown: {why}")
+        }));
         for checker in Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker)) {
             let report = match unknown.as_ref().filter(|_| checker.needs_all_writes()) {
                 None => cluster.judge(checker, (own, whole), selection, &health),

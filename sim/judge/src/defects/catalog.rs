@@ -219,8 +219,8 @@ pub const DEFECTS: &[Defect] = &[
     },
     Defect {
         name: "overtaken-progress",
-        what: "a new watch on a shared stream is told of progress before it has been sent the \
-               events up to there",
+        what: "a new watch on a shared stream gets a progress notification before the events up to \
+               that revision",
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
@@ -271,8 +271,8 @@ pub const DEFECTS: &[Defect] = &[
     },
     Defect {
         name: "previous",
-        what: "the first events of a watch may come without the previous pairs that it asked \
-               for, where the member is busy",
+        what: "on a busy member, the first events of a watch may lack the prev_kv that it asked \
+               for",
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: Some(Avoid("previous")),
@@ -293,7 +293,7 @@ pub const DEFECTS: &[Defect] = &[
     },
     Defect {
         name: "unread-meta",
-        what: "a member calls its database invalid if the first read of it fails",
+        what: "a member reports its database as invalid if the first read of it fails",
         releases: &[unfixed(4), fixed(5, 0, 8)],
         fix: "#15222, which brings bbolt 1.3.7; for 3.4 unconfirmed",
         workaround: None,

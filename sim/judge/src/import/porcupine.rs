@@ -181,7 +181,7 @@ impl<'a> Request<'a> {
         };
         match (kind, result) {
             (InputKind::Append, _) if !written.is_string() => {
-                Err("an append of something else than a string; `Op` 2 is an append".to_owned())
+                Err("an append of something other than a string; `Op` 2 is an append".to_owned())
             }
             (_, None) => Ok(request),
             (InputKind::Cas, _) if request.is_ok().is_none() => {

@@ -104,7 +104,7 @@ fn objects<'a>(
                             reads.push(Read { operation: index, found });
                         }
                         _ => {
-                            let fact = "does not fit what it read and added before";
+                            let fact = "contradicts its own earlier reads and appends";
                             flaws.push(internal(operations, index, key, fact));
                         }
                     }
@@ -165,7 +165,7 @@ impl Judge<'_> {
             if !found.starts_with(&read.found) {
                 let other = longest.expect("there is a read").operation;
                 let text = format!(
-                    "{} and {} show the elements of {} in orders that do not fit each other",
+                    "{} and {} show the elements of {} in incompatible orders",
                     self.name(read.operation),
                     self.name(other),
                     self.key
@@ -272,10 +272,10 @@ impl Judge<'_> {
             let adds = |operation: &usize| self.added_by(*operation).any(|added| added == *element);
             let failed = (0..self.operations.len()).find(adds);
             let (rule, why) = match failed {
-                _ if is_twice => ("duplicate-element", format!("{element} is there twice")),
+                _ if is_twice => ("duplicate-element", format!("{element} appears twice")),
                 Some(failed) => {
                     let failed = self.name(failed);
-                    ("aborted-read", format!("only {failed} added {element}, which failed"))
+                    ("aborted-read", format!("{element} was added only by {failed}, which failed"))
                 }
                 None => ("unwritten-value", format!("no operation added {element}")),
             };
@@ -287,7 +287,7 @@ impl Judge<'_> {
 
     fn intermediate(&self, read: &Read<'_>, maker: usize) -> Violation {
         let text = format!(
-            "{} shows some of what {} added to {}, and not all",
+            "{} shows only part of what {} added to {}",
             self.name(read.operation),
             self.name(maker),
             self.key
@@ -377,7 +377,8 @@ impl Judge<'_> {
             let Some((.., adder)) = missing.first() else { continue };
             let elements: Vec<&str> = missing.iter().map(|(_, element, _)| *element).collect();
             let text = format!(
-                "{} lacks {}, added before it was invoked, the first by {}",
+                "{} lacks {}, added before this read was invoked; the first missing element was \
+                 added by {}",
                 self.name(read.operation),
                 listed(&elements),
                 self.name(*adder)

@@ -202,7 +202,7 @@ impl Order {
     fn explain(&self, operations: &[Operation], path: &[u32], closed: Closed) -> Violation {
         let (mut indices, kinds) = self.steps(path);
         let name = |index: &usize| operations[*index].name();
-        let mut text = "what was seen puts ".to_owned();
+        let mut text = "the reads require ".to_owned();
         for (nth, pair) in indices.windows(2).enumerate() {
             let and = if nth == 0 { "" } else { ", and " };
             text += &format!("{and}{} before {}", name(&pair[0]), name(&pair[1]));

@@ -226,7 +226,9 @@ impl<'a> Draft<'a> {
                 };
                 match own {
                     Some(Content::Text(own)) if own != found => {
-                        return Err(format!("it read {found} where it had {own}"));
+                        return Err(format!(
+                            "it read {found}, though it had itself just read or written {own}"
+                        ));
                     }
                     Some(_) => {}
                     None => step.meets = Precondition::Is(text(found)),
@@ -381,12 +383,13 @@ fn no_writer(
     };
     let writer = touches.iter().position(|touches| touches.iter().any(writes));
     let (rule, why) = match writer.map(|writer| &operations[writer]) {
-        Some(writer) if writer.end == End::Failed => {
-            ("aborted-read", format!("only {} wrote {value}, which failed", writer.name()))
-        }
+        Some(writer) if writer.end == End::Failed => (
+            "aborted-read",
+            format!("only {} wrote {value}, and that operation failed", writer.name()),
+        ),
         Some(writer) => (
             "intermediate-read",
-            format!("only {} wrote {value}, and overwrote it at once", writer.name()),
+            format!("only {} wrote {value}, and then overwrote it itself", writer.name()),
         ),
         None => ("unwritten-value", format!("no write of {value} was ever invoked")),
     };
@@ -402,8 +405,8 @@ fn violation(machine: &Machine, operations: &[Operation], obstacle: &Obstacle) -
         None => "before anything was written".to_owned(),
     };
     let text = format!(
-        "no order of the operations explains {}: the longest one places {} of {}, and there it \
-         comes {location}",
+        "no order of the operations explains {}: the longest legal order has {} of {} operations, \
+         and this one would come {location}",
         operations[blocked].name(),
         obstacle.placed,
         machine.required.len(),

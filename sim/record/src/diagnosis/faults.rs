@@ -14,9 +14,11 @@ type Phrase = [&'static str; 2];
 
 const WIPED: Phrase = ["the disk of # was wiped", "the disks of # were wiped"];
 const RESTORED: Phrase = ["# was restored from a snapshot", "# were restored from a snapshot"];
-const COPIED: Phrase = ["# got a copy of another's disk", "# got copies of others' disks"];
+const COPIED: Phrase =
+    ["# got a copy of another member's disk", "# got copies of other members' disks"];
 const MOVED: Phrase = ["# changed its data directory", "# changed their data directories"];
-const FORCED: Phrase = ["# was forced to be a new cluster", "# were forced to be new clusters"];
+const FORCED: Phrase =
+    ["# was started with --force-new-cluster", "# were started with --force-new-cluster"];
 const DAMAGED: Phrase = ["the disk of # was damaged", "the disks of # were damaged"];
 const FORGOT: Phrase = ["# lost synced data in a power loss"; 2];
 /// Faults that healing does not undo, so that they matter however long ago they were.

@@ -32,7 +32,7 @@ pub fn unexplained_failure(history: &History) -> Option<String> {
     };
     let failed = reads().filter(has_failed).find(|it| !is_explained(it))?;
     let (read, member) = (describe::operation(failed), describe::member(history, failed.member));
-    Some(format!("{read}: no election and no restart of {member} explains that it failed"))
+    Some(format!("{read} failed, though there was no election and {member} did not restart"))
 }
 
 #[cfg(test)]

@@ -73,9 +73,9 @@ pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Optio
     let mut matched =
         history.operations.iter().filter(|it| is_unattributed(history, internals, it));
     if matched.clone().next().is_some() && uses_authentication(history) {
-        Some("no WAL shows which entries were denied permission")
+        Some("the WAL does not show which entries were denied permission")
     } else if matched.any(|it| concurrency::requested(it).is_some()) {
-        Some("no WAL shows for whom the lock and election services wrote")
+        Some("the WAL does not show for which client the lock and election services wrote")
     } else {
         None
     }

@@ -45,7 +45,7 @@ fn ranges(got: &RangeReply, expected: &RangeReply) -> Option<String> {
         }
     }
     let extra = got.kvs.iter().find(|found| find(&expected.kvs, &found.key).is_none())?;
-    Some(format!("it shows {}, which is not there", describe::key_value(extra)))
+    Some(format!("it shows {}, which should not be there", describe::key_value(extra)))
 }
 
 fn values(found: &KeyValue, expected: &KeyValue) -> String {
@@ -67,7 +67,7 @@ pub(in crate::check) fn elements(found: &Blob, expected: &Blob) -> Option<String
         let shown = shown.collect::<Vec<String>>().join(" ");
         match items.len() {
             1 => format!("element {shown}"),
-            count if count > SHOWN_MAX => format!("{count} elements, {shown} first"),
+            count if count > SHOWN_MAX => format!("{count} elements, starting with {shown}"),
             _ => format!("elements {shown}"),
         }
     };
@@ -116,7 +116,8 @@ mod tests {
             "its list \"l\" has its elements in another order, or some twice"
         );
         assert!(
-            described(&[("l", "[1]")], &[("l", all)]).contains("lacks 8 elements, 2 3 4 5 6 first")
+            described(&[("l", "[1]")], &[("l", all)])
+                .contains("lacks 8 elements, starting with 2 3 4 5 6")
         );
     }
 

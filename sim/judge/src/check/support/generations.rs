@@ -190,7 +190,7 @@ fn inherit(
         return Err("the world records no log of its initial state".to_owned());
     };
     if own.is_inferred && uses_authentication(history) {
-        return Err("no WAL shows who changed its users and roles".to_owned());
+        return Err("the WAL does not show who changed its users and roles".to_owned());
     }
     if own.is_inferred && own.committed.is_empty() {
         return Err("its own log is not known".to_owned());
@@ -198,7 +198,7 @@ fn inherit(
     let shift = parent.shift + index;
     if old.committed.len() < shift as usize {
         return Err(format!(
-            "of the log that it began with only {} entries are known",
+            "only {} entries of its source cluster's log are known",
             old.committed.len()
         ));
     }
@@ -291,7 +291,7 @@ pub(in crate::check) fn merge(reports: Vec<CheckReport>) -> CheckReport {
     for (number, mut report) in reports.into_iter().enumerate() {
         let note = |line: String| match number {
             0 => line,
-            number => format!("{line}, of restored cluster {number}"),
+            number => format!("{line}, in restored cluster {number}"),
         };
         report.checked = report.checked.into_iter().map(note).collect();
         report.not_checked = report.not_checked.into_iter().map(note).collect();

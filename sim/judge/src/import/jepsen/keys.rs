@@ -96,7 +96,8 @@ pub(super) fn split<'a>(done: &'a [Done], name: &str) -> Result<Vec<Keyed<'a>>, 
             Some(keyed) => all.push(keyed),
             None if done.end == End::Failed || done.is_read() && done.end == End::Unknown => {}
             None => {
-                let what = "an operation without one key, although others have one".to_owned();
+                let what = "an operation that does not name exactly one key, although others do"
+                    .to_owned();
                 return Err((done.line, what));
             }
         }

@@ -47,7 +47,9 @@ fn update(keyed: &Keyed<'_>) -> Result<Access, Wrong> {
     let written = keyed.written()?;
     match (keyed.done.function.as_str(), written.list()) {
         ("cas", Some([old, new])) => Ok(Access::Swap(old.to_string(), new.to_string())),
-        ("cas", _) => Err(keyed.wrong(format!("a `:cas` of `{written}`, and not of `[old new]`"))),
+        ("cas", _) => {
+            Err(keyed.wrong(format!("a `:cas` whose value is `{written}` instead of `[old new]`")))
+        }
         _ => Ok(Access::Write(written.to_string())),
     }
 }
@@ -75,12 +77,14 @@ pub(super) fn are_strings(done: &[Done]) -> bool {
 pub(super) fn strings(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> {
     let mut accesses = Vec::with_capacity(done.len());
     for keyed in &keys::split(done, "text")? {
-        let content = |value: &Edn| match value {
-            Edn::Text(text) => Ok(text.clone()),
-            Edn::Nil => Ok(String::new()),
-            Edn::Integer(number) => Ok(number.to_string()),
-            _ => Err(keyed.wrong(format!("a `:{}` of no string", keyed.done.function))),
-        };
+        let content =
+            |value: &Edn| match value {
+                Edn::Text(text) => Ok(text.clone()),
+                Edn::Nil => Ok(String::new()),
+                Edn::Integer(number) => Ok(number.to_string()),
+                _ => Err(keyed
+                    .wrong(format!("a `:{}` whose value is not a string", keyed.done.function))),
+            };
         let access = match keyed.done.function.as_str() {
             "get" => Access::Read(content(keyed.read()?)?),
             "put" => Access::Write(content(keyed.written()?)?),

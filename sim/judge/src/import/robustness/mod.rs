@@ -59,7 +59,7 @@ pub(super) fn file(
     if let Some(report) = report
         && files(report, OPERATIONS).is_ok_and(|files| files.len() > 1 && files.contains(&whole))
     {
-        let what = format!("these are one client's operations: check all of {}", report.display());
+        let what = format!("this file has only one client: pass the folder {}", report.display());
         return Ok(Imported::not_understood(FORMAT, vec![what]));
     }
     import(&[(path.to_owned(), records)], &[], assumptions)

@@ -243,7 +243,7 @@ fn a_failed_write_has_no_effect() {
     let read = events(&[failed, (1, "read", "nil", "ok", "1")]);
     assert_eq!(
         explanation(&imported(&read)),
-        "`read 1` (line 3): only `write 1` (line 1) wrote 1, which failed"
+        "`read 1` (line 3): only `write 1` (line 1) wrote 1, and that operation failed"
     );
 }
 
@@ -312,7 +312,7 @@ fn events_without_a_function_are_paired_by_process() {
     assert_eq!(found(&history("[1]")), Vec::<String>::new());
     assert_eq!(
         explanation(&imported(&history("[]"))),
-        "what was seen puts `[[:r x []]]` (line 3) before `[[:append x 1]]` (line 1), but \
+        "the reads require `[[:r x []]]` (line 3) before `[[:append x 1]]` (line 1), but \
          `[[:append x 1]]` (line 1) had returned before `[[:r x []]]` (line 3) was invoked"
     );
 }
@@ -337,8 +337,8 @@ fn lines_of_a_log_are_events() {
     }
     assert_eq!(
         explanation(&read("nil")),
-        "no order of the operations explains `read nil` (line 7): the longest one places 1 of 2, \
-         and there it comes after `write 3` (line 2)"
+        "no order of the operations explains `read nil` (line 7): the longest legal order has 1 of \
+         2 operations, and this one would come after `write 3` (line 2)"
     );
     assert!(error("Notes of a meeting\n\n:ok then\n").contains("not in a known history format"));
 }

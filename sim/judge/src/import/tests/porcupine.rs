@@ -153,7 +153,7 @@ fn porcupine_operations_of_other_models_are_not_checked() {
         (&[(r#"{"Key":"x"}"#, "0")][..], "an `Input` with neither `Op` nor `Type`"),
         (&[(r#"{"Op":3,"Key":"x"}"#, "0")], "the `Op` 3;"),
         (&[(r#"{"Op":1,"Key":"x","Value":"y","Version":4}"#, "{}")], "the field `Version`"),
-        (&[(r#"{"Op":2,"Key":"x","Value":4}"#, "{}")], "an append of something else"),
+        (&[(r#"{"Op":2,"Key":"x","Value":4}"#, "{}")], "an append of something other"),
         (&[(put, r#"{"Err":"ErrMaybe"}"#)], "the field `Err`"),
         (&[(put, r#"{"Value":"before"}"#)], "a write that returns a value"),
         (&[(put, r#"{"Ok":true}"#), (put, r#"{"Ok":false}"#)], "line 2: `\"Ok\":false`"),

@@ -45,8 +45,9 @@ pub(in crate::check) fn check(
     operations(history, internals.filter(|it| !it.is_inferred), health, &mut report);
     if health.quiet_periods().is_empty() {
         OF_PERIODS.iter().for_each(|rule| report.exempt(rule, Exemption::Unhealed));
-        report
-            .not_checked("recovery: the run did not end healed, with members that must provide it");
+        report.not_checked(
+            "recovery: the run did not end with all faults healed and a quorum that must recover",
+        );
     }
     let within = health.bounds.recovery();
     for period in health.quiet_periods() {
@@ -58,7 +59,8 @@ pub(in crate::check) fn check(
             }
             OF_PERIODS.iter().for_each(|rule| report.exempt(rule, Exemption::Unhealed));
             report.not_checked(format!(
-                "recovery: the run ended {} ms after healing, before the bound of {} ms",
+                "recovery: the run ended {} ms after healing, before the recovery deadline of {} \
+                 ms",
                 period.until.since(period.healed).as_millis(),
                 within.as_millis()
             ));
@@ -75,14 +77,14 @@ pub(in crate::check) fn check(
                 }
             }
             None => report.not_checked(
-                "recovery: who leads and how far members have applied, because the world shows no \
-                 internals",
+                "recovery: leaders and applied indices, because this world records no internal \
+                 state",
             ),
         }
     }
     report.summarize("not-serving", "operations required to succeed after recovery");
-    report.summarize("no-leader", "quiet periods required to have a leader");
-    report.summarize("lagging", "survivors required to reach the committed index");
+    report.summarize("no-leader", "fault-free periods required to have a leader");
+    report.summarize("lagging", "surviving members required to reach the committed index");
     report.finish()
 }
 
@@ -115,7 +117,7 @@ fn operations(
             && let Some((reason, _)) = failure
         {
             let text = format!(
-                "{} through {}, {} ms after healing, ends with {reason:?}",
+                "{} on {} was sent {} ms after all faults were healed, and failed with {reason:?}",
                 describe::operation(operation),
                 describe::member(history, operation.member),
                 invoked.since(period.healed).as_millis()
@@ -259,7 +261,7 @@ impl Recovery<'_> {
             let allowed = bounds.recovery() + bound - bounds.round();
             if report.is_owed("unanswered", exemption) && waited > allowed {
                 let text = format!(
-                    "{} through {} has no answer after {} ms without a fault",
+                    "{} on {} has no answer after {} ms without a fault",
                     describe::operation(operation),
                     describe::member(self.history, *member),
                     waited.as_millis()
@@ -278,7 +280,8 @@ impl Recovery<'_> {
         let requested: BTreeSet<MemberIndex> = due.map(|operation| operation.member).collect();
         for &member in self.period.survivors.iter().filter(|member| !requested.contains(member)) {
             report.not_checked(format!(
-                "recovery: whether {} serves, because it got no request after recovery was due",
+                "recovery: whether {} serves, because it got no request after the recovery \
+                 deadline",
                 describe::member(self.history, member)
             ));
         }
@@ -312,15 +315,15 @@ impl Recovery<'_> {
         let evidence = || Evidence::internal(self.period.survivors.clone(), self.period.until);
         if !has_led {
             let text = format!(
-                "none of the survivors leads or has a leader at any time from {} ms after healing \
-                 to the end",
+                "no surviving member had a leader between {} ms after healing and the end of the \
+                 fault-free period",
                 self.health.bounds.recovery().as_millis()
             );
             report.find(Severity::Liveness, "no-leader", evidence(), text);
         }
         if terms.len() > TERMS_MAX {
             let text = format!(
-                "{} terms are seen after recovery was due, up to term {}",
+                "the members went through {} terms after the recovery deadline, up to term {}",
                 terms.len(),
                 terms.last().copied().unwrap_or(0)
             );
@@ -336,9 +339,7 @@ impl Recovery<'_> {
         let Some(last) = committed.max_by_key(|entry| entry.index) else { return };
         let mut logged = internals.committed.iter().filter(|entry| self.has_happened(entry.at));
         if logged.any(|entry| entry.cluster != last.cluster) {
-            report.not_checked(
-                "recovery: how far members have applied, because there are two clusters",
-            );
+            report.not_checked("recovery: applied indices, because there are two clusters");
             return;
         }
         for &member in &self.period.survivors {
@@ -371,7 +372,8 @@ impl Recovery<'_> {
                     if ahead.is_none_or(|it| it.at.after(bound) > self.period.until) => {}
                 _ => {
                     report.not_checked(format!(
-                        "recovery: how far {} has applied, because it has not told that lately",
+                        "recovery: the applied index of {}, because the member has not reported it \
+                         recently",
                         describe::member(self.history, member)
                     ));
                     continue;
@@ -385,7 +387,7 @@ impl Recovery<'_> {
         let until = self.period.until;
         let text = format!(
             "{} has applied up to index {reached}; index {index} was committed {} ms before the \
-             end of the healed run",
+             end of the fault-free period",
             describe::member(self.history, member),
             until.since(at).as_millis()
         );

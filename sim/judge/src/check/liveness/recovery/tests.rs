@@ -56,7 +56,7 @@ fn led() -> Script {
 fn recovery_is_not_checked_without_healing_or_enough_time() {
     let mut script = healed();
     script.history.healed = None;
-    assert!(report(&script).not_checked[0].starts_with("recovery: the run did not end healed"));
+    assert!(report(&script).not_checked[0].starts_with("recovery: the run did not end with"));
     let mut script = healed();
     script.history.ended = us(1_500);
     assert!(report(&script).not_checked[0].starts_with("recovery: the run ended 0 ms after"));

@@ -22,7 +22,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
             && let (true, Ok(since)) = (is_refused, since)
         {
             let text = format!(
-                "{} through {}, which has led a majority for {} ms, is refused with {UNHEALTHY:?}",
+                "{} on {}, which has led a majority for {} ms, is refused with {UNHEALTHY:?}",
                 describe::operation(operation),
                 describe::member(history, operation.member),
                 operation.invoked.since(since).as_millis()

@@ -40,11 +40,11 @@ pub(in crate::check) fn check(
         );
     }
     let Some(internals) = internals else {
-        report.not_checked("answers: who leads, because the world shows no internals");
+        report.not_checked("response deadlines, because this world records no internal state");
         return report.finish();
     };
     if internals.is_inferred && !health.knows_voters() {
-        report.not_checked("answers: who votes, because the WALs show no single, complete log");
+        report.not_checked("response deadlines: the WALs do not show which members are voters");
         return report.finish();
     }
     for operation in history.own_operations() {
@@ -78,19 +78,18 @@ fn refusals(history: &History, health: &Health<'_>, report: &mut Report) {
         let call = &operation.call;
         let (rule, is_justified, what) = match &operation.outcome {
             Some(outcome) if is_no_space_error(outcome) && Model::covers(call) => {
-                ("needs-no-space", takes_space(call), "for lack of space, and needs none")
+                ("needs-no-space", takes_space(call), "for lack of space, though it needs no space")
             }
             Some(Outcome::Fail(text)) if text == TOO_LARGE => {
                 let is_large = health.bounds.may_be_too_large(call);
-                ("not-too-large", is_large, "as too large, and is below the limit")
+                ("not-too-large", is_large, "as too large, though it is below the size limit")
             }
             _ => continue,
         };
         report.count(&[rule], 1);
         if !is_justified {
             let member = describe::member(history, operation.member);
-            let text =
-                format!("{} through {member} is refused {what}", describe::operation(operation));
+            let text = format!("{} on {member} is refused {what}", describe::operation(operation));
             report.find(Severity::Liveness, rule, Evidence::of(&[operation]), text);
         }
     }
@@ -141,8 +140,8 @@ fn deadline(
 
 fn hangs(history: &History, operation: &Operation, due: Time, report: &mut Report) {
     let text = format!(
-        "{} through {} has no answer {} ms after it was sent: its member has a working leader, and \
-         nothing between them and the client is broken",
+        "{} on {} has no answer {} ms after it was sent, though the member has a working leader \
+         and no fault affects their links or the client's",
         describe::operation(operation),
         describe::member(history, operation.member),
         due.min(operation.completed).since(operation.invoked).as_millis()

@@ -41,8 +41,8 @@ pub(super) fn check(
         let exemption = obstacle(voters, requested, health).or(aborted).filter(|_| !has_successor);
         if report.is_owed("no-successor", exemption) && !has_successor {
             let text = format!(
-                "{} led when it was asked to stop, and ended {} ms later without a successor, \
-                 though all voters followed it",
+                "{} was the leader when it was asked to stop, and exited {} ms later without \
+                 transferring leadership, though all voters followed it",
                 describe::member(history, member),
                 ended.since(requested).as_millis()
             );

@@ -64,11 +64,11 @@ enum AntiDependencies {
 pub(in crate::check) fn check(history: &History) -> CheckReport {
     let mut report = Report::new(Checker::Anomalies);
     if !is_one_cluster(history) {
-        report.not_checked("dependencies: replies come from several clusters");
+        report.not_checked("dependency cycles: replies come from several clusters");
         return report.finish();
     }
     if !is_recorded(history) {
-        report.not_checked("dependencies: the history does not record all revisions");
+        report.not_checked("dependency cycles: the history does not record all revisions");
         return report.finish();
     }
     let mut violations = Vec::new();
@@ -102,9 +102,9 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
     let orphans = versions.values().flatten().filter(|(_, version)| version.writer.is_none());
     match orphans.count() {
         0 => {}
-        orphans => {
-            report.not_checked(format!("the writers of versions ({orphans}): they are ambiguous"))
-        }
+        orphans => report.not_checked(format!(
+            "which operation wrote some key versions ({orphans}): the history is ambiguous"
+        )),
     }
     report.finish()
 }
@@ -134,8 +134,8 @@ fn lost_updates(
         }
         let (one, other) = (nodes[a].operation, nodes[b].operation);
         let text = format!(
-            "{} and {} both found {key:?} {} and both changed it, the one at revision {first}, the \
-             other at revision {second}, which overwrites the first without having seen it",
+            "{} and {} both found {key:?} {} and both changed it; the write at revision {second} \
+             overwrote the one at revision {first} without having read it",
             describe::operation(one),
             describe::operation(other),
             version_name(read)
@@ -323,13 +323,13 @@ fn report_cycle(nodes: &[Vertex<'_>], name: &str, cycle: &[OutEdge<'_>], report:
                 to.id.0
             ),
             EdgeReason::ReadWrite { key, read, version } => format!(
-                "{from} found {key:?} {}, so that it came before op {} wrote it at revision \
-                 {version} (rw)",
+                "{from} found {key:?} {}, so it came before op {} wrote it at revision {version} \
+                 (rw)",
                 version_name(read),
                 to.id.0
             ),
             EdgeReason::Process => {
-                format!("{from} was over when the same client invoked op {} (process)", to.id.0)
+                format!("{from} returned before its client invoked op {} (process)", to.id.0)
             }
             EdgeReason::RealTime => format!(
                 "{from} returned {} before op {} was invoked (real time)",

@@ -133,19 +133,19 @@ impl<'a> Table<'a, '_> {
         let before = of_key.range(..kv.mod_revision).next_back().and_then(|(_, last)| last.value);
         let (rule, what) = match (&known, writer) {
             (Some(written), Some(_)) if is_between(before, &kv.value, written) => {
-                ("G1b", "a list with only part of its writer's appends")
+                ("G1b", "a list with only some of one transaction's appends")
             }
-            _ => ("wrong-value", "another value"),
+            _ => ("wrong-value", "a conflicting value"),
         };
         let text = format!(
-            "{} reads {:?}={:?} as of revision {}, {what}: {} {} {}",
+            "{} reads {:?}={:?} as of revision {}, which is {what}: {} {} {}",
             self.named(index),
             kv.key,
             kv.value,
             kv.mod_revision,
             first.map_or_else(String::new, |first| self.named(first)),
-            if entry_is_written(&self.versions, kv) { "wrote there" } else { "saw there" },
-            known.map_or_else(|| "its deletion".to_owned(), |known| format!("{known:?}")),
+            if entry_is_written(&self.versions, kv) { "wrote" } else { "saw" },
+            known.map_or_else(|| "a deletion".to_owned(), |known| format!("{known:?}")),
         );
         let indices: Vec<usize> = first.into_iter().chain([index]).collect();
         self.violation(rule, &indices, text);
@@ -288,9 +288,9 @@ impl<'a> Table<'a, '_> {
             Some(&(index, _)) => {
                 let why = match had_no_effect(self.operation(index)) {
                     true => "which failed",
-                    false => "which took another branch",
+                    false => "which took its other branch",
                 };
-                let text = format!("{read}, put by {}, {why}", self.named(index));
+                let text = format!("{read}; that value comes from {}, {why}", self.named(index));
                 self.violation("G1a", &[index, reader], text);
             }
         }
@@ -313,8 +313,8 @@ impl<'a> Table<'a, '_> {
         }
         for (key, (before, older), (revision, newer)) in found {
             let text = format!(
-                "list {key:?} was {:?} as of revision {before} and {:?} as of revision \
-                 {revision}, which does not extend it",
+                "list {key:?} was {:?} as of revision {before} and {:?} as of revision {revision}; \
+                 the earlier list is not a prefix of the later one",
                 older.value.cloned().unwrap_or_default(),
                 newer.value.cloned().unwrap_or_default()
             );

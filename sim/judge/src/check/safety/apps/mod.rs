@@ -42,7 +42,8 @@ fn unread_calls(history: &History, report: &mut Report) {
     for app in &history.apps {
         for callee in &app.callees {
             let (from, to) = (history.app_name(app), &history.members[callee.0].0);
-            report.not_checked(format!("the calls of {from} to {to}, which is no member"));
+            report
+                .not_checked(format!("the calls of {from} to {to}, which is not a cluster member"));
         }
     }
 }
@@ -68,13 +69,13 @@ fn assertions(history: &History, report: &mut Report) {
     }
     report.note(evaluated.len(), "assertions of applications");
     for (message, _) in history.app_goals().into_iter().filter(|(_, is_reached)| !is_reached) {
-        report.not_checked(format!("\"{message}\": this run has not reached it"));
+        report.not_checked(format!("\"{message}\": this run has not reached this assertion"));
     }
 }
 
 fn holders(history: &History, report: &mut Report) {
     let mut all: Vec<_> = history.apps.iter().flat_map(|it| it.tenures(history.ended)).collect();
-    report.checked(&["two-holders"], all.len(), "times that applications held something exclusive");
+    report.checked(&["two-holders"], all.len(), "acquisitions of exclusive resources");
     all.retain(|it| it.from <= it.until);
     all.sort_by_key(|it| it.from);
     let who = |Tenure { app, holding, .. }: &Tenure<'_>| match &*holding.holder {

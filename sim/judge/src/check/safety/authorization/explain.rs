@@ -25,7 +25,7 @@ impl Case<'_> {
     pub fn find(self, rule: &str, what: &str, change: Option<&Operation>, report: &mut Report) {
         let caller = match &self.operation.call {
             Call::Authenticate { user, .. } => user,
-            _ => self.caller.unwrap_or("a client without a login"),
+            _ => self.caller.unwrap_or("an unauthenticated client"),
         };
         let text = format!("{}: {caller} {what}", describe::operation(self.operation));
         let operations = change.into_iter().chain([self.operation]).map(|it| it.id).collect();
@@ -60,8 +60,10 @@ impl<'a> Authorization<'a> {
             change.map_or(String::new(), |it| format!(", since {}", describe::operation(it)));
         let others: Vec<String> = self.contradicting(case);
         if !others.is_empty() {
-            why +=
-                &format!("; the same caller gets the other answer from {}", others.join(" and "));
+            why += &format!(
+                "; the same caller gets the opposite answer from {}",
+                others.join(" and ")
+            );
         }
         (change, why)
     }

@@ -69,8 +69,10 @@ pub(in crate::check) fn check(
     report.summarize("denied", "denials checked against their users' permissions");
     if authorization.until() != Time::NEVER {
         let at = authorization.until().0 / 1_000_000;
-        report
-            .undecided(format!("permissions from {at} ms on: too many changes may have happened"));
+        report.undecided(format!(
+            "permissions from {at} ms on: too many changes of users or roles are concurrent or \
+             have unknown outcomes"
+        ));
     }
     report.finish()
 }
@@ -243,7 +245,8 @@ impl<'a> Authorization<'a> {
         let is_certain = phases.len() > 1 || phases.iter().any(is_changing);
         let exemption = self.doubt.filter(|_| self.doubtful_since <= case.ended && !is_certain);
         if report.is_owed("outdated", exemption) && !is_certain {
-            let what = "was refused for a change of users or roles, and there was none";
+            let what =
+                "was refused for an old auth store revision, though no user or role had changed";
             case.find("outdated", what, None, report);
         }
     }

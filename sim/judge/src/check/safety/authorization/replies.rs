@@ -31,11 +31,11 @@ pub(super) fn of(operation: &Operation) -> Option<Claim<'_>> {
         (Call::Authenticate { user, password }, Outcome::Fail(text)) if text == WRONG_PASSWORD => {
             claim("denied", "was refused with the right password", |it| !it.accepts(user, password))
         }
-        (Call::Auth(call), Outcome::Fail(text)) if REFUSALS.contains(&text.as_str()) => {
-            claim("wrong-reply", "got a refusal that is not true", |it| {
-                it.refusal(call) == Some(text)
-            })
-        }
+        (Call::Auth(call), Outcome::Fail(text)) if REFUSALS.contains(&text.as_str()) => claim(
+            "wrong-reply",
+            "got an error that contradicts the current users and roles",
+            |it| it.refusal(call) == Some(text),
+        ),
         // What the role `root` grants depends on the release.
         (Call::Auth(call), _) if matches!(&**call, AuthCall::RoleGet { role } if role == ROOT) => {
             None
@@ -48,7 +48,7 @@ pub(super) fn of(operation: &Operation) -> Option<Claim<'_>> {
             let holds = move |it: &Users| {
                 it.refusal(call).is_none() && it.listing(call).is_none_or(|listed| listed == body)
             };
-            claim("wrong-reply", "got a response that users and roles contradict", holds)
+            claim("wrong-reply", "got a response that contradicts the auth state", holds)
         }
         _ => None,
     }

@@ -34,7 +34,9 @@ type Answered<'a> = (&'a Operation, Header);
 pub(in crate::check) fn check(history: &History) -> CheckReport {
     let mut report = Report::new(Checker::Headers);
     if !is_recorded(history) {
-        report.not_checked("headers and pairs: the history does not record all of them");
+        report.not_checked(
+            "response headers and key-value pairs: the history does not record all of them",
+        );
         return report.finish();
     }
     let answered: Vec<Answered<'_>> = history.operations.iter().filter_map(answered).collect();
@@ -120,7 +122,8 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
         let identity = (header.cluster_id, header.member_id);
         if (before.cluster_id, before.member_id) != identity {
             let text = format!(
-                "{} is answered by member {:x} of cluster {:x}, {} by {:x} of {:x}, by {}",
+                "{} was answered by member {:x} of cluster {:x}, but {} by member {:x} of cluster \
+                 {:x}; both were sent to {}",
                 describe::operation(first),
                 before.member_id,
                 before.cluster_id,
@@ -278,7 +281,7 @@ fn revisions(answered: &[Answered<'_>], report: &mut Report) {
             let taker = *takers.first(header.cluster_id, revision, operation);
             if taker.id != operation.id {
                 let text = format!(
-                    "{} and {} both took revision {}",
+                    "{} and {} both wrote revision {}",
                     describe::operation(taker),
                     describe::operation(operation),
                     header.revision
@@ -291,7 +294,7 @@ fn revisions(answered: &[Answered<'_>], report: &mut Report) {
             let due = header.revision - i64::from(is_before);
             if step.revision() != due {
                 let text = format!(
-                    "{}: its step {} names revision {} instead of {due}",
+                    "{}: operation {} of the transaction reports revision {} instead of {due}",
                     describe::operation(operation),
                     at + 1,
                     step.revision()

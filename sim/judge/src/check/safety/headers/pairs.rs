@@ -62,9 +62,9 @@ pub(super) fn check(history: &History, report: &mut Report) {
     if are_comparable {
         check_version_order(&shown, report);
     } else {
-        report.not_checked("pairs against each other: replies come from several clusters");
+        report.not_checked("the order of each key's versions: replies come from several clusters");
     }
-    report.checked(crate::check::rules::KEY_VALUES, pairs, "pairs with their counters");
+    report.checked(crate::check::rules::KEY_VALUES, pairs, "key-value pairs");
 }
 
 fn report_violation(rule: &str, operation: &Operation, text: &str, report: &mut Report) {
@@ -86,18 +86,18 @@ fn wrong_range(step: &Step<'_>) -> Option<String> {
     let Step::Range { range, reply, .. } = step else { return None };
     let span = Span::new(&range.key, &range.range_end);
     if range.count_only && !reply.kvs.is_empty() {
-        return Some("it shows pairs although only their count was asked for".to_owned());
+        return Some("it returned key-value pairs, though count_only was set".to_owned());
     }
     if range.limit > 0 && reply.kvs.len() as i64 > range.limit {
-        return Some(format!("it shows {} pairs, above its limit", reply.kvs.len()));
+        return Some(format!("it returned {} keys, more than its limit", reply.kvs.len()));
     }
     if (reply.kvs.len() as i64) > reply.count {
-        return Some(format!("it shows {} pairs and counts {}", reply.kvs.len(), reply.count));
+        return Some(format!("it returned {} keys but count={}", reply.kvs.len(), reply.count));
     }
     if let Some(kv) = reply.kvs.iter().find(|kv| !span.holds(&kv.key)) {
-        return Some(format!("it shows {:?}, which is outside the requested range", kv.key));
+        return Some(format!("it returned {:?}, which is outside the requested range", kv.key));
     }
-    repeated(&reply.kvs).map(|kv| format!("it shows {:?} twice", kv.key))
+    repeated(&reply.kvs).map(|kv| format!("it returned {:?} twice", kv.key))
 }
 
 /// What is wrong with an event of a message with this revision.
@@ -105,13 +105,13 @@ fn wrong_event(event: &Event, revision: i64) -> Option<String> {
     let kv = &event.kv;
     if kv.mod_revision > revision {
         return Some(format!(
-            "an event of revision {} in a message of revision {revision}",
+            "an event has revision {}, above the revision {revision} in the response header",
             kv.mod_revision
         ));
     }
     let counters = (kv.create_revision, kv.version, kv.lease);
     if event.is_delete && (counters != (0, 0, 0) || !kv.value.is_empty()) {
-        return Some(format!("the deletion of {}", describe::key_value(kv)));
+        return Some(format!("a delete event carries data: {}", describe::key_value(kv)));
     }
     None
 }
@@ -145,7 +145,7 @@ fn check_against_first<'a>(
     let counters = |kv: &KeyValue| (kv.create_revision, kv.version, kv.lease);
     if counters(first) != counters(kv) {
         let text = format!(
-            "{} shows {}, {} shows {}",
+            "{} shows {}, but {} shows {}",
             describe::operation(by),
             describe::key_value(first),
             describe::operation(operation),

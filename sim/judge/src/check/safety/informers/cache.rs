@@ -82,7 +82,7 @@ impl<'a> Listing<'a> {
                 return mismatch("page-from-future", text);
             }
             if self.content.keys().next_back().is_some_and(|last| *last >= kv.key) {
-                let text = format!("the pages of a list are not in order: {:?} comes late", kv.key);
+                let text = format!("the pages of a list are out of key order at {:?}", kv.key);
                 return mismatch("pages-out-of-order", text);
             }
             self.content.insert(kv.key.clone(), kv.clone());
@@ -123,7 +123,8 @@ impl<'a> Cache<'a> {
             let revision = event.kv.mod_revision;
             if revision <= self.known || revision < newest {
                 let text = format!(
-                    "it received the event of {:?} at revision {revision} when it was at {newest}",
+                    "it received the event of {:?} at revision {revision} when its cache was \
+                     already at {newest}",
                     event.kv.key
                 );
                 return mismatch("went-back", text);
@@ -136,7 +137,8 @@ impl<'a> Cache<'a> {
         if message.progress {
             if message.revision < self.known {
                 let text = format!(
-                    "it was notified of revision {} when it was at {}",
+                    "it received a progress notification for revision {} when its cache was \
+                     already at {}",
                     message.revision, self.known
                 );
                 return mismatch("went-back", text);

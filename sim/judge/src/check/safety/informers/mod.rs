@@ -244,8 +244,8 @@ impl<'a> Judge<'a> {
             && let (Ok(due), Some(change)) = (due, missing)
         {
             let text = format!(
-                "{} is at revision {} at the end of the healed run, and has not seen the change of \
-                 {:?} at revision {}",
+                "{} is at revision {} at the end of the fault-free period, and has not seen the \
+                 change of {:?} at revision {}",
                 describe::operation(operation),
                 cache.known,
                 change.kv.key,
@@ -258,19 +258,19 @@ impl<'a> Judge<'a> {
 
     fn finish(mut self) -> CheckReport {
         let tally = self.tally;
-        self.report.checked(rules::LISTS, tally.caches, "caches of informers, from their lists on");
+        self.report.checked(rules::LISTS, tally.caches, "informer caches");
         self.report.note(tally.watches, "watches of informers");
-        self.report.checked(rules::CACHE_EVENTS, tally.events, "events taken into caches");
+        self.report.checked(rules::CACHE_EVENTS, tally.events, "events applied to caches");
         self.report.checked(
             &["diverged"],
             tally.compared,
-            "times a cache was checked against the state",
+            "comparisons of a cache with the cluster's data",
         );
         self.report.summarize("not-converged", "caches required to have every acknowledged change");
         if self.timeline.is_none() && tally.caches > 0 {
             self.report.not_checked(
-                "caches against the state: no order of effects is certain, so that they are \
-                 checked against each other only",
+                "whether caches match the cluster's data: no linearization is certain, so caches \
+                 were only compared with each other",
             );
         }
         self.report.finish()

@@ -127,11 +127,7 @@ fn a_cache_that_follows_everything_passes() {
     assert_eq!(report.findings, Vec::new());
     assert_eq!(
         report.checked[..3],
-        [
-            "caches of informers, from their lists on: 1",
-            "3 watches of informers",
-            "2 events taken into caches"
-        ]
+        ["informer caches: 1", "3 watches of informers", "2 events applied to caches"]
     );
 }
 

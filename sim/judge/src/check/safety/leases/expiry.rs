@@ -90,8 +90,8 @@ fn check_sign(
     let by = renewed.max(stable).after(lasts(life, bounds));
     if requested > by {
         let text = format!(
-            "lease {} of {} s cannot have been renewed after {} ms, yet {} {}, {} ms after it \
-                 had to be gone",
+            "lease {} with a TTL of {} s was last renewed at {} ms or earlier, yet {} {}, {} ms \
+             after it had to be gone",
             life.id,
             life.ttl.as_secs(),
             renewed.0 / 1_000_000,

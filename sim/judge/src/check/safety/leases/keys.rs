@@ -139,7 +139,7 @@ impl<'a> Keys<'a> {
         report.checked(
             rules::LEASE_KEYS,
             ends,
-            "ends of leases whose revision is known, checked against their keys",
+            "expired or revoked leases checked for the deletion of their keys",
         );
     }
 }

@@ -159,7 +159,7 @@ fn life<'a>(
     if let Some(again) =
         next.filter(|next| acknowledged(next).is_some() && next.invoked >= grant.completed)
     {
-        ends.push(End { operation: again, what: "succeeded once more", is_definite: true });
+        ends.push(End { operation: again, what: "granted the same ID again", is_definite: true });
     }
     Life {
         id,
@@ -183,7 +183,7 @@ fn collect(history: &History) -> BTreeMap<i64, LeaseEvidence<'_>> {
             Call::LeaseTimeToLive { id, .. } => look(operation, about.entry(id).or_default()),
             Call::LeaseRevoke { id } => revoke(operation, about.entry(id).or_default()),
             Call::LeaseGrant { id, .. } if is_refused(operation, Refusal::LeaseExists) => {
-                let what = "was refused because it exists";
+                let what = "was refused because the lease exists";
                 about.entry(id).or_default().signs.push(LeaseObservation {
                     operation,
                     what,
@@ -229,9 +229,11 @@ fn renewal<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
 fn look<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
     let Some(Outcome::Ok(reply)) = &operation.outcome else { return };
     match reply.body {
-        Body::LeaseTimeToLive { ttl_s: ..0, .. } => {
-            about.ends.push(End { operation, what: "says that it is gone", is_definite: false })
-        }
+        Body::LeaseTimeToLive { ttl_s: ..0, .. } => about.ends.push(End {
+            operation,
+            what: "says that the lease is gone",
+            is_definite: false,
+        }),
         _ => about.signs.push(LeaseObservation {
             operation,
             what: "reports its TTL",
@@ -261,7 +263,7 @@ fn missing<'a>(operation: &'a Operation, about: &mut BTreeMap<i64, LeaseEvidence
         return;
     }
     if let [id] = leases_of(&operation.call)[..] {
-        let what = "was refused because it is gone";
+        let what = "was refused because the lease is gone";
         about.entry(id).or_default().ends.push(End { operation, what, is_definite: true });
     }
 }
@@ -299,7 +301,8 @@ fn seen<'a>(operation: &'a Operation, signs: &mut Signs<'a>) {
     }
     let mut note = |kvs: &[KeyValue]| {
         for kv in kvs.iter().filter(|kv| kv.lease != 0) {
-            let sign = LeaseObservation { operation, what: "shows a key of it", is_of_key: true };
+            let sign =
+                LeaseObservation { operation, what: "shows a key attached to it", is_of_key: true };
             signs.entry(kv.lease).or_default().push(sign);
         }
     };

@@ -22,7 +22,7 @@ pub(super) fn add_ends<'a>(history: &'a History, lives: &mut [Life<'a>]) {
         });
         life.ends.extend(first.map(|it| End {
             operation: it.0,
-            what: "lacks it",
+            what: "does not list it",
             is_definite: false,
         }));
     }

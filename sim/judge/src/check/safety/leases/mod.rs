@@ -66,12 +66,13 @@ pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckRe
     }
     expiry::check(history, &lives, health, &mut report);
     report.note(lives.len(), "leases");
-    report.note(renewals, "acknowledged grants and renewals that leases must outlast");
+    report.note(renewals, "acknowledged grants and renewals checked for early expiry");
     report.note(ends, "answers that a lease is gone");
     report.summarize("expired-late", "answers about a lease, checked against its expiry deadline");
     if health.stable_since(history.ended).is_err() && health.quiet_periods().is_empty() {
         report.not_checked(
-            "whether leases end in time: the run did not end healed, with a quorum that can serve",
+            "whether leases expire on time: the run did not end with all faults healed and a \
+             working quorum",
         );
     }
     let keys = Keys::of(history);
@@ -97,7 +98,7 @@ fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
         let exemption = health.grant(Exemption::RepeatedWallTime).filter(|_| is_repeated);
         if report.is_owed("id-taken", exemption) {
             let grant_text = describe::operation(grant);
-            let text = format!("{grant_text} is refused, for the member chose an ID in use");
+            let text = format!("{grant_text} failed: the member chose a lease ID already in use");
             return report.safety("id-taken", Evidence::of(&[grant]), text);
         }
     }
@@ -134,8 +135,8 @@ fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
         };
         if exemption == Some(Exemption::DeposedRenewal) {
             report.not_checked(format!(
-                "the last TTL of lease {}: it ended early, as etcd allows when a leader that was \
-                 already replaced has acknowledged the renewal (`deposed-renewal`)",
+                "the last TTL of lease {}: the lease expired early, which etcd allows when a \
+                 deposed leader acknowledged the renewal (`deposed-renewal`)",
                 life.id
             ));
         }
@@ -143,7 +144,7 @@ fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
             && let Some(last) = broken
         {
             let text = format!(
-                "lease {} was gone {} ms after {} was invoked, which gave it {} s: {} {}",
+                "lease {} was gone {} ms after {} was invoked, which gave it a TTL of {} s: {} {}",
                 life.id,
                 operation.completed.since(last.invoked).as_millis(),
                 describe::operation(last),
@@ -229,12 +230,14 @@ fn check_replies(
         }
         report.count(rules::TTLS, 1);
         let wrong = match &reply.body {
-            Body::LeaseKeepAlive { .. } if !is_right => {
-                Some(("wrong-ttl", format!("{reported} s instead of {granted} s")))
-            }
-            Body::LeaseTimeToLive { .. } if !is_right => {
-                Some(("wrong-ttl", format!("{reported} s granted instead of {granted} s")))
-            }
+            Body::LeaseKeepAlive { .. } if !is_right => Some((
+                "wrong-ttl",
+                format!("it reports a TTL of {reported} s instead of {granted} s"),
+            )),
+            Body::LeaseTimeToLive { .. } if !is_right => Some((
+                "wrong-ttl",
+                format!("it reports a granted TTL of {reported} s instead of {granted} s"),
+            )),
             Body::LeaseTimeToLive { ttl_s, .. } => remaining(life, known, operation, *ttl_s),
             _ => None,
         };
@@ -245,7 +248,7 @@ fn check_replies(
         if let Body::LeaseTimeToLive { keys, .. } = &reply.body {
             for key in keys.iter().filter(|key| !attachments.contains(&(life.id, *key))) {
                 let text = format!(
-                    "{} names {key:?}, which was never attached to it",
+                    "{} lists the key {key:?}, which was never attached to the lease",
                     describe::operation(operation)
                 );
                 report.safety("foreign-key", Evidence::of(&[operation]), text);
@@ -264,7 +267,10 @@ fn remaining(
 ) -> Option<(&'static str, String)> {
     let most = life.ttl + health.bounds.lease_extension();
     if ttl_s > most.as_secs() as i64 {
-        return Some(("ttl-too-long", format!("{ttl_s} s remain of {} s", life.ttl.as_secs())));
+        return Some((
+            "ttl-too-long",
+            format!("it reports {ttl_s} s left of a {} s TTL", life.ttl.as_secs()),
+        ));
     }
     let before = life.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
     let last =
@@ -274,7 +280,7 @@ fn remaining(
     let least = since.after(ttl).since(operation.completed);
     (ttl_s + 1 < least.as_secs() as i64).then(|| {
         let text = format!(
-            "{ttl_s} s remain, although {} left at least {} ms",
+            "it reports a remaining TTL of {ttl_s} s, but after {} at least {} ms must remain",
             describe::operation(last),
             least.as_millis()
         );

@@ -69,7 +69,7 @@ impl Item<'_> {
                 crate::check::support::agreement::disagreement(&self.call, answer, reply)
             }
             (Claim::Reply(_), Err(refusal)) => {
-                wrong(format!("it was answered instead of refused: {}", refusal.text()))
+                wrong(format!("it succeeded, but should have failed with: {}", refusal.text()))
             }
             (Claim::Refusal(refusal), Err(first))
                 if refusal == *first || model.refusals(&self.call).contains(&refusal) =>
@@ -77,7 +77,7 @@ impl Item<'_> {
                 None
             }
             (Claim::Refusal(refusal), _) => {
-                wrong(format!("it was refused without reason: {}", refusal.text()))
+                wrong(format!("it failed with an error that does not apply: {}", refusal.text()))
             }
             (Claim::None, _) => None,
         }
@@ -108,11 +108,12 @@ pub(super) fn items(history: &History) -> Items<'_> {
             (Completion::Failed, _) | (Completion::Unknown, Some(_)) => {}
             (Completion::Refused(refusal), Some(expected)) if refusal == expected => {}
             (Completion::Answered(_) | Completion::Refused(_), Some(expected)) => {
-                let text = format!("it must be refused with {:?}", expected.text());
+                let text = format!("it should have failed with {:?}", expected.text());
                 items.impossible.push(impossible(operation, &text));
             }
             (Completion::Refused(refusal), None) if refusal.is_static() => {
-                let text = format!("it was refused without reason: {}", refusal.text());
+                let text =
+                    format!("it failed with an error that does not apply: {}", refusal.text());
                 items.impossible.push(impossible(operation, &text));
             }
             (Completion::Answered(reply), None) => {

@@ -55,7 +55,7 @@ pub(in crate::check) fn check(
     let mut log = Report::new(Checker::Log);
     uncovered(history, &mut report);
     let witness_result = match internals.map(|internals| witness::verify(history, internals)) {
-        None => Err("the world shows no internals".to_owned()),
+        None => Err("this world records no internal state".to_owned()),
         Some(witness_result) => witness_result,
     };
     log.count(rules::ORDER, witness_result.as_ref().map_or(0, |result| result.placed));
@@ -64,7 +64,7 @@ pub(in crate::check) fn check(
             report.checked(
                 rules::ORDER,
                 witness_result.placed,
-                "operations linearizable by witness of the log",
+                "operations linearizable in the order of the raft log",
             );
             log.checked(
                 rules::WITNESS,
@@ -88,7 +88,7 @@ pub(in crate::check) fn check(
             by_search(history, steps, &mut report).or(Some(witness_result.timeline))
         }
         Err(reason) => {
-            log.not_checked(format!("the log against the history: {reason}"));
+            log.not_checked(format!("whether the raft log matches the history: {reason}"));
             by_search(history, steps, &mut report)
         }
     };
@@ -112,12 +112,12 @@ pub fn longest_order(history: &History) -> Option<LongestOrder> {
 fn uncovered(history: &History, report: &mut Report) {
     let others = history.operations.iter().filter(|it| !is_linearizable(&it.call)).count();
     if history.processes.iter().any(|it| it.settings.max_txn_ops < history.settings.max_txn_ops) {
-        report.not_checked("whether a process enforces a lower --max-txn-ops than the largest");
+        report.not_checked("each member's own --max-txn-ops: only the largest limit was checked");
     }
     if others > 0 {
         report.not_checked(format!(
-            "local reads, watches, keepalives and membership operations ({others}): they have no \
-             place in the linear order"
+            "serializable reads, watches, keepalives and membership operations ({others}): this \
+             checker does not cover them"
         ));
     }
 }
@@ -140,15 +140,15 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
     let count = items.required.len();
     if history.automatic_compaction_since().is_some() {
         report.not_checked(
-            "whether a revision was compacted: only a log shows automatic compactions",
+            "whether a revision was compacted: only the raft log shows automatic compactions",
         );
     }
     match decide(history, &items, steps) {
         Decision::Linearizable(timeline) => {
             report.checked(rules::ORDER, count, "operations linearizable by search");
             let open = format!(
-                "which of several orders watches and local reads saw: {steps} steps of search did \
-                 not decide it"
+                "which of several possible linearizations the watches and serializable reads saw: \
+                 {steps} search steps were not enough to decide"
             );
             match timeline {
                 None if has_imported_watches(history) => report.undecided(open),
@@ -158,7 +158,7 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
             timeline.map(|timeline| *timeline)
         }
         Decision::Violated(violations) => {
-            report.checked(rules::ORDER, count, "operations searched for a linear order");
+            report.checked(rules::ORDER, count, "operations checked for linearizability");
             for violation in violations {
                 report.violation(violation);
             }
@@ -166,8 +166,8 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
         }
         Decision::Undecided => {
             report.undecided(format!(
-                "whether {count} operations are linearizable: {steps} steps of search did not \
-                 decide it"
+                "whether {count} operations are linearizable: {steps} search steps were not enough \
+                 to decide"
             ));
             None
         }
@@ -263,15 +263,15 @@ fn violation(items: &Items<'_>, obstacle: &Obstacle) -> Violation {
     let last = obstacle.last.map(describe);
     let operations: Vec<&Operation> =
         [last, blocked].into_iter().flatten().filter_map(|item| item.operation).collect();
-    let what = blocked.map_or_else(|| "what was seen".to_owned(), |item| item.describe());
+    let what = blocked.map_or_else(|| "the responses".to_owned(), |item| item.describe());
     let after =
         last.map_or_else(String::new, |item| format!(", the last being {}", item.describe()));
     Violation {
         rule: obstacle.mismatch.rule,
         evidence: Evidence::of(&operations),
         explanation: format!(
-            "no order of the operations explains {what}: {}. The search had placed {} \
-             before it{after}",
+            "no order of the operations explains {what}: {}. The search had linearized {} before \
+             it{after}",
             obstacle.mismatch.text,
             counted(obstacle.placed, "operations")
         ),

@@ -27,8 +27,8 @@ pub(super) fn find(history: &History, required: &[Item<'_>]) -> Vec<Violation> {
                 rule: if is_lost { "lost-write" } else { "stale-read" },
                 evidence: Evidence::of(&[earlier, later]),
                 explanation: format!(
-                    "{} returned revision {}, though {} had reached revision {revision}, {} before \
-                     it was invoked",
+                    "{} returned revision {}, though {} had reached revision {revision} and \
+                     returned {} before the former was invoked",
                     describe::operation(later),
                     reply.header.revision,
                     describe::operation(earlier),

@@ -212,7 +212,7 @@ impl<'a> Search<'a> {
             return found;
         }
         let revision = self.model.revision();
-        let text = format!("it follows revision {high}, but revision {revision} must precede it");
+        let text = format!("it ran at revision {high}, but the store was already at {revision}");
         Disagreement { rule: "wrong-revision", text }
     }
 
@@ -471,7 +471,7 @@ impl<'a> Search<'a> {
     fn note_stuck(&mut self, callable: &[usize]) {
         let urgent = callable.iter().min_by_key(|&&item| self.items.required[item].returned);
         let Some(&item) = urgent else {
-            let text = "a revision was seen that nothing explains".to_owned();
+            let text = "a client saw a revision that no write explains".to_owned();
             self.note_obstacle(None, Disagreement { rule: "wrong-revision", text });
             return;
         };
@@ -481,7 +481,8 @@ impl<'a> Search<'a> {
             self.passed_over(item)
         } else if low > revision {
             let text = format!(
-                "it follows revision {low}, but no write that can precede it explains revision {}",
+                "its response implies that it ran at revision {low}, but no earlier or concurrent \
+                 write explains revision {}",
                 revision + 1
             );
             Disagreement { rule: "wrong-revision", text }
@@ -491,7 +492,8 @@ impl<'a> Search<'a> {
             self.model.undo(mark);
             mismatch.unwrap_or(Disagreement {
                 rule: "wrong-reply",
-                text: "it fits here, but nothing after it does".to_owned(),
+                text: "it can be linearized here, but the remaining operations then cannot"
+                    .to_owned(),
             })
         };
         self.note_obstacle(Some(item), mismatch);

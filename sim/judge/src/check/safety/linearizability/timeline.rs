@@ -22,9 +22,9 @@ impl Basis {
     /// A description for reports.
     pub fn name(self) -> &'static str {
         match self {
-            Basis::Witness => "the verified log",
-            Basis::Search => "an order found by search",
-            Basis::Log => "the log, which replies contradict (white box)",
+            Basis::Witness => "the verified raft log",
+            Basis::Search => "a linearization found by search",
+            Basis::Log => "the raft log, although some replies contradict that log",
         }
     }
 }

@@ -245,7 +245,7 @@ impl<'a> Pass<'a> {
 
     fn refused_without_reason(&mut self, operation: &Operation, refusal: Refusal) {
         let text = format!(
-            "{} was refused without reason: {}",
+            "{} failed with an error that does not apply: {}",
             describe::operation(operation),
             refusal.text()
         );
@@ -280,7 +280,7 @@ impl<'a> Pass<'a> {
             && !matches!(call, Call::Compact { .. })
         {
             let explanation =
-                format!("entry {} ({}) belongs to no operation", entry.index, describe::call(call));
+                format!("no client sent log entry {} ({})", entry.index, describe::call(call));
             let evidence = Evidence::internal(Vec::new(), entry.at);
             self.violations.push(Violation { rule: "unowed-write", evidence, explanation });
         }
@@ -297,7 +297,7 @@ impl<'a> Pass<'a> {
             if matches!(completion(operation), Completion::Answered(_)) && is_write(&operation.call)
             {
                 let text = format!(
-                    "{} is entry {}, which had no effect",
+                    "{} was acknowledged, but its log entry {} had no effect",
                     describe::operation(operation),
                     entry.index
                 );
@@ -308,7 +308,7 @@ impl<'a> Pass<'a> {
         let Command::Client(call) = &entry.command else { return };
         if !is_same_request(call, &operation.call) {
             let text = format!(
-                "{} is entry {} as {}",
+                "{} differs from its log entry {}, which holds {}",
                 describe::operation(operation),
                 entry.index,
                 describe::call(call)
@@ -320,7 +320,7 @@ impl<'a> Pass<'a> {
             (Completion::Answered(reply), Ok(answer)) => disagreement(call, &answer, reply),
             (Completion::Answered(_), Err(refusal)) => Some(Disagreement {
                 rule: "wrong-reply",
-                text: format!("it was answered instead of refused: {}", refusal.text()),
+                text: format!("it succeeded, but should have failed with: {}", refusal.text()),
             }),
             (Completion::Refused(refusal), Err(expected)) if refusal == expected => None,
             (Completion::Refused(refusal), Err(_))
@@ -330,18 +330,18 @@ impl<'a> Pass<'a> {
             }
             (Completion::Refused(refusal), Err(expected)) => Some(Disagreement {
                 rule: "wrong-reply",
-                text: format!("it says {:?} instead of {:?}", refusal.text(), expected.text()),
+                text: format!("it got {:?} instead of {:?}", refusal.text(), expected.text()),
             }),
             (Completion::Failed, Ok(answer)) if is_without_effect(&answer.body) => None,
             (Completion::Refused(_) | Completion::Failed, Ok(_)) => Some(Disagreement {
                 rule: "failed-write-applied",
-                text: "the client received an error, but it took effect".to_owned(),
+                text: "the client received an error, but the write took effect".to_owned(),
             }),
             (Completion::Failed, Err(_)) => None,
         };
         if let Some(found) = found {
             let text = format!(
-                "{} is entry {}: {}",
+                "{} is log entry {}: {}",
                 describe::operation(operation),
                 entry.index,
                 found.text
@@ -412,11 +412,11 @@ impl<'a> Pass<'a> {
                 return disagreement(call, &model.read_at(call, model.revision()), reply);
             }
             (Claim::Reply(_), Some(refusal)) => {
-                format!("it was answered instead of refused: {}", refusal.text())
+                format!("it succeeded, but should have failed with: {}", refusal.text())
             }
             (Claim::Refusal(refusal), _) if refusals.contains(&refusal) => return None,
             (Claim::Refusal(refusal), _) => {
-                format!("it was refused without reason: {}", refusal.text())
+                format!("it failed with an error that does not apply: {}", refusal.text())
             }
         };
         Some(Disagreement { rule: "wrong-reply", text })
@@ -465,7 +465,7 @@ impl<'a> Pass<'a> {
         for (unlogged, _) in std::mem::take(&mut self.open) {
             let found = Disagreement {
                 rule: "real-time-order",
-                text: "it must follow another operation that could not be placed".to_owned(),
+                text: "it must follow another operation that could not be linearized".to_owned(),
             };
             self.give_up(unlogged.operation, &found);
         }
@@ -514,22 +514,22 @@ impl<'a> Pass<'a> {
             (true, _) => (
                 "stale-read",
                 format!(
-                    "{early_text} does not see {late_text}, which had returned {gap} before \
-                     it was invoked"
+                    "{early_text} does not see {late_text}, which had returned {gap} before the \
+                     read was invoked"
                 ),
             ),
             (false, true) => (
                 "future-read",
                 format!(
-                    "{late_text} sees {early_text}, which was invoked {gap} after it had \
+                    "{late_text} sees {early_text}, which was invoked {gap} after the read had \
                      returned"
                 ),
             ),
             (false, false) => (
                 "real-time-order",
                 format!(
-                    "{early_text} takes effect before {late_text}, which had returned {gap} \
-                     before it was invoked"
+                    "{early_text} takes effect before {late_text}, which had returned {gap} before \
+                     the former was invoked"
                 ),
             ),
         };

@@ -64,7 +64,10 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     report.summarize("calls-miscounted", "scrapes of metrics");
     report.summarize("healthy-without-leader", "passed health checks that need a leader");
     if internals.is_none() {
-        report.not_checked("monitoring: who leads, because the world shows no internals");
+        report.not_checked(
+            "monitoring: metrics and health checks that depend on the leader, because this world \
+             records no internal state",
+        );
     }
     report.finish()
 }
@@ -108,7 +111,9 @@ fn revision<'a>(
     if let Some((operation, told)) = answered.find_map(contradicts) {
         let order = if told > shown { "before" } else { "after" };
         let call = describe::operation(operation);
-        let text = format!("{REVISION} is {shown}, but {call} {order} it had revision {told}");
+        let text = format!(
+            "{REVISION} is {shown}, but {call} {order} the scrape returned revision {told}"
+        );
         report.safety("revision-gauge", Evidence::of(&[page, operation]), text);
     }
 }
@@ -141,8 +146,10 @@ fn leadership((page, metrics): Scrape<'_>, roles: &[&RaftState], report: &mut Re
         if roles.iter().all(|it| shown != Some(holds(it).into())) {
             let RaftState { role, leader, term, .. } = roles[0];
             let shown = shown.map_or("missing".to_owned(), |value| value.to_string());
-            let text =
-                format!("{name} is {shown} in a {role:?} of term {term} with leader {leader:x}");
+            let text = format!(
+                "{name} is {shown}, but the member is a {role:?} in term {term} with leader \
+                 {leader:x}"
+            );
             report.safety("leader-gauge", Evidence::of(&[page]), text);
         }
     }
@@ -155,7 +162,7 @@ fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
     let known = |what: &str, value: u64| (what.to_owned(), value as i64);
     let has_other_leader = ![0, state.identity].contains(&state.leader);
     let ascending = [
-        (known("its commit index", state.commit), shown(COMMITTED)),
+        (known("the member's commit index", state.commit), shown(COMMITTED)),
         (shown("etcd_server_proposals_applied_total"), shown(COMMITTED)),
         (shown("etcd_debugging_mvcc_compact_revision"), shown(REVISION)),
         (
@@ -169,11 +176,11 @@ fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
         (shown("grpc_server_handled_total"), shown("grpc_server_started_total")),
         (shown("etcd_server_has_leader"), shown("etcd_server_leader_changes_seen_total")),
         (
-            known("what its own ID gets", 1),
+            known("the expected value for the member's own ID", 1),
             shown(&format!("etcd_server_id{{server_id={:x}}}", state.identity)),
         ),
         (
-            known("what following that member takes", has_other_leader.into()),
+            known("the minimum for a follower of that peer", has_other_leader.into()),
             shown(&format!("etcd_network_peer_received_bytes_total{{From={:x}}}", state.leader)),
         ),
     ];
@@ -216,7 +223,9 @@ fn health(page: &Operation, roles: &[&RaftState], report: &mut Report) {
     }
     report.count(&["healthy-without-leader"], 1);
     if roles.iter().all(|it| it.leader == 0) {
-        let text = format!("{path} passed, though the member had no leader at any time of it");
+        let text = format!(
+            "{path} passed, though the member had no leader at any time during the request"
+        );
         report.safety("healthy-without-leader", Evidence::of(&[page]), text);
     }
 }

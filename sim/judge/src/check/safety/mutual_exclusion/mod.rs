@@ -94,7 +94,9 @@ pub(in crate::check) fn check(
     let mut report = Report::new(checker);
     let rules = kind.rules();
     if !is_one_cluster(history) {
-        report.not_checked("contests: several clusters answered, each with revisions of its own");
+        report.not_checked(
+            "mutual exclusion: several clusters answered, each with revisions of its own",
+        );
         return report.finish();
     }
     let facts = Facts::of(history, kind);
@@ -122,8 +124,8 @@ pub(in crate::check) fn check(
     let seen = beliefs::count(history, &facts);
     if seen.overlaps + seen.unfenced > 0 {
         report.not_checked(format!(
-            "{} two clients believed they held the same {}, and {} came \
-             after their writer's token had ended: leases and clocks cannot prevent this",
+            "what clients believed: {} two clients believed they held the same {}, and {} came \
+             after the writer had lost it. Leases cannot prevent this without fencing",
             counted(seen.overlaps, "times"),
             rules.contest,
             counted(seen.unfenced, "unfenced writes")
@@ -138,8 +140,8 @@ fn ended(tenure: &Tenure<'_>, facts: &Facts<'_>, rules: &Rules, report: &mut Rep
     let late = |(revision, _): &&(i64, &Operation)| *revision >= end;
     if let Some((revision, operation)) = tenure.fenced.iter().find(late) {
         let text = format!(
-            "{} let a write through at revision {revision}, although its token {} had ended by \
-             revision {end}: {}",
+            "{} wrote at revision {revision}, although the key of its fencing token {} was deleted \
+             by revision {end}, as {} shows",
             describe::operation(operation),
             tenure.create_revision,
             describe::operation(shown_by)
@@ -148,8 +150,8 @@ fn ended(tenure: &Tenure<'_>, facts: &Facts<'_>, rules: &Rules, report: &mut Rep
     }
     if let Some((revision, operation)) = tenure.present.iter().find(late) {
         let text = format!(
-            "{} shows {:?} with token {} at revision {revision}, although it had ended by \
-             revision {end}: {}",
+            "{} shows {:?} with token {} at revision {revision}, although that key was deleted by \
+             revision {end}, as {} shows",
             describe::operation(operation),
             tenure.key,
             tenure.create_revision,
@@ -174,8 +176,8 @@ fn alone(tenure: &Tenure<'_>, facts: &Facts<'_>, rules: &Rules, report: &mut Rep
     let late = |(revision, _): &&(i64, &Operation)| *revision >= vacancy.revision;
     if let Some((revision, operation)) = tenure.fenced.iter().find(late) {
         let text = format!(
-            "{} let a write through at revision {revision} by token {create}, although the {} had \
-             passed on by revision {}: {}",
+            "{} wrote at revision {revision} with fencing token {create}, although the {} had a \
+             new holder by revision {}, as {} shows",
             describe::operation(operation),
             rules.contest,
             vacancy.revision,
@@ -224,8 +226,8 @@ fn grows(facts: &Facts<'_>, rules: &Rules, report: &mut Report) {
     for (operation, token) in entered {
         if let Some((revision, by)) = highest.before(operation).filter(|it| it.0 >= token) {
             let text = format!(
-                "{} entered a {} with token {token} after {} had been answered at revision \
-                 {revision}",
+                "{} contended for the {} and got token {token}, though {} had already returned \
+                 revision {revision}",
                 describe::operation(operation),
                 rules.contest,
                 describe::operation(by)

@@ -30,11 +30,11 @@ pub(in crate::check) fn check(history: &History, timeline: Option<&Timeline>) ->
             for operation in &reads {
                 local_read(operation, timeline, &mut report);
             }
-            let what = format!("local reads checked against {}", timeline.basis.name());
+            let what = format!("serializable reads checked against {}", timeline.basis.name());
             report.checked(rules::LOCAL_READS, reads.len(), &what);
         }
         None if !reads.is_empty() => report.not_checked(format!(
-            "what local reads ({}) say: no order of effects is known",
+            "the results of serializable reads ({}): no linearization is known",
             reads.len()
         )),
         None => {}
@@ -67,7 +67,7 @@ fn answered(
         None => return Some(("uncommitted-read", format!("revision {revision} never existed"))),
         Some(earliest_time) if earliest_time > operation.completed => {
             let text = format!(
-                "revision {revision} cannot have existed when it was answered, {} too early",
+                "it returned revision {revision} at least {} before that revision existed",
                 detsim_record::words::duration(earliest_time.0 - operation.completed.0)
             );
             return Some(("uncommitted-read", text));
@@ -80,8 +80,9 @@ fn answered(
     };
     let requested = requested_revisions(&operation.call, taken);
     if let Some(requested) = requested.into_iter().find(|&at| at > revision) {
-        let text =
-            format!("it was answered from revision {revision}, before the {requested} asked for");
+        let text = format!(
+            "it was answered from revision {revision}, below the requested revision {requested}"
+        );
         return Some(("wrong-local-read", text));
     }
     let expected = timeline.model.read_at(&operation.call, revision);
@@ -99,15 +100,16 @@ fn refused(operation: &Operation, refusal: Refusal, timeline: &Timeline) -> Opti
         Refusal::Compacted => {
             let compacted = timeline.compact_revision_by(operation.completed);
             let fits = requested.iter().any(|&at| at < compacted || at < 0);
-            (!fits).then(|| format!("nothing it asks for was compacted: only up to {compacted}"))
+            (!fits).then(|| format!("it failed as compacted; the compact revision is {compacted}"))
         }
         Refusal::FutureRevision => {
             let fits = requested.iter().any(|&at| at > 1);
-            (!fits).then(|| format!("it asks for no future revision; the newest is {newest}"))
+            (!fits).then(|| format!("it got a false future-revision error at revision {newest}"))
         }
         refusal => {
             let fits = timeline.model.refusals(&operation.call).contains(&refusal);
-            (!fits).then(|| format!("it was refused without reason: {}", refusal.text()))
+            (!fits)
+                .then(|| format!("it failed with an error that does not apply: {}", refusal.text()))
         }
     }
 }

@@ -126,7 +126,7 @@ fn held(
     });
     let Some((whole, log, entries)) = known else {
         return report.not_checked(format!(
-            "what {} holds: no log gives the expected content",
+            "the contents of {}: no raft log was recorded to compare them with",
             describe::operation(save)
         ));
     };
@@ -142,7 +142,8 @@ fn held(
     );
     if model.revision() != revision {
         let text = format!(
-            "{} claims index {} and holds revision {revision}; the model is at revision {} there",
+            "{} claims index {} and holds revision {revision}; the log up to that index implies \
+             revision {}",
             describe::operation(save),
             entries.len(),
             model.revision()
@@ -169,8 +170,8 @@ fn shared(history: &History, owners: &Owners<'_>, report: &mut Report) {
             |it: &&(&Operation, usize, &Reply)| it.1 <= at && it.2.header.cluster_id == cluster;
         if let Some((old, ..)) = answered.iter().find(is_old) {
             let text = format!(
-                "{} was not restored and {} was, and both answer as members of cluster {cluster:x}: \
-                 they take each other for their own",
+                "{} was not restored and {} was, and both answer as members of cluster \
+                 {cluster:x}, so they accept each other as peers",
                 describe::member(history, old.member),
                 describe::member(history, by.member)
             );
@@ -179,7 +180,7 @@ fn shared(history: &History, owners: &Owners<'_>, report: &mut Report) {
         report.checked(
             &["shared-cluster"],
             1,
-            "restored clusters checked against members that were left out",
+            "restored clusters checked against members that were not restored",
         );
     }
 }
@@ -271,8 +272,8 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
         if is_carried && reported.revision < before.revision && !found.contains(&reported.client) {
             found.push(reported.client);
             let text = format!(
-                "revision decreased for client {}: {} returned revision {}, and the cluster that \
-                 was restored since returns {}, in its answer to {}",
+                "revision decreased for client {}: {} returned revision {}, and after the restore \
+                 the cluster returns {}, in its answer to {}",
                 reported.client.0,
                 describe::operation(before.operation),
                 before.revision,
@@ -308,8 +309,8 @@ fn given_again(generations: &[Generation], report: &mut Report) {
             let first = given.entry(name).or_insert_with(|| token.clone());
             if first.key != token.key {
                 let text = format!(
-                    "token {} of {:?} was given to {:?}, and by the cluster that was restored \
-                     since to {:?}: fencing with that token admits both",
+                    "token {} of {:?} was given to {:?}, and after the restore again to {:?}: \
+                     fencing with that token admits both",
                     token.create_revision, token.contest, first.key, token.key
                 );
                 let evidence = Evidence::of(&[first.shown_by, token.shown_by]);

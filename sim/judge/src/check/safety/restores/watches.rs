@@ -41,8 +41,8 @@ pub(super) fn check(history: &History, owners: &Owners<'_>, report: &mut Report)
             let is_beyond = begun_at(history, generation).is_some_and(|begun| before.known > begun);
             if !is_refused && is_beyond && created.revision < before.known {
                 let text = format!(
-                    "{} resumes from revision {}, up to which {} had delivered all events, and is \
-                     accepted by a restored cluster that is at {}",
+                    "{} resumes from revision {}, where {} had left off. The restored cluster \
+                     accepts the watch, though it is only at revision {}",
                     describe::operation(operation),
                     watch.start_revision,
                     describe::operation(before.operation),
@@ -59,7 +59,7 @@ pub(super) fn check(history: &History, owners: &Owners<'_>, report: &mut Report)
         carried,
         "watches that resumed in a restored cluster",
     );
-    report.note(refused, "of them refused there");
+    report.note(refused, "resumed watches that the restored cluster refused");
 }
 
 /// The revision up to which a watch has delivered all events.

@@ -133,7 +133,7 @@ struct SetRead<'a> {
 pub(in crate::check) fn check(history: &History) -> CheckReport {
     let mut report = Report::new(Checker::SetFull);
     if !is_one_cluster(history) {
-        report.not_checked("elements: replies come from several clusters");
+        report.not_checked("set elements: replies come from several clusters");
         return report.finish();
     }
     let mut elements = Elements::of(history);
@@ -238,8 +238,8 @@ fn judge(known: &[(Element<'_>, Observations<'_>)], report: &mut Report) {
                     None => format!("key {key:?}"),
                 };
                 let text = format!(
-                    "{} lacks {what}, which was known {:.3} ms before it was invoked, when {} \
-                     returned; {}",
+                    "{} lacks {what}, which was known to exist {:.3} ms before this read was \
+                     invoked, when {} returned; {}",
                     describe::operation(absent),
                     absent.invoked.since(known.by.completed).as_secs_f64() * 1e3,
                     describe::operation(known.by),
@@ -257,7 +257,7 @@ fn judge(known: &[(Element<'_>, Observations<'_>)], report: &mut Report) {
     report.note(stable, "elements that every later read shows");
     report.note(unread, "elements that no later read covered");
     if !latest.is_zero() {
-        let what = "ms at most from knowing an element to a read without it";
+        let what = "ms was the longest time from confirming an element to a read that lacked it";
         report.note(latest.as_millis() as usize, what);
     }
 }

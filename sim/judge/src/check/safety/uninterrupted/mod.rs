@@ -66,7 +66,7 @@ impl<'a> Uninterrupted<'a> {
     pub fn compare(&self, other: &RunRecord, until: Time) -> Vec<Finding> {
         let mut findings = Vec::new();
         findings.extend(self.before(other, until).map(|what| {
-            let what = format!("{what}: until then the runs are identical");
+            let what = format!("{what}; the two runs must be identical until the crash");
             finding("another-run", Severity::Harness, what, Vec::new(), until)
         }));
         let after = [
@@ -93,7 +93,7 @@ impl<'a> Uninterrupted<'a> {
             };
             if !is_alike(operation, same, until) {
                 return Some(format!(
-                    "{} ended as `{}` without the crash, and with it {} as `{}`",
+                    "{} ended as `{}` without the crash, but with the crash {} ended as `{}`",
                     describe::operation(operation),
                     words::outcome(operation),
                     describe::operation(same),
@@ -147,8 +147,8 @@ impl<'a> Uninterrupted<'a> {
             if !is_same {
                 let differs = replicas::difference(&other.history, &other.internals, (first, it));
                 let what = format!(
-                    "entry {} had been applied before the crash, and leads to another state \
-                     since: {differs}",
+                    "entry {} had been applied before the crash, and leads to a different state \
+                     after it: {differs}",
                     it.index
                 );
                 return Some((what, vec![first.member, it.member]));
@@ -180,8 +180,8 @@ impl<'a> Uninterrupted<'a> {
             if let Some((was, is)) = keys::differing(model, revision, sample, &touched) {
                 let show = |kv: Option<&_>| kv.map_or("nothing".to_owned(), describe::key_value);
                 let what = format!(
-                    "{who} holds {} at the end, and in the uninterrupted run, at revision \
-                     {revision}, before the crash, it was {}",
+                    "{who} holds {} at the end, but at revision {revision}, before the crash \
+                     point, the run without the crash had {}",
                     show(is),
                     show(was)
                 );
@@ -239,7 +239,7 @@ impl<'a> Uninterrupted<'a> {
                 format!("voters {voters} and learners {learners}")
             };
             let what = format!(
-                "the cluster ends with {}, and uninterrupted with {}",
+                "the cluster ends with {}, but without the crash it ends with {}",
                 show(&theirs),
                 show(&ours)
             );

@@ -62,10 +62,7 @@ fn a_lost_key_is_found_even_if_the_script_never_reads_it() {
     });
     assert_eq!(rule(&findings), ["key-differs"]);
     let text = &findings[0].explanation;
-    assert!(
-        text.starts_with("n1 holds nothing at the end, and in the uninterrupted run"),
-        "{text}"
-    );
+    assert!(text.starts_with("n1 holds nothing at the end, but at revision"), "{text}");
     assert!(text.contains("\"kept\""), "{text}");
 }
 

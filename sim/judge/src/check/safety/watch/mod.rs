@@ -101,13 +101,14 @@ pub(in crate::check) fn check(
 fn not_checked(timeline: Option<&Timeline>, health: &Health<'_>, report: &mut Report) {
     if timeline.is_none() {
         report.not_checked(
-            "events against the state: no order of effects is known, so that gaps, wrong values \
-             and undelivered events go unseen",
+            "whether events match the writes: no linearization is known, so gaps, wrong values and \
+             undelivered events cannot be detected",
         );
     }
     if health.quiet_periods().is_empty() {
-        report
-            .not_checked("delivery: the run did not end healed, with members that must provide it");
+        report.not_checked(
+            "event delivery: the run did not end with all faults healed and a working quorum",
+        );
     }
 }
 
@@ -139,8 +140,8 @@ fn undelivered(
         "undelivered",
         Evidence { at: due.until, ..Evidence::of(&[operation]) },
         format!(
-            "{} through {} has not received the change of {:?} at revision {}, which was \
-             acknowledged more than {} ms before the end of the healed run",
+            "{} on {} has not received the change of {:?} at revision {}, which was acknowledged \
+             more than {} ms before the end of the fault-free period",
             describe::operation(operation),
             describe::member(history, operation.member),
             missing.kv.key,
@@ -170,7 +171,7 @@ fn progress(
             Evidence { at: due.until, ..Evidence::of(&[operation]) },
             format!(
                 "{} asks for progress every {} ms and has received nothing for the last {} ms of \
-                 the healed run",
+                 the fault-free period",
                 describe::operation(operation),
                 watch.request_progress_ms,
                 history.settings.recovery_within_ms

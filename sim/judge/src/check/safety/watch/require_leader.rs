@@ -88,7 +88,8 @@ impl<'a> Leaders<'a> {
                 !watch.require_leader || self.had_one(member, from, operation.completed);
             let exemption = exemption.filter(|_| watch.require_leader);
             if report.is_owed("needless-end", exemption) && is_needless {
-                let text = "ended for lack of a leader, though it had one or required none";
+                let text = "ended for lack of a leader, though its member had a leader or the \
+                            watch did not require one";
                 self.find("needless-end", operation, operation.completed, text, report);
             }
             return true;
@@ -105,7 +106,8 @@ impl<'a> Leaders<'a> {
         if report.is_owed("kept-without-leader", kept.map_or(slow, |(exemption, _)| exemption))
             && let Some((_, at)) = kept
         {
-            let text = "requires a leader and stays open, though its member has long had none";
+            let text = "requires a leader and stays open, though its member has had no leader for \
+                        longer than allowed";
             self.find("kept-without-leader", operation, at, text, report);
         }
         false

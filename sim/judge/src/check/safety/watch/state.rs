@@ -184,7 +184,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         self.stage = WatchPhase::Open;
         self.created = watched.message.revision;
         if self.watch.start_revision < 0 && !watched.message.canceled {
-            self.violate("not-refused", watched.at, "it begins with a negative revision");
+            self.violate("not-refused", watched.at, "its negative start revision was accepted");
         }
         if self.watch.start_revision == 0 {
             self.first = watched.message.revision + 1;
@@ -218,7 +218,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         let message = &watched.message;
         if message.canceled && message.compact_revision != 0 {
             if message.revision != 0 || !message.events.is_empty() {
-                let text = format!("its compaction notice is {}", show(message));
+                let text = format!("its compaction response is malformed: {}", show(message));
                 self.violate("cancel-reason", watched.at, &text);
             }
             return;
@@ -229,7 +229,8 @@ impl<'a, 'r> WatchState<'a, 'r> {
             self.violate("header", watched.at, &text);
         }
         if message.revision < self.header && !message.created {
-            let text = format!("a header says revision {} after {}", message.revision, self.header);
+            let text =
+                format!("the header revision fell to {} from {}", message.revision, self.header);
             self.violate("header", watched.at, &text);
         }
         // The `created` revision is read concurrently with the events, whose headers may be older.
@@ -282,7 +283,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         let (rule, instead) = if revision < self.first {
             ("resumable", format!("though it must receive changes from revision {} on", self.first))
         } else if revision <= self.progress {
-            ("bookmarkable", format!("after progress up to {}", self.progress))
+            ("bookmarkable", format!("after a progress notification at {}", self.progress))
         } else {
             let Some((last, is_complete)) = self.last else { return };
             if revision < last {
@@ -292,7 +293,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
             {
                 ("unique", "twice".to_owned())
             } else if revision == last && is_complete {
-                ("atomic", format!("after the response of revision {last}"))
+                ("atomic", format!("separately from the other events of revision {last}"))
             } else {
                 return;
             }
@@ -318,7 +319,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
             self.violate(
                 "is-create",
                 watched.at,
-                &format!("it received {}", describe_event(event)),
+                &format!("it received an impossible event: {}", describe_event(event)),
             );
         }
         if event.prev_kv.is_some() && !self.watch.prev_kv {
@@ -342,7 +343,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         let revision = event.kv.mod_revision;
         if let Some(skipped) = self.owed_before(revision) {
             let text = format!(
-                "it received {} without the change of {:?} at revision {}",
+                "it received {} but missed the earlier change of {:?} at revision {}",
                 describe_event(event),
                 skipped.kv.key,
                 skipped.kv.mod_revision
@@ -384,7 +385,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if timeline.earliest_time(revision).is_none_or(|earliest_time| earliest_time > watched.at)
             && !self.has_diverged
         {
-            let text = format!("it received {} before it can have happened", describe_event(event));
+            let text = format!("it received {} before that write happened", describe_event(event));
             self.violate("wrong-event", watched.at, &text);
         }
         self.previous(event, watched, timeline);
@@ -457,17 +458,18 @@ impl<'a, 'r> WatchState<'a, 'r> {
     fn progress(&mut self, watched: &Watched) {
         let reported = watched.message.revision;
         if !watched.message.events.is_empty() {
-            self.violate("bookmarkable", watched.at, "a progress report holds events");
+            self.violate("bookmarkable", watched.at, "a progress notification contains events");
         }
         if self.last.is_some_and(|(last, _)| reported < last) {
-            let text = format!("progress up to {reported} is reported after a later event");
+            let text = format!("a progress notification at {reported} followed a later event");
             self.violate("bookmarkable", watched.at, &text);
         }
         // It may have been meant for the stream's older watches (contract-api.md, section 3.8).
         let may_be_overtaken = self.watch.stream != 0 && reported <= self.created;
         if reported + 1 < self.first && !may_be_overtaken {
             let text = format!(
-                "progress up to {reported} is reported on a watch from revision {}",
+                "a progress notification has revision {reported}, but the watch starts at revision \
+                 {}",
                 self.first
             );
             self.violate("bookmarkable", watched.at, &text);
@@ -476,7 +478,8 @@ impl<'a, 'r> WatchState<'a, 'r> {
             && let Some(missing) = self.owed_before(reported + 1)
         {
             let text = format!(
-                "progress up to {reported} is reported without the change of {:?} at revision {}",
+                "a progress notification for revision {reported} arrived before the change of {:?} \
+                 at revision {}",
                 missing.kv.key, missing.kv.mod_revision
             );
             if may_be_overtaken && self.last.is_none() {
@@ -511,7 +514,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
             reason => reason.starts_with(REFUSED) && (message.created || self.may_have_auth()),
         };
         if !fits {
-            let text = format!("it was cancelled without reason: {}", show(message));
+            let text = format!("it was cancelled without a valid reason: {}", show(message));
             self.violate("cancel-reason", watched.at, &text);
         }
     }

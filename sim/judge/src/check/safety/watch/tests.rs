@@ -381,7 +381,7 @@ fn without_a_timeline_messages_are_checked_against_each_other() {
         script.watched(op, 60 + index as u64, message);
     }
     let report = check(&script.history, None, None);
-    assert!(report.not_checked[0].starts_with("events against the state"));
+    assert!(report.not_checked[0].starts_with("whether events match the writes"));
     assert_eq!(rules(report), ["unique", "header", "ordered"]);
 }
 

@@ -73,7 +73,8 @@ impl Promises<'_> {
         let drift = exemptions.find(|it| *it == Exemption::ClockDrift);
         if report.is_owed("compacted-early", drift) && revision > allowed {
             let text = format!(
-                "at {} ms the leader compacts revision {revision} by itself; with {}, it may compact up to {allowed}",
+                "at {} ms the leader compacts revision {revision} automatically; with {}, it may \
+                 compact only up to {allowed}",
                 at.0 / 1_000_000,
                 shown(retention)
             );
@@ -98,7 +99,8 @@ impl Promises<'_> {
                 let compacted = by_then.filter_map(compacts).max().unwrap_or(0);
                 if report.is_owed("compaction-missed", span.term.err()) && compacted < due {
                     let text = format!(
-                        "has had a working leader for {} ms, which has compacted up to revision {compacted}; with {}, {due} is due",
+                        "has had a working leader for {} ms, but history is compacted only up to \
+                         revision {compacted}; with {}, it should be compacted up to {due}",
                         end.since(span.since).as_millis(),
                         shown(retention)
                     );

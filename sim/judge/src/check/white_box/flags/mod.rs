@@ -31,7 +31,7 @@ pub(in crate::check) fn check(
 ) -> CheckReport {
     let mut report = Report::new(Checker::Flags);
     let Some(internals) = internals else {
-        report.not_checked("flags: the world shows no internals");
+        report.not_checked("flags: this world records no internal state");
         return report.finish();
     };
     let loads = internals.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
@@ -48,7 +48,7 @@ pub(in crate::check) fn check(
     }
     promises.progress_interval(&mut report);
     promises.token_ttl(&mut report);
-    report.note(internals.flags.len(), "processes held to their flags");
+    report.note(internals.flags.len(), "processes checked against their command-line flags");
     report.finish()
 }
 
@@ -100,8 +100,8 @@ impl Promises<'_> {
                 && now.log.snapshot.saturating_add(count) < applied
             {
                 let text = format!(
-                    "has its newest snapshot at index {}, and had applied {applied} {} ms before; \
-                     --snapshot-count is {count}",
+                    "has its newest snapshot at index {}, though it had applied index {applied} \
+                     already {} ms earlier; --snapshot-count is {count}",
                     now.log.snapshot,
                     now.at.since(then.at).as_millis()
                 );
@@ -215,7 +215,8 @@ impl Promises<'_> {
         if report.is_owed("unsafe-change", exemption) && running <= voters.len() / 2 {
             let (what, voters) = (describe::operation(operation), voters.len());
             let text = format!(
-                "{what} leaves {voters} voters, of which {running} run; --strict-reconfig-check is on"
+                "{what} leaves {voters} voters, of which only {running} are running; \
+                 --strict-reconfig-check is on"
             );
             report.safety("unsafe-change", Evidence::of(&[operation]), text);
         }

@@ -77,7 +77,8 @@ impl Promises<'_> {
         );
         if report.is_owed("token-kept", exemption) {
             let text = format!(
-                "{} presents a token that this member has not seen for {} ms; --auth-token-ttl is {} s",
+                "{} was served with a token that this member has not seen for {} ms; \
+                 --auth-token-ttl is {} s",
                 describe::operation(operation),
                 operation.invoked.since(used).as_millis(),
                 ttl.as_secs()
@@ -96,8 +97,10 @@ impl Promises<'_> {
             && !self.has_loaded(member, from, to)
         {
             let (what, since) = (describe::operation(operation), to.since(from).as_millis());
-            let text =
-                format!("{what} presents a token that this member has accepted {since} ms before");
+            let text = format!(
+                "{what} was refused for an invalid token, though this member had accepted the \
+                 token {since} ms earlier"
+            );
             report.safety("token-dropped", Evidence::of(&[last, operation]), text);
         }
     }

@@ -96,7 +96,7 @@ impl Log {
                     members.configure(entry.index, change, rules)
                 }
                 Command::ConfChange { what, change: None } => {
-                    return Err(format!("entry {} is `{what}`", entry.index));
+                    return Err(format!("entry {} cannot be replayed: `{what}`", entry.index));
                 }
                 Command::Attributes { member, name, client_urls } => {
                     members.publish(*member, name, client_urls)

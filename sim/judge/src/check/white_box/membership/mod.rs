@@ -34,12 +34,14 @@ type Logs = BTreeMap<u64, Log>;
 pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     let mut report = Report::new(Checker::Membership);
     let Some(internals) = internals else {
-        report.not_checked("members against the log: the world shows no internals");
+        report.not_checked(
+            "whether the membership matches the raft log: this world records no internal state",
+        );
         return report.finish();
     };
     let logs = logs(history, internals, &mut report);
     if internals.is_inferred {
-        report.not_checked("each member's configuration: the world shows only the log");
+        report.not_checked("each member's configuration: this world records only the raft log");
         if logs.is_empty() {
             report.not_checked("member lists: no log was recorded");
         }
@@ -114,7 +116,7 @@ fn configurations(history: &History, internals: &Internals, logs: &Logs, report:
                 (*index, voters, learners, "after")
             }
             RaftEvent::Loaded { index, voters, learners } => {
-                (*index, voters, learners, "in a database with the entries up to")
+                (*index, voters, learners, "after loading a database at")
             }
             _ => continue,
         };
@@ -125,8 +127,8 @@ fn configurations(history: &History, internals: &Internals, logs: &Logs, report:
         let due = (state.members.voters(), state.members.learners());
         if (voters, learners) != (&due.0, &due.1) {
             let text = format!(
-                "{how} index {index} {} has voters {} and learners {}; by the log they are {} and \
-                 {}, since index {}",
+                "{how} index {index}, {} has voters {} and learners {}; the log implies voters {} \
+                 and learners {} since index {}",
                 describe::member(history, fact.member),
                 identities(voters),
                 identities(learners),
@@ -137,8 +139,8 @@ fn configurations(history: &History, internals: &Internals, logs: &Logs, report:
             report.safety("wrong-configuration", evidence(), text);
         } else if matches!(fact.event, RaftEvent::Configured { .. }) && state.index != index {
             let text = format!(
-                "{} carries out the change at index {index}, which has no effect by the log: the \
-                 members are as they were since index {}",
+                "{} applies the membership change at index {index}, which it should have rejected: \
+                 the log implies no change since index {}",
                 describe::member(history, fact.member),
                 state.index
             );
@@ -180,7 +182,8 @@ fn ignored(history: &History, internals: &Internals, logs: &Logs, report: &mut R
             continue;
         }
         let text = format!(
-            "{} applies the change at index {index}, and its configuration stays as it was",
+            "{} applies the membership change at index {index}, but its configuration does not \
+             change",
             describe::member(history, applied.member)
         );
         let evidence = Evidence::internal(vec![applied.member], applied.at);
@@ -216,12 +219,12 @@ fn listed(
         return;
     }
     let by_the_log = match states.as_slice() {
-        [] => "by the log no such change took effect meanwhile".to_owned(),
+        [] => "the log shows no such change during the request".to_owned(),
         [state] => {
-            format!("by the log they are {} since index {}", state.members.words(), state.index)
+            format!("the log implies {} since index {}", state.members.words(), state.index)
         }
         [first, .., last] => format!(
-            "by the log they were {} from index {} on, and then others up to {} from index {} on",
+            "the log implies memberships from {} at index {} to {} at index {}, and none matches",
             first.members.words(),
             first.index,
             last.members.words(),
@@ -229,7 +232,7 @@ fn listed(
         ),
     };
     let text = format!(
-        "{} is answered that the members are {}; {by_the_log}",
+        "{} returned the members {}; {by_the_log}",
         describe::operation(operation),
         log::words(members)
     );

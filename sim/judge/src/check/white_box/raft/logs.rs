@@ -76,7 +76,8 @@ impl Raft<'_> {
             let who = self.name(fact.member);
             if first <= commit {
                 let text = format!(
-                    "{who} replaces its log from {first}, though it is committed up to {commit}"
+                    "{who} overwrites its log from index {first}, though its commit index is \
+                     {commit}"
                 );
                 self.violate("committed-replaced", vec![fact.member], fact.at, text);
             }

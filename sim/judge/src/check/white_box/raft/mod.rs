@@ -30,7 +30,7 @@ use crate::check::support::describe;
 pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     let mut report = Report::new(Checker::Raft);
     let Some(internals) = internals else {
-        report.not_checked("the world shows no internals");
+        report.not_checked("this world records no internal state");
         return report.finish();
     };
     let mut raft = Raft { history, report };
@@ -39,8 +39,8 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     raft.no_way_back(&internals.raft);
     if internals.is_inferred {
         let mut report = raft.report;
-        report.checked(&["election-safety", "term-monotone"], internals.raft.len(), "logged roles");
-        report.not_checked("votes, commit indices and the members' logs: servers log only roles");
+        report.checked(&["election-safety", "term-monotone"], internals.raft.len(), "role changes");
+        report.not_checked("votes, commit indices and raft logs: real servers log only roles");
         return report.finish();
     }
     raft.log(internals);
@@ -60,16 +60,16 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     let mut report = raft.report;
     report.checked(rules::RAFT_STATES, internals.raft.len(), "raft states");
     report.checked(rules::VOTES, internals.votes.len(), "votes that were sent");
-    report.checked(&["applied-order"], internals.applied.len(), "applications of entries");
+    report.checked(&["applied-order"], internals.applied.len(), "applied entries");
     count_facts(&internals.facts, &mut report);
     if internals.facts.is_empty() {
         report.not_checked(
-            "whether votes and entries are durable before they are promised, quorums, \
-             configurations, read indices, logs that are not applied: not recorded",
+            "the durability of votes and entries, quorums, configurations, read indices and \
+             unapplied entries: this run did not record them",
         );
     }
     report.not_checked(
-        "payloads of entries that are not applied, what happens within a step of a member",
+        "the payloads of unapplied entries, and intermediate states within one step of a member",
     );
     report.finish()
 }
@@ -77,14 +77,14 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
 /// Counts the facts of each kind that the rules check.
 fn count_facts(facts: &[RaftFact], report: &mut Report) {
     const KINDS: [(rules::Rules, &str); 10] = [
-        (&["ack-durable"], "acknowledgements against disks"),
-        (rules::COMMITS, "commits of leaders against quorums and disks"),
-        (rules::ELECTED, "elections against quorums and logs"),
+        (&["ack-durable"], "append acknowledgements checked against the follower's disk"),
+        (rules::COMMITS, "commits checked against the disks of a quorum"),
+        (rules::ELECTED, "elections checked for a quorum of votes and a complete log"),
         (rules::CONFIGURATIONS, "configurations"),
         (&["read-index"], "read indices"),
-        (&["log-matching"], "beginnings of terms in logs"),
-        (rules::RESUMED_LOGS, "logs that members started from against receipts"),
-        (rules::DATABASES, "databases that members started from against logs and receipts"),
+        (&["log-matching"], "first entries of terms compared between logs"),
+        (rules::RESUMED_LOGS, "logs at startup checked against what had been synced"),
+        (rules::DATABASES, "databases at startup checked against the log and what had been synced"),
         (rules::REPLACEMENTS, "replacements of log entries"),
         (rules::APPENDED_CHANGES, "configuration changes that leaders appended"),
     ];
@@ -135,7 +135,8 @@ impl Raft<'_> {
             let (known, by) = *leaders.entry(term).or_insert((claimed, state.member));
             if known != claimed {
                 let text = format!(
-                    "in term {} {} takes {claimed:x} for the leader, {} takes {known:x}",
+                    "in term {}, {} believes that {claimed:x} is the leader, but {} believes that \
+                     {known:x} is",
                     state.term,
                     self.name(state.member),
                     self.name(by)
@@ -193,7 +194,7 @@ impl Raft<'_> {
             }
             if state.commit > state.last_index {
                 let text = format!(
-                    "{} has committed {}, but its log ends at {}",
+                    "{} has commit index {}, but its log ends at index {}",
                     self.name(state.member),
                     state.commit,
                     state.last_index
@@ -211,7 +212,8 @@ impl Raft<'_> {
             let (term, by) = *terms.first(applied.cluster, applied.index, reported);
             if term != applied.term {
                 let text = format!(
-                    "at index {} {} applies an entry of term {}, {} one of term {term}",
+                    "at index {}, {} applies an entry of term {}, but {} applied one of term \
+                     {term}",
                     applied.index,
                     self.name(applied.member),
                     applied.term,
@@ -316,7 +318,7 @@ impl Raft<'_> {
             });
             if held.map(|state| state.last_index).max().unwrap_or(0) == 0 {
                 let text = format!(
-                    "the learner {voter:x} is promoted at index {}, and had no entry until then",
+                    "the learner {voter:x} is promoted at index {}, though its log is still empty",
                     entry.index
                 );
                 self.violate("promoted-unready", Vec::new(), entry.at, text);

@@ -41,8 +41,8 @@ impl Raft<'_> {
                 }
                 RaftEvent::ReadIndex { index, floor } if index < floor => {
                     let text = format!(
-                        "{} may serve linearizable reads at index {index}, though {floor} was \
-                         committed when it asked",
+                        "{} may serve linearizable reads at index {index}, though index {floor} \
+                         was already committed when it requested the read index",
                         self.name(fact.member)
                     );
                     self.violate("read-index", vec![fact.member], fact.at, text);
@@ -108,22 +108,22 @@ impl Raft<'_> {
             }
             if consistent < snapshot {
                 let text = format!(
-                    "{who} starts from a log that follows a snapshot at {snapshot}, and from a \
-                     database that holds the effects up to {consistent}"
+                    "{who} starts with a raft snapshot at index {snapshot}, but its database's \
+                     consistent index is only {consistent}"
                 );
                 broken("database-behind-snapshot", text);
             }
             if consistent > last {
                 let text = format!(
-                    "{who} starts from a database that holds the effects up to {consistent}, and \
-                     from a log that ends at {last}"
+                    "{who} starts from a database with consistent index {consistent}, but its log \
+                     ends at index {last}"
                 );
                 broken("database-ahead-of-log", text);
             }
             if consistent < promised {
                 let text = format!(
-                    "{who} starts from a database that holds the effects up to {consistent}; its \
-                     disk synced those up to {promised}"
+                    "{who} starts from a database with consistent index {consistent}, though it \
+                     had synced one with index {promised}"
                 );
                 broken("database-lost", text);
             }

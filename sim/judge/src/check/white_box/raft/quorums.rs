@@ -91,7 +91,7 @@ impl Raft<'_> {
                 RaftEvent::ChangeAppended { index, before, applied } if before > applied => {
                     let text = format!(
                         "{} appends a configuration change at index {index}, though it has applied \
-                         its log up to {applied} and the change before is at {before}",
+                         only up to index {applied} and the previous change is at {before}",
                         self.name(fact.member)
                     );
                     self.violate("one-change", vec![fact.member], fact.at, text);
@@ -117,8 +117,8 @@ impl Raft<'_> {
                     }
                     if entry_term != term {
                         let text = format!(
-                            "{} commits up to index {index} in term {term} by counting, though \
-                             the entry there is of term {entry_term}",
+                            "{} commits up to index {index} in term {term} by counting replicas, \
+                             though the entry there is of term {entry_term}",
                             self.name(fact.member)
                         );
                         self.violate("commit-old-term", vec![fact.member], fact.at, text);
@@ -141,8 +141,8 @@ impl Raft<'_> {
         let can_part = majority(before) + majority(voters) <= both;
         if !before.is_empty() && !voters.is_empty() && can_part {
             let text = format!(
-                "at index {index} {} goes from voters {} to {}, of which two majorities need not \
-                 overlap",
+                "at index {index}, {} changes its voters from {} to {}; an old and a new majority \
+                 need not overlap",
                 self.name(fact.member),
                 identities(before),
                 identities(voters)
@@ -178,7 +178,8 @@ impl Raft<'_> {
     ) {
         if (others, other_learners) != (voters, learners) {
             let text = format!(
-                "after index {index} {} has voters {} and learners {}, {} has {} and {}",
+                "after index {index}, {} has voters {} and learners {}, but {} has voters {} and \
+                 learners {}",
                 self.name(fact.member),
                 identities(voters),
                 identities(learners),
@@ -230,8 +231,8 @@ impl Raft<'_> {
         let held: Vec<_> =
             configured.voters.iter().copied().filter(|voter| counts(*voter)).collect();
         let text = format!(
-            "{} commits up to index {index} in term {term}, which of the voters {} only {} have on \
-             their disks (its own up to {durable}); learners are {}",
+            "{} commits up to index {index} in term {term}, but among the voters {} only {} have \
+             that entry on disk. The leader has synced up to index {durable}; learners are {}",
             self.name(fact.member),
             identities(configured.voters),
             identities(&held),

@@ -113,7 +113,7 @@ pub(super) fn explain(
 ) -> String {
     let who = describe::member(history, applied.member);
     let other = match known.member == applied.member {
-        true => "what it was before".to_owned(),
+        true => "its own earlier state".to_owned(),
         false => describe::member(history, known.member),
     };
     let since = since(internals, applied);
@@ -157,14 +157,14 @@ fn what(
     }
     if let Some(difference) = of(known.member) {
         let who = describe::member(history, known.member);
-        return format!("what {who} has wrong, {}", difference.what);
+        return format!("a part where {who} is wrong, namely {}", difference.what);
     }
     let state = |member: MemberIndex| {
         let samples = internals.samples.iter().filter(|it| it.member == member);
         samples.filter(|it| is_later(it.cluster, it.index)).min_by_key(|it| it.index)
     };
     let Some((one, other)) = state(applied.member).zip(state(known.member)) else {
-        return "a state that was not recorded".to_owned();
+        return "a part of the state that was not recorded".to_owned();
     };
     let members = row(one.members.iter(), other.members.iter(), |it| &it.id);
     let alarms = || one.alarms.iter().find(|it| !other.alarms.contains(it));
@@ -175,7 +175,7 @@ fn what(
             "members or alarms".to_owned()
         }
         None => match (alarms(), lacking()) {
-            (None, None) => "the history of its keys: what is current is the same".to_owned(),
+            (None, None) => "the history of its keys; the current values are equal".to_owned(),
             row => describe_part("alarms", row, alarm),
         },
     }

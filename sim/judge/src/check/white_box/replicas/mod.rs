@@ -43,7 +43,9 @@ pub(in crate::check) fn check(
             corrupt_alarms(internals, have_differed, &mut report);
             from_model.report(history, health, &mut report);
         }
-        None => report.not_checked("state at every applied index: the world shows no internals"),
+        None => {
+            report.not_checked("state at every applied index: this world records no internal state")
+        }
     }
     report.finish()
 }
@@ -122,7 +124,7 @@ fn corrupt_alarms(internals: &Internals, have_differed: bool, report: &mut Repor
         }
         let evidence = Evidence { at: entry.at, ..Evidence::default() };
         let text = format!(
-            "entry {} says that member {:x} is corrupt, and no two members ever differed",
+            "entry {} raises a CORRUPT alarm for member {:x}, though no two members ever differed",
             entry.index, alarm.member
         );
         report.safety("false-alarm", evidence, text);
@@ -168,7 +170,7 @@ fn digests(
     report.checked(
         &["replica-divergence"],
         compared - first.len(),
-        "applications compared by digest",
+        "state digests compared after applying an entry",
     );
     report.note(first.len(), "distinct log indices applied");
     rotten || !diverged.is_empty()
@@ -214,7 +216,7 @@ fn against_model(
     for (&cluster, log) in &logs {
         if log.iter().zip(1..).any(|(entry, index)| entry.index != index) {
             report.not_checked(format!(
-                "the state of cluster {cluster:x} against the model: its log is incomplete"
+                "whether the state of cluster {cluster:x} matches the model: its log is incomplete"
             ));
             continue;
         }
@@ -267,7 +269,7 @@ fn compare_revisions(
         differing.push(applied.member);
         let evidence = Evidence::internal(vec![applied.member], applied.at);
         let explanation = format!(
-            "after entry {} {} is at revision {}, and the log implies {expected}",
+            "after entry {}, {} is at revision {}, but the log implies {expected}",
             applied.index,
             describe::member(history, applied.member),
             applied.revision

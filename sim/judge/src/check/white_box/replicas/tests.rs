@@ -63,8 +63,8 @@ fn the_first_differing_index_is_named_once_for_each_incarnation() {
     assert_eq!(found[0].0, "replica-divergence");
     assert_eq!(
         found[0].1,
-        "n2 differs from n1 since entry 2 (a term begins) at 0.000 s, in a state that was not \
-         recorded"
+        "n2 differs from n1 since entry 2 (a term begins) at 0.000 s, in a part of the state that \
+         was not recorded"
     );
 }
 
@@ -134,7 +134,7 @@ fn members_agree_with_the_model() {
     for (corrupt, expected) in [
         (
             (|run| run.applied[1].revision = 4) as fn(&mut Internals),
-            "after entry 2 n1 is at revision 4, and the log implies 3",
+            "after entry 2, n1 is at revision 4, but the log implies 3",
         ),
         (
             |run| run.samples[0].keys[0].version = 1,
@@ -192,7 +192,7 @@ fn a_divergence_names_its_start_its_part_and_its_first_row() {
             |it| it.alarms.push(AlarmEntry { member: 0xab, alarm: Alarm::NoSpace }),
             "its alarms: NOSPACE of ab should not be there",
         ),
-        (|_| {}, "the history of its keys: what is current is the same"),
+        (|_| {}, "the history of its keys; the current values are equal"),
     ] {
         assert_eq!(restarted(corrupt), format!("{since}{part}"));
     }

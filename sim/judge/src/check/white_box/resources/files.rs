@@ -26,7 +26,7 @@ impl Process<'_> {
                     let waited = measurements.clock_ms.saturating_sub(since.clock_ms);
                     if u128::from(waited) > (PURGE_INTERVAL + TIMER_DELAY).as_millis() {
                         let text = format!(
-                            "has not purged its files for {waited} ms; it does every {} ms",
+                            "has not purged its files for {waited} ms; the purge interval is {} ms",
                             PURGE_INTERVAL.as_millis()
                         );
                         return self.find("purge-missed", measurements, &text, report);
@@ -59,18 +59,18 @@ fn excess(
     snapshot: Option<u64>,
 ) -> Option<String> {
     let (snapshots_max, segments_max) = measurements.files_max;
-    let kinds = [(files.snapshots, "snapshots"), (files.received, "databases of snapshots")];
+    let kinds = [(files.snapshots, "snapshots"), (files.received, "received snapshot databases")];
     for (count, what) in kinds {
         if snapshots_max > 0 && count > snapshots_max {
-            return Some(format!("has kept {count} {what}; {snapshots_max} are to be kept"));
+            return Some(format!("has kept {count} {what}; the limit is {snapshots_max}"));
         }
     }
     let is_free = snapshot.is_some_and(|snapshot| files.second_begins <= snapshot);
     let is_above = segments_max > 0 && files.segments > segments_max;
     (is_free && is_above).then(|| {
         format!(
-            "has kept {} segments of its log, the first of which no snapshot needs; {segments_max} \
-             are to be kept",
+            "has kept {} WAL segments, though no snapshot needs the oldest; the limit is \
+             {segments_max}",
             files.segments
         )
     })

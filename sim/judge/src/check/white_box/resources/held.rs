@@ -10,8 +10,8 @@ use crate::check::report::Report;
 type Count = fn(&Held) -> u64;
 
 const KINDS: [(&str, Count); 3] = [
-    ("pinned states of its database", |held| held.pins),
-    ("databases that it is receiving", |held| held.receipts),
+    ("open read views of its database", |held| held.pins),
+    ("partly received snapshot databases", |held| held.receipts),
     ("temporary files", |held| held.temporary_files),
 ];
 

@@ -56,7 +56,7 @@ pub(in crate::check) fn check(
 ) -> CheckReport {
     let mut report = Report::new(Checker::Resources);
     let Some(internals) = internals else {
-        report.not_checked("resources: the world shows no internals");
+        report.not_checked("resources: this world records no internal state");
         return report.finish();
     };
     for measurements in &by_process(&internals.measured) {
@@ -112,8 +112,8 @@ impl Process<'_> {
             let due = covered.saturating_sub(log.catchup_entries);
             if log.base < due {
                 let text = format!(
-                    "has the log in memory from index {} to {}, though its database covers {covered} \
-                     and {} entries are kept for slow followers",
+                    "has the log in memory from index {} to {}, though its database includes index \
+                     {covered} and only {} entries must be kept for slow followers",
                     log.base + 1,
                     log.last,
                     log.catchup_entries
@@ -128,7 +128,7 @@ impl Process<'_> {
         for measurements in self.measurements {
             let (streams, open) = measurements.streams;
             if streams > open {
-                let text = format!("has {streams} streams, and clients have {open}");
+                let text = format!("has {streams} streams, but clients have only {open} open");
                 return self.find("streams-kept", measurements, &text, report);
             }
             let (watchers, reported) = measurements.watchers;
@@ -154,8 +154,8 @@ impl Process<'_> {
         for measurements in self.measurements {
             if measurements.taken_behind > BEHIND_MAX {
                 let text = format!(
-                    "has accepted a write with {} committed entries to apply; above {BEHIND_MAX} \
-                     it refuses",
+                    "has accepted a write with {} committed entries still to apply; it must refuse \
+                     writes above {BEHIND_MAX}",
                     measurements.taken_behind
                 );
                 return self.find("backlog-exceeded", measurements, &text, report);
@@ -185,7 +185,8 @@ impl Process<'_> {
             }
             let (kept, awaited) = measurements.requests;
             if kept > awaited {
-                let text = format!("keeps {kept} requests, and clients wait for {awaited} answers");
+                let text =
+                    format!("keeps {kept} pending requests, but clients wait for only {awaited}");
                 return self.find("requests-kept", measurements, &text, report);
             }
             let (leases, times) = measurements.leases;
@@ -210,7 +211,9 @@ impl Process<'_> {
         let smaller = self.measurements.windows(2).filter(is_smaller).map(|pair| pair[0].at);
         let smaller = smaller.chain(defragmented.map(|it| it.invoked)).min();
         if smaller.is_some_and(|at| at <= above.at) {
-            return report.not_checked("a quota: the database was made smaller before");
+            return report.not_checked(
+                "the quota: the database was defragmented or shrank before it exceeded the quota",
+            );
         }
         let until = smaller.map_or(last.at, |at| at.min(last.at));
         for operation in of_member().filter(|it| it.invoked > above.at && it.completed <= until) {

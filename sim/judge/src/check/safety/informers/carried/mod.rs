@@ -162,7 +162,7 @@ impl<'a> Judge<'a> {
             // The per-cluster check reports messages that are wrong in themselves.
             if known.cache.receive(&watched.message).is_err() {
                 if is_carried {
-                    self.differs(operation, &known, "the events contradict it".to_owned());
+                    self.differs(operation, &known, "its events contradict the cache".to_owned());
                 }
                 return None;
             }
@@ -186,9 +186,9 @@ impl<'a> Judge<'a> {
             return false;
         }
         let text = format!(
-            "{} resumes with a cache that is at revision {known}, and is accepted by a restored \
-             cluster that began at revision {begun} and is at {}: it waits for revisions that \
-             others have had",
+            "{} resumes with a cache at revision {known}. The restored cluster accepts the watch, \
+             though it began at revision {begun} and is only at {}, so the cache will miss the \
+             changes in between",
             describe::operation(operation),
             created.revision
         );
@@ -217,8 +217,8 @@ impl<'a> Judge<'a> {
             .filter(|_| is_served && self.is_compacted(watch, generation));
         let Some(begun) = begun else { return false };
         let text = format!(
-            "{} is served from revision {}, although all below revision {begun} was compacted with \
-             the restore",
+            "{} is served from revision {}, although the restore marked all revisions below \
+             {begun} as compacted",
             describe::operation(operation),
             watch.start_revision
         );
@@ -247,8 +247,8 @@ impl<'a> Judge<'a> {
 
     fn differs(&mut self, operation: &Operation, known: &TrackedCache<'_>, difference: String) {
         let text = format!(
-            "{} resumes with a cache of another cluster, which at revision {} is not what the \
-             restored one holds: {difference}",
+            "{} resumes with a cache from before the restore, which differs from the restored \
+             cluster at revision {}: {difference}",
             describe::operation(operation),
             known.cache.known
         );
@@ -270,8 +270,8 @@ impl<'a> Judge<'a> {
             return;
         }
         let text = format!(
-            "{} was refused because history is gone, and client {} has not listed again within {} \
-             ms",
+            "{} was refused because its start revision is compacted, and client {} has not listed \
+             again within {} ms",
             describe::operation(operation),
             client.0,
             self.history.settings.recovery_within_ms
@@ -291,7 +291,7 @@ impl<'a> Judge<'a> {
         self.report.checked(
             &["stale-cache"],
             tally.compared,
-            "times a carried cache was checked against the state",
+            "comparisons of a cache from before a restore with the restored data",
         );
         self.report.finish()
     }

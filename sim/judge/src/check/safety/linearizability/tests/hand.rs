@@ -46,7 +46,7 @@ fn a_read_after_a_write_must_see_it() {
     assert_eq!(
         outcome.log.findings[0].explanation,
         "op 1 (get \"a\") does not see op 0 (put \"a\"=\"1\"), which had returned 0.010 ms before \
-         it was invoked"
+         the read was invoked"
     );
     assert_eq!(outcome.log.findings[0].operations, [OpId(0), OpId(1)]);
 }

@@ -136,7 +136,7 @@ fn calls_between_applications_are_reported_as_not_checked() {
              start all\nexpect all ready\nstart p\nwait 1s\nstart w\nwait 1s\nput k v\ncheck all\n"
         )
     };
-    let unchecked = "the calls of w to p, which is no member";
+    let unchecked = "the calls of w to p, which is not a cluster member";
     for options in worlds("proxied") {
         assert_prints(&workdir, &scenario("http"), &format!("{options} --json"), unchecked);
     }
@@ -206,7 +206,7 @@ fn a_known_defect_that_an_application_meets_is_named() {
     let etcd = etcdctl.with_file_name("etcd");
     let options = format!("--world sandbox --server etcd={}", etcd.display());
     let workdir = Workdir::new("known-to-apps");
-    assert_prints(&workdir, &scenario, &options, "failed by known defect 22209");
+    assert_prints(&workdir, &scenario, &options, "failed because of known defect 22209");
     assert_prints(&workdir, &format!("option accept=22209\n{scenario}"), &options, " 1  accepted");
 }
 

@@ -39,12 +39,13 @@ fn assert_has(text: &str, parts: &[&str]) {
 
 #[test]
 fn a_run_names_its_defect_and_the_release_with_the_fix() {
-    for (run, word) in [(labelled(1, false), "failed by"), (labelled(1, true), "accepted")] {
+    for (run, word) in [(labelled(1, false), "failed because of"), (labelled(1, true), "accepted")]
+    {
         assert_has(&json_line(&run, ""), &FACTS);
         for text in [story::render(&run, story::Detail::Brief), page::page(&run)] {
             assert_has(&text, &FACTS);
             assert_has(&text, &[&format!("{word} known defect 20418")]);
-            assert!(!text.contains("Nothing was found"));
+            assert!(!text.contains("No checker found"));
         }
     }
 }

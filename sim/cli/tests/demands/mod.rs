@@ -146,7 +146,8 @@ fn a_file_runs_on_its_own_server_unless_the_options_replace_it_aloud() {
     let workdir = team("own-world", &format!("# Server: etcd 3.6\n{PASSES}"));
     workdir.check("run ci", 2, &["needs a line like `# World: sandbox`"]);
     workdir.write("ci/it.scenario", &format!("# World: sandbox\n# Server: etcd 3.6\n{PASSES}"));
-    let remark = "names etcd 3.6 in the sandbox world, and the options chose the loop world";
+    let remark =
+        "asks for etcd 3.6 in the sandbox world, but the command line selected the loop world";
     workdir.check("run ci --world loop --strict", 6, &[remark]);
 
     let Some(etcd) = sandboxed_etcd(&workdir, "own-world") else { return };

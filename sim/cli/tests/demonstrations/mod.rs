@@ -12,7 +12,7 @@ fn a_scenario_that_expects_a_finding_says_it_and_writes_one_page() {
     std::fs::create_dir(workdir.0.join("scenarios")).unwrap();
     let output = workdir.run(&["run", COLLISION, "--seeds", "1..2", "--out", "it"]);
     let printed = text(&output.stdout);
-    assert!(output.status.success() && printed.contains(", as it expects\n"), "{printed}");
+    assert!(output.status.success() && printed.contains(", as expected\n"), "{printed}");
     let page = format!("it/{COLLISION}-1.html");
     assert!(printed.contains(&page) && workdir.0.join(page).is_file(), "{printed}");
 }
@@ -65,7 +65,7 @@ fn a_spent_budget_is_mentioned() {
     let script = "cluster n1\nstart all\nput a 1\nput k v\nget k; expect value=w\n";
     std::fs::write(workdir.0.join("it"), script).unwrap();
     let spent = text(&workdir.run(&["shrink", "it", "--budget", "1ns"]).stdout);
-    assert!(spent.contains("The budget of 1ns ran out") && spent.contains("put a"), "{spent}");
+    assert!(spent.contains("The time budget of 1ns ran out") && spent.contains("put a"), "{spent}");
     let small = text(&workdir.run(&["shrink", "it"]).stdout);
     assert!(!small.contains("ran out") && !small.contains("put a"), "{small}");
     assert!(small.contains("\nput k v"), "{small}");

@@ -48,7 +48,8 @@ impl Workdir {
 fn a_failure_stays_red_until_the_printed_line_is_pasted() {
     let workdir = team("nights");
     workdir.night(7, &["Night 1: red", "8 runs with seeds 1..4", &format!("New: {FAILURE}")]);
-    let printed = workdir.night(7, &["Night 2: red", "seeds 5..8", "Nothing since night 1"]);
+    let printed =
+        workdir.night(7, &["Night 2: red", "seeds 5..8", "Nothing has changed since night 1"]);
     let line = printed.lines().find(|line| line.contains("# first seen in night 1")).unwrap();
 
     workdir.write("detsim-acknowledged.txt", &line.replace("answer", "anwser"));

@@ -31,9 +31,9 @@ fn the_log_of_the_wals_is_the_witness_though_a_leaders_tail_was_overwritten() {
     let Some(run) = run("witness-of-wals", script) else { return };
     for expected in [
         "\"verdict\":\"passed\"",
-        "linearizable by witness of the log",
-        "logged roles",
-        "replicas: state at every applied index: the world shows no internals",
+        "linearizable in the order of the raft log",
+        "role changes",
+        "replicas: state at every applied index: this world records no internal state",
         "raft: votes, commit indices",
     ] {
         assert!(run.contains(expected), "`{expected}` is missing:\n{run}");

@@ -37,7 +37,7 @@ fn a_cluster_restored_from_a_real_etcd_snapshot_is_fully_checked() {
     assert_eq!(record.verdict, Verdict::Passed, "{:?} {}", record.findings, record.reason);
     let is_checked = |what: &str| record.checked.iter().any(|line| line.contains(what));
     assert!(is_checked("full states compared with the model's"), "{:?}", record.checked);
-    assert!(is_checked("linearizable by witness of the log, of restored cluster 1"));
+    assert!(is_checked("linearizable in the order of the raft log, in restored cluster 1"));
 }
 
 #[test]

@@ -5,12 +5,14 @@
 //! by holding the UDP port with the block's first number.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use detsim_harness::world::WorldError;
 use detsim_record::MemberIndex;
 use detsim_servers::Flags;
+use rustix::net::{self, AddressFamily, SocketType};
 
 /// The maximum number of members in a world.
 pub const MEMBERS_MAX: usize = 32;
@@ -141,12 +143,33 @@ impl Addresses {
 }
 
 fn is_free(port: u16) -> bool {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
+    probe(port).is_ok()
+}
+
+/// Binds a port without listening on it. A child that another thread spawns meanwhile inherits the
+/// socket, and a listening one would keep the port from the member that it is meant for.
+fn probe(port: u16) -> rustix::io::Result<OwnedFd> {
+    let socket = net::socket(AddressFamily::INET, SocketType::STREAM, None)?;
+    rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
+    net::sockopt::set_socket_reuseaddr(&socket, true)?;
+    net::bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, port)))?;
+    Ok(socket)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
     use super::*;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_probe_that_stays_open_keeps_no_member_from_its_port() {
+        let addresses = Addresses::find().unwrap();
+        let _inherited = probe(addresses.base).unwrap();
+        let _member = TcpListener::bind(addresses.peer(MemberIndex(0))).unwrap();
+        assert!(!is_free(addresses.base));
+    }
 
     #[test]
     fn simulated_addresses_become_local_ones() {

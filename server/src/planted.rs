@@ -1,4 +1,5 @@
-//! Historical bugs of etcd and raft behind named switches, to test the harness: each must be found.
+//! Planted defects: historical bugs of etcd and raft that can be switched on in detcd. They test
+//! the harness, which must find each of them.
 //!
 //! The names always exist so that scenarios and settings can refer to them; a defect can be
 //! switched on only in a build with the `planted` feature (`Config::defect`).

@@ -1,14 +1,14 @@
 //! Rows of the `key` bucket that are read from the database's file instead of being kept in memory.
 //!
-//! A `StoredRow` is shared by the store, which reads it, and the database's worker, which says
-//! where it is: in memory until its commit, then at an offset that changes whenever its leaf page
-//! is rewritten. A read holds the row's lock, so a page is not reused under a reader.
+//! The store reads a `StoredRow`, and the database worker updates its location. The row is in
+//! memory until its commit. It then has a file offset, which changes whenever its leaf page is
+//! rewritten. A read holds the row's lock, so the page is not reused during the read.
 //!
 //! A step of the member must not wait for the disk. It first **pins** the rows that it will read,
 //! which succeeds only if the page cache has them, and otherwise leaves the reading to a worker.
 //!
-//! All that have read a row share one copy, so clients that do not take their responses hold each
-//! value once, however many they are.
+//! All readers of a row share one copy of it. A value is therefore in memory only once, however
+//! many slow clients have it in a pending response.
 
 use std::convert::Infallible;
 use std::hash::{Hash, Hasher};

@@ -1,5 +1,5 @@
-//! The input is a list of patches to a valid database file, each an offset, a length and that many
-//! bytes. Meta page checksums are recomputed so that the fuzzer gets past them.
+//! Fuzzes the database reader. The input is a list of patches (offset, length, bytes) to a valid
+//! database file. Meta page checksums are recomputed so that the fuzzer gets past them.
 #![no_main]
 use std::sync::Arc;
 use std::sync::LazyLock;

@@ -1,5 +1,5 @@
-//! The input is a script for a running cluster: requests of clients, raft messages that no member
-//! sent, cuts, restarts and the passing of time. A member may stop with a reason, but not panic.
+//! Fuzzes a running cluster. The input is a script of client requests, forged raft messages,
+//! partitions, restarts and waits. A member may stop with an error, but must not panic.
 #![no_main]
 
 #[path = "../src/cluster.rs"]

@@ -1,4 +1,4 @@
-//! The input is a segment of a write-ahead log.
+//! Fuzzes the write-ahead log reader. The input is the content of one segment file.
 #![no_main]
 
 #[path = "../src/continued.rs"]

@@ -1,5 +1,5 @@
-//! The input is a list of records, each a type, a length and that many bytes. They are framed with
-//! correct checksums after a valid header, so that the fuzzer gets past the checksums.
+//! Fuzzes the write-ahead log reader. The input is a list of records (type, length, bytes). They
+//! get a valid header and correct checksums, so that the fuzzer gets past those checks.
 #![no_main]
 
 #[path = "../src/continued.rs"]

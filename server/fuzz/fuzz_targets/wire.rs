@@ -1,5 +1,5 @@
-//! The target of `server/wire/examples/fuzz` that `FUZZ_TARGET` names. Its valid messages are first
-//! added to the folder `FUZZ_CORPUS`.
+//! Runs a fuzz target from `server/wire/examples/fuzz` under libFuzzer. `FUZZ_TARGET` selects the
+//! target. Its valid sample messages are first written to the corpus folder, `FUZZ_CORPUS`.
 #![no_main]
 
 #[path = "../../wire/examples/fuzz/targets/mod.rs"]

@@ -1,5 +1,5 @@
-//! Three nodes with their logs and databases on disks in memory. Messages arrive and jobs finish at
-//! once, and time passes only in `run`.
+//! A three-member cluster for fuzzing, on in-memory disks. Messages and disk jobs complete
+//! instantly, and time passes only in `run`.
 
 use std::collections::VecDeque;
 use std::rc::Rc;

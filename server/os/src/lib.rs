@@ -1,5 +1,5 @@
-//! What the server needs of the operating system: files, mappings and resource usage. The member's
-//! crate has none of this, so it builds anywhere and has no `unsafe`.
+//! The server's access to the operating system: files, memory mappings and resource usage. It is a
+//! separate crate so that the core crate, `detcd`, is portable and has no `unsafe`.
 
 #[cfg(target_os = "linux")]
 pub mod disk;

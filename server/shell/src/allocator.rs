@@ -1,4 +1,4 @@
-//! What the process asks of its allocator, mimalloc.
+//! Makes the allocator, mimalloc, return freed memory to the operating system.
 #![allow(unsafe_code, reason = "the allocator has a C interface")]
 
 /// Returns to the operating system what this thread allocated and other threads have freed.

@@ -1,4 +1,4 @@
-//! The process around a member, and the tool for its files.
+//! The programs `detcd`, which runs a member on a real machine, and `detcdutl`, its `etcdutl`.
 //!
 //! One thread owns the sockets and the member, one writes the log, one owns the database, and a few
 //! run slow work. This crate has no etcd logic: `detcd::driver` decides how a member's outputs are

@@ -1,8 +1,8 @@
 //! JSON Web Tokens (RFC 7519): a token carries its user and expiry, and is signed. Every member
 //! with the same keys accepts it, even after a restart (contract-api.md, section 6.4).
 //!
-//! Each token carries the auth revision at which it was issued, and a client that reads or writes
-//! with an outdated revision must authenticate again. No token is older than its user's password.
+//! Each token carries the auth revision at which it was issued. A client that reads or writes with
+//! an outdated revision must authenticate again. A password change invalidates earlier tokens.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
-//! The logic shared by all drivers, whatever their threads, clocks and files: the rules that turn a
-//! member's outputs into disk jobs and peer traffic. Only `open` and the workers do I/O, and
-//! nothing reads a clock.
+//! A driver runs a member, in production or in simulation. This module has the logic that all
+//! drivers share: it turns a member's outputs into disk jobs and peer traffic. Only `open` and the
+//! workers do I/O, and nothing reads a clock.
 
 pub mod disk;
 pub mod node;

@@ -1,7 +1,8 @@
 //! The node: a member with its disk queue and its shutdown sequence, without I/O.
 //!
-//! Every driver runs this one. Its host owns threads and clocks, reports what has happened, calls
-//! `Node::step`, and performs the node's actions. A `Transport` connects it to clients and peers.
+//! Production and simulation run the same node. The calling code (the host) owns threads and
+//! clocks. It reports events, calls `Node::step`, and performs the resulting actions. A `Transport`
+//! connects the node to clients and peers.
 
 use bytes::Bytes;
 

@@ -1,5 +1,5 @@
-//! The lines that etcd's raft library logs when a member's role or leader changes. raft-rs has
-//! other words, so its own log is discarded and drivers derive these from `Note::Role`.
+//! Logs changes of role and leader in the words of etcd's raft library. raft-rs words them
+//! differently, so its log is discarded and these lines are derived from `Note::Role`.
 
 use crate::id::MemberId;
 use crate::member::io::{Note, Role};

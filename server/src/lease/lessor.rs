@@ -1,4 +1,4 @@
-//! All leases of a member.
+//! The lessor: a member's table of leases, as in etcd.
 
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};

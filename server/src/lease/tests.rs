@@ -1,4 +1,4 @@
-//! Leases: contract-api.md, section 4.
+//! Tests of leases (contract-api.md, section 4).
 
 use bytes::Bytes;
 use std::time::Duration;

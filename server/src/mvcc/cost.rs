@@ -1,5 +1,5 @@
-//! Upper bounds on what a request would cost, known before it runs. A member uses them to keep
-//! large requests out of its step.
+//! Computes an upper bound on a request's cost before it runs. A member hands costly requests to a
+//! worker, so that they do not block its event loop.
 //!
 //! The unit is a key visited, or a kibibyte that is hashed, copied or compared.
 

@@ -1,5 +1,5 @@
-//! Applying one request elsewhere, while the store goes on serving reads. A fork shares the store's
-//! persistent maps and starts its lists empty, so both forking and joining copy next to nothing.
+//! Forks the store, so that a worker can apply one large request while the original serves reads. A
+//! fork shares the store's copy-on-write maps, so forking and merging back copy almost nothing.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,6 @@
 //! Key space hashes, which members compare to detect corruption (contract-cluster.md, section 8.6):
-//! CRC-32C over the pairs of the `key` bucket as etcd stores them. A stored row counts with the
-//! checksum that it had when it was written or loaded, so hashing reads no file.
+//! CRC-32C over the pairs of the `key` bucket as etcd stores them. For a large row that is kept
+//! only on disk, a checksum cached in memory is used, so hashing reads no file.
 
 use std::sync::PoisonError;
 

@@ -1,6 +1,6 @@
-//! Pins the stored values that a request will read, so that it can run within a step. Each method
-//! gives `None` if one of them is not in the page cache, or if they are too many: a worker must
-//! then run the request.
+//! Loads ("pins") the on-disk values that a request will read, so that the request cannot block the
+//! member on the disk. Each method returns `None` if a value is not in the page cache, or if there
+//! are too many values. A worker must then run the request.
 
 use super::change::Change;
 use super::cost::units_of;

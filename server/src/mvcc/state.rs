@@ -1,4 +1,4 @@
-//! What a store and its views share: persistent maps that are cloned in constant time.
+//! The data of the MVCC store and its read views: copy-on-write maps that clone in constant time.
 //!
 //! `keys` holds every version of every key. The same changes are also kept in revision order: in
 //! `base` (sparse, older than the last finished compaction), then in `log` (complete, the rest).

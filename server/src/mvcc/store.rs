@@ -1,5 +1,5 @@
-//! The store that entries are applied to, in the same way on every member: reads, compaction and
-//! history here, puts, deletes and transactions in `apply`.
+//! The MVCC store, to which every member applies log entries identically. This file has reads,
+//! compaction and history. Puts, deletes and transactions are in `apply`.
 
 use bytes::Bytes;
 use std::cell::Cell;

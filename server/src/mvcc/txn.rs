@@ -1,5 +1,5 @@
-//! Transactions: which path is taken, and what it must satisfy before anything is executed
-//! (contract-api.md, section 2.8).
+//! Selects the branches that a transaction takes, and validates their operations before any of them
+//! runs (contract-api.md, section 2.8).
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,4 @@
-//! A store pinned at a revision.
+//! A read-only view of the store at one revision, which later writes do not affect.
 
 use super::Change;
 use super::hash;

@@ -1,7 +1,7 @@
-//! Commands that touch too many keys for one step, such as the deletion of a large prefix, or that
-//! must wait for a value on the disk. Such a command runs on a fork of the store, on any thread.
-//! The state stays as it was, and serves reads, until it joins the result. The effect is that of
-//! `State::apply`, so members may differ in which way they take.
+//! Applies slow commands on a worker: those that touch many keys, such as deleting a large prefix,
+//! and those that must read a value from disk. The worker uses a copy-on-write fork of the store.
+//! The original serves reads until the result is merged back. The effect equals that of
+//! `State::apply`, so members need not agree on which commands to fork.
 
 use std::hash::{Hash, Hasher};
 

@@ -9,9 +9,9 @@
 //!   and `--force-new-cluster` can leave those of removed members (etcd-io/etcd#20967).
 //! * 3.4 writes rows without advancing the consistent index.
 //!
-//! A member reads only the database, so that is repaired first. Once it has a storage version,
-//! which 3.6 introduced, etcd too reads only the database, and only promotions are repaired.
-//! Invariant: a database that detcd wrote needs no repair.
+//! detcd reads its membership only from the database, so it repairs the database first. If the
+//! database has a storage version (3.6 and later), etcd too trusts it, and only learner promotions
+//! are repaired. Invariant: a database that detcd wrote needs no repair.
 
 use std::collections::{BTreeMap, BTreeSet};
 

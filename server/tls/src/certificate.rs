@@ -1,5 +1,5 @@
-//! Certificates as etcd sees them. `x509-parser` decodes them, and is made to tolerate errors;
-//! `parse` adds the checks that Go makes when it parses one.
+//! Parses X.509 certificates as strictly as etcd does. The `x509-parser` crate decodes them
+//! leniently, and `parse` adds the checks that Go's parser makes.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

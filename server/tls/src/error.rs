@@ -1,4 +1,4 @@
-//! The error of everything that reads or checks keys and certificates.
+//! The error type for reading and verifying keys and certificates.
 
 /// What is wrong with a key, a certificate or a file of them, and often how to put it right.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! Two sessions that talk to each other in memory.
+//! Tests of TLS between a client session and a server session, connected in memory.
 
 use detcd::config::flags::parse;
 use rcgen::{

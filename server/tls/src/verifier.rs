@@ -1,5 +1,5 @@
-//! What a handshake asks about the remote certificate: whether it is acceptable, and whether the
-//! remote end has its key.
+//! Verifies the remote certificate in a TLS handshake: the certificate must be acceptable, and the
+//! remote end must prove that it has the private key.
 
 use std::sync::{Arc, OnceLock};
 

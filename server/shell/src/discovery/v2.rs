@@ -1,5 +1,5 @@
-//! The registry of `--discovery`, which etcd 3.5 and 3.6 have: a directory of the v2 keys API. It
-//! holds `_config/size` and a key for each member, as the prefix of v3 discovery does.
+//! v2 discovery (`--discovery`, in etcd 3.5 and 3.6). The registry is a directory in another etcd's
+//! v2 keys API. As in v3 discovery, it holds `_config/size` and one key per member.
 
 use std::io;
 

@@ -1,6 +1,6 @@
-//! Asks the system's resolver for the hosts that the process dials, and for those that the member
-//! compares. A dialed host has at most one lookup in flight, on its own thread, so that constant
-//! redials of a dead peer do not delay other lookups. Nothing is cached.
+//! Resolves host names with the system's resolver, to dial peers and to compare peer URLs. Each
+//! dialed host has at most one lookup in flight, on its own thread, so that constant redials of a
+//! dead peer do not delay other lookups. Nothing is cached.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,6 +1,6 @@
-//! Metrics of single file operations. Storage has no clock, and a worker's job covers much more
-//! than one operation, so they are taken at the disk. Only log segments and incoming databases are
-//! wrapped.
+//! Wraps the disk to time individual writes and syncs for the metrics. They are timed here because
+//! storage code has no clock, and a worker's job spans many operations. Only WAL segments and
+//! databases received from a leader are timed.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,6 +1,6 @@
-//! Both servers go through the same faults under a real Prometheus, and the same alerts fire. The
-//! test takes minutes, and runs only where `DETCD_PROMETHEUS` names the program, with `promtool`
-//! beside it. The slow disk needs `strace`.
+//! Tests that detcd and etcd fire the same Prometheus alerts under the same faults. The test takes
+//! minutes. It runs only if `DETCD_PROMETHEUS` is the path of Prometheus, with `promtool` in the
+//! same folder. The slow-disk fault needs `strace`.
 
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -1,4 +1,5 @@
-//! The feature gates that load balancers and firewalls rely on, and the address of a host.
+//! Tests of the feature gates for health status during defragmentation and for the source address
+//! of peer connections. Also tests which address a member advertises by default.
 
 use std::net::{IpAddr, TcpListener};
 

@@ -1,4 +1,4 @@
-//! The log has the messages of a real etcd, and for slow requests and compactions its fields too.
+//! Tests that detcd logs etcd's messages, with etcd's fields for slow requests and compactions.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

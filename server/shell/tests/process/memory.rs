@@ -1,5 +1,5 @@
-//! Values stay in the database's file, where the kernel can reclaim their memory: after they are
-//! written, in a member that has received them, and after a defragmentation.
+//! Tests that large values stay in the database file instead of on the heap: after a write, after a
+//! member receives them from a peer, and after a defragmentation.
 
 use std::os::unix::fs::FileExt;
 

@@ -1,4 +1,4 @@
-//! Metrics have the same names, types and labels as those of a real etcd in the same cluster.
+//! Tests that detcd's metrics have the same names, types and labels as those of a real etcd.
 
 use std::collections::BTreeSet;
 use std::io::Read;

@@ -1,4 +1,4 @@
-//! etcd's own `grpc-proxy` and `gateway` in front of detcd, which has neither.
+//! Tests that etcd's `grpc-proxy` and `gateway` work in front of detcd, which has no such commands.
 
 use std::net::TcpStream;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Startup differences that `tests/conformance/differences` lists, checked on both servers.
+//! Tests of the differences at startup between detcd and etcd (`tests/conformance/differences`).
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! The small commands of `detcdutl`.
+//! Tests of the minor commands of `detcdutl`.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

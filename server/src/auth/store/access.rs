@@ -1,4 +1,4 @@
-//! What a caller may do, by the roles of its user.
+//! Checks a caller's permissions against the roles of its user.
 
 use std::collections::BTreeSet;
 

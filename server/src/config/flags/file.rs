@@ -1,8 +1,8 @@
 //! Settings from a configuration file, which the driver has read as JSON.
 //!
-//! A file is not a command line in another syntax. etcd decodes it with Go's `encoding/json`: keys
-//! match in any case, null leaves the default, and no value is converted to another type. Checks
-//! that belong to the flags' parsers do not apply, and a few defaults differ.
+//! The file's rules differ from the command line's, because etcd decodes it with Go's
+//! `encoding/json`. Keys are case-insensitive, null leaves the default, and values are never
+//! converted to another type. The flag parsers' checks do not apply, and a few defaults differ.
 
 #[cfg(test)]
 mod tests;

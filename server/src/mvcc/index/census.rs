@@ -1,9 +1,9 @@
-//! Counting the keys of a range. Every page of a list reports how many keys are left, so a count
-//! that walked the range would make the list quadratic.
+//! Counts the keys in a range without visiting them all. Each page of a paginated list reports the
+//! number of remaining keys, so visiting them would make the list quadratic.
 //!
-//! A subtree's count of live keys also holds at every revision since a key in it was last created
-//! or deleted. A count at an older revision, as for the later pages of a list, descends only into
-//! the subtrees where that has happened since. Updates change no census.
+//! Each subtree keeps a census: its number of live keys, and the last revision that created or
+//! deleted one. A count at an older revision descends only into subtrees whose census has changed
+//! since. Updating an existing key changes no census.
 
 use std::ops::Bound;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Compaction: contract-api.md, section 2.9.
+//! Tests of compaction (contract-api.md, section 2.9).
 
 use super::language::World;
 use crate::api::ApiError;

@@ -1,4 +1,4 @@
-//! What requests cost, in keys visited.
+//! Tests of how many keys each kind of request visits.
 
 use super::language::World;
 use crate::mvcc::Counting;

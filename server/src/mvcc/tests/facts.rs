@@ -1,4 +1,4 @@
-//! Ranges, puts and deletes: contract-api.md, sections 2.1 to 2.7.
+//! Tests of ranges, puts and deletes (contract-api.md, sections 2.1 to 2.7).
 
 use super::language::World;
 use crate::api::ApiError;

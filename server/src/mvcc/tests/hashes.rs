@@ -1,4 +1,4 @@
-//! Hashes of the key space: contract-cluster.md, section 8.6, with its vectors.
+//! Tests of key space hashes, with the test vectors of contract-cluster.md, section 8.6.
 
 use super::language::World;
 use crate::api::ApiError;

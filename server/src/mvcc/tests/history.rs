@@ -1,4 +1,4 @@
-//! The history as watchers read it, and restoring a store from the `key` bucket.
+//! Tests of reading a store's history for watchers, and of restoring a store from the `key` bucket.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -1,4 +1,4 @@
-//! Transactions: contract-api.md, sections 2.2 and 2.8.
+//! Tests of transactions (contract-api.md, sections 2.2 and 2.8).
 
 use super::language::{World, parse, show};
 use crate::api::check::{is_read_only, is_serializable};

@@ -1,4 +1,4 @@
-//! Databases in etcd's own file format.
+//! The storage engine that keeps the database in etcd's file format, bbolt.
 use std::sync::{Arc, Weak};
 
 use super::engine::{Chunk, Database, DatabaseError, Engine, Pinned};

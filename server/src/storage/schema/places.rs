@@ -1,4 +1,5 @@
-//! Tells the stored rows of the `key` bucket where in the database's file they are.
+//! Tracks the file offset of each large row that is kept only on disk (`StoredRow`), and updates
+//! the offset when a commit moves the row.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -1,4 +1,4 @@
-//! Mutation of valid messages.
+//! Generates fuzz inputs by mutating valid messages.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;

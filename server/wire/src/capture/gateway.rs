@@ -1,5 +1,5 @@
-//! The JSON gateway over HTTP/1. Calls are numbered in the order of their requests, and are
-//! answered in that order.
+//! Decodes captured JSON gateway traffic over HTTP/1. Calls are numbered in request order, and
+//! responses are matched to them in that order.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! gRPC over HTTP/2. A call's number is that of its stream.
+//! Decodes captured gRPC traffic. A call is identified by its HTTP/2 stream ID.
 
 use std::collections::BTreeMap;
 

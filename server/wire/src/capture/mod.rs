@@ -1,5 +1,5 @@
-//! Reads the calls on a client's connection from outside, as a packet capture would: gRPC, and the
-//! JSON gateway over HTTP/1. It takes no part in the connection.
+//! Passively decodes the calls on a client's connection, as a packet capture tool would. It
+//! understands gRPC, and the JSON gateway over HTTP/1.
 
 mod gateway;
 mod grpc;

@@ -1,8 +1,8 @@
-//! Bounds the memory of a connection's unsent answers by delaying calls, and never by failing them.
+//! Backpressure: limits a connection's unsent responses by delaying calls, never by failing them.
 //!
-//! The answer to a write cannot be made again, so a write waits for room before the member gets it,
-//! and is then always answered. A read starts at once, as its size is unknown. If its answer finds
-//! no room, that is dropped, and the read waits until it can be repeated.
+//! A write cannot be repeated, so it waits for buffer space before the member executes it. A read
+//! starts at once, because the size of its response is unknown. If the response does not fit, it is
+//! dropped, and the read is repeated when there is space.
 
 use std::collections::BTreeSet;
 

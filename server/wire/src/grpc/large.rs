@@ -1,6 +1,6 @@
-//! Responses with more keys than a step may visit, up to millions in one transaction. A message
-//! begins with its length, so each is measured in slices before its connection gets it; and what
-//! its client does not read is freed in slices.
+//! Keeps responses with very many keys, up to millions, from blocking the event loop. A gRPC
+//! message starts with its length, which is computed here a batch of keys at a time. If the client
+//! abandons the response, its memory is also freed in batches.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,5 +1,5 @@
-//! Measures, encodes and frees large responses part by part. A list of a hundred megabytes thus
-//! holds up nobody else, and is never in memory twice. The bytes are those that `prost` makes.
+//! Sizes, encodes and frees large responses incrementally. A 100 MB list therefore blocks no other
+//! client, and is never in memory twice. The encoding is identical to `prost`'s.
 
 use std::collections::VecDeque;
 use std::vec;

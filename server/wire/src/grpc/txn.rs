@@ -1,5 +1,5 @@
-//! Counts the operations of a transaction before it is decoded. Two bytes of a message can become
-//! a hundred in memory, and nesting lets a million operations past `--max-txn-ops`.
+//! Counts a transaction's operations before decoding it, to bound memory use. Two encoded bytes can
+//! decode to a hundred, and `--max-txn-ops` does not limit the total of nested transactions.
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 

@@ -1,4 +1,4 @@
-//! What is kept of a unary call until it is known whether it was slow.
+//! The details of a finished unary call that the slow-request log needs.
 
 use bytes::Bytes;
 use detcd::api::Response;

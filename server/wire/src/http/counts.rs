@@ -1,4 +1,4 @@
-//! Calls of the gateway count as gRPC calls, because etcd's gateway is a client of its gRPC server.
+//! Counts JSON gateway calls in the gRPC metrics, as etcd does: its gateway is a gRPC client.
 
 use detcd::api::Code;
 

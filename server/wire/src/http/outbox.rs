@@ -1,4 +1,4 @@
-//! A connection's output, in which large messages are encoded only when their turn has come.
+//! An HTTP connection's send queue. A large message is encoded only when it reaches the front.
 
 use std::collections::VecDeque;
 

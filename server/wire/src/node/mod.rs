@@ -1,5 +1,5 @@
-//! The node with its transport of bytes, without I/O. The host owns the sockets, threads and
-//! clocks: it reports events to the node and performs the node's actions.
+//! Combines a member's node (`detcd::driver`) with the wire protocols, without I/O. The caller owns
+//! the sockets, threads and clocks: it reports events to the node and performs the node's actions.
 
 mod clients;
 mod metrics;

@@ -2,8 +2,8 @@
 //! call, and `apply request took too long` for a read or a write that kept the store busy. Neither
 //! shows a value or a password.
 //!
-//! A write or a read-only transaction that runs within a step is bounded by the step's budget, so
-//! only those that become work are timed. A range is timed as a whole call, as in etcd.
+//! Writes and read-only transactions are timed only if they run on a worker, because the others
+//! have a small, bounded cost. A range is timed as a whole call, as in etcd.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

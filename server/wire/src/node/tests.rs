@@ -1,4 +1,4 @@
-//! Node behavior that the process tests cannot observe.
+//! Tests of node behavior that cannot be observed from outside a `detcd` process.
 
 use detcd::config::flags::parse;
 use detcd::storage::backend::Cause;

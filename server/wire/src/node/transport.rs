@@ -1,4 +1,4 @@
-//! The node's transport of bytes: client and peer connections, and what they count and trace.
+//! The node's production `Transport`: all client and peer connections, with metrics and tracing.
 
 use detcd::config::{CompatVersion, Config};
 use detcd::driver::disk::DiskEvent;

@@ -1,5 +1,5 @@
-//! Host names in peer URLs. Each program runs in namespaces of its own, with loopback as its only
-//! network and a file of the test as its only source of names, so no name server is ever asked.
+//! Tests of host names in peer URLs. Each server runs in its own Linux namespaces, with only a
+//! loopback network and a hosts file that the test writes, so no DNS server is queried.
 
 use std::fs::File;
 use std::io::Write;

@@ -1,9 +1,9 @@
-//! Replaces etcd by detcd, member by member, in clusters with a past, and then goes back.
+//! Tests a rolling replacement of etcd by detcd, and back, in clusters that have been in use.
 //!
-//! `DETCD_REPLACE="3.5.0 3.5.16 3.6 3.5.16/3.6"` names the releases, each with the
-//! `--compat-version` if that is not its own. Without it these tests are skipped: they take
-//! minutes, and most of that is waiting. With `DETCD_FIXTURES=DIR` they also keep a member's
-//! directory as etcd left it, for `tests/fixtures/directories`.
+//! The tests take minutes, and run only if `DETCD_REPLACE` lists etcd releases, as in
+//! `"3.5.0 3.6 3.5.16/3.6"`. A version after a slash is detcd's `--compat-version`. With
+//! `DETCD_FIXTURES=DIR`, they also save a data directory that etcd wrote, for
+//! `tests/fixtures/directories`.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! TLS admission. Where a test also runs a real etcd, both must decide alike.
+//! Tests of which TLS connections are accepted. Some also check that a real etcd decides the same.
 
 use std::collections::BTreeMap;
 use std::fs::File;

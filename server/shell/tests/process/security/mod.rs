@@ -1,4 +1,4 @@
-//! Tests of who is let in: certificates and their chains, the roles of ports, and tokens.
+//! Tests of access control: certificates and their chains, what each port serves, and tokens.
 
 mod certificates;
 mod chains;

@@ -1,5 +1,5 @@
-//! The flags, variables and files to start with. `values.txt` has the values for single settings,
-//! `starts.txt` whole configurations.
+//! The flags, environment variables and configuration files that the startup tests try.
+//! `values.txt` has values for single settings, and `starts.txt` has whole configurations.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,5 @@
-//! What etcd starts with, detcd starts with, and means the same by it; what etcd refuses, detcd
-//! refuses. Both are started with every flag, variable and key, in a network namespace.
+//! Tests that detcd accepts and rejects the same settings as etcd, with the same effects. Both are
+//! started with every flag, environment variable and configuration key, in a network namespace.
 //!
 //! By default a sample is compared. `DETCD_EVERY_SETTING=1` compares everything, in some minutes.
 

@@ -1,4 +1,4 @@
-//! What keys mean and how errors read. The process tests compare every key with etcd.
+//! Tests of the configuration file's keys and errors. The process tests compare each key with etcd.
 
 use serde_json::json;
 

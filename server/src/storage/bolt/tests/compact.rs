@@ -1,4 +1,4 @@
-//! Defragmentation.
+//! Tests of database defragmentation.
 
 use super::*;
 use crate::storage::bolt::check;

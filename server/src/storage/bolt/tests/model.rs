@@ -1,4 +1,4 @@
-//! Random transactions against a map.
+//! Runs random transactions on the database and on an in-memory map, and compares the results.
 
 use super::*;
 use crate::storage::bolt::{BoltError, check};

@@ -1,4 +1,4 @@
-//! The client port.
+//! Fuzz targets for the protocols of the client port.
 
 use std::io::Write;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The peer port, from both of its ends.
+//! Fuzz targets for the peer protocol, on both the dialing and the accepting side.
 
 use bytes::{Bytes, BytesMut};
 use detcd::config::CompatVersion;

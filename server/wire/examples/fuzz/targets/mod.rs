@@ -1,5 +1,5 @@
-//! The parsers of network input. For any bytes: nothing panics, the result does not depend on how
-//! the input is split, and whatever was parsed survives a round trip.
+//! Fuzz targets for the parsers of network input. For any input, nothing may panic, the result must
+//! not depend on how the input is split, and parsed messages must survive a round trip.
 
 mod clients;
 mod frames;

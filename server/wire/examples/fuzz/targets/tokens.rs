@@ -1,4 +1,4 @@
-//! The tokens that clients send.
+//! The fuzz target for authentication tokens.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Raft messages that pass their stream without being encoded, for hosts whose sockets can carry
-//! them as they are. All else about the stream stays: its dial, its keep-alives and its timeouts.
+//! Lets the simulator pass raft messages between members without encoding them, which is faster.
+//! The peer stream is still dialed, kept alive and timed out as in production.
 
 use detcd::id::MemberId;
 use detcd::proto::raftpb::MessageType;

@@ -1,5 +1,5 @@
-//! The chains of the comparison: each variation alone, with etcd's verdict on a client that
-//! presents it, and variations combined at random.
+//! The certificate chains that are presented to detcd and etcd. Each variation of a chain is listed
+//! with etcd's verdict on a client that presents it. Variations are also combined at random.
 //!
 //! A verdict is `+` for accepted, `-` for rejected, and `!` for rejected by detcd alone.
 //! With `?`, it depends on the version of TLS.

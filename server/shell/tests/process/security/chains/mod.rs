@@ -1,8 +1,8 @@
 //! Generated certificate chains, presented to detcd and to a real etcd: by clients, by peers that
 //! connect, and by peers that are dialed. Both must accept the same ones, except for weak RSA keys.
 //!
-//! One server trusts the CAs of all chains, which have names of their own, so it is started once.
-//! `DETCD_CHAINS_SEED` selects other random combinations.
+//! The CAs of all chains have distinct names, so one server can trust them all and is started only
+//! once. `DETCD_CHAINS_SEED` selects other random combinations.
 
 mod cases;
 mod forge;

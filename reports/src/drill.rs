@@ -1,5 +1,6 @@
-//! The report of a recovery drill, for a terminal and as a page: what a backup holds, how its
-//! restores went, and whether it is usable. It names key prefixes, but no whole key and no value.
+//! Reports a restore drill, as text and as HTML: what the backup contains, how its simulated
+//! restores went, and whether it is usable. The report shows key prefixes, but no full key or
+//! value.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};

@@ -1,8 +1,8 @@
 //! The reports that are rendered from run records (`detsim_record`).
 //!
-//! `page` shows one run, `sweep` many. `summary` is the digest kept for each of many runs;
-//! `summary` renders summaries for a terminal and `junit` for a CI server. Nothing here touches a
-//! live cluster, reads a clock or writes a file: a report is a function of the records.
+//! `page` renders one run as HTML, and `sweep` many runs. `summary` renders results for a terminal,
+//! and `junit` for a CI server. A report depends only on the records: this crate contacts no
+//! cluster, reads no clock and writes no file.
 
 pub mod command;
 pub mod drill;

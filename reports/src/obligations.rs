@@ -1,5 +1,5 @@
-//! Obligations by rule, of one run or summed over a sweep: how many were checked, and how many were
-//! exempted, and why. A rule that checked nothing has not passed; it has not been tried.
+//! Reports how many cases ("obligations") each checker rule checked in a run or a sweep, and how
+//! many it waived, and why. A rule that checked no case is untested; it has not passed.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -1,5 +1,5 @@
-//! The digest kept for each of many runs: verdict and statistics, without the history. Also renders
-//! a run as one line of JSON.
+//! A run's summary: its verdict and statistics, without the history. Commands that make many runs
+//! keep one for each. This module also renders a run as one line of JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

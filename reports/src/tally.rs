@@ -1,5 +1,5 @@
-//! What every summary says of its runs, in any format: the servers, the verdicts, the known defects
-//! that were met, the requests that were avoided, and the remarks.
+//! Totals over many runs, shared by all report formats: the servers tested, the verdicts, the known
+//! etcd defects that occurred, the requests avoided because of such defects, and remarks.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! What the last night changed: failures, acknowledgements, tests, coverage and the build.
+//! Lists how the latest nightly run differs from earlier ones: in failures, acknowledgements,
+//! tests, coverage and build.
 
 use super::{FailureHistory, FailureStatus, Night, failure_histories};
 

@@ -1,7 +1,7 @@
-//! Nightly runs: the record of each night, and each failure's status as a function of all records.
+//! The results of nightly runs ("nights"), and the status of each failure across them.
 //!
-//! A failure makes a night red unless it was acknowledged in the night in which it was last seen,
-//! or in a later one. Time alone never turns a night green.
+//! A failure keeps every night red until a user acknowledges it, even if it does not recur. The
+//! acknowledgement must be present in the night that last saw the failure, or in a later night.
 
 mod changes;
 mod page;

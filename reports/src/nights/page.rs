@@ -1,4 +1,4 @@
-//! The page of a night: verdict, trend, what changed and the failures, with long tables folded.
+//! The HTML report of a nightly run: its verdict, trend, changes and failures.
 
 use maud::{Markup, html};
 

@@ -1,5 +1,5 @@
-//! The last night for a terminal, a CI job's summary, and programs. What people read begins with
-//! the verdict, the trend and what changed.
+//! Reports the latest nightly run as terminal text, as Markdown for a CI job, and as JSON. The text
+//! and the Markdown begin with the verdict, the trend and the changes.
 
 use std::fmt::Write;
 

@@ -1,4 +1,4 @@
-//! Statuses, verdicts and reports of made-up nights.
+//! Tests of failure statuses, verdicts and reports, on handwritten nightly results.
 
 use super::*;
 

@@ -1,7 +1,7 @@
-//! The members' logs on a run's page: one list by time, which `logs.js` draws beside the events.
+//! Merges the members' logs by time for a run's HTML report, where `logs.js` draws them.
 //!
-//! A page holds a bounded part of them. What fills a log is a few messages that repeat, so those
-//! are thinned out: each kind of message keeps its first line, then those nearest to the finding.
+//! The report has a size limit, so repeated messages are thinned out. For each kind of message it
+//! keeps the first line, and then the lines nearest in time to the finding.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -1,4 +1,4 @@
-//! Client observations: every key, value and revision in a reply or watch event.
+//! Extracts every key, value and revision that clients saw in replies and watch events.
 
 use std::collections::BTreeMap;
 

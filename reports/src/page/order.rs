@@ -1,7 +1,6 @@
-//! The end of an imported history's longest legal order, drawn as Porcupine does: a row for each
-//! client, a box for each operation, a line through the linearization points, and in red the
-//! operation that cannot come next. Events keep their order in time but not their distances, so
-//! that every box has room for its text. The timeline draws the whole order, to scale.
+//! Draws the end of the longest partial linearization of an imported history, as Porcupine does.
+//! Each client has a row and each operation a box. A line joins the linearization points, and the
+//! operation that cannot come next is red. Time is not to scale, so that each box fits its text.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The static parts of the page: header, findings, checks, plan. They need no JavaScript.
+//! The parts of a run's HTML report that need no JavaScript: header, findings, checks and plan.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

@@ -1,4 +1,4 @@
-//! What all pages share: the document around a body, scripts and their data, links, numbers.
+//! HTML building blocks for all reports: the document frame, scripts, links and number formats.
 //!
 //! Markup is written with `maud`, which escapes every value. Only this module bypasses that, for
 //! styles and scripts that are compiled in, and for JSON.

@@ -1,4 +1,4 @@
-//! What reports are drawn with: the frame of a page, its styles, tables and plots.
+//! Rendering code that all reports share: the HTML frame, styles, tables and plots.
 
 pub(super) mod html;
 pub(super) mod plot;

@@ -1,4 +1,4 @@
-//! Certainty analysis as text: when a failure became certain, and which randomness decided it.
+//! Prints when a run's failure became inevitable, and which source of randomness decided it.
 
 use std::fmt::Write;
 

@@ -1,5 +1,5 @@
-//! Candidate events for a story: faults, wiped and restored disks, elections, and changes in
-//! membership and availability. Each is one self-contained line.
+//! Collects the events that a run's summary ("story") may mention, each as one line: faults, wiped
+//! and restored disks, elections, and changes in membership and availability.
 
 use std::collections::BTreeMap;
 

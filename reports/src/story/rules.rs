@@ -1,4 +1,4 @@
-//! Groups findings by rule: hundreds of findings of one rule say little more than the first.
+//! Groups a run's findings by the violated rule, so that reports need not repeat similar ones.
 
 use detsim_record::{Finding, RunRecord};
 

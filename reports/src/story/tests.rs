@@ -1,4 +1,4 @@
-//! Tests of event selection and order, on hand-written records.
+//! Tests of which events a run's summary mentions, and in which order, on handwritten records.
 
 use super::*;
 use detsim_record::samples::{History, healthy, ms, stale_read};

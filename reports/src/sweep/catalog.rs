@@ -1,5 +1,5 @@
-//! The scenarios behind an index: their descriptions for its rows, and a page of their texts, to
-//! which the rows link.
+//! Describes scenarios in the HTML report of many runs. Each row of that report gets the scenario's
+//! description, and a link to a page with the scenario's text.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Finds what distinguishes the runs of a failure from passing runs: drawn features, reached goals
-//! and request outcomes.
+//! Finds what correlates with a failure in a sweep. Failing and passing runs are compared by their
+//! generated features, the coverage goals that they reached, and their requests' outcomes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;

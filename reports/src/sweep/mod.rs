@@ -1,5 +1,5 @@
-//! The page of many runs: verdicts, failures grouped by signature with links to their pages, a row
-//! per scenario with a cell per seed, and the slowest runs.
+//! The HTML report of many runs. It has their verdicts, the failures grouped by signature with
+//! links to their own reports, a grid of scenarios by seeds, and the slowest runs.
 
 pub mod catalog;
 pub mod correlation;

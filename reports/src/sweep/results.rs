@@ -1,5 +1,5 @@
-//! The results of a sweep's runs, added up as they arrive. Of each run only its summary stays in
-//! memory: the rest is ten times as large, and a night has 40,000 runs for each core-hour.
+//! Aggregates a sweep's results as runs finish. Only each run's summary stays in memory, because
+//! its full result is ten times as large and a nightly run makes 40,000 runs per core-hour.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The stages of a full run for turmoil and madsim, which share one build of their own.
+//! The stages of the full CI pipeline that test on turmoil and madsim. They share a separate build.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! `coverage`: which lines of the server a sweep runs, and in how many seeds.
 //!
-//! Each seed runs in a process of its own. LLVM derives most lines' counts as differences of
-//! counters, so they cannot be summed over seeds as "ran" or "did not run" before it has done that.
+//! Each seed runs in its own process, and its profile is evaluated separately. LLVM derives most
+//! line counts by subtracting counters, so a merged profile cannot tell how many seeds ran a line.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

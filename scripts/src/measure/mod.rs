@@ -1,5 +1,5 @@
-//! Measures a sweep's blind spots with tools that do not share our assumptions: LLVM's source
-//! coverage, and mutants that `cargo-mutants` chooses.
+//! Measures what sweeps fail to test in the server, with two independent tools: LLVM's source
+//! coverage, and mutation testing with `cargo-mutants`.
 
 pub mod coverage;
 pub mod mutants;

@@ -1,5 +1,5 @@
-//! `mutants`: how many small, arbitrary changes of the server a sweep notices. `cargo-mutants`
-//! lists them; a sample is drawn, and each gets a sweep and no unit test.
+//! `mutants`: mutation testing of the server. It samples the mutants that `cargo-mutants` lists,
+//! and counts how many a sweep detects. Unit tests are not run.
 //!
 //! The work is done in a clone of `HEAD` in `target/mutants`, with incremental builds. Results are
 //! appended to a file there as they come, so a sample can be finished in pieces.

@@ -1,7 +1,7 @@
 //! Rules about citations: every document, section and bug number that a text file names exists.
 //!
-//! A document is cited by its file name. `#anchor` may follow, or a comma and the numbers of
-//! sections, which may go on in the next line of a comment.
+//! A citation is a document's file name. It may be followed by `#anchor`, or by a comma and section
+//! numbers. The section numbers may continue on the next line of a comment.
 
 use super::documents::{anchor, headings};
 use super::text::SELF;

@@ -1,8 +1,9 @@
-//! Paths between backticks, in documents and comments, lead to a file or folder.
+//! Checks that each path between backticks in a document or comment names an existing file or
+//! folder. A path may omit its leading folders, and `.rs` or `.scenario`.
 //!
-//! A path may leave out its first folders, and `.rs` or `.scenario`. Keys and the names of rules
-//! have slashes too, so a word counts as a path only if it ends like a source file, or begins with
-//! the name of one of our folders. With a hyphen, as in rules, that must be a folder at the root.
+//! etcd keys and rule names also contain slashes. A word therefore counts as a path only if it has
+//! a source file's extension or starts with one of our folders. A word with a hyphen may be a rule
+//! name, so its folder must be at the repository's root.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The known defects that a command accepts. They are added to each script's `option accept=`, so
-//! that its plan has the same verdict wherever it is replayed.
+//! `--accept`: the known etcd defects that do not fail a run. They are added to each scenario's
+//! `option accept=`, so that a saved plan replays with the same verdict without the flag.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

@@ -1,5 +1,6 @@
-//! The file in which a team acknowledges failures: one failure per line, named as the reports name
-//! it, and after a `#` the reason. A line `accept NAMES` accepts known defects. It is only read.
+//! Reads the file of acknowledged failures, which no longer fail a nightly run. Each line has a
+//! failure's name as reports print it, then `#` and a reason. A line `accept NAMES` accepts known
+//! etcd defects. detsim never writes this file.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

@@ -1,5 +1,6 @@
-//! Nothing is green by not running. A run's verdict says what happened in it; its command may
-//! demand more, and then counts the run as undecided in every report.
+//! Keeps a command from passing when it tested nothing. A scenario that was always skipped or
+//! checked nothing is reported as undecided, unless it is exempt. With `--strict`, so is each run
+//! that was skipped, hit an accepted defect or has a remark.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The comments with which a plan names its world and servers. Plans of the loop world have none.
+//! Reads and writes the header comments in which a plan (a replayable run) names its world and
+//! server binaries. Plans of the default `loop` world have no such header.
 //!
 //! ```text
 //! # World: sandbox cpu=fixed-1

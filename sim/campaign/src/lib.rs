@@ -1,4 +1,4 @@
-//! Many runs: sweeps, nights, drills and crash enumerations, with shrinking and their reports.
+//! Commands that make many runs: sweeps, nightly runs, restore drills and crash enumerations.
 //!
 //! Each has a struct of options, which is also its command line, and a function that runs it on all
 //! cores, shows progress on standard error, and leaves a folder of reports. Only this part of the

@@ -2,8 +2,8 @@
 //! embedded in the binary. Also loads named files: a scenario, a plan, or a run's record or page,
 //! which contain its plan.
 //!
-//! A scenario's name is its group, which is the first folder, and its file's stem. Folders in
-//! between sort a large group by subject, and a scenario can move among them under the same name.
+//! A scenario's name is its top-level folder (its group) plus its file name without the extension.
+//! Subfolders are not part of the name, so moving a scenario within its group does not rename it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

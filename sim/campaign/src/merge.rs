@@ -1,4 +1,4 @@
-//! `detsim merge`: combines the shards of a sweep or of a night.
+//! `detsim merge`: combines the shards of a sweep or of a nightly run.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The worlds, and the choice of one with its servers.
+//! Selects the world (the simulated or real environment) and the server binaries for a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

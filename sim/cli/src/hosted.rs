@@ -1,5 +1,5 @@
-//! The worlds on other simulators are in programs of their own, `detsim-turmoil` and
-//! `detsim-madsim`, so that the build of `detsim` does not pay for them.
+//! Delegates `--world turmoil` and `--world madsim` to the programs `detsim-turmoil` and
+//! `detsim-madsim`. They are separate so that building `detsim` does not compile those simulators.
 
 use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;

@@ -1,7 +1,7 @@
 //! The `detsim` command line: runs, replays, explains, lists and formats scenarios.
 //!
-//! A program that calls [`main`] with a registry of its own is a `detsim` that also knows its
-//! workloads, nemeses and checkers, in every command.
+//! To add custom workloads, nemeses and checkers, write a program that calls [`main`] with its own
+//! registry. All commands of that program can use them.
 //!
 //! Exit codes: 0 all green, 1 safety violation, 2 usage, 3 liveness, 4 crash, 5 harness error or
 //! nondeterminism, 6 undecided, 7 unmet expectation, 8 unusable backup, 130 interrupted without

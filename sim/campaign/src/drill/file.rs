@@ -1,8 +1,8 @@
-//! Tells what a backup file is: a snapshot, a copy of a member's database, or which kind of flaw.
+//! Classifies a backup file as a snapshot, a copy of a member's database, or unusable, and why.
 //!
-//! A snapshot is a bbolt file up to its high-water mark, then the SHA-256 of that. A member's
-//! database has no hash, and is preallocated beyond the mark. The meta pages state the mark, so
-//! they tell a file that was cut from one that never had a hash.
+//! A snapshot is a bbolt file up to its high-water mark, followed by a SHA-256 hash. A member's
+//! database has no hash, and is preallocated beyond the mark. The meta pages record the mark, which
+//! distinguishes a truncated file from one that never had a hash.
 
 use bytes::Bytes;
 use detcd::backup::{HASH_BYTES, verify};

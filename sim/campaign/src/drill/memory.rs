@@ -1,5 +1,5 @@
-//! How much memory a drill may use: what Linux has available, within the limits of the process's
-//! control group and of those above it.
+//! Finds how much memory a restore drill may use: the memory that Linux has available, capped by
+//! the limits of the process's cgroup and its ancestors.
 
 use std::path::Path;
 

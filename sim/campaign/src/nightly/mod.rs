@@ -1,7 +1,8 @@
 //! `detsim nightly`: sweeps fresh seeds and compares the results with all earlier nights.
 //!
-//! A night has two halves. The first runs seeds and replays earlier failures; the second adds the
-//! runs up, judges them and archives them. Shards do the first, and `detsim merge` the second.
+//! A nightly run has two phases. The first runs new seeds and replays earlier failures. The second
+//! totals the results, decides the verdict and archives them. On several machines, each shard does
+//! the first phase, and `detsim merge` does the second.
 
 mod archive;
 mod tally;

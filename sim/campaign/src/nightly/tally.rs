@@ -1,4 +1,4 @@
-//! Adds a sweep's runs up to the record of a night.
+//! Totals a sweep's runs into the result of a nightly run.
 
 use std::collections::{BTreeMap, BTreeSet};
 

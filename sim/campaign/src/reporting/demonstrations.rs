@@ -1,5 +1,5 @@
-//! Runs that pass because they find what their scenarios expect. `passed` alone would hide the
-//! accident that they are there to show, so each such scenario gets a page and a paragraph.
+//! Reports scenarios that demonstrate a failure with `expect finding`. They pass when the failure
+//! occurs, and `passed` alone would hide it. Each therefore gets an HTML report and a paragraph.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

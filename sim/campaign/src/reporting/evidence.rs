@@ -1,5 +1,5 @@
-//! Writes a run's page with what its members left. Beside `NAME.html`, the folder `NAME.members`
-//! has each member's log and, for real servers, their data directories and the saved snapshots.
+//! Saves a run's HTML report, `NAME.html`, and its members' files, in the folder `NAME.members`.
+//! These are each member's log and, for real servers, the data directories and saved snapshots.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -2,9 +2,9 @@
 //! a `latest` symlink, or an empty folder that the user names. Output is therefore never
 //! overwritten or mixed.
 //!
-//! To bound the output, records and pages are kept only for the first few runs of each failure, and
-//! for any later run that is shorter. Plans are always kept, and so are the logs of real servers,
-//! which no plan can make again.
+//! To bound the output, records and HTML reports are kept only for the first few runs of each
+//! failure, and for any later run that is shorter. Plans are always kept. So are the logs of real
+//! servers, which a replay may not reproduce.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};

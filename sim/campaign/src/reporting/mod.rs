@@ -1,4 +1,4 @@
-//! What campaigns show and leave behind: progress, summaries, and folders of reports.
+//! The output of commands that make many runs: progress, summaries and report folders.
 
 mod demonstrations;
 pub mod evidence;

@@ -1,4 +1,4 @@
-//! What a sweep or a night runs, and where: generated scenarios, the user's, or both.
+//! Selects a sweep's or nightly run's scenarios (generated, the user's, or both) and their worlds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;

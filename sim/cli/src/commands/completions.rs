@@ -1,4 +1,4 @@
-//! Completions for shells: of commands, options and their values, and of scenarios by name.
+//! Shell completions for commands, options, option values and scenario names.
 
 use std::collections::BTreeSet;
 

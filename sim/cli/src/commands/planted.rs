@@ -1,6 +1,6 @@
-//! `detsim planted`: tests the harness. Each scenario must find its planted defect within the
-//! number of seeds, and by a checker, named in its header comment. To show that the defect caused
-//! the finding, the scenario must also pass with the trigger off, and pass without the defect.
+//! `detsim planted`: tests the harness on bugs that are deliberately switched on in detcd. Each bug
+//! has a scenario, whose header names the checker that must find it, and within how many seeds. As
+//! controls, the scenario must pass without the bug, and with the bug's trigger turned off.
 //!
 //! Turning the trigger off removes the nemeses, and replaces every line that has a `quiet:` comment
 //! with the rest of that comment.

@@ -1,6 +1,6 @@
-//! `detsim planted --sweep`: measures which planted defects a sweep finds unaided. Each defect is
-//! planted in the generated scenario of one seed after another, until a seed fails that passes
-//! without it. The defects' own scenarios serve only to select defects.
+//! `detsim planted --sweep`: measures which deliberately planted bugs a random sweep finds. For
+//! each bug, generated scenarios are run until a seed fails with the bug and passes without it. The
+//! handwritten scenarios of the bugs only select which bugs to try.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

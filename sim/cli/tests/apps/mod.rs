@@ -1,4 +1,4 @@
-//! Applications, tried with programs that are on every machine, and with etcd's own `etcdctl`.
+//! Tests of running users' programs as clients, with standard Unix tools and `etcdctl` as examples.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

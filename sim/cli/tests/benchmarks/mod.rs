@@ -1,4 +1,4 @@
-//! `detsim bench process` at a tiny size. Its figures are not judged, but its loads check answers.
+//! A smoke test of `detsim bench process`. It checks the servers' responses, but not their speed.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Every kind of page in headless Chromium, as wide as a desktop and as a telephone.
+//! Tests every kind of HTML report in headless Chromium, at desktop and phone widths.
 //!
 //! A copy of each page gets `probe.js`, which reports script errors, text that overlaps or breaks
 //! inside a word, and findings that do not select their operations when clicked. `frames.js` loads

@@ -1,4 +1,4 @@
-//! detsim touches nothing that it did not create: no file, no server and no key.
+//! Tests that detsim changes no file, server or key that it did not create.
 
 use std::fs;
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! How made-up runs with labels of known defects are reported, in every format.
+//! Tests of how each report format shows findings that match a known etcd defect.
 
 use detsim_campaign::acknowledged::FileArgs;
 use detsim_campaign::demands::{DemandArgs, Demands};

@@ -1,4 +1,5 @@
-//! Green means checked: scenarios that test nothing, `--strict`, `--accept`, and files' own worlds.
+//! Tests that a command does not pass when it checked nothing. Also tests `--strict`, `--accept`,
+//! and scenario files that name their own world.
 
 mod labels;
 

@@ -1,5 +1,5 @@
-//! What a newcomer tries with the binary alone: showing, running and shrinking a shipped accident,
-//! and measuring a cluster.
+//! Tests of a new user's first commands, without the repository: showing, running and shrinking a
+//! built-in scenario that demonstrates a failure, and benchmarking a cluster.
 
 use super::{Workdir, text};
 

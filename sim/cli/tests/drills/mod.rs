@@ -1,4 +1,4 @@
-//! `detsim drill`, on files that etcd and etcdctl wrote.
+//! Tests of `detsim drill` on backup files that etcd and etcdctl wrote.
 
 use super::{Workdir, text};
 

@@ -1,4 +1,4 @@
-//! What a failed run keeps of its members: simulated ones, detcd processes, and real etcd.
+//! Tests that a failed run saves its members' logs and files, for simulated and real servers.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! `detsim check` on histories that other tools wrote, against the verdicts of those tools.
-//! `scripts/fixtures/history.sh` regenerates them.
+//! Tests that `detsim check` agrees with other tools' verdicts on those tools' histories.
+//! `scripts/fixtures/history.sh` regenerates the histories.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! `detsim nightly`, and sweeps of the user's scenarios.
+//! Tests of `detsim nightly`, and of sweeps over the user's own scenarios.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Scenarios that once got the wrong verdict. Each file says what is right, and why.
+//! Regression tests: scenarios that once got the wrong verdict. Each file explains the right one.
 
 use std::collections::BTreeSet;
 use std::path::Path;

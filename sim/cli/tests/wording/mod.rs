@@ -1,4 +1,4 @@
-//! A failure has one name in every output, and no output has debug text or broken grammar.
+//! Tests that all outputs name a failure alike, and contain no debug text or broken grammar.
 
 use std::path::Path;
 

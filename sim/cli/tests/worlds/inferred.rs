@@ -1,4 +1,4 @@
-//! Checkers use what the sandbox infers from a server's WAL, log and Status. The guest is `detcd`.
+//! Tests that checkers use the state inferred from a sandboxed `detcd`'s WAL, log and Status.
 
 use std::path::Path;
 

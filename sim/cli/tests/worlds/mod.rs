@@ -1,4 +1,4 @@
-//! The commands in a deterministic world of real servers, which a plan chooses by itself.
+//! Tests of the commands on real binaries in the sandbox world, and that plans select that world.
 
 mod inferred;
 

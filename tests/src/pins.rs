@@ -1,4 +1,4 @@
-//! The etcd releases that detcd is compared with are the ones that it claims to be.
+//! Tests that `scripts/peers.sh` provides exactly the etcd releases whose versions detcd reports.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Stores whose values are in a database on the real file system, beside one that keeps them in
-//! memory. Commits move rows between pages and reuse the old ones, yet every read must agree.
+//! Compares a store that reads its values from a real database file with one that keeps them in
+//! memory. Every read must agree, even after commits move rows and reuse their old pages.
 
 use std::os::unix::fs::FileExt;
 use std::time::Duration;

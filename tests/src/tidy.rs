@@ -1,4 +1,4 @@
-//! The repository is tidy. Each line printed says what to do instead.
+//! Runs the repository's hygiene checks (`tidy`) as a test. Each message says how to fix the issue.
 
 use std::path::Path;
 

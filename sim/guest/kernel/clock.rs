@@ -1,4 +1,4 @@
-//! Virtual time, and the host's clocks, which the world gives as straight lines for each turn.
+//! The program's virtual clocks, extrapolated from the values and rates that the simulator sends.
 
 use crate::protocol::{Clocks, NEVER, QUANTUM_NS};
 

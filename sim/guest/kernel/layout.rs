@@ -1,5 +1,5 @@
-//! The address space. All addresses are fixed or counted up, so that the host's address space
-//! layout randomization cannot be seen. Code lies below 2 GiB, within a 32-bit jump of all other.
+//! The address space layout. Addresses are fixed or allocated in sequence, so Linux's address
+//! randomization has no effect. All code lies below 2 GiB, so a 32-bit jump reaches any of it.
 
 use core::ops::Range;
 

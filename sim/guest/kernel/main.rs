@@ -1,5 +1,5 @@
-//! The guest kernel. It has one host thread; the program's threads are saved registers, and switch
-//! only where they enter the kernel.
+//! The guest kernel, which serves a program's system calls deterministically. It runs all the
+//! program's threads on one real thread, and switches between them only when they enter the kernel.
 //!
 //! `machine` has all assembly and all `unsafe`. The rest is a state machine: a call that must wait
 //! returns `Stop::Blocked`, and is tried again when its thread is woken.

@@ -1,4 +1,4 @@
-//! Random streams, one for each kind of choice, so that none shifts another.
+//! One random stream per kind of choice, so that extra draws of one kind do not change the others.
 
 /// Mixes a word into a hash, with the finalizer of SplitMix64 (Steele, Lea and Flood, 2014).
 pub const fn mix(hash: u64, word: u64) -> u64 {

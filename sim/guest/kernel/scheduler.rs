@@ -1,8 +1,8 @@
-//! Threads, and which of them runs.
+//! The deterministic scheduler of the program's threads.
 //!
-//! Computing takes no virtual time; each entry of the kernel takes a little, so that polling ends.
-//! After a random number of entries, or when a thread waits, a random runnable one goes on. When
-//! none can run, time jumps.
+//! Computation takes no virtual time, but each kernel entry takes a little, so that polling loops
+//! end. When a thread blocks, or after a random number of entries, a random runnable thread runs
+//! next. When no thread is runnable, virtual time jumps ahead.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -1,5 +1,5 @@
-//! Stalls: a thread is delayed where it enters the kernel, as by a page fault or a busy processor,
-//! while the others go on.
+//! The `stall` fault: delays one thread when it enters the guest kernel, while the other threads
+//! keep running. It models a page fault or a busy CPU.
 
 use alloc::vec::Vec;
 

@@ -1,4 +1,4 @@
-//! The guest's half of the protocol, on standard input and output.
+//! The guest kernel's side of the protocol with the simulator, over standard input and output.
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -1,4 +1,4 @@
-//! What a world and a guest kernel tell each other.
+//! The protocol between the simulator (the world) and the guest kernel in a sandboxed process.
 //!
 //! They take turns. The world sends a batch of [`Event`]s that ends with `Run`. The guest runs its
 //! threads for at most [`QUANTUM_NS`] of virtual time, and answers with a batch of [`Call`]s, each

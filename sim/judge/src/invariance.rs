@@ -1,5 +1,5 @@
-//! Tests the judge by what must not matter: a record that fails must still fail when something
-//! unrelated is added to it. This is metamorphic testing (Chen, Cheung and Yiu 1998).
+//! Metamorphic testing of the checkers (Chen, Cheung and Yiu 1998): the record of a failing run
+//! must still fail after something unrelated is added to it.
 
 use detsim_record::{
     Body, Call, ClientId, Effect, Ending, Fault, FaultEvent, FaultKind, Header, History,

@@ -1,5 +1,5 @@
-//! Judges runs. [`judge`] is a function of a run's record, and this crate knows neither the server
-//! nor the simulator.
+//! The checkers, and the verdict on a run. [`judge`] reads only the run's record. This crate
+//! depends on neither the server nor the simulator.
 
 pub mod check;
 pub mod defects;

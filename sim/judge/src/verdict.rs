@@ -1,8 +1,8 @@
 //! The verdict on a run: the only place that turns its record into findings and decides which of
 //! them count.
 //!
-//! A violation outranks undecided, which outranks passed, as in Jepsen's checkers. A run that ended
-//! early is checked up to there, and is at best undecided.
+//! A violation outranks undecided, which outranks passed, as in Jepsen's checkers. If a run ended
+//! early, the part that ran is checked, and without a violation its verdict is undecided.
 
 use detsim_record::{
     CheckReport, Deviation, Ending, Finding, History, Internals, Label, Observed, Policy,

@@ -1,6 +1,6 @@
-//! Hosts and their processes: power, the processor, pauses and timers.
+//! Simulated hosts and their processes: power, CPU time, pauses and timers.
 //!
-//! A process handles one event at a time. Those that come while it is paused or busy wait in order.
+//! A process handles one event at a time. Events that arrive while it is paused or busy are queued.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,12 +1,12 @@
 //! A deterministic simulation of hosts, clocks, disks and TCP, for programs of any kind.
 //!
-//! A program is a *guest*: a state machine that its owner keeps beside the [`Kernel`]. The owner
-//! takes [`Event`]s from [`Kernel::next`] and hands them to the guest, which answers with calls on
-//! the kernel, as a process does with `epoll_wait` and system calls. Faults are calls too.
+//! A simulated program, or *guest*, is a state machine. The code that owns the [`Kernel`] takes
+//! [`Event`]s from [`Kernel::next`] and passes them to the guest. The guest responds by calling the
+//! kernel, as a process does with `epoll_wait` and system calls. Other methods inject faults.
 //!
-//! A run is a function of the seed and the calls. Time moves only in `next`; simultaneous events
-//! happen in the order in which they were scheduled; every link and disk draws from a stream of its
-//! own, so that one's traffic shifts no other's.
+//! A run is a function of the seed and the calls. Time moves only in `next`. Simultaneous events
+//! happen in the order in which they were scheduled. Every link and disk has its own random stream,
+//! so traffic on one does not change the random choices of another.
 //!
 //! ```
 //! use detsim_kernel::net::LinkQuality;

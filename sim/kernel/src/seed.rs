@@ -1,9 +1,8 @@
-//! One seed decides a run: every part of the simulation draws from its own stream, derived from
-//! the seed by the stream's name, so that no part's draws shift another's. All sampling is done
-//! with integers.
+//! Derives all of a run's randomness from one seed. Each part of the simulation has its own named
+//! random stream, so extra draws in one part do not affect another. Sampling uses only integers.
 //!
-//! A stream's values depend on the seed, the name and the order of draws within the stream; on
-//! nothing else, on no platform.
+//! A stream's values depend only on the seed, the stream's name and the order of its draws. They
+//! are the same on every platform.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A host's disk, as its process and its owner use it: completions, crash points and faults.
+//! The kernel's disk interface: I/O completion events, crashes at chosen operations, and faults.
 //!
 //! A process does not block. It calls `begin_io`, performs operations on the `Disk` at once, and
 //! calls `end_io`; it must not act on their success before `Event::DiskDone`. A kill or a power

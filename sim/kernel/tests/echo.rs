@@ -1,5 +1,5 @@
-//! A toy guest meets every fault: a server that appends what it receives to a file, syncs it, and
-//! then echoes it. Its one promise is that whatever it has echoed is in the file.
+//! Tests every kernel fault on a small echo server, which appends its input to a file, syncs, and
+//! then echoes it. Everything that the server has echoed must be in the file.
 
 use std::collections::VecDeque;
 use std::time::Duration;

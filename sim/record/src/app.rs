@@ -1,4 +1,5 @@
-//! Applications: users' programs that are clients of the cluster, and their claims.
+//! Records users' programs that run as clients ("applications"), and the assertions and lock
+//! acquisitions that they print ("claims").
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Keys and values. Checkers copy and compare millions of them, and most are short: those are held
-//! inline, where they need no reference count and compare as three numbers.
+//! The byte string type for keys and values. Checkers copy and compare millions of them. Most are
+//! short and are stored inline, so they need no reference count and compare as three integers.
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};

@@ -1,4 +1,4 @@
-//! What a run depends on beside its script, its seed and detsim itself.
+//! Records the world, server binaries and CPU features needed to repeat a run on real servers.
 
 use std::path::PathBuf;
 

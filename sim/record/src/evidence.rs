@@ -1,5 +1,5 @@
-//! What the members leave of a run: their logs and, if they are real servers, their versions and
-//! files. It is for people: no verdict depends on it.
+//! Debugging material from a run: the members' logs and, for real servers, their versions and
+//! files. No verdict depends on it.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write};

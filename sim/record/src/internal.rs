@@ -1,5 +1,5 @@
-//! Observations from inside a simulated world, for white-box checks. Black-box verdicts never
-//! depend on them, except that the log order may serve as a witness, which is then verified.
+//! The members' internal state, recorded for white-box checks. Black-box verdicts never depend on
+//! it. They may try the raft log's order as a candidate linearization, but they verify that order.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Latencies that take more than one operation to see.
+//! Measures watch latency: the time from a put's invocation to the arrival of its event.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

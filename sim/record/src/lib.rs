@@ -1,7 +1,7 @@
 //! The record of a run: its history of client operations, what the harness did, what the members
 //! were seen to do, and the verdict. Independent of the server: checkers know only these types.
 //!
-//! `diagnosis` ranks a run's findings and says them in a sentence, with `names` and `words`.
+//! `diagnosis` picks a run's primary finding and describes it, using `names` and `words`.
 
 mod api;
 mod app;

@@ -1,6 +1,6 @@
-//! What the harness did to the cluster, and the effects. A nemesis event's text is for people; its
-//! marks tell code which faults were active when. A fault has an ID, unique in its run, that links
-//! its end to its beginning.
+//! Nemesis events: the harness's actions on the cluster, and their effects. An event's text is only
+//! for display. Code reads its `fault_events` to learn which faults were active when. Each fault
+//! has an ID, unique in its run, that links its end to its start.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Lists as large as a database. Checkers copy a run's internals for each of its clusters, and with
-//! a user's snapshot those copies would be most of a run's memory.
+//! A copy-on-write vector for lists as large as a database. Checkers clone a run's internals for
+//! each cluster, and with a user's snapshot, deep copies would take most of the run's memory.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;

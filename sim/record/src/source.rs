@@ -1,4 +1,4 @@
-//! Where an imported history comes from, and how far its operations can be put in order.
+//! Details of an imported history: file positions, time unit and longest partial linearization.
 
 use serde::{Deserialize, Serialize};
 

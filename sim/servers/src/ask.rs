@@ -1,4 +1,4 @@
-//! Asks a program about its arguments, each question once.
+//! Probes a binary: runs it with given arguments, and caches the first line of its standard error.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

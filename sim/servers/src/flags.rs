@@ -1,5 +1,5 @@
-//! A member's command line. Scenarios use etcd 3.6's names of flags, and each binary is asked what
-//! it calls them: patch releases add flags too, and the text of `--help` leaves some out.
+//! Builds a member's command line. Scenarios use etcd 3.6's flag names, which are translated by
+//! probing each binary. Probing is needed because patch releases add flags and `--help` omits some.
 
 use detsim_harness::world::Launch;
 use detsim_language::flags::{self, SERVER};

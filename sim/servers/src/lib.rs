@@ -1,4 +1,4 @@
-//! What worlds know about real `etcd` and `detcd` binaries: their releases, flags, logs and tools.
+//! Support for running real `etcd` and `detcd` binaries: their releases, flags, logs and tools.
 
 mod ask;
 mod flags;

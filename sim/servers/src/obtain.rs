@@ -1,7 +1,7 @@
 //! Finds a release of etcd on this machine, or builds it.
 //!
-//! The work is done by a shell script, which the project's other scripts run without building
-//! anything of ours. It alone knows the folders and the pinned patches.
+//! A shell script does the work, so that other scripts can use it without compiling Rust. Only that
+//! script knows the cache folders and the pinned patch releases.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! The arguments and the output of a server's tool, which [`Server::utility`] names.
+//! Builds arguments for `etcdutl` or its equivalent ([`Server::utility`]), and parses its output.
 
 use std::path::Path;
 

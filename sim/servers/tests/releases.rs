@@ -1,4 +1,4 @@
-//! Flags and tools of the real releases that this machine has.
+//! Tests of flags and tools against the etcd releases installed on this machine.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! Every exemption is needed, and is no wider than it says: its scenario passes with it and fails
-//! without it, and a defect just outside it, edited into that scenario's record, is still found.
+//! Tests each exemption (a reason to waive a check). Its scenario must pass with it and fail
+//! without it. A violation just outside its scope, edited into the record, must still be found.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Crash branches of a sweep's runs.
+//! Tests of crash branches: reruns of a sweep's seed that crash a member during a chosen disk job.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Members that ignore a flag are caught. Each case runs members with one value of the flag, and
-//! then tells the checkers that they had another.
+//! Tests that checkers catch a member that ignores a flag. Each case runs members with one value of
+//! the flag, and then tells the checkers that they had another.
 
 use detsim::check::{self, Selection};
 use detsim::language::parse;

@@ -1,5 +1,5 @@
-//! A sweep of fixed seeds passes, and every rule checks something in it. A rule that has nothing to
-//! check cannot fail, so only these counts show that it has stopped working.
+//! Tests that a sweep of fixed seeds passes, and that it exercises every checker rule. A rule that
+//! checks nothing never fails, so only its count of checks reveals that it has stopped working.
 
 use std::collections::BTreeMap;
 

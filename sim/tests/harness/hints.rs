@@ -1,4 +1,4 @@
-//! The advice that goes with an unexpected error.
+//! Tests of the hints that detsim prints when a request gets an unexpected error.
 
 use detsim::language::parse;
 use detsim::loop_world;

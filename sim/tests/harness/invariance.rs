@@ -1,5 +1,5 @@
-//! A failure stays one when something unrelated is added to its record. `detsim planted` tries the
-//! same on every planted defect.
+//! Tests that a failing run still fails after something unrelated is added to its record.
+//! `detsim planted` tests the same for every planted defect.
 
 use std::path::{Path, PathBuf};
 

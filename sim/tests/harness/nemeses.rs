@@ -1,4 +1,4 @@
-//! Every nemesis begins, has its effect, ends and heals, in the simulated world.
+//! Tests that every nemesis injects its fault, has an effect, and heals it, in simulation.
 
 use std::collections::BTreeSet;
 

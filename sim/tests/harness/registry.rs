@@ -1,4 +1,4 @@
-//! What a registry refuses. The guide docs/extending.md tests what it takes.
+//! Tests that invalid extensions cannot be registered. docs/extending.md covers valid ones.
 
 use detsim::language::value::Entry;
 use detsim::run::nemesis::{EVERY, FOR};

@@ -1,4 +1,4 @@
-//! What shrinking keeps of a failure's cause, on simulated runs.
+//! Tests that shrinking a failing run preserves the cause of its failure.
 
 use detsim::language::parse;
 use detsim::loop_world;

@@ -1,4 +1,4 @@
-//! Every profile reaches the goal that it exists for, and correct members pass its scenarios.
+//! Tests that each sweep profile reaches its coverage goal, and that correct members pass it.
 
 use std::time::Duration;
 

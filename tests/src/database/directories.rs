@@ -1,6 +1,6 @@
-//! Data directories that etcd 3.5.16 left, whose databases list other members than it did.
-//! `server/shell/tests/process/cluster/replacement.rs` wrote them; `members.json` is etcd's own
-//! list.
+//! Tests on data directories from etcd 3.5.16 whose databases have a wrong member list.
+//! `server/shell/tests/process/cluster/replacement.rs` generated them. `members.json` has the
+//! correct list, as etcd reported it.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! etcd installs a snapshot in the form that detcd sends to a lagging follower.
+//! Tests that etcd can install the snapshot that detcd sends to a lagging follower.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,4 @@
-//! A database that we write, as a member would: random requests, compactions and leases.
+//! Builds a test database with detcd's code, from random requests, compactions and leases.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Open files. Their content is on the world's disk; offsets, lengths and locks are kept here,
-//! since no other process has that disk.
+//! System calls on open files. File content is on the simulator's disk. Offsets, lengths and locks
+//! are kept here, since no other process uses that disk.
 //!
-//! A file that is mapped has a copy in the host's memory, which stands for the page cache: the
-//! program maps that, and each write goes there too.
+//! A memory-mapped file also has a copy in real memory, which acts as the page cache. The program
+//! maps that copy, and each write updates it too.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -1,4 +1,4 @@
-//! Mappings. The host makes them, at addresses that are chosen here.
+//! `mmap` and related calls. The real kernel maps the memory, at deterministic addresses set here.
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -1,5 +1,5 @@
-//! The system calls. This module has their table; each is implemented as its manual page says, as
-//! far as a process that is alone on its host can tell.
+//! The system call table. Each call follows its Linux manual page, as far as a program can observe
+//! when it is the only process on its machine.
 
 mod descriptors;
 mod files;

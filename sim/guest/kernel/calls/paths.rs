@@ -1,5 +1,5 @@
-//! Calls that name files. The root is the host's disk, and is the working directory for good.
-//! Files have no owners, modes or times.
+//! System calls that take paths. The root directory is the simulated disk, and is always the
+//! working directory. Files have no owners, modes or timestamps.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;

@@ -1,4 +1,4 @@
-//! The life of threads, and the facts about the process and its machine, which are constants.
+//! System calls that start and end threads, or return fixed facts about the process and machine.
 
 use super::STACK_BYTES;
 use super::descriptors::DESCRIPTORS_MAX;

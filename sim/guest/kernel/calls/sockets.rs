@@ -1,5 +1,5 @@
-//! Streams of bytes: TCP over IPv4, which the world carries, and pipes and socket pairs, which stay
-//! here. Other families and protocols do not exist on a guest's host.
+//! Sockets and pipes. TCP over IPv4 goes through the simulator's network. Pipes and socket pairs
+//! are handled in this process. Other address families and protocols are not supported.
 
 use alloc::collections::{BTreeMap, VecDeque};
 

@@ -1,5 +1,5 @@
-//! What the program learns about the processor. Its features choose code paths, and Go's hash
-//! function, so a seed replays only where they are the same.
+//! Emulates `CPUID` with a fixed set of features. CPU features select code paths, including Go's
+//! hash function, so a seed replays only if the program sees the same features.
 
 use alloc::format;
 use alloc::string::String;

@@ -1,8 +1,8 @@
-//! How the kernel gets control, and gives it back.
+//! Switches from the program into the guest kernel, and back.
 //!
-//! Every way in stores where the thread goes on and why it came in `GATE`, and jumps to `enter`.
-//! That saves the registers in the thread's `Frame` without touching its stack, which may be a
-//! goroutine's. Patched code and the vDSO come directly; the rest comes by a signal of the host.
+//! Each entry point stores the resume address and the cause in `GATE`, and jumps to `enter`.
+//! `enter` saves the registers in the thread's `Frame`, not on its stack, which may be a
+//! goroutine's. Patched code and the vDSO jump here. All other entries arrive as Linux signals.
 
 use alloc::format;
 use alloc::vec::Vec;

@@ -1,5 +1,5 @@
-//! Rewrites the program's code in memory, so that it jumps to the kernel. That is fifty times
-//! faster than a signal.
+//! Patches the program's system call instructions in memory to jump into the guest kernel. A jump
+//! is fifty times faster than trapping the call with a signal.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

@@ -1,7 +1,7 @@
-//! The program's memory.
+//! Reads and writes the program's memory during a system call.
 //!
-//! An access to an address that is not mapped raises a signal, upon which the guest gives up
-//! (`entry`). No result may be kept beyond the call in which it was taken.
+//! Accessing an unmapped address raises a signal, which ends the guest (`entry`). A reference into
+//! this memory must not outlive the system call.
 
 use alloc::string::String;
 use core::arch::global_asm;

@@ -2,7 +2,7 @@
 //! users and use the keys. Grants and requests draw their ranges from a few keys, so they overlap,
 //! nest and adjoin.
 //!
-//! Administrators use the script's login, which must be root's; each worker has its own.
+//! Administrators use the scenario's login, which must be root. Each worker logs in separately.
 
 use std::collections::VecDeque;
 use std::time::Duration;

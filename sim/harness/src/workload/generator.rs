@@ -1,6 +1,5 @@
-//! Makes writes attributable: each value is written by only one attempt, and each lease id is
-//! unique. Both depend on the workload's prefix, as its keys do, which keeps workloads with
-//! different prefixes apart.
+//! Generates unique values and lease IDs, so that checkers can trace each to the request that wrote
+//! it. Both depend on the workload's key prefix, which keeps workloads apart.
 
 use detsim_language::value::{Parameter, Settings, ValueType};
 use detsim_record::Blob;

@@ -1,5 +1,5 @@
-//! `monitor`: what watches a cluster in production. Prometheus scrapes each member's metrics, and
-//! the kubelet and load balancers probe its health.
+//! The `monitor` workload imitates production monitoring. It scrapes each member's metrics as
+//! Prometheus does, and probes its health as the kubelet and load balancers do.
 
 use std::time::Duration;
 

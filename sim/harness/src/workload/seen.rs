@@ -1,5 +1,5 @@
-//! Support for read-modify-write: a slot's last observed version of each key, and guards that the
-//! key is unchanged. Lists are append-only values like `[3 1 4]`.
+//! Support for read-modify-write: the version of each key that a client last saw, and comparisons
+//! that require the key to be unchanged. Lists are append-only values like `[3 1 4]`.
 
 use std::collections::BTreeMap;
 

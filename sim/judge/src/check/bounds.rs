@@ -1,6 +1,6 @@
-//! How long a correct member may take, derived from the run's settings and the size of its data.
-//! Every time bound of every checker is here. A bound says what etcd's own timers add up to; a
-//! false alarm is mended by a better bound or an exemption with a cause, never by a margin.
+//! The time limits of all checkers: how long a correct member may take. Each is derived from etcd's
+//! own timers, the run's settings and the size of its data. To fix a false alarm, correct the
+//! derivation or add an exemption for its cause. Never add a safety margin.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Exemptions: the only reasons for which a checker waives an obligation. Each has a cause that the
-//! record shows, a scope and an end, and reports count how often each was used.
+//! An exemption is a named reason to waive a check: for example, a paused member need not answer in
+//! time. Checkers may waive a check for no other reason. Each exemption has a cause in the run's
+//! record, a scope and an end. Reports count how often each was used.
 //!
 //! Each exemption has a scenario in `scenarios/exemptions` that fails without it, and a test that
 //! finds a defect just outside it. When a fault's exemption is in force is decided in `health`, and

@@ -6,8 +6,9 @@
 //! depends on the server's code or the workload's intent: they import the record types and the
 //! model.
 //!
-//! A checker states obligations. It takes deadlines from `bounds`, asks `health` whether an
-//! exemption is in force, and counts both the checked and the exempted in its report.
+//! An obligation is one thing that must hold, such as one request's deadline. A checker takes
+//! deadlines from `bounds`, and asks `health` whether an exemption waives the obligation. Its
+//! report counts the obligations that it checked and those that it waived.
 
 pub mod bounds;
 mod exemptions;

@@ -1,8 +1,8 @@
-//! What a cluster still owes while a run is under way. The runner goes on until nothing is pending
-//! or a deadline has passed, and the rules then judge the record.
+//! Tells the runner whether to keep waiting before it ends a run, for example because a watch still
+//! lags. The runner waits until nothing is pending or a deadline passes.
 //!
-//! These answers come from the history alone and make no finding. A wrong one costs time, or leaves
-//! an obligation counted as `unhealed`.
+//! These functions read only the history, and report no violations. A wrong answer only wastes
+//! time, or causes a check to be waived under the exemption `unhealed`.
 
 use detsim_record::{Blob, Call, History, MemberIndex, Operation, Time, Watch};
 

@@ -1,5 +1,5 @@
-//! The rules of every checker, grouped by what they are checked on, so that reports can count
-//! obligations by rule and a sweep can name the rules that checked nothing.
+//! Lists the rules of every checker, grouping those that are checked on the same cases. Reports use
+//! the list to count checks per rule, and to name the rules that a sweep never exercised.
 
 use super::Checker;
 

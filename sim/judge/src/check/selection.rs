@@ -1,4 +1,4 @@
-//! Which checkers run, by the names that scenarios and command lines use, and the bound on search.
+//! Selects checkers by their names in scenarios and command lines, and sets their search budget.
 
 use std::str::FromStr;
 

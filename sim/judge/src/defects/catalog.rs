@@ -1,7 +1,7 @@
-//! The known defects of etcd: which releases have each, how it shows, and what proves it.
+//! The catalog of known etcd defects, each with its affected releases, symptoms and evidence.
 //!
-//! The releases with the fixes are from etcd's `CHANGELOG/CHANGELOG-3.*.md`, the first ones with
-//! the bugs from its `tests/robustness/README.md`. Releases before 3.4 are left out.
+//! The fixed releases come from etcd's `CHANGELOG/CHANGELOG-3.*.md`, and the first affected ones
+//! from its `tests/robustness/README.md`. Releases before 3.4 are left out.
 
 use detsim_record::{ExitCause, Release};
 

@@ -1,8 +1,8 @@
-//! The evidence for defects that make a member skip, repeat or lose a write.
+//! Recognizes the known etcd defects that make a member skip, repeat or lose a write.
 //!
-//! From then on that member's revisions are off, so a finding can be about any later key. But each
-//! defect says which writes it hits, which member falls behind, and by how many revisions. None
-//! changes a key that was last written before those writes.
+//! After such a defect the member's revisions are wrong, so a finding may concern any later write.
+//! To match, the run must fit the defect in the writes affected, the member that falls behind, and
+//! the number of revisions. None of these defects explains damage to a key last written earlier.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;

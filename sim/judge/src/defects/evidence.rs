@@ -1,5 +1,5 @@
-//! What one finding must show to be taken for a known defect. Each test looks at the finding's own
-//! members, operations, watch or lease, so that an unrelated fault explains nothing.
+//! Decides whether a finding has the evidence of a known etcd defect. Each predicate looks only at
+//! the finding's own members, operations, watch or lease, so an unrelated fault cannot match.
 
 use std::time::Duration;
 

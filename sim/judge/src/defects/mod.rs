@@ -1,5 +1,5 @@
-//! Known defects of etcd's releases. A known defect is a label, not a pardon: a finding that has
-//! its evidence still fails the run, unless the user has accepted that defect.
+//! Labels findings that match a known defect of the etcd release under test. A labelled finding
+//! still fails the run, unless the user has accepted that defect.
 
 mod catalog;
 mod divergence;

@@ -1,4 +1,4 @@
-//! The catalog, and labels on histories with and without a defect's evidence.
+//! Tests of the catalog of known etcd defects, and that only findings with evidence are labelled.
 
 use detsim_record::{
     Blob, Body, Call, FaultEvent, FaultKind, MemberIndex, ProcessExit, RaftRole, RaftState,

@@ -1,8 +1,8 @@
-//! A history's file does not say how its author meant it to be checked. If a violation disappears
-//! under another common convention, the user is told so.
+//! Rechecks an imported history that fails, under other tools' conventions. A file does not say
+//! which conventions its author assumed, so the user is told if one removes the violation.
 //!
-//! Where the file leaves a fact open, such as the initial value, the history is undecided. Where
-//! another tool merely asks for less, the violation stands, with a note.
+//! If the violation depends on a fact that the file omits, such as the initial value, the verdict
+//! is undecided. If another tool only checks a weaker property, the violation stands, with a note.
 
 use crate::objects::{Access, Effects, End, Growth, History, Judgement, STEPS_MAX, judge};
 

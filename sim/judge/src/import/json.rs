@@ -1,4 +1,4 @@
-//! Splits JSON into records: values that follow each other, however indented, or an array's items.
+//! Splits a JSON file into records: either concatenated values, or the items of one array.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Calls and returns in order of time, from which operations can be lifted and put back.
+//! The linearizability search's linked list of calls and returns, in time order. The search removes
+//! an operation when it linearizes it, and reinserts it when it backtracks.
 
 /// The sentinel node of the circular list.
 const END: usize = 0;

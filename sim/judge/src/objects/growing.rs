@@ -1,4 +1,5 @@
-//! Append-only lists and grow-only sets. Their reads reveal the order of the additions.
+//! Checks linearizability of append-only lists and grow-only sets, whose reads reveal the order of
+//! the additions.
 //!
 //! An addition of unknown outcome took effect if its element was read, and can be ignored
 //! otherwise, so no search is needed.

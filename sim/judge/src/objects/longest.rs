@@ -1,7 +1,7 @@
-//! The longest legal order of a history that is not linearizable, as Porcupine shows it.
+//! Finds the longest partial linearization of a non-linearizable history, as Porcupine shows it.
 //!
-//! Lists and sets are judged without a search. For this one they are translated: a list is a text
-//! that elements are appended to, and a set has a register for each element.
+//! This needs the search, which handles only registers and strings. A list is therefore translated
+//! to a string that elements are appended to, and a set to one register per element.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! The state of a search: the placed operations, the resulting cell values, and the values still to
-//! be read and written. Every step can be undone.
+//! The state of the linearizability search: the operations linearized so far, the resulting values,
+//! and the values still to be read and written. Every step can be undone.
 
 use super::calls::Calls;
 use super::states::{CellEffect, Machine, Precondition, Step};

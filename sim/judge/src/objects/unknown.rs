@@ -1,5 +1,5 @@
-//! Selects the operations of unknown outcome that are worth placing: those that write a value that
-//! still has to be read. All others can be left out of every order.
+//! Selects the operations of unknown outcome that the linearizability search must try: those that
+//! write a value that a remaining operation reads. All others can be left out.
 
 use super::position::{Candidate, Position};
 use super::states::{CellEffect, Machine, Precondition, Step};

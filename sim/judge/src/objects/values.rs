@@ -1,7 +1,7 @@
-//! The values that a history's registers and texts may hold, as small numbers.
+//! Numbers the values of a history's registers and strings, for the linearizability search.
 //!
-//! Only observed values distinguish states. All others collapse into one value, `UNOBSERVED`,
-//! except texts that appends can extend to an observed one.
+//! Values that no operation observes are indistinguishable, so they share one number, `UNOBSERVED`.
+//! The exception is a string that appends can extend to an observed one.
 
 use std::collections::BTreeMap;
 

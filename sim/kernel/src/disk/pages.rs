@@ -1,6 +1,6 @@
-//! The bytes of one file, sparse: a page of one repeated byte costs nothing. Holes are such pages,
-//! and so is most of a large value, which workloads pad. Neither does a page that the file has in
-//! common with its base: the user's snapshot, which all members of a drill start from.
+//! Sparse storage for a simulated file. A page of one repeated byte needs no buffer, which covers
+//! holes and the padding of large values. A file can also share unchanged pages with a base image,
+//! such as the user's snapshot from which a restore drill starts all members.
 //!
 //! Invariant: all bytes past the end of the file are zero.
 

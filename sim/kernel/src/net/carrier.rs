@@ -1,7 +1,7 @@
-//! A second network below the kernel's links, such as another simulator's. With a *carrier*, what a
-//! link has let through does not arrive yet: the owner takes it, and hands it in at the other host.
+//! Routes TCP traffic through an external network (a *carrier*), such as turmoil's. After a segment
+//! crosses the kernel's link, the caller takes it, sends it over the carrier, and delivers it.
 //!
-//! Only bytes and the ends of connections are carried. Handshakes and window updates are not.
+//! Only data, FIN and RST use the carrier. Handshakes and window updates do not.
 
 use bytes::Bytes;
 

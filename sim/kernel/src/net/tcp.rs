@@ -1,9 +1,9 @@
-//! TCP connections, which carry bytes and typed messages alike: in order, within a window, and
-//! until they are closed, reset or left half-open.
+//! Simulated TCP connections. They carry bytes or typed messages in order, with flow control, and
+//! can be closed, reset or left half-open.
 //!
-//! Segments that cannot arrive, because their link is cut or their host has no power, wait at the
-//! sender. They are sent again at a moment of TCP's exponential back-off (RFC 6298). A sender never
-//! gives up on them, also not on its keepalive probes.
+//! If a link is cut or the receiving host has no power, segments wait at the sender. They are
+//! retransmitted with exponential back-off (RFC 6298). Unlike real TCP, neither retransmissions nor
+//! keepalive probes ever time out.
 
 use std::time::Duration;
 

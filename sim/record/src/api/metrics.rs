@@ -1,4 +1,4 @@
-//! What a member's `/metrics` says.
+//! Parses the counters and gauges of a member's `/metrics` response.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Reads `rules.txt`: the precedence of rules, and the template of each one's sentence.
+//! Reads `rules.txt`, which ranks the checkers' rules and has a message template for each.
 
 use std::sync::LazyLock;
 

@@ -1,5 +1,5 @@
-//! Names the faults that preceded a finding. It claims an order in time, not a cause: shrinking
-//! finds the faults that a failure needs.
+//! Describes the faults that preceded a finding. They did not necessarily cause it: shrinking finds
+//! the faults that a failure needs.
 
 use std::collections::BTreeSet;
 

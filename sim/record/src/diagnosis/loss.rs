@@ -1,6 +1,6 @@
-//! Counts the acknowledged writes that were lost with disks. A falling revision alone does not
-//! prove a loss, since a member may be stale or number its revisions wrongly. It does once the data
-//! of a majority is gone.
+//! Counts the acknowledged writes that were lost because disks lost their data. A revision that
+//! goes backwards does not prove such a loss, since a member may be stale or misnumber revisions.
+//! It counts as proof only after a majority of the members have lost data.
 
 use crate::{Body, Finding, History, Operation, Time, TxnOpReply, TxnReply, UNRECORDED};
 

@@ -1,5 +1,5 @@
-//! One failure, one name, one sentence. A bug violates many rules; `rank` decides which finding is
-//! primary, and nothing else does. A `Diagnosis` is what every report says about it.
+//! Summarizes a failed run. One bug usually violates many rules, so `rank` picks one finding as the
+//! primary one. A `Diagnosis` gives it the name and the one-sentence description that reports use.
 
 mod catalog;
 mod faults;

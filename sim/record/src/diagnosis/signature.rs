@@ -1,5 +1,5 @@
-//! A failure's name. Some rules are violated by many bugs, so their names also have what stays the
-//! same in all runs of one bug and differs between bugs.
+//! Computes a failure's signature, the name by which failed runs are grouped: `checker/rule`. If
+//! many bugs violate one rule, a detail that tells them apart is added, such as a panic's message.
 
 use crate::{Call, Claim, Finding, History, Internals, ProcessExit, RaftEvent, RunRecord};
 

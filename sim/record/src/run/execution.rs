@@ -1,5 +1,5 @@
-//! What a script asked of the judge, and what the runner saw while it carried the script out. These
-//! are facts: the judge alone decides which of them are findings.
+//! Records which checks a scenario asks for (`Policy`), and how its statements went (`Execution`).
+//! The runner only records these facts. `detsim_judge` decides which of them are failures.
 
 use serde::{Deserialize, Serialize};
 

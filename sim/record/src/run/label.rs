@@ -1,4 +1,4 @@
-//! Labels: findings that have the evidence of a known defect of the server.
+//! A label marks a finding as matching a known etcd defect.
 
 use std::fmt;
 

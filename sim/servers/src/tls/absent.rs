@@ -1,4 +1,4 @@
-//! A build without TLS: these types have no values.
+//! Uninhabited stand-ins for the TLS types, for builds without the `tls` feature.
 
 use std::io;
 

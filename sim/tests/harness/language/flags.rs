@@ -1,4 +1,4 @@
-//! The example value of every server flag parses.
+//! Tests that the example value of every server flag parses.
 
 use detsim::language::flags::*;
 use detsim::language::parse;

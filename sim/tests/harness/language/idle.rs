@@ -1,4 +1,4 @@
-//! Statements that can never take effect are refused.
+//! Tests that scenario statements that can never take effect are rejected.
 
 use detsim::language::parse;
 use detsim::language::refuse_idle;

@@ -1,4 +1,4 @@
-//! The capabilities that a script needs from its world.
+//! Tests of which capabilities a scenario requires of the world that runs it.
 
 use detsim::language::needs;
 use detsim::language::parse;

@@ -1,4 +1,4 @@
-//! Every server flag is tested by a rule or a scenario.
+//! Checks that every server flag is covered by a checker rule or a scenario.
 
 use detsim::check::Checker;
 use detsim::language::flags::FLAGS;

@@ -1,4 +1,4 @@
-//! Errors in `stall` statements.
+//! Tests of the error messages for invalid `stall` statements.
 
 use detsim::language::parse;
 use detsim::run::VOCABULARY;

@@ -1,4 +1,4 @@
-//! `from 7.3s draw 5` reseeds a run at that time and changes nothing else.
+//! Tests that the statement `from 7.3s draw 5` reseeds a run at that time and changes nothing else.
 
 use detsim::loop_world;
 use detsim::run::{Setup, run};

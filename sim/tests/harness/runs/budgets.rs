@@ -1,4 +1,4 @@
-//! Budgets in the loop world: each holds for a healthy cluster, and fails under its fault.
+//! Tests that each performance limit in `expect` holds without faults and fails under a fault.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Statements that act on nobody, and the options that statements switch on, in the loop world.
+//! Tests of statements that match no member, and of options that statements enable implicitly.
 
 use detsim::loop_world;
 use detsim::run::{Setup, run};

@@ -1,4 +1,4 @@
-//! Known defects of a world's servers.
+//! Tests of how runs report and accept known etcd defects.
 
 use detsim::world::Exit;
 use detsim_record::{MemberIndex, Release, RunRecord, Verdict};

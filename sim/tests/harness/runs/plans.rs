@@ -1,4 +1,5 @@
-//! What plans keep of `repeat`, of pins, and of faults that would outlast their `run`.
+//! Tests of how a run's replay script (its plan) records `repeat` blocks, `# pin` comments, and
+//! faults that are still active when a `run` statement ends.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What `heal` and `converge` allow for, so that a sound cluster is not blamed.
+//! Tests that `heal` and `converge` raise no false alarm on a correct cluster that recovers slowly.
 
 use detsim::capability::{Capabilities, Capability};
 use detsim::loop_world;

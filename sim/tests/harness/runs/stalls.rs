@@ -1,4 +1,4 @@
-//! Stalls of single threads, as far as the runner has a part in them.
+//! Tests of how the runner starts, ends and replays `stall` faults, which delay single threads.
 
 use detsim::capability::{Capabilities, Capability};
 use detsim_record::{FaultKind, RunRecord, Verdict, lasting_faults};

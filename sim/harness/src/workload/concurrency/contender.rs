@@ -1,10 +1,10 @@
 //! A contender opens a session, enqueues its key, waits for its predecessors, uses the lock or
 //! leadership, and releases it.
 //!
-//! A separate slot renews the session's lease, unless the contender is careless: then it pauses
-//! until the lease expires and keeps writing until a fence stops it. Requests that fail for lack of
-//! a leader are retried as new operations. A session that calls the service leaves the queueing to
-//! its member, and waits for as long as its client's timeout.
+//! A second client session renews the lease. A "careless" contender instead pauses until its lease
+//! expires, then keeps writing until a fencing check stops it. Requests that fail for lack of a
+//! leader are retried as new operations. With the `Lock` or `Election` service, the member does the
+//! queueing, and the contender waits until its client's timeout.
 
 use std::time::Duration;
 

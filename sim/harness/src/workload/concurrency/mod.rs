@@ -1,5 +1,5 @@
-//! `lock` and `election`: clients that contend by etcd's recipes over keys and leases, or have a
-//! member do that for them, through the `Lock` and `Election` services.
+//! The `lock` and `election` workloads. Clients compete either with etcd's client-side recipes over
+//! keys and leases, or through the server's `Lock` and `Election` services.
 //!
 //! Each client has two slots: the contender, and a renewer that keeps its session's lease alive in
 //! the background. Elections also have observers. Lock holders write to guarded keys, usually with

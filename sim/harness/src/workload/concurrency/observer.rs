@@ -1,5 +1,5 @@
 //! An election observer reads the current leader, then either watches the contenders from that
-//! revision or reads again. Or it asks the service, once or for a stream.
+//! revision or reads again. With the `Election` service, it calls `Leader` or `Observe` instead.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Compactors coordinate through a record: the one that writes its next version compacts, at the
-//! revision it saw in the previous round.
+//! Compacts as Kubernetes API servers do. Compactors race to update a shared key. The winner
+//! compacts at the revision that it saw in the previous round.
 
 use detsim_record::{Blob, Call, Outcome};
 

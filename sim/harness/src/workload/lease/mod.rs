@@ -1,8 +1,8 @@
-//! `lease`: lease lifecycles. A slot grants a lease, attaches keys, renews and inspects it, moves
-//! and detaches keys, revokes it or lets it expire, and finally reads the keys.
+//! The `lease` workload. A client grants a lease, attaches keys, renews and inspects it, moves and
+//! detaches keys, revokes it or lets it expire, and finally reads the keys.
 //!
-//! Each slot has its own keys, but moves some to other slots' leases, with which they are then
-//! deleted. Failed reads and renewals are retried; writes are not.
+//! Each client has its own keys. It moves some to other clients' leases, and they are deleted with
+//! those leases. Failed reads and renewals are retried; writes are not.
 
 mod life;
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Requests that a script can exclude, so that a known server bug does not mask other findings.
-//! They are rewritten after being drawn, so no other draw changes.
+//! Lets a scenario exclude requests that trigger a known server bug, which would mask other bugs.
+//! Such a request is generated and then rewritten, so all other random choices stay the same.
 
 use detsim_judge::model::is_read_only;
 use detsim_record::{Blob, Call, DeleteRange, Range, Txn, TxnOp};

@@ -1,7 +1,7 @@
-//! Chooses and builds the next operation of the mix.
+//! Chooses and builds the next operation of the `mixed` workload.
 //!
-//! All draws come from the slot's own stream, so slots do not shift each other's draws. The choices
-//! depend on what the slot has seen and on the leases that all slots hold.
+//! Each client session (slot) has its own random stream, so its draws do not affect the others. Its
+//! choices depend on the replies that it has seen, and on the leases of all sessions.
 
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{Call, Range};

@@ -1,5 +1,5 @@
-//! A slot's possibly stale view of the store: the newest revision in any reply, the compaction
-//! revision, and the keys as last read.
+//! One client session's possibly stale view of the store: the newest revision in any reply, the
+//! compaction revision, and the keys as last read.
 
 use std::collections::BTreeMap;
 

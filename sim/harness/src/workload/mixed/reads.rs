@@ -1,4 +1,4 @@
-//! Reads of the mix: one key or several, with every option, now or at a revision.
+//! Reads of the `mixed` workload: keys and ranges, with every option, at current or past revisions.
 
 use detsim_kernel::seed::Draw;
 use detsim_record::{Range, SortOrder, SortTarget};

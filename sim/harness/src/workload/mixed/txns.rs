@@ -1,5 +1,5 @@
-//! Transactions of the mix: compare-and-swap, several operations, nested ones, reads only. They are
-//! made so that no key is put twice or put and deleted, which would be refused.
+//! Transactions of the `mixed` workload: compare-and-swap, multi-operation, nested and read-only.
+//! None puts a key twice, or both puts and deletes it, because etcd would refuse that.
 
 use detsim_judge::model::Span;
 use detsim_kernel::seed::Draw;

@@ -1,4 +1,4 @@
-//! Writes of the mix: puts and deletes with every option, compactions, leases.
+//! Writes of the `mixed` workload: puts and deletes with every option, compactions and leases.
 
 use detsim_kernel::seed::Draw;
 use detsim_record::{Blob, Call, DeleteRange, Put};

@@ -1,5 +1,5 @@
-//! The compacting slot reads the newest revision and usually compacts behind it; sometimes at the
-//! newest, a compacted, or a future revision.
+//! The `watch` workload's compactor. It reads the newest revision and usually compacts at an older
+//! one. Sometimes it tries the newest, an already compacted, or a future revision.
 
 use std::time::Duration;
 

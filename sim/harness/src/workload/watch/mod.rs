@@ -1,5 +1,5 @@
-//! `watch`: some slots write, and others watch from past, current or future revisions, or resume
-//! their last watch. One slot may compact concurrently.
+//! The `watch` workload. Some clients write. Others watch from past, current or future revisions,
+//! or resume their last watch. One client may compact concurrently.
 
 mod compactor;
 #[cfg(test)]

@@ -1,9 +1,8 @@
-//! A cluster's health over a run, computed once for all checkers: which exemption is in force for
-//! which member or link, and when; the quiet periods; and when each member has a working leader.
+//! Computes the cluster's health over a run, once for all checkers: when faults excuse each member
+//! or link, which periods are free of faults ("quiet"), and when each member has a working leader.
 //!
-//! No checker reads faults from the history's nemesis events to decide whether a member was
-//! undisturbed. It asks here, and gets a time from which an obligation holds, or the exemption that
-//! waives it.
+//! Checkers ask this module whether a member was healthy, instead of reading nemesis events. The
+//! answer is either the time from which a requirement applies, or the exemption that waives it.
 
 mod service;
 mod windows;

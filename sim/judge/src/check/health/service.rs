@@ -1,7 +1,7 @@
-//! When each member can serve, and otherwise why not. White box, since only internals show leaders.
+//! Computes when each member should be able to serve. It needs white-box data to know the leader.
 //!
-//! A member can serve while it, its leader, and the links from its clients to that leader are
-//! unimpaired, and so are a majority of the leader's voters and their links to it.
+//! A member can serve if no fault affects it, its leader, or the links from its clients to that
+//! leader. A majority of the voters, and their links to the leader, must also be free of faults.
 
 use std::collections::BTreeMap;
 

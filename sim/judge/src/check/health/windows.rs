@@ -1,5 +1,5 @@
-//! Turns faults, exits and operators' requests into windows: the interval in which an exemption is
-//! in force for one member, one link or the cluster.
+//! Turns faults, process exits and operators' requests into time windows. During a window, an
+//! exemption waives checks for one member, one link or the whole cluster.
 
 use std::time::Duration;
 

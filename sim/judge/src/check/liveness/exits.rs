@@ -1,6 +1,6 @@
-//! A process must neither exit by itself nor fail while it stops, unless the scenario expects it or
-//! the exit matches a cause that the harness has made: the error that was injected, and no other.
-//! A panic is never excused.
+//! Checks that no process exits on its own or fails during shutdown. An exit is allowed if the
+//! scenario expects it, or if its error matches something that the harness did, such as an injected
+//! disk error. A panic is never allowed.
 
 use detsim_record::{CheckReport, ExitCause, FaultEvent, History, ProcessExit, Severity};
 

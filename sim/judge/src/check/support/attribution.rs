@@ -1,10 +1,10 @@
-//! Which operation proposed each entry of a log that was read from real servers' WALs, and in any
-//! log, which entries are those of applications.
+//! Matches raft log entries to the client operations that proposed them. This is needed for logs
+//! read from real servers' WALs, and for the requests of users' applications.
 //!
-//! Clients never learn their requests' IDs, so entries are matched by content. Among equal requests
-//! that were invoked in time, an entry goes to one whose outcome is the model's: the one that
-//! returned first, since the others can still take a later entry. Failing that, it goes to one with
-//! an unknown outcome. If the log is consistent with the history at all, it is so with this choice.
+//! Clients never learn their requests' IDs, so entries are matched by content. The candidates are
+//! the equal requests invoked before the entry. Of those whose outcome matches the model, the first
+//! to return is chosen, since the others can still match a later entry. Otherwise one with an
+//! unknown outcome is chosen. This greedy choice finds a consistent matching if one exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
-//! Members serve the lock and election services with transactions and ranges of their own, as a
-//! client could. This adds those requests to a history, so that the checkers of keys can explain
-//! what they wrote. An outcome is known only where the service's response determines it.
+//! Members implement the `Lock` and `Election` services with internal transactions and ranges. This
+//! module adds those requests to the history, so that key-value checkers can account for their
+//! writes. An added request's outcome is unknown unless the service's response implies it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Requests whose answers depend on flags in which the processes of a run differ.
+//! Handles runs whose members have different limits, such as `--max-txn-ops`. The model has one set
+//! of limits, so operations that a member answered by another limit are rewritten for the model.
 
 use detsim_record::{Body, Call, History, Operation, Outcome};
 

@@ -1,4 +1,4 @@
-//! The log applied to the model, entry by entry.
+//! Replays the raft log on the sequential model of etcd, entry by entry.
 //!
 //! The log shows which alarms are active; entries that they forbid have no effect. A member may
 //! also refuse an entry for reasons outside the model, such as its quota or permissions. The entry
@@ -6,9 +6,9 @@
 //! revision shows none. This assumption concerns only the log's effects; it never excuses a reply.
 //! An inferred log has no revisions: there, only the entries of failed operations have no effect.
 //!
-//! A leader revokes expired leases as root, but as nobody while authentication is off. If it is
-//! switched on before the entry is applied, the entry is refused, and the leader tries again. The
-//! replay follows the members in this, and `replicas` checks that the entry was in flight.
+//! A leader revokes expired leases as root, or without a user while authentication is off. If
+//! authentication is enabled before a revocation without a user is applied, members refuse it and
+//! the leader retries. The replay does the same, and `replicas` checks that this race was possible.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;

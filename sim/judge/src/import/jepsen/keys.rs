@@ -1,7 +1,7 @@
-//! Finds the object of each operation: the only one, the one named by `:key`, or the one named in a
-//! value of `jepsen.independent`, `[key value]`.
+//! Finds the key of each Jepsen operation. A history has a single implicit key, or `:key` fields,
+//! or values of the form `[key value]`, as `jepsen.independent` writes them.
 //!
-//! A pair may also be a plain value, so the whole history decides, never a single operation.
+//! A pair may also be an ordinary value, so the form is inferred from the whole history.
 
 use super::super::edn::Edn;
 use super::{Done, Wrong};

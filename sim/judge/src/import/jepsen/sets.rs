@@ -1,4 +1,5 @@
-//! Sets: `:add` and `:read`. A counter has the same functions, but its reads return numbers.
+//! Imports Jepsen's set operations, `:add` and `:read`. Counter histories use the same names, and
+//! are told apart by reads that return numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Jepsen histories that must not get a violation: valid ones in unusual forms, those of other
-//! models, and those that were meant differently.
+//! Tests against false alarms on Jepsen histories that have an unusual form, use another data
+//! model, or assume other conventions.
 
 use std::path::Path;
 

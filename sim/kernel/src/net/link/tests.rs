@@ -1,4 +1,4 @@
-//! Links: the order of draws, and each quality.
+//! Tests of each link quality setting, and of the order of a link's random draws.
 
 use super::*;
 

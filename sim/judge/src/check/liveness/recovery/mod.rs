@@ -2,10 +2,11 @@
 //! member succeed, none stays unanswered, there is a leader, the term is stable, and every survivor
 //! applies the committed entries. This holds in each quiet period of a run.
 //!
-//! The runner ends a period early once the cluster has served steadily for a while. The rules are
-//! then checked on that stretch.
+//! A quiet period is one without faults. The runner ends it early once the cluster has served
+//! steadily for a while. The rules are then checked on that steady interval.
 //!
-//! Nothing is required if the survivors are not a connected quorum; the history then lists none.
+//! Recovery is not required if the surviving members are not a connected quorum. The history then
+//! lists no survivors.
 
 mod space;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A cluster that recovers, and ones that do not.
+//! Tests of the recovery checker, on clusters that do and do not recover.
 
 use detsim_record::{Alarm, AlarmEntry, Applied, Body, Command, Committed};
 

@@ -1,9 +1,9 @@
 //! Detects hanging requests of every kind, even while unrelated faults are active: a member must
 //! answer within its bound once it has a working leader, and has had the time to catch up.
 //!
-//! This is a white-box check, since only internals show the leader. Also checked: a leader adds
-//! members when it may, and transfers leadership before a graceful stop; and a request is refused
-//! for its size, or for lack of space, only if that can be true. The latter needs no internals.
+//! This is a white-box check, since only internals show the leader. It also checks that a leader
+//! accepts valid member additions, and transfers leadership before a graceful stop. One rule is
+//! black-box: a "too large" or "no space" error must be plausible for the data that was sent.
 
 mod growth;
 #[cfg(test)]

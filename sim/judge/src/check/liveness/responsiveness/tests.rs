@@ -1,4 +1,4 @@
-//! Hanging requests, and the conditions that excuse them.
+//! Tests that hanging requests are reported, except under the conditions that excuse them.
 
 use detsim_record::samples::indices;
 use detsim_record::{

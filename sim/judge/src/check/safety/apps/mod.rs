@@ -1,8 +1,8 @@
-//! What applications claim of themselves: their assertions hold, nothing exclusive has two holders
-//! at a time, and no process fails.
+//! Checks users' applications by what they print: their assertions must hold, and no exclusive
+//! resource, such as a lock, may have two holders at once. No application process may fail.
 //!
-//! A holder holds from its claim to acquire until its claim to release, or the end of its process.
-//! Only an overlap that is certain counts, where the times of lines are not exact.
+//! An application holds a resource from its "acquire" line until its "release" line or its exit. If
+//! the times of these lines are inexact, only a definite overlap is a violation.
 
 #[cfg(test)]
 mod tests;

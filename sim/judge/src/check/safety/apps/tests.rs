@@ -1,4 +1,4 @@
-//! Claims that are findings, and claims that only come close.
+//! Tests of the application checker, with violations and with near misses.
 
 use detsim_record::{Assertion, Claim, Holding, MemberIndex, MemberName, TimedClaim};
 

@@ -1,4 +1,5 @@
-//! The words of a finding: the change that gave or took the right, and who answers otherwise.
+//! Explains an authorization violation: which change granted or revoked the permission, and which
+//! other members decided the opposite way.
 
 use std::collections::BTreeSet;
 

@@ -1,10 +1,9 @@
 //! Checks authorization: every served request was permitted, and no permitted request is denied.
 //!
 //! Clients share one login, unless they have their own. Each operation is checked against every
-//! auth state in which it may have been authorized. For a request that goes through the log or
-//! waits for it, these are the states between its invocation and completion. A member authorizes
-//! other requests from its local state, which may be stale, but is no older than at its last reply
-//! to one of the first kind.
+//! auth state in which it may have been authorized. For a linearizable request, these are the
+//! states between its invocation and completion. Other requests use the member's local state. That
+//! state may be stale, but is no older than the member's last linearizable reply.
 //!
 //! Not checked: permissions on leases, which depend on their keys.
 

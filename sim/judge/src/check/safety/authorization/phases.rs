@@ -1,6 +1,7 @@
-//! The states that users and roles may be in over time. A change takes effect at some moment after
-//! its invocation: by its response if it is acknowledged, and otherwise at any time, or never.
-//! Each change of the second kind multiplies the states. So if there are many, the log is asked.
+//! Computes the possible states of users and roles at each time. An acknowledged change takes
+//! effect between its invocation and its response. A change of unknown outcome may take effect at
+//! any later time or never, which multiplies the possible states. If there are many such changes,
+//! the raft log is used to resolve them.
 
 use std::collections::BTreeMap;
 

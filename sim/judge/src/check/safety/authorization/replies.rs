@@ -1,4 +1,4 @@
-//! What the responses of the `Auth` service say about users and roles.
+//! Turns `Auth` responses into conditions that some possible state of users and roles must meet.
 
 use detsim_record::{AuthCall, Body, Call, Operation, Outcome};
 

@@ -1,4 +1,4 @@
-//! A lease that nobody renews expires once a leader serves.
+//! Checks that a lease that is not renewed expires in time, provided that a leader can serve.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! What a list of leases proves. A member lists what it has applied, so its list shows that a lease
-//! is gone only if that process is known to have applied the grant.
+//! Infers the end of leases from lease listings. A member may lag, so a lease missing from its
+//! listing has ended only if that process is known to have applied the grant.
 
 use detsim_record::{Body, History, Operation};
 

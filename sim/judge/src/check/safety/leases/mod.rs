@@ -2,10 +2,10 @@
 //! renewal; it expires within a bound once a leader can serve; it never comes back; its keys are
 //! deleted with it in one revision; and its reported TTL is correct.
 //!
-//! Each grant is a lease of its own, and each leader has its own deadline for it (`terms`).
-//! A renewal counts from its invocation for the earliest expiry, and from its completion for the
-//! latest. An end is definite only if the reply went through the log or waited for it: a TTL of -1
-//! only means that the lease has expired on the leader's clock, which a leader change may undo.
+//! Each grant counts as a separate lease, and each leader has its own deadline for it (`terms`).
+//! The earliest legal expiry is measured from a renewal's invocation, and the latest from its
+//! completion. Only a linearizable reply proves that a lease has ended. A TTL of -1 does not: it
+//! means that the lease expired on the leader's clock, which a leader change may undo.
 //!
 //! Not checked: expiry while no leader can serve, and leases whose grant was not acknowledged.
 

@@ -1,5 +1,5 @@
-//! Which renewals a leader must know. A leader answers keep-alive and time-to-live requests without
-//! a quorum, so a deposed leader may still answer, unaware of later terms.
+//! Decides which lease renewals a leader must know about. A leader answers keep-alive and
+//! time-to-live requests without a quorum, so a deposed leader may still answer them.
 //!
 //! Each leader has its own deadline for a lease: a whole TTL from its election, moved by the
 //! renewals that it serves itself. Renewals are not replicated.

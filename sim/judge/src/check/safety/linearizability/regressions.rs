@@ -1,6 +1,6 @@
-//! Operations that are answered from an older revision than one that had returned before they were
-//! invoked. No order explains them, so they need no search, which would stop at the first and may
-//! run out of steps before it.
+//! Finds operations that return an older revision than an operation that completed before they
+//! began. Each violates linearizability by itself. The general search would report only the first
+//! of them, and might exhaust its budget before reaching it.
 
 use detsim_record::{History, words};
 

@@ -1,4 +1,4 @@
-//! The order of effects assumed for a run, with the state at every revision. Watches and
+//! The linearization chosen for a run, with the store's state at every revision. Watches and
 //! serializable reads are checked against it.
 
 use std::collections::BTreeSet;

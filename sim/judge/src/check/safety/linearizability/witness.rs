@@ -1,6 +1,6 @@
-//! The raft log as a witness of linearizability. The log claims an order of effects; this verifies
-//! the claim in one pass: the model applies the entries one by one, every reply must be the
-//! model's, and the resulting order must respect real time.
+//! Verifies linearizability in one pass, using the raft log's order as the candidate linearization
+//! (the witness). The model applies the entries one by one. Every reply must match the model's, and
+//! the order must respect real time.
 //!
 //! Writes are placed in log order. A read, or a request refused without an entry, goes into the
 //! first gap between entries where the state matches its outcome and that follows all operations

@@ -1,9 +1,9 @@
-//! What members tell those who monitor them agrees with what their clients see.
+//! Checks that members' metrics and health endpoints agree with what clients saw.
 //!
-//! Within a process no counter decreases, which is Prometheus' definition of one. Its counts of
-//! calls and its revision lie between what clients had seen before a scrape, and what they saw
-//! after it. A member that has no leader says so, and fails the health checks that need a quorum
-//! (contract-api.md, sections 8.3 and 8.5).
+//! No counter may decrease while a process runs. A scraped call count or revision must lie between
+//! the values that clients saw before and after the scrape. A member without a leader must report
+//! that, and must fail the health checks that need a quorum (contract-api.md, sections 8.3 and
+//! 8.5).
 
 mod tallies;
 #[cfg(test)]

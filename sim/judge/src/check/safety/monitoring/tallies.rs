@@ -1,5 +1,5 @@
-//! What a process has counted lies between what clients had seen of it before a scrape, and what
-//! they had asked of it by then.
+//! Checks a process's request counters. A scraped value must include the requests that completed
+//! before the scrape, and cannot include more than clients had sent by its end.
 
 use detsim_record::{Body, Call, History, MemberIndex, Operation, Time};
 

@@ -1,4 +1,4 @@
-//! Handwritten pages that break each rule, and those that only just keep it.
+//! Tests of the monitoring checker: for each rule, handwritten responses that fail or barely pass.
 
 use detsim_record::FaultEvent;
 

@@ -1,5 +1,5 @@
-//! Facts about contests taken from replies and watch events, each with its revision and the
-//! operation that shows it.
+//! Extracts facts about locks and elections from replies and watch events. Each fact has a
+//! revision, and the operation that proves it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

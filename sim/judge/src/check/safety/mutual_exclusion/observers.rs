@@ -1,5 +1,5 @@
-//! `Election.Observe`: an observer is told only what leaders have proclaimed, in order, and learns
-//! of each change (contract-api.md, section 10.3).
+//! Checks `Election.Observe`: an observer must receive only values that leaders proclaimed, in
+//! order, and must learn of each change (contract-api.md, section 10.3).
 
 use std::collections::{BTreeMap, BTreeSet};
 

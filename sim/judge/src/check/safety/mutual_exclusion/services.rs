@@ -1,5 +1,5 @@
-//! The facts in responses of the `Lock` and `Election` services. These seldom name the revision at
-//! which they are true, so the revisions of other responses bound it.
+//! Extracts ownership facts from responses of the `Lock` and `Election` services. These responses
+//! rarely give the revision at which a fact held, so it is bounded by earlier and later responses.
 
 use detsim_record::{Blob, Body, ConcurrencyCall, History, Operation, Time};
 

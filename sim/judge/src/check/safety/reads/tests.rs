@@ -1,4 +1,4 @@
-//! Local reads may be stale, but not wrong.
+//! Tests that the checker of serializable reads allows stale results and rejects wrong ones.
 
 use detsim_record::{Blob, Body, DeleteRange, Put, Range, RangeReply, TxnOpReply, TxnReply};
 

@@ -1,5 +1,5 @@
-//! Compares the keys at the end of a run with those of the reference run at a given revision,
-//! allowing for later changes.
+//! Compares the final keys of a run that had a crash with the keys of the crash-free run at a given
+//! revision, allowing for later writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
-//! What a watch must have delivered, and by when: in each quiet period, everything that was
-//! acknowledged one recovery bound before the watch or the period ended. A watch that the
-//! runner has waited for may meet that obligation early.
+//! Computes deadlines for watch events. A watch is checked when a fault-free period ends, or when
+//! the watch ends within one. By then it must have delivered every write acknowledged at least the
+//! recovery time limit earlier. A watch that caught up while the runner waited also counts.
 
 use std::collections::BTreeMap;
 

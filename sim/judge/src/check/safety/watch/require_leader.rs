@@ -2,8 +2,8 @@
 //! with `no leader` otherwise.
 //!
 //! White box, since only internals show when a member has a leader. The member measures the timeout
-//! on its own clock, and its responses may be delayed, so the check uses the much longer recovery
-//! bound, in which neither may have been disturbed.
+//! on its own clock, and its responses may be delayed. The check therefore allows the much longer
+//! recovery time limit, and applies only if no fault delayed its timers or responses in that time.
 
 use detsim_record::{
     History, Internals, MemberIndex, Operation, Outcome, RaftState, StatusSample, Time, Watch,

@@ -1,6 +1,6 @@
-//! Checks what flags promise: when history is compacted and a snapshot is taken, how much of the
-//! log stays, pre-votes, the size of requests, safe membership changes, progress notifications and
-//! the lifetime of tokens. `detsim list flags` names the rules of all other flags.
+//! Checks that members obey their flags for automatic compaction, snapshots, log retention,
+//! pre-vote, request size, strict reconfiguration, progress notifications and token lifetime.
+//! `detsim list flags` shows which rules check the other flags.
 //!
 //! White box, since only internals show each process's flags, and whether it has a working leader.
 

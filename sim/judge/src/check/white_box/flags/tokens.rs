@@ -1,5 +1,6 @@
-//! `--auth-token-ttl`: a member accepts a simple token until it has gone unused there for that long
-//! (contract-api.md, section 6.4). Only clients that log in by themselves show their tokens.
+//! Checks `--auth-token-ttl`: a member must accept a simple token until it has been unused on that
+//! member for the TTL (contract-api.md, section 6.4). Only clients with their own login are
+//! checked, because the history identifies only their tokens.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

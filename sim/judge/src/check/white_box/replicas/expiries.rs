@@ -1,5 +1,5 @@
-//! The expiry of a lease takes effect, unless the leader proposed it before it had applied the
-//! entry that enables authentication.
+//! Checks that members apply each committed lease expiry. They may refuse one only if the leader
+//! proposed it before applying the entry that enabled authentication.
 
 use detsim_record::{Command, Committed, History, Internals, RaftRole, Time};
 

@@ -1,4 +1,4 @@
-//! Members that agree and members that differ.
+//! Tests of the replica checker, with equal and with diverged members.
 
 use detsim_record::{AlarmEntry, Call, Command, MemberEntry, MemberName, Time};
 

@@ -1,5 +1,6 @@
-//! Checks that nothing is left behind: what a transfer or a defragmentation needed is released by
-//! the end of a quiet period, however it ended.
+//! Checks for leaks after snapshot transfers and defragmentations, including aborted ones. Pinned
+//! database states, partly received databases and temporary files must be gone by the end of a
+//! fault-free period.
 
 use detsim_record::{Call, Held, Operation};
 

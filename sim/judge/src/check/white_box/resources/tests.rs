@@ -1,4 +1,4 @@
-//! A member within its bounds, and one beyond each of them.
+//! Tests of the resource checker: a member within all limits, and one that exceeds each limit.
 
 use detsim_record::{Body, FileStats, Txn, TxnOp, TxnOpReply, TxnReply};
 

@@ -1,5 +1,5 @@
-//! A serial etcd with watches, whose histories are written as reports of etcd's robustness tests.
-//! Requests and answers are kept in the JSON of those reports.
+//! Generates test histories from a sequential etcd with watches. Requests and responses are in the
+//! JSON format of etcd's robustness test reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

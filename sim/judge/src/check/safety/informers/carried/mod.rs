@@ -1,8 +1,8 @@
-//! Checks informer caches carried over to a cluster restored from a snapshot. Such a cache may hold
-//! changes that the snapshot lacks. If it resumes at a revision the new cluster has not reached, it
-//! silently skips the revisions in between; if it resumes later, it holds data that the new cluster
-//! never had. If the restore bumped the revision and compacted everything below it, the watch must
-//! be refused and the client must relist.
+//! Checks informers that keep their cache while the cluster is restored from a snapshot. The cache
+//! may hold changes that the snapshot lacks. If the informer resumes at a revision that the new
+//! cluster has not reached, it silently skips the revisions in between. Otherwise it keeps data
+//! that the new cluster never had. If the restore bumped the revision and compacted everything
+//! below it, the watch must be refused and the client must relist.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! A valid run, and a violation of each rule.
+//! Tests of the raft checker: a valid run, and a violation of each rule.
 
 mod facts;
 

@@ -31,7 +31,7 @@ pub(crate) struct Host<M, T> {
     step_ns: u64,
     clocks: Clocks,
     pub storage: Storage,
-    /// Those that the disk does not count itself.
+    /// Counts of fault effects on this host, except those that the disk counts.
     pub effects: EffectCounts,
 }
 
@@ -69,7 +69,7 @@ impl<M, T> Host<M, T> {
     }
 }
 
-/// Processes, as their owner starts, ends and impairs them.
+/// Starting and ending processes, and injecting faults into them.
 impl<M, T> Kernel<M, T> {
     /// Starts a process on a host that has none, and powers the host on.
     pub fn spawn(&mut self, id: HostId) {
@@ -99,7 +99,7 @@ impl<M, T> Kernel<M, T> {
         self.close_all(id);
     }
 
-    /// Cuts a host's power until the next `spawn`. Nobody is told, and unsynced writes may be lost.
+    /// Cuts power until the next `spawn`. Peers are not notified, and unsynced writes may be lost.
     pub fn power_off(&mut self, id: HostId) {
         let host = &mut self.hosts[id.0];
         (host.process, host.is_powered) = (None, false);
@@ -146,7 +146,7 @@ impl<M, T> Kernel<M, T> {
         effects
     }
 
-    /// Counts effects on a host that only the guest can see.
+    /// Counts fault effects on a host that the simulated program detects and the kernel cannot.
     pub fn count_on_host(&mut self, id: HostId, effect: FaultEffect, count: usize) {
         self.hosts[id.0].effects.add_many(effect, count as i64);
     }
@@ -164,8 +164,8 @@ impl<M, T> Kernel<M, T> {
         self.hosts[id.0].clocks.at((self.now() + delay).0)
     }
 
-    /// Accounts for a step of computation. What the process sends or writes afterwards leaves when
-    /// its steps so far are over, and it takes no event before then.
+    /// Charges the process one step of CPU time. Its later sends, writes and events are delayed
+    /// until that time has passed.
     pub fn step(&mut self, id: HostId) {
         let host = &mut self.hosts[id.0];
         let step_ns = host.step_ns;
@@ -176,8 +176,8 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Asks for one `Event::Deadline` when the monotonic clock reads `deadline`, in place of
-    /// any earlier request, which `None` only withdraws.
+    /// Schedules one `Event::Deadline` for when the monotonic clock reaches `deadline`. It replaces
+    /// any earlier deadline. `None` cancels the deadline.
     pub fn set_deadline(&mut self, id: HostId, deadline: Option<Monotonic>) {
         let process = self.hosts[id.0].process();
         let before = std::mem::replace(&mut process.deadline, deadline);
@@ -192,7 +192,7 @@ impl<M, T> Kernel<M, T> {
         self.queue.push(self.now + delay.as_nanos() as u64, task);
     }
 
-    /// Takes another event that is ready, to handle it in one batch with that of `next`.
+    /// Takes another ready event of this process, to batch it with the event that `next` returned.
     pub fn next_in_batch(&mut self, id: HostId) -> Option<Event<M, T>> {
         let host = &mut self.hosts[id.0];
         let step_ns = host.step_ns;

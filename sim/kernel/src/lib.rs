@@ -78,7 +78,7 @@ impl Settings {
 /// What a process has to handle. `M` is the type of messages, and `T` that of tasks.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event<M, T> {
-    /// A listener has accepted a connection, whose token is the listener's at first.
+    /// A listener has accepted a connection. The new socket inherits the listener's token.
     Accepted(SocketId),
     /// A connection is established, or its window has opened again.
     Writable(SocketId),
@@ -88,15 +88,15 @@ pub enum Event<M, T> {
     Message(SocketId, M),
     /// Nothing more will arrive. The process still has to close the socket.
     Closed(SocketId, CloseReason),
-    /// The time of `Kernel::set_deadline` has come.
+    /// The deadline set with `Kernel::set_deadline` has been reached.
     Deadline,
-    /// The time of `Kernel::schedule` has come.
+    /// A task scheduled with `Kernel::schedule` is due.
     Task(T),
     /// The operations of this disk lane are complete.
     DiskDone(usize),
     /// The disk no longer hangs.
     DiskRecovered,
-    /// The process has reached its crash point, and is gone.
+    /// The process was killed at the disk operation chosen with `Kernel::set_crash_point`.
     Crashed,
 }
 
@@ -125,11 +125,11 @@ enum Scheduled<M, T> {
 /// Hosts and the network between them, on one virtual clock. Sockets carry bytes, or messages of
 /// the type `M`, which cost no encoding. Processes schedule tasks of the type `T` for themselves.
 ///
-/// Each host runs at most one process, so a `HostId` also names that. Methods panic if they are
-/// given a host of another kernel or, where a process calls them, one without a process.
+/// Each host runs at most one process, so a `HostId` also identifies the process. Methods panic on
+/// a host of another kernel. Methods that act for a process panic if the host has none.
 #[derive(Debug)]
 pub struct Kernel<M, T> {
-    /// What has happened. Guests add their own facts.
+    /// The trace of all events. Simulated programs add their own entries.
     pub trace: Trace,
     settings: Settings,
     streams: Streams,

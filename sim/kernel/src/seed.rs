@@ -61,7 +61,7 @@ impl Branches {
     }
 }
 
-/// The streams of one seed. Clones share their branches.
+/// The random streams of one seed. Reseeding with `branch` affects all clones.
 #[derive(Clone, Debug)]
 pub struct Streams {
     seed: u64,

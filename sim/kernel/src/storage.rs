@@ -25,7 +25,7 @@ pub enum Side {
 pub struct CrashPoint {
     /// The kinds of operations that count.
     pub kinds: &'static [OperationKind],
-    /// Which of them, counted from now on and from 1.
+    /// Which matching operation triggers the crash: 1 is the next one.
     pub count: u32,
     /// Before, within or after it.
     pub side: Side,
@@ -91,7 +91,7 @@ impl<M, T> Kernel<M, T> {
         &self.hosts[id.0].storage.disk
     }
 
-    /// Begins operations in an idle lane, which stands for a thread; there are `LANES` of them.
+    /// Starts a batch of disk operations in an idle lane, one of `LANES` per-thread I/O queues.
     /// Returns false if the disk hangs: the process then waits for `Event::DiskRecovered`.
     #[must_use]
     pub fn begin_io(&mut self, id: HostId, lane: usize) -> bool {
@@ -155,7 +155,7 @@ impl<M, T> Kernel<M, T> {
     }
 }
 
-/// Faults of disks. Those that concern no process are injected into the `Disk` itself.
+/// Disk faults that involve the host or its process. For the others, see `Disk::inject`.
 impl<M, T> Kernel<M, T> {
     /// Sets or clears the point at which the host's process, or a later one, is killed once.
     pub fn set_crash_point(&mut self, id: HostId, point: Option<CrashPoint>) {

@@ -91,7 +91,7 @@ impl Trace {
         self.lines.as_ref()
     }
 
-    /// Traces what a guest takes in or puts out, given as what it adds to the hash, and as a line.
+    /// Traces a program's input or output: adds it to the hash, and to the lines if they are kept.
     #[inline]
     pub fn record(
         &mut self,

@@ -14,21 +14,21 @@ pub struct App {
     pub host: Option<MemberIndex>,
     /// The line of the script that declares it; 0 for none.
     pub line: u32,
-    /// The clients that stand for it: as many as it has had calls under way at once.
+    /// The logical clients that represent it in the history, one for each concurrent call.
     pub clients: BTreeSet<ClientId>,
     /// Why some of its calls are not in the history, if some are not: `it uses TLS`.
     pub unread: Option<String>,
     /// The hosts of the other applications that it calls. Those calls are not in the history.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub callees: BTreeSet<MemberIndex>,
-    /// The first of them to which it was seen to send a request of etcd's API.
+    /// The first of the `callees` to which this application sent an etcd request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<MemberIndex>,
     /// What it has claimed, in order.
     pub claims: Vec<TimedClaim>,
 }
 
-/// A claim, and the interval in which it was written. That is one instant in a simulation.
+/// A claim, and the interval in which it was printed. In a simulation the interval is an instant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub struct TimedClaim {
@@ -37,15 +37,15 @@ pub struct TimedClaim {
     pub claim: Claim,
 }
 
-/// What an application says of itself, in a line of its output.
+/// A statement that an application prints for the checkers, as one line of its output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Claim {
-    /// It has an assertion, or has evaluated one.
+    /// The application declares or evaluates an assertion.
     Assertion(Box<Assertion>),
-    /// It holds something from now on that nobody else may hold.
+    /// The application has acquired an exclusive resource, such as a lock.
     Acquire(Holding),
-    /// It no longer holds that.
+    /// The application has released the resource.
     Release(Holding),
 }
 
@@ -128,19 +128,19 @@ impl Finding {
     }
 }
 
-/// An interval in which an application has certainly held something.
+/// An interval in which an application definitely held an exclusive resource.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs)]
 pub struct Tenure<'a> {
     pub from: Time,
-    /// Before `from`, if no instant is certain.
+    /// The end. It precedes `from` if the timestamps are too inexact to prove any interval.
     pub until: Time,
     pub app: &'a App,
     pub holding: &'a Holding,
 }
 
 impl App {
-    /// What it has held, in a run that ends at this time.
+    /// The intervals in which the application held resources. `ended` is the end of the run.
     pub fn tenures(&self, ended: Time) -> Vec<Tenure<'_>> {
         let (mut all, mut open, app) = (Vec::new(), BTreeMap::new(), self);
         for it in &self.claims {
@@ -182,7 +182,7 @@ impl History {
         self.apps.iter().find(|app| app.host == Some(host))
     }
 
-    /// Whether an application has come to its own end on this host at this time, which is no fault.
+    /// Whether the application on this host finished by itself at this time, which is not a fault.
     pub fn is_app_done(&self, host: MemberIndex, at: Time) -> bool {
         let is_success = |it: &ProcessExit| (it.member, it.at, it.code) == (host, at, 0);
         self.app_on(host).is_some() && self.own_exits().any(is_success)

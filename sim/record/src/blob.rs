@@ -21,7 +21,7 @@ pub struct SmallBytes(Layout);
 
 #[derive(Clone)]
 enum Layout {
-    /// The bytes, zeros, and the length in the last place: this orders as the bytes do.
+    /// The bytes, zero padding, and a final length byte. The array sorts as the bytes do.
     Inline([u8; INLINE_MAX + 1]),
     /// Always longer than `INLINE_MAX`.
     Shared(Bytes),
@@ -56,7 +56,7 @@ impl SmallBytes {
         SmallBytes(Layout::Inline(inline))
     }
 
-    /// The same bytes, shared if they are many.
+    /// Converts to `Bytes`. Long values are shared instead of copied.
     #[inline]
     pub fn to_bytes(&self) -> Bytes {
         match &self.0 {

@@ -55,7 +55,7 @@ impl Finding {
         Finding { checker, rule, severity, explanation, operations, members, at }
     }
 
-    /// Whether a scenario means this finding by a name: its checker, its rule, or `checker/rule`.
+    /// Whether `name` matches this finding's checker, its rule, or `checker/rule`.
     pub fn is_named(&self, name: &str) -> bool {
         let both = Some((self.checker.as_str(), self.rule.as_str()));
         self.checker == name || self.rule == name || name.split_once('/') == both
@@ -71,9 +71,9 @@ impl Finding {
 /// had to hold: one request's deadline, one event's place in its watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Obligations {
-    /// Those whose violation would have been a finding.
+    /// The number of obligations that were checked.
     pub checked: u64,
-    /// The others, by the name of their exemption.
+    /// The number that were waived, by the name of the exemption.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub exempted: BTreeMap<String, u64>,
 }

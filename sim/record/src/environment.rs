@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// A world of real servers, with all that it takes to make it again.
+/// The world, binaries and settings needed to repeat a run on real servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Environment {
     /// The world's name.
@@ -45,8 +45,8 @@ impl Environment {
         arguments
     }
 
-    /// Why a run in this environment is not the run in an earlier one: `the server was etcd 3.5.0,
-    /// and is etcd 3.5.5`. Paths do not matter, nor does what either leaves open.
+    /// Describes how this environment differs from an earlier one: `the server was etcd 3.5.0, and
+    /// is etcd 3.5.5`. Paths, and fields that either one omits, are ignored.
     pub fn change_since(&self, then: &Environment) -> Option<String> {
         let change = |what: &str, then: &str, now: &str| {
             (then != now).then(|| format!("{what} was {then}, and is {now}"))

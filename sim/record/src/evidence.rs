@@ -14,7 +14,7 @@ use super::{MemberIndex, MemberName, RaftState, Time};
 /// The most lines of one member that a record holds; the oldest are dropped.
 pub const LOG_LINES_MAX: usize = 20_000;
 
-/// What the members leave of a run.
+/// The members' logs, versions and files, kept for debugging.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Evidence {
     /// The real servers that ran, in the order of their members: `etcd 3.6.18`, `detcd 0.1.0`.

@@ -356,7 +356,7 @@ pub struct ResourceSample {
     /// The quota, if there is one.
     #[serde(default)]
     pub quota_bytes: Option<u64>,
-    /// What it holds for transfers and defragmentations.
+    /// The resources held for snapshot transfers and defragmentations.
     #[serde(default)]
     pub held: Held,
     /// How often it has taken some rare paths.
@@ -364,10 +364,10 @@ pub struct ResourceSample {
     pub paths: RarePaths,
 }
 
-/// What a process needs only while a database is transferred or copied.
+/// Resources that a process should hold only during a snapshot transfer or a defragmentation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
-    /// Pinned states of its database, but for those that raft has not decided to send yet.
+    /// Pinned database states, excluding those that raft has not yet decided to send.
     pub pins: u64,
     /// Databases that are being received.
     pub receipts: u64,
@@ -375,12 +375,12 @@ pub struct Held {
     pub temporary_files: u64,
 }
 
-/// Counts since a process started, for the goals of sweeps.
+/// How often a process has taken rare code paths. Sweeps use the counts as coverage goals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RarePaths {
-    /// How often a round of reads has waited for more readers.
+    /// How often a read index round was delayed to batch more reads.
     pub lingered: u64,
-    /// Acknowledgements of appends that were posted, for lack of a stream.
+    /// Append responses that were sent by HTTP POST because no peer stream was open.
     pub posted_acknowledgements: u64,
     /// Databases whose transfer to this process broke off.
     pub abandoned_transfers: u64,
@@ -389,7 +389,7 @@ pub struct RarePaths {
 /// How much history automatic compaction keeps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Retention {
-    /// It is off.
+    /// Everything: automatic compaction is off.
     #[default]
     All,
     /// So many milliseconds.
@@ -398,7 +398,7 @@ pub enum Retention {
     Revisions(i64),
 }
 
-/// The flags of a process whose promises the checker `flags` holds it to.
+/// The flag values of one process, against which the `flags` checker checks its behavior.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessFlags {
     /// When the process started.
@@ -476,9 +476,9 @@ pub struct Internals {
     pub discarded: Option<Time>,
     /// Member IDs by member index, where known.
     pub identities: Vec<u64>,
-    /// These were inferred from outside of real servers: from their WALs, log lines and Status.
-    /// Then there are only `identities`, `ready`, `statuses`, the terms, roles and leaders in
-    /// `raft`, and `committed`, which may be missing, and may end with uncommitted entries.
+    /// Whether the observations were inferred from real servers' WALs, logs and Status responses.
+    /// If so, only `identities`, `ready`, `statuses`, `committed`, and the terms, roles and leaders
+    /// in `raft` are filled. `committed` may then be missing, or end with uncommitted entries.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_inferred: bool,
     /// Answers to Status, in order. They stand in for `applied` if that is not recorded.

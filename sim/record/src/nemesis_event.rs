@@ -99,7 +99,7 @@ impl FaultEvent {
         FaultEvent::Ends { fault, felt_until: None, effect }
     }
 
-    /// The effects of the fault that ends with this mark, if any.
+    /// The effects of the fault that this event ends, if any.
     pub fn effect(&self) -> Option<&Effect> {
         match self {
             FaultEvent::Ends { effect, .. } | FaultEvent::Happens { effect, .. } => Some(effect),
@@ -201,7 +201,7 @@ pub enum FaultKind {
     DiskError,
     /// Data on a disk is lost, or corrupted where a checksum or its structure shows it.
     Damage,
-    /// A value in a database is corrupted, which nothing in the file shows.
+    /// A value in a database is corrupted silently: no checksum or structural check detects it.
     BitRot,
     /// Clocks are wrong.
     Clock,

@@ -12,7 +12,7 @@ pub struct Source {
     pub locations: Vec<String>,
     /// What its times mean.
     pub clock: Clock,
-    /// If it is not linearizable, how far a search for an order came.
+    /// The longest partial linearization found, if the history is not linearizable.
     pub order: Option<LongestOrder>,
 }
 
@@ -35,7 +35,7 @@ pub struct LongestOrder<Id = OpId> {
     pub placed: Vec<Id>,
     /// The operation that breaks it.
     pub blocked: Id,
-    /// No legal order is longer. Otherwise the search for a longer one ran out of steps.
+    /// Whether no longer order exists. False if the search exhausted its budget.
     pub is_proven: bool,
 }
 

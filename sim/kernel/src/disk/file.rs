@@ -94,8 +94,8 @@ impl File {
         Ok(File { state: Arc::clone(&self.state), epoch: self.epoch, node: self.node, handle })
     }
 
-    /// Like `read_at`, for a thread that is none of the disk's lanes. It takes time and can fail
-    /// only within `Disk::meter`.
+    /// Like `read_at`, for a worker thread outside the disk's I/O queues (lanes). The read takes
+    /// time, and can fail, only when called inside `Disk::meter`.
     ///
     /// # Errors
     ///
@@ -104,13 +104,13 @@ impl File {
         self.run(|state| state.read_beside(self.node, offset, buffer))
     }
 
-    /// A number that changes with the offset and with each operation of the disk, to decide what
-    /// the page cache holds without a draw from any stream.
+    /// A pseudo-random number for deciding whether the page cache holds `offset`. It changes with
+    /// every disk operation, and consumes nothing from the random streams.
     pub fn eviction_draw(&self, offset: u64) -> u64 {
         digest(&(lock(&self.state).trace() ^ offset).to_le_bytes())
     }
 
-    /// Whether the file shares pages with a base, so that reading all of it would copy them.
+    /// Whether the file shares pages with the image given to `Disk::share_pages_with`.
     pub fn shares_base(&self) -> bool {
         self.run(|state| Ok(state.file(self.node).pages().shares_base())).unwrap_or(false)
     }

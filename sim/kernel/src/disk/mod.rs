@@ -48,8 +48,7 @@ pub enum Fault {
     Full,
     /// Everything that writes, syncs or opens a file fails until recovery or a power loss.
     ReadOnly,
-    /// The next sync fails, and what it should have made durable may be lost though later syncs
-    /// succeed.
+    /// The next sync fails. The unsynced data may be lost even if later syncs succeed.
     SyncError,
     /// The next write fails.
     WriteError,
@@ -143,7 +142,7 @@ impl Disk {
         self.begin_in(0, now);
     }
 
-    /// Like `begin`, for one of the two lanes that take turns on the device.
+    /// Like `begin`, for one lane. A lane is one thread's I/O queue; two lanes share the device.
     pub fn begin_in(&self, lane: usize, now: Time) {
         lock(&self.state).queue.begin(lane, now.0);
     }
@@ -180,7 +179,7 @@ impl Disk {
         lock(&self.state).changes()
     }
 
-    /// Whether an injected error awaits the next read, write and sync.
+    /// Whether the next read, the next write and the next sync will get an injected error.
     pub fn fails_next(&self) -> [bool; 3] {
         let faults = lock(&self.state).faults;
         [faults.next_read, faults.next_write, faults.next_sync]
@@ -308,7 +307,7 @@ impl Disk {
         Ok(Metadata { inode: node as u64, len })
     }
 
-    /// A file's length, and that without the zeros at its end. Not a disk operation.
+    /// A file's length with and without its trailing zeros. Not a simulated disk operation.
     pub fn extent(&self, path: &str) -> Option<(u64, u64)> {
         let state = lock(&self.state);
         let file = state.file(state.find_file(path).ok()?);

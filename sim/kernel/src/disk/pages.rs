@@ -203,7 +203,7 @@ impl Pages {
 }
 
 impl Pages {
-    /// The bytes of a range, without a copy where they are the base's.
+    /// The bytes of a range. Bytes shared with the base image are not copied.
     pub fn share(&self, range: Range<usize>) -> Bytes {
         let (offset, len) = (range.start as u64, range.len());
         if parts(offset, len).all(|(page, ..)| matches!(self.page(page), Page::Base)) {

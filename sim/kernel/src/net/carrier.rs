@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{Segment, SocketId};
 use crate::{HostId, Kernel, Scheduled};
 
-/// What a carrier takes to a socket.
+/// The content of a segment that travels over the external network (the carrier).
 #[derive(Debug, PartialEq, Eq)]
 pub enum Cargo {
     /// Data, which the carrier may split and join.
@@ -32,7 +32,7 @@ pub struct Parcel {
 
 /// The calls of a carrier.
 impl<M, T> Kernel<M, T> {
-    /// Leaves all connections between different hosts to a carrier from now on.
+    /// Routes all connections between different hosts over the external network from now on.
     pub fn use_carrier(&mut self) {
         self.network.parcels.get_or_insert_default();
     }
@@ -42,7 +42,7 @@ impl<M, T> Kernel<M, T> {
         self.network.parcels.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Lets cargo arrive now. It is dropped if both ends of its connection are closed.
+    /// Delivers a carried segment now. It is dropped if both ends of its connection are closed.
     pub fn deliver_cargo(&mut self, socket: SocketId, cargo: Cargo) {
         let segment = match cargo {
             Cargo::Bytes(bytes) => Segment::Bytes(bytes),

@@ -122,7 +122,7 @@ impl Link {
         Some(at)
     }
 
-    /// The further delay of a message that others may overtake, if this is one.
+    /// Draws whether a message is reordered, and if so returns its extra delay.
     pub fn detour(&mut self) -> Option<u64> {
         let is_overtaken =
             self.happens(self.quality.reorder_per_10k, FaultEffect::MessageOvertaken);

@@ -54,7 +54,7 @@ impl<M> Network<M> {
         }
     }
 
-    /// Drops a host's listeners and sockets without a word to anybody.
+    /// Drops a host's listeners and sockets without notifying the remote ends.
     pub fn forget(&mut self, host: HostId) {
         self.stop_listening(host, |_| true);
         self.connections.forget(host);
@@ -98,7 +98,7 @@ impl<M, T> Kernel<M, T> {
         self.network.stop_listening(host, |it| it == token);
     }
 
-    /// The address of each host name, in lower case. All hosts see the same, and none caches it.
+    /// The DNS table, keyed by lower-case host name. All hosts share it, without caching.
     pub fn names(&mut self) -> &mut BTreeMap<String, IpAddr> {
         &mut self.network.names
     }
@@ -111,7 +111,7 @@ impl<M, T> Kernel<M, T> {
         self.network.links.get_mut(from, to).is_cut = true;
     }
 
-    /// Heals a link. What has waited is sent at the next retransmission of its connection.
+    /// Heals a link. Waiting segments are sent at their connection's next retransmission.
     pub fn heal(&mut self, from: HostId, to: HostId) {
         if std::mem::take(&mut self.network.links.get_mut(from, to).is_cut) {
             self.retransmit(|sender, receiver| (sender, receiver) == (from, to));
@@ -135,7 +135,7 @@ impl<M, T> Kernel<M, T> {
         self.network.links.get(from, to).effects
     }
 
-    /// Counts an effect on a link that only the guest can see.
+    /// Counts a fault effect on a link that the simulated program detects and the kernel cannot.
     pub fn count_on_link(&mut self, from: HostId, to: HostId, effect: FaultEffect) {
         self.network.links.get_mut(from, to).effects.add(effect);
     }

@@ -241,13 +241,13 @@ impl<M, T> Kernel<M, T> {
         id
     }
 
-    /// Probes a connection at this interval, as `SO_KEEPALIVE` does: it is reset if the other end
-    /// is gone and its host can say so.
+    /// Probes a connection at this interval, as `SO_KEEPALIVE` does. The connection is reset if the
+    /// remote socket is gone and its host is reachable.
     pub fn keep_alive(&mut self, id: SocketId, interval: Duration) {
         self.queue.push(self.now + interval.as_nanos() as u64, Scheduled::Probe(id, interval));
     }
 
-    /// Keeps a connection that the process has just dialed from the carrier.
+    /// Keeps a newly dialed connection off the external network (see `use_carrier`).
     pub fn bypass_carrier(&mut self, id: SocketId) {
         self.network.connections.owned(id)[0].bypasses_carrier = true;
     }
@@ -258,15 +258,15 @@ impl<M, T> Kernel<M, T> {
     }
 
     /// Whether a connection is established and has room in its window. If not, `Event::Writable`
-    /// tells when it has. A process that sends regardless has an unlimited send buffer.
+    /// follows once it does. Sending anyway is allowed: the send buffer is unlimited.
     pub fn is_writable(&mut self, id: SocketId) -> bool {
         let [socket, _] = self.network.connections.owned(id);
         socket.is_blocked = socket.unconsumed >= self.settings.window_bytes;
         socket.state == TcpState::Established && !socket.is_blocked
     }
 
-    /// Whether a connection is neither half-open, nor backing off, nor on a cut link in either
-    /// direction that it has tried. No real process can tell this at once.
+    /// Whether a connection is on its first SYN, or is established at both ends with no segment
+    /// awaiting retransmission. A real process could not know this immediately.
     pub fn is_healthy(&mut self, id: SocketId) -> bool {
         let [socket, peer] = self.network.connections.owned(id);
         let flows = |it: &Socket<M>| {
@@ -332,8 +332,8 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Tells the other end that nothing more will be sent, as `shutdown` does. That end may hear of
-    /// it again when the socket is closed.
+    /// Half-closes a connection, as `shutdown` does. The remote end may get a second EOF when the
+    /// socket is closed.
     pub fn shutdown(&mut self, id: SocketId) {
         let [socket, peer] = self.network.connections.owned(id);
         if socket.state == TcpState::Established && peer.state == TcpState::Established {
@@ -346,7 +346,7 @@ impl<M, T> Kernel<M, T> {
         self.network.connections.owned(id)[1].host
     }
 
-    /// Closes a socket. What it has sent still arrives. Its events that wait are dropped.
+    /// Closes a socket. Data already sent still arrives. The socket's pending events are dropped.
     pub fn close(&mut self, id: SocketId) {
         self.shutdown(id);
         self.network.connections.close(id);

@@ -389,13 +389,13 @@ pub enum Body {
     },
     /// The key of an election's leader.
     Leader(Box<KeyValue>),
-    /// What an observer of an election was told until its timeout, in order; at least one thing.
+    /// The responses that an election observer received before its timeout, in order; never empty.
     Observed(Vec<Observation>),
     /// Any other response of the `Lock` and `Election` services: they have no payload.
     Concurrency,
-    /// A page other than the metrics.
+    /// The body of an HTTP response other than `/metrics`.
     Page(String),
-    /// The page of metrics.
+    /// The response of `/metrics`.
     Metrics(Box<Metrics>),
     /// A watch ended after its messages.
     WatchClosed,

@@ -11,7 +11,7 @@ use crate::history::Time;
 pub struct Contender {
     /// The name of the lock or the election.
     pub name: Blob,
-    /// The lease; never 0, for which a member would grant one.
+    /// The lease ID. Never 0, which would make the member grant a new lease.
     pub lease: i64,
 }
 

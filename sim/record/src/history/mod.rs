@@ -76,8 +76,8 @@ pub struct Operation {
     pub completed: Time,
     /// The outcome; `None` while pending, which counts as unknown.
     pub outcome: Option<Outcome>,
-    /// The login whose token it presents, if its client logs in by itself; such a login names
-    /// itself. All other clients share the latest login of the script.
+    /// The `Authenticate` operation whose token this request uses; that operation refers to itself.
+    /// `None` if the client has no login of its own and uses the scenario's latest one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<OpId>,
     /// The order of its invocation and completion among those with the same time.
@@ -85,8 +85,9 @@ pub struct Operation {
     pub sequence: Sequence,
 }
 
-/// How many operations had been invoked at an operation's invocation, itself included, and at its
-/// completion. Both are 0 if that is not known: then events with the same time are concurrent.
+/// Orders events with equal timestamps. It counts the operations invoked up to an operation's
+/// invocation (inclusive), and up to its completion. Both counts are 0 if unknown, and events with
+/// equal timestamps are then concurrent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sequence(pub u32, pub u32);
 
@@ -176,7 +177,7 @@ impl ProcessExit {
     }
 }
 
-/// Something that makes a correct process exit. It excuses only an exit that matches it.
+/// A condition under which a correct process may exit. The exit's error must match the condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ExitCause {
@@ -264,13 +265,13 @@ pub struct QuietPeriod {
     pub survivors: Vec<MemberIndex>,
 }
 
-/// A time in which the runner waited for the cluster, and would have gone on waiting until a
-/// deadline. So an obligation that was met in it counts as checked, although it was not due yet.
+/// An interval in which the runner waited for the cluster. The runner stops waiting as soon as the
+/// requirement is met, so the requirement counts as checked although its deadline had not come.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wait {
     /// What it waited for.
     pub what: Awaited,
-    /// The members of which it expected that.
+    /// The members that it waited for.
     pub members: Vec<MemberIndex>,
     /// When it began.
     pub from: Time,
@@ -391,8 +392,8 @@ impl History {
         self.exits.iter().filter(|exit| !exit.is_orderly_stop())
     }
 
-    /// Whether, between two times, the cluster lost what raft needs to keep acknowledged writes:
-    /// one member was forced to be a new cluster, or most of those that had run lost synced data or
+    /// Whether the cluster lost a quorum's data between two times, so that raft may lose writes.
+    /// This holds after `--force-new-cluster`, or if most members that had run lost synced data or
     /// got another data directory (wiped, restored, copied or moved).
     pub fn has_lost_quorum_data(&self, from: Time, to: Time) -> bool {
         let (mut started, mut lost) =

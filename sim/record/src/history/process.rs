@@ -41,7 +41,7 @@ pub struct ServerProcess {
     pub release: Option<Release>,
     /// Its flags by name, without dashes.
     pub flags: Vec<(String, String)>,
-    /// What those flags amount to.
+    /// The settings derived from the flags.
     #[serde(default)]
     pub settings: Settings,
 }
@@ -75,14 +75,14 @@ impl History {
         self.processes.iter().rfind(|it| it.member == member && it.started <= at)
     }
 
-    /// The process that answered an operation. An answer takes time to arrive, so that is not one
-    /// which was started at the time of the completion.
+    /// The process that answered an operation. A process that started at the instant of completion
+    /// is excluded, because a response takes time to arrive.
     pub fn process_of(&self, operation: &Operation) -> Option<&ServerProcess> {
         let mut own = self.processes.iter().filter(|it| it.member == operation.member);
         own.rfind(|it| it.started < operation.completed)
     }
 
-    /// From when a server may have compacted by itself, if any was told to.
+    /// The earliest time at which automatic compaction may have run; `None` if it is never enabled.
     pub fn automatic_compaction_since(&self) -> Option<Time> {
         self.processes.iter().find(|it| it.compacts_automatically()).map(|it| it.started)
     }

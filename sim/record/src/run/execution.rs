@@ -26,7 +26,7 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// In `checkers` and `reproduced`, every one.
+    /// In `checkers`, selects every checker. In `reproduced`, selects every known defect.
     pub const ALL: &str = "all";
     /// In `accepted`, the defects that no patch of the server's minor version fixes.
     pub const UNFIXED: &str = "unfixed";
@@ -46,7 +46,7 @@ impl Policy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Execution {
-    /// How far it came.
+    /// Whether the scenario ran to its end.
     pub ending: Ending,
     /// What did not happen as a statement required, in order.
     pub deviations: Vec<Deviation>,
@@ -54,7 +54,7 @@ pub struct Execution {
     pub has_expectations: bool,
     /// At least one workload was started.
     pub has_workloads: bool,
-    /// The budgets and recovery deadlines that were met, in words.
+    /// Descriptions of the performance limits and recovery deadlines that were met.
     pub met: Vec<String>,
     /// What the run cannot show because of how it was set up, in words.
     pub limits: Vec<String>,
@@ -62,14 +62,14 @@ pub struct Execution {
     pub omissions: Vec<String>,
 }
 
-/// How far a script came.
+/// Whether a scenario ran to its end, and if not, why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ending {
     /// It ran to its end, or to the time at which the user asked it to end.
     #[default]
     Completed,
-    /// The world cannot do what it needs, for this reason, and no process was started.
+    /// The world lacks a capability that the scenario needs, so no process was started.
     NotBegun(String),
     /// A part of it did not run, for this reason.
     CutShort(String),
@@ -80,11 +80,11 @@ pub enum Ending {
 /// Something that did not happen as a statement required.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deviation {
-    /// When it showed.
+    /// When it was observed.
     pub at: Time,
     /// What happened.
     pub event: Observed,
-    /// The same in a sentence, with values. No verdict depends on it.
+    /// A description with values, for display. No verdict depends on it.
     pub what: String,
     /// The operations that show it.
     pub operations: Vec<OpId>,
@@ -96,13 +96,13 @@ pub struct Deviation {
 pub enum Observed {
     /// A condition of the script did not hold. This is its kind: `ready`, `answer`, `latency`.
     Unmet(String),
-    /// The time of a `converge` passed, although these voters were a connected, intact quorum.
+    /// `converge` timed out, although these voters were a connected quorum with intact disks.
     NoRecovery(Vec<MemberIndex>),
     /// A process still ran when the time for a graceful stop had passed.
     StillRunning(MemberIndex),
     /// A member served after a fault had changed a record of its WAL.
     ServedFromDamagedLog(MemberIndex),
-    /// After a restore was killed, the next one failed, and not over the files that were left.
+    /// A restore was killed, and the next one failed for a reason other than leftover files.
     RestoreFailedAgain(MemberIndex),
     /// A test on turmoil or madsim panicked or returned an error.
     ApplicationFailed,

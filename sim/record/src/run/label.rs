@@ -14,7 +14,7 @@ pub struct Label {
     pub defect: String,
     /// What goes wrong, with etcd's issue.
     pub what: String,
-    /// The release that mends it, if any does: `3.5.3`.
+    /// The release that fixes it, if any: `3.5.3`.
     pub fixed_in: Option<String>,
     /// Whether the user accepted the defect.
     pub is_accepted: bool,

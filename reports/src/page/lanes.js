@@ -197,8 +197,8 @@ function drawMembers() {
       }
     }
     drawTenures(place, top);
-    drawOnMember(place, top);
     drawService(place, top + MEMBER + 1);
+    drawOnMember(place, top);
   });
   for (const [at, place, what] of run.disks) drawTag(at, memberTop(place), what.toUpperCase(), colours.bad);
   for (const [at, place, version] of run.versions) drawTag(at, memberTop(place), version, colours.link);
@@ -243,8 +243,13 @@ function drawOnMember(place, top) {
     const to = band.to ?? run.ended;
     if (!band.members.includes(place) || band.from > state.to || to < state.from) continue;
     const left = Math.max(x(band.from), labels), right = Math.max(x(to), left + 2);
-    if (band.kind === "pause" || band.kind === "stop") {
-      paint.fillStyle = striped("", bandColour(band.kind));
+    if (band.kind === "stop") {
+      // A member that shuts down takes no new requests, so its availability line is erased.
+      paint.clearRect(left, top + MEMBER + 1, right - left, SERVICE);
+      paint.fillStyle = striped("", colours["down-stripe"]);
+      paint.fillRect(left, top, right - left, MEMBER);
+    } else if (band.kind === "pause") {
+      paint.fillStyle = striped("", colours.pause);
       paint.fillRect(left, top, right - left, MEMBER);
     } else if (band.kind !== "down") {
       paint.fillStyle = bandColour(band.kind);

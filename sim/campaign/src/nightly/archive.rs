@@ -1,7 +1,7 @@
 //! The archive of nightly runs. Each night's figures and failures are one JSON file in `nights/`.
 //! The results of single runs are in an embedded database, which no verdict depends on.
 //!
-//! Damaged data is never deleted. A damaged database is moved aside. If a night cannot be read, the
+//! A database that cannot be opened is moved aside and replaced. If a night cannot be read, the
 //! archive is refused and left unchanged.
 
 use std::collections::BTreeSet;

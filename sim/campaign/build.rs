@@ -1,4 +1,5 @@
-//! Embeds the shipped scenarios in the binary, so that it can run them anywhere.
+//! Embeds the shipped scenarios in the binary, so that it can run them anywhere. The crate in
+//! `search` shares this build script, and embeds only the profiles.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -6,7 +7,10 @@ use std::path::{Path, PathBuf};
 fn main() -> std::io::Result<()> {
     // Read at run time, not at compile time: the build directory may have moved.
     let project = std::env::var("CARGO_MANIFEST_DIR").expect("cargo sets it");
-    let root = Path::new(&project).join("../../scenarios");
+    let root = Path::new(&project).join(match env!("CARGO_PKG_NAME") {
+        "detsim-search" => "../../../scenarios/profiles",
+        _ => "../../scenarios",
+    });
     println!("cargo::rerun-if-changed={}", root.display());
     let mut files = Vec::new();
     collect(&root, &mut files)?;

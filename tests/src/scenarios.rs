@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use detsim::language::choices::Template;
 use detsim::language::{Script, parse, refuse_idle};
 use detsim::loop_world;
 use detsim::run::{Setup, VOCABULARY, planned_seed, run};
@@ -48,8 +49,12 @@ fn every_scenario_is_canonical_and_has_a_description() {
     let shipped = shipped();
     assert!(shipped.len() >= 50, "there are {}", shipped.len());
     for (name, text) in shipped {
-        let script = script(&name, &text);
-        assert_eq!(script.to_string(), text, "{name}: detsim fmt would change it");
+        let (printed, script) = match Template::read(&name, &text, VOCABULARY).expect("it is valid")
+        {
+            Some((template, mut samples)) => (template.to_string(), samples.remove(0)),
+            None => (script(&name, &text).to_string(), script(&name, &text)),
+        };
+        assert_eq!(printed, text, "{name}: detsim fmt would change it");
         assert!(!script.story().concat().is_empty(), "{name} has no story");
     }
 }

@@ -148,13 +148,15 @@ pub fn inspect<T: Default>(
     look: impl FnOnce(&dyn Simulation, usize) -> T,
 ) -> (RunRecord, T) {
     let choice = choice.of(&job.scenario.name);
-    let script = &*choice.accepted.add_to(&job.scenario.script);
+    let drawn = job.scenario.of_seed(job.seed, choice);
+    let script = &*choice.accepted.add_to(&drawn.as_deref().unwrap_or(job.scenario).script);
     let setup = Setup { scenario: &job.scenario.name, script, seed: job.seed };
     let began = thread_cpu_time();
     // The world outlives a panic of the harness, so that what its members left is not lost.
     let mut made = None;
     let ran = catch_unwind(AssertUnwindSafe(|| {
-        let world = made.insert(choice.make(job.scenario, job.seed)?);
+        let scenario = drawn.as_ref().map_err(|Usage(what)| WorldError::Harness(what.clone()))?;
+        let world = made.insert(choice.make(scenario, job.seed)?);
         if let Some(simulation) = world.simulation_mut().filter(|_| keep == Keep::Trace) {
             simulation.keep_trace();
         }
@@ -217,7 +219,7 @@ mod tests {
 
     fn loaded(name: &str) -> Loaded {
         let script = read(name, "cluster n1").expect("it is legal");
-        Loaded { name: name.to_owned(), script, story: Vec::new() }
+        Loaded::new(name, script)
     }
 
     #[test]

@@ -172,6 +172,7 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     }
     let choice = Choice::of_plan(&scenario, &command.world)?;
     choice.require_deterministic("enumerate")?;
+    let scenario = scenario.of_seed(command.seed, &choice)?.into_owned();
     let gate =
         Demands::new(&command.demands, [&scenario.name])?.less(&command.world.defects.file)?;
     let whole = uninterrupted(&scenario, command, &choice)?;
@@ -344,7 +345,7 @@ fn with_end(scenario: &Loaded, member: &str, at: u32, ending: CrashKind, back: D
     let script = scenario.script.with(Statement::Do(crash_point), |line| !is_before_all(line));
     let base = scenario.name.trim_end_matches(".scenario").trim_end_matches(".plan");
     let name = format!("{base}@{member}-{at}-{}", ending.name());
-    Loaded { name, script, story: scenario.story.clone() }
+    Loaded { name, script, ..scenario.clone() }
 }
 
 /// Whether a line comes before any process is started.
@@ -424,7 +425,7 @@ mod tests {
 
     fn scenario(text: &str) -> Loaded {
         let script = parse("a/b", text, VOCABULARY).expect("it is legal");
-        Loaded { name: "a/b".to_owned(), script, story: Vec::new() }
+        Loaded::new("a/b", script)
     }
 
     fn command() -> Enumerate {

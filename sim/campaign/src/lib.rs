@@ -114,7 +114,13 @@ impl Named {
         }
         let loaded = Library::find().one(named)?;
         let seed = seed.or(detsim::run::planned_seed(&loaded.script));
-        Ok(Named { choice: Choice::of_plan(&loaded, world)?, loaded, seed })
+        let choice = Choice::of_plan(&loaded, world)?;
+        let loaded = match seed {
+            Some(seed) => loaded.of_seed(seed, &choice)?.into_owned(),
+            None if loaded.template().is_some() => return Err(without_seed(named)),
+            None => loaded,
+        };
+        Ok(Named { choice, loaded, seed })
     }
 
     /// The run.

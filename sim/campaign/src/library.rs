@@ -5,19 +5,23 @@
 //! A scenario's name is its top-level folder (its group) plus its file name without the extension.
 //! Subfolders are not part of the name, so moving a scenario within its group does not rename it.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use detsim_record::words::counted;
 use detsim_reports::page;
 use serde::Deserialize;
 
+use crate::worlds::Choice;
 use crate::{Usage, accept, header};
 use detsim::capability::Capability;
 use detsim::language::ast::{Expect, Statement};
+use detsim::language::choices::Template;
 use detsim::language::{Script, SyntaxError, refuse_idle};
 use detsim::run::Registry;
+use detsim::swarm::profiles::SwarmProfile;
 
 /// The scenarios embedded at build time, by path.
 const EMBEDDED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
@@ -50,17 +54,69 @@ pub fn registry() -> &'static Registry {
 pub struct Loaded {
     /// `partition/leader-isolated`, or a file's path as given.
     pub name: String,
-    /// The script.
+    /// The script. If it depends on the seed, this is only a sample: see [`Loaded::of_seed`].
     pub script: Script,
     /// The lines of its header comment.
     pub story: Vec<String>,
+    /// How its script depends on the seed.
+    pub form: Form,
+}
+
+/// How a scenario's script depends on the seed.
+#[derive(Clone, Debug)]
+pub enum Form {
+    /// All seeds run the same script.
+    Fixed,
+    /// Each seed makes the file's choices.
+    Choices(Arc<Template>),
+    /// Each seed generates a scenario around this profile.
+    Profile(Arc<SwarmProfile>),
+    /// The script was drawn for one seed, which is needed to draw it again.
+    Drawn,
 }
 
 impl Loaded {
     /// Names a script and extracts its header comment.
     pub fn new(name: &str, script: Script) -> Loaded {
         let story = script.story().into_iter().map(str::to_owned).collect();
-        Loaded { name: name.to_owned(), script, story }
+        Loaded { name: name.to_owned(), script, story, form: Form::Fixed }
+    }
+
+    /// The scenario that a seed runs in a world.
+    ///
+    /// # Errors
+    ///
+    /// If this is a profile, and the world cannot be made to learn what it supports.
+    pub fn of_seed(&self, seed: u64, choice: &Choice) -> Result<Cow<'_, Loaded>, Usage> {
+        Ok(Cow::Owned(self.drawn(match &self.form {
+            Form::Fixed | Form::Drawn => return Ok(Cow::Borrowed(self)),
+            Form::Choices(template) => template.of_seed(seed),
+            Form::Profile(it) => choice.of(&self.name).swarm()?.draw_around(it, seed).script,
+        })))
+    }
+
+    /// This scenario with the script that a seed has drawn from it.
+    pub(crate) fn drawn(&self, script: Script) -> Loaded {
+        Loaded { name: self.name.clone(), script, story: self.story.clone(), form: Form::Drawn }
+    }
+
+    /// Its choices, if it has any that are not made yet.
+    pub(crate) fn template(&self) -> Option<&Template> {
+        match &self.form {
+            Form::Fixed | Form::Drawn => None,
+            Form::Choices(template) => Some(template),
+            Form::Profile(profile) => Some(&profile.template),
+        }
+    }
+
+    /// Whether its file has a `profile` line.
+    pub(crate) fn is_profile(&self) -> bool {
+        matches!(self.form, Form::Profile(_))
+    }
+
+    /// Its canonical text, with its choices.
+    pub fn text(&self) -> String {
+        self.template().map_or_else(|| self.script.to_string(), Template::to_string)
     }
 
     /// The header comment as one paragraph.
@@ -75,8 +131,11 @@ impl Loaded {
         given.trim().trim_end_matches('.').parse().ok()
     }
 
-    /// The capabilities that it needs of a world.
+    /// The capabilities that it needs of a world, with any seed.
     pub fn needs(&self) -> Vec<Capability> {
+        if let Some(template) = self.template() {
+            return template.needs().to_vec();
+        }
         let needs = detsim::language::needs(&self.script, registry().vocabulary());
         needs.map(|need| need.capability).collect()
     }
@@ -84,7 +143,7 @@ impl Loaded {
     /// Whether it is built into this program, and not the user's own.
     pub(crate) fn is_shipped(&self) -> bool {
         let mut namesakes = EMBEDDED.iter().filter(|(path, _)| name_of(path) == self.name);
-        namesakes.any(|(_, text)| read("", text).is_ok_and(|script| script == self.script))
+        namesakes.any(|(_, text)| canonical("", text).is_ok_and(|text| text == self.text()))
     }
 
     /// Whether one of these words is its name or its path, and not just its group.
@@ -198,20 +257,31 @@ impl Library {
     }
 
     /// Loads scenarios by name, group (the part before the slash), subject (`planted/raft`), file
-    /// or folder; all if none is named.
+    /// or folder; all but the profiles if none is named.
     ///
     /// # Errors
     ///
     /// If a name matches nothing, or a script cannot be read or has errors.
     pub fn select(&self, sought: &[String]) -> Result<Vec<Loaded>, Usage> {
         if sought.is_empty() {
-            return self.entries.iter().map(Entry::load).collect();
+            let all = self.entries.iter().map(Entry::load);
+            return all.filter(|it| !it.as_ref().is_ok_and(Loaded::is_profile)).collect();
         }
         let mut selected = Vec::new();
         for sought in sought {
             selected.extend(self.matching(sought)?);
         }
         Ok(selected)
+    }
+
+    /// Loads the built-in profiles.
+    ///
+    /// # Errors
+    ///
+    /// If one of them has errors.
+    pub fn profiles() -> Result<Vec<Loaded>, Usage> {
+        let entries = Library::embedded().entries;
+        entries.iter().filter(|it| it.is_selected_by("profiles")).map(Entry::load).collect()
     }
 
     /// Loads exactly one scenario or plan.
@@ -287,16 +357,64 @@ fn load_file(name: &str, path: &Path) -> Result<Loaded, Usage> {
 }
 
 fn load(name: &str, file: &str, text: &str) -> Result<Loaded, Usage> {
-    let script = read(file, text)?;
-    refuse_idle(file, &script, registry().vocabulary())
-        .map_err(|errors| syntax_errors(file, &errors))?;
-    if let Some(stray) = header::find_stray(&script) {
-        return Err(Usage(format!("{file}:{stray}")));
+    let (loaded, samples) = parse(name, file, text)?;
+    for script in &samples {
+        if !loaded.is_profile() {
+            refuse_idle(file, script, registry().vocabulary())
+                .map_err(|errors| syntax_errors(file, &errors))?;
+        }
+        if let Some(stray) = header::find_stray(script) {
+            return Err(Usage(format!("{file}:{stray}")));
+        }
+        for defect in accept::of_script(script) {
+            accept::require_known(&format!("{file}: `option accept=`"), &defect)?;
+        }
     }
-    for defect in accept::of_script(&script) {
-        accept::require_known(&format!("{file}: `option accept=`"), &defect)?;
+    Ok(loaded)
+}
+
+/// Parses a file of any form. Also returns scripts that together have all of its alternatives.
+///
+/// # Errors
+///
+/// As [`read`].
+pub fn parse(name: &str, file: &str, text: &str) -> Result<(Loaded, Vec<Script>), Usage> {
+    let vocabulary = registry().vocabulary();
+    let refuse = |errors: Vec<SyntaxError>| syntax_errors(file, &errors);
+    let (form, samples) = match Template::read(file, text, vocabulary).map_err(refuse)? {
+        None => (Form::Fixed, vec![read(file, text)?]),
+        Some((template, samples)) if template.profile().is_some() => {
+            let profile = SwarmProfile::new(file, template, &samples, vocabulary);
+            (Form::Profile(Arc::new(profile.map_err(refuse)?)), samples)
+        }
+        Some((template, samples)) => (Form::Choices(Arc::new(template)), samples),
+    };
+    Ok((Loaded { form, ..Loaded::new(name, samples[0].clone()) }, samples))
+}
+
+/// A file's text as `detsim fmt` writes it.
+///
+/// # Errors
+///
+/// As [`read`].
+pub fn canonical(file: &str, text: &str) -> Result<String, Usage> {
+    Ok(parse(file, file, text)?.0.text())
+}
+
+/// Fills in the scenario of a command such as `drill`. A line with `${NAME}` is written once for
+/// each value of that name, so it is left out if there is none. So are lines that begin with `##`.
+pub fn fill(outline: &str, values: &[(&str, Vec<String>)]) -> String {
+    let lines = outline.split_inclusive('\n').filter(|line| !line.starts_with("##"));
+    let mut lines: Vec<String> = lines.map(str::to_owned).collect();
+    for (name, values) in values {
+        let name = format!("${{{name}}}");
+        let filled = |line: String| match line.contains(&name) {
+            true => values.iter().map(|value| line.replace(&name, value)).collect(),
+            false => vec![line],
+        };
+        lines = lines.into_iter().flat_map(filled).collect();
     }
-    Ok(Loaded::new(name, script))
+    lines.concat()
 }
 
 /// A script's text, or the plan in a record or page of a run.
@@ -368,7 +486,8 @@ mod tests {
 
     #[test]
     fn every_shipped_scenario_is_named_by_its_group_and_its_stem() {
-        for name in Library::embedded().names() {
+        // Some short profiles have the stem of a long one.
+        for name in Library::embedded().names().filter(|it| !it.starts_with("profiles/")) {
             assert_eq!(name.matches('/').count(), 1, "{name}");
         }
     }

@@ -9,8 +9,9 @@ use detsim::capability::Capability;
 use detsim::defects::DEFECTS;
 use detsim::hosts::OnKernel;
 use detsim::language::Script;
-use detsim::language::ast::Flag;
+use detsim::language::ast::{Flag, Statement};
 use detsim::language::flags::long;
+use detsim::language::value::{Settings, Value};
 use detsim::loop_world;
 use detsim::swarm::{LONG, SHORT, Scale, Swarm};
 use detsim::world::{Launch, World, WorldError};
@@ -22,7 +23,7 @@ use detsim_servers::tls::Tls;
 use detsim_servers::{Server, ServerError};
 
 use crate::accept::{AcceptArgs, Accepted};
-use crate::library::{Loaded, read, tidy_path};
+use crate::library::{Loaded, tidy_path};
 use crate::sweep::LOOP;
 use crate::{Usage, header};
 
@@ -445,7 +446,8 @@ impl Choice {
     /// If the world cannot be made.
     pub fn swarm(&self) -> Result<Swarm, Usage> {
         // With another database, the loop world has no backups.
-        let asking = Loaded::new("", read("", "option database=pages\ncluster n1")?);
+        let pages = Settings(vec![("database".to_owned(), Value::Words(vec!["pages".to_owned()]))]);
+        let asking = Loaded::new("", Script::default().before_cluster(Statement::Option(pages)));
         let world = (self.kind.make)(self, &asking, Capability::ALL, 0);
         let world = world.map_err(|error| Usage(error.to_string()))?;
         let (capabilities, defects) = (world.capabilities().clone(), world.known_defects());

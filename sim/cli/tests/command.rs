@@ -23,6 +23,8 @@ mod histories;
 #[cfg(test)]
 mod nights;
 #[cfg(test)]
+mod profiles;
+#[cfg(test)]
 mod verdicts;
 #[cfg(test)]
 mod wording;

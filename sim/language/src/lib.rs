@@ -9,6 +9,7 @@ pub mod apps;
 pub mod ast;
 pub mod budget;
 pub mod capability;
+pub mod choices;
 mod error;
 pub mod fault;
 pub mod flags;

@@ -337,7 +337,8 @@ pub fn show_size(bytes: u64) -> String {
 pub fn quoted_if_needed(text: &str) -> String {
     let plain = !text.is_empty()
         && !text.starts_with('#')
-        && !matches!(text, "|" | "->")
+        && text != "->"
+        && !text.contains('|')
         && text.chars().all(|letter| letter.is_ascii_graphic() && !"\";\\".contains(letter));
     if plain { text.to_owned() } else { quoted(text) }
 }

@@ -29,10 +29,10 @@ fn each_reaches_its_goal(scale: &'static Scale) {
                 record.reason,
                 record.findings
             );
-            goals::reached(&record).iter().any(|(goal, _)| *goal == profile.goal)
+            goals::reached(&record).iter().any(|(goal, _)| Some(*goal) == profile.goal)
         })
     };
-    let missing: Vec<_> = scale.profiles().filter(misses).map(|it| (it.name, it.goal)).collect();
+    let missing: Vec<_> = scale.profiles().filter(misses).map(|it| (&it.name, it.goal)).collect();
     assert_eq!(missing, []);
 }
 

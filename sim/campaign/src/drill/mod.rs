@@ -25,7 +25,7 @@ use crate::campaign::simulate;
 use crate::demands::{DemandArgs, Demands};
 use crate::folder::Folder;
 use crate::interrupt::Interrupt;
-use crate::library::{Loaded, read, shown};
+use crate::library::{Loaded, fill, read, shown};
 use crate::progress::{self, Goal};
 use crate::seeds::{self, Seeds};
 use crate::{Usage, output, pool};
@@ -298,36 +298,19 @@ fn scenario(backup: &Backup, members: u64, mode: RestoreMode) -> String {
     let (file, held) = (backup.path.to_string_lossy(), &backup.held);
     let skip = if backup.integrity == Integrity::Unhashed { " skip-hash-check" } else { "" };
     let names: Vec<String> = (1..=members).map(|number| format!("n{number}")).collect();
-    let (names, file, flags) = (names.join(" "), quoted_if_needed(&file), mode.flags());
-    let disarm = if held.alarms.is_empty() { "" } else { "alarm-disarm\n" };
     // Members reject a database with a newer cluster version. 3.4 is no valid `compat-version`.
     let version = held.cluster_version.as_ref().filter(|version| *version != "3.4");
     let version = version.map_or_else(String::new, |it| format!(" compat-version={it}"));
-    format!(
-        "# A cluster is lost 10 s after it began from a snapshot, and begins from it once more,\n\
-         # {}. Clients go on with what they knew.\n\
-         option database=pages recovery=60s\n\
-         cluster {names} token=before{version}\n\
-         backup yours file={file}\n\
-         restore {names} from=yours{skip}\n\
-         start all\n\
-         expect all ready within=60s\n{disarm}\
-         workload kubernetes prefix=/detsim-drill/\n\
-         workload register\n\
-         run 10s\n\
-         kill all\n\
-         restore {names} wipe from=yours{skip} token=after{flags}\n\
-         start all\n\
-         expect all ready within=60s\n{disarm}\
-         nemesis kill every=2s..6s for=500ms..3s\n\
-         nemesis partition every=2s..6s for=500ms..3s\n\
-         nemesis power-loss every=5s..10s for=500ms..3s\n\
-         run 20s\n\
-         heal\n\
-         converge\n\
-         check all\n",
-        mode.describe()
-    )
+    let values = [
+        ("how", vec![mode.describe().to_owned()]),
+        ("names", vec![names.join(" ")]),
+        ("version", vec![version]),
+        ("skip", vec![skip.to_owned()]),
+        ("bump", vec![mode.flags().to_owned()]),
+        ("if-alarm", Vec::from_iter((!held.alarms.is_empty()).then(String::new))),
+        ("file", vec![quoted_if_needed(&file)]),
+    ];
+    fill(include_str!("drill.scenario.in"), &values)
 }
 
 /// What is kept of a run. Its record holds the whole backup, so it is neither kept nor written.

@@ -251,6 +251,7 @@ fn replay_known(
         let (failure, predicate) =
             (known.failure, |name| suite.choice.test(name) == known.failure.test);
         let scenario = match suite.scenarios.iter().find(|it| predicate(&it.name)) {
+            Some(it) if it.is_profile() => it.drawn(suite.draw(it, failure.seed).script),
             Some(scenario) => scenario.clone(),
             // A run that only fell short of the demands has left no plan.
             None if failure.verdict == Verdict::Undecided && failure.plan.is_empty() => continue,

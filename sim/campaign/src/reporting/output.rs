@@ -154,7 +154,7 @@ impl Output {
         }
         self.catalog.scenarios.entry(loaded.name.clone()).or_insert_with(|| Entry {
             description: loaded.description(),
-            text: loaded.script.to_string(),
+            text: loaded.text(),
             explain: summary.command.replacen(" replay ", " explain ", 1),
         });
         if self.form == OutputFormat::Json {
@@ -326,7 +326,7 @@ pub fn replay_command(loaded: &Loaded, record: &RunRecord, choice: &Choice) -> S
     let program = program();
     let mut words = vec![program.as_str(), "replay", &loaded.name];
     // A generated scenario contains its seed, but `--seed` is needed to generate it again.
-    let is_drawn = loaded.name == crate::sweep::NAME;
+    let is_drawn = matches!(loaded.form, crate::library::Form::Drawn);
     if is_drawn || detsim::run::planned_seed(&loaded.script) != Some(record.seed) {
         words.extend(["--seed", &seed]);
     }

@@ -26,7 +26,7 @@ pub use self::suite::{LOOP, Suite, SuiteArgs};
 use crate::campaign::{Job, run_in};
 use crate::determinism::fresh;
 use crate::interrupt::Interrupt;
-use crate::library::{Loaded, shown};
+use crate::library::{Form, Loaded, shown};
 use crate::output::{self, ColourArgs, replay_command};
 use crate::progress::{self, Goal, rough_duration};
 use crate::seeds::Seeds;
@@ -75,7 +75,7 @@ pub struct Sweep {
     #[arg(long)]
     pub resume: bool,
     /// Print this seed's generated scenario without running it.
-    #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "budget", "resume", "json", "scenarios"])]
+    #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "budget", "resume", "json"])]
     pub show: Option<u64>,
     /// Print each seed's generated scenario when it finishes.
     #[arg(long, conflicts_with = "json")]
@@ -148,7 +148,9 @@ pub fn branch_share(text: &str) -> Result<u32, Usage> {
 pub fn sweep(command: &Sweep) -> Result<u8, Usage> {
     let suite = Suite::new(&command.suite)?;
     if let Some(seed) = command.show {
-        print!("{}", suite.swarm.draw(seed).script);
+        let named = suite.scenarios.iter().map(|it| suite.draw(it, seed));
+        let all = suite.generates.then(|| suite.swarm.draw(seed)).into_iter().chain(named);
+        print!("{}", Vec::from_iter(all.map(|it| it.script.to_string())).join("\n"));
         return Ok(0);
     }
     if command.check_determinism > 0 {
@@ -281,6 +283,11 @@ fn in_turns<'a>(
 fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult, RunRecord) {
     let generated;
     let (job, branch, features, script) = match task {
+        Task::Given(job) if job.scenario.is_profile() => {
+            let drawn = suite.draw(job.scenario, job.seed);
+            generated = job.scenario.drawn(drawn.script);
+            (Job { scenario: &generated, ..*job }, 0, drawn.features, generated.text())
+        }
         Task::Given(job) => (*job, 0, Vec::new(), String::new()),
         Task::Generated(Trial { seed, drawn, branch, .. }) => {
             generated = loaded(drawn.script.clone());
@@ -332,7 +339,7 @@ fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
 
 /// A drawn scenario.
 pub fn loaded(script: Script) -> Loaded {
-    Loaded::new(NAME, script)
+    Loaded { form: Form::Drawn, ..Loaded::new(NAME, script) }
 }
 
 /// Repeats a run in a fresh process. A different trace is a harness error.
@@ -363,7 +370,7 @@ fn again(scenario: &Loaded, seed: u64, choice: &Choice) -> Result<String, String
     let run = || {
         let folder = detsim_process::Scratch::create()?;
         let file = folder.join("again.scenario");
-        std::fs::write(&file, scenario.script.to_string())?;
+        std::fs::write(&file, scenario.text())?;
         let options = ["--json", "--seed", &seed.to_string()];
         let mut replay = fresh(&std::env::current_exe()?);
         replay.arg("replay").arg(&file).args(options).args(choice.arguments()).output()

@@ -112,10 +112,17 @@ impl SweepRecorder {
 
     /// Saves a failed run, and its scenario if that was generated.
     fn save(&mut self, swept: &mut SeedResult, record: &RunRecord) -> io::Result<()> {
-        let (run, is_generated) = (&mut swept.summary, record.scenario == NAME);
+        let (run, is_generated) = (&mut swept.summary, !swept.script.is_empty());
+        // The seed alone reproduces only its own scenario, as it is simulated by default.
+        let needs_file = is_generated
+            && (self.head.faults != show_duration(LONG.faults)
+                || run.branch > 0
+                || self.head.world != LOOP
+                || record.environment.is_some());
         let alike = (run.scenario.clone(), run.failure().to_owned());
         let (count, fewest) = self.saved.entry(alike).or_insert((0, u64::MAX));
-        if !is_generated && *count >= SAVED_MAX && run.operations >= *fewest {
+        let may_drop = record.scenario != NAME && !needs_file;
+        if may_drop && *count >= SAVED_MAX && run.operations >= *fewest {
             return Ok(());
         }
         (*count, *fewest) = (*count + 1, run.operations.min(*fewest));
@@ -123,11 +130,7 @@ impl SweepRecorder {
         if is_generated {
             let script = header::write(&swept.script, record.environment.as_ref());
             let file = self.folder.put(&format!("{name}.scenario"), script)?;
-            // The seed alone reproduces only its own scenario, as it is simulated by default.
-            if self.head.faults != show_duration(LONG.faults)
-                || run.branch > 0
-                || self.head.world != LOOP
-            {
+            if needs_file {
                 let words = [
                     vec![output::program(), "replay".to_owned(), shown(&file)],
                     record.world_arguments(),

@@ -99,7 +99,7 @@ impl Head {
                 self.own_worlds.insert(scenario.name.clone(), world);
                 self.accept = self.accept.or(own.accepted.argument());
             }
-            let text = digest(scenario.script.to_string().as_bytes());
+            let text = digest(scenario.text().as_bytes());
             self.scenarios.insert(scenario.name.clone(), (text, planned_seed(&scenario.script)));
         }
         self.scenarios.extend(suite.generates.then(|| (super::NAME.to_owned(), (0, None))));

@@ -10,14 +10,14 @@ use detsim_record::Verdict;
 use super::{NAME, branch_share};
 use crate::campaign::Job;
 use crate::demands::{DemandArgs, Demands};
-use crate::library::{Library, Loaded, tidy_path};
+use crate::library::{Form, Library, Loaded, tidy_path};
 use crate::shard::Shard;
 use crate::shrink::AutoShrinkArgs;
 use crate::worlds::{Choice, WorldArgs};
 use crate::{Usage, pool, time};
 use detsim::capability::Capability;
 use detsim::run::{Options, planned_seed};
-use detsim::swarm::Swarm;
+use detsim::swarm::{Drawn, Swarm};
 
 /// The `Choice::label` of the loop world.
 pub const LOOP: &str = "loop";
@@ -30,7 +30,8 @@ const SKIPS_MAX: u32 = 1_000;
 #[derive(Args, Clone, Debug)]
 pub struct SuiteArgs {
     /// Files, folders, or names of scenarios: each runs with every seed, or once if it names its
-    /// own. Default: `swarm`, a scenario that is generated from the seed.
+    /// own. For a profile, each seed generates a scenario around it. Default: `swarm`, which
+    /// rotates through the built-in profiles (`detsim list profiles`).
     pub scenarios: Vec<String>,
     #[command(flatten)]
     pub world: WorldArgs,
@@ -72,6 +73,8 @@ pub struct Suite {
     pub swarm: Swarm,
     /// What is demanded of the runs.
     pub demands: Demands,
+    /// What generates scenarios around each of the named profiles, in that profile's world.
+    swarms: BTreeMap<String, Swarm>,
     /// How often each scenario was skipped; `None` once it has run.
     skips: Mutex<BTreeMap<String, Option<u32>>>,
 }
@@ -94,19 +97,41 @@ impl Suite {
         scenarios.dedup_by(|one, other| one.name == other.name);
         let demands = Demands::of(&options.demands, &scenarios, &named)?;
         let choice = Choice::of_each(&scenarios, generates, &options.world)?;
-        let mut swarm = choice.swarm()?;
-        swarm.faults = options.faults.unwrap_or(swarm.faults);
-        if let Some(names) = &options.reproduce {
-            require_known(names, &choice, generates)?;
-            swarm.reproduce = Some(names.clone());
+        let swarm_of = |choice: &Choice| {
+            let (swarm, reproduce) = (choice.swarm()?, options.reproduce.clone());
+            Ok::<_, Usage>(Swarm {
+                faults: options.faults.unwrap_or(swarm.faults),
+                reproduce,
+                ..swarm
+            })
+        };
+        let (swarm, mut swarms) = (swarm_of(&choice)?, BTreeMap::new());
+        for profile in scenarios.iter().filter(|it| it.is_profile()) {
+            swarms.insert(profile.name.clone(), swarm_of(choice.of(&profile.name))?);
         }
-        let suite = Suite { generates, scenarios, choice, swarm, demands, skips: Mutex::default() };
+        if let Some(names) = &options.reproduce {
+            require_known(names, &choice, generates || !swarms.is_empty())?;
+        }
+        let skips = Mutex::default();
+        let suite = Suite { generates, scenarios, choice, swarm, demands, swarms, skips };
         if options.branches > 0
             && !(generates && suite.swarm.capabilities.has(Capability::Internals))
         {
-            return Err(Usage("--branches needs generated scenarios in the loop world".to_owned()));
+            return Err(Usage(
+                "--branches needs the scenario `swarm` in the loop world".to_owned(),
+            ));
         }
         Ok(suite)
+    }
+
+    /// The script that a seed runs for one of the scenarios, with its features if it is a profile.
+    pub fn draw(&self, scenario: &Loaded, seed: u64) -> Drawn {
+        let script = match &scenario.form {
+            Form::Profile(it) => return self.swarms[&scenario.name].draw_around(it, seed),
+            Form::Choices(template) => template.of_seed(seed),
+            Form::Fixed | Form::Drawn => scenario.script.clone(),
+        };
+        Drawn { script, features: Vec::new() }
     }
 
     /// The runs of the scenarios that name their seed.
@@ -130,7 +155,8 @@ impl Suite {
         let mut skips = pool::lock(&self.skips);
         let count = skips.entry(scenario.name.clone()).or_insert(Some(0));
         *count = count.filter(|_| verdict == Verdict::Skipped).map(|count| {
-            let is_certain = scenario.needs().into_iter().any(|need| !world.has(need));
+            let is_certain = scenario.template().is_none()
+                && scenario.needs().into_iter().any(|need| !world.has(need));
             if is_certain { SKIPS_MAX } else { count + 1 }
         });
     }

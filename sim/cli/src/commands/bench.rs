@@ -12,14 +12,14 @@ use detsim_reports::table::{Column, Table};
 use detsim_reports::{cells, summary};
 
 use super::bench_process;
-use detsim::language::ast::{Expect, Statement};
+use detsim::language::ast::{Expect, Line, Statement};
 use detsim::language::budget::{MAX, RequestClass};
 use detsim::language::value::Value;
 use detsim::run::budgets::{Outage, Requests, longest_outage, period, show_measured};
-use detsim_campaign::campaign::{Campaign, Series};
+use detsim_campaign::campaign::{Campaign, Job, Series, run_in};
 use detsim_campaign::demands::{DemandArgs, Demands};
 use detsim_campaign::folder::Folder;
-use detsim_campaign::library::{Library, Loaded, shown};
+use detsim_campaign::library::{Library, shown};
 use detsim_campaign::output::{replay_command, with_write_error};
 use detsim_campaign::seeds::{self, Seeds};
 use detsim_campaign::worlds::{Choice, WorldArgs};
@@ -92,16 +92,10 @@ pub(crate) fn bench(command: &Bench) -> Result<u8, Usage> {
 }
 
 fn scenarios(command: &Bench) -> Result<u8, Usage> {
-    let mut scenarios = Library::find().select(&command.scenarios)?;
+    let scenarios = Library::find().select(&command.scenarios)?;
     let choice = Choice::of_each(&scenarios, false, &command.world)?;
     let demands = Demands::of(&command.demands, &scenarios, &command.scenarios)?;
     let gate = demands.less(&command.world.defects.file)?;
-    for Loaded { script, .. } in &mut scenarios {
-        // An exceeded budget would end the run, and the measurement with it.
-        script
-            .lines
-            .retain(|it| !matches!(it.statement, Some(Statement::Expect(Expect::Budget(_)))));
-    }
     let (threads, clock) = match scenarios.iter().all(|it| choice.of(&it.name).is_deterministic()) {
         true => (pool::threads(command.jobs), "simulated"),
         false => (command.jobs.unwrap_or(1), "real"),
@@ -111,7 +105,8 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
     let mut folder = Folder::open(command.out.as_deref(), "bench")?;
     let mut measurements: BTreeMap<String, Measurements> = BTreeMap::new();
     let (mut runs, mut write_error) = (Vec::new(), None);
-    let interrupt = campaign.run(&mut |job, record, progress| {
+    let work = |job: &Job<'_>| run_without_budgets(job, &campaign.choice);
+    let interrupt = campaign.each(work, &mut |job, record, progress| {
         let again = replay_command(job.scenario, &record, &campaign.choice);
         let measurements = measurements.entry(job.scenario.name.clone()).or_default();
         measurements.add(&record);
@@ -145,6 +140,16 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
         print!("\n{failures}");
     }
     Ok(interrupt.code(with_write_error(worst, write_error.as_deref())))
+}
+
+/// An exceeded budget would end the run, and the measurement with it.
+fn run_without_budgets(job: &Job<'_>, choice: &Choice) -> RunRecord {
+    // If nothing can be drawn, the run reports why.
+    let drawn = job.scenario.of_seed(job.seed, choice);
+    let mut scenario = drawn.as_deref().unwrap_or(job.scenario).clone();
+    let is_budget = |it: &Line| matches!(it.statement, Some(Statement::Expect(Expect::Budget(_))));
+    scenario.script.lines.retain(|line| !is_budget(line));
+    run_in(choice, &scenario, job.seed)
 }
 
 impl Measurements {

@@ -15,7 +15,7 @@ use detsim::language::textmate_grammar;
 use detsim::language::value::{Entry, Parameter, ValueType};
 use detsim_campaign::folder::write;
 use detsim_campaign::library::registry;
-use detsim_campaign::library::{Library, read, shown};
+use detsim_campaign::library::{Library, Loaded, canonical, shown};
 use detsim_campaign::worlds::{WORLDS, WorldKind};
 use detsim_campaign::{USAGE, Usage};
 
@@ -24,6 +24,8 @@ use detsim_campaign::{USAGE, Usage};
 pub enum ListTopic {
     /// The available scenarios.
     Scenarios,
+    /// The built-in profiles, around which a sweep generates scenarios.
+    Profiles,
     /// Statements of the scenario language, with examples.
     Statements,
     /// Client workloads and their parameters.
@@ -45,7 +47,8 @@ pub enum ListTopic {
 /// Lists scenarios, or the vocabulary of the scenario language.
 pub(crate) fn list(what: ListTopic, world: Option<&str>, is_json: bool) -> Result<u8, Usage> {
     match what {
-        ListTopic::Scenarios => list_scenarios(world, is_json)?,
+        ListTopic::Scenarios => list_scenarios(Library::find().select(&[])?, world, is_json)?,
+        ListTopic::Profiles => list_scenarios(Library::profiles()?, world, is_json)?,
         ListTopic::Statements => {
             let rows = examples().map(|it| (it.keyword(), it.text.to_owned(), it.meaning));
             list_examples(rows, is_json);
@@ -103,10 +106,10 @@ pub(crate) fn list(what: ListTopic, world: Option<&str>, is_json: bool) -> Resul
 }
 
 /// Lists all scenarios, or those that a world can run.
-fn list_scenarios(world: Option<&str>, is_json: bool) -> Result<(), Usage> {
+fn list_scenarios(all: Vec<Loaded>, world: Option<&str>, is_json: bool) -> Result<(), Usage> {
     let only = world.map(WorldKind::named).transpose();
     let only = only.map_err(|what| Usage(format!("--world: {what}")))?;
-    for scenario in Library::find().select(&[])? {
+    for scenario in all {
         let needs = scenario.needs();
         let able = WORLDS.iter().filter(|world| needs.iter().all(|need| world.has(*need)));
         let worlds: Vec<&str> = able.map(|world| world.name).collect();
@@ -125,7 +128,7 @@ fn list_scenarios(world: Option<&str>, is_json: bool) -> Result<(), Usage> {
 
 /// Prints a scenario, or the plan of a run.
 pub(crate) fn show(named: &str) -> Result<u8, Usage> {
-    print!("{}", Library::find().one(named)?.script);
+    print!("{}", Library::find().one(named)?.text());
     Ok(0)
 }
 
@@ -226,8 +229,4 @@ pub(crate) fn format(files: &[PathBuf], is_check: bool) -> Result<u8, Usage> {
         return Err(Usage(errors.join("\n")));
     }
     Ok(if is_check && changed > 0 { USAGE } else { 0 })
-}
-
-fn canonical(name: &str, text: &str) -> Result<String, Usage> {
-    Ok(read(name, text)?.to_string())
 }

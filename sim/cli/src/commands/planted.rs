@@ -19,7 +19,7 @@ use detsim::shrink::Shrunk;
 use detsim_campaign::Usage;
 use detsim_campaign::campaign::simulate;
 use detsim_campaign::interrupt::Interrupt;
-use detsim_campaign::library::{Library, Loaded, read, registry};
+use detsim_campaign::library::{Library, Loaded, parse, registry};
 use detsim_campaign::pool;
 use detsim_campaign::shrink::{Workers, shrink_run};
 use detsim_campaign::worlds::Choice;
@@ -259,10 +259,9 @@ fn changed(
     name: String,
     change: impl Fn(&str) -> String,
 ) -> Result<Loaded, Usage> {
-    let text = scenario.script.to_string();
+    let text = scenario.text();
     let lines: Vec<String> = text.lines().map(change).filter(|line| line != "option").collect();
-    let script = read(&name, &lines.join("\n"))?;
-    Ok(Loaded { name, script, story: scenario.story.clone() })
+    Ok(parse(&name, &name, &lines.join("\n"))?.0)
 }
 
 fn print_search(scenario: &Loaded, defect: &str, search: &Search) {

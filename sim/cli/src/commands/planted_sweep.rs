@@ -15,12 +15,14 @@ use detsim_record::{RunRecord, Verdict};
 
 use super::planted;
 use detsim::capability::Capabilities;
+use detsim::language::ast::Statement;
+use detsim::language::value::{Settings, Value};
 use detsim::loop_world::CAPABILITIES;
 use detsim::swarm::explorer::{Explorer, Trial};
 use detsim::swarm::{LONG, Swarm};
 use detsim_campaign::Usage;
 use detsim_campaign::campaign::simulate;
-use detsim_campaign::library::{Library, Loaded, read};
+use detsim_campaign::library::{Library, Loaded};
 use detsim_campaign::pool::{self, Pool, lock};
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::sweep;
@@ -125,12 +127,8 @@ fn passes(trial: &Trial, known: &Mutex<BTreeMap<String, bool>>) -> bool {
 
 /// A run's generated scenario with a defect planted.
 fn with(defect: &str, trial: &Trial) -> Loaded {
-    let drawn = trial.drawn.script.to_string();
-    let text = drawn.replacen("\noption ", &format!("\noption planted={defect} "), 1);
-    let script = read(sweep::NAME, &text).unwrap_or_else(|error| {
-        unreachable!("a drawn script with the name of a defect is legal: {error:?}")
-    });
-    sweep::loaded(script)
+    let planted = Settings(vec![("planted".to_owned(), Value::Text(defect.to_owned()))]);
+    sweep::loaded(trial.drawn.script.before_cluster(Statement::Option(planted)))
 }
 
 fn summary(defects: &[String], searches: &[Search]) -> String {

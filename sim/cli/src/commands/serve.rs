@@ -53,8 +53,9 @@ pub(crate) fn serve(command: Serve) -> Result<u8, Usage> {
     let Serve { scenario, seed, server, tls, defects, demands, out } = command;
     let world =
         WorldArgs { world: Some("process".to_owned()), server, tls, hash_memory: false, defects };
-    let scenario = endless(Library::find().one(&scenario)?);
+    let scenario = Library::find().one(&scenario)?;
     let choice = Choice::of_plan(&scenario, &world)?;
+    let scenario = endless(scenario.of_seed(seed, &choice)?.into_owned());
     let gate = Demands::new(&demands, [&scenario.name])?.less(&world.defects.file)?;
     let mut folder = Folder::open(out.as_deref(), "serve")?;
     let interrupt = Interrupt::catch()?.shared();

@@ -2,7 +2,6 @@
 //! seeds. Running the same scenarios with real processes shows the simulation's error.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,12 +12,13 @@ use detsim_reports::sizing::Measurements;
 use detsim_reports::sizing::report::{Fault, FaultKind, Report, Run, Setting};
 use detsim_reports::tally::Tally;
 
+use detsim::language::ast::{Action, StartAction, Statement, Target};
 use detsim::language::value::{Value, ValueType, show_duration};
 use detsim_campaign::campaign::{Job, Keep, run_one};
 use detsim_campaign::demands::Gate;
 use detsim_campaign::folder::{Folder, write_with};
 use detsim_campaign::interrupt::Interrupt;
-use detsim_campaign::library::{Loaded, read};
+use detsim_campaign::library::{Loaded, fill, read};
 use detsim_campaign::progress::{self, Goal};
 use detsim_campaign::seeds::{self, Seeds};
 use detsim_campaign::worlds::{Choice, WorldArgs};
@@ -108,14 +108,6 @@ fn distance(text: &str) -> Result<(String, Duration), String> {
     read.ok_or_else(|| format!("expected `a-b=2ms`, found `{text}`"))
 }
 
-/// Faults as (description, statement). Settings are ranked by the first.
-const FAULTS: [(&str, &str); 4] = [
-    ("the leader is killed", "kill leader"),
-    ("the leader's host loses power", "power-loss leader"),
-    ("the leader is restarted", "restart leader"),
-    ("a follower is killed", "kill follower"),
-];
-
 /// A cluster as the command line describes it.
 struct Plan<'a> {
     command: &'a Size,
@@ -158,24 +150,36 @@ impl Plan<'_> {
 
     /// The faults with their scripts. With several zones each one fails, even a zone that holds the
     /// majority: a permanent outage is worth reporting.
-    fn faults(&self) -> Vec<(Fault, String)> {
+    fn faults(&self) -> Vec<(Fault, Vec<Statement>)> {
         let all: usize = self.members.iter().map(|(_, names)| names.len()).sum();
-        // A cluster of fewer than three members survives only a restart.
-        let of_members = FAULTS.iter().filter(|(_, given)| all > 2 || *given == "restart leader");
+        // Settings are ranked by the first.
+        let of_members = [
+            ("the leader is killed", Action::Kill(vec![Target::Leader])),
+            ("the leader's host loses power", Action::PowerLoss(vec![Target::Leader])),
+            ("the leader is restarted", Action::Restart(StartAction::plain(vec![Target::Leader]))),
+            ("a follower is killed", Action::Kill(vec![Target::Follower])),
+        ];
         let fault = |description, kind| Fault { description, kind };
-        let of_members = of_members.map(|(description, statement)| {
-            (fault((*description).to_owned(), FaultKind::Member), (*statement).to_owned())
-        });
-        let of_zones =
-            self.members.iter().filter(|_| self.members.len() > 1).map(|(zone, names)| {
-                let statement = format!("power-loss {}", names.join(" "));
-                (fault(format!("zone {zone} loses power"), FaultKind::Zone), statement)
-            });
-        let mut faults: Vec<(Fault, String)> = of_members.chain(of_zones).collect();
+        let mut faults = Vec::new();
+        for (what, action) in of_members {
+            // A cluster of fewer than three members survives only a restart.
+            if all > 2 || matches!(action, Action::Restart(_)) {
+                faults.push((fault(what.into(), FaultKind::Member), vec![Statement::Do(action)]));
+            }
+        }
+        for (zone, names) in self.members.iter().filter(|_| self.members.len() > 1) {
+            let hosts = names.iter().cloned().map(Target::Name).collect();
+            let script = vec![Statement::Do(Action::PowerLoss(hosts))];
+            faults.push((fault(format!("zone {zone} loses power"), FaultKind::Zone), script));
+        }
         if all > 2 {
             let away = show_duration(self.command.absence);
             let description = format!("a follower that was down for {away}");
-            let script = format!("kill follower\nrun {away}\nstart all");
+            let script = vec![
+                Statement::Do(Action::Kill(vec![Target::Follower])),
+                Statement::Run(self.command.absence),
+                Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))),
+            ];
             faults.push((fault(description, FaultKind::Absence), script));
         }
         faults
@@ -204,52 +208,36 @@ impl Plan<'_> {
     }
 
     /// Builds a scenario. The seed shifts the fault within the heartbeat interval.
-    fn scenario(&self, setting: Setting, fault: &str, seed: u64) -> String {
+    fn scenario(&self, setting: Setting, fault: &[Statement], seed: u64) -> String {
         let Setting { election, heartbeat } = setting;
         let Size { clients, rate, watchers, sync, tail, .. } = self.command;
         let names: Vec<&str> =
             self.members.iter().flat_map(|(_, names)| names).map(String::as_str).collect();
-        let mut text = format!(
-            "option client-timeout=1s database=logical\n\
-             cluster {} election-timeout={} heartbeat-interval={}\n",
-            names.join(" "),
-            election.as_millis(),
-            heartbeat.as_millis()
-        );
-        let tail = tail.as_ref().map(|tail| format!(" tail={tail}")).unwrap_or_default();
-        if !tail.is_empty() && names.len() > 1 {
-            let _ = writeln!(text, "link all | all{tail} usual");
-        }
-        for (one, other, takes) in &self.distances {
-            let (one, other) = (self.names(one), self.names(other));
+        let tail = tail.as_ref().map(|tail| format!(" tail={tail}"));
+        let usual = || Value::Span(Duration::from_micros(300), Duration::from_micros(1_500));
+        let sync = sync.clone().or(tail.is_some().then(usual));
+        let distances = self.distances.iter().map(|(one, other, takes)| {
             let way = show_duration(*takes / 2);
-            let _ = writeln!(text, "link {one} | {other} latency={way}{tail} usual");
-        }
-        if sync.is_some() || !tail.is_empty() {
-            let sync = sync.as_ref().map_or_else(|| "300us..1.5ms".to_owned(), Value::to_string);
-            let _ = writeln!(text, "disk all sync-latency={sync}{tail}");
-        }
-        let _ = write!(
-            text,
-            "start all\nexpect all ready within=60s\nworkload register clients={clients} \
-             rate={rate}/s keys=1000\n"
-        );
-        if *watchers > 0 {
-            let _ = writeln!(
-                text,
-                "workload watch writers=1 watchers={watchers} rate=20/s open=2s..8s whole=0% \
-                 invalid=0% shared=0% slow=1GB"
-            );
-        }
+            format!("{} | {} latency={way}", self.names(one), self.names(other))
+        });
         let offset = heartbeat * u32::try_from(seed % 100 * 37 % 100).unwrap_or(0) / 100;
-        let _ = write!(
-            text,
-            "run {}\nwait {}\n{fault}\nrun {}\n",
-            show_duration(FAULT_FREE),
-            show_duration(offset),
-            show_duration(election * 6 + FAULT_FREE)
-        );
-        text
+        let values = [
+            ("names", vec![names.join(" ")]),
+            ("election", vec![election.as_millis().to_string()]),
+            ("heartbeat", vec![heartbeat.as_millis().to_string()]),
+            ("tail-of-links", Vec::from_iter(tail.clone().filter(|_| names.len() > 1))),
+            ("tail", vec![tail.unwrap_or_default()]),
+            ("distance", distances.collect()),
+            ("sync", sync.iter().map(Value::to_string).collect()),
+            ("clients", vec![clients.to_string()]),
+            ("rate", vec![rate.to_string()]),
+            ("watchers", Vec::from_iter((*watchers > 0).then(|| watchers.to_string()))),
+            ("before", vec![show_duration(FAULT_FREE)]),
+            ("offset", vec![show_duration(offset)]),
+            ("fault", fault.iter().map(Statement::to_string).collect()),
+            ("after", vec![show_duration(election * 6 + FAULT_FREE)]),
+        ];
+        fill(include_str!("size.scenario.in"), &values)
     }
 }
 
@@ -261,7 +249,7 @@ pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
     let gate = Gate::plain(command.strict)?;
     let folder = Folder::open(command.out.as_deref(), "size")?;
     let interrupt = Interrupt::catch()?;
-    let (faults, scripts): (Vec<Fault>, Vec<String>) = plan.faults().into_iter().unzip();
+    let (faults, scripts): (Vec<Fault>, Vec<_>) = plan.faults().into_iter().unzip();
     let cases = (0..settings.len()).flat_map(|it| (0..scripts.len()).map(move |fault| (it, fault)));
     let load = |(setting, fault): (usize, usize), seed| {
         let text = plan.scenario(settings[setting], &scripts[fault], seed);

@@ -154,6 +154,7 @@ fn the_readme_and_the_guides_print_what_they_say() {
     });
     let mut names: Vec<String> = guides.filter(|name| name.ends_with(".md")).collect();
     names.push("README.md".to_owned());
+    names.push("scenarios/profiles/README.md".to_owned());
     names.sort();
     // For whoever edits one of them.
     let only = std::env::var("DETSIM_GUIDE").unwrap_or_default();

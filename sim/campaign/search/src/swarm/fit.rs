@@ -1,18 +1,19 @@
-//! Keeps a generated scenario to what its world and servers can do, so that no seed is skipped.
+//! Removes from a generated scenario what its world or its servers do not support, such as a fault
+//! or a flag. Otherwise the run would be skipped.
 
 use std::time::Duration;
 
 use detsim_harness::run::{Options, VOCABULARY, nemesis};
 use detsim_harness::workload::mixed::avoid::{ANCHOR, EMPTY_STORE};
 use detsim_judge::defects::Workaround;
-use detsim_language::ast::{Flag, Named, Statement};
+use detsim_language::ast::{Flag, Named, Operation, Request, Statement};
 use detsim_language::capability::Capability;
 use detsim_language::fault::CrashTrigger;
 use detsim_language::value::{Entry, Settings, Value};
 use detsim_language::{CRASH_TRIGGERS, flags, statement_needs};
 
 use super::profiles::ProfileLines;
-use super::{SPARE, Swarm, lines};
+use super::{SPARE, Swarm};
 
 /// The options that say how simulated members are built.
 const OF_MEMBERS: [&str; 8] = [
@@ -99,7 +100,10 @@ impl Swarm {
         });
         let checks = |flag: &String| CORRUPTION_CHECKS.iter().any(|it| flag.contains(it));
         let compares = flags.iter().any(checks) || nemeses.iter().any(|it| it.kind == "calls");
-        (is_avoided && compares).then(|| lines(&format!("put \"{ANCHOR}\" stays")).next())?
+        let (key, value) = (ANCHOR.to_owned(), "stays".to_owned());
+        let request = Request::Put { key, value, size: 0, lease: 0, prev_kv: false };
+        let put = Operation { request, via: None, timeout: None, expect: Vec::new() };
+        (is_avoided && compares).then_some(Statement::Operation(put))
     }
 
     pub(super) fn fit_workload(&self, mut workload: Named) -> Named {
@@ -137,7 +141,10 @@ impl Swarm {
             "kill".clone_into(&mut nemesis.kind);
             nemesis.settings.0.retain(|(name, _)| name != "busy");
         }
-        let entry = VOCABULARY.nemeses.iter().find(|it| it.name == nemesis.kind)?;
+        // A user's profile may name a nemesis that the user's program has registered.
+        let Some(entry) = VOCABULARY.nemeses.iter().find(|it| it.name == nemesis.kind) else {
+            return Some(nemesis);
+        };
         let all = nemesis.settings.clone().with_defaults(entry.parameters);
         for (name, value) in all.0 {
             let Value::Words(mut words) = value else { continue };

@@ -22,10 +22,12 @@ use detsim_harness::run::{Options, VOCABULARY};
 use detsim_judge::check::bounds;
 use detsim_judge::defects::Defect;
 use detsim_kernel::seed::{Draw, Streams};
-use detsim_language::ast::{Action, Flag, Line, Named, StartAction, Statement, Target};
+use detsim_language::Script;
+use detsim_language::ast::{
+    Action, Answer, Extent, Flag, Line, Named, Operation, Request, StartAction, Statement, Target,
+};
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::value::{Entry, Settings, Value, show_duration};
-use detsim_language::{Script, parse};
 
 use self::fit::Stage;
 use self::profiles::{ProfileLines, SwarmProfile};
@@ -126,12 +128,37 @@ impl Swarm {
         }
     }
 
-    /// Draws the configuration of a seed.
+    /// Generates the scenario of a seed, around the built-in profile whose turn it is. If the world
+    /// cannot run that profile, only its cluster size is used.
     pub fn draw(&self, seed: u64) -> Drawn {
+        let (streams, profile) = (&Streams::new(seed), profiles::of(seed, self.scale));
+        let given = profile.map(|profile| profile.expand(streams));
+        let any = || names(1..=*streams.stream("swarm/size").weigh(self.scale.sizes));
+        let members = given.as_ref().map_or_else(any, |given| given.members.clone());
+        match given.and_then(|given| self.fit_profile(given)) {
+            Some(given) => self.complete(seed, profile, given),
+            None => self.complete(seed, None, ProfileLines { members, ..ProfileLines::default() }),
+        }
+    }
+
+    /// Generates a scenario around this profile. If the world cannot run the profile, its lines are
+    /// kept, so that the run is skipped with a reason and does not pass without them.
+    pub fn draw_around(&self, profile: &SwarmProfile, seed: u64) -> Drawn {
+        let mut given = profile.expand(&Streams::new(seed));
+        let fitted = self.fit_profile(given.clone());
+        let fitted = fitted.filter(|it| it.nemeses.len() == given.nemeses.len());
+        if given.flags.iter().any(|flag| (self.takes)(flag) && !self.has_flag(flag)) {
+            given.needs.push(Capability::Internals);
+        }
+        given.options.extend(given.needs.iter().map(|need| Statement::Needs(vec![*need])));
+        self.complete(seed, Some(profile), fitted.unwrap_or(given))
+    }
+
+    /// Draws everything that the profile leaves open.
+    fn complete(&self, seed: u64, profile: Option<&SwarmProfile>, given: ProfileLines) -> Drawn {
         let streams = &Streams::new(seed);
         let timing = Timing::draw(streams, self.scale);
-        let (members, profile, given) = self.subject(seed, streams);
-        let (size, without) = (members.len(), profile.map_or(&[][..], |profile| profile.without));
+        let (size, without) = (given.members.len(), profile.map_or(&[][..], |it| &it.without));
         let drawn = *streams.stream("swarm/spells").weigh(&[(3, 1), (1, 2)]);
         let (faults, phases) = given.faults.map_or((self.faults, drawn), |faults| (faults, 1));
         let flags = self.flags(streams, &timing, &given.flags);
@@ -160,18 +187,18 @@ impl Swarm {
         let spare = |name| Statement::Member { name, flags: flags.clone() };
         let hosts: Vec<Statement> =
             names(size + 1..=size + spares).into_iter().map(spare).collect();
-        statements.push(Statement::Cluster { members, sizes: Vec::new(), flags });
+        statements.push(Statement::Cluster { members: given.members, sizes: Vec::new(), flags });
         statements.extend(hosts);
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
-        statements.extend(lines(self.scale.after_start));
+        statements.extend((self.scale.after_start)());
         statements.extend(self.anchor(&flag_features, &nemeses));
         statements.extend(workloads.iter().cloned().map(Statement::Workload));
         statements.extend(broken(&nemeses, faults, phases, self.scale.between));
         statements.extend(given.acts);
         statements.push(Statement::Do(Action::Heal(None)));
-        statements.extend(lines(self.scale.after_heal));
+        statements.extend((self.scale.after_heal)());
         statements.push(Statement::Converge { within: None });
-        statements.extend(start_again(streams, without).filter_map(|it| self.fit(it)));
+        statements.extend(start_again(streams, without).into_iter().filter_map(|it| self.fit(it)));
         statements.push(Statement::Converge { within: None });
         statements.extend(read_all());
         statements.push(Statement::Check { checkers: Vec::new() });
@@ -188,23 +215,6 @@ impl Swarm {
         features.extend(options.has("gateway").then(|| "JSON gateway".to_owned()));
         features.extend(options.has("dialects").then(|| "dialects".to_owned()));
         Drawn { script, features }
-    }
-
-    /// A seed's members, and its profile with the lines, if it has one that is possible.
-    fn subject(
-        &self,
-        seed: u64,
-        streams: &Streams,
-    ) -> (Vec<String>, Option<&'static SwarmProfile>, ProfileLines) {
-        let profile = profiles::of(seed, self.scale);
-        let mut stream = streams.stream("swarm/size");
-        let size = match profile.map(|profile| profile.sizes) {
-            None | Some([]) => *stream.weigh(self.scale.sizes),
-            Some(sizes) => *stream.pick(sizes),
-        };
-        let members = names(1..=size);
-        let given = profile.and_then(|it| self.fit_profile(it.expand(&members, streams)));
-        (members, profile.filter(|_| given.is_some()), given.unwrap_or_default())
     }
 
     /// The profile's workloads and nemeses, plus randomly drawn ones.
@@ -376,31 +386,31 @@ fn broken(nemeses: &[Named], faults: Duration, phases: u32, between: Duration) -
     statements
 }
 
-/// Parses a built-in script fragment.
-fn read(text: &str) -> impl Iterator<Item = Statement> + use<> {
-    let script = parse("swarm", text, VOCABULARY)
-        .unwrap_or_else(|errors| unreachable!("what is written here is legal: {errors:?}\n{text}"));
-    script.lines.into_iter().filter_map(|line| line.statement)
-}
-
-/// The same for lines that name no member.
-fn lines(text: &str) -> impl Iterator<Item = Statement> + use<> {
-    // The parser requires a `cluster` line, which is dropped again.
-    read(&format!("cluster n1\n{text}\n")).skip(1)
-}
-
 /// Crashes and restarts all members after recovery: bad on-disk state shows only at startup.
-fn start_again(streams: &Streams, without: &[&str]) -> impl Iterator<Item = Statement> + use<> {
+fn start_again(streams: &Streams, without: &[&str]) -> Vec<Statement> {
     let possible: Vec<_> = STARTS_AGAIN.into_iter().filter(|it| !without.contains(&it.1)).collect();
-    let ends = streams.stream("swarm/start-again").weigh(&possible);
-    let faults = format!("nemesis {ends} targets=all every=50ms..200ms for=10ms..1s");
-    lines(&format!("{faults}\nrun 300ms\nheal"))
+    if possible.is_empty() {
+        return Vec::new();
+    }
+    let kind = (*streams.stream("swarm/start-again").weigh(&possible)).to_owned();
+    let millis = Duration::from_millis;
+    let settings = Settings(vec![
+        ("targets".to_owned(), Value::Words(vec!["all".to_owned()])),
+        ("every".to_owned(), Value::Span(millis(50), millis(200))),
+        ("for".to_owned(), Value::Span(millis(10), millis(1_000))),
+    ]);
+    let crashes = Statement::Nemesis(Named { kind, settings });
+    vec![crashes, Statement::Run(millis(300)), Statement::Do(Action::Heal(None))]
 }
 
 /// Reads all keys at the end, to expose lost writes that no client read back.
-fn read_all() -> impl Iterator<Item = Statement> + use<> {
-    let (agreed, local) = ("get \"\\0\" to=\"\\0\"", "serializable via=any; expect any");
-    lines(&format!("{agreed}; expect any\n{agreed} {local}"))
+fn read_all() -> [Statement; 2] {
+    let local = vec![("serializable".to_owned(), Value::Switch)];
+    [(Vec::new(), None), (local, Some(Target::Any))].map(|(how, via)| {
+        let (key, extent) = ("\0".to_owned(), Extent::To("\0".to_owned()));
+        let request = Request::Get { key, extent, how: Settings(how) };
+        Statement::Operation(Operation { request, via, timeout: None, expect: vec![Answer::Any] })
+    })
 }
 
 /// The link latency, and timeouts and bounds that fit it.

@@ -1,8 +1,8 @@
 //! Value ranges for workload and nemesis parameters: a small table by name, and a fallback rule per
 //! value type, so that new workloads and nemeses are swept without being listed here.
 //!
-//! Those that set the pace come from the `Scale`. Half of the others keep their defaults and are
-//! omitted, so that each is also tried alone.
+//! Parameters that set the pace, such as `rate` and `every`, come from the `Scale`. Each other
+//! parameter keeps its default in half of the seeds, so that parameters are also tested one by one.
 
 use std::time::Duration;
 

@@ -1,8 +1,12 @@
-//! How much a generated scenario asks for. That depends on what a simulated second costs.
+//! The sizes of generated scenarios. `LONG` is for worlds in which a simulated second is cheap.
+//! `SHORT` is for real servers in the sandbox, where it costs much more CPU time.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use super::profiles::{LONG_PROFILES, SHORT_PROFILES, SwarmProfile};
+use detsim_language::ast::{Expect, Statement, Target};
+
+use super::profiles::{SwarmProfile, built_in};
 
 /// The tables from which scenarios are drawn.
 #[derive(Debug)]
@@ -14,11 +18,11 @@ pub struct Scale {
     /// The option `linger`, by weight. Waiting until recovery is due costs as much as the faults.
     pub(super) lingers: &'static [(u64, Option<Duration>)],
     /// Lines between the cluster's start and its clients.
-    pub(super) after_start: &'static str,
+    pub(super) after_start: fn() -> Vec<Statement>,
     /// Lines between the end of the faults and the check of recovery.
-    pub(super) after_heal: &'static str,
-    /// Lists of subjects.
-    pub(super) profiles: &'static [&'static [SwarmProfile]],
+    pub(super) after_heal: fn() -> Vec<Statement>,
+    /// The built-in profiles.
+    profiles: LazyLock<Vec<SwarmProfile>>,
     /// The number of seeds without a profile in each rotation.
     pub(super) free: usize,
     /// How many members, by weight.
@@ -45,9 +49,9 @@ pub struct Scale {
 }
 
 impl Scale {
-    /// The subjects that seeds rotate through.
-    pub fn profiles(&self) -> impl Iterator<Item = &'static SwarmProfile> + use<> {
-        self.profiles.iter().copied().flatten()
+    /// The profiles that seeds rotate through.
+    pub fn profiles(&self) -> impl Iterator<Item = &SwarmProfile> {
+        self.profiles.iter()
     }
 }
 
@@ -57,9 +61,9 @@ pub static LONG: Scale = Scale {
     faults: Duration::from_secs(16),
     between: Duration::from_secs(2),
     lingers: &[(1, None), (4, Some(Duration::from_secs(1)))],
-    after_start: "",
-    after_heal: "",
-    profiles: LONG_PROFILES,
+    after_start: Vec::new,
+    after_heal: Vec::new,
+    profiles: LazyLock::new(|| built_in(|path| !path.starts_with("short/"))),
     free: 14,
     sizes: &[(2, 1), (1, 2), (8, 3), (1, 4), (5, 5), (1, 6), (2, 7)],
     workloads: &[(5, 1), (3, 2), (2, 3)],
@@ -85,10 +89,13 @@ pub static SHORT: Scale = Scale {
     faults: Duration::from_secs(8),
     between: Duration::from_secs(1),
     lingers: &[(1, None)],
-    after_start: "expect all ready within=60s",
+    after_start: || {
+        let within = Some(Duration::from_secs(60));
+        vec![Statement::Expect(Expect::Ready { targets: vec![Target::All], within })]
+    },
     // Clients would otherwise go on for longer than all the faults took.
-    after_heal: "wait 1s\nsettle",
-    profiles: SHORT_PROFILES,
+    after_heal: || vec![Statement::Wait(Duration::from_secs(1)), Statement::Settle],
+    profiles: LazyLock::new(|| built_in(|path| path.starts_with("short/"))),
     free: 7,
     sizes: &[(3, 1), (1, 2), (10, 3), (1, 4), (2, 5)],
     workloads: &[(2, 1), (1, 2)],

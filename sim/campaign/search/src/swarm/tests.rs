@@ -130,7 +130,7 @@ fn faults_last_as_long_as_asked() {
     for seed in 0..200 {
         let drawn = Swarm { faults: Duration::from_secs(10), ..simulated() }.draw(seed);
         let profile = profiles::of(seed, &LONG);
-        let given = profile.map(|it| it.expand(&names(1..=7), &Streams::new(seed)));
+        let given = profile.map(|it| it.expand(&Streams::new(seed)));
         if given.is_some_and(|given| given.faults.is_some()) {
             continue;
         }

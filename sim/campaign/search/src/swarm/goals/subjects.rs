@@ -1,4 +1,4 @@
-//! The goals that hardly any seed reaches without a profile that exists for them.
+//! Coverage goals that random scenarios rarely reach. Profiles are written to reach them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

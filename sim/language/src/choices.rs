@@ -1,0 +1,267 @@
+//! Random choices in a scenario file. A seed resolves them, and `parse` then reads the result.
+//!
+//! * `{a|b}` is replaced by one of its alternatives, which may be empty or contain more choices.
+//! * `? LINE` is included for half of the seeds, and `20x LINE` is drawn twenty times.
+//! * `either LINE`, followed by `or LINE`, includes one of these lines.
+//! * `and LINE` joins the line above it, so that `?`, `20x`, `either` or `or` covers both.
+//! * `${members}` stands for all members' names. Lines with `${each}` are repeated per member.
+//! * A line `profile SETTINGS` marks the file as a part of a scenario, which a sweep completes.
+//!
+//! Errors and drawn scripts have the line numbers of the file.
+
+mod source;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+
+use detsim_kernel::seed::{Draw, Stream, Streams};
+
+use self::source::{EACH, Group, MEMBERS, Mark, Piece, Source, SourceLine};
+use crate::capability::Capability;
+use crate::{Script, SyntaxError, Vocabulary, needs, parse, refuse_idle};
+
+/// How often a seed draws before it settles for the first alternative of every choice.
+const DRAWS_MAX: usize = 100;
+
+/// A scenario file with choices. It prints as its canonical text.
+#[derive(Clone, Debug)]
+pub struct Template {
+    file: String,
+    source: Source,
+    vocabulary: Vocabulary,
+    needs: Vec<Capability>,
+}
+
+/// What a random number decides.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Decision {
+    /// The choice at this line and column. Column 0 is the line's `?` or `either`.
+    At(u32, u32),
+    /// The cluster's `size=`.
+    Size,
+    /// Nothing.
+    Unused,
+}
+
+/// Picks one of so many alternatives.
+type Pick<'a> = &'a mut dyn FnMut(Decision, usize) -> usize;
+
+/// A line whose choices are made.
+#[derive(Clone, Default)]
+struct Chosen {
+    number: u32,
+    text: String,
+    /// For each character, its column in the file.
+    columns: Vec<u32>,
+}
+
+impl Template {
+    /// Reads a file; `None` if it is a plain script for `parse`. Also returns sample scripts, which
+    /// together contain every alternative. The first sample has the first of each choice.
+    ///
+    /// # Errors
+    ///
+    /// If a choice is malformed, or a sample is not a valid script.
+    pub fn read(
+        file: &str,
+        text: &str,
+        vocabulary: Vocabulary,
+    ) -> Result<Option<(Template, Vec<Script>)>, Vec<SyntaxError>> {
+        let source = Source::read(file, text).map_err(|error| vec![error])?;
+        if source.lines.iter().all(|line| line.mark == Mark::Plain && line.is_literal()) {
+            return Ok(None);
+        }
+        let mut template = Template { file: file.into(), source, vocabulary, needs: Vec::new() };
+        let samples = template.samples()?;
+        for need in samples.iter().flat_map(|sample| needs(sample, vocabulary)) {
+            if !template.needs.contains(&need.capability) {
+                template.needs.push(need.capability);
+            }
+        }
+        Ok(Some((template, samples)))
+    }
+
+    /// The number and the settings of the `profile` line, if the file has one.
+    pub fn profile(&self) -> Option<(u32, &str)> {
+        let line = self.source.lines.iter().find(|line| line.mark == Mark::Profile)?;
+        Some((line.number, &line.text))
+    }
+
+    /// The capabilities that any of the alternatives needs.
+    pub fn needs(&self) -> &[Capability] {
+        &self.needs
+    }
+
+    /// The script of a seed.
+    pub fn of_seed(&self, seed: u64) -> Script {
+        let streams = Streams::new(seed);
+        self.draw(streams.stream("choices"), streams.stream("choices/size"))
+    }
+
+    /// Draws a script, with the cluster's size from a stream of its own. Alternatives that are
+    /// valid alone may be invalid together. Such a combination is drawn again.
+    pub fn draw(&self, mut choices: Stream, mut sizes: Stream) -> Script {
+        let mut pick = |decision, count| {
+            let stream = if decision == Decision::Size { &mut sizes } else { &mut choices };
+            stream.below(count as u64) as usize
+        };
+        let mut drawn = (0..DRAWS_MAX).filter_map(|_| self.script(&mut pick).ok());
+        let drawn = drawn.find(|script| self.admits(script));
+        drawn.unwrap_or_else(|| self.script(&mut |_, _| 0).expect("it is the first sample"))
+    }
+
+    fn admits(&self, script: &Script) -> bool {
+        // Callers rely on `needs` to learn whether a file can start programs.
+        let hides_app = !self.needs.contains(&Capability::Apps)
+            && needs(script, self.vocabulary).any(|it| it.capability == Capability::Apps);
+        !hides_app && (self.profile().is_some() || refuse_idle("", script, self.vocabulary).is_ok())
+    }
+
+    /// One script for each alternative, in which all unrelated choices take their first.
+    fn samples(&self) -> Result<Vec<Script>, Vec<SyntaxError>> {
+        let (mut samples, mut seen) = (Vec::new(), BTreeSet::from([Decision::Unused]));
+        let mut pending = VecDeque::from([BTreeMap::new()]);
+        while let Some(fixed) = pending.pop_front() {
+            samples.push(self.script(&mut |decision, count| {
+                if seen.insert(decision) {
+                    let with = |index| fixed.clone().into_iter().chain([(decision, index)]);
+                    pending.extend((1..count).map(|index| with(index).collect()));
+                }
+                fixed.get(&decision).copied().filter(|index| *index < count).unwrap_or(0)
+            })?);
+        }
+        Ok(samples)
+    }
+
+    fn script(&self, pick: Pick<'_>) -> Result<Script, Vec<SyntaxError>> {
+        let lines = self.expand(pick);
+        let text: String = lines.iter().flat_map(|line| [&line.text, "\n"]).collect();
+        let locate = |mut error: SyntaxError| {
+            if let Some(Chosen { number, columns, .. }) = lines.get(error.line as usize - 1) {
+                let end = columns.last().map_or(1, |last| last + 1);
+                error.column = columns.get(error.column as usize - 1).copied().unwrap_or(end);
+                error.line = *number;
+            }
+            error
+        };
+        let mut script = parse(&self.file, &text, self.vocabulary)
+            .map_err(|errors| errors.into_iter().map(locate).collect::<Vec<_>>())?;
+        script.lines.iter_mut().for_each(|it| it.number = lines[it.number as usize - 1].number);
+        Ok(script)
+    }
+
+    fn expand(&self, pick: Pick<'_>) -> Vec<Chosen> {
+        let (mut expanded, mut members) = (Vec::new(), Vec::new());
+        // Otherwise the run draws the size, as it does for a plain script.
+        let needs_members =
+            self.profile().is_some() || self.source.lines.iter().any(SourceLine::names_members);
+        for group in &self.source.groups {
+            let first = &self.source.lines[group[0].start];
+            for _ in 0..if let Mark::Times(count) = first.mark { count } else { 1 } {
+                let mut lines = self.choose(group, pick);
+                for line in lines.iter_mut().filter(|it| needs_members && is_cluster(&it.text)) {
+                    members = resize(&mut line.text, pick);
+                }
+                let (all, once) = (members.join(" "), [EACH.to_owned()]);
+                let has_each = lines.iter().any(|line| line.text.contains(EACH));
+                for member in if has_each && !all.is_empty() { &members[..] } else { &once } {
+                    expanded.extend(lines.iter().cloned().map(|line| Chosen {
+                        text: line.text.replace(EACH, member).replace(MEMBERS, &all),
+                        ..line
+                    }));
+                }
+            }
+        }
+        for line in &mut expanded {
+            let comment = &self.source.lines[line.number as usize - 1].comment;
+            line.text.extend(comment.iter().flat_map(|comment| [" #", comment]));
+        }
+        expanded
+    }
+
+    /// Makes a group's choices. It draws the same numbers with and without `?`, so that adding a
+    /// `?` to a file changes no other choice of a seed.
+    fn choose(&self, group: &Group, pick: Pick<'_>) -> Vec<Chosen> {
+        let first = &self.source.lines[group[0].start];
+        let own = Decision::At(first.number, 0);
+        let is_left_out = first.mark == Mark::Optional && pick(own, 2) == 1;
+        let is_statement = !first.pieces.is_empty() && !is_cluster(&first.text);
+        if is_statement && first.mark != Mark::Optional {
+            pick(Decision::Unused, 2);
+        }
+        let branch = if first.mark == Mark::Either { pick(own, group.len()) } else { 0 };
+        let lines = self.source.lines[group[branch].clone()].iter().map(|line| {
+            let mut chosen = Chosen { number: line.number, ..Chosen::default() };
+            chosen.add(&line.pieces, pick);
+            chosen
+        });
+        lines.filter(|_| !is_left_out).collect()
+    }
+}
+
+impl Chosen {
+    fn add(&mut self, pieces: &[Piece], pick: Pick<'_>) {
+        for piece in pieces {
+            match piece {
+                Piece::Letter(column, letter) => {
+                    self.text.push(*letter);
+                    self.columns.push(*column);
+                }
+                Piece::Choice(column, alternatives) => {
+                    let index = pick(Decision::At(self.number, *column), alternatives.len());
+                    self.add(&alternatives[index], pick);
+                }
+            }
+        }
+    }
+}
+
+fn is_cluster(line: &str) -> bool {
+    line.starts_with("cluster ")
+}
+
+/// Draws the `size=` of a `cluster` line, and returns the remaining members. The other names and
+/// the setting become spaces, which keeps the columns. An invalid size is left for the parser.
+fn resize(line: &mut String, pick: Pick<'_>) -> Vec<String> {
+    let mut words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+    let end = words.iter().take_while(|word| !word.contains('=')).count();
+    let names: Vec<usize> = (1..end).filter(|at| !words[*at].is_empty()).collect();
+    let legal = |size: &str| size.parse().ok().filter(|size| (1..=names.len()).contains(size));
+    let sizes = words.get(end).and_then(|word| word.strip_prefix("size="));
+    let sizes: Option<Vec<usize>> = sizes.and_then(|it| it.split('|').map(legal).collect());
+    let mut size = names.len();
+    if let Some(sizes) = sizes {
+        size = sizes[pick(Decision::Size, sizes.len())];
+        words[names[size - 1] + 1..=end].iter_mut().for_each(|it| *it = " ".repeat(it.len()));
+        *line = words.join(" ");
+    }
+    names[..size].iter().map(|at| words[*at].clone()).collect()
+}
+
+impl fmt::Display for Template {
+    /// Prints like a script, but a line that differs between seeds keeps its words.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let samples = self.samples().expect("`read` has parsed them");
+        let parsed = samples.iter().flat_map(|it| &it.lines).filter(|it| it.repeat.is_none());
+        let parsed: BTreeMap<_, _> =
+            parsed.filter_map(|line| Some((line.number, line.statement.as_ref()?))).collect();
+        let (mut lines, mut depth) = (Vec::new(), 0_usize);
+        for line in &self.source.lines {
+            let is_fixed = line.is_literal() && !is_cluster(&line.text);
+            let statement = parsed.get(&line.number).filter(|_| is_fixed);
+            let text = statement.map_or_else(|| line.text.clone(), ToString::to_string);
+            let comment = line.comment.as_ref().map_or_else(String::new, |it| {
+                if it.starts_with([' ', '#']) { format!(" #{it}") } else { format!(" # {it}") }
+            });
+            depth = depth.saturating_sub(usize::from(text == "end"));
+            let indent = "  ".repeat(depth + usize::from(line.mark == Mark::And));
+            let words = format!("{} {text}", line.mark).trim_end().to_owned() + &comment;
+            lines.push((indent + words.trim_start()).trim_end().to_owned());
+            depth += usize::from(text.starts_with("repeat "));
+        }
+        lines.dedup_by(|one, other| one.is_empty() && other.is_empty());
+        writeln!(f, "{}", lines.join("\n").trim())
+    }
+}

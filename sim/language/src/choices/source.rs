@@ -1,0 +1,195 @@
+//! Finds the choices in a file's text, without reading its statements.
+
+use std::fmt;
+use std::ops::Range;
+
+use crate::{Problem, SyntaxError};
+
+pub const EACH: &str = "${each}";
+pub const MEMBERS: &str = "${members}";
+const TIMES_MAX: u64 = 1_000;
+
+/// A file's lines, and which of them are drawn together.
+#[derive(Clone, Debug)]
+pub struct Source {
+    pub lines: Vec<SourceLine>,
+    pub groups: Vec<Group>,
+}
+
+/// A line with its `and` lines, as indexes. An `either` has one more range for each `or`.
+pub type Group = Vec<Range<usize>>;
+
+#[derive(Clone, Debug)]
+pub struct SourceLine {
+    pub number: u32,
+    pub mark: Mark,
+    /// What is between the mark and the comment, with single spaces.
+    pub text: String,
+    /// That text, if it is a statement.
+    pub pieces: Vec<Piece>,
+    pub comment: Option<String>,
+}
+
+/// A line's first word, if that is not part of a statement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mark {
+    Plain,
+    Optional,
+    Times(u64),
+    Either,
+    Or,
+    And,
+    Profile,
+}
+
+const MARKS: [(&str, Mark); 5] = [
+    ("?", Mark::Optional),
+    ("either", Mark::Either),
+    ("or", Mark::Or),
+    ("and", Mark::And),
+    ("profile", Mark::Profile),
+];
+
+/// A part of a statement, with its column.
+#[derive(Clone, Debug)]
+pub enum Piece {
+    Letter(u32, char),
+    Choice(u32, Vec<Vec<Piece>>),
+}
+
+/// A character of a line.
+struct Letter {
+    column: u32,
+    letter: char,
+    is_quoted: bool,
+}
+
+impl Source {
+    pub fn read(file: &str, text: &str) -> Result<Source, SyntaxError> {
+        let error = |line, column, what: &str| {
+            let problem = Problem::Invalid(what.to_owned());
+            SyntaxError { file: file.to_owned(), line, column, problem }
+        };
+        let mut source = Source { lines: Vec::new(), groups: Vec::new() };
+        for (number, line) in (1..).zip(text.lines()) {
+            let line = SourceLine::read(number, line)
+                .map_err(|column| error(number, column, "this choice has no closing `}`"))?;
+            source.add(line).map_err(|what| error(number, 1, &what))?;
+        }
+        let single = source.groups.iter().filter(|group| group.len() == 1);
+        match single.map(|it| &source.lines[it[0].start]).find(|it| it.mark == Mark::Either) {
+            Some(line) => Err(error(line.number, 1, "`either` has no `or` below it")),
+            None => Ok(source),
+        }
+    }
+
+    fn add(&mut self, line: SourceLine) -> Result<(), String> {
+        let own = self.lines.len()..self.lines.len() + 1;
+        let above = self.groups.last_mut().map(|group| (&self.lines[group[0].start], group));
+        match (line.mark, above.filter(|(first, _)| !first.pieces.is_empty())) {
+            (Mark::Profile, _) if self.lines.iter().any(|it| !it.is_blank()) => {
+                return Err("`profile` must be the first statement of its file".to_owned());
+            }
+            (mark, _) if line.text.is_empty() && !matches!(mark, Mark::Plain | Mark::Profile) => {
+                return Err(format!("expected a statement after `{mark}`"));
+            }
+            (Mark::Times(count), _) if !(1..=TIMES_MAX).contains(&count) => {
+                return Err(format!("expected `1x` to `{TIMES_MAX}x`, found `{count}x`"));
+            }
+            (Mark::Or, Some((first, group))) if first.mark == Mark::Either => group.push(own),
+            (Mark::Or, _) => return Err("`or` has no `either` above it".to_owned()),
+            (Mark::And, None) => return Err("`and` has no statement above it".to_owned()),
+            (mark, Some((_, group))) if mark == Mark::And || line.is_blank() => {
+                group.last_mut().expect("no group is empty").end = own.end;
+            }
+            _ => self.groups.push(Vec::from([own])),
+        }
+        self.lines.push(line);
+        Ok(())
+    }
+}
+
+impl SourceLine {
+    /// An error is the column of a choice that is not closed.
+    fn read(number: u32, line: &str) -> Result<SourceLine, u32> {
+        let (letters, comment) = scan(line);
+        let word: String = letters.iter().map(|it| it.letter).take_while(|it| *it != ' ').collect();
+        let times = word.strip_suffix('x').and_then(|count| count.parse().ok()).map(Mark::Times);
+        let mark = MARKS.iter().find(|(it, _)| *it == word).map(|(_, mark)| *mark).or(times);
+        let letters = letters.get(mark.map_or(0, |_| word.len() + 1)..).unwrap_or_default();
+        let pieces = if mark == Some(Mark::Profile) { Vec::new() } else { pieces(letters)? };
+        let text = letters.iter().map(|it| it.letter).collect();
+        Ok(SourceLine { number, mark: mark.unwrap_or(Mark::Plain), text, pieces, comment })
+    }
+
+    fn is_blank(&self) -> bool {
+        self.mark == Mark::Plain && self.text.is_empty()
+    }
+
+    pub fn names_members(&self) -> bool {
+        self.text.contains(EACH) || self.text.contains(MEMBERS)
+    }
+
+    /// Whether its statement is the same for every seed.
+    pub fn is_literal(&self) -> bool {
+        !self.names_members() && self.pieces.iter().all(|it| matches!(it, Piece::Letter(..)))
+    }
+}
+
+impl fmt::Display for Mark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Mark::Times(count) => write!(f, "{count}x"),
+            _ => f.write_str(MARKS.iter().find(|it| it.1 == *self).map_or("", |it| it.0)),
+        }
+    }
+}
+
+/// Splits off a line's comment, and leaves single spaces between its words.
+fn scan(line: &str) -> (Vec<Letter>, Option<String>) {
+    let (mut letters, mut comment) = (Vec::<Letter>::new(), None);
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    for (column, (at, letter)) in (1..).zip(line.char_indices()) {
+        let before = letters.last().map_or(' ', |it| it.letter);
+        if !is_quoted && letter == '#' && matches!(before, ' ' | ';' | '"') {
+            comment = Some(line[at + 1..].to_owned());
+            break;
+        } else if is_quoted || !letter.is_whitespace() {
+            letters.push(Letter { column, letter, is_quoted });
+        } else if before != ' ' {
+            letters.push(Letter { column, letter: ' ', is_quoted });
+        }
+        is_quoted ^= letter == '"' && !is_escaped;
+        is_escaped = is_quoted && letter == '\\' && !is_escaped;
+    }
+    letters.pop_if(|last| last.letter == ' ');
+    (letters, comment)
+}
+
+/// Finds the choices. Braces without a `|`, as in `${n1.peer}`, are ordinary text.
+fn pieces(letters: &[Letter]) -> Result<Vec<Piece>, u32> {
+    let mut pieces = Vec::new();
+    // For each open brace: its column, its index in `pieces`, and its finished alternatives.
+    let mut open: Vec<(u32, usize, Vec<Vec<Piece>>)> = Vec::new();
+    for (at, &Letter { column, letter, is_quoted }) in letters.iter().enumerate() {
+        match (letter, open.last_mut()) {
+            _ if is_quoted => {}
+            ('{', _) => open.push((column, pieces.len(), Vec::new())),
+            // After a space, `|` separates the sides of a link: `cut n1 | n2`.
+            ('|', Some((_, brace, alternatives))) if letters[at - 1].letter != ' ' => {
+                alternatives.push(pieces.split_off(*brace + 1));
+                continue;
+            }
+            ('}', _) => {
+                if let Some((column, brace, mut all)) = open.pop().filter(|it| !it.2.is_empty()) {
+                    all.push(pieces.split_off(brace + 1));
+                    pieces[brace] = Piece::Choice(column, all);
+                    continue;
+                }
+            }
+            _ => {}
+        }
+        pieces.push(Piece::Letter(column, letter));
+    }
+    open.iter().find(|it| !it.2.is_empty()).map_or(Ok(pieces), |it| Err(it.0))
+}

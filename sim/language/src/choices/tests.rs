@@ -54,7 +54,7 @@ fn an_error_in_any_alternative_names_its_place_in_the_file() {
 
 #[test]
 fn printing_keeps_the_choices() {
-    let template = read("\n\nrepeat {2|3}\n?  wait 1000ms #why\nand  kill  {n1|n2}\nend\n\n");
-    let canonical = "\nrepeat {2|3}\n  ? wait 1s # why\n    and kill {n1|n2}\nend\n";
+    let template = read("\n\nrepeat {2|3}\n?  wait 1000ms #why\nand  kill  {n1|n2}\nheal\nend\n\n");
+    let canonical = "\nrepeat {2|3}\n  ? wait 1s # why\n    and kill {n1|n2}\n  heal\nend\n";
     assert_eq!(template.unwrap().unwrap().to_string(), format!("{HEAD}{canonical}"));
 }

@@ -133,7 +133,7 @@ fn markdown_and_page_begin_with_verdict_trend_and_changes() {
     };
     let verdict = "Night 2: red, 1 failure is not acknowledged";
     let rest =
-        ["What changed", "New: new", "new  # first seen in night 2", "<details><summary>Goals"];
+        ["What changed", "New: new", "new  # first seen in night 2", "<summary>Coverage goals"];
     let markdown = report(&nights).text(Format::Markdown);
     assert_order(markdown, &[&[verdict, "bar [0, 4]", "🟩🟥"], &rest[..]].concat());
     let page = report(&nights).page("runs.html");

@@ -14,7 +14,15 @@ pub fn obstacle(registry: &Registry, script: &Script, world: &dyn World) -> Opti
         return lacking_in_servers(script, world);
     };
     let Need { capability, line, statement } = need;
-    Some(format!("`{statement}` at line {line}: {}", world.unsupported(capability)))
+    Some(located(statement, line, &world.unsupported(capability)))
+}
+
+/// A generated statement has no line number.
+fn located(statement: &Statement, line: u32, error: &WorldError) -> String {
+    match line {
+        0 => format!("`{statement}`: {error}"),
+        _ => format!("`{statement}` at line {line}: {error}"),
+    }
 }
 
 /// Whether a script waits for a server to reject a flag.
@@ -36,7 +44,7 @@ fn lacking_in_servers(script: &Script, world: &dyn World) -> Option<String> {
             | Statement::At(_, Action::Stall(_, Some(stall))) => world.check_stall(stall).err(),
             _ => flags_of(statement).iter().find_map(|flag| refusal(world, &servers, flag)),
         };
-        error.map(|error| format!("`{statement}` at line {line}: {error}"))
+        error.map(|error| located(statement, line, &error))
     })
 }
 

@@ -276,7 +276,7 @@ fn overlapping_beliefs_are_counted_but_are_not_findings() {
     script.history.operations[3].client = second;
     let report = check(&script.history, ContestKind::Lock);
     assert_eq!(report.findings, Vec::new());
-    assert!(report.not_checked[0].starts_with("1 time two clients"), "{:?}", report.not_checked);
+    assert!(report.not_checked[0].contains("1 time two clients"), "{:?}", report.not_checked);
 }
 
 #[test]

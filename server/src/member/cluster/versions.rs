@@ -121,7 +121,9 @@ impl VersionMonitor {
             }
             _ => return None,
         };
-        assert_ne!(membership.cluster_version(), Some(&target), "only a new version is proposed");
+        if membership.cluster_version() == Some(&target) {
+            return None;
+        }
         // No waiter is needed: if the proposal is lost, the next poll repeats it.
         if facts.compat == CompatVersion::V3_5 {
             let (path, value) = ("/0/version".to_owned(), target.to_string());

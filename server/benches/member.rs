@@ -1,5 +1,5 @@
 //! Costs of a three-member cluster: a replicated write from request to reply, and an idle tick,
-//! with real logs on in-memory disks and instant message delivery. There is no network, clock or
+//! with real files on in-memory disks and instant message delivery. There is no network, clock or
 //! checker, so this is a lower bound for every simulated figure.
 
 use std::sync::Arc;
@@ -12,17 +12,19 @@ use detcd::config::Config;
 use detcd::driver::disk::DiskEvent;
 use detcd::driver::node::{Context, Node, NodeAction, Transport};
 use detcd::driver::open::{OpenSettings, Opened, open};
+use detcd::driver::workers::DatabaseWorker;
 use detcd::id::{MemberId, RequestId};
 use detcd::member::io::{CallOptions, Input, Output, PeerCallError, PeerChange};
 use detcd::proto::etcdserverpb as pb;
-use detcd::storage::backend::LogStore;
+use detcd::storage::backend::{BoltEngine, LogStore};
+use detcd::storage::bolt::BoltOptions;
 use detcd::storage::disk::Disk;
 use detcd::storage::memory::MemoryDisk;
 use detcd::storage::wal::WalSettings;
 use detcd::time::{Monotonic, Now, Wall};
 
 struct Cluster {
-    nodes: Vec<(Node, LogStore)>,
+    nodes: Vec<(Node, (LogStore, DatabaseWorker))>,
     network: Network,
     now: u64,
     next_request: u64,
@@ -60,7 +62,7 @@ impl Transport for Network {
     }
 
     fn on_disk_event(&mut self, event: DiskEvent, _: &mut Context<'_>) {
-        panic!("there is no database: {event:?}");
+        panic!("no database is transferred: {event:?}");
     }
 }
 
@@ -81,12 +83,16 @@ impl Cluster {
             };
             let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
             let wal = WalSettings { segment_bytes: 4_000_000, ..WalSettings::ETCD };
-            let settings = OpenSettings { engine: None, wal, locate: str::to_owned };
-            let Opened { image, log, .. } =
+            let settings = OpenSettings {
+                engine: BoltEngine::new(BoltOptions::ETCD),
+                wal,
+                locate: str::to_owned,
+            };
+            let Opened { image, log, database } =
                 open(&disk, &config, &settings, &mut Vec::new()).expect("an empty disk");
             let mut node = Node::new(config);
             node.opened(Ok(image), [index as u8 + 1; 32], cluster.time());
-            cluster.nodes.push((node, log));
+            cluster.nodes.push((node, (log, database)));
         }
         cluster.settle();
         for _ in 0..60 {
@@ -125,11 +131,15 @@ impl Cluster {
     fn settle(&mut self) {
         let now = self.time();
         let is_due = |node: &Node| node.has_work(0) || node.next_deadline() <= now.monotonic;
-        while let Some((node, log)) = self.nodes.iter_mut().find(|(node, _)| is_due(node)) {
+        while let Some((node, (log, database))) =
+            self.nodes.iter_mut().find(|(node, _)| is_due(node))
+        {
             node.step(now, &mut self.network);
             for action in std::mem::take(&mut node.queues.actions) {
-                if let NodeAction::Log(job) = action {
-                    node.log_done(log.perform(job));
+                match action {
+                    NodeAction::Log(job) => node.log_done(log.perform(job)),
+                    NodeAction::Database(job) => node.database_done(database.perform(job)),
+                    _ => {}
                 }
             }
             for (to, input) in self.network.sent.drain(..) {

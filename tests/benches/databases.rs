@@ -18,7 +18,6 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -210,7 +209,7 @@ fn start(disk: &Arc<dyn Disk>) {
         compat: COMPAT,
         ..Config::default()
     };
-    let engine = Some(Rc::new(BoltEngine::new(BoltOptions::ETCD)) as Rc<_>);
+    let engine = BoltEngine::new(BoltOptions::ETCD);
     let settings = OpenSettings { engine, wal: WalSettings::ETCD, locate: str::to_owned };
     let opened = open::open(disk, &config, &settings, &mut Vec::new()).expect("a data directory");
     let now = Now { monotonic: Monotonic::ZERO, wall: Wall::from_unix_nanos(0) };

@@ -1,7 +1,6 @@
 //! Power loss and kill after every disk operation on a member's database and snapshots. The member
 //! must restart from a database that covers its snapshot and holds all acknowledged commits.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,7 +9,7 @@ use detcd::id::CallId;
 use detcd::membership::Membership;
 use detcd::message::SnapshotMark;
 use detcd::proto::raftpb::ConfState;
-use detcd::storage::backend::{self, BoltEngine, Chunk, Engine, Layout, Opened};
+use detcd::storage::backend::{self, BoltEngine, Chunk, Layout, Opened};
 use detcd::storage::bolt::{self, BoltOptions};
 use detcd::storage::database::{BucketChange, DatabaseNumber, DatabaseTask, DatabaseWrite, PinId};
 use detcd::storage::disk::Disk;
@@ -50,7 +49,7 @@ fn layout() -> Layout {
 }
 
 fn open(disk: Arc<dyn Disk>) -> Result<Opened, String> {
-    let engine: Rc<dyn Engine> = Rc::new(BoltEngine::new(PAGES).in_chunks_of(PIECE_BYTES));
+    let engine = BoltEngine::new(PAGES).in_chunks_of(PIECE_BYTES);
     let mut lines = Vec::new();
     let opened = backend::open(&disk, &engine, layout(), WAL, &mut lines);
     opened.map_err(|failure| format!("{}: {failure}, after {lines:?}", failure.message))

@@ -1,7 +1,6 @@
 //! A minimal host for one node: writes are durable immediately, and time jumps to the next
 //! deadline when the member is idle. There are no peers, and the test is the only client.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use detcd::api::{Request, Response};
@@ -77,7 +76,7 @@ impl Driven {
         pages: BoltOptions,
         wal: WalSettings,
     ) -> Result<Driven, Refusal> {
-        let engine = Some(Rc::new(BoltEngine::new(pages)) as Rc<_>);
+        let engine = BoltEngine::new(pages);
         let settings = OpenSettings { engine, wal, locate: str::to_owned };
         let opened = match open::open(disk, &config, &settings, &mut Vec::new()) {
             Ok(opened) => opened,
@@ -90,7 +89,7 @@ impl Driven {
             node,
             client: Client(None),
             log: Some(opened.log),
-            database: opened.database.expect("it was opened with an engine"),
+            database: opened.database,
             now: 0,
             last_line: String::new(),
             saved: Vec::new(),

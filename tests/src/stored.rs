@@ -9,7 +9,7 @@ use detcd::api::ApiError;
 use detcd::lease::{Lessor, LessorConfig};
 use detcd::mvcc::{Counting, Store, View};
 use detcd::proto::etcdserverpb as pb;
-use detcd::storage::backend::{BoltEngine, Database, Engine};
+use detcd::storage::backend::{BoltEngine, Database};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
@@ -21,7 +21,7 @@ const RESIDENT_BYTES_MAX: usize = 100;
 struct Run {
     folder: Folder,
     engine: BoltEngine,
-    database: Box<dyn Database>,
+    database: Database,
     store: Store,
     /// The same history, in memory.
     twin: Store,

@@ -2,7 +2,6 @@
 //! instantly, and time passes only in `run`.
 
 use std::collections::VecDeque;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -101,11 +100,11 @@ impl Cluster {
         self.inputs.retain(|(target, _)| *target != index);
         let (config, disk) = (config(index), Arc::new(self.disks[index].clone()) as Arc<dyn Disk>);
         let wal = WalSettings { segment_bytes: 1 << 14, ..WalSettings::ETCD };
-        let engine = Some(Rc::new(BoltEngine::new(PAGES)) as _);
+        let engine = BoltEngine::new(PAGES);
         let settings = OpenSettings { engine, wal, locate: str::to_owned };
         let mut workers = None;
         let image = open(&disk, &config, &settings, &mut Vec::new()).map(|opened| {
-            workers = Some((opened.log, opened.database.expect("there is an engine")));
+            workers = Some((opened.log, opened.database));
             opened.image
         });
         let mut node = Node::new(config);

@@ -4,7 +4,6 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::{self, Builder};
 use std::time::Duration;
@@ -218,7 +217,7 @@ fn wait_for_lock(config: &Config, mailbox: &Mailbox) {
 /// A warning if this server is newer than its cluster: that starts an upgrade, which swapping the
 /// old binary back in cannot undo.
 fn upgrade(config: &Config, image: &DiskImage) -> Option<LogLine> {
-    let cluster = image.database.as_ref()?.cluster_version().ok()??;
+    let cluster = image.database.cluster_version().ok()??;
     let own = Version::parse(config.compat.cluster_version()).ok()?;
     let text = "the cluster will be of this server's version once all its members are, and etcd of \
                 the old one does not start from it then; `--compat-version` stays with the old one, \
@@ -235,7 +234,7 @@ fn run_database(
     jobs: &Receiver<DatabaseJob>,
 ) {
     let engine = BoltEngine::new(BoltOptions::ETCD);
-    let settings = OpenSettings { engine: Some(Rc::new(engine)), wal: WalSettings::ETCD, locate };
+    let settings = OpenSettings { engine, wal: WalSettings::ETCD, locate };
     wait_for_lock(config, mailbox);
     let mut lines = Vec::new();
     let opened = match open::open(&metered::disk(files::disk()), config, &settings, &mut lines) {
@@ -264,7 +263,7 @@ fn run_database(
     let started = keeps.spawn(move || run_log(log, &own, &log_tasks));
     started.expect("there is room for a thread more");
     mailbox.send(Message::Opened(Box::new(Ok(opened.image)), lines));
-    let mut database = opened.database.expect("it was opened with an engine");
+    let mut database = opened.database;
     while let Some(job) = next_task(jobs) {
         let began = Clock::start();
         let done = database.perform(job);

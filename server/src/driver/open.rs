@@ -1,25 +1,24 @@
 //! Opens a data directory, which yields the member's initial state and the workers that own the
 //! files (contract-cluster.md, sections 6.3 to 6.5).
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use super::workers::DatabaseWorker;
 use crate::config::Config;
 use crate::member::DiskImage;
-use crate::report::{Level, LogLine, Stop};
+use crate::report::{LogLine, Stop};
 use crate::state::{RaftRecord, Repair};
-use crate::storage::backend::{self, Engine, Failure, Layout, LogStore};
+use crate::storage::backend::{self, BoltEngine, Failure, Layout, LogStore};
 use crate::storage::directory;
 use crate::storage::disk::Disk;
 use crate::storage::unsynced::UnsyncedDisk;
-use crate::storage::wal::{LogWriter, WalSettings};
+use crate::storage::wal::WalSettings;
 
 /// How a data directory is opened.
 #[derive(Clone, Debug)]
 pub struct OpenSettings {
-    /// The database's storage engine. Without one, the log is the only durable state.
-    pub engine: Option<Rc<dyn Engine>>,
+    /// The database's storage engine.
+    pub engine: BoltEngine,
     /// How the log is laid out.
     pub wal: WalSettings,
     /// Maps a configured path to a path on the disk.
@@ -33,8 +32,8 @@ pub struct Opened {
     pub image: DiskImage,
     /// The log's worker.
     pub log: LogStore,
-    /// The database's worker, if there is a database.
-    pub database: Option<DatabaseWorker>,
+    /// The database's worker.
+    pub database: DatabaseWorker,
 }
 
 /// Why a data directory cannot be opened.
@@ -90,14 +89,7 @@ pub fn open(
     }
     let layout = layout(config, settings.locate);
     let wal = WalSettings { planted: config.defect(), ..settings.wal };
-    let Some(engine) = &settings.engine else {
-        let (writer, log, notes) = LogWriter::open(Arc::clone(disk), &layout.wal_dir, wal)?;
-        lines.extend(notes.into_iter().map(|note| LogLine::new(Level::Warn, note)));
-        let log_store = LogStore::new(Arc::clone(disk), layout, writer, 0, config.defect());
-        let image = DiskImage { log, ..DiskImage::default() };
-        return Ok(Opened { image, log: log_store, database: None });
-    };
-    let mut opened = backend::open(disk, engine, layout, wal, lines)?;
+    let mut opened = backend::open(disk, &settings.engine, layout, wal, lines)?;
     if let Some(log) = &opened.log {
         let v2_members = opened.v2_members.as_ref();
         let record = RaftRecord { snapshot: &log.snapshot, v2_members, entries: &log.entries };
@@ -108,11 +100,7 @@ pub fn open(
         }
     }
     let database = DatabaseWorker::new(opened.backend, config.clone());
-    let image = DiskImage {
-        log: opened.log,
-        database: Some(opened.database),
-        database_size: database.size(),
-        keeps_database: true,
-    };
-    Ok(Opened { image, log: opened.store, database: Some(database) })
+    let image =
+        DiskImage { log: opened.log, database: opened.database, database_size: database.size() };
+    Ok(Opened { image, log: opened.store, database })
 }

@@ -47,7 +47,7 @@ use crate::mvcc::View;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::AlarmMember;
 use crate::report::{Level, LogLine, Stop};
-use crate::state::State;
+use crate::state::Recovered;
 use crate::storage::database::DatabaseSize;
 use crate::storage::log::{HardState, LogEntry, LogImage, LogNumber, LogWrite, Staged};
 use crate::storage::schema::DatabaseImage;
@@ -63,12 +63,10 @@ use server::{Database, Server, Start};
 pub struct DiskImage {
     /// The write-ahead log, if there is one.
     pub log: Option<LogImage>,
-    /// The database that goes with it, if there is one.
-    pub database: Option<DatabaseImage>,
+    /// The database. That of a new member is empty.
+    pub database: DatabaseImage,
     /// How large that database is.
     pub database_size: DatabaseSize,
-    /// Whether the driver keeps a database: without one the log is never truncated.
-    pub keeps_database: bool,
 }
 
 /// One member, for the lifetime of its process.
@@ -102,11 +100,7 @@ impl Member {
         now: Now,
         out: &mut Outputs,
     ) -> Member {
-        let database = Database {
-            image: disk.database,
-            size: disk.database_size,
-            is_kept: disk.keeps_database,
-        };
+        let database = Database { image: disk.database, size: disk.database_size };
         for flag in config.ignored_flags() {
             let line = LogLine::new(Level::Warn, "this flag has no effect yet").with("flag", flag);
             out.push(Output::LogLine(line));
@@ -257,7 +251,7 @@ impl Member {
         next_call: CallId,
         out: &mut Outputs,
     ) {
-        let database = self.database.image.as_ref();
+        let database = &self.database.image;
         if let Some(refusal) = bootstrap::refuse_lost_log(&self.config, database) {
             out.push(Output::LogLine(refusal.line));
             return self.stop(refusal.stop, out);
@@ -306,13 +300,6 @@ impl Member {
         out: &mut Outputs,
     ) {
         let database = std::mem::take(&mut self.database);
-        if database.image.is_none()
-            && let Some(refusal) =
-                bootstrap::refuse_snapshot(&self.config, &log.snapshot, database.is_kept)
-        {
-            out.push(Output::LogLine(refusal.line));
-            return self.stop(refusal.stop, out);
-        }
         let mut next_number = 1;
         if self.config.force_new_cluster {
             if self.config.defect().is(Defect::BootFncLeftover)
@@ -321,8 +308,7 @@ impl Member {
                 members.learners.clear();
             }
             // Unreadable rows are reported when the database is loaded.
-            let consistent = database.image.as_ref().map(DatabaseImage::consistent_index);
-            let consistent = consistent.and_then(Result::ok).flatten().unwrap_or_default();
+            let consistent = database.image.consistent_index().ok().flatten().unwrap_or_default();
             let forced =
                 match bootstrap::force_new_cluster(log, identity, consistent, self.config.compat) {
                     Ok(forced) => forced,
@@ -366,10 +352,8 @@ impl Member {
         if !self.config.initial_corrupt_check {
             return self.run(start, now, out);
         }
-        let state = match start.recover(&self.config) {
-            Ok(Some(found)) => found.state,
-            Ok(None) => State::new(&self.config),
-            Err(_) => return self.run(start, now, out),
+        let Ok(Recovered { state, .. }) = start.recover(&self.config) else {
+            return self.run(start, now, out);
         };
         let timeout = self.config.request_timeout();
         let (store, members) = (&state.store, state.membership.members());

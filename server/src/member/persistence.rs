@@ -1,8 +1,8 @@
 //! The member's database writes: the rows that entries change, together with the consistent index.
 //!
-//! Changes are collected for `--backend-batch-interval`, and issued as one write. Nothing is
-//! collected for a driver without a database. The backlog of writes that are not yet durable is
-//! bounded: when it is full, applying pauses, and eventually clients get `too many requests`.
+//! Changes are collected for `--backend-batch-interval`, and issued as one write.
+//! The backlog of writes that are not yet durable is bounded: when it is full, applying pauses, and
+//! eventually clients get `too many requests`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,7 +10,6 @@ use std::time::Duration;
 use super::io::{Output, Outputs};
 use super::raft::consensus::Consensus;
 use crate::config::Config;
-use crate::mvcc::Store;
 use crate::planted::{Defect, Planted, Stash};
 use crate::state::State;
 use crate::storage::database::{
@@ -52,7 +51,6 @@ impl Load {
 /// The member's side of its database.
 #[derive(Debug, Default)]
 pub(super) struct DatabaseQueue {
-    keeps: bool,
     defect: Planted,
     batch_interval: Duration,
     batch_limit: usize,
@@ -83,14 +81,12 @@ impl DatabaseQueue {
     /// Creates the queue from the database's position and size at startup.
     pub(super) fn new(
         config: &Config,
-        keeps: bool,
         consistent: (u64, u64),
         size: DatabaseSize,
     ) -> DatabaseQueue {
         let (batch_interval, batch_limit) =
             (config.backend_batch_interval, config.backend_batch_limit);
         let mut persistence = DatabaseQueue {
-            keeps,
             defect: config.defect(),
             batch_interval,
             batch_limit,
@@ -118,11 +114,6 @@ impl DatabaseQueue {
         self.set_consistent(consistent);
     }
 
-    /// Whether the driver keeps a database.
-    pub(super) fn has_database(&self) -> bool {
-        self.keeps
-    }
-
     /// Index and term of the last entry that the state includes.
     pub(super) fn consistent(&self) -> (u64, u64) {
         self.consistent
@@ -133,7 +124,7 @@ impl DatabaseQueue {
         let (index, term) = consistent;
         self.advance(index, term);
         for row in schema::consistent(index, term) {
-            self.record(|| row);
+            self.record(row);
         }
     }
 
@@ -141,7 +132,7 @@ impl DatabaseQueue {
     /// log.
     pub(super) fn run_ahead(&mut self, consistent: (u64, u64)) {
         self.ahead.update(|it| *it = consistent);
-        self.is_urgent = self.keeps;
+        self.is_urgent = true;
     }
 
     /// Index of the last entry that the state includes. Replaying entries up to it has no effect.
@@ -171,24 +162,17 @@ impl DatabaseQueue {
 
     /// Writes the batch at the end of this step, as when a compaction starts.
     pub(super) fn flush_soon(&mut self) {
-        self.is_urgent = self.keeps;
+        self.is_urgent = true;
     }
 
     /// Adds a changed row to the batch.
-    pub(super) fn record(&mut self, change: impl FnOnce() -> BucketChange) {
-        if !self.keeps {
-            return;
-        }
-        let change = change();
+    pub(super) fn record(&mut self, change: BucketChange) {
         self.load.add(Load::of(&change));
         self.collected.push(change);
     }
 
     /// Moves the replicated state's changed rows into the batch.
     pub(super) fn record_rows(&mut self, state: &mut State) {
-        if !self.keeps {
-            return;
-        }
         let changes = state.take_rows();
         changes.iter().for_each(|change| self.load.add(Load::of(change)));
         self.collected = concat_changes(std::mem::take(&mut self.collected), changes);
@@ -246,13 +230,8 @@ impl DatabaseQueue {
     }
 
     /// The database's size: the size in the last receipt plus an estimate for later changes. New
-    /// rows fill free pages first. Without a receipt, the size is estimated from the store.
-    pub(super) fn size(&self, store: &Store) -> DatabaseSize {
-        if self.size.total_bytes == 0 {
-            let footprint = store.footprint();
-            let (total_bytes, in_use_bytes) = (footprint.allocated(), footprint.in_use());
-            return DatabaseSize { total_bytes, in_use_bytes };
-        }
+    /// rows fill free pages first.
+    pub(super) fn size(&self) -> DatabaseSize {
         let in_use_bytes = self.size.in_use_bytes + self.backlog().bytes;
         let total_bytes = self.size.total_bytes.max(in_use_bytes);
         DatabaseSize { total_bytes, in_use_bytes }
@@ -279,7 +258,7 @@ impl DatabaseQueue {
         let consistent = self.consistent.max(self.ahead.read(|it| *it));
         let is_behind = consistent.0 > self.written;
         let is_complete = self.collected.is_empty() && !is_behind && conf_state.is_none();
-        if !self.keeps || is_complete {
+        if is_complete {
             return;
         }
         assert!(consistent.0 >= self.written || may_fall, "the consistent index only rises");

@@ -18,8 +18,8 @@ pub struct MemberStats {
     pub log_last: u64,
     /// The last index that this process has applied.
     pub applied: u64,
-    /// The last index that is durable in the database; `None` without a database.
-    pub covered: Option<u64>,
+    /// The last index that is durable in the database.
+    pub covered: u64,
     /// The index of the newest raft snapshot.
     pub snapshot: u64,
     /// How many times the database has been pinned.
@@ -64,14 +64,13 @@ impl Member {
         let running = self.running()?;
         let counts = running.hub.counts();
         let (snapshot, holds, is_log_held) = running.snapshots.stats(now);
-        let keeps = running.persistence.has_database();
         let (leases, lease_timer_count) = running.state.lessor.stats();
-        let size = running.persistence.size(&running.state.store);
+        let size = running.persistence.size();
         Some(MemberStats {
             log_base: running.consensus.log_base(),
             log_last: running.consensus.view().last_index,
             applied: running.applied.index(),
-            covered: keeps.then(|| running.persistence.durable_index()),
+            covered: running.persistence.durable_index(),
             snapshot,
             holds,
             offers: running.snapshots.offers() as u64,

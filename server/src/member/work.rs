@@ -75,8 +75,6 @@ pub enum Job {
     Events(LargeRevision),
     /// The hash of the key space at a revision.
     HashKv(i64),
-    /// The hash of the current key space.
-    Hash,
     /// Nothing but dropping this and the view, which may be the last of a large store.
     Discard(Garbage),
     /// Hashes a password. The password jobs do not use the view.
@@ -133,8 +131,6 @@ pub enum WorkResult {
     Events(LargeEvents),
     /// The result of `Job::HashKv`; its header has only the revision.
     HashKv(pb::HashKvResponse),
-    /// The result of `Job::Hash`.
-    Hash(u32),
     /// The result of `Job::HashPassword`.
     Password(String),
     /// The result of `Job::CheckPassword`.
@@ -146,7 +142,7 @@ impl Job {
         let cost = match self {
             Job::Entry(_) => return WorkQueue::Entries,
             Job::HashPassword { .. } | Job::CheckPassword { .. } => return WorkQueue::Passwords,
-            Job::Events(_) | Job::HashKv(_) | Job::Hash | Job::Discard(_) => u64::MAX,
+            Job::Events(_) | Job::HashKv(_) | Job::Discard(_) => u64::MAX,
             Job::Load(rows) => rows.iter().map(|row| 1 + units_of(row.size_bytes())).sum(),
             Job::Range(request, counting) => store.range_cost(request, *counting),
             Job::Txn(request) => store.txn_cost(request, SLICE_BUDGET),
@@ -178,7 +174,6 @@ impl Work {
             Job::Load(rows) => Pins::load(&rows).map(WorkResult::Loaded).map_err(unreadable),
             Job::Events(large) => large.read(&view).map(WorkResult::Events).map_err(unreadable),
             Job::HashKv(revision) => view.hash_kv(revision).map(WorkResult::HashKv),
-            Job::Hash => view.hash_kv(0).map(|response| WorkResult::Hash(response.hash)),
             Job::HashPassword { password: text, cost, salt } => {
                 password::hash(&text, cost, salt).map(WorkResult::Password)
             }

@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 use super::change::{Change, PACKED_VALUE_MAX, Value};
 use super::cost::units_of;
-use super::footprint;
 use super::keys::KeyRange;
 use super::pair::{Pair, digests_of};
 use super::range::{self, Counting};
@@ -325,7 +324,6 @@ impl Store {
         if !change.is_delete() {
             self.live_digest = self.live_digest.wrapping_add(change.digest());
         }
-        self.footprint.grow(footprint::bytes(&change));
         self.value_bytes_max = self.value_bytes_max.max(change.value_bytes());
         let revision = change.revision();
         if revision.main > self.state.compact_revision {

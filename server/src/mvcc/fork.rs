@@ -43,7 +43,6 @@ impl Store {
         self.trail.extend(fork.trail.into_iter().skip(1));
         self.live_digest = fork.live_digest;
         self.value_bytes_max = self.value_bytes_max.max(fork.value_bytes_max);
-        self.footprint.grow(fork.footprint.in_use());
         self.counts.add(&fork.counts);
         self.state = fork.state;
         if !fork.last.is_empty() {

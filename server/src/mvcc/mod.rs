@@ -12,7 +12,6 @@ mod change;
 mod compaction;
 mod cost;
 mod counts;
-mod footprint;
 mod fork;
 mod hash;
 mod index;
@@ -33,7 +32,6 @@ mod tests;
 
 pub use change::Change;
 pub use cost::units_of;
-pub use footprint::Footprint;
 pub use hash::CompactionHash;
 pub use keys::KeyRange;
 pub use range::Counting;

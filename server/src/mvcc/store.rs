@@ -9,7 +9,6 @@ use std::sync::Arc;
 use super::change::Change;
 use super::compaction::{Budget, Compaction};
 use super::counts::StoreCounts;
-use super::footprint::Footprint;
 use super::hash::CompactionHash;
 use super::keys::KeyRange;
 use super::range::{self, Counting};
@@ -35,7 +34,6 @@ pub struct Store {
     pub(super) live_digest: u64,
     /// Prefix sums of the history's digests: at the compacted revision, then per later change.
     pub(super) trail: VecDeque<u64>,
-    pub(super) footprint: Footprint,
     pub(super) written: WrittenLog,
     /// Keys whose lease has changed, with the old and the new one, if they are noted.
     pub(super) moves: Option<Vec<(Bytes, i64, i64)>>,
@@ -63,7 +61,6 @@ impl Store {
             finished_compact_revision: -1,
             live_digest: 0,
             trail: VecDeque::from([0]),
-            footprint: Footprint::default(),
             written: WrittenLog::default(),
             moves: None,
             value_bytes_max: 0,
@@ -210,10 +207,9 @@ impl Store {
             if budget.is_spent() {
                 return (budget.spent(), false);
             }
-            let (defect, footprint) = (self.state.defect, &mut self.footprint);
+            let defect = self.state.defect;
             let written = &mut self.written;
             let mut forget = |change: &Change| {
-                footprint.remove(change);
                 self.counts.compacted += 1;
                 written.add(|| Written::Removed(change.clone()));
             };
@@ -254,16 +250,6 @@ impl Store {
     /// start and end of each compaction.
     pub fn take_written(&mut self) -> Vec<Written> {
         self.written.take()
-    }
-
-    /// The store's estimated size.
-    pub fn footprint(&self) -> Footprint {
-        self.footprint
-    }
-
-    /// Releases the space that compaction has freed.
-    pub fn defragment(&mut self) {
-        self.footprint.defragment();
     }
 
     /// The revision of the physical compaction in progress, if any.

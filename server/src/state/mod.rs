@@ -40,7 +40,7 @@ pub struct State {
     pub(crate) membership: Membership,
     pub(crate) alarms: Alarms,
     pub(crate) auth: AuthStore,
-    /// Pending database writes, other than the store's; `None` if there is no database.
+    /// Pending database writes, other than the store's; `None` until `note_rows` is called.
     rows: Option<Vec<BucketChange>>,
 }
 

@@ -1,8 +1,5 @@
 //! The interface between a member and the driver that stores its database: atomic, ordered writes
 //! tagged with a consistent index, their receipts, and database and snapshot tasks.
-//!
-//! A driver may have no database. The member then emits none of these; the log is the only durable
-//! state and is never truncated.
 
 use std::sync::Arc;
 

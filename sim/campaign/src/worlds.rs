@@ -445,9 +445,7 @@ impl Choice {
     ///
     /// If the world cannot be made.
     pub fn swarm(&self) -> Result<Swarm, Usage> {
-        // With another database, the loop world has no backups.
-        let pages = Settings(vec![("database".to_owned(), Value::Words(vec!["pages".to_owned()]))]);
-        let asking = Loaded::new("", Script::default().before_cluster(Statement::Option(pages)));
+        let asking = Loaded::new("", Script::default());
         let world = (self.kind.make)(self, &asking, Capability::ALL, 0);
         let world = world.map_err(|error| Usage(error.to_string()))?;
         let (capabilities, defects) = (world.capabilities().clone(), world.known_defects());

@@ -267,9 +267,9 @@ pub struct LogStats {
     pub last: u64,
     /// The last index that was applied.
     pub applied: u64,
-    /// The consistent index of the on-disk database; `None` without a database.
+    /// The consistent index of the on-disk database.
     #[serde(default)]
-    pub covered: Option<u64>,
+    pub covered: u64,
     /// The index of the newest snapshot.
     pub snapshot: u64,
     /// How many times a database state was pinned.
@@ -335,9 +335,9 @@ pub struct ResourceSample {
     /// The member's monotonic clock.
     #[serde(default)]
     pub clock_ms: u64,
-    /// Its files, if it keeps a database on disk.
+    /// Its files.
     #[serde(default)]
-    pub files: Option<FileStats>,
+    pub files: FileStats,
     /// `--max-snapshots` and `--max-wals`.
     #[serde(default)]
     pub files_max: (u64, u64),

@@ -9,7 +9,7 @@ use detsim_record::{FaultEvent, FaultKind, MemberIndex, RunRecord, Verdict};
 
 fn of(faults: &str) -> RunRecord {
     let text = format!(
-        "option database=pages\ncluster n1 n2 n3\nstart all\nexpect all ready\nput k v\nwait 1s\n\
+        "cluster n1 n2 n3\nstart all\nexpect all ready\nput k v\nwait 1s\n\
          {faults}\nwait 1s\nconverge within=20s\n"
     );
     let script = parse("test", &text, VOCABULARY).unwrap_or_else(|errors| panic!("{}", errors[0]));

@@ -10,10 +10,8 @@ use detsim_record::{Effect, FaultEvent, NemesisEvent, RunRecord, Verdict};
 
 /// Runs one nemesis over a small load.
 fn under(nemesis: &str, seed: u64) -> RunRecord {
-    // Database damage needs a database.
-    let database = if nemesis.starts_with("damaged-files") { "pages" } else { "none" };
     let text = format!(
-        "option wal-segment=64KB database={database}\ncluster n1 n2 n3\nmember n4\nstart all\nexpect all ready\n\
+        "option wal-segment=64KB\ncluster n1 n2 n3\nmember n4\nstart all\nexpect all ready\n\
          wait 6s\nworkload register clients=3 rate=60/s\nnemesis {nemesis}\nrun 12s\nheal\n\
          converge within=20s\ncheck linearizability log replicas raft\n"
     );

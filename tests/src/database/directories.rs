@@ -3,7 +3,6 @@
 //! correct list, as etcd reported it.
 
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::sync::Arc;
 
 use detcd::config::{CompatVersion, Config, flags};
@@ -15,7 +14,7 @@ use detcd::member::io::{Note, Output, Outputs};
 use detcd::membership::{MemberInfo, Membership, json};
 use detcd::message::RaftMessage;
 use detcd::proto::{raftpb, walpb};
-use detcd::storage::backend::{BoltEngine, Chunk, Engine};
+use detcd::storage::backend::{BoltEngine, Chunk};
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::disk::Disk;
 use detcd::storage::memory::MemoryDisk;
@@ -65,7 +64,7 @@ fn config(compat: CompatVersion) -> Config {
 
 /// Opens the directory; an error is the last line of the log.
 fn open(disk: &MemoryDisk, config: &Config) -> Result<Opened, String> {
-    let engine = Some(Rc::new(BoltEngine::new(BoltOptions::ETCD)) as Rc<_>);
+    let engine = BoltEngine::new(BoltOptions::ETCD);
     let settings = OpenSettings { engine, wal: WalSettings::ETCD, locate: str::to_owned };
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     open::open(&disk, config, &settings, &mut Vec::new()).map_err(|error| match error {

@@ -1,6 +1,6 @@
 //! The contents of a member's log at startup: its identity, the first entries of a new cluster, and
-//! the entries by which `--force-new-cluster` removes all other members. A log that follows a
-//! snapshot is refused without a database. Source: contract-cluster.md, sections 2.8, 4.3 and 6.2.
+//! the entries by which `--force-new-cluster` removes all other members.
+//! Source: contract-cluster.md, sections 2.8, 4.3 and 6.2.
 
 use std::collections::BTreeSet;
 
@@ -49,38 +49,11 @@ pub struct Refusal {
     pub stop: Stop,
 }
 
-/// Refuses a log that follows a snapshot when there is no database, which would hold the snapshot's
-/// state. A driver that keeps no database gets a different error, because it has not looked for
-/// one. The data directory is not modified.
-pub fn refuse_snapshot(
-    config: &Config,
-    mark: &SnapshotMark,
-    keeps_database: bool,
-) -> Option<Refusal> {
-    if mark.index == 0 {
-        return None;
-    }
-    let SnapshotMark { index, term, .. } = mark;
-    let file = format!("{}/{term:016x}-{index:016x}.snap", config.snap_dir());
-    let error = match keeps_database {
-        true => "failed to find database snapshot file (snap: snapshot file doesn't exist)".into(),
-        false => format!(
-            "snapshots are not supported without a database: the log in {} continues {file} \
-             (index {index}, term {term})",
-            config.wal_dir()
-        ),
-    };
-    let message = "failed to recover v3 backend from snapshot";
-    let line = LogLine::new(Level::Fatal, message).with("error", &*error);
-    let stop = Stop { exit_code: 2, reason: format!("{message}: {error}") };
-    Some(Refusal { line, stop })
-}
-
 /// Refuses to create or join a cluster with a database whose log is lost: the member would forget
 /// its vote, and mistake new entries for ones already applied. etcd starts anyway.
-pub fn refuse_lost_log(config: &Config, database: Option<&DatabaseImage>) -> Option<Refusal> {
+pub fn refuse_lost_log(config: &Config, database: &DatabaseImage) -> Option<Refusal> {
     // Unreadable rows are reported when the database is loaded.
-    let consistent = database?.consistent_index().ok().flatten().filter(|index| *index > 0)?;
+    let consistent = database.consistent_index().ok().flatten().filter(|index| *index > 0)?;
     let error = format!(
         "database file ({}/db index {consistent}) has no raft log in {}. Was it lost, or is it \
          elsewhere?",

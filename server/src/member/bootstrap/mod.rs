@@ -29,7 +29,7 @@ use std::time::Duration;
 pub use action::{Action, Decision, Event};
 pub use log::{
     Forced, Refusal, bootstrap_entries, bootstrap_state, encode_metadata, force_new_cluster,
-    refuse_lost_log, refuse_snapshot, restart,
+    refuse_lost_log, restart,
 };
 pub use resolve::Resolution;
 pub use restored::{

@@ -1,8 +1,8 @@
 //! The space quota (contract-cluster.md, sections 8.2 and 8.3; contract-api.md, section 2.10).
 //!
 //! Every member checks its own size, and raises the NOSPACE alarm with its own ID; the alarm is
-//! replicated, and stays until it is disarmed. The size is the database's if known, otherwise the
-//! store's `Footprint`. It is checked when a request arrives and again when its entry is applied.
+//! replicated, and stays until it is disarmed. The database's size is checked when a request
+//! arrives, and again when its entry is applied.
 //! An entry that fails only the second check still takes effect, because members would otherwise
 //! diverge, but its client gets an error.
 
@@ -75,8 +75,8 @@ pub fn request_cost(request: &Request, state: &State, defect: Planted) -> u64 {
 }
 
 /// Whether `cost` more bytes fit within the quota.
-pub fn has_space(cost: u64, config: &Config, database: &DatabaseQueue, store: &Store) -> bool {
-    let fits = |limit| database.size(store).total_bytes.saturating_add(cost) < limit;
+pub fn has_space(cost: u64, config: &Config, database: &DatabaseQueue) -> bool {
+    let fits = |limit| database.size().total_bytes.saturating_add(cost) < limit;
     cost == 0 || config.defect().is(Defect::QuotaIgnored) || limit(config).is_none_or(fits)
 }
 

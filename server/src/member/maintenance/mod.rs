@@ -47,12 +47,11 @@ impl Maintenance {
     pub(super) fn new(
         config: &Config,
         identity: Identity,
-        recovered: Option<&Recovered>,
+        recovered: &Recovered,
         now: Monotonic,
         out: &mut Outputs,
     ) -> Maintenance {
-        let empty = || Store::new().revision();
-        let revision = recovered.map_or_else(empty, |found| found.state.store.revision());
+        let revision = recovered.state.store.revision();
         let compact = config.compact_hash_check.then_some(config.compact_hash_check_time);
         let maintenance = Maintenance {
             compactor: Compactor::new(config.auto_compaction, revision, now),

@@ -221,16 +221,13 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) -> Answer {
-        if matches!(command, Command::LeaseCheckpoint(_)) && self.has_forgotten_checkpoints() {
-            return Ok(None);
-        }
         if matches!(command, Command::Auth(_)) {
             // It may rebuild the permissions of all users of a role.
             out.spend(SLICE_BUDGET);
         }
         let is_overlooked = matches!(&command, Command::Txn(txn) if self.state.skips_quota(txn));
-        let has_space = is_overlooked
-            || quota::has_space(command.cost(), &self.config, &self.persistence, &self.state.store);
+        let has_space =
+            is_overlooked || quota::has_space(command.cost(), &self.config, &self.persistence);
         let (identity, config, index) = (self.identity, &self.config, self.applied.next_index());
         let by = Applier { identity, config, now: now.monotonic, index, caller, is_answered };
         let before = self.state.store.revision();
@@ -255,14 +252,6 @@ impl Server {
         }
         // The command takes effect anyway: quotas and database sizes differ between members.
         if has_space { answer } else { answer.and(Err(ApiError::NoSpace)) }
-    }
-
-    /// Whether to skip lease checkpoints. Without a database, log replay stands in for one, so it
-    /// skips the checkpoints that a database would not have stored.
-    fn has_forgotten_checkpoints(&self) -> bool {
-        let is_replaying =
-            !self.persistence.has_database() && self.applied.is_replayed(self.applied.next_index());
-        is_replaying && !self.state.keeps_checkpoints(&self.config)
     }
 
     /// Carries out a command's side effects on this member.

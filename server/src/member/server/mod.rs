@@ -146,10 +146,8 @@ impl Schedule {
 /// The database that the driver supplies at startup.
 #[derive(Debug, Default)]
 pub(super) struct Database {
-    pub image: Option<DatabaseImage>,
+    pub image: DatabaseImage,
     pub size: DatabaseSize,
-    /// Whether the driver keeps one.
-    pub is_kept: bool,
 }
 
 /// What a member starts from after bootstrap.
@@ -168,10 +166,9 @@ pub(super) struct Start {
 }
 
 impl Start {
-    /// Reads the database, if there is one.
-    pub(super) fn recover(&self, config: &Config) -> Result<Option<Recovered>, Stop> {
-        let Some(image) = &self.database.image else { return Ok(None) };
-        let recovered = Recovered::load(image, config).map_err(|error| Stop {
+    /// Reads the database.
+    pub(super) fn recover(&self, config: &Config) -> Result<Recovered, Stop> {
+        let recovered = Recovered::load(&self.database.image, config).map_err(|error| Stop {
             exit_code: 2,
             reason: format!("failed to recover from the database: {error}"),
         })?;
@@ -182,28 +179,24 @@ impl Start {
             );
             return Err(Stop { exit_code: 2, reason });
         }
-        Ok(Some(recovered))
+        Ok(recovered)
     }
 
     fn consensus(
         &mut self,
         config: &Config,
-        recovered: Option<&Recovered>,
+        recovered: &Recovered,
         entropy: ChaCha8Rng,
         now: Monotonic,
     ) -> Result<Consensus, Stop> {
         // The database may be newer than the snapshot; changes that it includes are not reapplied.
-        let conf_state = match recovered {
-            Some(found) => Some(found.conf_state(&self.snapshot, &self.entries)),
-            None => self.snapshot.conf_state.clone(),
-        };
+        let conf_state = recovered.conf_state(&self.snapshot, &self.entries);
         let origin = Origin {
             hard_state: self.hard_state,
             snapshot: &self.snapshot,
-            conf_state: conf_state.as_ref(),
+            conf_state: Some(&conf_state),
             entries: std::mem::take(&mut self.entries),
             next_number: self.next_number,
-            syncs_commit: !self.database.is_kept,
         };
         Consensus::new(config, self.identity.member, origin, entropy, now)
             .map_err(|Fatal(reason)| Stop { exit_code: 2, reason })
@@ -222,14 +215,11 @@ impl Server {
         out: &mut Outputs,
     ) -> Result<Server, Stop> {
         let [timeouts, jitter, logins] = entropy(seed);
-        let (is_kept, size) = (start.database.is_kept, start.database.size);
         let recovered = start.recover(&config)?;
-        let consensus = start.consensus(&config, recovered.as_ref(), timeouts, now.monotonic)?;
-        let consistent =
-            recovered.as_ref().map_or((0, 0), |found| (found.mark.index, found.mark.term));
+        let consensus = start.consensus(&config, &recovered, timeouts, now.monotonic)?;
+        let consistent = (recovered.mark.index, recovered.mark.term);
         let hub = WatchHub::new(WatchSettings::of(&config), jitter, Store::new().revision());
-        let maintenance =
-            Maintenance::new(&config, start.identity, recovered.as_ref(), now.monotonic, out);
+        let maintenance = Maintenance::new(&config, start.identity, &recovered, now.monotonic, out);
         let repeats_ids = config.defect().is(Defect::LeaseIdsRepeat);
         let ids_since = if repeats_ids { Wall::default() } else { now.wall };
         let mut running = Server {
@@ -237,7 +227,7 @@ impl Server {
             ids: RequestIds::new(start.identity.member, ids_since),
             consensus,
             state: State::new(&config),
-            persistence: DatabaseQueue::new(&config, is_kept, consistent, size),
+            persistence: DatabaseQueue::new(&config, consistent, start.database.size),
             snapshots: Snapshots::new(start.snapshot.index),
             hub,
             waiting: Waiting::new(&config),
@@ -259,12 +249,7 @@ impl Server {
             expiry: LeaseScan::default(),
             config,
         };
-        if let Some(recovered) = recovered {
-            running.adopt(recovered, now, out);
-        } else if running.persistence.has_database() {
-            running.state.note_rows();
-            running.persistence.record(|| schema::auth_revision(1));
-        }
+        running.adopt(recovered, now, out);
         running.begin(&start.remotes, now, out);
         Ok(running)
     }
@@ -285,9 +270,7 @@ impl Server {
         self.fast_forward_alone(out);
         let action = self.cluster.publish.propose(&self.facts(now), &self.config);
         self.perform(action, now, out);
-        if self.persistence.has_database() {
-            self.maintenance.begin_purging(&self.config, now.monotonic, out);
-        }
+        self.maintenance.begin_purging(&self.config, now.monotonic, out);
         self.settle(now, out);
         self.pace.wake_at = self.next_timer();
     }

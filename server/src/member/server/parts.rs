@@ -151,7 +151,7 @@ impl Server {
         let (term, membership) = (self.persistence.consistent().1, &self.state.membership);
         let log_version = || self.snapshots.log_version(&self.consensus);
         for row in self.cluster.storage.timer(term, log_version, facts, membership, out) {
-            self.persistence.record(|| row);
+            self.persistence.record(row);
         }
         let period = self.config.downgrade_check_time;
         let actions =
@@ -168,7 +168,7 @@ impl Server {
             let actions = removal.remove_batch(&mut state.store, &self.config, facts.now, out);
             self.persistence.record_rows(state);
             self.persistence.flush_soon();
-            removal.log_finished(&state.store, self.persistence.size(&state.store), facts, out);
+            removal.log_finished(&state.store, self.persistence.size(), facts, out);
             self.perform_all(actions, now, out);
         }
     }

@@ -53,7 +53,7 @@ impl Server {
             return self.reply(id, Err(error), out);
         }
         let cost = quota::request_cost(&request, &self.state, self.config.defect());
-        if !quota::has_space(cost, &self.config, &self.persistence, &self.state.store) {
+        if !quota::has_space(cost, &self.config, &self.persistence) {
             self.perform(quota::raise_alarm(self.id(), Some(id)), now, out);
         } else if let Err(error) = self.route(id, request, &options.credentials, now, out) {
             self.reply(id, Err(error), out);
@@ -216,17 +216,10 @@ impl Server {
             Request::MemberList(it) if it.linearizable => Action::Read(ReadWaiter::MemberList(id)),
             Request::MemberList(_) => member_list(id, facts, membership),
             Request::Status(_) => Action::Reply(id, Ok(Response::Status(Box::new(self.status())))),
-            Request::Defragment(_) if self.persistence.has_database() => {
+            Request::Defragment(_) => {
                 self.maintenance.tasks.start(id, DatabaseTask::Defragment, out)
             }
-            Request::Defragment(_) => {
-                self.state.store.defragment();
-                Action::Reply(id, Ok(Response::Defragment(pb::DefragmentResponse::default())))
-            }
-            Request::Hash(_) if self.persistence.has_database() => {
-                self.maintenance.tasks.start(id, DatabaseTask::Hash, out)
-            }
-            Request::Hash(_) => Action::Work(WorkWaiter::Client(id), Job::Hash),
+            Request::Hash(_) => self.maintenance.tasks.start(id, DatabaseTask::Hash, out),
             Request::HashKv(it) => Action::Work(WorkWaiter::Client(id), Job::HashKv(it.revision)),
             Request::MoveLeader(request) => {
                 let to = MemberId(request.target_id);
@@ -352,7 +345,7 @@ impl Server {
         }
         let is_36 = compat >= CompatVersion::V3_6;
         let quota = quota::limit(&self.config).unwrap_or_default();
-        let size = self.persistence.size(&self.state.store);
+        let size = self.persistence.size();
         let view = self.consensus.view();
         pb::StatusResponse {
             header: Some(self.header(self.state.store.revision())),

@@ -272,10 +272,6 @@ impl Server {
                 }
                 Response::HashKv(response)
             }
-            WorkResult::Hash(hash) => Response::Hash(pb::HashResponse {
-                header: Some(self.header(self.state.store.revision())),
-                hash,
-            }),
             WorkResult::Password(_)
             | WorkResult::PasswordMatches(_)
             | WorkResult::Entry(_)

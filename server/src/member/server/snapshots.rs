@@ -113,9 +113,6 @@ impl Snapshots {
 impl Server {
     /// Takes a snapshot if enough entries were applied since the last one, and compacts the log.
     pub(super) fn take_snapshots(&mut self, now: Now, out: &mut Outputs) {
-        if !self.persistence.has_database() {
-            return;
-        }
         let is_replaying = self.applied.index() < self.persistence.consistent_index();
         let since = self.applied.index().saturating_sub(self.snapshots.saved);
         let is_enough =
@@ -229,7 +226,7 @@ impl Server {
     /// Pins the database for peers that need a snapshot, and sends raft's snapshot messages.
     pub(super) fn send_snapshots(&mut self, now: Now, out: &mut Outputs) {
         for to in self.consensus.take_snapshot_requests() {
-            if self.persistence.has_database() && self.snapshots.pin_for(to).is_none() {
+            if self.snapshots.pin_for(to).is_none() {
                 self.pin(to, now, out);
             }
         }
@@ -342,7 +339,7 @@ impl Server {
         let defect = self.config.defect();
         let is_busy = self.consensus.is_installing() || self.maintenance.tasks.is_defragmenting();
         let is_foreign = message.to() != self.id() || self.state.membership.is_removed(from);
-        if !self.persistence.has_database() || is_busy || is_foreign {
+        if is_busy || is_foreign {
             return;
         }
         // A snapshot older than the commit index is answered but has no effect.

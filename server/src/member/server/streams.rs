@@ -34,7 +34,7 @@ impl Server {
             Some(ApiError::NotSupportedForLearner)
         } else if options.require_leader && self.consensus.leader().is_none() {
             Some(ApiError::NoLeader)
-        } else if !self.can_open(kind) {
+        } else if kind == StreamKind::Range && self.config.compat < CompatVersion::V3_7 {
             Some(ApiError::NotCapable)
         } else {
             self.may_open(kind, &options.credentials, now, out).err()
@@ -121,15 +121,6 @@ impl Server {
                 self.state.auth.require_root(&self.callers().caller_of(credentials)?)
             }
             _ => Ok(()),
-        }
-    }
-
-    /// Not every driver has a database to stream.
-    fn can_open(&self, kind: StreamKind) -> bool {
-        match kind {
-            StreamKind::Watch | StreamKind::KeepAlive | StreamKind::Observe => true,
-            StreamKind::Snapshot => self.persistence.has_database(),
-            StreamKind::Range => self.config.compat >= CompatVersion::V3_7,
         }
     }
 

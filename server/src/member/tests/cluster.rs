@@ -31,8 +31,6 @@ pub(super) struct Cluster {
     pub calls_hang: bool,
     /// Messages of this type never arrive.
     pub lost: Option<MessageType>,
-    /// Whether members started from now on have a database.
-    pub keeps_database: bool,
     /// Delivered snapshots, with their receiver and sender.
     pub arrived: Vec<(usize, MemberId, RaftMessage, DatabaseImage)>,
     pub replies: BTreeMap<RequestId, Result<Response, ApiError>>,
@@ -71,7 +69,6 @@ impl Cluster {
             cut: Vec::new(),
             calls_hang: false,
             lost: None,
-            keeps_database: false,
             arrived: Vec::new(),
             replies: BTreeMap::new(),
             items: BTreeMap::new(),
@@ -142,9 +139,8 @@ impl Cluster {
     pub(super) fn boot(&mut self, index: usize) {
         let (log, database) = match self.hosts[index].take() {
             Some(host) => (host.log, host.database),
-            None => (None, None),
+            None => Default::default(),
         };
-        let database = self.keeps_database.then(|| database.unwrap_or_default());
         let (config, seed) = (self.configs[index].clone(), [index as u8 + 1; 32]);
         self.hosts[index] = Some(Host::new(config, seed, (log, database), self.time()));
     }
@@ -153,9 +149,7 @@ impl Cluster {
     pub(super) fn kill(&mut self, index: usize) {
         if let Some(host) = &mut self.hosts[index] {
             host.stop = Some(Stop { exit_code: 137, reason: "killed".to_owned() });
-            if let Some(database) = &mut host.database {
-                database.crash();
-            }
+            host.database.crash();
         }
         self.inputs.retain(|(target, _)| *target != index);
     }

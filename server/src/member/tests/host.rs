@@ -67,8 +67,7 @@ pub(super) struct Host {
     pub is_hung: bool,
     /// While this is set, work is collected here instead of being run.
     pub held_work: Option<Vec<Work>>,
-    /// The driver's database, if it keeps one.
-    pub database: Option<Database>,
+    pub database: Database,
     writing: Option<Writing>,
     pub database_job: Option<DatabaseJob>,
 }
@@ -78,11 +77,11 @@ impl Host {
     pub fn new(
         config: Config,
         seed: [u8; 32],
-        (log, database): (Option<LogImage>, Option<Database>),
+        (log, database): (Option<LogImage>, Database),
         now: Now,
     ) -> Host {
         let mut node = Node::new(config);
-        node.opened(Ok(database::disk_image(log.as_ref(), database.as_ref())), seed, now);
+        node.opened(Ok(database::disk_image(log.as_ref(), &database)), seed, now);
         Host {
             node,
             outbox: Outbox::default(),
@@ -100,10 +99,6 @@ impl Host {
 
     pub fn member(&self) -> &Member {
         self.node.member().expect("it has opened its data directory")
-    }
-
-    pub fn database_mut(&mut self) -> &mut Database {
-        self.database.as_mut().expect("nobody asked for a database")
     }
 
     /// Steps the node with these inputs at once. Returns what it sends, which is not delivered.
@@ -137,10 +132,10 @@ impl Host {
         }
         self.stop = self.node.exit().cloned();
         while !self.is_hung && self.write_one().is_some() {}
-        if let Some(database) = self.database.as_mut().filter(|it| !it.is_hung)
+        if !self.database.is_hung
             && let Some(job) = self.database_job.take()
         {
-            let done = database.perform(job, self.node.config());
+            let done = self.database.perform(job, self.node.config());
             self.node.database_done(Ok(done));
         }
     }
@@ -156,10 +151,9 @@ impl Host {
 
     /// Whether `act` or a step would do anything.
     pub fn has_work(&self) -> bool {
-        let has_job = |database: &Database| !database.is_hung && self.database_job.is_some();
         self.node.has_work(0)
             || !self.is_hung && self.writing.is_some()
-            || self.database.as_ref().is_some_and(has_job)
+            || !self.database.is_hung && self.database_job.is_some()
     }
 
     fn begin(&mut self, job: LogJob) {
@@ -169,9 +163,9 @@ impl Host {
                 self.writing = Some(Writing { left, durable: Vec::new(), installs });
                 return;
             }
-            LogJob::Save { mark, .. } => self.database_mut().save(mark),
+            LogJob::Save { mark, .. } => self.database.save(mark),
             LogJob::Purge => {
-                self.database_mut().purges += 1;
+                self.database.purges += 1;
                 LogDone::Purged
             }
         };
@@ -186,7 +180,7 @@ impl Host {
         let written = staged.write().clone();
         write(&mut self.log, &written);
         if let LogWrite::Snapshot(mark) = &written {
-            self.database.as_mut().expect("a snapshot has a database").record(mark);
+            self.database.record(mark);
         }
         if staged.is_awaited() {
             let receipt = LogReceipt::for_test(staged.number());

@@ -41,7 +41,6 @@ fn checking_compactions(config: &mut Config) {
 /// A cluster with one stopped follower whose database has a flipped bit in the newest value.
 fn diverged(size: usize, configure: impl Fn(&mut Config)) -> (Cluster, usize) {
     let mut cluster = Cluster::new(size);
-    cluster.keeps_database = true;
     cluster.configs.iter_mut().for_each(configure);
     cluster.start_all();
     let index = (0..size).rev().find(|index| cluster.leader() != Some(*index)).expect("a follower");
@@ -227,7 +226,6 @@ fn a_member_that_differs_refuses_to_start() {
 #[test]
 fn a_member_that_is_only_behind_starts() {
     let mut cluster = Cluster::new(3);
-    cluster.keeps_database = true;
     cluster.configs.iter_mut().for_each(|config| config.initial_corrupt_check = true);
     cluster.start_all();
     let leader = cluster.leader().expect("elected");
@@ -333,7 +331,6 @@ fn version_3_5_omits_the_hash_revision_and_still_detects_corruption() {
 #[test]
 fn files_are_purged_at_the_start_and_every_half_minute() {
     let mut cluster = Cluster::new(1);
-    cluster.keeps_database = true;
     cluster.configs[0].max_snapshots = 0;
     cluster.start_all();
     assert_eq!(cluster.database_mut(0).purges, 1);
@@ -349,7 +346,6 @@ fn files_are_purged_at_the_start_and_every_half_minute() {
 #[test]
 fn unlimited_retention_purges_no_files() {
     let mut cluster = Cluster::new(1);
-    cluster.keeps_database = true;
     cluster.configs[0].max_snapshots = 0;
     cluster.configs[0].max_wals = 0;
     cluster.start_all();

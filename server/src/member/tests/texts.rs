@@ -38,28 +38,6 @@ fn a_restarted_removed_member_exits_with_listener_failed() {
 }
 
 #[test]
-fn a_log_that_follows_a_snapshot_is_refused_with_the_snapshots_name() {
-    let mut cluster = Cluster::ready(1);
-    cluster.kill(0);
-    let log = cluster.host_mut(0).log.as_mut().expect("it has a log");
-    log.snapshot = SnapshotMark { index: 10, term: 3, conf_state: None };
-    let before = log.clone();
-    cluster.start(0);
-    cluster.run(SECOND);
-    let stop = cluster.host(0).stop.clone().expect("it stops");
-    assert_eq!(stop.exit_code, 2);
-    let file = "data/member/snap/0000000000000003-000000000000000a.snap";
-    assert!(
-        stop.reason.contains("snapshots are not supported without a database"),
-        "{}",
-        stop.reason
-    );
-    assert!(stop.reason.contains(file), "{}", stop.reason);
-    assert!(cluster.has_line(0, "failed to recover v3 backend from snapshot error=snapshots"));
-    assert_eq!(cluster.host(0).log.as_ref(), Some(&before), "nothing is written");
-}
-
-#[test]
 fn a_leader_without_an_active_peer_stops_without_handing_over() {
     let mut cluster = Cluster::ready(3);
     let leader = cluster.leader().expect("elected");

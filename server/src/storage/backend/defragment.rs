@@ -1,10 +1,9 @@
 //! Defragmentation: copies the database into a compact temporary file, which then replaces it. Runs
 //! on request, and at startup if it would free enough space (contract-cluster.md, section 8.4).
 
-use std::rc::Rc;
 use std::sync::Arc;
 
-use super::engine::{Database, Engine};
+use super::engine::{BoltEngine, Database};
 use super::error::{Cause, Failure};
 use super::files::{self, DATABASE};
 use super::start::{REFUSED, named};
@@ -43,7 +42,7 @@ fn sizes(line: LogLine, now: DatabaseSize) -> LogLine {
 pub(super) fn copy(
     disk: &dyn Disk,
     layout: &Layout,
-    database: &mut dyn Database,
+    database: &mut Database,
     to: &Path,
     lines: &mut Vec<LogLine>,
 ) -> Result<(), Cause> {
@@ -61,12 +60,12 @@ pub(super) fn copy(
 /// Replaces the database, whose size was `before`, with `copy` and opens the copy.
 pub(super) fn take(
     disk: &Arc<dyn Disk>,
-    engine: &Rc<dyn Engine>,
+    engine: &BoltEngine,
     layout: &Layout,
     before: DatabaseSize,
     copy: &Path,
     lines: &mut Vec<LogLine>,
-) -> Result<Box<dyn Database>, Failure> {
+) -> Result<Database, Failure> {
     let path = join(&layout.snap_dir, DATABASE);
     replace(&**disk, &layout.snap_dir, copy, &path)
         .map_err(Failure::fatal("failed to rename tmp database"))?;
@@ -78,11 +77,11 @@ pub(super) fn take(
 /// Defragments at startup, if that would free at least the configured threshold.
 pub(super) fn at_start(
     disk: &Arc<dyn Disk>,
-    engine: &Rc<dyn Engine>,
+    engine: &BoltEngine,
     layout: &Layout,
-    mut database: Box<dyn Database>,
+    mut database: Database,
     lines: &mut Vec<LogLine>,
-) -> Result<Box<dyn Database>, Failure> {
+) -> Result<Database, Failure> {
     let (now, threshold) = (database.size(), layout.defragment_from_bytes);
     if threshold == 0 {
         return Ok(database);
@@ -96,7 +95,7 @@ pub(super) fn at_start(
         return Ok(database);
     }
     let beside = join(&layout.snap_dir, &format!("{}0", files::DEFRAGMENTING));
-    copy(&**disk, layout, &mut *database, &beside, lines).map_err(Failure::fatal(REFUSED))?;
+    copy(&**disk, layout, &mut database, &beside, lines).map_err(Failure::fatal(REFUSED))?;
     drop(database);
     take(disk, engine, layout, now, &beside, lines)
 }

@@ -1,17 +1,19 @@
-//! The storage engine interface, which hides the database's file format from drivers. Production
-//! uses etcd's format; a simulation may store rows differently.
+//! The storage engine that keeps the database in etcd's file format, bbolt.
 
-use std::fmt;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::storage::bolt::{BoltError, ReadTx};
+use crate::storage::bolt::{self, Bolt, BoltError, BoltOptions, ReadTx};
 use crate::storage::database::{BucketChange, DatabaseSize};
 use crate::storage::disk::{Disk, Path, go_error_text};
-use crate::storage::schema::{DatabaseImage, HashScope, Places};
+use crate::storage::schema::{self, DatabaseImage, HashScope, Places, bucket};
+use crate::stored::StoredRow;
+
+/// The chunk size for sending a database.
+const CHUNK_BYTES: usize = 256 * 1024;
 
 /// A chunk of a database that is being transferred between members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,62 +24,166 @@ pub struct Chunk {
     pub is_last: bool,
 }
 
-/// Opens databases.
-pub trait Engine: fmt::Debug {
+/// Opens bbolt files.
+#[derive(Clone, Copy, Debug)]
+pub struct BoltEngine {
+    options: BoltOptions,
+    chunk_bytes: usize,
+}
+
+impl BoltEngine {
+    /// An engine that creates and opens files with these options.
+    pub fn new(options: BoltOptions) -> BoltEngine {
+        BoltEngine { options, chunk_bytes: CHUNK_BYTES }
+    }
+
+    /// Sets the chunk size for sending a database.
+    pub fn in_chunks_of(self, chunk_bytes: usize) -> BoltEngine {
+        BoltEngine { chunk_bytes, ..self }
+    }
+
     /// Creates a new member's database in a new file. Syncs the file, but not its directory.
-    fn create(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<(), DatabaseError>;
+    pub fn create(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<(), DatabaseError> {
+        let mut bolt = Bolt::create(Arc::clone(disk), path, self.options)?;
+        Ok(schema::initialize(&mut bolt)?)
+    }
+
     /// Opens the database in a file.
-    fn open(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<Box<dyn Database>, DatabaseError>;
+    pub fn open(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<Database, DatabaseError> {
+        let mut bolt = Bolt::open_mapped(Arc::clone(disk), path, self.options)?;
+        let buckets = bolt.read().buckets()?;
+        // Like etcd, treat a zero-length file as an empty database.
+        if buckets.is_empty() {
+            schema::initialize(&mut bolt)?;
+        } else if let Some(bucket) =
+            bucket::CREATED.into_iter().find(|name| buckets.iter().all(|it| it != name.as_bytes()))
+        {
+            // Recreating the bucket would hide the loss of its rows.
+            return Err(DatabaseError::NoBucket { path: path.to_owned(), bucket });
+        }
+        let (places, disk) = (bolt.reader().map(Places::new), Arc::clone(disk));
+        Ok(Database { bolt, disk, engine: *self, places, deleted: Vec::new() })
+    }
 
     /// Lists the corruption in a database file, which must be openable but not currently open.
-    fn check(&self, _disk: &dyn Disk, _path: &Path) -> Result<Vec<String>, DatabaseError> {
-        Ok(Vec::new())
+    pub fn check(&self, disk: &dyn Disk, path: &Path) -> Result<Vec<String>, DatabaseError> {
+        Ok(bolt::check(disk, path)?.iter().map(ToString::to_string).collect())
     }
 }
 
 /// An open database.
-pub trait Database: fmt::Debug {
+#[derive(Debug)]
+pub struct Database {
+    bolt: Bolt,
+    disk: Arc<dyn Disk>,
+    engine: BoltEngine,
+    places: Option<Places>,
+    /// Deleted rows that a view may still read, each batch with a state that keeps their pages.
+    deleted: Vec<(ReadTx, Vec<Weak<StoredRow>>)>,
+}
+
+impl Database {
+    /// Takes the stored rows out of a commit's changes.
+    fn track(&mut self, changes: &mut [BucketChange]) {
+        self.deleted.retain(|(_, rows)| rows.iter().any(|row| row.strong_count() > 0));
+        let Some(places) = &self.places else { return };
+        let replaced = places.replace(changes);
+        if !replaced.is_empty() {
+            self.deleted.push((self.bolt.read(), replaced.iter().map(Arc::downgrade).collect()));
+        }
+    }
+
     /// Applies changes in order, atomically and durably. After an error, all later commits fail.
-    fn commit(&mut self, changes: Vec<BucketChange>) -> Result<DatabaseSize, DatabaseError>;
+    pub fn commit(
+        &mut self,
+        mut changes: Vec<BucketChange>,
+    ) -> Result<DatabaseSize, DatabaseError> {
+        self.track(&mut changes);
+        let tell = |leaves: &_| self.places.iter().for_each(|places| places.written(leaves));
+        let made = self.bolt.commit_and_tell(changes, tell)?;
+        Ok(DatabaseSize { total_bytes: made.size_bytes, in_use_bytes: made.in_use_bytes })
+    }
+
     /// The current size.
-    fn size(&self) -> DatabaseSize;
+    pub fn size(&self) -> DatabaseSize {
+        let (total_bytes, in_use_bytes) = (self.bolt.size_bytes(), self.bolt.in_use_bytes());
+        DatabaseSize { total_bytes, in_use_bytes }
+    }
+
     /// All rows of all buckets.
-    fn image(&self) -> Result<DatabaseImage, DatabaseError>;
+    pub fn image(&self) -> Result<DatabaseImage, DatabaseError> {
+        let mut image = DatabaseImage::read(&self.bolt.read())?;
+        image.places = self.places.clone().filter(Places::is_unchanged);
+        Ok(image)
+    }
+
     /// Pins the current state.
-    fn pin(&mut self) -> Result<Box<dyn Pinned>, DatabaseError>;
+    pub fn pin(&mut self) -> Result<Pinned, DatabaseError> {
+        Ok(Pinned { state: self.bolt.read(), chunk_bytes: self.engine.chunk_bytes })
+    }
+
     /// Writes a compact copy to a new file. Syncs the file, but not its directory.
-    fn copy_into(&mut self, path: &Path) -> Result<(), DatabaseError>;
+    pub fn copy_into(&mut self, path: &Path) -> Result<(), DatabaseError> {
+        self.bolt.compact_into(Arc::clone(&self.disk), path, self.engine.options)?;
+        Ok(())
+    }
 
     /// The hash of all rows in `scope`.
-    fn hash(&self, scope: HashScope) -> Result<u32, DatabaseError> {
-        Ok(self.image()?.hash(scope))
+    pub fn hash(&self, scope: HashScope) -> Result<u32, DatabaseError> {
+        Ok(schema::hash_file(&self.bolt.read(), scope)?)
     }
 
     /// Where its stored rows are, if it has such.
-    fn places(&self) -> Option<&Places> {
-        None
+    pub fn places(&self) -> Option<&Places> {
+        self.places.as_ref()
     }
 
     /// Moves the stored rows of `original` here. This must be a copy of it, and not yet written.
-    fn inherit(&mut self, _original: &Places) -> Result<(), DatabaseError> {
+    pub fn inherit(&mut self, original: &Places) -> Result<(), DatabaseError> {
+        if let Some(places) = self.places.as_ref().filter(|_| !original.is_empty()) {
+            places.inherit(original, &self.bolt.read().leaves(bucket::KEY.as_bytes())?);
+        }
         Ok(())
     }
 
     /// Tells it the new path of its file, for its errors.
-    fn renamed(&mut self, _path: &Path) {}
+    pub fn renamed(&mut self, path: &Path) {
+        self.bolt.renamed(path);
+    }
 }
 
 /// A point-in-time view of a database, unaffected by later commits.
-pub trait Pinned: fmt::Debug {
+#[derive(Debug)]
+pub struct Pinned {
+    state: ReadTx,
+    chunk_bytes: usize,
+}
+
+impl Pinned {
     /// The log position and cluster metadata: buckets `meta`, `cluster` and the membership buckets.
-    fn meta(&self) -> Result<DatabaseImage, DatabaseError>;
+    pub fn meta(&self) -> Result<DatabaseImage, DatabaseError> {
+        let names = [bucket::CLUSTER, bucket::MEMBERS, bucket::MEMBERS_REMOVED, bucket::META];
+        Ok(DatabaseImage::read_buckets(&self.state, &names)?)
+    }
+
     /// The size of its transfer over the network.
-    fn size_bytes(&self) -> u64;
+    pub fn size_bytes(&self) -> u64 {
+        self.state.size_bytes()
+    }
+
     /// The chunk to send at byte `offset` of the transfer.
-    fn chunk(&self, offset: u64) -> Result<Chunk, DatabaseError>;
-    /// The underlying read transaction, if the database is a bbolt file.
-    fn pages(&self) -> Option<ReadTx> {
-        None
+    pub fn chunk(&self, offset: u64) -> Result<Chunk, DatabaseError> {
+        let left = self.state.size_bytes().saturating_sub(offset);
+        let mut bytes = vec![0; left.min(self.chunk_bytes as u64) as usize];
+        let read = self.state.read_body(offset, &mut bytes)?;
+        assert_eq!(read, bytes.len(), "a chunk is read whole");
+        assert!(read > 0 || left == 0, "every chunk advances the transfer");
+        Ok(Chunk { is_last: bytes.len() as u64 == left, bytes: bytes.into() })
+    }
+
+    /// The underlying read transaction.
+    pub fn pages(&self) -> ReadTx {
+        self.state.clone()
     }
 }
 

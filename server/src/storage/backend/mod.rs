@@ -14,19 +14,16 @@ mod engine;
 mod error;
 mod files;
 mod log;
-mod pages;
 mod start;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::sync::Arc;
 
-pub use engine::{Chunk, Database, DatabaseError, Engine, Pinned};
+pub use engine::{BoltEngine, Chunk, Database, DatabaseError, Pinned};
 pub use error::{Cause, Failure, Location};
 pub use log::LogStore;
-pub use pages::BoltEngine;
 pub use start::{Opened, open};
 
 use super::bolt::ReadTx;
@@ -68,17 +65,17 @@ pub struct Layout {
 #[derive(Debug)]
 pub struct Backend {
     disk: Arc<dyn Disk>,
-    engine: Rc<dyn Engine>,
+    engine: BoltEngine,
     layout: Layout,
-    database: Box<dyn Database>,
-    pins: BTreeMap<PinId, Box<dyn Pinned>>,
+    database: Database,
+    pins: BTreeMap<PinId, Pinned>,
     /// Snapshot databases that are still being received.
     arriving: BTreeMap<CallId, NewFile>,
     /// Indexes of the snapshots whose databases have arrived.
     arrived: BTreeSet<u64>,
     /// Received databases stay open until they are installed: only this handle knows the stored
     /// rows that were loaded from one.
-    received: BTreeMap<u64, Box<dyn Database>>,
+    received: BTreeMap<u64, Database>,
     /// Counter for naming temporary files.
     building: u64,
     /// The last write that was committed.
@@ -174,9 +171,9 @@ impl Backend {
         chunk.map_err(Failure::fatal("failed to read a snapshot's database"))
     }
 
-    /// The read transaction of a state, if it is still pinned and the database is a bbolt file.
+    /// The read transaction of a state, if it is still pinned.
     pub fn pages(&self, pin: PinId) -> Option<ReadTx> {
-        self.pins.get(&pin).and_then(|pinned| pinned.pages())
+        self.pins.get(&pin).map(Pinned::pages)
     }
 
     /// Releases a pinned state.
@@ -323,7 +320,7 @@ impl Backend {
     fn defragment(&mut self) -> Result<DatabaseAnswer, Failure> {
         self.building += 1;
         let copy = self.at(&format!("{}{}", files::DEFRAGMENTING, self.building));
-        let (database, lines) = (&mut *self.database, &mut self.lines);
+        let (database, lines) = (&mut self.database, &mut self.lines);
         if let Err(error) = defragment::copy(&*self.disk, &self.layout, database, &copy, lines) {
             return Ok(DatabaseAnswer::Failed(error.to_string()));
         }
@@ -357,11 +354,11 @@ impl Backend {
 /// `open`.
 fn take_received(
     disk: &Arc<dyn Disk>,
-    engine: &Rc<dyn Engine>,
+    engine: &BoltEngine,
     dir: &Path,
     index: u64,
-    open: Option<Box<dyn Database>>,
-) -> Result<Box<dyn Database>, Cause> {
+    open: Option<Database>,
+) -> Result<Database, Cause> {
     let (from, to) = (join(dir, &files::received(index)), join(dir, DATABASE));
     if !disk.exists(&from).map_err(Cause::io("stat", &*from))? {
         return Err(Cause::NoSnapshotDatabase { index });

@@ -1,10 +1,9 @@
 //! Startup recovery (contract-cluster.md, sections 6.3 and 6.5): chooses the newest snapshot that
 //! has both a log record and a file, and the database that covers it.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
-use super::engine::{Database, Engine};
+use super::engine::{BoltEngine, Database};
 use super::error::{Cause, Failure};
 use super::files::{self, Chosen, DATABASE};
 use super::{Backend, Layout, LogStore, defragment, replace, take_received};
@@ -48,7 +47,7 @@ pub struct Opened {
 /// fit together.
 pub fn open(
     disk: &Arc<dyn Disk>,
-    engine: &Rc<dyn Engine>,
+    engine: &BoltEngine,
     layout: Layout,
     settings: WalSettings,
     lines: &mut Vec<LogLine>,
@@ -60,7 +59,7 @@ pub fn open(
 
 fn begin(
     disk: &Arc<dyn Disk>,
-    engine: &Rc<dyn Engine>,
+    engine: &BoltEngine,
     layout: Layout,
     settings: WalSettings,
     lines: &mut Vec<LogLine>,
@@ -78,7 +77,7 @@ fn begin(
     prepare(&**disk, dir, &chosen.broken, lines).map_err(Failure::fatal(REFUSED))?;
     let database = database.map_or_else(|| create_database(disk, engine, dir), Ok)?;
     let mut database = defragment::at_start(disk, engine, &layout, database, lines)?;
-    let mut image = read(&*database)?;
+    let mut image = read(&database)?;
     if mark.index > 0 {
         let index = mark.index;
         let start = Recovery { disk, engine, layout: &layout, existed, index };
@@ -111,7 +110,7 @@ fn begin(
     let store = LogStore::new(Arc::clone(disk), layout.clone(), writer, mark.index, defect);
     let backend = Backend {
         disk: Arc::clone(disk),
-        engine: Rc::clone(engine),
+        engine: *engine,
         layout,
         database,
         pins: Default::default(),
@@ -133,7 +132,7 @@ pub(super) fn named(layout: &Layout) -> String {
 
 /// What a data directory holds, before anything in it is changed.
 struct Survey {
-    database: Option<Box<dyn Database>>,
+    database: Option<Database>,
     has_log: bool,
     chosen: Chosen,
     v2_members: Option<Membership>,
@@ -143,7 +142,7 @@ struct Survey {
 /// refused directory as it left it.
 fn survey(
     disk: &Arc<dyn Disk>,
-    engine: &Rc<dyn Engine>,
+    engine: &BoltEngine,
     layout: &Layout,
     defect: Planted,
     lines: &mut Vec<LogLine>,
@@ -210,16 +209,16 @@ fn prepare(
 /// Creates an empty database atomically, and opens it.
 fn create_database(
     disk: &Arc<dyn Disk>,
-    engine: &Rc<dyn Engine>,
+    engine: &BoltEngine,
     dir: &Path,
-) -> Result<Box<dyn Database>, Failure> {
+) -> Result<Database, Failure> {
     let (building, path) = (join(dir, &format!("{}0", files::BUILDING)), join(dir, DATABASE));
     engine.create(disk, &building).map_err(Failure::panic(UNOPENED))?;
     replace(&**disk, dir, &building, &path).map_err(Failure::panic(UNOPENED))?;
     engine.open(disk, &path).map_err(Failure::panic(UNOPENED))
 }
 
-fn read(database: &dyn Database) -> Result<DatabaseImage, Failure> {
+fn read(database: &Database) -> Result<DatabaseImage, Failure> {
     database.image().map_err(Failure::panic(UNOPENED))
 }
 
@@ -262,7 +261,7 @@ fn choose(
 /// Recovery from a snapshot.
 struct Recovery<'a> {
     disk: &'a Arc<dyn Disk>,
-    engine: &'a Rc<dyn Engine>,
+    engine: &'a BoltEngine,
     layout: &'a Layout,
     /// Whether the database file existed at startup.
     existed: bool,
@@ -274,10 +273,10 @@ impl Recovery<'_> {
     /// Returns the database that covers the snapshot: the member's own, or else the received one.
     fn recover(
         &self,
-        own: Box<dyn Database>,
+        own: Database,
         image: DatabaseImage,
         lines: &mut Vec<LogLine>,
-    ) -> Result<(Box<dyn Database>, DatabaseImage), Failure> {
+    ) -> Result<(Database, DatabaseImage), Failure> {
         let consistent = consistent_index(&image)?;
         let tell = |text: &str| {
             LogLine::new(Level::Info, text)
@@ -301,7 +300,7 @@ impl Recovery<'_> {
             }
             let failed = "failed to recover v3 backend from snapshot";
             let database = taken.map_err(Failure::panic(failed))?;
-            let image = read(&*database)?;
+            let image = read(&database)?;
             (database, image)
         };
         let consistent = consistent_index(&image)?;

@@ -1,14 +1,12 @@
 //! Tests of startup recovery, and of the files left by saving, receiving and purging snapshots.
 
-use std::rc::Rc;
-
 use bytes::Bytes;
 
 use super::*;
 use crate::membership::Membership;
 use crate::proto::raftpb::ConfState;
+use crate::storage::bolt::BoltOptions;
 use crate::storage::database::{BucketChange, DatabaseNumber};
-use crate::storage::disk::File;
 use crate::storage::log::{EntryKind, HardState, LogEntry, LogImage, LogNumber, LogWrite, Staged};
 use crate::storage::memory::MemoryDisk;
 use crate::storage::schema::{self, bucket};
@@ -19,110 +17,26 @@ const WAL: WalSettings = WalSettings { segment_bytes: 1024, ..WalSettings::ETCD 
 const DIR: &str = "d/member/snap";
 
 /// The chunk size for sending a database.
-const CHUNK: usize = 7;
+const CHUNK: usize = 7_000;
 
-/// An engine that stores all rows as text and rewrites the file on every commit.
-#[derive(Debug)]
-struct Plain;
-
-#[derive(Debug)]
-struct PlainDatabase {
-    file: Box<dyn File>,
-    disk: Arc<dyn Disk>,
-    image: DatabaseImage,
+fn engine() -> BoltEngine {
+    let options = BoltOptions { growth_bytes: 64 << 10, ..BoltOptions::ETCD };
+    BoltEngine::new(options).in_chunks_of(CHUNK)
 }
 
-fn text_of(image: &DatabaseImage) -> String {
-    let mut text = "rows\n".to_owned();
-    for (name, rows) in image.buckets() {
-        for (key, value) in rows {
-            let name = String::from_utf8_lossy(name);
-            text += &format!("{name} {} {}\n", hex(key), hex(value));
-        }
-    }
-    text
+/// A database file that contains these rows.
+fn file_of(rows: Vec<BucketChange>) -> Vec<u8> {
+    let memory = MemoryDisk::new();
+    let disk: Arc<dyn Disk> = Arc::new(memory.clone());
+    engine().create(&disk, "db").unwrap();
+    engine().open(&disk, "db").unwrap().commit(rows).unwrap();
+    memory.read("db").unwrap()
 }
 
-fn hex(bytes: &[u8]) -> String {
-    "x".to_owned() + &bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()
-}
-
-fn unhex(text: &str) -> Bytes {
-    let pairs = text.as_bytes()[1..].chunks(2);
-    pairs.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
-}
-
-fn image_of(text: &str) -> Option<DatabaseImage> {
-    let mut image = DatabaseImage::new();
-    for line in text.strip_prefix("rows\n")?.lines() {
-        let mut words = line.split(' ');
-        let name = Bytes::copy_from_slice(words.next()?.as_bytes());
-        image.insert(name, unhex(words.next()?), unhex(words.next()?));
-    }
-    Some(image)
-}
-
-impl Engine for Plain {
-    fn create(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<(), DatabaseError> {
-        let mut file = disk.create(path).map_err(DatabaseError::io("open", path))?;
-        file.write_at(0, b"rows\n").map_err(DatabaseError::io("write", path))
-    }
-
-    fn open(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<Box<dyn Database>, DatabaseError> {
-        let file = disk.open(path).map_err(DatabaseError::io("open", path))?;
-        let mut bytes = vec![0; file.len().unwrap() as usize];
-        file.read_at(0, &mut bytes).map_err(DatabaseError::io("read", path))?;
-        let image = std::str::from_utf8(&bytes).ok().and_then(image_of);
-        let image = image.ok_or(DatabaseError::Invalid { path: path.to_owned() })?;
-        Ok(Box::new(PlainDatabase { file, disk: Arc::clone(disk), image }))
-    }
-}
-
-impl Database for PlainDatabase {
-    fn commit(&mut self, changes: Vec<BucketChange>) -> Result<DatabaseSize, DatabaseError> {
-        self.image.apply(&changes);
-        let text = text_of(&self.image);
-        self.file.set_len(0).map_err(DatabaseError::io("ftruncate", "db"))?;
-        self.file.write_at(0, text.as_bytes()).map_err(DatabaseError::io("write", "db"))?;
-        Ok(self.size())
-    }
-
-    fn size(&self) -> DatabaseSize {
-        let bytes = text_of(&self.image).len() as u64;
-        DatabaseSize { total_bytes: bytes, in_use_bytes: bytes }
-    }
-
-    fn image(&self) -> Result<DatabaseImage, DatabaseError> {
-        Ok(self.image.clone())
-    }
-
-    fn pin(&mut self) -> Result<Box<dyn Pinned>, DatabaseError> {
-        Ok(Box::new(PlainPin(self.image.clone())))
-    }
-
-    fn copy_into(&mut self, path: &Path) -> Result<(), DatabaseError> {
-        let mut file = self.disk.create(path).map_err(DatabaseError::io("open", path))?;
-        let text = text_of(&self.image);
-        file.write_at(0, text.as_bytes()).map_err(DatabaseError::io("write", path))
-    }
-}
-
-#[derive(Debug)]
-struct PlainPin(DatabaseImage);
-
-impl Pinned for PlainPin {
-    fn meta(&self) -> Result<DatabaseImage, DatabaseError> {
-        Ok(self.0.clone())
-    }
-
-    fn size_bytes(&self) -> u64 {
-        text_of(&self.0).len() as u64
-    }
-
-    fn chunk(&self, offset: u64) -> Result<Chunk, DatabaseError> {
-        let bytes = Bytes::from(text_of(&self.0)).slice(offset as usize..);
-        Ok(Chunk { is_last: bytes.len() <= CHUNK, bytes: bytes.slice(..CHUNK.min(bytes.len())) })
-    }
+fn image_of(file: Vec<u8>) -> DatabaseImage {
+    let memory = MemoryDisk::new();
+    memory.put("db", file);
+    engine().open(&(Arc::new(memory) as Arc<dyn Disk>), "db").unwrap().image().unwrap()
 }
 
 fn layout() -> Layout {
@@ -140,9 +54,8 @@ fn layout() -> Layout {
 
 fn open_with(disk: &MemoryDisk, layout: Layout) -> (Result<Opened, Failure>, Vec<String>) {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    let engine: Rc<dyn Engine> = Rc::new(Plain);
     let mut lines = Vec::new();
-    let opened = open(&disk, &engine, layout, WAL, &mut lines);
+    let opened = open(&disk, &engine(), layout, WAL, &mut lines);
     (opened, lines.into_iter().map(|line| line.message).collect())
 }
 
@@ -284,9 +197,8 @@ fn a_purge_leaves_databases_that_may_still_be_installed() {
     for index in [30_u64, 31, 32, 33] {
         disk.put(&format!("{DIR}/{index:016x}.snap.db"), "left");
     }
-    let mut other = DatabaseImage::new();
-    other.apply(&write(1, 20).changes);
-    receive(&mut opened.backend, 20, text_of(&other).as_bytes()).unwrap();
+    let other = write(1, 20).changes;
+    receive(&mut opened.backend, 20, &file_of(other)).unwrap();
     opened.store.purge().unwrap();
     opened.backend.purge().unwrap();
     let received = |index: u64| format!("{index:016x}.snap.db");
@@ -302,10 +214,10 @@ fn a_purge_leaves_databases_that_may_still_be_installed() {
 #[test]
 fn a_corrupt_received_database_does_not_block_a_retry() {
     let (disk, mut opened) = with_snapshot();
-    let text = text_of(&DatabaseImage::new());
-    receive(&mut opened.backend, 20, &text.as_bytes()[1..]).unwrap_err();
+    let file = file_of(Vec::new());
+    receive(&mut opened.backend, 20, &file[1..]).unwrap_err();
     assert!(!snap_files(&disk).contains(&files::received(20)));
-    receive(&mut opened.backend, 20, text.as_bytes()).unwrap();
+    receive(&mut opened.backend, 20, &file).unwrap();
 }
 
 #[test]
@@ -360,10 +272,9 @@ fn since_3_7_recovery_needs_no_snap_file() {
 /// A member that received the snapshot at index 20 and recorded it.
 fn with_received() -> (MemoryDisk, Opened, DatabaseImage) {
     let (disk, mut opened) = with_snapshot();
-    let mut other = DatabaseImage::new();
-    other.apply(&write(1, 20).changes);
-    let body = text_of(&other);
-    let image = receive(&mut opened.backend, 20, body.as_bytes()).unwrap();
+    let other = write(1, 20).changes;
+    let body = file_of(other);
+    let image = receive(&mut opened.backend, 20, &body).unwrap();
     opened.store.write_snapshot(&mark(20), &members(20)).unwrap();
     opened.store.writer().append(LogNumber(50), &LogWrite::Snapshot(Box::new(mark(20)))).unwrap();
     let hard_state = Some(HardState { term: 1, vote: 1, commit: 20 });
@@ -392,9 +303,8 @@ fn installing_a_snapshot_replaces_the_database() {
 fn a_save_keeps_every_database_that_may_still_be_installed() {
     let (disk, mut opened) = with_snapshot();
     for index in [20, 30, 40] {
-        let mut other = DatabaseImage::new();
-        other.apply(&write(1, index).changes);
-        receive(&mut opened.backend, index, text_of(&other).as_bytes()).unwrap();
+        let other = write(1, index).changes;
+        receive(&mut opened.backend, index, &file_of(other)).unwrap();
     }
     log(&mut opened, 20, 11..=12);
     opened.backend.commit(vec![write(3, 12)]).unwrap();
@@ -430,9 +340,8 @@ fn startup_fails_without_the_snapshots_database() {
 fn a_database_older_than_the_snapshot_is_refused() {
     let (disk, opened, _) = with_received();
     drop(opened);
-    let mut old = DatabaseImage::new();
-    old.apply(&write(1, 15).changes);
-    disk.put(&format!("{DIR}/0000000000000014.snap.db"), text_of(&old));
+    let old = write(1, 15).changes;
+    disk.put(&format!("{DIR}/0000000000000014.snap.db"), file_of(old));
     let text = "database file (/d/member/snap/db index 15) does not match with snapshot (index 20)";
     assert_eq!(refusal(&disk), (1, "discovery failed", text.to_owned()));
 }
@@ -451,10 +360,9 @@ fn a_database_ahead_of_the_log_is_refused() {
 fn a_missing_database_is_not_recreated() {
     let (disk, opened, _) = with_received();
     drop(opened);
-    let mut known = DatabaseImage::new();
-    known.apply(&write(1, 20).changes);
-    known.apply(&[BucketChange::put(bucket::CLUSTER, "clusterVersion", "3.6.0")]);
-    disk.put(&format!("{DIR}/0000000000000014.snap.db"), text_of(&known));
+    let mut known = write(1, 20).changes;
+    known.push(BucketChange::put(bucket::CLUSTER, "clusterVersion", "3.6.0"));
+    disk.put(&format!("{DIR}/0000000000000014.snap.db"), file_of(known));
     disk.remove(&format!("{DIR}/db")).unwrap();
     let text = "database file (/d/member/snap/db) of the backend is missing";
     assert_eq!(refusal(&disk), (1, "discovery failed", text.to_owned()));
@@ -484,7 +392,7 @@ fn a_pinned_state_does_not_see_later_commits() {
         body.extend_from_slice(&chunk.bytes);
         assert_eq!(chunk.is_last, body.len() as u64 == backend.pinned_bytes(PinId(1)).unwrap());
     }
-    let pinned = image_of(std::str::from_utf8(&body).unwrap()).unwrap();
+    let pinned = image_of(body);
     assert_eq!(row(&pinned), Some(&b"10"[..]));
     backend.unpin(PinId(1));
     assert_eq!(backend.chunk(PinId(1), 0).unwrap(), None);

@@ -17,7 +17,7 @@ use super::{Workdir, text};
 const WIDTHS: [u32; 2] = [1_400, 400];
 
 /// A restore loses writes, under a workload with long keys and values.
-const RESTORE: &str = "option database=pages\ncluster n1 n2 n3\nstart all\nworkload kubernetes\n\
+const RESTORE: &str = "cluster n1 n2 n3\nstart all\nworkload kubernetes\n\
     nemesis partition every=1s..2s for=500ms..1s\nrun 3s\nheal\nsave monday via=leader\nrun 2s\n\
     kill all\nrestore n1 n2 n3 wipe from=monday\nstart all\nrun 3s\nconverge\ncheck all\n";
 const WIPE: &str = "cluster n1\nstart all\nput k 1\nput k 2\nkill n1\nstart n1 wipe\n\

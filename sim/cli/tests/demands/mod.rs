@@ -85,7 +85,7 @@ fn a_remark_of_some_seeds_is_shown_and_fails_a_strict_command() {
 
 #[test]
 fn a_skipped_seed_does_not_drop_the_others() {
-    let workdir = team("some-skips", &format!("option database=none,pages\n{PASSES}save monday\n"));
+    let workdir = team("some-skips", &format!("needs {{real-processes|internals}}\n{PASSES}"));
     let printed = workdir.check("sweep ci/it.scenario --seeds 1..20 -j1 --json", 0, &[]);
     let count = |verdict| printed.matches(&format!("\"verdict\":\"{verdict}\"")).count();
     assert!(count("skipped") > 1 && count("passed") + count("skipped") == 20, "{printed}");

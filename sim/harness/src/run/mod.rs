@@ -37,7 +37,7 @@ use crate::stop::Stop;
 use crate::world::World;
 
 pub use detsim_judge::Check;
-pub use options::{DatabaseKind, OPTIONS, Options, Wire};
+pub use options::{OPTIONS, Options, Wire};
 pub use plan::stopped_at;
 pub use registry::{Registry, RegistryError, VOCABULARY};
 pub use script::budgets;
@@ -227,10 +227,6 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
 
 /// Completes the account of the script with what had no effect, and what the run cannot show.
 fn execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
-    if runner.database() == Some(DatabaseKind::Logical) {
-        let what = "databases: the effect of crashes on pages, since `database=logical` has none";
-        runner.execution.limits.push(what.to_owned());
-    }
     note_idle_apps(runner);
     let mut omissions = std::mem::take(&mut runner.omissions);
     for branch in runner.branches.drain(..) {

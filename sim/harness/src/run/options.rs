@@ -6,25 +6,13 @@ use std::time::Duration;
 use detsim_judge::check::Exemption;
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::Script;
-use detsim_language::ast::{Action, Flag, Request, Statement};
+use detsim_language::ast::Statement;
 use detsim_language::capability::Capability;
-use detsim_language::fault::{DiskFault, MessageClass};
 use detsim_language::needs;
 use detsim_language::value::{Parameter, Settings, Value, ValueType};
 use detsim_record::Policy;
 
 use super::VOCABULARY;
-
-/// The kind of database that members keep in addition to their logs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DatabaseKind {
-    /// No database, so logs are never compacted.
-    None,
-    /// A database whose rows the harness keeps.
-    Logical,
-    /// A database in etcd's bbolt file format.
-    Pages,
-}
 
 /// What links carry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,17 +76,24 @@ pub const OPTIONS: &[Parameter] = &[
     },
     Parameter {
         name: "wal-segment",
-        kind: ValueType::Words(&["drawn", "64KB", "256KB", "1MB", "4MB"]),
+        kind: ValueType::Words(&["drawn", "64KB", "256KB", "1MB", "4MB", "64MB"]),
         default: "drawn",
-        meaning: "WAL segment size; the seed picks one of those listed, or any for `drawn`",
+        meaning: "WAL segment size; the seed picks one of those listed, or one up to 4MB for `drawn`",
+    },
+    Parameter {
+        name: "production",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "members are configured exactly as a detcd process is: `wire=bytes \
+                  wal-segment=64MB mmap follower-reads=direct read-rounds=thrifty`, and snapshots \
+                  are sent in chunks of 256KB instead of 8KB",
     },
     Parameter {
         name: "database",
         kind: ValueType::Words(&["none", "logical", "pages"]),
-        default: "none",
-        meaning: "the members' backend. `pages` is a bbolt file. `logical` keeps the rows in the \
-                  harness. With `none`, the log is never truncated. The seed picks one of those \
-                  listed. If it is not set, a script that needs a backend gets one",
+        default: "",
+        meaning: "has no effect, and is accepted so that older plans still run; members always \
+                  have a bbolt database",
     },
     Parameter {
         name: "mmap",
@@ -192,47 +187,6 @@ fn draw_one(option: &str, words: &mut Vec<String>, seed: u64) {
     }
 }
 
-/// The kind of database without which a statement of the script would be skipped, or test nothing.
-fn needed_database(script: &Script) -> Option<&'static str> {
-    let needs = || script.statements().filter_map(|(_, statement)| database_for(statement));
-    needs().find(|kind| *kind == PAGES).or_else(|| needs().next())
-}
-
-const PAGES: &str = "pages";
-const LOGICAL: &str = "logical";
-
-fn database_for(statement: &Statement) -> Option<&'static str> {
-    let of_flags = |flags: &[Flag]| {
-        let names = ["snapshot-count", "snapshot-catchup-entries", "quota-backend-bytes"];
-        flags.iter().any(|flag| names.contains(&flag.name.as_str())).then_some(LOGICAL)
-    };
-    let of_request = |request: &Request| {
-        matches!(request, Request::Save { .. } | Request::Defragment).then_some(PAGES)
-    };
-    match statement {
-        // It may ask for a snapshot or a defragmentation.
-        Statement::App { .. } => Some(PAGES),
-        Statement::Restore(_) | Statement::DefragmentOffline { .. } | Statement::Import { .. } => {
-            Some(PAGES)
-        }
-        Statement::Nemesis(nemesis) => {
-            matches!(nemesis.kind.as_str(), "damaged-files" | "defragment").then_some(PAGES)
-        }
-        Statement::Cluster { flags, .. } | Statement::Member { flags, .. } => of_flags(flags),
-        Statement::Operation(operation) => of_request(&operation.request),
-        Statement::Do(action) | Statement::At(_, action) => match action {
-            Action::Disk(_, DiskFault::FileDamage(_)) => Some(PAGES),
-            Action::Cut(_, MessageClass::Snapshots) => Some(LOGICAL),
-            // A stopped member remembers what it had applied by its database; its log may lag.
-            Action::Stop(_) => Some(LOGICAL),
-            Action::Start(start) | Action::Restart(start) => of_flags(&start.flags),
-            Action::Ask(operation) => of_request(&operation.request),
-            _ => None,
-        },
-        _ => None,
-    }
-}
-
 /// The options of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
@@ -244,6 +198,24 @@ impl Options {
     /// Draws the `wire` option from the seed.
     pub fn draw_wire(streams: &Streams) -> &'static str {
         if streams.stream("wire").below(16) == 0 { "bytes" } else { "messages" }
+    }
+
+    /// The settings that `option production` implies.
+    pub fn production() -> Settings {
+        let word = |word: &str| Value::Words(vec![word.to_owned()]);
+        let settings = [
+            ("wire", word("bytes")),
+            ("wal-segment", word("64MB")),
+            ("mmap", Value::Switch),
+            ("follower-reads", word("direct")),
+            ("read-rounds", word("thrifty")),
+        ];
+        Settings(settings.map(|(name, value)| (name.to_owned(), value)).to_vec())
+    }
+
+    /// Whether `option production` is set.
+    pub fn is_production(&self) -> bool {
+        self.settings.has("production")
     }
 
     /// A script's options, with defaults filled in and random choices resolved.
@@ -260,9 +232,10 @@ impl Options {
         if needs(script, VOCABULARY).any(|it| has_no_typed_form.contains(&it.capability)) {
             given.0.insert(0, ("wire".to_owned(), Value::Words(vec!["bytes".to_owned()])));
         }
-        // Last, so that it is only a default.
-        let database = needed_database(script).map(|kind| Value::Words(vec![kind.to_owned()]));
-        given.0.extend(database.map(|kind| ("database".to_owned(), kind)));
+        if given.has("production") {
+            // Last, so that they are only defaults.
+            given.0.extend(Options::production().0);
+        }
         let mut settings = given.with_defaults(OPTIONS);
         for (name, value) in &mut settings.0 {
             match (name.as_str(), &mut *value) {
@@ -275,10 +248,9 @@ impl Options {
                     }
                     draw_one(name, words, seed);
                 }
-                (
-                    "database" | "stored-values" | "follower-reads" | "read-rounds",
-                    Value::Words(words),
-                ) => draw_one(name, words, seed),
+                ("stored-values" | "follower-reads" | "read-rounds", Value::Words(words)) => {
+                    draw_one(name, words, seed)
+                }
                 _ => {}
             }
         }
@@ -361,15 +333,6 @@ impl Options {
         match word.and_then(|word| ValueType::Size.read(word)) {
             Some(Value::Size(bytes)) => bytes,
             _ => unreachable!("one size is decided"),
-        }
-    }
-
-    /// The kind of database that members keep.
-    pub fn database(&self) -> DatabaseKind {
-        match self.settings.words("database").first().map(String::as_str) {
-            Some("logical") => DatabaseKind::Logical,
-            Some("pages") => DatabaseKind::Pages,
-            _ => DatabaseKind::None,
         }
     }
 

@@ -14,7 +14,7 @@ use detsim_record::{
 use super::app_calls::{AppCalls, app_event};
 use super::detached::{PendingRequest, answered};
 use super::memory::{KEPT_MAX_GB, MemoryUsage};
-use super::options::{DatabaseKind, Options};
+use super::options::Options;
 use super::schedule::{Schedule, do_asked, do_scheduled};
 use super::traffic::{ClientContext, Traffic};
 use crate::cluster::{Cluster, Control, Source};
@@ -112,11 +112,6 @@ impl<'w> Runner<'w> {
         let context =
             ClientContext { world: &mut *self.world, history: &mut self.history, members };
         (&mut self.traffic, context)
-    }
-
-    /// What the members keep beside their logs, if the world builds them as the options say.
-    pub fn database(&self) -> Option<DatabaseKind> {
-        self.world.capabilities().has(Capability::Internals).then(|| self.options.database())
     }
 
     /// The world's offline tools.

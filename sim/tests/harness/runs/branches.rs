@@ -7,8 +7,7 @@ use detsim_record::RunRecord;
 
 use super::script;
 
-const SCENARIO: &str = "option database=logical\n\
-    cluster n1 n2 n3 snapshot-count=50|100\n\
+const SCENARIO: &str = "cluster n1 n2 n3 snapshot-count=50|100\n\
     start all\n\
     workload register clients=4 rate=50/s\n\
     nemesis kill targets=leader every=1s..2s for=1s..2s\n\
@@ -36,7 +35,7 @@ fn parts_at(one: &[String], other: &[String]) -> f64 {
 #[test]
 fn a_trace_does_not_print_the_file_of_a_stored_row() {
     let script = script(
-        "option database=pages stored-values=cached\ncluster n1\nstart all\nexpect all ready\n\
+        "option stored-values=cached\ncluster n1\nstart all\nexpect all ready\n\
          put k v\nwait 1s\nput k w\ncompact\nwait 1s\n",
     );
     let mut world = loop_world(&script, 7);

@@ -52,6 +52,7 @@ fn a_needless_repair_or_a_scheduled_fault_that_finds_nobody_gets_a_remark() {
         ("at 1s resolve p.test to=follower\nrun 2s", "did nothing"),
         ("nemesis partition every=1s\nrun 2s", "never fired"),
         ("expect same-data all", "compared a member with itself"),
+        ("option database=logical", "members always have a bbolt database"),
         ("kill n1\nexpect no-leader", "none of these members was running"),
     ] {
         let record = simulate(&format!("cluster n1\nstart n1\nput k v\n{statements}\n"));
@@ -60,21 +61,6 @@ fn a_needless_repair_or_a_scheduled_fault_that_finds_nobody_gets_a_remark() {
             panic!("{statements}: {:?}", record.remarks)
         };
         assert!(remark.contains(why), "{statements}: {remark}");
-    }
-}
-
-#[test]
-fn a_script_gets_the_database_that_it_needs_unless_it_names_one() {
-    for (statements, database) in [
-        ("put k v", "none"),
-        ("restart n1 snapshot-count=5", "logical"),
-        ("restart n1 snapshot-count=5\nsave monday", "pages"),
-        ("stop n1\ndisk n1 rot-meta", "pages"),
-        ("option database=logical\ndefragment", "logical"),
-    ] {
-        let record = simulate(&format!("cluster n1\nstart n1\n{statements}\n"));
-        assert_eq!(record.verdict, Verdict::Passed, "{statements}");
-        assert!(record.plan.contains(&format!("database={database}")), "{}", record.plan);
     }
 }
 

@@ -16,7 +16,7 @@ const GUARDED: &str =
 
 fn ran(options: &str, file: &str, lines: &str) -> detsim_record::RunRecord {
     let text = format!(
-        "option database=pages {options}\ncluster n1 n2 n3 token=drill\nbackup yours file={file}\n\
+        "{options}\ncluster n1 n2 n3 token=drill\nbackup yours file={file}\n\
          restore n1 n2 n3 from=yours\nstart all\nexpect all ready\n{lines}"
     );
     let script = script(&text);
@@ -42,7 +42,7 @@ fn a_cluster_restored_from_a_real_etcd_snapshot_is_fully_checked() {
 
 #[test]
 fn clients_act_as_root_if_the_snapshot_enables_auth() {
-    for options in ["", "wire=bytes"] {
+    for options in ["", "option wire=bytes"] {
         let lines = "get leased; expect any\nworkload mixed\nrun 2s\nconverge\ncheck all\n";
         let record = ran(options, GUARDED, lines);
         assert_eq!(record.verdict, Verdict::Passed, "{:?} {}", record.findings, record.reason);
@@ -54,7 +54,7 @@ fn clients_act_as_root_if_the_snapshot_enables_auth() {
 #[test]
 fn the_error_for_an_invalid_snapshot_names_the_file() {
     let script = script(
-        "option database=pages\ncluster n1\nbackup yours file=/dev/null\n\
+        "cluster n1\nbackup yours file=/dev/null\n\
          restore n1 from=yours\nstart n1\nwait 1s\n",
     );
     let record =

@@ -15,7 +15,7 @@ use detsim_record::{
     Put, Range, Time,
 };
 
-use crate::{DatabaseKind, LoopWorld, Options};
+use crate::{LoopWorld, Options};
 
 /// Cluster size.
 const MEMBERS: usize = 3;
@@ -53,25 +53,15 @@ pub struct Measurement {
 
 /// An idle cluster.
 pub fn idle(seed: u64, simulated: Duration) -> Measurement {
-    let mut measured = Measured::begin("idle", seed, DatabaseKind::None);
+    let mut measured = Measured::begin("idle", seed);
     let until = measured.world.now().after(simulated);
     while measured.world.advance(until) != WorldEvent::Reached {}
     measured.finish()
 }
 
 /// A steady rate of puts, sent by a few clients in turn.
-pub fn paced(
-    seed: u64,
-    simulated: Duration,
-    puts_per_s: u64,
-    database: DatabaseKind,
-) -> Measurement {
-    let name = match database {
-        DatabaseKind::None => format!("{puts_per_s} puts/s"),
-        DatabaseKind::Logical => format!("{puts_per_s} puts/s, logical"),
-        DatabaseKind::Pages => format!("{puts_per_s} puts/s, pages"),
-    };
-    let mut measured = Measured::begin(&name, seed, database);
+pub fn paced(seed: u64, simulated: Duration, puts_per_s: u64) -> Measurement {
+    let mut measured = Measured::begin(&format!("{puts_per_s} puts/s"), seed);
     let pause = Duration::from_nanos(1_000_000_000 / puts_per_s);
     let end = measured.world.now().after(simulated);
     let mut next = measured.world.now();
@@ -144,9 +134,8 @@ struct Measured {
 }
 
 impl Measured {
-    fn begin(name: &str, seed: u64, database: DatabaseKind) -> Measured {
-        let options = Options { database, ..Options::new(seed) };
-        let mut world = LoopWorld::cluster(options, MEMBERS);
+    fn begin(name: &str, seed: u64) -> Measured {
+        let mut world = LoopWorld::cluster(Options::new(seed), MEMBERS);
         let limit = world.now().after(READY_WITHIN);
         while MemberIndex::below(MEMBERS).any(|member| !world.status(member).ready)
             && world.now() < limit
@@ -167,7 +156,7 @@ impl Measured {
 
     /// Runs a closed loop: each client sends its next request when the previous one completes.
     fn saturate(name: &str, seed: u64, operations: u64, clients: u32) -> Measured {
-        let mut measured = Measured::begin(name, seed, DatabaseKind::None);
+        let mut measured = Measured::begin(name, seed);
         for client in 0..clients {
             measured.alternate(ClientId(client), u64::from(client));
         }
@@ -280,8 +269,7 @@ impl Measurement {
 }
 
 /// The benchmarks' names.
-pub const MEASURES: [&str; 7] =
-    ["idle", "paced", "logical", "pages", "saturated", "crowded", "witness"];
+pub const MEASURES: [&str; 5] = ["idle", "paced", "saturated", "crowded", "witness"];
 
 /// Runs the named benchmarks, or all if `names` is empty. `scale` is 1 for tests and 100 for
 /// comparable results.
@@ -290,9 +278,7 @@ pub fn measure(names: &[String], scale: u64) -> Vec<Measurement> {
         |measure: &&str| names.is_empty() || names.iter().any(|name| name == measure);
     let take = |measure: &str| match measure {
         "idle" => idle(1, Duration::from_secs(200 * scale)),
-        "paced" => paced(1, Duration::from_secs(10 * scale), 100, DatabaseKind::None),
-        "logical" => paced(1, Duration::from_secs(10 * scale), 100, DatabaseKind::Logical),
-        "pages" => paced(1, Duration::from_secs(10 * scale), 100, DatabaseKind::Pages),
+        "paced" => paced(1, Duration::from_secs(10 * scale), 100),
         "saturated" => saturated(1, 1_000 * scale, 32),
         "crowded" => saturated(1, 1_000 * scale, 256),
         _ => witness(1, 10_000 * scale),
@@ -309,9 +295,7 @@ mod tests {
         let one = saturated(1, 200, 8);
         let other = saturated(1, 200, 8);
         assert_eq!((one.hash, one.operations), (other.hash, other.operations));
-        for database in [DatabaseKind::None, DatabaseKind::Logical, DatabaseKind::Pages] {
-            assert_eq!(paced(1, Duration::from_secs(1), 100, database).operations, 100);
-        }
+        assert_eq!(paced(1, Duration::from_secs(1), 100).operations, 100);
         let idle = idle(1, Duration::from_secs(10));
         assert!((500..1_200).contains(&idle.counts.1), "{idle:?}");
         let witness = witness(1, 400);

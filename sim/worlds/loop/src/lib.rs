@@ -13,7 +13,6 @@ mod faults;
 mod guest;
 mod interner;
 mod log;
-mod logical;
 mod observer;
 mod outside;
 mod process;
@@ -22,18 +21,17 @@ mod tests;
 mod world;
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::time::Duration;
 
 use detcd::config::{RESIDENT_VALUE_BYTES_MAX, STEP_KEYS_MAX};
 use detcd::id::{ClusterId, MemberId};
 use detcd::planted::{self, Planted, UnknownDefect};
 use detcd::report::LogLine;
-use detcd::storage::backend::{BoltEngine, Engine};
+use detcd::storage::backend::BoltEngine;
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::wal::WalSettings;
 use detsim_client::Dialect;
-pub use detsim_harness::run::{DatabaseKind, Wire};
+pub use detsim_harness::run::Wire;
 use detsim_harness::world::{Hosts, Launch};
 use detsim_hosts::clients::{Connections, Encoding};
 use detsim_hosts::disk::{DiskTimes, Maps, PageCache, VirtualDisk};
@@ -48,13 +46,9 @@ use rand_chacha::rand_core::RngCore;
 
 use self::interner::Interner;
 use self::log::HostLog;
-use self::logical::LogicalEngine;
 use self::observer::Observer;
 use self::outside::Outside;
 use self::process::Process;
-
-/// etcd's bbolt options with a smaller cache, because a run has many databases.
-const PAGES: BoltOptions = BoltOptions { cache_bytes: 1 << 20, ..BoltOptions::ETCD };
 
 /// The chunk size of database transfers, scaled down to match the small simulated databases.
 const PIECE_BYTES: usize = 8 << 10;
@@ -86,11 +80,11 @@ pub struct Options {
     pub disk: DiskTimes,
     /// How logs are laid out.
     pub wal: WalSettings,
-    /// The kind of database that members keep.
-    pub database: DatabaseKind,
+    /// How databases are laid out and transferred.
+    pub engine: BoltEngine,
     /// What the members' page caches do.
     pub page_cache: PageCache,
-    /// See `Config::resident_value_bytes_max`. It applies only to a database of pages.
+    /// See `Config::resident_value_bytes_max`.
     pub resident_value_bytes_max: usize,
     /// See `Config::step_keys_max`.
     pub step_keys_max: usize,
@@ -114,7 +108,7 @@ impl Options {
             work: (Duration::from_micros(10), Duration::from_micros(200)),
             disk: DiskTimes::SSD,
             wal: WalSettings { segment_bytes: 4_000_000, ..WalSettings::ETCD },
-            database: DatabaseKind::None,
+            engine: BoltEngine::new(BoltOptions::ETCD).in_chunks_of(PIECE_BYTES),
             page_cache: PageCache::default(),
             resident_value_bytes_max: RESIDENT_VALUE_BYTES_MAX,
             step_keys_max: STEP_KEYS_MAX,
@@ -145,8 +139,6 @@ struct Shared {
     /// Members take clients' connections for ones with TLS, whose records are not simulated.
     is_secure: bool,
     observer: Observer,
-    /// The storage engine, if members have databases.
-    engine: Option<Rc<dyn Engine>>,
     /// The payloads of log entries that starting members have read.
     payloads: Interner,
     /// The random stream for the duration of background work.
@@ -219,8 +211,11 @@ fn with_wire(options: &detsim_harness::run::Options, seed: u64, wire: Wire) -> L
     settings.wire = wire;
     settings.gateway = options.gateway();
     settings.dialects = options.dialects();
-    settings.wal.segment_bytes = options.wal_segment();
-    settings.database = options.database();
+    // etcd's 64 MB are decimal, and the language's are binary.
+    settings.wal.segment_bytes = options.wal_segment().min(WalSettings::ETCD.segment_bytes);
+    if options.is_production() {
+        settings.engine = BoltEngine::new(BoltOptions::ETCD);
+    }
     settings.page_cache.maps = if options.mmap() { Maps::All } else { Maps::Imported };
     if let Some(hits_of_four) = options.stored_value_hits() {
         (settings.resident_value_bytes_max, settings.page_cache.hits_of_four) = (0, hits_of_four);
@@ -254,13 +249,8 @@ pub const CAPABILITIES: &[Capability] = with_kernel_capabilities![
 /// Those that are left with a carrier: all but the first two.
 pub const CARRIED_CAPABILITIES: &[Capability] = CAPABILITIES.split_at(2).1;
 
-fn capabilities(options: &Options) -> Capabilities {
+fn capabilities() -> Capabilities {
     let mut capabilities = Capabilities::of(CAPABILITIES);
-    if options.database != DatabaseKind::Pages {
-        for capability in [Capability::Backups, Capability::Imports] {
-            capabilities.deny(capability, "`option database=` must be `pages`, or left out");
-        }
-    }
     if !planted::IS_BUILT_IN {
         capabilities
             .deny(Capability::PlantedDefects, "that needs a build with `--features planted`");
@@ -280,7 +270,7 @@ impl LoopWorld {
         let (seed, disk, link) = (options.seed, options.disk, options.peers.clone());
         let settings = detsim_kernel::Settings { seed, disk, window_bytes };
         let connections = Connections::new(CLIENTS, encoding, options.client_window_bytes);
-        let mut testbed = Testbed::new("loop", capabilities(&options), settings, link, connections);
+        let mut testbed = Testbed::new("loop", capabilities(), settings, link, connections);
         let Testbed { kernel, clients, .. } = &mut testbed;
         clients.use_gateway = options.gateway;
         let mut dialects = kernel.streams().stream("dialects");
@@ -289,13 +279,6 @@ impl LoopWorld {
             clients.use_dialects(Dialect::new(dialects, is_secure));
         }
         let shared = Shared {
-            engine: match options.database {
-                DatabaseKind::None => None,
-                DatabaseKind::Logical => Some(Rc::new(LogicalEngine::default())),
-                DatabaseKind::Pages => {
-                    Some(Rc::new(BoltEngine::new(PAGES).in_chunks_of(PIECE_BYTES)))
-                }
-            },
             work: kernel.streams().stream("scheduler/work"),
             options,
             testbed,

@@ -2,7 +2,6 @@
 
 use detcd::config::{Config, flags};
 use detcd::report::{Level, LogLine};
-use detsim_harness::run::DatabaseKind;
 use detsim_harness::world::{Exit, Launch, WorldError, WorldEvent, host_address};
 use detsim_hosts::{Event, Task, address, client_address, host_of};
 use detsim_language::flags::host_name;
@@ -71,10 +70,7 @@ impl LoopWorld {
                     direct_follower_reads: options.direct_follower_reads,
                     thrifty_reads: options.thrifty_reads,
                     step_keys_max: options.step_keys_max,
-                    resident_value_bytes_max: match options.database {
-                        DatabaseKind::Pages => options.resident_value_bytes_max,
-                        DatabaseKind::None | DatabaseKind::Logical => usize::MAX,
-                    },
+                    resident_value_bytes_max: options.resident_value_bytes_max,
                     ..config
                 };
                 self.processes[index] = Some(Process::Detcd(Box::new(Detcd::new(index, config))));

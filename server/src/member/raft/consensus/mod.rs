@@ -50,8 +50,6 @@ pub(in crate::member) const MAX_SIZE_PER_MESSAGE: u64 = 1024 * 1024;
 const MAX_INFLIGHT: usize = 512;
 /// Replaces `MAX_INFLIGHT` under a planted defect.
 const TOO_MANY_INFLIGHT: usize = 1 << 14;
-/// Matches the batch interval of etcd's database.
-const COMMIT_SYNC_AFTER: Duration = Duration::from_millis(100);
 
 /// Slower syncs are logged.
 const SYNC_WARNING: Duration = Duration::from_secs(1);
@@ -109,8 +107,6 @@ pub(in crate::member) struct Origin<'a> {
     pub entries: Vec<LogEntry>,
     /// The number of the next log write.
     pub next_number: u64,
-    /// Whether to sync the commit index, because nothing else records it across a power loss.
-    pub syncs_commit: bool,
 }
 
 /// Raft's view of itself, for white-box checks.
@@ -143,8 +139,6 @@ pub(in crate::member) struct Consensus {
     spare: Vec<eraftpb::Message>,
     next_number: u64,
     tick_waits_for: Option<LogNumber>,
-    /// Since when the log has held an unsynced commit index.
-    commit_unsynced: Option<Monotonic>,
     /// When the last write became durable, which is when the writes queued behind it started.
     synced_at: Monotonic,
     /// The write of a term that this member won before it was durable.
@@ -152,8 +146,6 @@ pub(in crate::member) struct Consensus {
     /// A leader's messages, held back while it waits for its disk.
     stuck: Vec<(MemberId, RaftMessage)>,
     to_apply: VecDeque<Entry>,
-    /// Whether to sync the commit index, because only the log records it.
-    syncs_commit: bool,
     /// Index of a snapshot from the leader whose install is not durable yet.
     installing: Option<u64>,
     /// A snapshot that raft has accepted and whose state the member has not installed yet.
@@ -207,12 +199,10 @@ impl Consensus {
             spare: Vec::new(),
             next_number: origin.next_number,
             tick_waits_for: None,
-            commit_unsynced: None,
             synced_at: now,
             term_write: LogNumber(0),
             stuck: Vec::new(),
             to_apply: VecDeque::new(),
-            syncs_commit: origin.syncs_commit,
             installing: None,
             accepted: None,
             snapshots: Vec::new(),
@@ -580,7 +570,7 @@ impl Consensus {
                 self.follow(number, &mut persisted, out);
             } else if write.is_commit() {
                 assert_eq!(self.ballot(), ballot, "a new term or vote is synced");
-                self.note_commit(write, now, out);
+                self.note_commit(write, out);
                 self.follow(number, &mut persisted, out);
             } else {
                 let held = addressed(&mut persisted).collect();
@@ -591,7 +581,6 @@ impl Consensus {
                 self.node.on_persist_ready(number);
             }
         }
-        self.sync_commit(now, out);
         changes
     }
 
@@ -652,31 +641,13 @@ impl Consensus {
             self.outstanding.back().is_none_or(|last| last.ready <= ready),
             "readies are written in order"
         );
-        self.commit_unsynced = None;
         let number = self.next_write();
         self.outstanding.push_back(Outstanding { number, ready, since: now });
         out.push(Output::Log(Staged::new(number, write, held)));
     }
 
     /// Stages a write of the commit index, which nothing waits for.
-    fn note_commit(&mut self, write: LogWrite, now: Monotonic, out: &mut Outputs) {
-        if self.syncs_commit {
-            self.commit_unsynced.get_or_insert(now);
-        }
-        out.push(Output::Log(Staged::new(self.next_write(), write, Vec::new())));
-    }
-
-    /// Makes the commit index durable when no other write has. Without a database it stands in for
-    /// the consistent index: `--force-new-cluster` keeps what was committed.
-    fn sync_commit(&mut self, now: Monotonic, out: &mut Outputs) {
-        let is_due = self.commit_unsynced.is_some_and(|at| now.since(at) >= COMMIT_SYNC_AFTER);
-        if !is_due || !self.outstanding.is_empty() {
-            return;
-        }
-        self.commit_unsynced = None;
-        let hard_state = Some(to_hard_state(self.node.store().hard_state()));
-        let entries = Vec::new();
-        let write = LogWrite::Save { entries, hard_state, sync: true };
+    fn note_commit(&mut self, write: LogWrite, out: &mut Outputs) {
         out.push(Output::Log(Staged::new(self.next_write(), write, Vec::new())));
     }
 

@@ -243,7 +243,6 @@ fn using_a_lease_requires_permission_for_all_its_keys() {
 #[test]
 fn users_and_roles_survive_a_restart_and_arrive_with_a_snapshot() {
     let mut cluster = guarded(3, |cluster| {
-        cluster.keeps_database = true;
         for config in &mut cluster.configs {
             (config.snapshot_count, config.snapshot_catchup_entries) = (10, 1);
         }

@@ -29,7 +29,6 @@ fn delete_all() -> pb::DeleteRangeRequest {
 /// Members with databases, which hold `KEYS` keys of one lease.
 fn filled(members: usize) -> Cluster {
     let mut cluster = Cluster::new(members);
-    cluster.keeps_database = true;
     for config in &mut cluster.configs {
         (config.compat, config.max_txn_ops) = (CompatVersion::V3_7, 1_000);
         (config.snapshot_count, config.snapshot_catchup_entries) = (10, 5);

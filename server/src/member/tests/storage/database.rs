@@ -170,11 +170,8 @@ impl Database {
 /// what follows it, and the database.
 pub(in crate::member::tests) fn disk_image(
     log: Option<&LogImage>,
-    database: Option<&Database>,
+    database: &Database,
 ) -> DiskImage {
-    let Some(database) = database else {
-        return DiskImage { log: log.cloned(), ..DiskImage::default() };
-    };
     let log = log.cloned().map(|mut log| {
         let usable = |mark: &&SnapshotMark| mark.index <= log.hard_state.commit;
         let newest = database.marks.iter().filter(usable).max_by_key(|mark| mark.index);
@@ -183,17 +180,12 @@ pub(in crate::member::tests) fn disk_image(
         log.entries = above.cloned().collect();
         log
     });
-    DiskImage {
-        log,
-        database: (database.mark().index > 0).then(|| database.image.clone()),
-        database_size: DatabaseSize::default(),
-        keeps_database: true,
-    }
+    DiskImage { log, database: database.image.clone(), database_size: DatabaseSize::default() }
 }
 
 impl Cluster {
     pub(in crate::member::tests) fn database_mut(&mut self, index: usize) -> &mut Database {
-        self.host_mut(index).database_mut()
+        &mut self.host_mut(index).database
     }
 
     /// Ends `holds_tasks`, and queues the answers that it has held back.
@@ -236,7 +228,7 @@ impl Cluster {
         image: DatabaseImage,
     ) {
         let host = self.host_mut(member_index);
-        let database = host.database_mut();
+        let database = host.database;
         database.transfers += 1;
         let id = CallId(database.transfers);
         database.sent.insert(id, image);

@@ -14,7 +14,6 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Members with databases that take a snapshot every twenty entries and keep five for catch-up.
 pub(in crate::member::tests) fn ready(size: usize) -> Cluster {
     let mut cluster = Cluster::new(size);
-    cluster.keeps_database = true;
     for config in &mut cluster.configs {
         config.snapshot_count = 20;
         config.snapshot_catchup_entries = 5;

@@ -79,7 +79,6 @@ fn requests() -> Vec<Request> {
 
 fn ours(compat: CompatVersion, local: &MemberInfo) -> DatabaseImage {
     let mut cluster = Cluster::new(1);
-    cluster.keeps_database = true;
     let config = &mut cluster.configs[0];
     config.compat = compat;
     config.name.clone_from(&local.name);

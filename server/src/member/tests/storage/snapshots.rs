@@ -326,7 +326,6 @@ fn waiting_clients_are_answered_across_an_install() {
 #[test]
 fn snapshot_log_lines_and_log_compaction_depend_on_the_version() {
     let mut cluster = Cluster::new(1);
-    cluster.keeps_database = true;
     let config = &mut cluster.configs[0];
     config.compat = CompatVersion::V3_5;
     (config.snapshot_count, config.snapshot_catchup_entries) = (120, 5);

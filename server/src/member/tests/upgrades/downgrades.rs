@@ -16,7 +16,6 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn cluster_of(size: usize, compat: CompatVersion) -> Cluster {
     let mut cluster = Cluster::new(size);
-    cluster.keeps_database = true;
     cluster.configs.iter_mut().for_each(|config| config.compat = compat);
     cluster.start_all();
     cluster.run(6 * SECOND);

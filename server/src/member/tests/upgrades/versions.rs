@@ -13,7 +13,6 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn alone(compat: CompatVersion) -> Cluster {
     let mut cluster = Cluster::new(1);
-    cluster.keeps_database = true;
     cluster.configs[0].compat = compat;
     cluster.start_all();
     cluster

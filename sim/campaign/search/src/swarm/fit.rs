@@ -16,8 +16,8 @@ use super::profiles::ProfileLines;
 use super::{SPARE, Swarm};
 
 /// The options that say how simulated members are built.
-const OF_MEMBERS: [&str; 8] = [
-    "database",
+pub(super) const OF_MEMBERS: [&str; 8] = [
+    "production",
     "mmap",
     "stored-values",
     "small-steps",

@@ -29,7 +29,7 @@ use detsim_language::ast::{
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::value::{Entry, Settings, Value, show_duration};
 
-use self::fit::Stage;
+use self::fit::{OF_MEMBERS, Stage};
 use self::profiles::{ProfileLines, SwarmProfile};
 pub use self::scale::{LONG, SHORT, Scale};
 
@@ -49,8 +49,9 @@ const LATENCIES_US: [(u64, (u64, u64)); 4] =
     [(2, (50, 200)), (4, (100, 1_000)), (2, (500, 5_000)), (1, (5_000, 20_000))];
 /// Longer timeouts only make runs longer.
 const ELECTION_MS_MAX: u64 = 2_000;
-/// Database modes, by weight.
-const DATABASES: [(u64, &str); 3] = [(2, "none"), (5, "logical"), (1, "pages")];
+/// The share of 10,000 seeds with `option production`, among those whose profile allows it. That
+/// makes a quarter of all seeds.
+const PRODUCTION_PER_10K: u32 = 2_700;
 /// Clients' stream flow-control windows in bytes, by weight.
 const WINDOWS: [(u64, u64); 3] = [(4, 64 << 10), (1, 1 << 20), (1, 4 << 20)];
 /// Options of clients whose links carry bytes, each with its share of 10,000 such seeds.
@@ -164,13 +165,14 @@ impl Swarm {
         let flags = self.flags(streams, &timing, &given.flags);
         let stage = Stage { members: size, flags: &flags, phase: faults / phases };
         let (mut workloads, nemeses) = self.company(streams, &given, without, &stage);
-        let has_bytes = self.has_bytes(streams, &given);
+        let build = self.build(streams, &given);
+        let has_bytes = self.has_bytes(&build, &given);
         let (habits, monitor) = if has_bytes { self.over_bytes(streams) } else { (None, None) };
         workloads.extend(monitor);
 
         let mut statements = vec![Statement::Seed(seed)];
-        let wire = if has_bytes { "bytes" } else { Options::draw_wire(streams) };
-        statements.extend(self.fit(Statement::Option(options(streams, &timing, wire, self.scale))));
+        statements.extend(self.fit(Statement::Option(options(streams, &timing, self.scale))));
+        statements.extend(self.fit(Statement::Option(build)));
         statements.extend(given.options.into_iter().chain(habits));
         statements.extend(self.accept.clone().map(|it| option("accept", Value::Text(it))));
         statements.extend(self.reproduce.clone().map(|it| option("reproduce", Value::Text(it))));
@@ -208,10 +210,11 @@ impl Swarm {
         features.extend(flag_features);
         features.extend(profile.map(|profile| format!("about {}", profile.name)));
         let options = Options::of(&script, seed).settings;
-        let shown = ["database", "wire", "client-window", "follower-reads", "read-rounds"];
+        let shown = ["wire", "client-window", "follower-reads", "read-rounds"];
         for option in shown.into_iter().filter(|option| self.has_option(option)) {
             features.extend(options.get(option).map(|value| format!("{option} {value}")));
         }
+        features.extend(options.has("production").then(|| "production configuration".to_owned()));
         features.extend(options.has("gateway").then(|| "JSON gateway".to_owned()));
         features.extend(options.has("dialects").then(|| "dialects".to_owned()));
         Drawn { script, features }
@@ -263,15 +266,38 @@ impl Swarm {
         (join(workloads, &given.workloads), join(nemeses, &given.nemeses))
     }
 
+    /// The options that say how simulated members are built. Either they are built as in
+    /// production, or sizes are scaled down so that small workloads reach the code for large ones.
+    fn build(&self, streams: &Streams, given: &ProfileLines) -> Settings {
+        let stream = |name: &str| streams.stream(&format!("swarm/{name}"));
+        let production = Options::production();
+        let allows_production = given
+            .settings()
+            .all(|it| !OF_MEMBERS.contains(&it.0.as_str()) || production.0.contains(it));
+        let is_drawn = allows_production && stream("production").chance_per_10k(PRODUCTION_PER_10K);
+        if is_drawn || given.settings().any(|it| it.0 == "production") {
+            return Settings(vec![("production".to_owned(), Value::Switch)]);
+        }
+        let word = |word: &str| Value::Words(vec![word.to_owned()]);
+        let switch =
+            |name, one_in| (name, (stream(name).below(one_in) == 0).then_some(Value::Switch));
+        let one_of = |name, words: &[Option<&str>]| (name, stream(name).pick(words).map(word));
+        let drawn = [
+            ("wire", Some(word(Options::draw_wire(streams)))),
+            switch("mmap", 2),
+            one_of("stored-values", &[None, Some("cached"), Some("mixed"), Some("uncached")]),
+            switch("small-steps", 3),
+            one_of("follower-reads", &[Some("heartbeat"), Some("direct")]),
+            one_of("read-rounds", &[Some("eager"), Some("thrifty")]),
+        ];
+        Settings(drawn.into_iter().filter_map(|(name, it)| Some((name.to_owned(), it?))).collect())
+    }
+
     /// Whether simulated members' links carry bytes, by the profile's choice or the seed's.
-    fn has_bytes(&self, streams: &Streams, given: &ProfileLines) -> bool {
-        let chosen = given.options.iter().find_map(|statement| match statement {
-            Statement::Option(settings) => settings.words("wire").first(),
-            _ => None,
-        });
-        let is_drawn = Options::draw_wire(streams) == "bytes"
-            || streams.stream("swarm/bytes").chance_per_10k(self.scale.bytes_per_10k);
-        self.has_option("wire") && chosen.map_or(is_drawn, |word| word == "bytes")
+    fn has_bytes(&self, build: &Settings, given: &ProfileLines) -> bool {
+        let all = Settings(given.settings().chain(&build.0).cloned().collect());
+        // Only `production` leaves `wire` unset.
+        self.has_option("wire") && all.words("wire").first().is_none_or(|word| word == "bytes")
     }
 
     /// What makes the most of the seeds that pay for bytes: options of the clients, and the
@@ -343,20 +369,8 @@ fn option(name: &str, value: Value) -> Statement {
     Statement::Option(Settings(vec![(name.to_owned(), value)]))
 }
 
-fn options(streams: &Streams, timing: &Timing, wire: &str, scale: &Scale) -> Settings {
-    let mut options = timing.options(wire);
-    let database = *streams.stream("swarm/database").weigh(&DATABASES);
-    options.0.push(("database".to_owned(), Value::Words(vec![database.to_owned()])));
-    if streams.stream("swarm/mmap").below(2) == 0 {
-        options.0.push(("mmap".to_owned(), Value::Switch));
-    }
-    let stored = [None, Some("cached"), Some("mixed"), Some("uncached")];
-    if let Some(word) = *streams.stream("swarm/stored-values").pick(&stored) {
-        options.0.push(("stored-values".to_owned(), Value::Words(vec![word.to_owned()])));
-    }
-    if streams.stream("swarm/small-steps").below(4) == 0 {
-        options.0.push(("small-steps".to_owned(), Value::Switch));
-    }
+fn options(streams: &Streams, timing: &Timing, scale: &Scale) -> Settings {
+    let mut options = timing.options();
     if scale.has_patient_clients {
         let timeout = bounds::patient_timeout(Duration::from_millis(timing.election_ms));
         options.0.push(("patient-timeout".to_owned(), Value::Duration(timeout)));
@@ -366,10 +380,6 @@ fn options(streams: &Streams, timing: &Timing, wire: &str, scale: &Scale) -> Set
     }
     let window = *streams.stream("swarm/client-window").weigh(&WINDOWS);
     options.0.push(("client-window".to_owned(), Value::Size(window)));
-    let reads = *streams.stream("swarm/follower-reads").pick(&["heartbeat", "direct"]);
-    options.0.push(("follower-reads".to_owned(), Value::Words(vec![reads.to_owned()])));
-    let reads = *streams.stream("swarm/read-rounds").pick(&["eager", "thrifty"]);
-    options.0.push(("read-rounds".to_owned(), Value::Words(vec![reads.to_owned()])));
     options
 }
 
@@ -466,14 +476,13 @@ impl Timing {
         each * unresponsive as u32
     }
 
-    fn options(&self, wire: &str) -> Settings {
+    fn options(&self) -> Settings {
         let micros = Duration::from_micros;
         let (low, high) = self.latency_us;
         let timeout = Value::Duration(Duration::from_millis(self.timeout_ms));
         Settings(vec![
             ("client-timeout".to_owned(), timeout),
             ("latency".to_owned(), Value::Span(micros(low), micros(high))),
-            ("wire".to_owned(), Value::Words(vec![wire.to_owned()])),
             ("recovery".to_owned(), Value::Duration(self.recovery())),
         ])
     }

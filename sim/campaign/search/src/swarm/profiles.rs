@@ -153,6 +153,14 @@ impl SwarmProfile {
 }
 
 impl ProfileLines {
+    /// The settings of its `option` statements, the latest first.
+    pub(super) fn settings(&self) -> impl Iterator<Item = &(String, Value)> {
+        self.options.iter().rev().flat_map(|statement| match statement {
+            Statement::Option(settings) => settings.0.as_slice(),
+            _ => &[],
+        })
+    }
+
     /// Whether the fault phase is described, so that further statements run after it.
     fn is_set_up(&self) -> bool {
         self.faults.is_some() || !self.acts.is_empty()

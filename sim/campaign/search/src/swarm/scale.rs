@@ -36,8 +36,6 @@ pub struct Scale {
     pub(super) usual_one_in: u64,
     /// Client timeouts in milliseconds.
     pub(super) timeouts_ms: &'static [u64],
-    /// The share of 10,000 seeds whose links carry bytes, beside those of any scenario.
-    pub(super) bytes_per_10k: u32,
     /// Whether some clients wait until an answer is overdue.
     pub(super) has_patient_clients: bool,
     /// Flags that every seed has, with their values.
@@ -72,7 +70,6 @@ pub static LONG: Scale = Scale {
     usual_one_in: 2,
     // Some exceed the member's request timeout.
     timeouts_ms: &[500, 1_000, 2_000, 5_000, 10_000],
-    bytes_per_10k: 1_000,
     has_patient_clients: true,
     flags: &[],
     parameters: &[
@@ -104,7 +101,6 @@ pub static SHORT: Scale = Scale {
     usual_one_in: 12,
     // A client that waits for a dead member makes no requests.
     timeouts_ms: &[300, 500, 1_000],
-    bytes_per_10k: 0,
     has_patient_clients: false,
     flags: &[("snapshot-count", &["10", "20", "50", "200"])],
     parameters: &[

@@ -98,8 +98,10 @@ fn the_features_of_a_swarm_are_spread() {
     for size in 1..=7 {
         assert!(share(&members(size)) > 8, "{size}");
     }
+    let production = share("production configuration");
+    assert!((230..280).contains(&production), "{production} of 1000 run as in production");
     let in_bytes = share("wire bytes");
-    assert!((150..230).contains(&in_bytes), "{in_bytes} of 1000 carry bytes");
+    assert!((280..380).contains(&in_bytes), "{in_bytes} of 1000 carry bytes");
     for profile in LONG.profiles() {
         assert!(share(&format!("about {}", profile.name)) >= 9, "{}", profile.name);
     }
@@ -174,7 +176,7 @@ fn nothing_is_drawn_that_the_world_or_its_servers_lack() {
                 needs(&script, VOCABULARY).all(|it| !lacking.contains(&it.capability)),
                 "{text}"
             );
-            assert!(refused.iter().chain(&["database="]).all(|it| !text.contains(it)), "{text}");
+            assert!(refused.iter().chain(&["production"]).all(|it| !text.contains(it)), "{text}");
             assert!(!text.replace("retention=0", "").contains("retention="), "{text}");
             let mut crashes = text.lines().filter(|line| line.starts_with("nemesis kill-at"));
             assert!(crashes.all(|it| it.contains(" at=") && !it.contains("votes")), "{text}");

@@ -30,7 +30,6 @@ use self::restores::restore;
 use self::scripted::perform_scripted;
 use self::workloads::Workloads;
 use super::actions::act;
-use super::options::DatabaseKind;
 use super::plan::Plan;
 use super::registry::Registry;
 use super::runner::Runner;
@@ -67,6 +66,11 @@ impl Interpreter {
             matches!(statement, Statement::Expect(_) | Statement::Converge { .. });
         match &mut statement {
             // These go in the plan's header.
+            Statement::Option(it) if it.words("database").iter().any(|kind| kind != "pages") => {
+                let why = "has no effect: members always have a bbolt database";
+                runner.omissions.leave_out(&"option database", why);
+                return Ok(());
+            }
             Statement::Seed(_) | Statement::Option(_) => return Ok(()),
             Statement::At(..) | Statement::Nemesis(_) => {
                 let is_at = |it: &Statement| matches!(it, Statement::At(..));
@@ -135,11 +139,6 @@ impl Interpreter {
         }
         members.iter().try_for_each(|name| add_member(runner, name, flags, Role::Voter))?;
         runner.cluster.founders = members.len();
-        let keeps_whole_logs = runner.database() == Some(DatabaseKind::None);
-        if keeps_whole_logs && flags.iter().any(|flag| flag.name == "snapshot-count") {
-            let what = "snapshots of the log: simulated members keep their whole log";
-            runner.execution.limits.push(what.to_owned());
-        }
         Ok(())
     }
 }

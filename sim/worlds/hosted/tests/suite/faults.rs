@@ -134,8 +134,7 @@ fn a_member_that_was_down_is_sent_a_snapshot() {
         assert!(retry(async || late.get("key19").await).await == Some(value));
         Ok(())
     };
-    let scenario = "option database=pages
-                    cluster n1 n2 n3 snapshot-count=5 snapshot-catchup-entries=1
+    let scenario = "cluster n1 n2 n3 snapshot-count=5 snapshot-catchup-entries=1
                     start all
                     run 10s
                     let old = leader

@@ -10,7 +10,6 @@ use detcd::member::DiskImage;
 use detcd::report::LogLine;
 use detcd::storage::backend::{Failure, Layout, LogStore};
 use detcd::storage::disk::Disk;
-use detcd::storage::schema::DatabaseImage;
 use detcd::time::Now;
 use detcd_wire::node::Node;
 use detsim_hosts::disk::VirtualDisk;
@@ -145,10 +144,10 @@ impl Workers {
         let Layout { wal_dir, snap_dir, .. } = open::layout(config, path);
         // A database that cannot be opened at all is rejected below.
         let has_database = disk.names(&snap_dir).iter().any(|name| name == "db");
-        let engine = world.engine.as_ref().filter(|_| has_database);
+        let engine = has_database.then_some(world.options.engine);
         let damage = engine.and_then(|it| it.check(&disk.fork(0), &format!("{snap_dir}/db")).ok());
         world.testbed.hosts[self.index].dirs = (wal_dir, snap_dir);
-        let (engine, wal) = (world.engine.clone(), world.options.wal);
+        let (engine, wal) = (world.options.engine, world.options.wal);
         let (files, mut lines): (Arc<dyn Disk>, _) = (Arc::new(disk), Vec::new());
         let opened =
             open::open(&files, config, &OpenSettings { engine, wal, locate: path }, &mut lines);
@@ -159,7 +158,7 @@ impl Workers {
             world.log(self.index, line);
         }
         let mut opened = opened?;
-        (self.log, self.database) = (Some(opened.log), opened.database);
+        (self.log, self.database) = (Some(opened.log), Some(opened.database));
         for entry in opened.image.log.iter_mut().flat_map(|log| &mut log.entries) {
             world.payloads.intern(&mut entry.data);
         }
@@ -173,13 +172,12 @@ impl Workers {
         damage: Vec<String>,
         node: &Node,
     ) {
-        let index = |image: &DatabaseImage| image.consistent_index().ok().flatten().unwrap_or(0);
-        let database = image.database.as_ref().map(|image| (index(image), damage));
+        let index = image.database.consistent_index().ok().flatten().unwrap_or(0);
         if let Some(log) = image.log.as_ref().filter(|_| node.core.config().force_new_cluster) {
-            let kept = log.hard_state.commit.max(database.as_ref().map_or(0, |(index, _)| *index));
+            let kept = log.hard_state.commit.max(index);
             world.observer.forced(world.now(), self.index, kept);
         }
-        world.observer.ledger.started(self.index, image.log.as_ref(), database);
+        world.observer.ledger.started(self.index, image.log.as_ref(), index, damage);
     }
 
     fn write_log(&mut self, world: &mut Shared, job: LogJob) -> Result<WorkerState, Failure> {
@@ -200,7 +198,7 @@ impl Workers {
     ) -> Result<WorkerState, Failure> {
         let (name, changes) = (job.name(), self.changes(world));
         self.abandoned_transfers += u64::from(matches!(job, DatabaseJob::Abandon(_)));
-        let worker = self.database.as_mut().expect("only members with a database ask");
+        let worker = self.database.as_mut().expect("a process opens its database before it writes");
         let (done, lines) = (worker.perform(job)?, worker.take_lines());
         self.observe_job(world, (Lane::Database, name), changes, lines);
         if matches!(done, DatabaseDone::Purged) {

@@ -79,13 +79,14 @@ impl Ledger {
         *self.at(member) = Watched::default();
     }
 
-    /// Notes what a starting process found on disk: its log and, if it has a database, the
-    /// consistent index and any corruption.
+    /// Notes what a starting process found on disk: its log, and its database's consistent index
+    /// and corruption.
     pub fn started(
         &mut self,
         member: MemberIndex,
         image: Option<&LogImage>,
-        database: Option<(u64, Vec<String>)>,
+        consistent: u64,
+        mut damage: Vec<String>,
     ) {
         let own = self.at(member);
         if let Some(missed) = own.missed.take().filter(|_| own.metadata.is_empty()) {
@@ -105,13 +106,11 @@ impl Ledger {
                 watched.found.push(resumed(&old.log, &log, snapshot));
             }
             watched.metadata.clone_from(&image.metadata);
-            watched.found.extend(database.map(|(consistent, mut damage)| {
-                if watched.is_damaged {
-                    damage.clear();
-                }
-                let promised = watched.vouched;
-                RaftEvent::Found { snapshot, last, consistent, promised, damage }
-            }));
+            if watched.is_damaged {
+                damage.clear();
+            }
+            let promised = watched.vouched;
+            watched.found.push(RaftEvent::Found { snapshot, last, consistent, promised, damage });
         } else {
             watched.missed = Some(Box::new(old));
         }

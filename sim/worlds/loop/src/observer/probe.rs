@@ -14,7 +14,7 @@ use detsim_record::{
 };
 use thiserror::Error;
 
-use super::super::{DatabaseKind, Shared};
+use super::super::Shared;
 use super::meter::Meter;
 use super::{Seen, raft_view, trace};
 
@@ -215,7 +215,7 @@ impl Probe {
         let now = node.now.monotonic;
         let Some(stats) = node.member.stats(now) else { return };
         let counted = self.meter.reading();
-        let files = (world.options.database != DatabaseKind::None).then_some(workers.files);
+        let files = workers.files;
         let (pins, receipts) = node.queues.disk.transfers();
         let held = Held {
             pins: workers.held.pins.max(pins as u64).saturating_sub(stats.offers),

@@ -8,7 +8,7 @@ use detsim_language::fault::{DiskFault, End, MessageClass, NetworkFault};
 use detsim_record::{Body, Command, MemberIndex, MemberName, OpId, Outcome, RaftEvent};
 
 use super::{N1, N2, N3, ask, get, leader, next, put, run};
-use crate::{DatabaseKind, LoopWorld, Options, Wire};
+use crate::{LoopWorld, Options, Wire};
 
 fn start_all(world: &mut LoopWorld, of: usize) {
     for member in MemberIndex::below(of) {
@@ -204,7 +204,7 @@ fn a_stopping_leader_transfers_leadership_before_it_exits() {
 
 #[test]
 fn a_graceful_stop_commits_all_applied_entries_to_the_database() {
-    let options = Options { database: DatabaseKind::Pages, ..Options::new(1) };
+    let options = Options::new(1);
     let mut world = cluster_with(options, 1);
     // The last log index and the consistent index that the next process finds.
     let mut found = |op, end: fn(&mut LoopWorld) -> Result<(), WorldError>| {

@@ -112,7 +112,6 @@ impl<'a> Run<'a> {
     ) -> Run<'a> {
         let mut random = Generator::new(seed);
         let mut cluster = Cluster::new(3);
-        cluster.keeps_database = true;
         let compat = [CompatVersion::V3_7, CompatVersion::V3_6, CompatVersion::V3_5];
         let compat = compat[(seed / 2 % 4 % 3) as usize];
         // A follower catches up by snapshot or from the log.

@@ -10,7 +10,7 @@ use detsim::loop_world;
 use detsim::run::{self, Setup, VOCABULARY};
 
 /// The scenario itself checks little: only replies, and it does no final read.
-const SCRIPT: &str = "option database=pages\ncluster n1 n2 n3\nstart all\n\
+const SCRIPT: &str = "cluster n1 n2 n3\nstart all\n\
                       put kept a\nput gone b\ndelete gone\nput changed c\nput leased d lease=7\n\
                       END\nput changed e; expect any\nwait 300ms\nheal\n\
                       converge within=10s\ncheck linearizability\n";

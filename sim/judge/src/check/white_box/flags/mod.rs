@@ -36,7 +36,7 @@ pub(in crate::check) fn check(
     };
     let loads = internals.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
     let promises = Promises { history, internals, health, loads: loads.collect() };
-    for samples in &by_process(internals.measured.iter().filter(|it| it.log.covered.is_some())) {
+    for samples in &by_process(internals.measured.iter()) {
         promises.snapshot_count(samples, &mut report);
         promises.catchup_entries(samples, &mut report);
     }

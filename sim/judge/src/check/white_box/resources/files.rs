@@ -16,10 +16,10 @@ impl Process<'_> {
         let mut known: Vec<(u64, u64)> = Vec::new();
         let mut done = None;
         for measurements in self.measurements {
-            let Some(files) = measurements.files.filter(|_| measurements.files_max != (0, 0))
-            else {
+            if measurements.files_max == (0, 0) {
                 return;
-            };
+            }
+            let files = measurements.files;
             report.count(rules::FILES, 1);
             match requested {
                 Some((since, before)) if files.requested == before.requested => {

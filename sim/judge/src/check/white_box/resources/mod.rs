@@ -98,8 +98,8 @@ impl Process<'_> {
         for measurements in self.measurements {
             let log = &measurements.log;
             let was_held = since.is_some_and(|since| since.holds != log.holds);
-            if log.covered.is_none() || log.is_held || was_held {
-                since = Some(log).filter(|log| log.covered.is_some() && !log.is_held);
+            if log.is_held || was_held {
+                since = Some(log).filter(|log| !log.is_held);
                 continue;
             }
             let Some(before) = since else {
@@ -241,7 +241,7 @@ fn has_put(operation: &Operation) -> bool {
 /// certainly due.
 fn cut_behind(before: &LogStats, now: &LogStats) -> Option<u64> {
     let is_looked_at = now.is_cut_early && now.applied > before.applied + CUT_EVERY;
-    let early = is_looked_at.then(|| before.applied.min(before.covered.unwrap_or(0)));
+    let early = is_looked_at.then(|| before.applied.min(before.covered));
     let saved = (now.snapshot > before.snapshot).then_some(now.snapshot);
     // A saved snapshot restarts the count, though on a slow disk it is older than the database.
     saved.or(early)

@@ -11,7 +11,7 @@ fn measurements(at: u64, applied: u64) -> ResourceSample {
         base: applied.saturating_sub(50),
         last: applied + 2,
         applied,
-        covered: Some(applied),
+        covered: applied,
         catchup_entries: 50,
         is_cut_early: true,
         ..LogStats::default()
@@ -59,10 +59,8 @@ fn an_uncompacted_log_is_reported() {
     assert_eq!(logs([(1, kept(200)), (2, kept(301))]), ["log-kept"]);
     assert_eq!(logs([(1, kept(200)), (2, kept(300))]), [""; 0], "it is looked at every hundred");
     assert_eq!(logs([(1, kept(50)), (2, kept(301))]), [""; 0], "fifty are kept");
-    let uncovered = LogStats { covered: Some(50), ..kept(200) };
+    let uncovered = LogStats { covered: 50, ..kept(200) };
     assert_eq!(logs([(1, uncovered), (2, kept(301))]), [""; 0], "what no database has is kept");
-    let without = |applied| LogStats { covered: None, ..kept(applied) };
-    assert_eq!(logs([(1, without(200)), (2, without(9_000))]), [""; 0], "there is no database");
 }
 
 #[test]
@@ -137,7 +135,7 @@ fn kept(at: u64, (requested, done): (u64, u64), left: (u64, u64), snapshot: u64)
     };
     let mut measured = measurements(at, 0);
     measured.log = LogStats { snapshot, ..LogStats::default() };
-    ResourceSample { clock_ms: at, files: Some(files), files_max: (5, 3), ..measured }
+    ResourceSample { clock_ms: at, files, files_max: (5, 3), ..measured }
 }
 
 fn files(measured: impl IntoIterator<Item = ResourceSample>) -> Vec<String> {
@@ -151,7 +149,7 @@ fn a_purge_leaves_at_most_max_snapshots() {
     let all = ResourceSample { files_max: (0, 3), ..kept(1, (1, 1), (6, 0), 0) };
     assert_eq!(files([all]), [""; 0], "zero keeps all");
     let mut received = kept(1, (1, 1), (0, 0), 0);
-    received.files.as_mut().expect("there are files").received = 6;
+    received.files.received = 6;
     assert_eq!(files([received]), ["files-kept"]);
 }
 
@@ -176,8 +174,6 @@ fn a_late_purge_is_reported() {
     assert_eq!(files([at(500, 1), at(31_500, 1), at(31_501, 2)]), [""; 0]);
     assert_eq!(files([at(500, 1), at(31_501, 1)]), ["purge-missed"]);
     assert_eq!(files([at(500, 1), at(31_000, 2), at(61_900, 2)]), [""; 0]);
-    let without = ResourceSample { files: None, ..at(90_000, 1) };
-    assert_eq!(files([at(500, 1), without]), [""; 0], "there is no database");
 }
 
 #[test]

@@ -10,9 +10,9 @@ use maud::{Markup, html};
 use crate::cells;
 use crate::render::html::{address, document, measurements};
 use crate::render::table::{Column, Table};
-use crate::tally::Tally;
 use detsim_record::Imported;
 use detsim_record::words::counted;
+use detsim_results::tally::Tally;
 
 /// How many prefixes the page lists.
 const PREFIXES_MAX: usize = 20;
@@ -282,7 +282,7 @@ impl Report {
                 }
                 @for warning in &self.warnings { p.explanation.undecided { "Warning: " (warning) } }
                 @for restores in &self.restores { (restores.section()) }
-                @if let Some(tally) = &self.tally { (tally.section()) }
+                @if let Some(tally) = &self.tally { (crate::summary::tally_section(tally)) }
                 @if let Some(content) = &self.content { (content.section()) }
             }
         };

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::run_summary::RunSummary;
-use crate::tally::Tally;
 use detsim_record::Verdict;
 use detsim_record::words::seconds;
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
 
 /// All runs as one document. Times are CPU time.
 pub fn xml(runs: &[RunSummary]) -> String {

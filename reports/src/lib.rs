@@ -4,20 +4,17 @@
 //! and `junit` for a CI server. A report depends only on the records: this crate contacts no
 //! cluster, reads no clock and writes no file.
 
-pub mod command;
 pub mod drill;
 pub mod junit;
 pub mod nights;
 pub mod obligations;
 pub mod page;
 mod render;
-pub mod run_summary;
 pub mod servers;
 pub mod sizing;
 pub mod story;
 pub mod summary;
 pub mod sweep;
-pub mod tally;
 
 pub use maud::Markup;
 pub use render::table;

@@ -6,11 +6,11 @@ use std::fmt::Write;
 
 use crate::cells;
 use crate::render::table::{Cell, Column, Table};
-use crate::run_summary::RunSummary;
-use crate::tally::{Counted, Tally, remarks};
 use detsim_record::Verdict;
 use detsim_record::diagnosis;
 use detsim_record::words::seconds;
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::{Counted, HEADING, Tally, remarks};
 
 /// Whether the terminal shows colours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,7 +136,7 @@ pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> St
     }
     table.row(all.cells(["all", "", ""], colours));
     tally.server_lines().into_iter().for_each(|line| table.note(line));
-    let goals = crate::run_summary::app_goals(runs);
+    let goals = detsim_results::run_summary::app_goals(runs);
     if !goals.is_empty() {
         let never: Vec<&&str> = goals.keys().filter(|goal| goals[**goal] == 0).collect();
         let (reached, all) = (goals.len() - never.len(), goals.len());
@@ -247,6 +247,11 @@ pub fn evidence(run: &RunSummary, folder: &str) -> Option<String> {
     // A deterministic run can make its data directories again, and keeps none.
     let what = if run.trace_hash.is_some() { "logs" } else { "logs and data directories" };
     Some(format!("{what} of {servers}: {folder}/{files}"))
+}
+
+/// A tally as a section of a page.
+pub(crate) fn tally_section(tally: &Tally) -> maud::Markup {
+    maud::html! { section { h2 { (HEADING) } ul { @for line in tally.lines() { li { (line) } } } } }
 }
 
 #[cfg(test)]

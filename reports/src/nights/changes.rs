@@ -1,7 +1,7 @@
 //! Lists how the latest nightly run differs from earlier ones: in failures, acknowledgements,
 //! tests, coverage and build.
 
-use super::{FailureHistory, FailureStatus, Night, failure_histories};
+use detsim_results::nights::{FailureHistory, FailureStatus, Night, failure_histories};
 
 /// How many names a sentence lists.
 const NAMED_MAX: usize = 5;

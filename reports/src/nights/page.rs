@@ -2,14 +2,15 @@
 
 use maud::{Markup, html};
 
+use super::Report;
 use super::changes::changes;
-use super::{FailureHistory, Night, Report, failure_histories, verdict};
 use crate::cells;
 use crate::render::html::{address, document};
 use crate::render::plot::{Line, Plot, Point};
 use crate::render::table::{Column, Table};
 use detsim_record::Verdict;
 use detsim_record::words::seconds;
+use detsim_results::nights::{FailureHistory, Night, failure_histories, verdict};
 
 /// Maximum number of failures with a line of their own in the plot.
 const LINES_MAX: usize = 5;
@@ -25,7 +26,7 @@ impl Report<'_> {
                 p.rest { (self.extent()) }
             }
             main {
-                (self.tonight().tally.section())
+                (crate::summary::tally_section(&self.tonight().tally))
                 section {
                     h2 { "Failed runs by night" }
                     (self.failures_plot(&nights))

@@ -4,7 +4,6 @@
 use std::fmt::Write;
 
 use super::changes::changes;
-use super::{FailureHistory, FailureStatus, GENERATED, Night, failure_histories, verdict};
 use crate::cells;
 use crate::junit::{self, Case};
 use crate::render::table::{Cell, Column, Table, markdown_text};
@@ -12,6 +11,9 @@ use crate::sweep::swarm::CoverageGoal;
 use detsim_record::Verdict;
 use detsim_record::words::counted;
 use detsim_record::words::seconds;
+use detsim_results::nights::{
+    FailureHistory, FailureStatus, GENERATED, Night, failure_histories, verdict,
+};
 
 /// How many nights a trend shows.
 const TREND_MAX: usize = 30;
@@ -189,7 +191,7 @@ impl<'a> Report<'a> {
     pub fn text(&self, format: Format) -> String {
         let mut text = format.heading(1, &self.heading()).trim_start().to_owned();
         let _ = writeln!(text, "{}", self.extent());
-        text.push_str(&format.list(crate::tally::HEADING, &self.tonight().tally.lines()));
+        text.push_str(&format.list(detsim_results::tally::HEADING, &self.tonight().tally.lines()));
         text.push_str(&self.trend(format));
         text.push_str(&format.list("What changed", &changes(self.nights)));
         for it in self.open() {

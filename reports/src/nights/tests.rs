@@ -1,5 +1,10 @@
 //! Tests of failure statuses, verdicts and reports, on handwritten nightly results.
 
+use std::collections::BTreeMap;
+
+use detsim_record::Verdict;
+use detsim_results::nights::*;
+
 use super::*;
 
 /// Nights of 1000 generated runs each, given as failures with their numbers of failed runs.

@@ -20,10 +20,10 @@ use std::collections::BTreeSet;
 
 use maud::{PreEscaped, html};
 
-use crate::command;
 use crate::render::html::{document, embedded, script};
 use crate::story::Story;
 use detsim_record::{OpId, RunRecord};
+use detsim_results::command;
 
 pub use sections::plan_of;
 

@@ -7,9 +7,7 @@ use maud::{Markup, html};
 
 use crate::render::html::{self, grouped, unescape};
 use crate::render::table::{Cell, Column, Table};
-use crate::run_summary::{before_remark, defect_lines, tested};
 use crate::story::{Band, Event, MemberState, Rule, Story, rules};
-use crate::tally::precautions;
 use crate::{cells, obligations};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::names::Names;
@@ -19,6 +17,8 @@ use detsim_record::{
     Call, Clock, Finding, MemberIndex, OpId, Operation, Outcome, PerMember, RunRecord, Severity,
     Time,
 };
+use detsim_results::run_summary::{before_remark, defect_lines, tested};
+use detsim_results::tally::precautions;
 
 /// Decimal places for times in seconds.
 const DIGITS: usize = 6;

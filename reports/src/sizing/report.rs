@@ -12,8 +12,8 @@ use crate::cells;
 use crate::render::html::document;
 use crate::render::plot::{Line, Plot, Point, Scale};
 use crate::render::table::{Cell, Column, Table};
-use crate::tally::Tally;
 use detsim_record::words::seconds;
+use detsim_results::tally::Tally;
 
 const STYLE: &str =
     concat!(include_str!("../render/page.css"), include_str!("../render/measured.css"));
@@ -342,7 +342,7 @@ impl Report {
                     (summary)
                     p.rest { (LEGEND.join(" ")) }
                 }
-                (self.tally.section())
+                (crate::summary::tally_section(&self.tally))
                 section {
                     h2 { "Distributions" }
                     p.rest {

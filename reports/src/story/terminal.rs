@@ -3,13 +3,13 @@
 use std::fmt::Write;
 
 use super::{Story, rules};
-use crate::run_summary::{before_remark, defect_lines, tested};
-use crate::tally::precautions;
 use detsim_record::diagnosis::{self, Diagnosis};
 use detsim_record::names::Names;
 use detsim_record::words;
 use detsim_record::words::seconds;
 use detsim_record::{Clock, Finding, Operation, RunRecord};
+use detsim_results::run_summary::{before_remark, defect_lines, tested};
+use detsim_results::tally::precautions;
 
 /// How much a report says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

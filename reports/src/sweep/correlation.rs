@@ -165,8 +165,8 @@ pub fn section(runs: &Traits) -> Markup {
 mod tests {
     use super::super::results::Results;
     use super::*;
-    use crate::run_summary::RunSummary;
     use detsim_record::samples::{healthy, stale_read};
+    use detsim_results::run_summary::RunSummary;
 
     /// A run for each of a hundred seeds, of which every tenth fails.
     fn runs(features: impl Fn(u64) -> Vec<&'static str>) -> Vec<SeedResult> {

@@ -15,11 +15,11 @@ use self::catalog::Catalog;
 use crate::cells;
 use crate::render::html::{self, address, document, grouped, script};
 use crate::render::table::{Cell, Column, Table};
-use crate::run_summary::RunSummary;
 use crate::summary::{Group, clock, groups, verdicts};
-use crate::tally::Tally;
 use detsim_record::Verdict;
 use detsim_record::words::seconds;
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
 
 pub(crate) const STYLE: &str =
     concat!(include_str!("../render/page.css"), include_str!("sweep.css"));
@@ -49,7 +49,8 @@ fn body(
     html! {
         (header(title, runs, measurements))
         main {
-            (failures(runs)) (Tally::of(runs).section()) (app_goals(runs)) (second)
+            (failures(runs)) (crate::summary::tally_section(&Tally::of(runs)))
+            (app_goals(runs)) (second)
             (scenarios(runs, catalog)) (slowest(runs)) (last)
         }
         (script(&[SCRIPT]))
@@ -58,7 +59,7 @@ fn body(
 
 fn app_goals(runs: &[RunSummary]) -> Markup {
     let mut table = Table::new([Column::text("goal"), Column::number("runs")]);
-    for (goal, count) in crate::run_summary::app_goals(runs) {
+    for (goal, count) in detsim_results::run_summary::app_goals(runs) {
         table.row_with_class((count == 0).then_some("never"), cells![goal, count]);
     }
     html! {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 
 use crate::render::table::{self, Cell, Column};
-use crate::run_summary::RunSummary;
+use detsim_results::run_summary::RunSummary;
 
 /// The table's rows and columns.
 #[derive(Clone, Debug, Default)]

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::correlation::Traits;
 use super::requests::Reached;
 use crate::obligations::{Counts, Totals};
-use crate::run_summary::RunSummary;
+use detsim_results::run_summary::RunSummary;
 
 /// The result of one seed, or of a branch of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -92,7 +92,7 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> String {
         "learned_until_seed_number": results.last_new_coverage(),
         "repeated": results.repeated,
         "verdicts": verdicts,
-        "tally": crate::tally::Tally::of(&results.runs),
+        "tally": detsim_results::tally::Tally::of(&results.runs),
         "signatures": signatures,
         "goals": goals,
         "goals_never_reached": never.collect::<Vec<&str>>(),
@@ -100,7 +100,7 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> String {
         "obligations": obligations.by_rule(),
         "rules_that_checked_nothing": obligations.idle(),
     });
-    let of_apps = crate::run_summary::app_goals(&results.runs);
+    let of_apps = detsim_results::run_summary::app_goals(&results.runs);
     if !of_apps.is_empty() {
         line["app_goals"] = serde_json::json!(of_apps);
     }
@@ -198,8 +198,8 @@ fn features(results: &Results) -> Markup {
 mod tests {
     use super::super::results::SeedResult;
     use super::*;
-    use crate::run_summary::RunSummary;
     use detsim_record::samples::{healthy, stale_read};
+    use detsim_results::run_summary::RunSummary;
 
     fn coverage() -> CoverageGoals<'static> {
         CoverageGoals {

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use detsim_reports::nights::{FailureStatus, Night, failure_histories};
+use detsim_results::nights::{FailureStatus, Night, failure_histories};
 
 use crate::Usage;
 use crate::library::shown;
@@ -109,7 +109,7 @@ impl Acknowledgements {
 
 #[cfg(test)]
 mod tests {
-    use detsim_reports::nights::failure_name;
+    use detsim_results::nights::failure_name;
 
     use super::*;
 

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use clap::Args;
 use detsim::language::did_you_mean;
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::nights::failure_name;
-use detsim_reports::run_summary::RunSummary;
+use detsim_results::nights::failure_name;
+use detsim_results::run_summary::RunSummary;
 use serde::{Deserialize, Serialize};
 
 use crate::Usage;

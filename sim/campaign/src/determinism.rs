@@ -8,9 +8,9 @@ use std::process::Command;
 use detsim_process::Scratch;
 use detsim_record::Verdict;
 use detsim_record::words::counted;
-use detsim_reports::command;
-use detsim_reports::run_summary::RunSummary;
-use detsim_reports::tally::Tally;
+use detsim_results::command;
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
 
 use crate::Usage;
 use crate::campaign::{Campaign, Job};

@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use detsim_record::words::counted;
 use detsim_record::{FaultEvent, FaultKind, MemberIndex, NemesisEvent, RunRecord, Time, Verdict};
-use detsim_reports::command;
-use detsim_reports::run_summary::RunSummary;
-use detsim_reports::tally::Tally;
+use detsim_results::command;
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
 
 use crate::campaign::{Campaign, Job, Keep, Series, inspect, run_in};
 use crate::demands::{DemandArgs, Demands};

@@ -11,8 +11,9 @@ use clap::Args;
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::words::counted;
 use detsim_record::{Call, Finding, RunRecord, Verdict};
-use detsim_reports::run_summary::{self, RunSummary, ShrunkRun};
-use detsim_reports::{command, summary};
+use detsim_reports::summary;
+use detsim_results::command;
+use detsim_results::run_summary::{self, RunSummary, ShrunkRun};
 
 use crate::campaign::run_in;
 use crate::folder::{Folder, write};

@@ -25,8 +25,8 @@ use detsim_campaign::{
     output, shrink, sweep, time,
 };
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::run_summary::json_line;
 use detsim_reports::story;
+use detsim_results::run_summary::json_line;
 
 use commands::{
     bench, check, completions, diff, explain, list, planted, planted_sweep, run, serve, size,

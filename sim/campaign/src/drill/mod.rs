@@ -15,10 +15,10 @@ use clap::Args;
 use detsim_record::diagnosis;
 use detsim_record::words::counted;
 use detsim_record::{Finding, Imported, RunRecord, Time, Verdict};
-use detsim_reports::command;
 use detsim_reports::drill::{Conclusion, Content, Failure, Flaw, Report, Restores};
-use detsim_reports::run_summary::RunSummary;
-use detsim_reports::tally::Tally;
+use detsim_results::command;
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
 
 use self::file::Integrity;
 use crate::campaign::simulate;

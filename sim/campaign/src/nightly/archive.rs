@@ -9,8 +9,8 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use detsim_reports::nights::Night;
 use detsim_reports::sweep::results::SeedResult;
+use detsim_results::nights::Night;
 use serde::{Deserialize, Serialize};
 use sled::Db;
 
@@ -244,7 +244,7 @@ fn fail(folder: &Path, error: &io::Error) -> Usage {
 #[cfg(test)]
 mod tests {
     use detsim_record::RunRecord;
-    use detsim_reports::run_summary::RunSummary;
+    use detsim_results::run_summary::RunSummary;
 
     use super::*;
 

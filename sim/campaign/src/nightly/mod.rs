@@ -14,9 +14,10 @@ use std::time::Duration;
 
 use clap::Args;
 use detsim_record::Verdict;
-use detsim_reports::command;
-use detsim_reports::nights::{self, FailureStatus, Format, Night, Report, failure_name};
-use detsim_reports::run_summary::RunSummary;
+use detsim_reports::nights::{Format, Report};
+use detsim_results::command;
+use detsim_results::nights::{self, FailureStatus, Night, failure_name};
+use detsim_results::run_summary::RunSummary;
 use serde::{Deserialize, Serialize};
 
 use self::archive::Archive;

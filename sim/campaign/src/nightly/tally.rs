@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::Verdict;
-use detsim_reports::nights::{Coverage, Failure, NOTHING_RAN, Night, failure_name};
-use detsim_reports::run_summary::RunSummary;
 use detsim_reports::summary;
 use detsim_reports::sweep::swarm::reached;
-use detsim_reports::tally::Tally;
+use detsim_results::nights::{Coverage, Failure, NOTHING_RAN, Night, failure_name};
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
 
 use crate::folder::Folder;
 use crate::sweep::{self, SweepRecorder};

@@ -7,8 +7,8 @@ use std::io;
 
 use detsim_record::RunRecord;
 use detsim_record::diagnosis::Diagnosis;
-use detsim_reports::run_summary::RunSummary;
 use detsim_reports::sweep::catalog::Found;
+use detsim_results::run_summary::RunSummary;
 
 use super::folder::Folder;
 use super::output::program;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use detsim_process::copy_folder;
 use detsim_record::{Directory, MemberIndex, RunRecord, file_stem, members_folder};
-use detsim_reports::run_summary::RunSummary;
 use detsim_reports::{page, summary};
+use detsim_results::run_summary::RunSummary;
 
 use super::folder::{Folder, write};
 use crate::Usage;

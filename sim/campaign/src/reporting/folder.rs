@@ -13,9 +13,9 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use detsim_record::RunRecord;
-use detsim_reports::run_summary::RunSummary;
 use detsim_reports::sweep::catalog::{self, Catalog};
 use detsim_reports::{Markup, junit, sweep};
+use detsim_results::run_summary::RunSummary;
 
 use super::evidence;
 use crate::Usage;

@@ -8,12 +8,13 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::run_summary::{RunSummary, json_line};
+use detsim_reports::summary;
 use detsim_reports::summary::Colours;
 use detsim_reports::sweep::catalog::{Catalog, Entry};
 use detsim_reports::sweep::requests::{Reached, Table};
-use detsim_reports::tally::Tally;
-use detsim_reports::{command, summary};
+use detsim_results::command;
+use detsim_results::run_summary::{RunSummary, json_line};
+use detsim_results::tally::Tally;
 
 use super::demonstrations::Demonstrations;
 use super::folder::{Folder, write_junit};

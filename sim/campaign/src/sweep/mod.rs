@@ -16,9 +16,9 @@ use std::time::Duration;
 use clap::Args;
 use detsim_record::{Finding, RunRecord, Severity, Verdict};
 use detsim_reports::obligations::Counts;
-use detsim_reports::run_summary::{RunSummary, json_line};
 use detsim_reports::sweep::results::SeedResult;
 use detsim_reports::sweep::swarm::{CoverageGoal, CoverageGoals};
+use detsim_results::run_summary::{RunSummary, json_line};
 
 pub use self::recorder::SweepRecorder;
 use self::state::Head;
@@ -43,7 +43,7 @@ use detsim::swarm::explorer::{Explorer, Trial};
 use detsim::swarm::goals;
 
 /// The name of all generated scenarios; the seed identifies each.
-pub const NAME: &str = detsim_reports::nights::GENERATED;
+pub const NAME: &str = detsim_results::nights::GENERATED;
 /// The sweep's own files. All others in its folder belong to failed runs.
 pub const OWN_FILES: [&str; 3] = [state::NAME, "sweep.json", "index.html"];
 /// The default budget for an unbounded seed range.

@@ -5,10 +5,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::run_summary::RunSummary;
+use detsim_reports::summary;
 use detsim_reports::sweep::results::{Results, SeedResult};
 use detsim_reports::sweep::swarm::{self as report, CoverageGoals};
-use detsim_reports::{command, summary};
+use detsim_results::command;
+use detsim_results::run_summary::RunSummary;
 
 use super::state::{Head, StateFile};
 use super::{LOOP, NAME, Report, coverage};

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::run_summary::RunSummary;
 use detsim_reports::table::{Column, Table};
 use detsim_reports::{cells, summary};
+use detsim_results::run_summary::RunSummary;
 
 use super::bench_process;
 use detsim::language::ast::{Expect, Line, Statement};
@@ -24,7 +24,7 @@ use detsim_campaign::output::{replay_command, with_write_error};
 use detsim_campaign::seeds::{self, Seeds};
 use detsim_campaign::worlds::{Choice, WorldArgs};
 use detsim_campaign::{Usage, pool};
-use detsim_reports::tally::Tally;
+use detsim_results::tally::Tally;
 
 /// The command line.
 #[derive(Args, Debug)]

@@ -18,7 +18,7 @@ pub(crate) fn explain(command: &Explain) -> Result<u8, Usage> {
     let (record, again) = if is_record(path) && command.certainty.is_none() {
         let mut record = read_record(path)?;
         evidence::find_beside(path, &mut record);
-        let again = detsim_reports::command::replay(&record);
+        let again = detsim_results::command::replay(&record);
         (record, again)
     } else {
         run(command)?

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use detsim_record::words::counted;
 use detsim_record::{Finding, RunRecord, Verdict};
-use detsim_reports::run_summary;
+use detsim_results::run_summary;
 
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim::run::Options;

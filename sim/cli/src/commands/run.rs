@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use detsim_reports::run_summary::json_line;
+use detsim_results::run_summary::json_line;
 
 use super::planted;
 use detsim_campaign::campaign::{self, Campaign, Keep, Series};

@@ -17,8 +17,8 @@ use detsim_campaign::output::{overruled, replay_command};
 use detsim_campaign::worlds::{Audience, Choice, WorldArgs};
 use detsim_record::words::seconds;
 use detsim_record::{Time, Verdict};
-use detsim_reports::run_summary::RunSummary;
 use detsim_reports::story;
+use detsim_results::run_summary::RunSummary;
 
 /// How long the cluster stays after the scenario's last line, unless it is interrupted.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);

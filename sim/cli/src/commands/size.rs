@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use clap::Args;
 use detsim_record::Verdict;
-use detsim_reports::run_summary::RunSummary;
 use detsim_reports::sizing::Measurements;
 use detsim_reports::sizing::report::{Fault, FaultKind, Report, Run, Setting};
-use detsim_reports::tally::Tally;
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
 
 use detsim::language::ast::{Action, StartAction, Statement, Target};
 use detsim::language::value::{Value, ValueType, show_duration};

@@ -5,12 +5,13 @@ use detsim_campaign::demands::{DemandArgs, Demands};
 use detsim_campaign::worlds::Choice;
 use detsim_record::samples::stale_read;
 use detsim_record::{Label, RunRecord, Verdict};
-use detsim_reports::nights::{Format, Night, Report};
-use detsim_reports::run_summary::{RunSummary, json_line};
+use detsim_reports::nights::{Format, Report};
 use detsim_reports::summary::{self, Colours};
 use detsim_reports::sweep::catalog::Catalog;
-use detsim_reports::tally::Tally;
 use detsim_reports::{Markup, junit, page, story, sweep};
+use detsim_results::nights::Night;
+use detsim_results::run_summary::{RunSummary, json_line};
+use detsim_results::tally::Tally;
 
 /// The server, the defect, the release with its fix, and the avoided requests.
 const FACTS: [&str; 4] = ["etcd 3.6.0", "20418", "3.6.9", "Odd ranges were left out"];

@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use detsim_record::diagnosis;
 use detsim_record::words::counted;
 use detsim_record::{CheckReport, Finding, Internals, RunRecord, Verdict};
-use detsim_reports::run_summary::RunSummary;
+use detsim_reports::page;
 use detsim_reports::story::{self, Detail};
-use detsim_reports::tally::Tally;
-use detsim_reports::{command, page};
+use detsim_results::command;
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
 
 use self::convert::{as_shown, finding, locate};
 use crate::Check;

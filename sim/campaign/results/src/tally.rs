@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
 
 use crate::run_summary::{DefectMet, RunSummary};
@@ -13,7 +12,7 @@ use detsim_record::Verdict;
 use detsim_record::words::counted;
 
 /// What a tally is called in a report.
-pub(crate) const HEADING: &str = "What was tested";
+pub const HEADING: &str = "What was tested";
 /// How many remarks of a scenario are spelled out. Generated scenarios have thousands.
 const REMARKS_MAX: usize = 5;
 
@@ -86,7 +85,7 @@ fn by_item<'a, T: Ord>(
 }
 
 /// The remarks of one scenario's runs, the most frequent first.
-pub(crate) fn remarks(runs: &[&RunSummary]) -> Vec<Counted<String>> {
+pub fn remarks(runs: &[&RunSummary]) -> Vec<Counted<String>> {
     let mut all = Vec::from_iter(by_item(runs, |run| run.remarks.as_slice()));
     all.sort_by_key(|(_, runs)| Reverse(runs.len()));
     let (shown, rest) = all.split_at(all.len().min(REMARKS_MAX));
@@ -121,7 +120,7 @@ impl Tally {
     }
 
     /// The numbers of runs, with their names.
-    pub(crate) fn counts(&self) -> [(&'static str, u64); 5] {
+    pub fn counts(&self) -> [(&'static str, u64); 5] {
         [
             ("passed", self.passed),
             ("accepted", self.accepted),
@@ -132,7 +131,7 @@ impl Tally {
     }
 
     /// Lines on the servers and their known defects.
-    pub(crate) fn server_lines(&self) -> Vec<String> {
+    pub fn server_lines(&self) -> Vec<String> {
         let servers = self.servers.iter().map(|it| format!("server: {it}"));
         let defects = self.defects.iter().map(ToString::to_string);
         servers.chain(defects).chain(precautions(&self.accepts, &self.avoided)).collect()
@@ -144,15 +143,10 @@ impl Tally {
         let remarks = self.remarks.iter().map(|it| format!("remark: {it}"));
         std::iter::once(counts).chain(self.server_lines()).chain(remarks).collect()
     }
-
-    /// All of it, for a page.
-    pub(crate) fn section(&self) -> Markup {
-        html! { section { h2 { (HEADING) } ul { @for line in self.lines() { li { (line) } } } } }
-    }
 }
 
 /// Lines on what runs were told to accept, and on what they avoided.
-pub(crate) fn precautions<'a>(
+pub fn precautions<'a>(
     accepts: impl IntoIterator<Item = &'a String>,
     avoided: impl IntoIterator<Item = &'a String>,
 ) -> Vec<String> {

@@ -118,12 +118,12 @@ impl fmt::Display for DefectMet {
 }
 
 /// The words that introduce a run's remarks.
-pub(crate) const fn before_remark(run: &RunRecord) -> &'static str {
+pub const fn before_remark(run: &RunRecord) -> &'static str {
     if run.verdict.is_green() { "passed, but" } else { "remark:" }
 }
 
 /// For each known defect that a run met, a line with the rules that it broke.
-pub(crate) fn defect_lines(run: &RunRecord) -> Vec<String> {
+pub fn defect_lines(run: &RunRecord) -> Vec<String> {
     let line = |defect: DefectMet| {
         let labels = run.labels.iter().filter(|it| it.defect == defect.name);
         let rules: BTreeSet<String> = labels.map(|it| it.finding.signature()).collect();
@@ -282,7 +282,7 @@ fn or_simulated(mut servers: Vec<String>, world: &str, compat: Option<&str>) -> 
 }
 
 /// A run's servers, real or simulated. An imported history names none.
-pub(crate) fn tested(run: &RunRecord) -> Vec<String> {
+pub fn tested(run: &RunRecord) -> Vec<String> {
     let real = real_servers(run);
     if run.source.is_some() { real } else { or_simulated(real, &run.world, compat_version(run)) }
 }

@@ -1,0 +1,8 @@
+//! The results of many runs: a summary of each run, their totals, and the status of each failure
+//! across nightly runs. `detsim_campaign` collects these results, and `detsim_reports` renders
+//! them.
+
+pub mod command;
+pub mod nights;
+pub mod run_summary;
+pub mod tally;

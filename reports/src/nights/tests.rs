@@ -1,7 +1,5 @@
 //! Tests of failure statuses, verdicts and reports, on handwritten nightly results.
 
-use std::collections::BTreeMap;
-
 use detsim_record::Verdict;
 use detsim_results::nights::*;
 

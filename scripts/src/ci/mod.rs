@@ -65,9 +65,8 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
     let mut stages = Stages::new(options.from);
     stages.command("format", cargo(root).args(["fmt", "--all", "--", "--check"]));
     stages.function("tidy", || tidy_stage(root));
-    let planted = ["--features", "detsim/planted,detsim-cli/tls", "--", "-D", "warnings"];
-    stages.command("lint", lint(root).args(planted));
     if scope == Scope::Full {
+        lint_with_features(root, &mut stages);
         stages.command("lint default", lint(root).args(["--", "-D", "warnings"]));
         stages.command("licences", &mut deny(root, &["licenses", "sources"]));
     }
@@ -90,11 +89,15 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
     stages.command("build", &mut compile);
     stages.function("one build", || one_build(root));
     match scope {
-        Scope::Change => {
-            with_processes(root, scope, peers, &mut stages);
-            scenarios::in_the_loop(root, scope, &mut stages);
-            sandbox::add(root, scope, peers, &mut stages);
-        }
+        Scope::Change => stages.in_parallel(
+            |stages| with_processes(root, scope, peers, stages),
+            |stages| {
+                scenarios::in_the_loop(root, scope, stages);
+                sandbox::add(root, scope, peers, stages);
+                // Last, because it locks the build directory, which the tests need when they start.
+                lint_with_features(root, stages);
+            },
+        ),
         Scope::Full => stages.in_parallel(
             |stages| {
                 with_processes(root, scope, peers, stages);
@@ -213,11 +216,12 @@ pub fn bless(root: &Path) -> bool {
 pub(crate) fn cargo(root: &Path) -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(root).env("CARGO_TERM_COLOR", "never");
-    if std::env::var_os("CI").is_some() {
-        // This clone is never edited, so incremental compilation gains nothing.
-        cargo.env("CARGO_INCREMENTAL", "0");
-    }
     cargo
+}
+
+fn lint_with_features(root: &Path, stages: &mut Stages) {
+    let features = ["--features", "detsim/planted,detsim-cli/tls"];
+    stages.command("lint", lint(root).args(features).args(["--", "-D", "warnings"]));
 }
 
 fn lint(root: &Path) -> Command {

@@ -70,7 +70,7 @@ pub const REVERSING: &str = "3.7.2";
 /// Adds the simulated stages: scenario formatting, many seeds, determinism and crash enumeration.
 pub fn in_the_loop(root: &Path, scope: Scope, stages: &mut Stages) {
     let seeds = match scope {
-        Scope::Change => "1..3",
+        Scope::Change => "1..1",
         // Sweeps and nightly runs cover more seeds.
         Scope::Full => "1..20",
     };

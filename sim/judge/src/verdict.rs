@@ -149,7 +149,7 @@ fn finding(deviation: &Deviation) -> Finding {
         Observed::ApplicationFailed => (FAILED, Severity::Safety, Vec::new()),
         Observed::ApplicationUnfinished => (UNFINISHED, Severity::Unmet, Vec::new()),
     };
-    debug_assert!(rules().any(|known| known == rule), "{rule:?} is not among the rules");
+    assert!(rules().any(|known| known == rule), "{rule:?} is not among the rules");
     let finding = Finding::without_evidence(rule, severity, what.clone(), *at);
     Finding { operations: operations.clone(), members, ..finding }
 }

@@ -116,7 +116,7 @@ fn receive(name: &str, to: &MemoryDisk) -> Result<Vec<MemberInfo>, String> {
     let (id, message) = (CallId(1), message.unwrap());
     let index = message.snapshot_index();
     let chunk = Chunk { bytes: from.read(DATABASE).unwrap().into(), is_last: true };
-    let mut worker = open(to, &config(CompatVersion::V3_5)).unwrap().database.unwrap();
+    let mut worker = open(to, &config(CompatVersion::V3_5)).unwrap().database;
     let done = worker.perform(DatabaseJob::Receive { id, message, chunk }).unwrap();
     let DatabaseDone::Received(_, state) = done else { panic!("{done:?}") };
     let members = state?.membership().members().cloned().collect();

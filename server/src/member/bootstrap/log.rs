@@ -11,7 +11,6 @@ use crate::config::{CompatVersion, Config};
 use crate::id::{ClusterId, MemberId};
 use crate::membership::MemberInfo;
 use crate::membership::{Identity, MemberChange};
-use crate::message::SnapshotMark;
 use crate::proto::raftpb::{ConfChange, ConfChangeType};
 use crate::proto::v2pb::Metadata;
 use crate::report::{Level, LogLine, Stop};

@@ -13,7 +13,6 @@ use crate::id::{MemberId, RequestId};
 use crate::member::part::Action;
 use crate::member::part::waiters::ProposalWaiter;
 use crate::member::persistence::DatabaseQueue;
-use crate::mvcc::Store;
 use crate::planted::{Defect, Planted};
 use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};

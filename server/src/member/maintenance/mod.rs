@@ -19,7 +19,6 @@ use self::transfer::Transfers;
 use super::io::{Output, Outputs};
 use crate::config::Config;
 use crate::membership::Identity;
-use crate::mvcc::Store;
 use crate::report::{Level, LogLine};
 use crate::state::Recovered;
 use crate::storage::database::SnapshotTask;

@@ -60,7 +60,6 @@ use crate::report::Stop;
 use crate::state::{Command, Forked, Proposal, Recovered, State};
 use crate::storage::database::DatabaseSize;
 use crate::storage::log::{EntryKind, HardState, LogEntry};
-use crate::storage::schema;
 use crate::storage::schema::DatabaseImage;
 use crate::time::{Monotonic, Now, Wall};
 
@@ -503,7 +502,10 @@ impl Server {
                 self.persistence.write_changes(&self.consensus, out);
             }
             self.cluster.publish.announce_ready(&self.state.membership, out);
-            debug_assert!(!self.consensus.has_ready(), "a step leaves nothing of raft's behind");
+            // Not in production, where the next step would process it.
+            if cfg!(any(test, feature = "planted")) {
+                assert!(!self.consensus.has_ready(), "a step processes all of raft's readies");
+            }
         }
         self.after_settling(now, out);
     }

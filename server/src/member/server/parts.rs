@@ -285,7 +285,6 @@ impl Server {
     ) {
         if let DatabaseAnswer::Defragmented(size) = answer {
             self.persistence.resized(size);
-            self.state.store.defragment();
         }
         let actions = self.maintenance.tasks.done(id, answer, &self.facts(now), out);
         self.perform_all(actions, now, out);

@@ -7,7 +7,6 @@ use super::put;
 use crate::api::ApiError;
 use crate::id::StreamId;
 use crate::member::io::{CallOptions, DialRefusal, Input, StreamKind, StreamMessage};
-use crate::message::SnapshotMark;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 

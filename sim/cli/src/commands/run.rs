@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use detsim_record::words::counted;
 use detsim_results::run_summary::json_line;
 
 use super::planted;
@@ -21,6 +22,9 @@ use detsim_campaign::{Usage, determinism, pool, time};
 /// The default seeds and time budget, sized for interactive use.
 const FEW: (Seeds, Duration) = (Seeds { first: 1, last: Some(5) }, Duration::from_secs(60));
 
+/// In a scenario's header comment, marks it as too slow for the default command.
+const SLOW: &str = "Slow:";
+
 /// What to run, and how.
 #[derive(Args, Debug)]
 pub struct Run {
@@ -28,6 +32,9 @@ pub struct Run {
     scenarios: Vec<String>,
     #[command(flatten)]
     how: RunArgs,
+    /// Run one seed of each scenario, and leave out the slow ones.
+    #[arg(skip)]
+    is_quick: bool,
 }
 
 /// How to run scenarios.
@@ -77,20 +84,22 @@ pub struct RunArgs {
 
 /// Runs the selected scenarios.
 pub(crate) fn run(command: Run) -> Result<u8, Usage> {
-    let Run { scenarios: selected, how } = command;
+    let Run { scenarios: selected, how, is_quick } = command;
     let mut scenarios = Library::find().select(&selected)?;
     let named = scenarios.len();
     if selected.is_empty() {
         // These are meant to fail; `detsim planted` runs them.
         scenarios.retain(|scenario| !scenario.name.starts_with("planted/"));
     }
+    let left_out = named - scenarios.len();
+    scenarios.retain(|it| !is_quick || !it.story.iter().any(|line| line.starts_with(SLOW)));
+    let slow = named - left_out - scenarios.len();
     if scenarios.is_empty() {
         return Err(Usage("the folder `scenarios` has nothing to run: name a scenario".to_owned()));
     }
-    let left_out = named - scenarios.len();
     let gate = Demands::of(&how.demands, &scenarios, &selected)?.less(&how.world.defects.file)?;
     let choice = Choice::of_each(&scenarios, false, &how.world)?;
-    let (seeds, budget) = how.extent();
+    let (seeds, budget) = if is_quick { (Seeds::one(1), None) } else { how.extent() };
     let series = scenarios.iter().map(|scenario| {
         // A plan reproduces its run only with its own seed. Override that only if the user named
         // both the plan and the seeds.
@@ -128,6 +137,10 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
             planted::COMMAND
         ));
     }
+    if slow > 0 {
+        let slow = counted(slow, "slow scenarios");
+        output.remark(format!("{slow} did not run; `detsim run` includes them"));
+    }
     if interrupt.is_requested() {
         output.remark("interrupted: some runs were not started".to_owned());
     } else if campaign.budget.is_some() && campaign.series.len() > 1 {
@@ -142,9 +155,10 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
 }
 
 impl Run {
-    /// Every scenario.
+    /// The default command: a quick run, unless the user gives seeds or a budget.
     pub fn all(how: RunArgs) -> Run {
-        Run { scenarios: Vec::new(), how }
+        let is_quick = !how.names_seeds() && how.budget.is_none();
+        Run { scenarios: Vec::new(), how, is_quick }
     }
 }
 

@@ -92,7 +92,7 @@ impl Report {
         evidence: Evidence,
         explanation: String,
     ) {
-        debug_assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);
+        assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);
         self.report.findings.push(Finding {
             checker: self.checker.name().to_owned(),
             rule: rule.to_owned(),
@@ -155,20 +155,13 @@ impl Report {
     /// Returns the report.
     pub fn finish(mut self) -> CheckReport {
         for (&(rule, exemption), &count) in &self.obligations {
-            debug_assert!(
-                self.has_rule(rule),
-                "{rule} is not among the rules of {:?}",
-                self.checker
-            );
+            assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);
             let counts: &mut Obligations =
                 self.report.obligations.entry(rule.to_owned()).or_default();
             match exemption.map(Exemption::definition) {
                 None => counts.checked = count,
                 Some(exemption) => {
-                    debug_assert!(
-                        exemption.rules.contains(&rule),
-                        "{exemption:?} is not for {rule}"
-                    );
+                    assert!(exemption.rules.contains(&rule), "{exemption:?} is not for {rule}");
                     counts.exempted.insert(exemption.name.to_owned(), count);
                 }
             }

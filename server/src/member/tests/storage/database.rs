@@ -228,7 +228,7 @@ impl Cluster {
         image: DatabaseImage,
     ) {
         let host = self.host_mut(member_index);
-        let database = host.database;
+        let database = &mut host.database;
         database.transfers += 1;
         let id = CallId(database.transfers);
         database.sent.insert(id, image);

@@ -12,6 +12,7 @@ use detsim_kernel::seed::Streams;
 use detsim_language::ast::{Action, Flag, Line, Named, StartAction, Statement, Target};
 use detsim_language::capability::Capability;
 use detsim_language::choices::Template;
+use detsim_language::value::Value;
 use detsim_language::{Problem, Script, SyntaxError, Vocabulary, did_you_mean, refuse_idle};
 
 use super::goals::GOALS;

@@ -122,7 +122,7 @@ fn timeouts_fit_the_links_and_recovery_fits_the_timeouts() {
         let round_us = 2 * timing.latency_us.1;
         assert!(timing.heartbeat_ms * 1_000 >= round_us, "seed {seed}");
         assert!(timing.election_ms >= 5 * timing.heartbeat_ms, "seed {seed}");
-        let recovery = timing.options("messages").duration("recovery").expect("it is set");
+        let recovery = timing.options().duration("recovery").expect("it is set");
         assert!(recovery >= RECOVERY + Duration::from_millis(timing.election_ms), "seed {seed}");
     }
 }

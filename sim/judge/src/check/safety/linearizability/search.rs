@@ -117,7 +117,7 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     fn new(items: &'a Items<'a>, model: Model, observed: Option<&'a Observed>) -> Search<'a> {
         let count = items.required.len();
-        debug_assert!(items.required.iter().all(|item| !matches!(item.claim, Claim::None)));
+        assert!(items.required.iter().all(|item| !matches!(item.claim, Claim::None)));
         let intervals = items.required.iter().map(|item| (item.invoked, item.returned));
         let mut by_due: Vec<usize> = (0..count).collect();
         by_due.sort_by_key(|&item| items.required[item].met.1);

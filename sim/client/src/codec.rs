@@ -25,7 +25,7 @@ pub enum Unreadable {
     #[error("a client cannot read its answer: {0}")]
     Message(#[from] DecodeError),
     /// It is a wrong answer to something that only a dialect sends.
-    #[error("a client's dialect is misunderstood: {0}")]
+    #[error("the server mishandled a protocol feature of `option dialects`: {0}")]
     Dialect(String),
 }
 

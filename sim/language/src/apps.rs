@@ -7,9 +7,13 @@ use super::value::{Parameter, ValueType, parameter};
 
 /// The parameters of `app`.
 pub const PARAMETERS: [Parameter; 3] = [
-    parameter("cmd", ValueType::Text, "the command, after any `NAME=VALUE` of its environment"),
-    parameter("files", ValueType::Text, "the files that it reads, separated by commas"),
-    parameter("restart", ValueType::Duration, "starts it again this long after it has exited"),
+    parameter(
+        "cmd",
+        ValueType::Text,
+        "the command line, which may begin with `NAME=VALUE` variables",
+    ),
+    parameter("files", ValueType::Text, "the files that the program reads, separated by commas"),
+    parameter("restart", ValueType::Duration, "restarts the program this long after it exits"),
 ];
 
 /// The variables of a command, beside those of hosts. The world replaces the last.

@@ -75,8 +75,8 @@ fn what_cannot_be_confined_is_refused() {
     let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = format!("listen-client-urls=http://{}", stranger.local_addr().unwrap());
     for (flag, why) in [
-        ("config-file=THEIRS/etcd.yaml", "the file replaces the flags"),
-        ("listen-metrics-urls=unix://THEIRS/socket", "a Unix socket is a file"),
+        ("config-file=THEIRS/etcd.yaml", "would override the flags"),
+        ("listen-metrics-urls=unix://THEIRS/socket", "a Unix socket could be"),
         ("log-outputs=file://THEIRS/log", "read it as a URL"),
         (&taken, "a program that this run has not started"),
     ] {

@@ -53,7 +53,7 @@ fn verdicts_are_right_on_simulated_members_and_on_etcd() {
             ("alarms/forced-cluster-compacts", (0, "passed")),
             ("status-is-no-read", (1, "linearizability/lost-write")),
             ("lease-lost", (1, "leases/expired-early")),
-            ("undecided/until", (6, "it was ended before `put k v`")),
+            ("undecided/until", (6, "the run was ended before `put k v`")),
             ("undecided/no-answer", (6, "no request succeeded")),
             ("undecided/no-check", (6, "nothing was tested")),
             ("undecided/idle-checker", (6, "`check watch` checked nothing")),

@@ -114,7 +114,7 @@ impl Output {
                 Err(Flaw::CutOff) if !is_whole => {}
                 Err(flaw) => {
                     // The reason comes first, because reports shorten the message.
-                    let why = format!("has written a bad claim ({flaw}): `{}`", cut(line, 200));
+                    let why = format!("wrote a malformed assertion ({flaw}): `{}`", cut(line, 200));
                     events.extend(self.fail(why));
                 }
             }

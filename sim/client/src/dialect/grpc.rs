@@ -206,7 +206,7 @@ impl Habits {
             ChannelEvent::Message { stream, message, .. } if is_health(stream) => {
                 let last = self.health.replace((*stream, message.clone()));
                 if last.is_some_and(|it| it.1 == message) {
-                    return Err("a watch of health repeats a status".to_owned());
+                    return Err("a gRPC health watch got the same status twice in a row".to_owned());
                 }
                 check_health(message)?;
             }

@@ -19,8 +19,12 @@ const HALF_OPEN: ActiveFault = ActiveFault::instant(FaultKind::HalfOpen, BROKEN)
 
 pub const KIND: Kind = Kind { nemeses: NEMESES, ..Kind::DEFAULT };
 
-const DIRECTION: Parameter =
-    choice("direction", DIRECTIONS, "in,out", "in: only the member is notified; out: it is not");
+const DIRECTION: Parameter = choice(
+    "direction",
+    DIRECTIONS,
+    "in,out",
+    "which end learns of the drop: the member (`in`) or the other end (`out`)",
+);
 
 const NEMESES: &[Nemesis] = &[
     Nemesis::new("reset", "a member's connections to its peers or its clients are reset")

@@ -35,10 +35,15 @@ const AT: Parameter = choice(
     "at",
     CRASH_TRIGGER_WORDS,
     "write,sync,name",
-    "the event that triggers the kill; a world without message classes uses `disk` for those",
+    "the event that triggers the kill; where detsim cannot decode peer traffic, message events are \
+     replaced by `disk`",
 );
-const COUNT: Parameter =
-    parameter("count", Count, "10", "the kill comes at a random one of this many next events");
+const COUNT: Parameter = parameter(
+    "count",
+    Count,
+    "10",
+    "the kill comes at the Nth such event; N is random, up to this",
+);
 
 const NEMESES: &[Nemesis] = &[
     Nemesis::new("kill-at", "a process is killed at a disk operation or a message")

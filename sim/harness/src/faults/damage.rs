@@ -55,11 +55,14 @@ const NEMESES: &[Nemesis] = &[
         "a bit flips in the logs of at most a minority, which must refuse to start",
     )
     .draws(Aim::Expendable, |it| while_down(DiskFault::Rot, it)),
-    Nemesis::new("roll-back", "the disks of at most a minority are rolled back; it stays down")
-        .draws(Aim::Expendable, |it| {
-            let [save, back] = [DiskFault::Remember, DiskFault::RollBack].map(|step| it.disk(step));
-            vec![(NOW, save), (it.lasts, Action::Kill(it.targets())), (it.lasts, back)]
-        }),
+    Nemesis::new(
+        "roll-back",
+        "at most a minority of members have their disks rolled back, and stay down",
+    )
+    .draws(Aim::Expendable, |it| {
+        let [save, back] = [DiskFault::Remember, DiskFault::RollBack].map(|step| it.disk(step));
+        vec![(NOW, save), (it.lasts, Action::Kill(it.targets())), (it.lasts, back)]
+    }),
     Nemesis::new("lost-files", "at most a minority loses files of its log, and stays down")
         .takes(&[TARGETS, LOST, EVERY, FOR])
         .draws(Aim::Expendable, |it| {

@@ -43,7 +43,7 @@ const ABOUT: Parameter = choice(
     "about",
     &["syncs", "names", "lost-write", "misdirected-write"],
     "syncs,names,lost-write,misdirected-write",
-    "what is not durable: file syncs, directory syncs (`names`), or one write",
+    "what the disk falsely reports as durable: file syncs, directory syncs (`names`), or one write",
 );
 
 const NEMESES: &[Nemesis] = &[

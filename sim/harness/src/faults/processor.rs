@@ -19,7 +19,7 @@ const SLOW: ActiveFault = ActiveFault::lasting(FaultKind::Processor, &[FaultEffe
 
 pub const KIND: Kind = Kind { nemeses: &[SLOW_PROCESSOR], heal, ..Kind::DEFAULT };
 
-const SLOW_PROCESSOR: Nemesis = Nemesis::new("slow-processor", "each step of a member is slow")
+const SLOW_PROCESSOR: Nemesis = Nemesis::new("slow-processor", "a member's CPU is slowed down")
     .takes(&[TARGETS, parameter("step", Span, "500us..5ms", "duration of each step"), EVERY, FOR])
     .needs(&[Capability::SlowProcessors])
     .draws(Aim::Members, |it| {

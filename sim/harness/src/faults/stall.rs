@@ -35,10 +35,31 @@ const SITES: &[&str] = &["all", "call-sites", "functions"];
 const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server are delayed")
     .takes(&[
         Parameter { default: "one,all", ..TARGETS },
-        choice("sites", SITES, "all,call-sites,functions", "the places at which threads stall"),
-        parameter("sample", Count, "", "one place in this many is used: 10, or 30 for functions"),
-        parameter("one-in", Count, "", "one visit in this many stalls: 4, or 300 for `all`"),
-        parameter("longest", ValueType::Duration, "", "longest stall: 5ms, or 20ms for functions"),
+        choice(
+            "sites",
+            SITES,
+            "all,call-sites,functions",
+            "the code locations at which threads can stall",
+        ),
+        parameter(
+            "sample",
+            Count,
+            "",
+            "one code location in this many can stall (default: 10, or 30 for `sites=functions`)",
+        ),
+        parameter(
+            "one-in",
+            Count,
+            "",
+            "a thread stalls once in this many passes through such a location (default: 4, or 300 \
+             for `sites=all`)",
+        ),
+        parameter(
+            "longest",
+            ValueType::Duration,
+            "",
+            "longest stall (default: 5ms, or 20ms for `sites=functions`)",
+        ),
         Parameter { default: "10ms..500ms", ..EVERY },
         Parameter { default: "3s..15s", ..FOR },
     ])

@@ -107,7 +107,7 @@ fn leader_revision(runner: &Runner<'_>, contender: &Contender) -> Result<i64, St
         _ => None,
     });
     let lease = contender.lease;
-    won.ok_or_else(|| Stop::Impossible(format!("no campaign of lease {lease} has been won")))
+    won.ok_or_else(|| Stop::Impossible(format!("lease {lease} has not won this election")))
 }
 
 /// Resolves an alarm's member to its id.

@@ -93,8 +93,7 @@ fn record(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunR
     };
     if let (Some(Stop::Ended), Some(until)) = (&stop, options.until()) {
         let rest = setup.script.statements().nth(executed).map(|(_, statement)| statement);
-        let why =
-            format!("was not carried out to its end: the run is `until={}`", show_duration(until));
+        let why = format!("did not finish: `until={}` ended the run", show_duration(until));
         rest.into_iter().for_each(|rest| runner.omissions.leave_out(rest, &why));
     }
     let head = Head { scenario: setup.scenario, seed: setup.seed, options: &options };
@@ -107,7 +106,9 @@ fn record(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunR
     let plan = plan.finish(setup.script, &head, rest);
     let policy = policy::of(setup.script, executed, &options);
     let stop = stop.map(|stop| match (stop, dropped(setup.script, rest)) {
-        (Stop::Ended, Some(it)) => Stop::CutShort(format!("it was ended before `{it}` was done")),
+        (Stop::Ended, Some(it)) => {
+            Stop::CutShort(format!("the run was ended before `{it}` was done"))
+        }
         (stop, _) => stop,
     });
     let ending = shut_down(&mut runner, stop, rest, &policy);

@@ -36,8 +36,8 @@ pub const OPTIONS: &[Parameter] = &[
         name: "patient-timeout",
         kind: ValueType::Duration,
         default: "",
-        meaning: "the timeout of a quarter of the workloads' clients, so that a request that hangs \
-                  is still awaited when its answer is due",
+        meaning: "a longer request timeout for a quarter of the workloads' clients. A hung request \
+                  can be reported only if its client has not given up",
     },
     Parameter {
         name: "latency",
@@ -56,8 +56,8 @@ pub const OPTIONS: &[Parameter] = &[
         name: "wire",
         kind: ValueType::Words(&["drawn", "messages", "bytes"]),
         default: "drawn",
-        meaning: "what links carry: typed messages, or encoded bytes in arbitrary chunks; one \
-                  seed in sixteen draws bytes",
+        meaning: "whether the simulated network carries whole messages or encoded bytes in \
+                  arbitrary chunks. With `drawn`, one seed in sixteen uses bytes",
     },
     Parameter {
         name: "gateway",
@@ -119,15 +119,17 @@ pub const OPTIONS: &[Parameter] = &[
         name: "follower-reads",
         kind: ValueType::Words(&["heartbeat", "direct"]),
         default: "heartbeat",
-        meaning: "how a leader confirms a follower's read: by a round of heartbeats, as etcd does, or \
-                  directly where the two are a quorum, as a detcd process does",
+        meaning: "how a leader confirms a follower's linearizable read. etcd uses a round of \
+                  heartbeats. A detcd process skips it if the leader and that follower form a \
+                  quorum",
     },
     Parameter {
         name: "read-rounds",
         kind: ValueType::Words(&["eager", "thrifty"]),
         default: "eager",
-        meaning: "whether a busy member confirms reads at once and with all followers, as etcd does, \
-                  or in larger batches and with the fastest quorum first, as a detcd process does",
+        meaning: "how a busy leader confirms linearizable reads. etcd asks all followers \
+                  immediately. A detcd process collects larger batches and asks the fastest quorum \
+                  first",
     },
     Parameter {
         name: "planted",
@@ -146,28 +148,29 @@ pub const OPTIONS: &[Parameter] = &[
         name: "linger",
         kind: ValueType::Duration,
         default: "",
-        meaning: "`converge` ends once the cluster has served for this long without a failed \
-                  request or a change of leader, instead of going on until recovery is due",
+        meaning: "`converge` ends early once the cluster has served for this long without a failed \
+                  request or a change of leader. If unset, it runs until the recovery deadline",
     },
     Parameter {
         name: "without-exemption",
         kind: ValueType::Words(Exemption::NAMES),
         default: "",
-        meaning: "check what these exemptions would waive; `detsim list exemptions` describes them",
+        meaning: "turns off these exemptions, which are cases that the checkers normally excuse; \
+                  see `detsim list exemptions`",
     },
     Parameter {
         name: "reproduce",
         kind: ValueType::Text,
         default: "",
-        meaning: "known defects of etcd that are neither avoided nor accepted: `14370,18667`, or \
-                  `all`",
+        meaning: "known etcd bugs that the run may trigger and fail on, instead of avoiding or \
+                  tolerating them: `14370,18667`, or `all`",
     },
     Parameter {
         name: "accept",
         kind: ValueType::Text,
         default: "",
-        meaning: "known defects of etcd whose findings do not fail the run: `15247,20418`; \
-                  `unfixed` stands for those that no patch of the server's minor version fixes",
+        meaning: "known etcd bugs that do not fail the run: `15247,20418`. `unfixed` means all \
+                  that no patch release of the server's minor version fixes",
     },
     Parameter {
         name: "until",

@@ -167,7 +167,7 @@ pub fn do_asked(runner: &mut Runner<'_>, action: &Action) -> Result<(), Stop> {
     let is_repair = matches!(action, Action::Heal(_) | Action::Start(_) | Action::Resume(_));
     let why = match now < runner.schedule.ends {
         true if do_fault(runner, now, action, given)? || is_repair => return Ok(()),
-        true => "which found nobody to act on",
+        true => "which had no eligible target",
         false => "while the scenario was not in a `run`",
     };
     Err(runner.unmet("possible", format!("the application asked for `{asked}`, {why}")))

@@ -46,7 +46,7 @@ pub const ENTRY: Entry = Entry {
             name: "idle",
             kind: ValueType::Span,
             default: "1s..5s",
-            meaning: "how long a worker rests now and then, while its token ages",
+            meaning: "length of a client's occasional pauses, in which its auth token may expire",
         },
     ],
 };

@@ -15,8 +15,8 @@ pub(super) const PADDING: Parameter = Parameter {
     name: "padding",
     kind: ValueType::Size,
     default: "0",
-    meaning: "bytes by which all values together are padded to their size, in equal shares for \
-              the clients, after which values are short; 0 for no limit",
+    meaning: "total bytes of padding for values, split equally among the clients. A client that \
+              has used its share writes short values. 0 means no limit",
 };
 
 /// Generates one slot's unique values and lease ids.

@@ -81,7 +81,7 @@ syntax! {
     Action::Clock(targets, fault) = ["clock" {targets: TARGETS} {fault: CLOCK_FAULT}],
         needs [ClockFaults];
 
-    "processor n1 step=2ms": "slows a member's CPU, so that each of its steps takes this long"
+    "processor n1 step=2ms": "slows a member's CPU, so that handling each input takes this long"
     Action::Processor(targets, step) =
         ["processor" {targets: TARGETS} {step: Set("step", DURATION)}],
         needs (!step.is_zero()).then_some(SlowProcessors);

@@ -46,7 +46,7 @@ syntax! {
     "expect finding linearizability": "the run passes only if this checker or rule has a finding"
     Expect::Finding(what) = ["finding" {what: FINDING}];
 
-    "expect checked \"tokens of locks\"": "a checker must report that it has checked these"
+    "expect checked \"tokens of locks\"": "a checker must list this item among those it checked"
     Expect::Checked(what) = ["checked" {what: Word("what a checker has checked", TEXT.1, TEXT.2)}];
 
     "expect p99 put < 20ms": "limits latency; `outage`, `errors` and `throughput` work alike"

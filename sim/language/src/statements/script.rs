@@ -27,7 +27,7 @@ syntax! {
     "seed 7": "sets the seed of the run; every plan has this line"
     Statement::Seed(seed) = ["seed" {seed: NUMBER}], place Setup;
 
-    "from 7.3s draw 5 of=network": "gives the network other random numbers from that time on"
+    "from 7.3s draw 5 of=network": "reseeds the network's random choices from that time on"
     Statement::From(Branch { at, number, of }) =
         ["from" {at: DURATION} "draw" {number: NUMBER} {of: SOURCES}],
         place AboveCluster, needs [VirtualTime];

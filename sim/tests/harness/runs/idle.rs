@@ -26,7 +26,7 @@ fn a_fault_or_an_expectation_that_finds_nobody_is_unmet() {
         ("pause n1\nstart n1", "n1 is paused"),
         ("cut n1 | rest", "there is no link between its sides"),
         ("defragment-offline n1", "n1 runs"),
-        ("resign e lease=7", "no campaign of lease 7 has been won"),
+        ("resign e lease=7", "lease 7 has not won this election"),
     ] {
         let record = simulate(&format!("cluster n1\nstart n1\nput k v\n{statements}\n"));
         assert_eq!(record.verdict, Verdict::Unmet, "{statements}");

@@ -25,12 +25,14 @@ pub fn check(flags: &Flags) -> Result<(), WorldError> {
     for flag @ (name, value) in flags {
         let why = match name.as_str() {
             "config-file" if !value.is_empty() => {
-                "the file replaces the flags that keep the member on its own disk"
+                "a config file would override the flags that confine the member to its directory"
             }
             LOG_OUTPUTS if value.contains([':', '%', '?', '#']) => {
-                "the member would read it as a URL, which may lead off its own disk"
+                "the member would read it as a URL, which may point outside its directory"
             }
-            _ if urls(flag).any(is_socket) => "a Unix socket is a file of this machine",
+            _ if urls(flag).any(is_socket) => {
+                "a Unix socket could be outside the member's directory"
+            }
             _ => continue,
         };
         let what = format!("pass on `{name}={value}`: {why}");
@@ -95,7 +97,7 @@ impl ProcessWorld {
         match self.members.iter().find_map(|member| member.host.find_link()) {
             None => Ok(()),
             Some(link) => Err(WorldError::Harness(format!(
-                "{} is a symbolic link, which may lead off the member's own disk",
+                "{} is a symbolic link, which may point outside the member's directory",
                 link.display()
             ))),
         }

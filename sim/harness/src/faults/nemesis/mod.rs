@@ -39,7 +39,7 @@ pub const TARGETS: Parameter = choice(
     "targets",
     &["one", "leader", "follower", "minority", "majority", "all", "app"],
     "one",
-    "the members that a fault hits; each fault draws one of the words",
+    "the members that a fault hits; each fault picks one of the listed values at random",
 );
 /// The parameters of most nemeses.
 const USUAL_PARAMETERS: &[Parameter] = &[TARGETS, EVERY, FOR];

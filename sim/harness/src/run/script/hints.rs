@@ -24,7 +24,10 @@ pub const HINTS: [(&str, &str); 8] = [
         "not supported for learner",
         "a learner serves `get k serializable` and `status`, and nothing else",
     ),
-    ("too many requests", "more is committed than the member has applied: lower the request rate"),
+    (
+        "too many requests",
+        "the member is too far behind in applying committed entries: lower the request rate",
+    ),
     ("not capable", "the members have not agreed on a version yet: `expect all ready` before this"),
 ];
 

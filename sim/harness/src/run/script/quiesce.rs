@@ -105,7 +105,7 @@ pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
 /// The survivors of each cluster that must make progress now, or why none must.
 fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String> {
     if runner.world.simulation().is_none() {
-        return Err("a real-time world waits for recovery only in `converge`".to_owned());
+        return Err("outside a simulation, recovery is checked only by `converge`".to_owned());
     }
     if runner.cluster.was_disturbed && runner.history.healed.is_none() {
         return Err("a fault was not healed".to_owned());
@@ -213,10 +213,9 @@ pub fn await_service(
                 // The rules decide whether the member had to know the token.
                 Outcome::Fail(text) if text.contains(LOGGED_OUT) => {}
                 ref outcome @ Outcome::Fail(ref text) if text == CORRUPT || is_denial(outcome) => {
-                    runner
-                        .execution
-                        .limits
-                        .push(format!("recovery: its probe is refused with {text:?}"));
+                    runner.execution.limits.push(format!(
+                        "recovery: the request that tests it was refused with {text:?}"
+                    ));
                     return Ok(false);
                 }
                 Outcome::Fail(_) | Outcome::Unknown(_) => unanswered = Some(member),
@@ -296,7 +295,7 @@ fn await_expiries(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> 
             outcome => is_denial(&outcome),
         };
         if !is_over && is_last && has_corrupt_alarm(runner, member)? {
-            let what = "leases: whether they expire, since a CORRUPT alarm forbids revokes";
+            let what = "lease expiry: a CORRUPT alarm prevents leases from being revoked";
             runner.execution.limits.push(what.to_owned());
             return Ok(());
         }

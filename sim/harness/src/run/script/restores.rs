@@ -123,8 +123,8 @@ fn restore_host(
             Err(exit) => {
                 let name = &runner.cluster[member].name;
                 let what = format!(
-                    "on {name}, where a restore was killed, another fails with {:?}, and not \
-                     because something is there",
+                    "a restore on {name} was killed, and its retry failed with {:?}; only a 'not \
+                     empty' error is expected",
                     exit.reason
                 );
                 return Err(runner.observe(Observed::RestoreFailedAgain(member), what));

@@ -48,28 +48,29 @@ const WAIT_TIMEOUT: Parameter = Parameter {
     name: "patience",
     kind: ValueType::Span,
     default: "3s..15s",
-    meaning: "how long a client watches for its turn before it gives up",
+    meaning: "how long a client waits for a lock or for leadership before it gives up",
 };
 const CARELESS: Parameter = Parameter {
     name: "careless",
     kind: ValueType::Percent,
     default: "15%",
-    meaning: "share of sessions that are not kept alive while their holders continue",
+    meaning: "share of sessions whose client stops renewing the lease but keeps working",
 };
 
 const SERVICE: Parameter = Parameter {
     name: "service",
     kind: ValueType::Percent,
     default: "0%",
-    meaning: "share of sessions that call the member's service instead of following the recipe",
+    meaning: "share of sessions that use etcd's Lock or Election API instead of the client-side \
+              algorithm",
 };
 
 /// The parameters of `lock`.
 pub const LOCK: Entry = Entry {
     name: "lock",
     needs: &[],
-    meaning: "clients take locks by etcd's recipe and write to what they guard, with and without a \
-              fence",
+    meaning: "clients take etcd locks and write to the keys that these protect, with and without \
+              fencing",
     parameters: &[
         CLIENTS,
         Parameter {

@@ -87,13 +87,13 @@ pub const ENTRY: Entry = Entry {
             name: "candidates",
             kind: ValueType::Count,
             default: "2",
-            meaning: "clients that elect a leader by a record",
+            meaning: "clients that compete in Kubernetes-style leader election",
         },
         Parameter {
             name: "ttl",
             kind: ValueType::Span,
             default: "4s..10s",
-            meaning: "how long events live, in whole seconds",
+            meaning: "TTL of Kubernetes Event objects, in whole seconds",
         },
         Parameter {
             name: "prefix",

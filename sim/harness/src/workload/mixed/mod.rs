@@ -61,7 +61,7 @@ pub const ENTRY: Entry = Entry {
             name: "writes",
             kind: ValueType::Words(&["prefix", ANYWHERE]),
             default: "prefix",
-            meaning: "whether it also overwrites and deletes keys without its prefix",
+            meaning: "whether the workload also overwrites and deletes keys outside its prefix",
         },
         Parameter {
             name: "value",
@@ -92,7 +92,7 @@ pub const ENTRY: Entry = Entry {
             name: "deletes",
             kind: ValueType::Percent,
             default: "0%",
-            meaning: "share of operations that delete, in addition to writes that do",
+            meaning: "share of operations that are deletes; ordinary writes may also delete keys",
         },
         Parameter {
             name: "streams",
@@ -110,7 +110,8 @@ pub const ENTRY: Entry = Entry {
             name: "avoid",
             kind: ValueType::Words(avoid::WORDS),
             default: "nothing",
-            meaning: "requests that are left out; against etcd those that it is known to answer wrongly",
+            meaning: "kinds of request that are never sent; on real etcd, those that trigger known \
+                      bugs",
         },
     ],
 };

@@ -37,7 +37,7 @@ pub const ENTRY: Entry = Entry {
             name: "elements",
             kind: ValueType::Count,
             default: "100",
-            meaning: "elements of a set before the next one begins",
+            meaning: "how many elements are added to a set before a new set is started",
         },
         Parameter {
             name: "reads",
@@ -55,7 +55,8 @@ pub const ENTRY: Entry = Entry {
             name: "as",
             kind: ValueType::Words(&["keys", "list"]),
             default: "keys,list",
-            meaning: "what sets are, in turn: a key for each element, or one list",
+            meaning: "how a set is stored: one key per element, or one key with a list; sets \
+                      alternate between the listed forms",
         },
     ],
 };

@@ -71,7 +71,7 @@ pub const APPEND: Entry = Entry {
             name: "appends",
             kind: ValueType::Count,
             default: "32",
-            meaning: "attempts to append to a key before it makes room for a new one",
+            meaning: "append attempts on a key before a new key replaces it",
         },
     ],
 };

@@ -36,7 +36,7 @@ pub const ENTRY: Entry = Entry {
             name: "watchers",
             kind: ValueType::Count,
             default: "4",
-            meaning: "clients that watch, each one watch after another",
+            meaning: "number of watching clients; each has one watch open at a time",
         },
         Parameter {
             name: "rate",
@@ -61,14 +61,15 @@ pub const ENTRY: Entry = Entry {
             name: "large",
             kind: ValueType::Size,
             default: "8KB",
-            meaning: "bytes of the largest values, which one write in sixteen has",
+            meaning: "size of large values; one write in sixteen is large",
         },
         PADDING,
         Parameter {
             name: "open",
             kind: ValueType::Span,
             default: "200ms..3s",
-            meaning: "how long a watch is open, one in eight four times as long",
+            meaning: "how long a watch stays open; one watch in eight stays open four times as \
+                      long",
         },
         Parameter {
             name: "slow",
@@ -92,7 +93,7 @@ pub const ENTRY: Entry = Entry {
             name: "shared",
             kind: ValueType::Percent,
             default: "30%",
-            meaning: "share of the other watches that are multiplexed, on two streams per member",
+            meaning: "share of fast watches that are multiplexed, on two streams per member",
         },
         Parameter {
             name: "slow-shared",
@@ -104,7 +105,8 @@ pub const ENTRY: Entry = Entry {
             name: "slow-beside",
             kind: ValueType::Percent,
             default: "0%",
-            meaning: "share of the other slow watches that are multiplexed with fast ones",
+            meaning: "share of slow watches that share a stream with fast ones, among those not \
+                      chosen by `slow-shared`",
         },
         Parameter {
             name: "require-leader",
@@ -127,7 +129,8 @@ pub const ENTRY: Entry = Entry {
                 "negative-revision",
             ]),
             default: "nothing",
-            meaning: "what no watch asks for; against etcd what it is known to answer wrongly",
+            meaning: "watch features that are never used; on real etcd, those that trigger known \
+                      bugs",
         },
     ],
 };

@@ -59,7 +59,7 @@ fn a_wrong_action_is_named() {
     for (action, why) in [
         ("kill n9", "cannot inject `kill n9`: "),
         ("run 1s", "cannot inject `run 1s`: "),
-        ("kill follower", "`kill follower`, which found nobody to act on"),
+        ("kill follower", "`kill follower`, which had no eligible target"),
     ] {
         let text = failure(async |cluster| Ok(cluster.inject(action)?));
         assert!(text.contains(why), "{text}");

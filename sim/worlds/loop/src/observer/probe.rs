@@ -24,7 +24,10 @@ const SAMPLED: u64 = 1_024;
 
 /// A step has done too much.
 #[derive(Debug, Error)]
-#[error("a step spent {0} units of its budget of {STEP_BUDGET}")]
+#[error(
+    "detcd did too much work while handling one input: {0} units, over the limit of \
+         {STEP_BUDGET}"
+)]
 pub struct Overrun(u64);
 
 /// What a process's disk workers hold, and have done.

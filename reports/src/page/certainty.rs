@@ -47,7 +47,7 @@ fn plot(found: &Certainty) -> Markup {
     });
     let quarters = (0..=4).map(|quarter| ended / 4 * quarter);
     Plot {
-        label: "share of failing branches, by branch time",
+        label: "share of reruns that fail, by time of reseeding",
         x_labels: quarters.map(|at| (position(at), format!("{} s", seconds(at, 1)))).collect(),
         y_labels: [(0.0, "0 %"), (0.5, "50 %"), (1.0, "100 %")]
             .map(|(position, label)| (position, label.to_owned()))

@@ -40,7 +40,9 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
     let at = |odds: BranchOutcomes| format!("{} s", seconds(odds.at, 3));
     let find = |at: u64| certainty.moments.iter().find(|odds| odds.at == at).copied();
     let Some(from) = certainty.certain_from().and_then(find) else {
-        return vec!["The failure was never certain: the last events decided it.".into()];
+        return vec![
+            "The failure was never certain: it depended on the last events of the run.".into(),
+        ];
     };
     if from.runs < BRANCHES_MIN {
         return vec![format!(

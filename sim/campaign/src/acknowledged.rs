@@ -90,7 +90,9 @@ impl Acknowledgements {
                     "is resolved; remove the line, or it will hide the failure's return".to_owned()
                 }
                 Some(FailureStatus::Untested) => {
-                    "names a scenario that did not run; remove the line if it is gone".to_owned()
+                    "names a scenario that did not run; remove the line if the scenario was \
+                     deleted"
+                        .to_owned()
                 }
                 Some(_) => return None,
                 None => {

@@ -127,7 +127,7 @@ impl AutoShrinkArgs {
         let loaded = Loaded { name: run.scenario.clone(), ..plan };
         let record = run_in(workers.choice, &loaded, run.seed);
         if run_summary::signature(&record) != run.signature {
-            return Err(Usage("replaying its plan did not reproduce the failure".to_owned()));
+            return Err(Usage("replaying the run did not reproduce the failure".to_owned()));
         }
         let shrunk = shrink_run(&loaded, record, self.shrink, workers)?;
         let unfinished = if shrunk.is_unfinished { " or less (shrinking timed out)" } else { "" };

@@ -1,4 +1,5 @@
-//! Tests of flags and tools against the etcd releases installed on this machine.
+//! Tests that a scenario's flags are translated into the flags that each etcd release accepts.
+//! Tests that need a release are skipped unless it is installed on this machine.
 
 use std::path::Path;
 

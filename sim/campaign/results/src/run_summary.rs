@@ -244,7 +244,10 @@ impl RunSummary {
         let own = RunSummary { also: Vec::new(), ..self.clone() };
         let others = self.also.iter().map(|signature| RunSummary {
             signature: signature.clone(),
-            explanation: format!("It was violated in a run that also has {}.", self.failure()),
+            explanation: format!(
+                "This failure occurred in a run whose main failure is {}.",
+                self.failure()
+            ),
             small: None,
             ..own.clone()
         });

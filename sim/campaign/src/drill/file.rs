@@ -105,8 +105,9 @@ fn integrity(file: &[u8], metas: MetaPages) -> Result<Integrity, Flaw> {
 fn wrapper(file: &[u8]) -> Option<Flaw> {
     let has = |at: usize, magic| file.get(at..).is_some_and(|rest| rest.starts_with(magic));
     let (_, _, kind, format, tool) = WRAPPERS.iter().find(|(at, magic, ..)| has(*at, magic))?;
-    let advice =
-        format!("etcdutl cannot read it either. Run `{tool}` on it, and drill the result.");
+    let advice = format!(
+        "etcdutl cannot read it either. Run `{tool}` on it, and pass the result to `detsim drill`."
+    );
     Some(Flaw { kind, what: (*format).to_owned(), advice })
 }
 

@@ -170,7 +170,9 @@ fn require_known(names: &str, choice: &Choice, generates: bool) -> Result<(), Us
     let unknown = names.split(',').find(|name| *name != Options::ALL && !known.contains(name));
     let what = match unknown {
         _ if !generates => {
-            "it applies to generated scenarios; files use `option reproduce=`".into()
+            "this flag applies only to generated scenarios; in a scenario file, use `option \
+             reproduce=`"
+                .into()
         }
         _ if known.is_empty() => "only releases of etcd have known defects".to_owned(),
         Some(name) => format!("expected all, {}; found `{name}`", Vec::from_iter(known).join(", ")),

@@ -95,7 +95,7 @@ pub const DEFECTS: &[Defect] = &[
         what: "a leader that was paused, or whose disk stalled, revokes leases which its successor \
                keeps (etcd-io/etcd#15247)",
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
-        fix: "#17465 and #17425, only for leaders whose clock has not ticked again",
+        fix: "#17465 and #17425, only for leaders whose raft timer has not ticked again",
         workaround: None,
         symptoms: &["leases/expired-early"],
         evidence: |it| it.leader_was_replaced_during_the_lease(),
@@ -149,7 +149,7 @@ pub const DEFECTS: &[Defect] = &[
     },
     Defect {
         name: "18667",
-        what: "members apply a transaction differently if it writes and holds a range at a \
+        what: "members apply a transaction differently if it writes and also reads at a \
                compacted or future revision (etcd-io/etcd#18667)",
         releases: &[unfixed(4), unfixed(5), unfixed(6)],
         fix: "#21432",

@@ -85,8 +85,9 @@ impl Convention {
                  serializable. Elle accepts it if the test asks for the weaker model"
             }
             Convention::FinalRead => {
-                "the last read is right, if duplicates are ignored. Jepsen's `set` checker asks \
-                 no more, and `set-full` allows stale reads without `:linearizable? true`"
+                "the final read of the set is correct if duplicates are ignored. Jepsen's `set` \
+                 checker requires only that, and `set-full` allows stale reads without \
+                 `:linearizable? true`"
             }
         };
         text.to_owned()

@@ -36,7 +36,11 @@ fn a_cluster_restored_from_a_real_etcd_snapshot_is_fully_checked() {
     let record = ran("", SAVED, lines);
     assert_eq!(record.verdict, Verdict::Passed, "{:?} {}", record.findings, record.reason);
     let is_checked = |what: &str| record.checked.iter().any(|line| line.contains(what));
-    assert!(is_checked("full states compared with the model's"), "{:?}", record.checked);
+    assert!(
+        is_checked("members' full states compared with a reference model"),
+        "{:?}",
+        record.checked
+    );
     assert!(is_checked("linearizable in the order of the raft log, in restored cluster 1"));
 }
 

@@ -67,11 +67,15 @@ pub const GOALS: &[Goal] = &[
     goal("leader-stepped-down", "a leader stepped down without seeing a later term", stepped_down),
     goal("hung-leader-replaced", "a leader whose disk hung was replaced", hung_leader)
         .needing(&[Capability::DiskFaults]),
-    goal("entries-overwritten", "a member dropped entries for a new leader's", overwritten)
-        .inside(),
+    goal(
+        "entries-overwritten",
+        "a new leader overwrote entries in a member's raft log",
+        overwritten,
+    )
+    .inside(),
     goal("power-loss-of-all", "all members lost their power at once", power_loss_of_all)
         .needing(&[Capability::PowerLoss]),
-    goal("entries-lost-at-restart", "a member came back with fewer entries", lost_at_restart)
+    goal("entries-lost-at-restart", "a member restarted with a shorter raft log", lost_at_restart)
         .inside(),
     goal("torn-tail-repaired", "a member truncated the torn tail of its log", torn_tail).inside(),
     goal("log-applied-again", "a member that restarted applied entries again", applied_again)
@@ -125,17 +129,25 @@ pub const GOALS: &[Goal] = &[
     goal("write-race", "two clients wrote a key at the same time", write_race),
     goal(
         "transfer-abandoned",
-        "the transfer of a database broke off at its receiver",
+        "a member received only part of a raft snapshot",
         subjects::transfer_abandoned,
     )
     .inside(),
-    goal("round-lingered", "a round of reads waited for more readers", subjects::round_lingered)
-        .inside(),
-    goal("posts-only", "a follower without streams kept up by posts", subjects::posts_only)
-        .inside(),
+    goal(
+        "round-lingered",
+        "a member delayed a ReadIndex request to batch more reads",
+        subjects::round_lingered,
+    )
+    .inside(),
+    goal(
+        "posts-only",
+        "a follower without raft streams kept up through HTTP POSTs",
+        subjects::posts_only,
+    )
+    .inside(),
     goal(
         "append-window-full",
-        "a leader had as many appends in flight as it may",
+        "a leader reached its limit of in-flight appends to a follower",
         subjects::window_full,
     )
     .inside(),
@@ -148,7 +160,7 @@ pub const GOALS: &[Goal] = &[
     goal("single-voter-left", "removals left one voter", subjects::single_voter_left).inside(),
     goal(
         "unsafe-change-refused",
-        "a membership change was refused for the quorum's sake",
+        "a membership change was refused because it would endanger the quorum",
         subjects::unsafe_change_refused,
     ),
     goal(
@@ -171,7 +183,7 @@ pub const GOALS: &[Goal] = &[
     .inside(),
     goal(
         "lease-checkpointed",
-        "a leader logged the remaining TTL of leases",
+        "a leader checkpointed the remaining TTL of leases",
         subjects::lease_checkpointed,
     )
     .inside(),
@@ -184,8 +196,12 @@ pub const GOALS: &[Goal] = &[
         subjects::request_outdated,
     )
     .inside(),
-    goal("right-revoked", "a user lost a role, or a role a grant", subjects::right_revoked)
-        .inside(),
+    goal(
+        "right-revoked",
+        "a user lost a role, or a role lost a permission",
+        subjects::right_revoked,
+    )
+    .inside(),
     goal(
         "lock-handed-over",
         "a call of the lock or election service waited for a release",
@@ -207,13 +223,17 @@ pub const GOALS: &[Goal] = &[
     goal("downgrade-refused", "a downgrade was refused", subjects::downgrade_refused).inside(),
     goal("downgraded", "a downgrade was enabled, and members were restarted", subjects::downgraded)
         .inside(),
-    goal("forced", "a member served as a forced new cluster", subjects::forced).inside(),
+    goal("forced", "a member served after --force-new-cluster", subjects::forced).inside(),
     goal(
         "hash-after-compaction",
-        "a member hashed a compacted history",
+        "a member answered HashKV after a compaction",
         subjects::hash_after_compaction,
     ),
-    goal("hash-beside-write", "a write was in flight during a hash", subjects::hash_beside_write),
+    goal(
+        "hash-beside-write",
+        "a write was in flight during a HashKV request",
+        subjects::hash_beside_write,
+    ),
     goal("pre-vote-tied", "two members asked for pre-votes at once", subjects::pre_vote_tied),
     goal(
         "snapshot-unused",

@@ -188,7 +188,9 @@ fn validate(file: &str, sample: &Script, vocabulary: Vocabulary) -> Result<(), V
     let (mut given, mut first_act) = (ProfileLines::default(), None);
     for (line, statement) in sample.statements() {
         let what = match statement {
-            Statement::Seed(_) | Statement::From(_) => "a profile gets its seed from the sweep",
+            Statement::Seed(_) | Statement::From(_) => {
+                "a sweep profile cannot set a seed: the sweep chooses the seeds"
+            }
             Statement::Cluster { members, .. } if *members != names(1..=members.len()) => {
                 "the members of a profile must be named n1, n2, n3 and so on"
             }

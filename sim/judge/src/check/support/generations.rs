@@ -187,7 +187,7 @@ fn inherit(
         return Err(unknown.clone());
     }
     let (Some(own), Some(old)) = (&generation.own_internals, parent.whole_internals()) else {
-        return Err("the world records no log of its initial state".to_owned());
+        return Err("no raft log of its initial state was recorded".to_owned());
     };
     if own.is_inferred && uses_authentication(history) {
         return Err("the WAL does not show who changed its users and roles".to_owned());

@@ -75,7 +75,10 @@ pub(super) fn part(done: &[Done], initial: String) -> Result<Part, Wrong> {
     } else if let (Some((done, _)), None) =
         (collection(MicroOpKind::Read), collection(MicroOpKind::Write))
     {
-        return Err((done.line, "a read of a collection, although `:w` writes none".to_owned()));
+        return Err((
+            done.line,
+            "a read of a collection, although no `:w` writes a collection".to_owned(),
+        ));
     } else {
         Effects::States(initial, all.iter().map(|it| it.iter().map(touch).collect()).collect())
     };

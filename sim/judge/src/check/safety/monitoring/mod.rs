@@ -62,7 +62,10 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         }
     }
     report.summarize("calls-miscounted", "scrapes of metrics");
-    report.summarize("healthy-without-leader", "passed health checks that need a leader");
+    report.summarize(
+        "healthy-without-leader",
+        "successful health checks verified against the member having a leader",
+    );
     if internals.is_none() {
         report.not_checked(
             "monitoring: metrics and health checks that depend on the leader, because this world \

@@ -118,7 +118,7 @@ pub(in crate::check) fn check(
     report.checked(
         &[rules.two],
         facts.vacancies.len(),
-        "responses that showed no earlier contender",
+        "responses that showed no client ahead in a lock or election queue",
     );
     report.checked(&[rules.stale], fenced, "writes admitted by a fencing token");
     let seen = beliefs::count(history, &facts);

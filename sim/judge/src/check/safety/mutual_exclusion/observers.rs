@@ -82,7 +82,8 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
             {
                 let (what, change) = (describe::operation(operation), describe::operation(by));
                 let text = format!(
-                    "{what} has not learned of {change}, which the same member has acknowledged"
+                    "{what} has not been notified of {change}, which the same member has \
+                     acknowledged"
                 );
                 report.find(Severity::Liveness, "unobserved", Evidence::of(&[by, operation]), text);
             }

@@ -85,8 +85,8 @@ fn stale(
         && newest > revision
     {
         let text = format!(
-            "{} holds revision {revision}, although {} had reported revision {newest} before, in \
-             its answer to {}",
+            "the snapshot from {} has revision {revision}, although {} had reported revision \
+             {newest} before, in its answer to {}",
             describe::operation(save),
             describe::member(history, save.member),
             describe::operation(earlier)
@@ -96,7 +96,7 @@ fn stale(
     report.checked(
         &["stale-snapshot"],
         1,
-        "snapshots checked against what their members had reported",
+        "snapshots checked against the newest revision that their member had returned",
     );
 }
 
@@ -142,7 +142,8 @@ fn held(
     );
     if model.revision() != revision {
         let text = format!(
-            "{} claims index {} and holds revision {revision}; the log up to that index implies \
+            "the snapshot from {} is at raft index {} and has revision {revision}; the log up to \
+             that index implies \
              revision {}",
             describe::operation(save),
             entries.len(),
@@ -230,7 +231,7 @@ fn hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
     report.checked(
         &["hash-changed"],
         compared,
-        "hashes of restored clusters compared with those before",
+        "HashKV results compared before and after a restore",
     );
 }
 
@@ -321,6 +322,6 @@ fn given_again(generations: &[Generation], report: &mut Report) {
     report.checked(
         &["token-given-again"],
         tokens,
-        "tokens of locks and elections, over all clusters",
+        "fencing tokens checked for reuse after a restore",
     );
 }

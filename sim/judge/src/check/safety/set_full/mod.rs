@@ -254,8 +254,8 @@ fn judge(known: &[(Element<'_>, Observations<'_>)], report: &mut Report) {
             }
         }
     }
-    report.note(stable, "elements that every later read shows");
-    report.note(unread, "elements that no later read covered");
+    report.note(stable, "set elements that every later read returned");
+    report.note(unread, "set elements that no client tried to read afterwards");
     if !latest.is_zero() {
         let what = "ms was the longest time from confirming an element to a read that lacked it";
         report.note(latest.as_millis() as usize, what);

@@ -52,7 +52,7 @@ fn reads_that_return_all_known_elements_pass() {
     all(&mut script, 50, 60, false, &[("s1", "1")]);
     assert_eq!(rules(&script), Vec::<String>::new());
     let report = check(&script.history);
-    assert!(report.checked.contains(&"elements that every later read shows: 1".to_owned()));
+    assert!(report.checked.contains(&"set elements that every later read returned: 1".to_owned()));
 }
 
 #[test]

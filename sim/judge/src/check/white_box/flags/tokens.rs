@@ -1,6 +1,6 @@
 //! Checks `--auth-token-ttl`: a member must accept a simple token until it has been unused on that
-//! member for the TTL (contract-api.md, section 6.4). Only clients with their own login are
-//! checked, because the history identifies only their tokens.
+//! member for the TTL, and must reject the expired token after that (contract-api.md, section 6.4).
+//! Only clients with their own login are checked, because the history identifies only their tokens.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -83,7 +83,7 @@ fn count_facts(facts: &[RaftFact], report: &mut Report) {
         (rules::CONFIGURATIONS, "configurations"),
         (&["read-index"], "read indices"),
         (&["log-matching"], "first entries of terms compared between logs"),
-        (rules::RESUMED_LOGS, "logs at startup checked against what had been synced"),
+        (rules::RESUMED_LOGS, "raft logs at startup checked for the loss of synced writes"),
         (rules::DATABASES, "databases at startup checked against the log and what had been synced"),
         (rules::REPLACEMENTS, "replacements of log entries"),
         (rules::APPENDED_CHANGES, "configuration changes that leaders appended"),

@@ -242,11 +242,11 @@ fn against_model(
     report.checked(
         &["model-divergence"],
         revisions,
-        "revisions after an entry compared with the model's",
+        "members' revisions after a raft entry compared with a reference model",
     );
     // Those that differ are counted when they are reported.
     report.count(&["model-divergence"], samples - found.differences.len());
-    report.note(samples, "full states compared with the model's");
+    report.note(samples, "members' full states compared with a reference model");
     found
 }
 

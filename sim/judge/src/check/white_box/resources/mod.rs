@@ -72,7 +72,7 @@ pub(in crate::check) fn check(
     report.checked(
         rules::RESOURCES,
         internals.measured.len(),
-        "states of members checked against their bounds",
+        "samples of members' resource usage checked against limits",
     );
     report.finish()
 }

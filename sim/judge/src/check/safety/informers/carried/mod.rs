@@ -284,9 +284,12 @@ impl<'a> Judge<'a> {
         self.report.checked(
             rules::CARRIED_CACHES,
             tally.carried,
-            "caches carried to a restored cluster",
+            "client caches kept across a snapshot restore",
         );
-        self.report.note(tally.refused, "of them refused, because history is gone there");
+        self.report.note(
+            tally.refused,
+            "client caches whose watch the restored cluster refused as compacted",
+        );
         self.report.checked(&["not-listed-again"], tally.listed, "lists after a refusal");
         self.report.checked(
             &["stale-cache"],

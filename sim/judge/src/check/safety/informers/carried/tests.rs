@@ -94,7 +94,7 @@ fn a_cache_at_the_snapshot_revision_may_resume() {
     watch(&mut script, 110, 3, 3, &[event(kv("p2", "c", 3, 3, 1))]);
     let report = report(&script);
     assert_eq!(report.findings, Vec::new());
-    assert!(report.checked.contains(&"caches carried to a restored cluster: 1".to_owned()));
+    assert!(report.checked.contains(&"client caches kept across a snapshot restore: 1".to_owned()));
 }
 
 #[test]
@@ -131,7 +131,10 @@ fn a_refused_informer_relists() {
     watch(&mut script, 130, 1003, 1002, &[]);
     let report = report(&script);
     assert_eq!(report.findings, Vec::new());
-    for line in ["of them refused, because history is gone there: 1", "lists after a refusal: 1"] {
+    for line in [
+        "client caches whose watch the restored cluster refused as compacted: 1",
+        "lists after a refusal: 1",
+    ] {
         assert!(report.checked.iter().any(|it| it == line), "{:?}", report.checked);
     }
 }

@@ -517,7 +517,7 @@ mod tests {
     fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_pass() {
         let (scenario, command) = (scenario(SCRIPT), command());
         let whole = uninterrupted(&scenario, &command, &Choice::default()).expect("it passes");
-        let point = with_end(&scenario, "n1", 30, CrashKind::Power, Duration::from_millis(200));
+        let point = with_end(&scenario, "n1", 90, CrashKind::Power, Duration::from_millis(200));
         let mut record = simulate(&point, 1);
         for sample in &mut record.internals.samples {
             sample.revision = 1;

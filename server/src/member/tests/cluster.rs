@@ -139,7 +139,7 @@ impl Cluster {
     pub(super) fn boot(&mut self, index: usize) {
         let (log, database) = match self.hosts[index].take() {
             Some(host) => (host.log, host.database),
-            None => Default::default(),
+            None => (None, super::storage::database::Database::new()),
         };
         let (config, seed) = (self.configs[index].clone(), [index as u8 + 1; 32]);
         self.hosts[index] = Some(Host::new(config, seed, (log, database), self.time()));

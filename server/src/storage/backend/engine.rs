@@ -1,6 +1,5 @@
 //! The storage engine that keeps the database in etcd's file format, bbolt.
 
-use std::io;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -8,7 +7,7 @@ use thiserror::Error;
 
 use crate::storage::bolt::{self, Bolt, BoltError, BoltOptions, ReadTx};
 use crate::storage::database::{BucketChange, DatabaseSize};
-use crate::storage::disk::{Disk, Path, go_error_text};
+use crate::storage::disk::{Disk, Path};
 use crate::storage::schema::{self, DatabaseImage, HashScope, Places, bucket};
 use crate::stored::StoredRow;
 
@@ -190,22 +189,6 @@ impl Pinned {
 /// Why a database cannot be read or written.
 #[derive(Debug, Error)]
 pub enum DatabaseError {
-    /// A disk operation failed.
-    #[error("{operation} {path}: {}", go_error_text(source))]
-    Io {
-        /// The system call's name.
-        operation: &'static str,
-        /// The file.
-        path: String,
-        /// The underlying error.
-        source: io::Error,
-    },
-    /// The file holds no database, or a damaged one.
-    #[error("invalid database")]
-    Invalid {
-        /// The file.
-        path: String,
-    },
     /// A required bucket is missing.
     #[error("{path}: bucket {bucket:?} is missing")]
     NoBucket {
@@ -217,17 +200,13 @@ pub enum DatabaseError {
     /// An error from the bbolt engine.
     #[error(transparent)]
     Bolt(#[from] BoltError),
-    /// An earlier operation failed, so the on-disk state is unknown.
-    #[error("database: an earlier write or sync failed")]
-    Failed,
 }
 
 impl DatabaseError {
     /// The affected file, for errors whose message does not name it.
     pub fn path(&self) -> Option<&Path> {
         match self {
-            DatabaseError::Invalid { path }
-            | DatabaseError::Bolt(
+            DatabaseError::Bolt(
                 BoltError::Invalid { path }
                 | BoltError::Version { path }
                 | BoltError::Checksum { path }
@@ -236,14 +215,5 @@ impl DatabaseError {
             ) => Some(path),
             _ => None,
         }
-    }
-
-    /// Wraps an I/O error with its operation and path.
-    pub fn io(
-        operation: &'static str,
-        path: impl Into<String>,
-    ) -> impl FnOnce(io::Error) -> DatabaseError {
-        let path = path.into();
-        move |source| DatabaseError::Io { operation, path, source }
     }
 }

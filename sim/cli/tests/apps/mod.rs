@@ -214,7 +214,7 @@ fn a_known_defect_that_an_application_meets_is_named() {
 fn fresh_processes_repeat_a_run_with_an_application() {
     let Some(scenario) = with_etcdctl("repeated-apps", "put theirs 1") else { return };
     let workdir = Workdir::new("repeated-apps");
-    assert_prints(&workdir, &scenario, "--check-determinism", "1 of 1 run repeated");
+    assert_prints(&workdir, &scenario, "--check-determinism", "1 of 1 run had identical events");
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn a_plan_starts_no_command_of_this_machine_unasked() {
         "# World: process\nseed 1\ncluster n1\napp a1 cmd=\"touch here\"\nstart a1\nwait 1s\n";
     std::fs::write(workdir.0.join("it.plan"), format!("{plan}start n1\n")).unwrap();
     let output = workdir.run(&["replay", "it.plan"]);
-    assert!(text(&output.stderr).contains("say --world process"), "{output:?}");
+    assert!(text(&output.stderr).contains("pass --world process"), "{output:?}");
     assert!(!workdir.0.join("here").exists());
 }
 

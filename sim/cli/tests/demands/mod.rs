@@ -95,7 +95,7 @@ fn a_skipped_seed_does_not_drop_the_others() {
 fn a_skipped_run_does_not_count_as_repeated() {
     let workdir = team("skipped-twice", &skipped());
     let command = "run ci --seed 1 --check-determinism";
-    let parts = ["ci/it.scenario with seed 1 was skipped", "1 of 2 runs repeated"];
+    let parts = ["ci/it.scenario with seed 1 was skipped", "1 of 2 runs had identical events"];
     workdir.check(command, 6, &parts);
     workdir.check(&format!("{command} --allow-untested ci/it.scenario"), 0, &parts);
 }

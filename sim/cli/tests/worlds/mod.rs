@@ -62,7 +62,7 @@ fn a_plan_chooses_its_world_and_says_when_its_binary_is_another() {
 fn fresh_processes_repeat_a_run_in_its_world() {
     let Some((workdir, world)) = failed_in_the_sandbox("repeated-in-a-world") else { return };
     let twice = format!("run wrong.scenario --seed 1 --check-determinism {world}");
-    assert_prints(&workdir, &twice, "1 of 1 run repeated");
+    assert_prints(&workdir, &twice, "1 of 1 run had identical events");
     assert_prints(&workdir, &twice, "--hash-memory");
     let sweep =
         "sweep wrong.scenario --seeds 1..1 --shrink 0s --check-determinism=100% --out swept";

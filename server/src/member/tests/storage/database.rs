@@ -21,7 +21,7 @@ use crate::storage::database::{
     PinId,
 };
 use crate::storage::log::LogImage;
-use crate::storage::schema::{DatabaseImage, HashScope};
+use crate::storage::schema::{self, DatabaseImage, HashScope};
 
 /// One host's database.
 #[derive(Debug, Default)]
@@ -53,6 +53,13 @@ pub(in crate::member::tests) struct Database {
 }
 
 impl Database {
+    /// The database of a new member.
+    pub(in crate::member::tests) fn new() -> Database {
+        let mut database = Database::default();
+        database.image.apply(&[schema::auth_revision(1)]);
+        database
+    }
+
     /// Discards everything that is not durable, as a crash does.
     pub(in crate::member::tests) fn crash(&mut self) {
         self.pins.clear();

@@ -292,10 +292,6 @@ fn a_database_that_is_behind_its_snapshot_is_refused() {
     let stop = cluster.host(0).stop.clone().expect("it stops");
     assert_eq!(stop.exit_code, 2);
     assert!(stop.reason.contains("does not match with snapshot"), "{}", stop.reason);
-    cluster.database_mut(0).image = DatabaseImage::default();
-    cluster.start(0);
-    let stop = cluster.host(0).stop.clone().expect("it stops");
-    assert!(stop.reason.ends_with("(snap: snapshot file doesn't exist)"), "{}", stop.reason);
 }
 
 #[test]

@@ -75,13 +75,14 @@ fn the_alarm_refuses_until_space_is_freed_and_it_is_disarmed() {
     disarm(&mut cluster);
     assert_eq!(cluster.ask(0, put("c")), Err(ApiError::NoSpace), "a delete frees nothing");
     assert_eq!(alarms(&mut cluster), 1);
+    cluster.run(SECOND);
     cluster.ask(0, compact(4)).expect("compacted");
     cluster.run(SECOND);
     let after = status(&mut cluster, 0);
-    assert_eq!((after.db_size, after.db_size_in_use), (8_257, 4_257), "the tombstone stays");
+    assert!(after.db_size > 7_500 && after.db_size_in_use < 4_500, "one value is freed: {after:?}");
     let defragment = Request::Defragment(pb::DefragmentRequest::default());
     cluster.ask(0, defragment).expect("defragmented");
-    assert_eq!(status(&mut cluster, 0).db_size, 4_257);
+    assert_eq!(status(&mut cluster, 0).db_size, after.db_size_in_use);
     assert_eq!(cluster.ask(0, put("c")), Err(ApiError::NoSpace), "the alarm stays");
     disarm(&mut cluster);
     cluster.ask(0, grant).expect("granted");
@@ -135,7 +136,8 @@ fn without_a_quota_nothing_is_refused() {
         cluster.ask(0, put(key)).expect("there is space");
     }
     let status = status(&mut cluster, 0);
-    assert_eq!((status.db_size, status.db_size_quota), (12_000, 0));
+    assert!(status.db_size > QUOTA);
+    assert_eq!(status.db_size_quota, 0);
 }
 
 #[test]

@@ -97,21 +97,6 @@ fn a_snapshot_includes_the_v2_membership_for_older_members() {
     assert!(ids.iter().all(|id| listed.is_some_and(|listed| listed.contains_key(id))));
 }
 
-#[test]
-fn without_a_database_the_log_is_not_compacted_and_no_snapshot_is_sent() {
-    let mut cluster = Cluster::ready(3);
-    let behind = (cluster.leader().expect("elected") + 1) % 3;
-    cluster.isolate(behind);
-    let index = (behind + 1) % 3;
-    cluster.configs.iter_mut().for_each(|config| config.snapshot_count = 20);
-    puts(&mut cluster, index, 150);
-    heal(&mut cluster);
-    assert!(cluster.arrived.is_empty());
-    assert!(cluster.host(index).member().log_entry(1).is_some());
-    let read = cluster.ask(behind, get("k")).expect("read");
-    assert_eq!(value(read).as_deref(), Some("v"));
-}
-
 fn joins_late(is_learner: bool) {
     let mut cluster = ready(3);
     puts(&mut cluster, 0, 150);

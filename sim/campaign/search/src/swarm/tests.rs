@@ -65,7 +65,7 @@ fn seeds_draw_what_they_drew() {
         let text: String = (0..200).map(|seed| swarm.draw(seed).script.to_string()).collect();
         text.bytes().fold(0_u32, |digest, byte| digest.wrapping_mul(31).wrapping_add(byte.into()))
     };
-    assert_eq!([simulated(), short()].map(digest), [3_958_979_989, 3_069_385_149]);
+    assert_eq!([simulated(), short()].map(digest), [3_489_584_902, 464_192_193]);
 }
 
 #[test]

@@ -14,7 +14,7 @@ thread_local! {
 }
 
 /// Parts of the paths of the code that runs within a guard and is not the server's.
-const OURS: [&str; 2] = ["sim/kernel/src/", "loop_world/"];
+const OURS: [&str; 2] = ["sim/kernel/src/", "sim/worlds/"];
 
 static HOOK: Once = Once::new();
 

@@ -134,7 +134,7 @@ fn kept(at: u64, (requested, done): (u64, u64), left: (u64, u64), snapshot: u64)
         ..FileStats::default()
     };
     let mut measured = measurements(at, 0);
-    measured.log = LogStats { snapshot, ..LogStats::default() };
+    measured.log = LogStats { snapshot, base: snapshot, ..LogStats::default() };
     ResourceSample { clock_ms: at, files, files_max: (5, 3), ..measured }
 }
 

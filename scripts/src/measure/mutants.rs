@@ -134,7 +134,7 @@ fn try_out(tree: &Path, mutant: &Value, first_seed: u64) -> Result<String, Strin
 /// Builds the tree, and sweeps until a seed fails or the budget is spent.
 fn score(tree: &Path, first_seed: u64) -> Result<String, String> {
     let mut build = crate::ci::cargo(tree);
-    build.args(["build", "--quiet", "--bin", "detsim"]).env("CARGO_INCREMENTAL", "1");
+    build.args(["build", "--quiet", "--bin", "detsim", "--profile", "edit"]);
     if !build.stderr(Stdio::null()).status().is_ok_and(|status| status.success()) {
         return Ok("does not build".to_owned());
     }
@@ -151,7 +151,7 @@ fn score(tree: &Path, first_seed: u64) -> Result<String, String> {
 /// Runs a seed. Returns how it fails, if it does.
 fn replay(tree: &Path, seed: u64) -> std::io::Result<Option<String>> {
     let mut replay = Command::new("bash");
-    replay.args(["-c", LIMITED, "bash"]).arg(tree.join("target/debug/detsim"));
+    replay.args(["-c", LIMITED, "bash"]).arg(tree.join("target/edit/detsim"));
     let done = replay.args(["replay", "swarm", "--json", "--seed", &seed.to_string()]).output()?;
     let told: Value = serde_json::from_slice(&done.stdout).unwrap_or_default();
     let signature = told["signature"].as_str().filter(|it| !it.is_empty());

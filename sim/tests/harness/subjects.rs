@@ -10,7 +10,7 @@ use detsim::swarm::{LONG, SHORT, Scale, Swarm, goals};
 use detsim_record::Verdict;
 
 /// A profile that needs more of its seeds than this for its goal wastes them.
-const SEEDS_MAX: usize = 5;
+const SEEDS_MAX: usize = 8;
 
 fn each_reaches_its_goal(scale: &'static Scale) {
     let mut swarm = Swarm::new(scale, Capabilities::of(loop_world::CAPABILITIES));

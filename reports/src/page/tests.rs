@@ -253,7 +253,7 @@ fn a_partly_healed_fault_goes_on_where_it_was_not_healed() {
     history.marked(30, &[], "c", vec![FaultEvent::Narrows(cut(&[(0, 2)]))]);
     history.ends(30, &[0], "d");
     history.marked(40, &[], "e", vec![FaultEvent::Forced(MemberIndex(0))]);
-    let expected = [("a", 20, "b"), ("a: still on n1 | n3", 30, "d"), ("e", 40, "")];
+    let expected = [("a", 20, "b"), ("n1 | n3 remains of a", 30, "d"), ("e", 40, "")];
     let expected = expected.map(|(what, to, by)| (what.to_owned(), Some(to), by.to_owned()));
     assert_eq!(band_texts(&history.run), expected);
     assert_eq!(view(&page(&history.run))["bands"][1]["members"], serde_json::json!([0, 2]));
@@ -270,6 +270,11 @@ fn a_change_of_version_is_in_the_story_and_on_the_members_lane() {
     let tags = serde_json::json!([[0, 0, "etcd 3.5.1"], [2_000_000, 0, "etcd 3.6.2"]]);
     assert_eq!(view(&page(&run))["versions"], tags);
     assert!(page(&run).contains("n1 changes from etcd 3.5.1 to etcd 3.6.2"));
+    for (at, minor) in [(3, "3.6"), (4, "3.7")] {
+        let flags = vec![("compat-version".to_owned(), minor.to_owned())];
+        run.history.processes.push(ServerProcess { started: ms(at), flags, ..Default::default() });
+    }
+    assert!(page(&run).contains("n1 changes from detcd as etcd 3.6 to detcd as etcd 3.7"));
 }
 
 #[test]

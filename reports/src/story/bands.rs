@@ -123,7 +123,7 @@ impl Bands<'_> {
         let Some((index, label)) = self.open.get_mut(&rest.id).filter(|_| is_last) else { return };
         self.bands[*index].end(&events[0]);
         *index = self.bands.len();
-        let what = format!("{label}: still on {}", targets(self.run, rest));
+        let what = format!("{} remains of {label}", targets(self.run, rest));
         self.bands.push(Band { what, ..self.band_of(position, rest) });
     }
 

@@ -169,12 +169,12 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
 /// with that predecessor. Empty if the whole run has one version.
 pub fn versions(run: &RunRecord) -> Vec<(Option<&ServerProcess>, &ServerProcess)> {
     let all = &run.history.processes;
-    if all.iter().all(|it| it.release == all[0].release) {
+    if all.iter().all(|it| it.version() == all[0].version()) {
         return Vec::new();
     }
     let mut latest = BTreeMap::new();
     let pairs = all.iter().map(|it| (latest.insert(it.member, it), it));
-    pairs.filter(|(old, new)| old.is_none_or(|old| old.release != new.release)).collect()
+    pairs.filter(|(old, new)| old.is_none_or(|old| old.version() != new.version())).collect()
 }
 
 /// Events for upgrades and downgrades.

@@ -2,7 +2,7 @@
 //!
 //! The driver (the production shell or a simulated world) owns sockets, files, clocks and threads.
 //! It must: perform log writes in order and confirm them with receipts; perform database writes and
-//! tasks in order, if it keeps a database; deliver peer messages in order per sender and stream
+//! tasks in order; deliver peer messages in order per sender and stream
 //! kind; deliver no client input before `Output::Ready`, though connections may wait for it
 //! (contract-cluster.md, section 2.7); and step the member by `Member::next_deadline`, which may be
 //! now (other inputs may come first). `driver` implements these rules.

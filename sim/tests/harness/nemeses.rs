@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use detsim::capability::{Capabilities, Capability};
 use detsim::language::parse;
 use detsim::loop_world;
 use detsim::run::nemesis::KINDS;
 use detsim::run::{Setup, VOCABULARY, run};
+use detsim::swarm::{LONG, SHORT, Swarm};
 use detsim_record::{Effect, FaultEvent, NemesisEvent, RunRecord, Verdict};
 
 /// Runs one nemesis over a small load.
@@ -245,4 +247,20 @@ fn a_crash_point_fires_and_replays() {
     let again = run(&Setup { scenario: "test", script: &plan, seed: 5 }, &mut loop_world(&plan, 5));
     assert_eq!(again.trace_hash, first.trace_hash);
     assert_eq!(again.history, first.history);
+}
+
+/// A new nemesis, parameter or profile changes the scenarios that seeds generate. If that is
+/// intended, update the digests, and any document that cites a generated seed.
+#[test]
+fn seeds_draw_what_they_drew() {
+    let digest = |scale, lacking: [Capability; 2]| {
+        let mut capabilities = Capabilities::of(Capability::ALL);
+        lacking.iter().for_each(|it| capabilities.deny(*it, "it is a test"));
+        let swarm = Swarm::new(scale, capabilities);
+        let text: String = (0..200).map(|seed| swarm.draw(seed).script.to_string()).collect();
+        text.bytes().fold(0_u32, |digest, byte| digest.wrapping_mul(31).wrapping_add(byte.into()))
+    };
+    let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);
+    let short = digest(&SHORT, [Capability::Internals, Capability::MessageClasses]);
+    assert_eq!([long, short], [3_489_584_902, 464_192_193]);
 }

@@ -2,7 +2,7 @@
 //! as soon as they are staged, and raft-rs tracks the persisted index itself.
 //!
 //! Entries follow a base: the index and term of the last entry discarded by a snapshot or by
-//! compaction. Without a database the base is always 0.
+//! compaction.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};

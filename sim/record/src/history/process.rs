@@ -47,9 +47,13 @@ pub struct ServerProcess {
 }
 
 impl ServerProcess {
-    /// Its version for a reader: `etcd 3.6.18`, or `detcd`.
+    /// Its version for a reader: `etcd 3.6.18`, `detcd`, or `detcd as etcd 3.6`.
     pub fn version(&self) -> String {
-        self.release.map_or("detcd".to_owned(), |release| format!("etcd {release}"))
+        match (self.release, self.flag("compat-version")) {
+            (Some(release), _) => format!("etcd {release}"),
+            (None, Some(minor)) => format!("detcd as etcd {minor}"),
+            (None, None) => "detcd".to_owned(),
+        }
     }
 
     /// The value of a flag, if it was given.

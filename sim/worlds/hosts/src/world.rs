@@ -1,5 +1,6 @@
-//! Implements the runner's traits once for all worlds on the kernel. A world itself implements only
-//! `Hosts`, `Backups` and [`OnKernel`].
+//! Implements `World` and the runner's other traits once, for every world that uses the simulated
+//! hosts, network and disks of `detsim_kernel`. Such a world implements only `Hosts`, `Backups` and
+//! [`OnKernel`].
 
 use std::time::Duration;
 

@@ -208,7 +208,7 @@ fn large_values_are_applied_and_compacted_over_several_steps() {
     for _ in 0..30 {
         cluster.ask(0, put.clone()).unwrap();
     }
-    // Without a database, all of the log is applied again.
+    // The database has not committed these puts yet, so they are applied again.
     cluster.restart(0);
     assert!(cluster.host(0).outbox.spent_max >= STEP_BUDGET / 2, "bytes are counted");
     cluster.host_mut(0).outbox.spent_max = 0;

@@ -239,6 +239,7 @@ impl Node {
             || self.has_job(Lane::Log)
             || self.has_job(Lane::Database)
             || matches!(self.phase, Phase::Draining(_)) && clients == 0
+            || matches!(self.phase, Phase::Flushing(_)) && self.is_busy == [false; 2]
     }
 
     /// The reading of the monotonic clock at which `step` is due if no event occurs, apart from the

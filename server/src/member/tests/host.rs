@@ -70,8 +70,6 @@ pub(super) struct Host {
     pub database: Database,
     writing: Option<Writing>,
     pub database_job: Option<DatabaseJob>,
-    /// A database job has finished since the last step.
-    has_result: bool,
 }
 
 impl Host {
@@ -96,7 +94,6 @@ impl Host {
             database,
             writing: None,
             database_job: None,
-            has_result: false,
         }
     }
 
@@ -106,7 +103,6 @@ impl Host {
 
     /// Steps the node with these inputs at once. Returns what it sends, which is not delivered.
     pub fn step(&mut self, now: Now, inputs: impl IntoIterator<Item = Input>) -> Vec<Output> {
-        self.has_result = false;
         self.node.queues.inputs.extend(inputs);
         self.node.step(now, &mut self.outbox);
         std::mem::take(&mut self.outbox.outputs)
@@ -141,7 +137,6 @@ impl Host {
         {
             let done = self.database.perform(job, self.node.config());
             self.node.database_done(Ok(done));
-            self.has_result = true;
         }
     }
 
@@ -157,7 +152,6 @@ impl Host {
     /// Whether `act` or a step would do anything.
     pub fn has_work(&self) -> bool {
         self.node.has_work(0)
-            || self.has_result
             || !self.is_hung && self.writing.is_some()
             || !self.database.is_hung && self.database_job.is_some()
     }

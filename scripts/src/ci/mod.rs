@@ -66,55 +66,59 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
     stages.command("format", cargo(root).args(["fmt", "--all", "--", "--check"]));
     stages.function("tidy", || tidy_stage(root));
     if scope == Scope::Full {
-        lint_with_features(root, &mut stages);
-        stages.command("lint default", lint(root).args(["--", "-D", "warnings"]));
+        stages.command("lint features", &mut lint(root, "detsim/planted,detsim-cli/tls"));
+        stages.command("lint default", &mut lint(root, ""));
         stages.command("licences", &mut deny(root, &["licenses", "sources"]));
     }
-    if peers == Peers::Needed {
-        stages.command("peers", &mut find_peers(root, scope));
-        if scope == Scope::Full {
-            let mut patch = Command::new(root.join("scripts/peers.sh"));
-            stages.command("older peers", patch.arg(scenarios::REVERSING).args(OLD_RELEASES));
-        }
-        for name in ["walcheck", "boltcheck", "porcheck"] {
-            let script = root.join("scripts").join(name).join("build.sh");
-            stages.command(name, &mut Command::new(script));
-        }
-    } else {
-        let why = "WITHOUT PEERS: no comparison with a real etcd is required".to_owned();
-        stages.function("peers", || Ending::Skipped(why));
-    }
-    let mut compile = cargo(root);
-    compile.args(["build", "--workspace", "--bins", "--tests", "--examples"]);
-    stages.command("build", &mut compile);
+    // In each pair, the second series uses the CPU time that the first leaves.
+    stages.in_parallel(
+        |stages| stages.command("build", &mut build(root)),
+        |stages| obtain_peers(root, scope, peers, stages),
+    );
+    stages.in_parallel(
+        |stages| with_servers(root, scope, peers, stages),
+        |stages| stages.command("build tests", build(root).arg("--tests")),
+    );
+    stages.function("lint", || warnings(root));
     stages.function("one build", || one_build(root));
-    match scope {
-        Scope::Change => stages.in_parallel(
-            |stages| with_processes(root, scope, peers, stages),
-            |stages| {
-                scenarios::in_the_loop(root, scope, stages);
-                sandbox::add(root, scope, peers, stages);
-                // Last, because it locks the build directory, which the tests need when they start.
-                lint_with_features(root, stages);
-            },
-        ),
-        Scope::Full => stages.in_parallel(
-            |stages| {
-                with_processes(root, scope, peers, stages);
+    stages.in_parallel(
+        |stages| {
+            tests(root, scope, peers, stages);
+            if scope == Scope::Full {
                 with_clients(root, peers, options, stages);
-            },
-            |stages| {
-                without_processes(root, options, stages);
-                sandbox::add(root, scope, peers, stages);
-            },
-        ),
-    }
+            }
+        },
+        |stages| {
+            match scope {
+                Scope::Change => scenarios::in_the_loop(root, scope, stages),
+                Scope::Full => without_processes(root, options, stages),
+            }
+            sandbox::add(root, scope, peers, stages);
+        },
+    );
     report(stages)
 }
 
-/// The tests, and the scenarios with real servers.
-fn with_processes(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) {
-    let mut test = cargo(root);
+/// Finds or builds the real etcd, and our Go programs that use its packages.
+fn obtain_peers(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) {
+    if peers == Peers::Skipped {
+        let why = "WITHOUT PEERS: no comparison with a real etcd is required".to_owned();
+        return stages.function("peers", || Ending::Skipped(why));
+    }
+    let script = |path: &str| Command::new(root.join("scripts").join(path));
+    stages.command("peers", script("peers.sh").arg("--tools").args(scope.minors()));
+    if scope == Scope::Full {
+        let mut older = script("peers.sh");
+        stages.command("older peers", older.arg(scenarios::REVERSING).args(OLD_RELEASES));
+    }
+    for name in ["walcheck", "boltcheck", "porcheck"] {
+        stages.command(name, &mut script(&format!("{name}/build.sh")));
+    }
+}
+
+/// The README's test command, and in a full run the tests of processes with other releases.
+fn tests(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) {
+    let mut test = linting(root);
     test.args(["test", "--workspace", "--no-fail-fast"]);
     if peers == Peers::Needed {
         test.env("DETCD_REQUIRE_PEERS", scope.minors().join(" "));
@@ -137,6 +141,12 @@ fn with_processes(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) 
             test.args(["replacement::", "--test-threads=8"]).env(crate::peers::REPLACE, REPLACED);
             stages.command("replacement", &mut test);
         }
+    }
+}
+
+/// The stages with real servers, which mostly wait.
+fn with_servers(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) {
+    if peers == Peers::Needed {
         let mut h2spec = Command::new(root.join("scripts/h2spec.sh"));
         stages.command("h2spec", h2spec.arg(scenarios::built("examples/h2spec")));
     }
@@ -219,21 +229,41 @@ pub(crate) fn cargo(root: &Path) -> Command {
     cargo
 }
 
-fn lint_with_features(root: &Path, stages: &mut Stages) {
-    let features = ["--features", "detsim/planted,detsim-cli/tls"];
-    stages.command("lint", lint(root).args(features).args(["--", "-D", "warnings"]));
+/// Cargo with a compiler that also lints. Cargo keeps its results apart from those of plain builds.
+fn linting(root: &Path) -> Command {
+    let mut cargo = cargo(root);
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", root.join(".cargo/clippy.sh"));
+    cargo
 }
 
-fn lint(root: &Path) -> Command {
+fn build(root: &Path) -> Command {
+    let mut build = linting(root);
+    build.args(["build", "--workspace", "--bins", "--examples"]);
+    build
+}
+
+/// Fails if the build had warnings. Cargo repeats them without compiling again.
+fn warnings(root: &Path) -> Ending {
+    let found = messages(build(root).arg("--tests"), "compiler-message");
+    found.iter().filter_map(|it| it["message"]["rendered"].as_str()).for_each(|it| print!("{it}"));
+    match found.len() {
+        0 => Ending::Passed,
+        count => Ending::Failed(format!("{count} warnings")),
+    }
+}
+
+/// Also lints what the build leaves out: benchmarks, and the code of optional features.
+fn lint(root: &Path, features: &str) -> Command {
     let mut lint = cargo(root);
-    lint.args(["clippy", "--quiet", "--workspace", "--all-targets"]);
+    lint.args(["clippy", "--quiet", "--workspace", "--all-targets", "--features", features]);
+    lint.args(["--", "-D", "warnings"]);
     lint
 }
 
 /// The README's two commands share their build: after that for the tests, nothing is left to do for
 /// `detsim`. A feature that only a dev-dependency asks for is enough to break that.
 fn one_build(root: &Path) -> Ending {
-    let built = artifacts(cargo(root).args(["build", "--bin", "detsim"]));
+    let built = artifacts(linting(root).args(["build", "--bin", "detsim"]));
     let again = built.iter().filter(|it| it["fresh"] != true);
     let again: Vec<&str> = again.filter_map(|it| it["target"]["name"].as_str()).collect();
     if built.is_empty() {
@@ -247,16 +277,20 @@ fn one_build(root: &Path) -> Ending {
 
 /// What a cargo command has built or found fresh, as cargo describes it in JSON.
 fn artifacts(cargo: &mut Command) -> Vec<Value> {
+    messages(cargo, "compiler-artifact")
+}
+
+fn messages(cargo: &mut Command, reason: &str) -> Vec<Value> {
     let told = cargo.arg("--message-format=json").stderr(Stdio::null()).output();
     let told = String::from_utf8(told.map(|it| it.stdout).unwrap_or_default()).unwrap_or_default();
     let messages = told.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    messages.filter(|it| it["reason"] == "compiler-artifact").collect()
+    messages.filter(|it| it["reason"] == reason).collect()
 }
 
 /// A binary of integration tests from the workspace build. `cargo test --package` would recompile
 /// dependencies, because features resolve differently for a single package.
 fn test_binary(root: &Path, name: &str) -> Command {
-    let program = artifacts(cargo(root).args(["test", "--workspace", "--no-run"]))
+    let program = artifacts(linting(root).args(["test", "--workspace", "--no-run"]))
         .into_iter()
         .filter(|it| it["target"]["name"] == name && it["profile"]["test"] == true)
         .find_map(|it| it["executable"].as_str().map(str::to_owned));
@@ -269,12 +303,6 @@ fn fuzz(root: &Path) -> Command {
     check.args(["check", "--quiet", "--manifest-path", "server/fuzz/Cargo.toml"]);
     check.args(["--target-dir", "target/fuzz"]);
     check
-}
-
-fn find_peers(root: &Path, scope: Scope) -> Command {
-    let mut peers = Command::new(root.join("scripts/peers.sh"));
-    peers.arg("--tools").args(scope.minors());
-    peers
 }
 
 fn tidy_stage(root: &Path) -> Ending {

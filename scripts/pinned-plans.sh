@@ -1,37 +1,52 @@
 #!/usr/bin/env bash
-# Replays the plans in tests/fixtures/sandbox against a packaged etcd, and compares their hashes,
-# guest memory included, with those of the machine that recorded them.
+# Replays the plans in tests/fixtures/sandbox, and compares their hashes, guest memory included,
+# with those of the machine that recorded them.
 #
-#   scripts/pinned-plans.sh [--bless] DETSIM
+#   scripts/pinned-plans.sh [--bless | --under qemu | --under gvisor] DETSIM
 #       --bless records the hashes anew, after a change that is meant to alter runs
+#       --under runs detsim and its guests under qemu-x86_64 or runsc, which must be installed
 #
-# The server is conda-forge's etcd 3.4.16, which is linked statically. It is installed with
-# micromamba into $XDG_CACHE_HOME/detcd-tools, unless it is there. Exit code 77 means that
-# this machine cannot make the comparison.
+# The plans run our build of etcd 3.7, and conda-forge's builds of etcd 3.4.16 and of pigz. pigz is
+# linked dynamically, so it also gets a pinned glibc. micromamba installs these packages into
+# $XDG_CACHE_HOME/detcd-tools.
 set -euo pipefail
 
-bless=
-[ "${1:-}" != --bless ] || { bless=yes && shift; }
-detsim=$(realpath "${1:?usage: scripts/pinned-plans.sh [--bless] DETSIM}")
-cd "$(dirname "$0")/../tests/fixtures/sandbox"
+need() { command -v "$1" || { echo "pinned-plans: $1 is not installed" >&2 && exit 3; }; }
+bless= under=()
+case "$*" in
+    "--bless "*) bless=yes && shift ;;
+    "--under qemu "*)
+        DETSIM_EMULATOR=$(need qemu-x86_64)
+        export DETSIM_EMULATOR
+        under=("$DETSIM_EMULATOR") && shift 2 ;;
+    "--under gvisor "*)
+        runsc=$(need runsc)
+        under=("$runsc" --rootless --network=none do) && shift 2 ;;
+esac
+detsim=$(realpath "${1:?usage: pinned-plans.sh [--bless | --under qemu | --under gvisor] DETSIM}")
+root=$(realpath "$(dirname "$0")/..")
+plans=$root/tests/fixtures/sandbox
 
-tools=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-tools/etcd-3.4.16
-skip() { echo "pinned-plans: skipped, because $1" && exit 77; }
-if [ ! -x "$tools/bin/etcd" ]; then
-    command -v micromamba >/dev/null || skip "micromamba is needed to install etcd 3.4.16"
-    micromamba create --quiet --yes --prefix "$tools" -c conda-forge etcd=3.4.16=ha8f183a_0
+tools=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-tools/pinned-plans-1
+if [ ! -e "$tools/complete" ]; then
+    need micromamba >/dev/null
+    micromamba create --quiet --yes --no-deps --prefix "$tools" -c conda-forge \
+        etcd=3.4.16=ha8f183a_0 pigz=2.8 libzlib=1.3.1=hb9d3cd8_2 sysroot_linux-64=2.34=h087de78_3
+    touch "$tools/complete"
 fi
+export DETSIM_SYSROOT=$tools/x86_64-conda-linux-gnu/sysroot
+cd "$tools"
 
 found=
-for plan in *.plan; do
-    said=$("$detsim" replay "$plan" --server "etcd=$tools/bin/etcd" --hash-memory \
-        --accept unfixed 2>&1) || true
-    if grep -q 'run will differ.*host-' <<<"$said"; then
-        skip "this processor lacks features that guests are to see"
-    fi
-    found+="$plan $(tail -n 1 <<<"$said")"$'\n'
+for plan in "$plans"/*.plan; do
+    release=$(sed -n 's/^# Server: etcd \([^ ]*\) .*/\1/p' "$plan")
+    etcd=$tools/bin/etcd
+    [ "$release" = 3.4.16 ] || etcd=$("$root/scripts/peers.sh" "$release" | cut -d = -f 2-)
+    said=$("${under[@]}" "$detsim" replay "$plan" --server "etcd=$etcd" --hash-memory \
+        --accept unfixed </dev/null) || echo "$said"
+    found+="${plan##*/} $(tail -n 1 <<<"$said")"$'\n'
 done
 
-[ -z "$bless" ] || printf %s "$found" >hashes.txt
-diff hashes.txt <(printf %s "$found")
-echo "pinned-plans: $(wc -l <hashes.txt) plans have the hashes that were recorded"
+[ -z "$bless" ] || printf %s "$found" >"$plans/hashes.txt"
+diff "$plans/hashes.txt" <(printf %s "$found")
+echo "pinned-plans: $(wc -l <"$plans/hashes.txt") plans have the hashes that were recorded"

@@ -7,7 +7,7 @@ use std::process::Command;
 use detcd::config::CompatVersion;
 use detcd::version::Version;
 
-/// Whether `peers.sh` hands out a cached etcd that reports `version`, when asked for `minor`.
+/// Whether `peers.sh` hands out a user's etcd that reports `version`, when asked for `minor`.
 fn is_handed_out(minor: &str, version: &str) -> bool {
     let cache = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tmp/pins").join(version);
     let etcd = cache.join("detcd-peers").join(minor).join("etcd");
@@ -19,7 +19,9 @@ fn is_handed_out(minor: &str, version: &str) -> bool {
     std::fs::set_permissions(&etcd, PermissionsExt::from_mode(0o755)).unwrap();
     let mut peers = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/peers.sh"));
     peers.args(["--no-build", minor]).env("XDG_CACHE_HOME", &cache).env_remove("DETCD_PEERS_DIR");
-    peers.output().unwrap().status.success()
+    assert!(!peers.output().unwrap().status.success(), "the cache holds only pinned builds");
+    peers.env("XDG_CACHE_HOME", cache.join("empty"));
+    peers.env("DETCD_PEERS_DIR", cache.join("detcd-peers")).output().unwrap().status.success()
 }
 
 #[test]

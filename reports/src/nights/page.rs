@@ -89,6 +89,9 @@ impl Report<'_> {
             p.rest { (self.status(it)) }
             @if !it.failure.needs.is_empty() { p.rest { "needs " (it.failure.needs) } }
             p.command { code { (it.failure.command) } }
+            @if let Some(bundle) = it.failure.bundle.as_deref().filter(|_| it.state.is_seen()) {
+                p.rest { "On another machine, replay " a href=(address(bundle)) { (bundle) } "." }
+            }
         } }
     }
 

@@ -16,6 +16,7 @@ fn nights(failed: &[&[(&str, u64)]]) -> Vec<Night> {
         needs: "3 members".to_owned(),
         command: "detsim replay swarm --seed 7".to_owned(),
         page: None,
+        bundle: None,
         plan: String::new(),
     };
     let night = |(number, failed): (u64, &&[(&str, u64)])| Night {

@@ -6,6 +6,7 @@
 //! `View`. The page is a function of the record.
 
 mod certainty;
+mod goroutines;
 mod keys;
 mod lanes;
 mod logs;
@@ -69,6 +70,7 @@ pub fn page_beside(run: &RunRecord, command: &str, folder: Option<&str>) -> Stri
             (certainty::section(run, &story))
             (PreEscaped(include_str!("frame.html")))
             (logs::section(run, &story.names, folder))
+            (goroutines::section(run))
             (sections::checks(run))
             @if run.source.is_none() { (sections::plan(run)) }
         }

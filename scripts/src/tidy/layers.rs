@@ -63,7 +63,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("sim/src/", &[]),
     (
         "sim/worlds/sandbox/src/",
-        &["affinity", "child", "symbols", "cpuid", "process", "world", "apps"],
+        &["affinity", "child", "symbols", "inputs", "instructions", "process", "world", "apps"],
     ),
 ];
 

@@ -13,9 +13,9 @@ use crate::library::{Loaded, registry};
 use crate::progress::{self, Goal, Progress};
 use crate::seeds::Seeds;
 use crate::worlds::Choice;
-use crate::{Usage, binary, header, pool};
+use crate::{Usage, binary, header, inside, pool};
 use detsim::run::{self, Setup};
-use detsim::world::{Simulation, WorldError};
+use detsim::world::{Simulation, World, WorldError, WorldEvent};
 
 /// One run to do.
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +73,12 @@ impl<'a> Campaign<'a> {
         &self,
         finished: &mut dyn FnMut(&Job<'a>, RunRecord, &mut Progress),
     ) -> Result<Interrupt, Usage> {
-        self.each(|job| run_one(job, &self.choice, Keep::Nothing).0, finished)
+        let work = |job: &Job<'a>| {
+            let (mut record, _) = run_one(job, &self.choice, Keep::Nothing);
+            inside::explain_hang(job, &self.choice, &mut record);
+            record
+        };
+        self.each(work, finished)
     }
 
     /// Runs `work` on all jobs in parallel, passing each result to `finished` as it arrives. Stops
@@ -147,6 +152,55 @@ pub fn inspect<T: Default>(
     keep: Keep,
     look: impl FnOnce(&dyn Simulation, usize) -> T,
 ) -> (RunRecord, T) {
+    execute(job, choice, keep, &mut |world, until| Some(world.advance(until)), look)
+}
+
+/// Stands in for [`World::advance`]. It returns `None` to abandon the run.
+pub(crate) type Supervisor<'a> = dyn FnMut(&mut dyn World, Time) -> Option<WorldEvent> + 'a;
+
+/// Runs a job under a supervisor. A run that it abandons is undecided, and is not checked.
+pub(crate) fn supervise(
+    job: &Job<'_>,
+    choice: &Choice,
+    supervisor: &mut Supervisor<'_>,
+) -> RunRecord {
+    execute(job, choice, Keep::Nothing, supervisor, |_, _| ()).0
+}
+
+/// Runs a job, but abandons it at a deadline, or when it has used this much CPU time.
+pub fn run_within(
+    job: &Job<'_>,
+    choice: &Choice,
+    deadline: Option<Instant>,
+    cpu_time: Duration,
+) -> RunRecord {
+    const INTERVAL: Duration = Duration::from_millis(50);
+    let (began, mut checked) = (thread_cpu_time(), Instant::now());
+    // Real servers can compute for long without an event for the runner.
+    let has_servers = !choice.of(&job.scenario.name).servers().is_empty();
+    supervise(job, choice, &mut |world, until| loop {
+        if checked.elapsed() >= INTERVAL {
+            checked = Instant::now();
+            let guests = world.simulation().map_or(Duration::ZERO, Simulation::guest_cpu_time);
+            if pool::is_past(deadline) || thread_cpu_time() - began + guests > cpu_time {
+                return None;
+            }
+        }
+        let next = if has_servers { until.min(world.now().after(INTERVAL)) } else { until };
+        let event = world.advance(next);
+        if next == until || event != WorldEvent::Reached {
+            return Some(event);
+        }
+    })
+}
+
+fn execute<T: Default>(
+    job: &Job<'_>,
+    choice: &Choice,
+    keep: Keep,
+    supervisor: &mut Supervisor<'_>,
+    look: impl FnOnce(&dyn Simulation, usize) -> T,
+) -> (RunRecord, T) {
     let choice = choice.of(&job.scenario.name);
     let drawn = job.scenario.of_seed(job.seed, choice);
     let script = &*choice.accepted.add_to(&drawn.as_deref().unwrap_or(job.scenario).script);
@@ -160,7 +214,7 @@ pub fn inspect<T: Default>(
         if let Some(simulation) = world.simulation_mut().filter(|_| keep == Keep::Trace) {
             simulation.keep_trace();
         }
-        let record = run::run_with(registry(), &setup, world.as_mut());
+        let record = judged(&setup, world.as_mut(), supervisor);
         let seen = world.simulation().map(|it| look(it, world.members().len()));
         Ok::<_, WorldError>((record, seen.unwrap_or_default()))
     }));
@@ -193,6 +247,20 @@ pub fn inspect<T: Default>(
     record.environment = choice.environment().cloned();
     record.plan = header::write(&record.plan, choice.environment());
     (record, seen)
+}
+
+fn judged(setup: &Setup<'_>, world: &mut dyn World, supervisor: &mut Supervisor<'_>) -> RunRecord {
+    let (mut is_abandoned, reason) = (false, "the run was abandoned".to_owned());
+    let record = run::record(registry(), setup, world, &mut |world, until| {
+        supervisor(world, until).unwrap_or_else(|| {
+            is_abandoned = true;
+            WorldEvent::Failed(WorldError::Harness(reason.clone()))
+        })
+    });
+    match is_abandoned {
+        true => RunRecord { verdict: Verdict::Undecided, reason, ..record },
+        false => registry().judge(record),
+    }
 }
 
 /// The record of a run in which the harness itself failed.
@@ -242,5 +310,20 @@ mod tests {
         assert_eq!(shown(None), [&first[..], &["one 2", "other 2", "one 3", "other 3"]].concat());
         assert_eq!(shown(Some(Instant::now())), first);
         assert_eq!(campaign.count(), Some(7));
+    }
+
+    #[test]
+    fn a_run_is_abandoned_at_its_deadline_and_at_its_limit_of_cpu_time() {
+        let text = "cluster n1\nstart all\nworkload register\nrun 1000h\ncheck all";
+        let job =
+            Job { scenario: &Loaded::new("long", read("long", text).expect("legal")), seed: 1 };
+        for (deadline, cpu_time) in [(Some(Instant::now()), Duration::MAX), (None, Duration::ZERO)]
+        {
+            let record = run_within(&job, &Choice::default(), deadline, cpu_time);
+            assert_eq!(
+                (record.verdict, &*record.reason),
+                (Verdict::Undecided, "the run was abandoned")
+            );
+        }
     }
 }

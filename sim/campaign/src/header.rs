@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! # World: sandbox cpu=fixed-1
-//! # Server: etcd 3.5.0 sha256=9f86d081884c7d65 path=/opt/etcd 3.5/etcd
+//! # Server: etcd 3.5.0 sha256=9f86d081884c7d65 origin=official path=/opt/etcd 3.5/etcd
 //! ```
 
 use detsim::language::Script;
@@ -35,6 +35,7 @@ fn comments(environment: &Environment) -> Vec<String> {
     let servers = environment.servers.iter().map(|server| {
         let mut line = format!("{SERVER}{}", server.release());
         line.extend(server.sha256.iter().map(|sha256| format!(" sha256={sha256}")));
+        line.extend(server.origin.iter().map(|origin| format!(" origin={origin}")));
         let path = server.path.as_ref().and_then(|it| it.to_str()).filter(|it| !it.contains('\n'));
         line.extend(path.map(|path| format!(" path={path}")));
         line
@@ -60,7 +61,7 @@ pub fn read(story: &[String]) -> Result<Option<Environment>, String> {
     })?;
     for given in after(SERVER) {
         environment.servers.push(server(given).ok_or_else(|| {
-            let form = "etcd|detcd VERSION [sha256=HEX] [path=PATH]";
+            let form = "etcd|detcd VERSION [sha256=HEX] [origin=BUILD] [path=PATH]";
             format!("expected `# {SERVER}{form}`, found `# {SERVER}{given}`")
         })?);
     }
@@ -110,14 +111,17 @@ fn server(given: &str) -> Option<ServerBinary> {
     };
     let words: Vec<&str> = given.split_whitespace().collect();
     let [name @ ("etcd" | "detcd"), version, ref rest @ ..] = words[..] else { return None };
-    let sha256 = match rest {
-        [] => None,
-        [sha256] => Some(sha256.strip_prefix("sha256=")?.to_owned()),
-        _ => return None,
-    };
+    let (mut sha256, mut origin) = (None, None);
+    for word in rest {
+        match word.split_once('=')? {
+            ("sha256", value) => sha256 = Some(value.to_owned()),
+            ("origin", value) => origin = Some(value.to_owned()),
+            _ => return None,
+        }
+    }
     let is_version = version.starts_with(|it: char| it.is_ascii_digit()) && !version.contains('/');
     let (name, version) = (name.to_owned(), version.to_owned());
-    is_version.then_some(ServerBinary { name, version, sha256, path })
+    is_version.then_some(ServerBinary { name, version, sha256, origin, path })
 }
 
 #[cfg(test)]
@@ -125,7 +129,8 @@ mod tests {
     use super::*;
 
     const PLAN: &str = "# A story.\n# World: sandbox cpu=fixed-1 hash-memory\n\
-                        # Server: etcd 3.5.0 sha256=aa path=/a b/etcd\n# Server: detcd 0.1.0\n\n\
+                        # Server: etcd 3.5.0 sha256=aa origin=official path=/a b/etcd\n\
+                        # Server: detcd 0.1.0\n\n\
                         seed 1\n";
 
     fn read_text(text: &str) -> Result<Option<Environment>, String> {

@@ -29,6 +29,7 @@ pub mod drill;
 pub mod enumerate;
 mod header;
 pub mod interrupt;
+mod investigate;
 pub mod library;
 pub mod merge;
 pub mod nightly;
@@ -47,6 +48,7 @@ use clap::Args;
 use detsim::language::value::duration;
 
 use campaign::Job;
+pub use investigate::{bisect, bundle, inside};
 use library::{Library, Loaded};
 pub use reporting::{evidence, folder, output, progress};
 use worlds::{Choice, WorldArgs};

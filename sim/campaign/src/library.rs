@@ -351,12 +351,15 @@ fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
 }
 
 fn load_file(name: &str, path: &Path) -> Result<Loaded, Usage> {
+    if crate::bundle::is_bundle(path) {
+        return Err(Usage(format!("{name} is a bundle: `detsim replay {name}` unpacks its plan")));
+    }
     let text = std::fs::read_to_string(path)
         .map_err(|error| Usage(format!("{}: {error}", path.display())))?;
     load(name, &shown(path), &planned(path, text)?)
 }
 
-fn load(name: &str, file: &str, text: &str) -> Result<Loaded, Usage> {
+pub(crate) fn load(name: &str, file: &str, text: &str) -> Result<Loaded, Usage> {
     let (loaded, samples) = parse(name, file, text)?;
     for script in &samples {
         if !loaded.is_profile() {

@@ -15,7 +15,7 @@ use detsim_reports::summary;
 use detsim_results::command;
 use detsim_results::run_summary::{self, RunSummary, ShrunkRun};
 
-use crate::campaign::run_in;
+use crate::campaign::{Job, run_in, run_within};
 use crate::folder::{Folder, write};
 use crate::interrupt::Interrupt;
 use crate::library::{Library, Loaded, read, registry, shown};
@@ -32,6 +32,8 @@ use detsim::shrink::{self, Attempt, Cause, Judge, SAMPLE, Shrunk};
 const SEEDS: u64 = 100;
 /// Maximum number of failure signatures shrunk automatically, worst first.
 const KINDS_MAX: usize = 5;
+/// An attempt is abandoned after this many times the CPU time of the original run, and this much.
+const COST_MAX: (u32, Duration) = (4, Duration::from_secs(2));
 
 /// The command line.
 #[derive(Args, Debug)]
@@ -156,11 +158,13 @@ pub fn shrink(command: &Shrink) -> Result<u8, Usage> {
         Named::find(&command.run, command.seed, &command.world)?;
     choice.require_deterministic("shrink")?;
     command.pin.iter().try_for_each(|text| pin(&mut loaded, text))?;
+    let began = Instant::now();
     let record = failing(&loaded, seed, &choice)?;
     eprintln!("{} with seed {}: {}", loaded.name, record.seed, record.signature);
     let (threads, seed) = (pool::threads(command.jobs), record.seed);
     let workers = Workers { choice: &choice, threads, interrupt: &interrupt };
-    let shrunk = shrink_run(&loaded, record, command.budget, workers)?;
+    let budget = command.budget.saturating_sub(began.elapsed());
+    let shrunk = shrink_run(&loaded, record, budget, workers)?;
     let text = scenario_text(&loaded, &shrunk);
     let kept = match &command.out {
         Some(file) => write(file, &text).map(|()| file.clone()),
@@ -238,6 +242,7 @@ pub fn shrink_run(
         cause: Cause::of(&record, registry().vocabulary()),
         workers,
         deadline: pool::deadline(Some(budget)),
+        cpu_time_max: Duration::from_nanos(record.cpu_ns) * COST_MAX.0 + COST_MAX.1,
         progress: Progress::new(goal),
     };
     // Prefer the plan, whose faults are explicit. If it does not reproduce the failure, fall back
@@ -329,22 +334,33 @@ struct Runs<'a> {
     cause: Cause,
     workers: Workers<'a>,
     deadline: Option<Instant>,
+    /// The limit of one attempt.
+    cpu_time_max: Duration,
     progress: Progress,
 }
 
-impl Runs<'_> {
+impl<'a> Runs<'a> {
+    /// What runs one attempt, on any thread.
+    fn runner(&self) -> impl Fn(&Attempt) -> RunRecord + use<'a> {
+        let Runs { name, workers, deadline, cpu_time_max, .. } = *self;
+        move |Attempt { script, seed, .. }| {
+            let job = Job { scenario: &Loaded::new(name, script.clone()), seed: *seed };
+            run_within(&job, workers.choice, deadline, cpu_time_max)
+        }
+    }
+
     /// Runs attempts in parallel and returns those that reproduce the failure. Unless `wants_all`
     /// is set, attempts after the first such one are not started.
     fn judge(&mut self, attempts: &[Attempt], wants_all: bool) -> Vec<(usize, RunRecord)> {
-        let Workers { choice, threads, interrupt } = self.workers;
+        let Workers { threads, interrupt, .. } = self.workers;
         let pool = Pool { threads, deadline: self.deadline, stop: interrupt.flag() };
         let first = AtomicUsize::new(usize::MAX);
-        let (name, failure, cause) = (self.name, &self.failure, &self.cause);
+        let (run, failure, cause) = (self.runner(), &self.failure, &self.cause);
         let work = |(at, attempt): (usize, &Attempt)| {
             if at > first.load(Ordering::Relaxed) && !wants_all {
                 return None;
             }
-            let record = run(choice, name, attempt);
+            let record = run(attempt);
             let fails = failure.is_like(&record)
                 && record.operations <= attempt.operations_max
                 && cause.is_kept_by(&record);
@@ -371,7 +387,7 @@ impl Judge for Runs<'_> {
 
     fn run(&mut self, attempt: &Attempt) -> RunRecord {
         self.progress.done(false);
-        run(self.workers.choice, self.name, attempt)
+        self.runner()(attempt)
     }
 
     fn first(&mut self, attempts: &[Attempt]) -> Option<(usize, RunRecord)> {
@@ -386,8 +402,4 @@ impl Judge for Runs<'_> {
     fn now_has(&mut self, lines: usize) {
         self.progress.set_status(counted(lines, "lines left"));
     }
-}
-
-fn run(choice: &Choice, name: &str, attempt: &Attempt) -> RunRecord {
-    run_in(choice, &Loaded::new(name, attempt.script.clone()), attempt.seed)
 }

@@ -7,7 +7,7 @@ use crate::Cli;
 
 const JOBS: [(&str, &[&str]); 4] = [
     ("Test", &["run", "sweep", "nightly", "merge", "enumerate", "drill", "serve", "check"]),
-    ("Investigate", &["replay", "shrink", "explain", "diff"]),
+    ("Investigate", &["replay", "shrink", "explain", "diff", "bisect"]),
     ("Measure", &["bench", "size"]),
     ("Other", &["list", "show", "fmt", "completions"]),
 ];
@@ -16,7 +16,7 @@ const OPENING: &str = "\
 detsim tests etcd clusters under faults, in a deterministic simulation.
 Usage: detsim [COMMAND] [OPTIONS]     By default, runs the quick scenarios.
 ";
-const CLOSING: &str = "
+const CLOSING: &str = "\
 `detsim COMMAND --help` lists the options. `detsim -V` prints the version.";
 
 /// The command line, with this screen as its `-h` and `--help`.

@@ -11,25 +11,21 @@ mod commands;
 mod help;
 mod hosted;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, FromArgMatches, Parser, Subcommand};
 use detsim::run::Registry;
-use detsim_campaign::campaign;
-use detsim_campaign::demands::{DemandArgs, Demands};
 use detsim_campaign::worlds::{self, Provider, WorldArgs};
 use detsim_campaign::{
-    Named, USAGE, Usage, binary, drill, enumerate, evidence, interrupt, library, merge, nightly,
-    output, shrink, sweep, time,
+    USAGE, Usage, binary, bisect, drill, enumerate, interrupt, library, merge, nightly, shrink,
+    sweep, time,
 };
-use detsim_record::{RunRecord, Verdict};
-use detsim_reports::story;
-use detsim_results::run_summary::json_line;
 
 use commands::{
-    bench, check, completions, diff, explain, list, planted, planted_sweep, run, serve, size,
+    bench, check, completions, diff, explain, list, planted, planted_sweep, replay, run, serve,
+    size,
 };
 pub use hosted::hand_over;
 
@@ -72,10 +68,11 @@ enum Command {
     ///
     /// Once a failure is found, every night fails until you list it in the `--acknowledged` file.
     Nightly(nightly::Nightly),
-    /// Repeat one run from its seed or plan, and print what happened.
+    /// Repeat one run from its seed, plan or bundle, and look inside it.
     ///
-    /// A plan is a scenario with the random choices of one run written out.
-    Replay(Replay),
+    /// A plan is a scenario with the random choices of one run written out. A bundle is one file
+    /// that carries a run to another machine.
+    Replay(replay::Replay),
     /// Run a cluster with faults on localhost, for your own client.
     ///
     /// The command prints the cluster's endpoints, and injects the scenario's faults in real time.
@@ -89,6 +86,12 @@ enum Command {
     ///
     /// The result is printed and saved with its seed. `detsim replay` runs it again.
     Shrink(shrink::Shrink),
+    /// Find the etcd release or commit that introduced or fixed a bug.
+    ///
+    /// The scenario runs in the sandbox world. A build passes only after so many seeds that the
+    /// failure would have shown with a probability of 99%. A build whose runs are skipped, or fail
+    /// for another reason, counts as unknown.
+    Bisect(bisect::Bisect),
     /// Test detsim itself with bugs that were planted in the server.
     ///
     /// Each bug must be found. Its scenario must pass without the faults that trigger the bug.
@@ -164,28 +167,6 @@ enum Command {
     List(List),
     /// Rewrite scenarios and plans in the standard format.
     Fmt(Fmt),
-}
-
-#[derive(Args, Debug)]
-struct Replay {
-    /// A scenario's name or file, or the `.plan`, `.json` or `.html` file of a run.
-    plan: String,
-    /// The seed, when the file does not name it.
-    #[arg(long)]
-    seed: Option<u64>,
-    #[command(flatten)]
-    world: WorldArgs,
-    #[command(flatten)]
-    demands: DemandArgs,
-    /// Also explain the violations that follow from the main one, and list what was checked.
-    #[arg(long, short, conflicts_with = "json")]
-    verbose: bool,
-    /// Print one JSON object instead of the summary.
-    #[arg(long)]
-    json: bool,
-    /// Write the event trace to this file, one event per line.
-    #[arg(long, value_name = "FILE")]
-    trace: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
@@ -309,7 +290,8 @@ fn execute(cli: Cli) -> ExitCode {
         Some(Command::Sweep(command)) => sweep::sweep(&command),
         Some(Command::Merge(command)) => merge::merge(&command),
         Some(Command::Nightly(command)) => nightly::nightly(&command),
-        Some(Command::Replay(command)) => replay(command),
+        Some(Command::Replay(command)) => replay::replay(&command),
+        Some(Command::Bisect(command)) => bisect::bisect(&command),
         Some(Command::Serve(command)) => serve::serve(command),
         Some(Command::Shrink(command)) => shrink::shrink(&command),
         Some(Command::Enumerate(command)) => enumerate::enumerate(&command).map(|it| it.exit_code),
@@ -344,54 +326,4 @@ fn execute(cli: Cli) -> ExitCode {
             ExitCode::from(USAGE)
         }
     }
-}
-
-/// A warning if the replay diverged from the recorded run; otherwise empty.
-fn unlike(before: &RunRecord, now: &RunRecord) -> String {
-    if before.trace_hash == now.trace_hash {
-        return String::new();
-    }
-    let found = |record: &RunRecord| match record.signature.as_str() {
-        "" => record.verdict.name().to_owned(),
-        signature => format!("{} {signature}", record.verdict.name()),
-    };
-    let build = if before.binary == now.binary { "this build" } else { "another build" };
-    let environments = now.environment.as_ref().zip(before.environment.as_ref());
-    let change = environments.and_then(|(now, before)| now.change_since(before));
-    let why = change.map(|change| format!("; {change}")).unwrap_or_default();
-    format!("this run differs from the one that {build} recorded as {}{why}\n", found(before))
-}
-
-fn replay(command: Replay) -> Result<u8, Usage> {
-    let named = Named::find(&command.plan, command.seed, &command.world)?;
-    let (job, choice) = (named.job()?, &named.choice);
-    let keep = match command.trace {
-        Some(_) => campaign::Keep::Trace,
-        None => campaign::Keep::Nothing,
-    };
-    let gate =
-        Demands::new(&command.demands, [&job.scenario.name])?.less(&command.world.defects.file)?;
-    let (mut record, trace) = campaign::run_one(&job, choice, keep);
-    if let Some(file) = &command.trace {
-        run::write_trace(file, &trace)?;
-    }
-    let again = output::replay_command(job.scenario, &record, choice);
-    if let Err(Usage(what)) = evidence::keep_replay(&record, &again) {
-        eprintln!("{what}");
-    }
-    gate.judge_one(&mut record, choice);
-    if command.json {
-        println!("{}", json_line(&record, &again));
-        return Ok(record.verdict.exit_code());
-    }
-    let detail = if command.verbose { story::Detail::Verbose } else { story::Detail::Brief };
-    print!("{}", story::render(&record, detail));
-    let named = Path::new(&command.plan);
-    if explain::is_record(named) {
-        print!("{}", unlike(&explain::read_record(named)?, &record));
-    }
-    if record.verdict > Verdict::Accepted {
-        println!("{again}");
-    }
-    Ok(record.verdict.exit_code())
 }

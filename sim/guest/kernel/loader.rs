@@ -9,7 +9,7 @@ use crate::Kernel;
 use crate::abi::{MAP_ANONYMOUS, MAP_FIXED, MAP_PRIVATE, PROT_EXEC, PROT_RW, PROT_RWX, sys};
 use crate::calls::{STACK_BYTES, USER};
 use crate::layout::{INTERPRETER, PAGE, PROGRAM, STUBS};
-use crate::machine::entry::{Frame, register};
+use crate::machine::entry::{Frame, register, trap};
 use crate::machine::{host, patch, user};
 use crate::world::give_up;
 
@@ -24,7 +24,7 @@ struct Image {
     entry: u64,
     headers: u64,
     header_count: u64,
-    interpreter: Option<String>,
+    is_dynamic: bool,
 }
 
 /// Maps an ELF file; at `base`, if it is position-independent.
@@ -47,9 +47,7 @@ fn map(path: &str, base: u64) -> Result<Image, String> {
     for header in (0..header_count).map(|index| table + index * HEADER_BYTES) {
         let [offset, address, stored, size] = [8, 16, 32, 40].map(|at| field(header + at, 8));
         if field(header, 4) == PT_INTERP {
-            let mut name = alloc::vec![0; stored.clamp(1, PAGE) as usize - 1];
-            file.read_at(offset, &mut name);
-            image.interpreter = Some(String::from_utf8_lossy(&name).into_owned());
+            image.is_dynamic = true;
         } else if field(header, 4) == PT_LOAD {
             let at = bias.saturating_add(address);
             if at.saturating_add(size) > base.max(INTERPRETER - 0x100_0000) + 0x100_0000 {
@@ -118,11 +116,9 @@ impl Kernel {
             map(path, base).unwrap_or_else(|why| give_up(format!("run {path}: {why}"), Vec::new()))
         };
         let program = load(&self.program.path, PROGRAM);
-        let linker = program.interpreter.as_deref().map(|path| load(path, INTERPRETER));
-        self.program.cpuid_sites.iter().for_each(|at| patch::cpuid(*at, PROT_RWX));
-        if !self.program.patches_cpuid && !self.cpu.trap_cpuid() {
-            give_up("trap CPUID on this machine".into(), Vec::new());
-        }
+        let linker = program.is_dynamic.then(|| load(&self.program.linker, INTERPRETER));
+        self.program.sites.iter().for_each(|at| patch::instruction(*at, PROT_RWX));
+        assert!(trap(!self.program.patched) == 0, "the host traps what it did when it was probed");
         write_vdso(self.patches.clock_function());
         let mut frame = Frame::default();
         frame.general[register::RIP] = linker.as_ref().unwrap_or(&program).entry;

@@ -76,15 +76,13 @@ struct Kernel {
 }
 
 /// Loads the program that the world names. With any argument, only says whether that would work on
-/// this machine: prints the CPU features that a program would see, and whether `CPUID` traps.
+/// this machine: prints the CPU features that a program would see, and what must be patched.
 fn boot(argument_count: u64) -> Kernel {
     machine::entry::take_control();
     let mut kernel = Kernel { cpu: Cpu::detect(), ..Kernel::default() };
     if argument_count > 1 {
-        machine::host::write_all(1, kernel.cpu.name().as_bytes());
-        if kernel.cpu.trap_cpuid() {
-            machine::host::write_all(1, protocol::TRAPS_CPUID.as_bytes());
-        }
+        let answer = alloc::format!("{} {}", kernel.cpu.name(), machine::entry::trap(u32::MAX));
+        machine::host::write_all(1, answer.as_bytes());
         machine::host::exit(0);
     }
     kernel.await_turn();

@@ -126,9 +126,16 @@ impl Threads {
 
 impl Kernel {
     /// Takes an entry of the current thread. Returns the registers of the thread that goes on.
-    pub fn entered(&mut self, cause: Cause) -> &mut Frame {
+    pub fn entered(&mut self, mut cause: Cause) -> &mut Frame {
+        const SI_KERNEL: u64 = 0x80;
         let thread = self.threads.current();
         let registers = &mut thread.frame.general;
+        let is_privileged = matches!(cause, Cause::Fault { signal: SIGSEGV, code: SI_KERNEL, .. });
+        let instruction = if is_privileged { user::load_or_zero(registers[RIP]) } else { 0 };
+        if let [patch::HLT, 0x05, ..] = instruction.to_le_bytes() {
+            registers[RIP] += 2;
+            cause = Cause::TrappedCall;
+        }
         let arguments = [RDI, RSI, RDX, R10, R8, R9].map(|it| registers[it]);
         let call =
             |number, is_clock| Some(Pending { number, arguments, is_clock, ..Pending::default() });
@@ -150,7 +157,7 @@ impl Kernel {
             }
             Cause::Hook => self.stall_at_function(),
             Cause::Fault { signal, code, address } => {
-                if signal != SIGSEGV || !self.emulate_instruction(code) {
+                if !self.emulate_instruction(instruction) {
                     self.fault(signal, code, address);
                 }
             }
@@ -160,16 +167,14 @@ impl Kernel {
     }
 
     /// Executes `RDTSC`, `RDTSCP` or `CPUID`, if that is what has faulted.
-    fn emulate_instruction(&mut self, code: u64) -> bool {
-        const SI_KERNEL: u64 = 0x80;
+    fn emulate_instruction(&mut self, instruction: u64) -> bool {
         let registers = &mut self.threads.current().frame.general;
         // A counter of 1 GHz, which has run for a time that depends on the seed.
         let ticks = self.clock.monotonic() + self.random.ticks_at_boot;
         let (low, high) = (ticks & 0xffff_ffff, ticks >> 32);
-        let instruction = if code == SI_KERNEL { user::load_or_zero(registers[RIP]) } else { 0 };
         let (length, results): (u64, &[u64]) = match instruction.to_le_bytes() {
-            [0x0f, 0x31, ..] => (2, &[low, high]),
-            [0x0f, 0x01, 0xf9, ..] => (3, &[low, high, 0]),
+            [0x0f | patch::HLT, 0x31, ..] => (2, &[low, high]),
+            [0x0f | patch::HLT, 0x01, 0xf9, ..] => (3, &[low, high, 0]),
             [0x0f | patch::HLT, 0xa2, ..] => {
                 let [a, b, c, d] = cpu::cpuid(registers[RAX] as u32, self.cpu.features);
                 (2, &[a, d, c, b].map(u64::from))

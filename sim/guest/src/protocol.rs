@@ -18,11 +18,20 @@ pub const LOAD_BIAS: u64 = 0x1000_0000;
 /// Where its dynamic linker is loaded.
 pub const INTERPRETER_BIAS: u64 = 0x3f00_0000;
 
-/// The encoding of the instruction `CPUID`.
-pub const CPUID: [u8; 2] = [0x0f, 0xa2];
-
-/// Follows the name of the processor in a probe's answer, if the host has CPUID faulting.
-pub const TRAPS_CPUID: &str = " traps-cpuid";
+/// The encodings of the instructions that a program must not execute on the real machine:
+/// `SYSCALL`, `CPUID`, `RDTSC` and `RDTSCP`. Each has its bit in a set such as `Program::patched`.
+pub const INTERCEPTED: [(u32, &[u8]); 4] = [
+    (SYSCALL, &[0x0f, 0x05]),
+    (CPUID, &[0x0f, 0xa2]),
+    (RDTSC, &[0x0f, 0x31]),
+    (RDTSC, &[0x0f, 0x01, 0xf9]),
+];
+/// The instruction that seccomp traps.
+pub const SYSCALL: u32 = 1;
+/// The instruction that CPUID faulting traps.
+pub const CPUID: u32 = 2;
+/// The instructions that `PR_SET_TSC` traps.
+pub const RDTSC: u32 = 4;
 
 /// A time that never comes.
 pub const NEVER: u64 = u64::MAX;
@@ -161,6 +170,8 @@ messages! {
     pub struct Program {
         /// Its path on the real machine.
         pub path: String,
+        /// The same for its dynamic linker, if it has one.
+        pub linker: String,
         /// Its `argv`.
         pub arguments: Vec<String>,
         /// Its variables, as `NAME=value`.
@@ -169,10 +180,11 @@ messages! {
         pub ip: u32,
         /// Every system call takes the slow path of a signal. That must not change the run.
         pub always_traps: bool,
-        /// `CPUID` is patched, and the host is not asked to trap it. That must not change the run.
-        pub patches_cpuid: bool,
+        /// The instructions that are patched, so that the host need not trap them. That must not
+        /// change the run.
+        pub patched: u32,
         /// The addresses to patch, in the program and its dynamic linker.
-        pub cpuid_sites: Vec<u64>,
+        pub sites: Vec<u64>,
     }
 
     /// A host's clocks during a turn.
@@ -218,8 +230,8 @@ messages! {
         pub length: u64,
         /// Of `Read` and `Load`.
         pub bytes: Vec<u8>,
-        /// Of `Load`: the offsets at which `CPUID` is to be patched, if they are mapped as code.
-        pub cpuid_sites: Vec<u64>,
+        /// Of `Load`: the offsets at which instructions are patched, if they are mapped as code.
+        pub sites: Vec<u64>,
         /// Of `List`: the names in order. That of a directory ends with a slash.
         pub names: Vec<String>,
     }

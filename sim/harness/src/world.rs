@@ -9,6 +9,7 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use detsim_judge::defects::{self, Defect};
@@ -19,6 +20,7 @@ use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{
     BackupDamage, DiskFault, EffectCounts, Fault, FaultTarget, LinkQuality, Stall,
 };
+use detsim_language::flags;
 use detsim_record::{
     Call, Claim, Evidence, Imported, Internals, MemberIndex, MemberName, NemesisEvent, OpId,
     Outcome, Release, Time,
@@ -81,6 +83,11 @@ pub struct Launch {
 }
 
 impl Launch {
+    /// The server's environment variables, which a script writes among its flags.
+    pub fn variables(&self) -> impl Iterator<Item = &(String, String)> {
+        self.flags.iter().filter(|(name, _)| flags::is_variable(name))
+    }
+
     /// The value of a flag.
     pub fn flag(&self, name: &str) -> Option<&str> {
         self.flags.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
@@ -425,6 +432,28 @@ pub struct DiskState {
     pub busy_until: Time,
 }
 
+/// A file on a simulated disk, as a process would read it now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DiskFile {
+    /// Its path from the disk's root, without `.` and `..`.
+    pub path: String,
+    /// Its content without the zeros at the end.
+    pub bytes: Vec<u8>,
+    /// Its length in bytes, with those zeros.
+    pub length: u64,
+}
+
+/// The real process in which a sandboxed program runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GuestProcess {
+    /// Its process ID on this machine.
+    pub id: u32,
+    /// The program's file.
+    pub program: PathBuf,
+    /// What was added to the addresses in that file.
+    pub load_bias: u64,
+}
+
 /// What only a deterministic world offers.
 pub trait Simulation {
     /// The hash of all member inputs and outputs, messages and disk operations so far, with their
@@ -444,6 +473,19 @@ pub trait Simulation {
     fn branch(&mut self, number: u64, kinds: &[RandomSource]);
     /// The state of a member's disk.
     fn disk(&self, member: MemberIndex) -> DiskState;
+    /// The files on a host's disk. Reading them does not affect the run.
+    fn files(&self, _host: MemberIndex) -> Vec<DiskFile> {
+        Vec::new()
+    }
+    /// The process of the sandboxed program that a host runs, if it runs one.
+    fn process(&self, _host: MemberIndex) -> Option<GuestProcess> {
+        None
+    }
+    /// Ends that program with SIGQUIT, and returns what it prints: a Go program prints the stacks
+    /// of its goroutines. The world must not advance afterwards.
+    fn quit(&mut self, _host: MemberIndex) -> Option<String> {
+        None
+    }
     /// Assigns a member to another of the run's clusters from its next start. Generation 0 is the
     /// first cluster; the others are restored from snapshots.
     fn enter(&mut self, member: MemberIndex, generation: usize);

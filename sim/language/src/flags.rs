@@ -44,6 +44,18 @@ pub fn is_flag(name: &str) -> bool {
     names().any(|it| it == name) || name.starts_with("experimental-") || is_ours
 }
 
+/// Whether a name among a member's flags is that of an environment variable: `ETCD_VERIFY`.
+pub fn is_variable(name: &str) -> bool {
+    name.starts_with(|it: char| it.is_ascii_uppercase())
+        && name.chars().all(|it| it.is_ascii_uppercase() || it.is_ascii_digit() || it == '_')
+}
+
+/// The flag that etcd would set from an environment variable: `data-dir` for `ETCD_DATA_DIR`.
+pub fn set_by(variable: &str) -> Option<String> {
+    let flag = variable.strip_prefix("ETCD_")?.to_ascii_lowercase().replace('_', "-");
+    is_flag(&flag).then_some(flag)
+}
+
 /// The values that etcd accepts for a flag. Without this check, a typo would only show when a
 /// member starts. Source: contract-cluster.md, sections 1.2, 1.3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

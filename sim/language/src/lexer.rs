@@ -90,6 +90,7 @@ impl Scanner<'_> {
 fn is_setting_name(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphabetic())
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-')
+        || crate::flags::is_variable(text)
 }
 
 /// Tokenizes a line. An error has the column and the reason.

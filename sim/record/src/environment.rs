@@ -28,6 +28,10 @@ pub struct ServerBinary {
     pub version: String,
     /// Its SHA-256, in hexadecimal.
     pub sha256: Option<String>,
+    /// How detsim obtained it: `official` for etcd's own build, or else the Go toolchain that built
+    /// it, `go1.26.8`. `None` for the user's binary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<String>,
     /// Where it was.
     pub path: Option<PathBuf>,
 }
@@ -55,7 +59,9 @@ impl Environment {
             change(what, then.as_deref()?, now.as_deref()?)
         };
         let binary = |(then, now): (&ServerBinary, &ServerBinary)| {
-            known(&format!("the SHA-256 of {}", now.release()), &then.sha256, &now.sha256)
+            known(&format!("the build of {}", now.release()), &then.origin, &now.origin).or_else(
+                || known(&format!("the SHA-256 of {}", now.release()), &then.sha256, &now.sha256),
+            )
         };
         let switch = |is_on| if is_on { "on" } else { "off" };
         change("the world", &then.world, &self.world)
@@ -86,6 +92,7 @@ mod tests {
             name: "etcd".to_owned(),
             version: version.to_owned(),
             sha256: sha256.map(str::to_owned),
+            origin: None,
             path: Some(format!("/{cpu}/{sha256:?}").into()),
         };
         let (world, cpu) = ("sandbox".to_owned(), Some(cpu.to_owned()));

@@ -25,9 +25,28 @@ pub struct Evidence {
     /// The roles that real servers logged, in the order of time. Logs do not tell the vote, the
     /// cluster or any index: those are 0.
     pub roles: Vec<RaftState>,
+    /// The goroutines of sandboxed programs at the time of the primary finding, if that is a
+    /// violation of liveness. They are ordered by host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub goroutines: Vec<Goroutines>,
     /// The real servers' whole logs and data directories, and the snapshots that were saved.
     #[serde(skip)]
     pub directory: Option<Directory>,
+}
+
+/// The goroutines of one process that have the same state and the same stack.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Goroutines {
+    /// The name of the process's host.
+    pub host: String,
+    /// How many they are.
+    pub count: u64,
+    /// Their state, as Go's runtime names it: `sync.Mutex.Lock`, `syscall`.
+    pub state: String,
+    /// Each frame's function and its `file:line`, the innermost first.
+    pub frames: Vec<(String, String)>,
+    /// The frame that says most about what they wait for: `wal.(*WAL).sync wal.go:843`.
+    pub place: String,
 }
 
 /// A directory on this machine. If it is temporary, it is removed with the last clone.

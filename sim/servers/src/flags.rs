@@ -86,7 +86,8 @@ impl Server {
         let compat = given.iter().find(|(name, _)| name == COMPAT);
         let spelling = Spelling { server: self, compat: compat.cloned() };
         let mut spelled = Flags::new();
-        for (name, value) in given.iter().filter(|(name, _)| name != SERVER) {
+        for (name, value) in given.iter().filter(|(it, _)| it != SERVER && !flags::is_variable(it))
+        {
             if launch.is_verbatim && name.starts_with(EXPERIMENTAL) {
                 spelled.push((name.clone(), value.clone()));
                 continue;

@@ -11,32 +11,35 @@ use crate::{Server, ServerError};
 const SCRIPT: &str = include_str!("obtain.sh");
 /// The script's exit code for a release that it does not know.
 const USAGE: i32 = 2;
+/// After a release, asks for etcd's own build of it: `3.7.5-official`.
+const OFFICIAL: &str = "-official";
 
-/// Whether a text has the form of a release, `3.7` or `3.5.4`.
+/// Whether a text has the form of a release: `3.7`, `3.5.4` or `3.5.4-official`.
 pub fn is_release(text: &str) -> bool {
+    let text = text.strip_suffix(OFFICIAL).unwrap_or(text);
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
     matches!(text.split('.').count(), 2 | 3) && text.split('.').all(is_number)
 }
 
 /// The path of an etcd of this release. It is looked for in `$DETCD_PEERS_DIR` and the cache, where
-/// `3.7` stands for one pinned patch, and then on the `PATH`, where it stands for any. Otherwise it
-/// is built into the cache with its tools, with progress on standard error.
+/// `3.7` stands for one pinned patch, and is otherwise built or downloaded with its tools, with
+/// progress on standard error. The last resort is the `PATH`, whose etcd differs between machines.
 ///
 /// # Errors
 ///
 /// If it is not there and cannot be built.
 pub fn obtain(release: &str) -> Result<PathBuf, ServerError> {
     let (cached, code) = script(release, "--no-build", Stdio::null())?;
-    if let Some(found) = cached.or_else(|| on_path(release)) {
+    if let Some(found) = cached {
         return Ok(found);
     }
     let failed = |why| ServerError::Unusable(format!("etcd {release} is not installed, and {why}"));
     if code == Some(USAGE) {
-        return Err(failed("only 3.4 to 3.7 can be built"));
+        return on_path(release).ok_or_else(|| failed("only 3.4 to 3.7 can be built"));
     }
     // A server is of use without its tools.
     let (built, _) = script(release, "--tools", Stdio::inherit())?;
-    built.ok_or_else(|| failed("it could not be built"))
+    built.or_else(|| on_path(release)).ok_or_else(|| failed("it could not be built or downloaded"))
 }
 
 /// Runs the script. Returns the server that it prints, and its exit code.
@@ -46,7 +49,10 @@ fn script(
     progress: Stdio,
 ) -> Result<(Option<PathBuf>, Option<i32>), ServerError> {
     let mut bash = Command::new("bash");
-    let output = bash.args(["-c", SCRIPT, "peers.sh", switch, release]).stderr(progress).output();
+    bash.args(["-c", SCRIPT, "peers.sh", switch]);
+    bash.args(release.ends_with(OFFICIAL).then_some("--official"));
+    let release = release.trim_end_matches(OFFICIAL);
+    let output = bash.arg(release).stderr(progress).output();
     let output = output.map_err(|error| {
         ServerError::Unusable(format!("looking for etcd {release} requires bash: {error}"))
     })?;
@@ -60,5 +66,8 @@ fn on_path(release: &str) -> Option<PathBuf> {
         let found = Server::identify(program).ok().and_then(|server| server.release);
         found.is_some_and(|it| it.to_string() == release || format!("3.{}", it.minor) == release)
     };
-    std::env::split_paths(&std::env::var_os("PATH")?).map(|it| it.join("etcd")).find(is_meant)
+    std::env::split_paths(&std::env::var_os("PATH")?)
+        .map(|it| it.join("etcd"))
+        .find(is_meant)
+        .inspect(|it| eprintln!("using {}; other builds of it give other runs", it.display()))
 }

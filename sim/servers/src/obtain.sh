@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Finds or builds real etcd binaries. It is run as scripts/peers.sh, and is built into `detsim`.
 #
-#   scripts/peers.sh [--tools] [--no-build] MINOR...
+#   scripts/peers.sh [--tools] [--no-build] [--official] MINOR...
 #       MINOR is 3.4, 3.5, 3.6, 3.7 or all (3.5 to 3.7), or one patch, such as 3.7.2
 #
 # Prints one line per binary on standard output, `etcd-3.6=/path/to/etcd`, and with --tools also
@@ -10,15 +10,24 @@
 #
 # Searches $DETCD_PEERS_DIR, then the cache ($XDG_CACHE_HOME/detcd-peers), both laid out as
 # MINOR/etcd. A minor version stands for its pinned patch, and a binary of another patch counts as
-# missing. Missing binaries are built from etcd's published Go modules, in a temporary module, with
-# the local Go configuration. 3.4 was not published as a usable module, so it is unpacked from
-# Debian's package, if Debian ships that version.
+# missing.
+#
+# Missing binaries are built from etcd's published Go modules. The toolchain and all build settings
+# are pinned, so that every machine gets the same bytes. Without Go, or with --official, etcd's own
+# release is downloaded into the cache's folder `official`, and verified by its SHA256SUMS.
+# $DETSIM_ETCD_DOWNLOADS names a mirror. A file BINARY.origin says which of the two a binary is.
+# 3.4 was not published as a usable module, so with Go it is unpacked from Debian's package.
 #
 # Exit codes: 0 all requested binaries were printed; 2 usage; 3 a binary is unavailable, with the
 # reason on standard error. The binaries that were found are still printed.
 set -uo pipefail
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-peers
+downloads=${DETSIM_ETCD_DOWNLOADS:-https://github.com/etcd-io/etcd/releases/download}
+toolchain=go1.26.8
+folders=("${DETCD_PEERS_DIR:-}" "$cache" "$cache/official")
+official=
+command -v go >/dev/null || official=yes
 missing=0
 may_build=yes
 binaries=(etcd)
@@ -27,7 +36,7 @@ minors=()
 say() { echo "peers: $*" >&2; }
 
 usage() {
-    echo "usage: peers.sh [--tools] [--no-build] MINOR..." >&2
+    echo "usage: peers.sh [--tools] [--no-build] [--official] MINOR..." >&2
     echo "MINOR is 3.4 to 3.7, all (3.5 to 3.7), or one patch, such as 3.7.2" >&2
     exit 2
 }
@@ -52,6 +61,14 @@ patch_of() {
     esac
 }
 
+# recorded BINARY PATCH: the SHA-256 of that build for Linux on x86-64, if we have recorded it.
+recorded() {
+    [ "$(uname -sm)" != "Linux x86_64" ] || sed -n "s/^$1 $2 //p" <<'SUMS'
+SUMS
+}
+
+sha256() { { sha256sum "$1" 2>/dev/null || shasum -a 256 "$1"; } | cut -c 1-64; }
+
 # is_version BINARY_PATH VERSION: whether the binary runs and reports that minor or patch version.
 is_version() {
     local said
@@ -65,12 +82,16 @@ is_version() {
 # found BINARY MINOR: the path of an existing binary.
 found() {
     local dir path
-    for dir in "${DETCD_PEERS_DIR:-}" "$cache"; do
+    for dir in "${folders[@]}"; do
         [ -n "$dir" ] || continue
         path=$dir/$2/$1
         # A patch may be in the folder of its minor version.
         if [ ! -x "$path" ] && is_version "$dir/${2%.*}/$1" "$2"; then path=$dir/${2%.*}/$1; fi
         [ -x "$path" ] || continue
+        if [[ $dir == "$cache" && $2 != 3.4* ]] && ! grep -qs "^$toolchain " "$path.origin"; then
+            say "$path was not built with the pinned settings, passing it over"
+            continue
+        fi
         if is_version "$path" "$(patch_of "$2")"; then
             echo "$path"
             return 0
@@ -80,35 +101,84 @@ found() {
     return 1
 }
 
-# build BINARY MINOR: builds a binary and installs it atomically in the cache.
-build() {
-    local work log started=$SECONDS
-    if ! command -v go >/dev/null; then
-        say "no go command: cannot build $1 $2 (put a binary at \$DETCD_PEERS_DIR/$2/$1)"
-        return 1
-    fi
-    mkdir -p "$cache/$2" || return 1
+# keep FILE FOLDER ORIGIN: installs a binary atomically, and records where it came from.
+keep() {
+    local name=${1##*/}
+    mkdir -p "$2" && mv "$1" "$2/.$name.$$" &&
+        echo "$3 $(sha256 "$2/.$name.$$")" >"$2/$name.origin" && mv "$2/.$name.$$" "$2/$name"
+}
+
+# attempt WHAT COMMAND...: runs a command in a temporary folder, and says why if it fails.
+attempt() {
+    local work started=$SECONDS
     work=$(mktemp -d) || return 1
-    log=$work/log
-    say "building $1 $2 from $(module "$1"), which can take minutes"
-    (
-        cd "$work" &&
-            export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -mod=mod" GOWORK=off &&
-            go mod init peers.invalid/build &&
-            go get "$(module "$1")@v$(patch_of "$2")" &&
-            nice go build -trimpath -ldflags='-s -w' -o "$work/out" "$(module "$1")" &&
-            mv "$work/out" "$cache/$2/.$1.$$" &&
-            mv "$cache/$2/.$1.$$" "$cache/$2/$1"
-    ) >"$log" 2>&1
-    local status=$?
-    if [ $status -ne 0 ]; then
-        say "cannot build $1 $2:"
-        tail -n 5 "$log" | sed 's/^/peers:   /' >&2
+    if (cd "$work" && "${@:2}") >"$work/log" 2>&1; then
+        say "it took $((SECONDS - started)) s to $1"
     else
-        say "built $1 $2 in $((SECONDS - started)) s"
+        say "cannot $1:"
+        tail -n 5 "$work/log" | sed 's/^/peers:   /' >&2
     fi
     rm -rf "$work"
-    return $status
+}
+
+# Drops all of the user's Go settings, except for where modules come from and where they are kept.
+pin_go() {
+    local name kept=()
+    for name in GOPROXY GOSUMDB GONOSUMDB GOINSECURE GOAUTH GOPATH GOMODCACHE GOCACHE; do
+        kept+=("$name=$(go env "$name")")
+    done
+    unset "${!GO@}" "${!CGO_@}"
+    export "${kept[@]}" GOENV=off GOWORK=off GOTOOLCHAIN=$toolchain GOAMD64=v1 CGO_ENABLED=0 \
+        GOFLAGS=-mod=mod
+    # Go 1.21 and later fetch the toolchain as a module.
+    [ "$(go env GOVERSION)" = $toolchain ] || { echo "this go cannot run $toolchain" && false; }
+}
+
+compile() {
+    local patch expected flags=-buildid=
+    patch=$(patch_of "$2") expected=$(recorded "$1" "$patch")
+    # The server keeps its debugging information, for gdb.
+    [ "$1" = etcd ] || flags+=' -s -w'
+    pin_go && go mod init peers.invalid/build && go get "$(module "$1")@v$patch" &&
+        nice go build -trimpath -buildvcs=false -ldflags="$flags" -o "$1" "$(module "$1")" || return
+    if [ -n "$expected" ] && [ "$(sha256 "$1")" != "$expected" ]; then
+        echo "its SHA-256 is $(sha256 "$1"), not $expected: is this $toolchain modified?"
+        echo "--server etcd=$patch-official uses etcd's own build instead"
+        return 1
+    fi
+    keep "$1" "$cache/$2" $toolchain
+}
+
+# build BINARY MINOR: builds a binary into the cache.
+build() {
+    say "building $1 $2 from $(module "$1") with $toolchain, which can take minutes"
+    attempt "build $1 $2" compile "$@"
+}
+
+fetch() {
+    local tag name file expected
+    [ "$(uname -s)" = Linux ] || { echo "only releases for Linux are downloaded" && return 1; }
+    tag=v$(patch_of "$1")
+    name=etcd-$tag-linux-$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
+    for file in SHA256SUMS "$name.tar.gz"; do
+        curl --fail --silent --show-error --location -o "$file" "$downloads/$tag/$file" || return
+    done
+    expected=$(sed -n "s/ [ *]$name\.tar\.gz\$//p" SHA256SUMS)
+    if [ -z "$expected" ] || [ "$(sha256 "$name.tar.gz")" != "$expected" ]; then
+        echo "$name.tar.gz does not have the checksum that SHA256SUMS lists (${expected:-none})"
+        return 1
+    fi
+    tar --no-same-owner -xzf "$name.tar.gz" || return
+    for file in "$name"/{etcdutl,etcdctl,etcd}; do
+        [ ! -f "$file" ] || keep "$file" "$cache/official/$1" official || return
+    done
+}
+
+# download BINARY MINOR: downloads the official release, with its tools, into the cache.
+download() {
+    [ "$1" = etcd ] || return 0
+    say "downloading the official etcd $2 from $downloads"
+    attempt "download etcd $2" fetch "$2"
 }
 
 # unpack_debian: etcd 3.4 out of Debian's packages, without installing them.
@@ -136,9 +206,10 @@ unpack_debian() {
 obtain() {
     local path
     if ! path=$(found "$1" "$2"); then
-        case $may_build-$1-$2 in
+        case $may_build-$official-$1-$2 in
             *-etcdutl-3.4*) return 0 ;;
             no-*) ;;
+            yes-yes-*) download "$1" "$2" ;;
             *-3.4) unpack_debian ;;
             *-3.4.*) [ -e "$cache/3.4/$1" ] || unpack_debian ;;
             *) build "$1" "$2" ;;
@@ -155,6 +226,7 @@ obtain() {
 for argument in "$@"; do
     case $argument in
         --no-build) may_build=no ;;
+        --official) official=yes folders=("$cache/official") ;;
         --tools) binaries=(etcd etcdctl etcdutl) ;;
         all) minors+=(3.5 3.6 3.7) ;;
         3.[4-7] | 3.[4-7].[0-9] | 3.[4-7].[0-9][0-9]) minors+=("$argument") ;;

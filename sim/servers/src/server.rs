@@ -74,6 +74,14 @@ impl Server {
         self.sha256.get_or_init(read).as_deref().map_err(Clone::clone)
     }
 
+    /// How [`obtain`](crate::obtain()) got the binary: `official`, or a Go toolchain. `None` if it
+    /// came from anywhere else.
+    pub fn origin(&self) -> Option<String> {
+        let note = std::fs::read_to_string(self.program.with_extension("origin")).ok()?;
+        let (origin, sha256) = note.trim_end().split_once(' ')?;
+        (self.sha256() == Ok(sha256)).then(|| origin.to_owned())
+    }
+
     /// Where the tool for its snapshots and data directories is expected: beside it.
     pub fn utility(&self) -> PathBuf {
         self.program.with_file_name(match self.release {

@@ -91,6 +91,9 @@ pub struct Failure {
     /// The path of its page, relative to that night's report.
     #[serde(default)]
     pub page: Option<String>,
+    /// The path of its bundle, relative to that night's report.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bundle: Option<String>,
     /// A script that reproduces it, if its scenario was generated: another build may generate
     /// another from the same seed.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -13,7 +13,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
-use detsim_record::Verdict;
+use detsim_record::{RunRecord, Verdict};
 use detsim_reports::nights::{Format, Report};
 use detsim_results::command;
 use detsim_results::nights::{self, FailureStatus, Night, failure_name};
@@ -28,7 +28,7 @@ use crate::folder::{self, Folder};
 use crate::interrupt::Interrupt;
 use crate::library::{Library, read, shown};
 use crate::seeds::Seeds;
-use crate::{Usage, binary, output, time};
+use crate::{Usage, binary, bundle, output, time};
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim::run::planned_seed;
 
@@ -59,6 +59,9 @@ pub struct Nightly {
     /// `detsim-out/sweep` (`reports/out/sweep` inside detsim's repository).
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
+    /// Put the servers, applications, libraries and files of each failure into its bundle.
+    #[arg(long)]
+    pub with_files: bool,
 }
 
 impl Nightly {
@@ -112,6 +115,7 @@ pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
         test_harness(&suite, &mut night)?;
         replay_known(&suite, &earlier, &mut recorder, &interrupt, &mut night);
     }
+    save_bundles(&suite, &recorder, command.with_files, &mut night);
     if interrupt.is_requested() {
         night.remarks.push("the night was interrupted before its budget was spent".to_owned());
     }
@@ -149,7 +153,11 @@ pub fn merge(
     // A night may be merged again, with a shard that came late. It loses no failure by that.
     if let Some(before) = earlier.pop_if(|last| is_same(last, &night)) {
         for (name, failure) in before.failures {
-            night.failures.entry(name).or_insert(nights::Failure { page: None, ..failure });
+            night.failures.entry(name).or_insert(nights::Failure {
+                page: None,
+                bundle: None,
+                ..failure
+            });
         }
         night.next_seed = night.next_seed.max(before.next_seed);
     } else if !is_same(&next_night(&earlier), &night) {
@@ -282,6 +290,24 @@ fn replay_known(
         for summary in summary.by_failure() {
             let again = tally::failure(&summary, &failure.test, 0, &recorder.folder);
             night.failures.insert(failure_name(summary.failure(), &failure.test), again);
+        }
+    }
+}
+
+/// Writes a bundle for each kind of failure, beside the page that shows it.
+fn save_bundles(suite: &Suite, recorder: &SweepRecorder, with_files: bool, night: &mut Night) {
+    let folder = &recorder.folder;
+    for (name, failure) in tally::failures(recorder).iter_mut().chain(&mut night.failures) {
+        let Some(stem) = failure.page.as_ref().and_then(|it| it.strip_suffix(".html")) else {
+            continue;
+        };
+        let record =
+            folder.read(&format!("{stem}.json")).and_then(|it| RunRecord::from_json(&it).ok());
+        let Some(record) = record.filter(|it| it.trace_hash.is_some()) else { continue };
+        let file = format!("{stem}.bundle");
+        match bundle::save(&folder.path().join(&file), &record, &suite.choice, with_files) {
+            Ok(()) => failure.bundle = Some(file),
+            Err(Usage(why)) => night.remarks.push(format!("{name} has no bundle: {why}")),
         }
     }
 }

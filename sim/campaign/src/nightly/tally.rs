@@ -85,9 +85,8 @@ pub fn failures(recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
 
 /// A failure of this many `runs`, as shown by one of them, whose files are in `folder`.
 pub fn failure(run: &RunSummary, test: &str, runs: u64, folder: &Folder) -> Failure {
-    let plan =
-        run.page.as_ref().and_then(|page| Some(format!("{}.plan", page.strip_suffix(".html")?)));
-    let script = run.small.as_ref().map(|small| small.scenario.clone()).or(plan);
+    let beside = |ending| Some(format!("{}.{ending}", run.page.as_ref()?.strip_suffix(".html")?));
+    let script = run.small.as_ref().map(|small| small.scenario.clone()).or(beside("plan"));
     let script = script.filter(|_| run.scenario == sweep::NAME).and_then(|file| folder.read(&file));
     Failure {
         test: test.to_owned(),
@@ -98,6 +97,7 @@ pub fn failure(run: &RunSummary, test: &str, runs: u64, folder: &Folder) -> Fail
         needs: run.small.as_ref().map(|small| small.needs.clone()).unwrap_or_default(),
         command: run.command.clone(),
         page: run.page.clone(),
+        bundle: beside("bundle").filter(|it| folder.path().join(it).is_file()),
         plan: script.unwrap_or_default(),
     }
 }

@@ -121,7 +121,7 @@ impl Sweep {
     }
 }
 
-fn share(text: &str) -> Result<u32, Usage> {
+pub(crate) fn share(text: &str) -> Result<u32, Usage> {
     match ValueType::Percent.read(text) {
         Some(Value::Percent(rate)) => Ok(rate),
         _ => Err(Usage(format!("expected a percentage like `1%`, found `{text}`"))),
@@ -304,6 +304,7 @@ fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult,
     if repeated {
         compare(&mut record, job.scenario, choice);
     }
+    crate::inside::explain_hang(&job, choice, &mut record);
     let mut summary = RunSummary { branch, ..RunSummary::of(&record) };
     summary.command = match branch {
         0 => replay_command(job.scenario, &record, choice),

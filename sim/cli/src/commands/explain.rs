@@ -10,7 +10,7 @@ use crate::Explain;
 use detsim_campaign::campaign::{Job, run_in};
 use detsim_campaign::folder::Folder;
 use detsim_campaign::library::shown;
-use detsim_campaign::{Named, Usage, evidence, output, pool};
+use detsim_campaign::{Named, Usage, evidence, inside, output, pool};
 
 /// Writes the page and prints its path.
 pub(crate) fn explain(command: &Explain) -> Result<u8, Usage> {
@@ -56,6 +56,7 @@ fn run(command: &Explain) -> Result<(RunRecord, String), Usage> {
         choice.require_deterministic("--certainty")?;
     }
     let mut record = run_in(choice, scenario, seed);
+    inside::explain_hang(&Job { scenario, seed }, choice, &mut record);
     if let Some(budget) = command.certainty {
         let threads = pool::threads(None);
         record.certainty = Some(certainty::find(choice, scenario, &record, budget, threads)?);

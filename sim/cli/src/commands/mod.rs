@@ -1,5 +1,5 @@
-//! The subcommands of `detsim`. `sweep`, `nightly`, `merge`, `shrink`, `enumerate` and `drill` are
-//! in the crate `detsim_campaign`.
+//! The subcommands of `detsim`. `sweep`, `nightly`, `merge`, `shrink`, `bisect`, `enumerate` and
+//! `drill` are in the crate `detsim_campaign`.
 
 pub(super) mod bench;
 mod bench_process;
@@ -11,6 +11,7 @@ pub(super) mod explain;
 pub(super) mod list;
 pub(super) mod planted;
 pub(super) mod planted_sweep;
+pub(super) mod replay;
 pub(super) mod run;
 pub(super) mod serve;
 pub(super) mod size;

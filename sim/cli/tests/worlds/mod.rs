@@ -1,6 +1,10 @@
 //! Tests of the commands on real binaries in the sandbox world, and that plans select that world.
 
+mod bisect;
+mod bundles;
 mod inferred;
+mod inside;
+mod releases;
 
 use detsim_record::RunRecord;
 
@@ -19,6 +23,19 @@ fn printed(workdir: &Workdir, line: &str) -> String {
 fn assert_prints(workdir: &Workdir, line: &str, expected: &str) {
     let printed = printed(workdir, line);
     assert!(printed.contains(expected), "`{line}` lacks `{expected}`:\n{printed}");
+}
+
+/// Runs a bash script that must succeed, and returns its output. `$DETSIM` is the program.
+fn shell(workdir: &Workdir, script: &str) -> String {
+    let mut bash = std::process::Command::new("bash");
+    bash.args(["-ec", &format!("exec 2>&1\n{script}")]).current_dir(&workdir.0);
+    let output = bash.env("DETSIM", env!("CARGO_BIN_EXE_detsim")).output().unwrap();
+    assert!(output.status.success(), "{script}\n{}", text(&output.stdout));
+    text(&output.stdout)
+}
+
+fn write(workdir: &Workdir, file: &str, text: &str) {
+    std::fs::write(workdir.0.join(file), text).unwrap();
 }
 
 fn read(workdir: &Workdir, file: &str) -> String {
@@ -55,7 +72,9 @@ fn a_plan_chooses_its_world_and_says_when_its_binary_is_another() {
     let sha256 = record.environment.unwrap().servers.remove(0).sha256.unwrap();
     std::fs::write(workdir.0.join("old.plan"), record.plan.replace(&sha256, "0123")).unwrap();
     assert_prints(&workdir, "replay old.plan", &format!("was 0123, and is {sha256}"));
-    assert!(!printed(&workdir, "replay out/wrong-1.plan").contains("run will differ"));
+    assert!(!printed(&workdir, "replay out/wrong-1.plan").contains("differ"));
+    write(&workdir, "old.plan", &read(&workdir, "old.plan").replace("value=2", "value=1"));
+    assert_eq!(workdir.run(&["replay", "old.plan"]).status.code(), Some(6), "it is no reproduction");
 }
 
 #[test]

@@ -41,7 +41,7 @@ struct Inode {
     openings: u32,
     locks: Vec<Lock>,
     page_cache: Option<host::File>,
-    cpuid_sites: Vec<u64>,
+    sites: Vec<u64>,
 }
 
 #[derive(Default)]
@@ -66,9 +66,9 @@ impl Files {
         self.inodes.get_mut(&file.inode).expect("it is open")
     }
 
-    /// The offsets at which `CPUID` is to be patched in a file that has a page cache.
-    pub fn cpuid_sites(&self, inode: u64) -> &[u64] {
-        &self.inodes[&inode].cpuid_sites
+    /// The offsets at which instructions are patched in a file that has a page cache.
+    pub fn sites(&self, inode: u64) -> &[u64] {
+        &self.inodes[&inode].sites
     }
 
     pub fn length(&mut self, file: &OpenFile) -> u64 {
@@ -227,7 +227,7 @@ impl Kernel {
             let (inode, cache) = (self.files.inode(&file), host::File::anonymous());
             cache.write_at(0, &loaded.bytes);
             cache.set_length(inode.length);
-            (inode.page_cache, inode.cpuid_sites) = (Some(cache), loaded.cpuid_sites);
+            (inode.page_cache, inode.sites) = (Some(cache), loaded.sites);
         }
         Ok((file.inode, self.files.inode(&file).page_cache.as_ref().expect("it was made").0))
     }

@@ -99,9 +99,9 @@ impl Kernel {
         let address = self.memory.map(arguments)?;
         self.memory.of_files.push((address..address + length, inode));
         if protection & PROT_EXEC != 0 && flags & MAP_SHARED == 0 {
-            let sites = self.files.cpuid_sites(inode).iter();
+            let sites = self.files.sites(inode).iter();
             for at in sites.filter_map(|it| it.checked_sub(offset)).filter(|at| at + 1 < length) {
-                patch::cpuid(address + at, protection);
+                patch::instruction(address + at, protection);
             }
         }
         Ok(address)
@@ -152,8 +152,8 @@ pub fn protect(start: u64, length: u64, protection: u64) -> Outcome {
 }
 
 /// A hash of the words that are not zero in the program's writable memory, with their addresses.
-/// Code is left out, because patches change it.
-pub fn hash_memory() -> u64 {
+/// Code is left out, because patches change it. So is the stack on which Linux began the process.
+pub fn hash_memory(is_emulated: bool) -> u64 {
     let maps = host::File::open("/proc/self/maps").expect("the host has /proc");
     let (mut text, mut piece) = (Vec::new(), [0; 4096]);
     while let count @ 1.. = host::read(maps.0, &mut piece) {
@@ -167,7 +167,8 @@ pub fn hash_memory() -> u64 {
         })
     };
     // Allocators reserve gigabytes. Anonymous pages that are neither present nor swapped are zero.
-    let pagemap = host::File::open("/proc/self/pagemap").ok();
+    // An emulator's page map is that of its own addresses.
+    let pagemap = host::File::open("/proc/self/pagemap").ok().filter(|_| !is_emulated);
     let pages = |line: &str| {
         let (range, is_anonymous) = (range(line)?, line.split(' ').nth(4) == Some("0"));
         let mut entries = alloc::vec![0xff; ((range.end - range.start) / PAGE * 8) as usize];
@@ -179,7 +180,7 @@ pub fn hash_memory() -> u64 {
         Some((range.start..range.end).step_by(PAGE as usize).filter(is_touched))
     };
     let text = String::from_utf8_lossy(&text);
-    let pages = text.lines().filter_map(pages).flatten();
+    let pages = text.lines().filter(|it| !it.ends_with("[stack]")).filter_map(pages).flatten();
     let addresses = pages.flat_map(|page| (page..page + PAGE).step_by(8));
     addresses.fold(0, |hash, address| match user::load_or_zero(address) {
         0 => hash,

@@ -10,7 +10,6 @@ use super::host;
 use crate::abi::sys;
 
 pub const ARCH_SET_FS: u64 = 0x1002;
-const ARCH_SET_CPUID: u64 = 0x1012;
 
 /// Leaf 1: x86-64-v2 with AES and PCLMULQDQ, and without AVX, XSAVE and RDRAND. Changing a bit
 /// here or in `cpuid` changes what seeds mean, and so needs a new `Cpu::name`.
@@ -26,16 +25,10 @@ pub struct Cpu {
 }
 
 impl Cpu {
-    /// Asks the host. This must come before `trap_cpuid`.
+    /// Asks the host. This must come before `entry::trap`.
     pub fn detect() -> Cpu {
         let features = __cpuid_count(1, 0).ecx & FEATURES_ECX;
         Cpu { features, has_wrfsbase: has_wrfsbase(), thread_pointer: 0 }
-    }
-
-    /// Makes `CPUID` fault. Returns false if the host cannot.
-    pub fn trap_cpuid(&self) -> bool {
-        // SAFETY: it touches no memory, and the kernel has executed its only `CPUID`.
-        unsafe { host::call(sys::ARCH_PRCTL, [ARCH_SET_CPUID, 0]) }.is_ok()
     }
 
     /// Names the features that the program sees.

@@ -18,6 +18,7 @@ use crate::abi::{
     SIGSYS, SIGTRAP, SIGVTALRM, sys,
 };
 use crate::layout::KERNEL;
+use crate::protocol::{CPUID, RDTSC, SYSCALL};
 use crate::world::give_up;
 
 /// A thread that computes for this many seconds without entering the kernel is taken to spin.
@@ -56,7 +57,7 @@ pub mod register {
 pub enum Cause {
     /// A system call at a patched site.
     Call,
-    /// A system call that seccomp has trapped.
+    /// A system call that has raised a signal.
     TrappedCall,
     /// The vDSO's `clock_gettime`.
     Clock,
@@ -207,9 +208,28 @@ static FILTER: [u64; 7] = {
     ]
 };
 
-/// Makes all system calls, faults and reads of the time stamp counter of other code enter the
-/// kernel, and the process end with the thread that has started it. Gives up if the host forbids
-/// any of this.
+/// Asks the host to trap these instructions outside the kernel. Returns those that it cannot trap.
+pub fn trap(instructions: u32) -> u32 {
+    let filter = [FILTER.len() as u64, FILTER.as_ptr() as u64];
+    // ARCH_SET_CPUID, PR_SET_TSC, PR_SET_NO_NEW_PRIVS and PR_SET_SECCOMP.
+    let requests = [
+        (CPUID, sys::ARCH_PRCTL, [0x1012, 0, 0]),
+        (RDTSC, sys::PRCTL, [26, 2, 0]),
+        (SYSCALL, sys::PRCTL, [38, 1, 0]),
+        (SYSCALL, sys::PRCTL, [22, 2, filter.as_ptr() as u64]),
+    ];
+    let mut refused = 0;
+    for (bit, number, arguments) in requests {
+        // SAFETY: these calls only read memory, and the kernel has executed its only `CPUID`.
+        if instructions & bit != 0 && unsafe { host::call(number, arguments) }.is_err() {
+            refused |= bit;
+        }
+    }
+    refused
+}
+
+/// Makes all traps and faults of other code enter the kernel, and the process end with the thread
+/// that has started it. Gives up if the host forbids any of this.
 pub fn take_control() {
     fn must<const N: usize>(what: &str, number: u64, arguments: [u64; N]) {
         // SAFETY: each of these calls only reads what its arguments point to. The handlers that
@@ -231,8 +251,10 @@ pub fn take_control() {
     }
     must("handle signals", sys::RT_SIGPROCMASK, [2, [0_u64].as_ptr() as u64, 0, 8]);
     must("watch for spinning", sys::SETITIMER, [1, [1_u64, 0, 1, 0].as_ptr() as u64]);
-    must("trap RDTSC", sys::PRCTL, [26, 2]);
-    must("set no_new_privs", sys::PRCTL, [38, 1]);
-    let program = [FILTER.len() as u64, FILTER.as_ptr() as u64];
-    must("install a seccomp filter", sys::PRCTL, [22, 2, program.as_ptr() as u64]);
+    // Lets a debugger attach that the parent has started. It fails where Yama does not forbid that.
+    const PR_SET_PTRACER: u64 = 0x5961_6d61;
+    // SAFETY: neither call touches memory.
+    let _ = unsafe {
+        host::call(sys::GETPPID, []).and_then(|it| host::call(sys::PRCTL, [PR_SET_PTRACER, it]))
+    };
 }

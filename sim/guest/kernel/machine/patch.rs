@@ -8,9 +8,9 @@ use super::entry::{CALL, CLOCK, GATE, HOOK, enter};
 use super::{host, user};
 use crate::abi::{MAP_ANONYMOUS, MAP_FIXED, MAP_PRIVATE, PROT_RWX, sys};
 use crate::layout::{PAGE, STUBS};
-use crate::protocol::CPUID;
+use crate::protocol::INTERCEPTED;
 
-/// Replaces the first byte of a `CPUID`. It is privileged, and so faults as a trapped `CPUID` does.
+/// Replaces the first byte of an intercepted instruction. It is privileged, and so it faults.
 pub const HLT: u8 = 0xf4;
 
 /// The length of `Patches::emit_entry`'s code.
@@ -46,14 +46,16 @@ fn divert(at: u64, to: u64) {
     user::bytes(at, 5).copy_from_slice(&jump(&[0xe9], at, to));
 }
 
-/// Makes the `CPUID` at this address fault, in a private mapping with this protection.
-pub fn cpuid(at: u64, protection: u64) {
+/// Makes the instruction at this address fault, in a private mapping with this protection.
+pub fn instruction(at: u64, protection: u64) {
     let protect = |protection| {
         host::change_memory(sys::MPROTECT, [at / PAGE * PAGE, PAGE, protection])
             .expect("it is mapped")
     };
     protect(PROT_RWX);
-    assert!(user::read::<[u8; 2]>(at) == CPUID, "the program has not changed since it was read");
+    let found: [u8; 2] = user::read(at);
+    let is_intercepted = INTERCEPTED.iter().any(|(_, code)| code.starts_with(&found));
+    assert!(is_intercepted, "the program has not changed since it was read");
     user::write(at, HLT);
     protect(protection);
 }

@@ -40,6 +40,7 @@ pub use detsim_judge::Check;
 pub use options::{OPTIONS, Options, Wire};
 pub use plan::stopped_at;
 pub use registry::{Registry, RegistryError, VOCABULARY};
+pub use runner::Advance;
 pub use script::budgets;
 pub use script::hints::HINTS;
 
@@ -78,13 +79,18 @@ pub fn run(setup: &Setup<'_>, world: &mut dyn World) -> RunRecord {
 
 /// Like [`run`], for a script that a registry has parsed.
 pub fn run_with(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunRecord {
-    registry.judge(record(registry, setup, world))
+    registry.judge(record(registry, setup, world, &mut |world, until| world.advance(until)))
 }
 
 /// Carries a script out, and returns a record that has yet to be judged.
-fn record(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunRecord {
+pub fn record(
+    registry: &Registry,
+    setup: &Setup<'_>,
+    world: &mut dyn World,
+    advance: &mut Advance<'_>,
+) -> RunRecord {
     let options = Options::of(setup.script, setup.seed);
-    let mut runner = Runner::new(world, setup.seed, options.clone());
+    let mut runner = Runner::new(world, advance, setup.seed, options.clone());
     let mut interpreter = Interpreter::new(*registry, setup.script);
     runner.cluster.expects_bad_flag = obstacles::expects_bad_flag(setup.script);
     let (stop, executed) = match obstacles::obstacle(registry, setup.script, runner.world) {

@@ -47,9 +47,13 @@ pub struct Ended {
     pub outcome: Outcome,
 }
 
+/// Stands in for [`World::advance`], so that the caller of a run can act between its events.
+pub type Advance<'a> = dyn FnMut(&mut dyn World, Time) -> WorldEvent + 'a;
+
 /// A run under way.
 pub struct Runner<'w> {
     pub world: &'w mut dyn World,
+    advance_world: &'w mut Advance<'w>,
     pub options: Options,
     pub streams: Streams,
     /// Draws targets such as `follower`.
@@ -76,12 +80,18 @@ pub struct Runner<'w> {
 
 impl<'w> Runner<'w> {
     /// A run without hosts.
-    pub fn new(world: &'w mut dyn World, seed: u64, options: Options) -> Runner<'w> {
+    pub fn new(
+        world: &'w mut dyn World,
+        advance_world: &'w mut Advance<'w>,
+        seed: u64,
+        options: Options,
+    ) -> Runner<'w> {
         let streams = Streams::new(seed);
         let mut history = History::default();
         history.settings.recovery_within_ms = options.recovery().as_millis() as u64;
         Runner {
             world,
+            advance_world,
             target_stream: streams.stream("targets"),
             streams,
             ends_at: options.until().map_or(Time::NEVER, |at| Time::ZERO.after(at)),
@@ -243,7 +253,7 @@ impl<'w> Runner<'w> {
                 break;
             }
             if at > self.world.now() {
-                let event = self.world.advance(at);
+                let event = (self.advance_world)(self.world, at);
                 if event != WorldEvent::Reached {
                     return event;
                 }
@@ -254,7 +264,7 @@ impl<'w> Runner<'w> {
             simulation.branch(number, &kinds);
             self.branches.pop();
         }
-        self.world.advance(until)
+        (self.advance_world)(self.world, until)
     }
 
     /// Stops workloads from invoking new operations.

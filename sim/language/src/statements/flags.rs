@@ -15,17 +15,22 @@ use crate::value::{quoted, quoted_if_needed};
 /// Any number of flags, up to the end of the line.
 pub const FLAGS: Custom<Vec<Flag>> = custom(parse, |all| all.iter().map(Flag::to_string).collect());
 
-/// Only a world of real processes can choose among server binaries.
+/// Only a world of real processes can choose among server binaries, or set their variables.
 pub fn needs_of(given: &[Flag]) -> Option<Capability> {
-    given.iter().any(|flag| flag.name == flags::SERVER).then_some(Capability::RealProcesses)
+    let is_for_binary = |flag: &Flag| flag.name == flags::SERVER || flags::is_variable(&flag.name);
+    given.iter().any(is_for_binary).then_some(Capability::RealProcesses)
 }
 
 fn parse(parser: &mut Parser) -> Parsed<Vec<Flag>> {
     let mut given: Vec<Flag> = Vec::new();
     while let Some(TokenKind::Setting { name, value, quoted }) = parser.peek() {
         let (column, long) = (parser.column(), flags::long(name).to_owned());
-        if !flags::is_flag(&long) {
+        if !flags::is_flag(&long) && !flags::is_variable(name) {
             break;
+        }
+        // The runner and the checkers know a member's settings only from its flags.
+        if let Some(flag) = flags::set_by(name) {
+            return invalid(column, format!("`{name}` sets a flag: write it as `{flag}={value}`"));
         }
         if given.iter().any(|flag| flag.name == long) {
             return invalid(column, format!("`{name}` is given twice"));

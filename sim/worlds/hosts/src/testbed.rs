@@ -7,7 +7,7 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use detsim_client::{Clients, Unreadable};
-use detsim_harness::world::{DiskState, Exit, WorldError, WorldEvent, with_urls};
+use detsim_harness::world::{DiskFile, DiskState, Exit, WorldError, WorldEvent, with_urls};
 use detsim_kernel::seed::Stream;
 use detsim_kernel::{HostId, Monotonic, Settings};
 use detsim_language::capability::{Capabilities, Capability};
@@ -156,6 +156,22 @@ impl Testbed {
         let errors = errors.into_iter().zip(disk.fails_next());
         let pending_errors = errors.filter_map(|(it, is_next)| is_next.then_some(it)).collect();
         DiskState { changes: disk.changes(), pending_errors, busy_until: Time(disk.busy_until().0) }
+    }
+
+    /// See `Simulation::files`.
+    pub fn files(&self, host: MemberIndex) -> Vec<DiskFile> {
+        let disk = self.kernel.disk(host_of(host));
+        let (mut files, mut paths) = (Vec::new(), disk.names(""));
+        while let Some(path) = paths.pop() {
+            let Some((length, used)) = disk.extent(&path) else {
+                paths.extend(disk.names(&path).iter().map(|name| format!("{path}/{name}")));
+                continue;
+            };
+            let mut bytes = vec![0; used as usize];
+            disk.peek(&path, 0, &mut bytes);
+            files.push(DiskFile { path, bytes, length });
+        }
+        files
     }
 
     /// Keeps the trace as readable lines from now on, with the operations of all disks.

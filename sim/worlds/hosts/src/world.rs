@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use detsim_harness::world::{Backups, Exit, World, WorldError, WorldEvent};
+use detsim_harness::world::{Backups, Exit, GuestProcess, World, WorldError, WorldEvent};
 use detsim_kernel::HostId;
 use detsim_language::fault::{Fault, Stall};
 use detsim_record::{Internals, MemberIndex};
@@ -36,6 +36,14 @@ pub trait OnKernel: World {
     fn enter_generation(&mut self, member: MemberIndex, generation: usize);
     /// See `Simulation::internals`.
     fn take_internals(&mut self) -> Internals;
+    /// See `Simulation::process`.
+    fn guest(&self, _host: MemberIndex) -> Option<GuestProcess> {
+        None
+    }
+    /// See `Simulation::quit`.
+    fn quit_guest(&mut self, _host: MemberIndex) -> Option<String> {
+        None
+    }
     /// See `Faults::check_stall`.
     fn check_stall_sites(&self, _stall: &Stall) -> Result<(), WorldError> {
         Ok(())
@@ -115,6 +123,9 @@ macro_rules! implement_world {
                 }
             }
             fn disk(&self, member: MemberIndex) -> DiskState { self.testbed().disk_state(member) }
+            fn files(&self, host: MemberIndex) -> Vec<DiskFile> { self.testbed().files(host) }
+            fn process(&self, host: MemberIndex) -> Option<GuestProcess> { self.guest(host) }
+            fn quit(&mut self, host: MemberIndex) -> Option<String> { self.quit_guest(host) }
             fn enter(&mut self, member: MemberIndex, generation: usize) {
                 self.enter_generation(member, generation);
             }

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use detsim_harness::world::WorldError;
+use detsim_harness::world::{Launch, WorldError};
 use detsim_language::capability::Capability;
 use detsim_record::{MemberIndex, PerMember};
 use detsim_servers::{Flags, add_defaults};
@@ -39,6 +39,17 @@ pub fn check(flags: &Flags) -> Result<(), WorldError> {
         return Err(WorldError::Unsupported { world: NAME, what });
     }
     Ok(())
+}
+
+/// A member's environment variables. Fails for one that might name a file or an address.
+pub fn variables(launch: &Launch) -> Result<Vec<(String, String)>, WorldError> {
+    const HARMLESS: [&str; 6] =
+        ["ETCD_VERIFY", "GODEBUG", "GOFAIL_FAILPOINTS", "GOGC", "GOMAXPROCS", "GOMEMLIMIT"];
+    if let Some((name, _)) = launch.variables().find(|(it, _)| !HARMLESS.contains(&it.as_str())) {
+        let what = format!("pass on `{name}`: it only sets the variables {}", HARMLESS.join(", "));
+        return Err(WorldError::Unsupported { world: NAME, what });
+    }
+    Ok(launch.variables().cloned().collect())
 }
 
 /// Replaces each path that a server or a tool writes to by its `place`.

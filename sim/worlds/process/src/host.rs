@@ -219,11 +219,16 @@ impl Host {
         Ok(())
     }
 
-    /// Starts a process with an empty environment, because an inherited `ETCD_...` or proxy
+    /// Starts a process with only these variables, because an inherited `ETCD_...` or proxy
     /// variable would affect the run.
-    pub(crate) fn start(&mut self, program: &Path, arguments: &[String]) -> Result<(), WorldError> {
+    pub(crate) fn start(
+        &mut self,
+        program: &Path,
+        arguments: &[String],
+        variables: Vec<(String, String)>,
+    ) -> Result<(), WorldError> {
         let mut command = bound(program);
-        command.args(arguments).env_clear().current_dir(&self.directory);
+        command.args(arguments).env_clear().envs(variables).current_dir(&self.directory);
         self.spawn(command, program)
     }
 

@@ -412,6 +412,7 @@ impl Hosts for ProcessWorld {
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
         let of_member = || {
             let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
+            confine::variables(launch)?;
             confine::check(&server.flags(launch).map_err(failed)?)
         };
         launch
@@ -460,7 +461,7 @@ impl Hosts for ProcessWorld {
             started.host.wipe()?;
         }
         confine::create_log_folders(&flags)?;
-        started.host.start(&program, &arguments)?;
+        started.host.start(&program, &arguments, confine::variables(launch)?)?;
         evidence::add_once(&mut started.servers, &version);
         started.log = log.unwrap_or_else(|| data.join("member/wal"));
         (started.snap, started.identity) = (data.join("member/snap"), None);

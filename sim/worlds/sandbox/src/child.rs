@@ -12,6 +12,10 @@ use std::time::Duration;
 use detsim_guest::protocol::{self, Batch, Call, Event, Field};
 use thiserror::Error;
 
+/// The variable that names an emulator for guests, such as `/usr/bin/qemu-x86_64`. It is for tests:
+/// a machine that needs an emulator starts it through `binfmt_misc`.
+const EMULATOR: &str = "DETSIM_EMULATOR";
+
 /// The sandbox cannot work on this machine.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("the sandbox world cannot {0}; `--world process` runs real servers here, in real time")]
@@ -21,8 +25,8 @@ pub struct Unavailable(pub(crate) String);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cpu {
     name: String,
-    /// The host has CPUID faulting.
-    pub(crate) traps_cpuid: bool,
+    /// The instructions that the host cannot trap, as in `Program::patched`.
+    pub(crate) untrapped: u32,
 }
 
 impl fmt::Display for Cpu {
@@ -53,7 +57,13 @@ fn image() -> Result<File, Unavailable> {
 fn spawn(arguments: &[&str]) -> Result<std::process::Child, Unavailable> {
     static IMAGE: LazyLock<Result<File, Unavailable>> = LazyLock::new(image);
     let image = IMAGE.as_ref().map_err(Clone::clone)?;
-    let mut command = Command::new(format!("/proc/self/fd/{}", image.as_raw_fd()));
+    // Not by `self`: an emulator opens the file after `execve` has closed the child's descriptor.
+    let own = std::fs::canonicalize("/proc/self");
+    let own = own.map_err(|error| Unavailable(format!("work without /proc ({error})")))?;
+    let path = own.join(format!("fd/{}", image.as_raw_fd())).into_os_string();
+    let line = Vec::from_iter(std::env::var_os(EMULATOR).into_iter().chain([path]));
+    let mut command = Command::new(&line[0]);
+    command.args(&line[1..]);
     // In a group of its own, it does not get the terminal's SIGINT, so a run can be finished.
     command.arg0("detsim-guest").args(arguments).env_clear().process_group(0);
     let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
@@ -69,16 +79,17 @@ fn calls(mut batch: &[u8]) -> impl Iterator<Item = (u64, Call)> {
 ///
 /// # Errors
 ///
-/// On another system or processor, or where seccomp or writable code is forbidden.
+/// On another system or processor, or where writable code is forbidden.
 pub fn probe() -> Result<Cpu, Unavailable> {
     static PROBED: LazyLock<Result<Cpu, Unavailable>> = LazyLock::new(|| {
         let output = spawn(&["--probe"])?.wait_with_output();
         let output =
             output.map_err(|error| Unavailable(format!("wait for its test process ({error})")))?;
-        if output.status.success() {
-            let answer = String::from_utf8_lossy(&output.stdout);
-            let name = answer.trim_end_matches(protocol::TRAPS_CPUID).to_owned();
-            return Ok(Cpu { name, traps_cpuid: answer.ends_with(protocol::TRAPS_CPUID) });
+        if output.status.success()
+            && let Some((name, untrapped)) = String::from_utf8_lossy(&output.stdout).split_once(' ')
+            && let Ok(untrapped) = untrapped.parse()
+        {
+            return Ok(Cpu { name: name.to_owned(), untrapped });
         }
         Err(Unavailable(match calls(output.stdout.get(4..).unwrap_or_default()).next() {
             Some((_, Call::Unsupported { what, .. })) => what,
@@ -130,6 +141,10 @@ impl Child {
             self.process.wait().map_or_else(|error| error.to_string(), |it| it.to_string());
         let what = format!("continue after a sandboxed process has died ({status})");
         vec![(0, Call::Unsupported { what, stack: Vec::new() })]
+    }
+
+    pub fn id(&self) -> u32 {
+        self.process.id()
     }
 
     /// The processor time that it has used.

@@ -8,7 +8,8 @@
 mod affinity;
 mod apps;
 mod child;
-mod cpuid;
+mod inputs;
+mod instructions;
 mod process;
 mod symbols;
 mod world;
@@ -17,6 +18,7 @@ use detsim_harness::world::WorldError;
 
 pub use self::apps::WithApps;
 pub use self::child::{Cpu, Unavailable, probe};
+pub use self::inputs::{Input, InputKind, Inputs};
 pub use self::world::{CAPABILITIES, SandboxWorld};
 
 /// The world's name in records and messages.

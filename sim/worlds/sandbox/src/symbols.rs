@@ -15,6 +15,8 @@ use object::{Object, ObjectKind, ObjectSection, ObjectSymbol, SymbolKind};
 pub struct Symbols {
     /// Each one's address in a guest's memory, and its full name, in the order of addresses.
     pub functions: Vec<(u64, String)>,
+    /// What is added to the addresses in its file.
+    pub bias: u64,
     /// Where its code ends.
     end: u64,
 }
@@ -40,7 +42,7 @@ impl Symbols {
         let bias = if file.kind() == ObjectKind::Dynamic { LOAD_BIAS } else { 0 };
         functions.iter_mut().for_each(|(address, _)| *address += bias);
         functions.sort_unstable();
-        Some(Symbols { functions, end: bias + text.address() + text.size() })
+        Some(Symbols { functions, bias, end: bias + text.address() + text.size() })
     }
 
     /// The functions of a stack's return addresses, as far as they are the program's.

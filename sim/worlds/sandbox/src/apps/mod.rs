@@ -4,6 +4,7 @@ mod world;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use detsim_client::app::{self, Output, Stream};
@@ -17,9 +18,9 @@ use detsim_record::MemberIndex;
 use detsim_servers::tls::Tls;
 
 use crate::affinity::Pinned;
-use crate::probe;
 use crate::process::{CERTIFICATES, Command, Process, Report, Traffic};
 use crate::symbols::{self, Symbols};
+use crate::{Inputs, probe};
 
 /// The device to which a guest's SDK writes, and the number of its stream.
 const SDK_DEVICE: (&str, u32) = ("/dev/claims", 3);
@@ -43,6 +44,7 @@ pub struct WithApps<W> {
     _pinned: Option<Pinned>,
     inner: W,
     tls: Option<&'static Tls>,
+    inputs: Arc<Inputs>,
     apps: BTreeMap<MemberIndex, AppHost>,
     /// By the application's host, and the guest's number for the socket.
     taps: Taps<(MemberIndex, u32)>,
@@ -64,7 +66,7 @@ struct AppHost {
 
 impl<W: OnKernel> WithApps<W> {
     /// Adds applications to a world without hosts. With `tls`, they find its certificates.
-    pub fn new(mut inner: W, tls: Option<&'static Tls>) -> WithApps<W> {
+    pub fn new(mut inner: W, tls: Option<&'static Tls>, inputs: Arc<Inputs>) -> WithApps<W> {
         let capabilities = &mut inner.testbed_mut().capabilities;
         match probe() {
             Ok(_) => capabilities.grant(Capability::Apps),
@@ -72,7 +74,7 @@ impl<W: OnKernel> WithApps<W> {
         }
         let (apps, taps, between_apps, happened, cpu_time) = Default::default();
         let _pinned = Pinned::current_thread();
-        WithApps { _pinned, inner, tls, apps, taps, between_apps, happened, cpu_time }
+        WithApps { _pinned, inner, tls, inputs, apps, taps, between_apps, happened, cpu_time }
     }
 
     fn app(&mut self, host: MemberIndex) -> &mut AppHost {
@@ -86,17 +88,20 @@ impl<W: OnKernel> WithApps<W> {
     }
 
     fn command(&self, program: &Program) -> Result<Command, WorldError> {
-        let read = |name: &String| match std::fs::read(name) {
+        let (path, paths) = self.inputs.of_app(program)?;
+        let read = |(name, path): (&String, _)| match std::fs::read(path) {
             Ok(content) => Ok((detsim_hosts::path(name), content.into())),
             Err(error) => Err(WorldError::Harness(format!("{name}: {error}"))),
         };
-        let mut files: BTreeMap<_, _> = program.files.iter().map(read).collect::<Result<_, _>>()?;
+        let mut files: BTreeMap<_, _> =
+            program.files.iter().zip(paths).map(read).collect::<Result<_, _>>()?;
         files.extend(Command::certificates(self.tls));
         let Program { arguments, environment, .. } = program.with_certificates(CERTIFICATES);
         let own = (app::SDK_OUTPUT.to_owned(), SDK_DEVICE.0.to_owned());
         let environment = environment.into_iter().chain([own]);
         Ok(Command {
-            program: app::locate(program)?,
+            program: path,
+            inputs: self.inputs.clone(),
             name: program.name.rsplit('/').next().map(str::to_owned),
             arguments,
             environment: environment.map(|(name, value)| format!("{name}={value}")).collect(),

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use detsim_client::app;
-use detsim_harness::world::{Backups, Exit, Hosts, Launch, MemberStatus, WorldError, WorldEvent};
+use detsim_harness::world::{
+    Backups, Exit, GuestProcess, Hosts, Launch, MemberStatus, WorldError, WorldEvent,
+};
 use detsim_hosts::{Event, OnKernel, Testbed, killed};
 use detsim_kernel::HostId;
 use detsim_language::fault::{Fault, Stall};
@@ -87,6 +88,16 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
         self.inner.take_internals()
     }
 
+    fn guest(&self, host: MemberIndex) -> Option<GuestProcess> {
+        let Some(app) = self.apps.get(&host) else { return self.inner.guest(host) };
+        Some(app.process.as_ref()?.describe())
+    }
+
+    fn quit_guest(&mut self, host: MemberIndex) -> Option<String> {
+        let Some(app) = self.apps.get_mut(&host) else { return self.inner.quit_guest(host) };
+        Some(app.process.take()?.quit(&self.inner.testbed().kernel))
+    }
+
     fn check_stall_sites(&self, stall: &Stall) -> Result<(), WorldError> {
         self.inner.check_stall_sites(stall)
     }
@@ -116,7 +127,7 @@ impl<W: OnKernel> Hosts for WithApps<W> {
 
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
         let of_member = || self.inner.check_flags(launch);
-        launch.program.as_ref().map_or_else(of_member, |it| app::locate(it).map(drop))
+        launch.program.as_ref().map_or_else(of_member, |it| self.inputs.of_app(it).map(drop))
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {

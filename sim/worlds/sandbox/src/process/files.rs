@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use detsim_guest::protocol::{self, FileOperation, Reply};
@@ -11,7 +12,8 @@ use detsim_hosts::Kernel;
 use detsim_kernel::disk::{Disk, File, LANES, Metadata, digest};
 
 use super::{Process, Report, dns};
-use crate::cpuid;
+use crate::inputs::{InputKind, Inputs};
+use crate::instructions;
 
 const LIBRARY_DIRECTORIES: [&str; 4] = ["lib", "lib64", "usr/lib", "usr/lib64"];
 
@@ -34,7 +36,8 @@ pub struct Files {
     disk: Disk,
     fixed: BTreeMap<String, Bytes>,
     synced_renames: Vec<&'static str>,
-    patches_cpuid: bool,
+    patched: u32,
+    inputs: Arc<Inputs>,
     open: BTreeMap<u32, Open>,
     opened: u32,
     /// The operations for which no lane is free, or the disk hangs, with their threads.
@@ -78,11 +81,12 @@ impl Files {
         disk: Disk,
         mut fixed: BTreeMap<String, Bytes>,
         synced_renames: Vec<&'static str>,
-        patches_cpuid: bool,
+        patched: u32,
+        inputs: Arc<Inputs>,
     ) -> Files {
         fixed.extend(dns::FILES.map(|(path, text)| (path.to_owned(), text.into())));
         let (open, opened, waiting, lanes) = Default::default();
-        Files { disk, fixed, synced_renames, patches_cpuid, open, opened, waiting, lanes }
+        Files { disk, fixed, synced_renames, patched, inputs, open, opened, waiting, lanes }
     }
 
     pub fn release(&mut self, handle: u32) {
@@ -101,12 +105,11 @@ impl Files {
             return Some(Some(bytes.clone()));
         }
         LIBRARY_DIRECTORIES.iter().find(|it| Path::new(path).starts_with(it))?;
-        let real = Path::new("/").join(path);
+        let real = self.inputs.find(InputKind::Library, &format!("/{path}"))?;
         if real.is_dir() {
             return Some(None);
         }
-        let is_library = real.file_name()?.to_str()?.contains(".so");
-        is_library.then(|| std::fs::read(real).ok().map(|bytes| Some(bytes.into())))?
+        std::fs::read(real).ok().map(|bytes| Some(bytes.into()))
     }
 
     /// Performs an operation, if it is on a read-only file.
@@ -134,8 +137,8 @@ impl Files {
         let Open::Fixed(bytes) = self.open.get(&handle)? else { return None };
         let rest = bytes.get(offset..).unwrap_or_default();
         let mut reply = content(rest[..count.min(rest.len())].to_vec());
-        if self.patches_cpuid && matches!(operation, FileOperation::Load { .. }) {
-            reply.cpuid_sites = cpuid::in_library(bytes);
+        if matches!(operation, FileOperation::Load { .. }) {
+            reply.sites = instructions::in_library(bytes, self.patched);
         }
         Some(reply)
     }

@@ -15,11 +15,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hash;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use detsim_guest::protocol::{self, Call, Clocks, NEVER, Program, QUANTUM_NS};
-use detsim_harness::world::Exit;
+use detsim_harness::world::{Exit, GuestProcess};
 use detsim_hosts::{Event, Kernel, Task, Testbed, host_of};
 use detsim_kernel::{HostId, Monotonic, Time};
 use detsim_record::MemberIndex;
@@ -29,10 +30,16 @@ use rand_chacha::rand_core::RngCore;
 use self::files::Files;
 use self::sockets::Sockets;
 use crate::child::{Child, Unavailable, probe};
-use crate::cpuid;
+use crate::inputs::{InputKind, Inputs};
+use crate::instructions;
+use crate::symbols::Symbols;
 
 /// The signal that asks a process to stop.
 const SIGTERM: u32 = 15;
+/// The signal at which a Go program prints all goroutines, and exits.
+const SIGQUIT: u32 = 3;
+/// How many turns it gets for that: five seconds.
+const QUIT_TURNS: u64 = 20_000;
 
 /// Where guests find their certificates.
 pub const CERTIFICATES: &str = "etc/etcd";
@@ -59,8 +66,10 @@ pub struct Command {
     pub synced_renames: Vec<&'static str>,
     /// See `Program::always_traps`.
     pub always_traps: bool,
-    /// It runs as on a host without CPUID faulting, even if this one has it.
-    pub patches_cpuid: bool,
+    /// The instructions that are patched even if the host can trap them.
+    pub patched: u32,
+    /// Where its libraries are.
+    pub inputs: Arc<Inputs>,
     /// It reports the traffic on the connections that it dials.
     pub is_tapped: bool,
 }
@@ -71,6 +80,35 @@ impl Command {
         let file =
             |(name, text): &(&str, String)| (format!("{CERTIFICATES}/{name}"), text.clone().into());
         tls.iter().flat_map(|tls| tls.files()).map(file).collect()
+    }
+
+    /// What the guest kernel on a host is to load.
+    fn for_guest(&self, host: HostId, patched: u32) -> Result<Program, Unavailable> {
+        let path = self.program.display().to_string();
+        let mut image = instructions::in_image(&self.program, protocol::LOAD_BIAS, patched);
+        if image.is_opaque && patched & protocol::SYSCALL != 0 {
+            let why = "this machine has no seccomp, and the program has no table of its functions";
+            return Err(Unavailable(format!("intercept the system calls of {path}: {why}")));
+        }
+        let mut linker = PathBuf::new();
+        if let Some(name) = &image.linker {
+            let missing = || Unavailable(format!("run {path}: there is no dynamic linker {name}"));
+            linker = self.inputs.find(InputKind::Library, name).ok_or_else(missing)?;
+            let of_linker = instructions::in_image(&linker, protocol::INTERPRETER_BIAS, patched);
+            image.sites.extend(of_linker.sites);
+        }
+        // So that a run does not depend on where the binary is.
+        let name = self.name.clone().unwrap_or_else(|| "guest".to_owned());
+        Ok(Program {
+            path,
+            linker: linker.display().to_string(),
+            arguments: [&[name], &self.arguments[..]].concat(),
+            environment: self.environment.clone(),
+            ip: address_of(host).to_bits(),
+            always_traps: self.always_traps,
+            patched,
+            sites: image.sites,
+        })
     }
 
     /// The exit for the status in `Report::Exited`, with the program's own reason if it has exited.
@@ -134,35 +172,12 @@ impl Process {
         command: Command,
         seed: u64,
     ) -> Result<Process, Unavailable> {
-        let Command {
-            program,
-            name,
-            mut arguments,
-            environment,
-            files,
-            synced_renames,
-            always_traps,
-            patches_cpuid,
-            is_tapped,
-        } = command;
-        let patches_cpuid = patches_cpuid || !probe()?.traps_cpuid;
-        let cpuid_sites = if patches_cpuid { cpuid::in_program(&program) } else { Vec::new() };
+        let patched = command.patched | probe()?.untrapped;
+        let boot = protocol::Event::Boot { program: command.for_guest(host, patched)? };
+        let Command { program, files, synced_renames, inputs, is_tapped, .. } = command;
         let mut child = Child::start()?;
-        // So that a run does not depend on where the binary is.
-        arguments.insert(0, name.unwrap_or_else(|| "guest".to_owned()));
-        let (path, ip) = (program.display().to_string(), address_of(host).to_bits());
         child.post(&protocol::Event::Seed { seed });
-        child.post(&protocol::Event::Boot {
-            program: Program {
-                path,
-                arguments,
-                environment,
-                ip,
-                always_traps,
-                patches_cpuid,
-                cpuid_sites,
-            },
-        });
+        child.post(&boot);
         kernel.spawn(host);
         let mut process = Process {
             program,
@@ -173,7 +188,7 @@ impl Process {
             has_news: false,
             step_at: Time::NEVER,
             sockets: Sockets::new(is_tapped),
-            files: Files::new(kernel.disk(host).mount(), files, synced_renames, patches_cpuid),
+            files: Files::new(kernel.disk(host).mount(), files, synced_renames, patched, inputs),
         };
         process.arm(kernel);
         Ok(process)
@@ -228,6 +243,43 @@ impl Process {
             (_, Call::Yield { hash, .. }) => Some(hash),
             _ => None,
         }
+    }
+
+    /// The real process, for a debugger.
+    pub fn describe(&self) -> GuestProcess {
+        let load_bias = Symbols::of(&self.program).bias;
+        GuestProcess { id: self.child.id(), program: self.program.clone(), load_bias }
+    }
+
+    /// Sends the program SIGQUIT, and returns what it then writes to standard error. It runs alone,
+    /// and none of its calls is performed. It must get no event afterwards.
+    pub fn quit(&mut self, kernel: &Kernel) -> String {
+        let is_end = |it: &Call| matches!(it, Call::Exit { .. } | Call::Unsupported { .. });
+        let (clocks, mut printed) = (kernel.clocks(self.host), Vec::new());
+        self.child.post(&protocol::Event::Signal { number: SIGQUIT });
+        // A guest is up to a quantum ahead of the kernel.
+        let mut now = self.calls.back().map_or(0, |(at, _)| *at).max(kernel.now().0);
+        for _ in 0..QUIT_TURNS {
+            if self.calls.iter().any(|(_, call)| is_end(call)) {
+                break;
+            }
+            let clocks = Clocks {
+                now,
+                monotonic: clocks.monotonic.0 + (now - kernel.now().0),
+                monotonic_span: QUANTUM_NS,
+                wall: clocks.wall.0,
+                wall_span: 0,
+            };
+            self.calls = self.child.exchange(&protocol::Event::Run { clocks }).into();
+            now += QUANTUM_NS;
+            for (at, call) in &self.calls {
+                now = now.max(*at);
+                if let Call::Print { stream: 2, bytes } = call {
+                    printed.extend(bytes);
+                }
+            }
+        }
+        String::from_utf8_lossy(&printed).into_owned()
     }
 
     /// Handles an event of the kernel. After `Exited` or `Unsupported` it must get no more.

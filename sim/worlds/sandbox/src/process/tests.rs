@@ -187,29 +187,32 @@ fn patching_calls_does_not_change_a_run() {
     assert_eq!(race(3, &DYNAMIC, true), race(3, &DYNAMIC, false));
 }
 
-/// Asserts that a run without CPUID faulting is the usual one on each core. Returns its output.
+/// Asserts that patches give the same run as traps, on each core. Returns its output.
 fn on_each_core(arguments: &str, command: &Command) -> String {
     use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
-    let run = |patches_cpuid| {
+    let run = |patched| {
         let mut hosts = Hosts::new(1);
-        let host = hosts.start_command(arguments, Command { patches_cpuid, ..command.clone() });
+        let host = hosts.start_command(arguments, Command { patched, ..command.clone() });
         let printed = hosts.output(host).to_owned();
         let memory = hosts.guests[host.0].process.as_mut().unwrap().memory_hash().unwrap();
         (printed, hosts.kernel.hash(), memory)
     };
-    let (usual, allowed) = (run(false), sched_getaffinity(None).unwrap());
+    let (usual, allowed) = (run(0), sched_getaffinity(None).unwrap());
     for core in (0..CpuSet::MAX_CPU).filter(|it| allowed.is_set(*it)) {
         let mut only = CpuSet::new();
         only.set(core);
         sched_setaffinity(None, &only).unwrap();
-        assert_eq!(run(true), usual, "{} {arguments} on core {core}", command.program.display());
+        for patched in [protocol::CPUID, u32::MAX] {
+            let program = command.program.display();
+            assert_eq!(run(patched), usual, "{program} {arguments} on core {core}");
+        }
     }
     sched_setaffinity(None, &allowed).unwrap();
     usual.0
 }
 
 #[test]
-fn without_cpuid_faulting_a_run_is_the_same_on_every_core() {
+fn without_the_hosts_traps_a_run_is_the_same_on_every_core() {
     need_sandbox!();
     let of = |program: &Path| Command { program: program.to_owned(), ..Command::default() };
     let stripped = compile("stripped", &["-static", "-s"]);

@@ -105,9 +105,10 @@ impl Hosts for SandboxWorld {
         let (program, arguments) = (server.program.clone(), detsim_servers::arguments(&flags));
         self.testbed.connections.endpoints[member].clone_from(&endpoint);
         let monitor = Some(Monitor::new(host_of(member), endpoint, tls));
+        let environment = launch.variables().map(|(name, it)| format!("{name}={it}")).collect();
         self.spawn(
             member,
-            Command { program, arguments, files, ..Command::default() },
+            Command { program, arguments, environment, files, ..Command::default() },
             launch.wipe,
             monitor,
         )?;
@@ -173,7 +174,8 @@ impl SandboxWorld {
         monitor: Option<Monitor>,
     ) -> Result<(), WorldError> {
         self.testbed.need_idle(member)?;
-        let command = Command { synced_renames: self.synced_renames.clone(), ..command };
+        let (synced_renames, inputs) = (self.synced_renames.clone(), self.inputs.clone());
+        let command = Command { synced_renames, inputs, ..command };
         let process = Process::launch(&mut self.testbed, member, command, wipes);
         let process = process.map_err(|unavailable| cannot(unavailable.0))?;
         let host = &mut self.members[member];

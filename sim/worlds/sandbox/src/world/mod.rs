@@ -8,10 +8,11 @@ mod monitor;
 mod observer;
 mod stalls;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use detsim_harness::run::Options;
-use detsim_harness::world::{Backups, Exit, Hosts, World, WorldError, WorldEvent};
+use detsim_harness::world::{Backups, Exit, GuestProcess, Hosts, World, WorldError, WorldEvent};
 use detsim_hosts::clients::{Connections, Encoding};
 use detsim_hosts::{CLIENTS, Event, OnKernel, Testbed, host_of, with_kernel_capabilities};
 use detsim_judge::defects::Workaround;
@@ -26,7 +27,7 @@ use detsim_servers::tls::{NO_HTTP, Tls};
 use self::members::Member;
 use self::observer::Observer;
 use crate::affinity::Pinned;
-use crate::{NAME, cannot, probe};
+use crate::{Inputs, NAME, cannot, probe};
 
 /// What the sandbox world can do, if its servers allow it.
 pub const CAPABILITIES: &[Capability] =
@@ -44,6 +45,8 @@ pub struct SandboxWorld {
     testbed: Testbed,
     /// The binaries; the first is the default.
     servers: Vec<Server>,
+    /// Where their libraries are found.
+    pub inputs: Arc<Inputs>,
     members: Vec<Member>,
     /// The roles that servers have logged.
     roles: Vec<RaftState>,
@@ -89,6 +92,7 @@ impl SandboxWorld {
         SandboxWorld {
             testbed: Testbed::new(NAME, capabilities(servers), settings, link, connections),
             servers: servers.to_vec(),
+            inputs: Arc::default(),
             members: Vec::new(),
             roles: Vec::new(),
             observer: Observer::default(),
@@ -182,6 +186,14 @@ impl OnKernel for SandboxWorld {
         }
         let identities = self.members.iter().map(|it| it.identity.unwrap_or(0)).collect();
         std::mem::take(&mut self.observer).into_internals(&self.roles, identities)
+    }
+
+    fn guest(&self, member: MemberIndex) -> Option<GuestProcess> {
+        Some(self.members[member].running.as_ref()?.process.describe())
+    }
+
+    fn quit_guest(&mut self, member: MemberIndex) -> Option<String> {
+        Some(self.members[member].running.take()?.process.quit(&self.testbed.kernel))
     }
 
     fn check_stall_sites(&self, stall: &Stall) -> Result<(), WorldError> {

@@ -1,5 +1,7 @@
 //! Selects the world (the simulated or real environment) and the server binaries for a run.
 
+mod binaries;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -17,10 +19,12 @@ use detsim::world::{Launch, World, WorldError};
 pub use detsim_process::Audience;
 use detsim_process::ProcessWorld;
 use detsim_record::{Environment, ServerBinary};
-use detsim_sandbox::{SandboxWorld, WithApps};
+use detsim_sandbox::{Inputs, SandboxWorld, WithApps};
 use detsim_servers::tls::Tls;
 use detsim_servers::{Server, ServerError};
 
+pub use self::binaries::named;
+use self::binaries::{beside, binary, find_again};
 use crate::accept::{AcceptArgs, Accepted};
 use crate::library::{Loaded, tidy_path};
 use crate::sweep::LOOP;
@@ -82,8 +86,8 @@ pub static WORLDS: [WorldKind; 5] = [
         name: "loop",
         capabilities: loop_world::CAPABILITIES,
         probe: |_| Ok(None),
-        make: |_, scenario, _, seed| {
-            Ok(with_apps(loop_world(&scenario.script, seed), scenario, None))
+        make: |choice, scenario, _, seed| {
+            Ok(with_apps(loop_world(&scenario.script, seed), scenario, choice))
         },
     },
     WorldKind {
@@ -96,7 +100,8 @@ pub static WORLDS: [WorldKind; 5] = [
         make: |choice, scenario, _, seed| {
             let mut world = SandboxWorld::new(&choice.servers, &scenario.script, seed)?;
             choice.tls().into_iter().for_each(|tls| world.use_tls(tls));
-            Ok(with_apps(world, scenario, choice.tls()))
+            world.inputs = choice.inputs.clone();
+            Ok(with_apps(world, scenario, choice))
         },
     },
     WorldKind {
@@ -116,13 +121,9 @@ pub static WORLDS: [WorldKind; 5] = [
 ];
 
 /// A world on the kernel, with hosts for applications if the scenario has any.
-fn with_apps(
-    world: impl OnKernel + 'static,
-    of: &Loaded,
-    tls: Option<&'static Tls>,
-) -> Box<dyn World> {
+fn with_apps(world: impl OnKernel + 'static, of: &Loaded, choice: &Choice) -> Box<dyn World> {
     match of.needs().contains(&Capability::Apps) {
-        true => Box::new(WithApps::new(world, tls)),
+        true => Box::new(WithApps::new(world, choice.tls(), choice.inputs.clone())),
         false => Box::new(world),
     }
 }
@@ -206,7 +207,11 @@ pub struct Choice {
     /// The known defects of these servers that all runs accept.
     pub(crate) accepted: Accepted,
     /// A remark for the runs of a file whose own world or server the options have replaced.
-    pub(crate) replacement: Option<String>,
+    pub replacement: Option<String>,
+    /// Why a recorded plan cannot give the same run here, if that is known before it runs.
+    pub difference: Option<String>,
+    /// Where sandboxed programs and their files are found.
+    pub(crate) inputs: Arc<Inputs>,
     /// The choices of the scenarios that name their own worlds, by their names.
     own: BTreeMap<String, Choice>,
 }
@@ -214,7 +219,18 @@ pub struct Choice {
 impl Default for Choice {
     fn default() -> Choice {
         let (servers, environment, audience, accepted, replacement, own) = Default::default();
-        Choice { kind: &WORLDS[0], servers, environment, audience, accepted, replacement, own }
+        let (difference, inputs) = Default::default();
+        Choice {
+            kind: &WORLDS[0],
+            servers,
+            environment,
+            audience,
+            accepted,
+            replacement,
+            difference,
+            inputs,
+            own,
+        }
     }
 }
 
@@ -310,6 +326,8 @@ impl Choice {
         let now = choice.environment().filter(|now| now.world == then.world);
         if let Some(change) = now.and_then(|now| now.change_since(&then)) {
             eprintln!("this run will differ from the one recorded in {}: {change}", plan.name);
+            // A header that was written by hand has no checksum, and names no particular run.
+            choice.difference = then.servers.iter().any(|it| it.sha256.is_some()).then_some(change);
         } else if let Some(replacement) = &choice.replacement {
             eprintln!("{}: {replacement}", plan.name);
         }
@@ -447,7 +465,11 @@ impl Choice {
         let asking = Loaded::new("", Script::default());
         let world = (self.kind.make)(self, &asking, Capability::ALL, 0);
         let world = world.map_err(|error| Usage(error.to_string()))?;
-        let (capabilities, defects) = (world.capabilities().clone(), world.known_defects());
+        let (mut capabilities, defects) = (world.capabilities().clone(), world.known_defects());
+        // A seed must mean one scenario. Without `etcdutl`, those that need it are skipped.
+        if self.kind.has_servers() {
+            capabilities.grant(Capability::Backups);
+        }
         let servers = self.servers.clone();
         let takes = Arc::new(move |flag: &Flag| {
             let flags = vec![(long(&flag.name).to_owned(), flag.choices[0].clone())];
@@ -498,71 +520,4 @@ fn require_one_program(scenarios: &[Loaded]) -> Result<(), Usage> {
         ))),
         _ => Ok(()),
     }
-}
-
-/// What a record says of a server.
-fn binary(server: &Server) -> Result<ServerBinary, ServerError> {
-    let (name, version) = server.version.split_once(' ').unwrap_or_default();
-    Ok(ServerBinary {
-        name: name.to_owned(),
-        version: version.to_owned(),
-        sha256: Some(server.sha256()?.to_owned()),
-        path: Some(server.program.clone()),
-    })
-}
-
-/// The binary of an earlier run: where it was, or else its release.
-fn find_again(recorded: &ServerBinary) -> Result<PathBuf, Usage> {
-    let ServerBinary { name, version, path, .. } = recorded;
-    // A plan may come from anybody, and must not start just any program.
-    let is_named =
-        |path: &&PathBuf| path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(name));
-    let is_release = |path: &&PathBuf| {
-        path.is_absolute()
-            && Server::identify(path).is_ok_and(|server| server.version == recorded.release())
-    };
-    let found = match path.as_ref().filter(is_named).filter(is_release) {
-        Some(path) => Ok(path.clone()),
-        None if name == "detcd" => beside("process").map_err(|_| String::new()),
-        None => named(&format!("{name}={version}")).map(|it| it.1).map_err(|it| format!("{it}\n")),
-    };
-    found.map_err(|why| {
-        let release = recorded.release();
-        Usage(format!("{why}the plan needs {release}: name its binary with --server {name}=PATH"))
-    })
-}
-
-/// Parses a `NAME=PATH` server argument.
-///
-/// # Errors
-///
-/// If the name is neither `etcd` nor `detcd`, there is no such file or release, or it is the other.
-pub fn named(given: &str) -> Result<(String, PathBuf), Usage> {
-    let known = given.split_once('=').filter(|(name, _)| matches!(*name, "etcd" | "detcd"));
-    let Some((name, path)) = known else {
-        let what = "--server: expected `etcd=3.7`, `etcd=PATH` or `detcd=PATH`";
-        return Err(Usage(format!("{what}, found `{given}`")));
-    };
-    match Path::new(path) {
-        program if program.is_file() => match Server::identify(program) {
-            Ok(server) if !server.version.starts_with(name) => {
-                Err(Usage(format!("--server: {path} is {}, not {name}", server.version)))
-            }
-            _ => Ok((name.to_owned(), program.to_owned())),
-        },
-        _ if name == "etcd" && detsim_servers::is_release(path) => detsim_servers::obtain(path)
-            .map(|program| (name.to_owned(), program))
-            .map_err(|error| Usage(format!("--server: {error}"))),
-        _ => Err(Usage(format!("--server: there is no program {path}"))),
-    }
-}
-
-/// The `detcd` binary next to this executable.
-fn beside(world: &str) -> Result<PathBuf, Usage> {
-    let own = std::env::current_exe().unwrap_or_default().with_file_name("detcd");
-    if own.is_file() {
-        return Ok(own);
-    }
-    let what = format!("--world {world}: name the program with --server etcd=PATH");
-    Err(Usage(format!("{what}; there is no {}", own.display())))
 }

@@ -1,0 +1,36 @@
+//! Shows where the goroutines of a hung cluster wait.
+
+use detsim_record::RunRecord;
+use maud::{Markup, html};
+
+/// How many of a host's stacks are listed before the others are unfolded.
+const FIRST: usize = 6;
+
+/// The section; nothing if the record has no goroutines.
+pub fn section(run: &RunRecord) -> Markup {
+    let all = &run.evidence.goroutines;
+    let list = |stacks: &[detsim_record::Goroutines]| {
+        html! {
+            @for it in stacks {
+                details {
+                    summary { code { (it.place) } span.hint { (it.count) " in " (it.state) } }
+                    pre { @for (function, line) in &it.frames { (function) "\n    " (line) "\n" } }
+                }
+            }
+        }
+    };
+    html! { @if !all.is_empty() { section id="goroutines" {
+        div.bar {
+            h2 { "Goroutines at the time of the finding" }
+            span.hint { "Those that wait for a lock or in a system call come first." }
+        }
+        @for stacks in all.chunk_by(|one, next| one.host == next.host) {
+            @let (first, others) = stacks.split_at(FIRST.min(stacks.len()));
+            h3 { (stacks[0].host) }
+            (list(first))
+            @if !others.is_empty() {
+                details { summary { "more stacks (" (others.len()) ")" } (list(others)) }
+            }
+        }
+    } } }
+}

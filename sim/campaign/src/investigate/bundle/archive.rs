@@ -1,0 +1,127 @@
+//! The file format of a bundle: a tar archive, compressed with gzip.
+//!
+//! It holds `manifest.json`, `run.plan`, `run.json` (the record), and each carried file as
+//! `files/SHA256`. No name in a bundle is ever used as a path unless it has exactly that form.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use detsim_sandbox::InputKind;
+use flate2::Compression;
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+/// The version of the format.
+pub const FORMAT: u64 = 1;
+const MANIFEST: &str = "manifest.json";
+pub const PLAN: &str = "run.plan";
+pub const RECORD: &str = "run.json";
+/// A bundle is read into memory, and may expand to this size.
+const BYTES_MAX: u64 = 4 << 30;
+
+/// What a run has read from its machine. Contents are named by their SHA-256, in hexadecimal.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Manifest {
+    pub format: u64,
+    /// Whether the bundle holds these contents too.
+    pub carries_files: bool,
+    /// The servers, in the order of `server=N`.
+    pub servers: Vec<String>,
+    /// The first server's `etcdutl`, if the run needs it.
+    pub utility: Option<String>,
+    pub inputs: Vec<Entry>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Entry {
+    pub kind: InputKind,
+    pub name: String,
+    /// `None` for a directory.
+    pub sha256: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub struct Archive {
+    pub manifest: Manifest,
+    pub plan: String,
+    pub record: String,
+    /// The carried files, by their SHA-256.
+    pub files: BTreeMap<String, Vec<u8>>,
+}
+
+pub fn sha256(bytes: &[u8]) -> String {
+    format!("{:x}", Sha256::digest(bytes))
+}
+
+impl Archive {
+    pub fn to_bytes(&self) -> io::Result<Vec<u8>> {
+        let mut tar = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
+        let mut append = |name: &str, bytes: &[u8]| {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(bytes.len() as u64);
+            header.set_mode(0o644);
+            tar.append_data(&mut header, name, bytes)
+        };
+        append(MANIFEST, &serde_json::to_vec_pretty(&self.manifest)?)?;
+        append(PLAN, self.plan.as_bytes())?;
+        append(RECORD, self.record.as_bytes())?;
+        self.files.iter().try_for_each(|(sum, bytes)| append(&format!("files/{sum}"), bytes))?;
+        tar.into_inner()?.finish()
+    }
+
+    /// Reads and verifies a bundle. The error is a sentence for the user.
+    pub fn read(path: &Path) -> Result<Archive, String> {
+        fn damaged(why: impl std::fmt::Display) -> String {
+            format!("the bundle is damaged: {why}")
+        }
+        let mut entries =
+            entries(File::open(path).map_err(|it| it.to_string())?).map_err(damaged)?;
+        let mut text = |name: &str| {
+            let bytes = entries.remove(name).ok_or_else(|| damaged(format!("it has no {name}")))?;
+            String::from_utf8(bytes).map_err(|error| damaged(format!("{name}: {error}")))
+        };
+        let invalid = |error| damaged(format!("{MANIFEST}: {error}"));
+        let manifest: serde_json::Value =
+            serde_json::from_str(&text(MANIFEST)?).map_err(invalid)?;
+        if let Some(newer) = manifest["format"].as_u64().filter(|it| *it > FORMAT) {
+            return Err(format!("the bundle has format {newer}, and needs a newer detsim"));
+        }
+        let manifest: Manifest = serde_json::from_value(manifest).map_err(invalid)?;
+        let (plan, record, mut files) = (text(PLAN)?, text(RECORD)?, BTreeMap::new());
+        for (name, bytes) in entries {
+            let sum = sha256(&bytes);
+            if name != format!("files/{sum}") {
+                return Err(damaged(format!("its entry {name:?} is not named by its SHA-256")));
+            }
+            files.insert(sum, bytes);
+        }
+        let inputs = manifest.inputs.iter().flat_map(|it| &it.sha256);
+        let mut needed = manifest.servers.iter().chain(&manifest.utility).chain(inputs);
+        if let Some(sum) = needed.find(|it| manifest.carries_files && !files.contains_key(*it)) {
+            return Err(damaged(format!("it lacks the file {sum:?}")));
+        }
+        Ok(Archive { manifest, plan, record, files })
+    }
+}
+
+fn entries(file: File) -> io::Result<BTreeMap<String, Vec<u8>>> {
+    let mut tar = tar::Archive::new(GzDecoder::new(file).take(BYTES_MAX));
+    let mut entries = BTreeMap::new();
+    for entry in tar.entries()? {
+        let (mut entry, mut bytes) = (entry?, Vec::new());
+        let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+        if entry.header().entry_type().is_file() {
+            entry.read_to_end(&mut bytes)?;
+            entries.insert(name, bytes);
+        } else if !entry.header().entry_type().is_dir() {
+            return Err(io::Error::other(format!("its entry {name:?} is not a plain file")));
+        }
+    }
+    // gzip's checksum comes last.
+    io::copy(&mut tar.into_inner(), &mut io::sink())?;
+    Ok(entries)
+}

@@ -1,0 +1,231 @@
+//! A bundle carries a run to another machine in one file. It has the plan, the record, and the
+//! checksums of all programs, libraries and files that the run has read. On request it has those
+//! files too.
+
+mod archive;
+
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal, Read};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use detsim::capability::Capability;
+use detsim::language::ast::Statement;
+use detsim_record::{RunRecord, ServerBinary};
+use detsim_sandbox::{InputKind, Inputs};
+
+use self::archive::{Archive, Entry, FORMAT, Manifest, PLAN, RECORD, sha256};
+use crate::campaign::run_in;
+use crate::folder::{self, Folder};
+use crate::library::{Loaded, load, shown};
+use crate::worlds::{Choice, WorldArgs};
+use crate::{Named, Usage, header};
+
+/// Whether a file is meant to be a bundle, by its name or by gzip's first two bytes.
+pub fn is_bundle(path: &Path) -> bool {
+    let mut head = [0; 2];
+    let mut read = || std::fs::File::open(path).and_then(|mut it| it.read_exact(&mut head));
+    path.extension().is_some_and(|it| it == "bundle")
+        || path.is_file() && read().is_ok() && head == [0x1f, 0x8b]
+}
+
+/// Writes the bundle of a run. It replays the plan, to learn which files that reads.
+///
+/// # Errors
+///
+/// If the plan does not give the same findings again, or a file cannot be read or written.
+pub fn save(
+    file: &Path,
+    run: &RunRecord,
+    choice: &Choice,
+    carries_files: bool,
+) -> Result<(), Usage> {
+    let mut choice = choice.of(&run.scenario).clone();
+    choice.require_deterministic("a bundle")?;
+    choice.inputs = Arc::new(choice.inputs.unused());
+    let mut plan = load(&run.scenario, PLAN, &run.plan)?;
+    let record = run_in(&choice, &plan, run.seed);
+    if record.signature != run.signature {
+        return Err(Usage("the run's plan does not reproduce its result".to_owned()));
+    }
+    imports(&mut plan).for_each(|name| _ = choice.inputs.find(InputKind::File, name));
+    let mut files = BTreeMap::new();
+    let mut add = |path: &Path| {
+        let bytes = std::fs::read(path).map_err(|error| failed(path, error))?;
+        let sum = sha256(&bytes);
+        files.extend(carries_files.then(|| (sum.clone(), bytes)));
+        Ok::<_, Usage>(sum)
+    };
+    let mut manifest = Manifest { format: FORMAT, carries_files, ..Manifest::default() };
+    for server in choice.servers() {
+        manifest.servers.push(add(&server.program)?);
+    }
+    let restores = plan.needs().contains(&Capability::Backups);
+    manifest.utility = utility(&choice).filter(|_| restores).map(|it| add(&it)).transpose()?;
+    for ((kind, name), path) in choice.inputs.used() {
+        let sha256 = path.is_file().then(|| add(&path)).transpose()?;
+        manifest.inputs.push(Entry { kind, name, sha256 });
+    }
+    let archive = Archive { manifest, plan: run.plan.clone(), record: record.to_json(), files };
+    archive.to_bytes().and_then(|it| folder::write(file, it)).map_err(|error| failed(file, error))
+}
+
+/// Unpacks a bundle into a new folder, and returns its run and its record. Unless it `is_trusted`,
+/// the user is asked before anything is written or any program is started.
+///
+/// # Errors
+///
+/// If it is damaged or too new, the user declines, or its servers cannot be found.
+pub fn open(
+    file: &Path,
+    options: &WorldArgs,
+    is_trusted: bool,
+) -> Result<(Named, RunRecord), Usage> {
+    let archive = Archive::read(file).map_err(|why| failed(file, why))?;
+    let record = RunRecord::from_json(&archive.record);
+    let record =
+        record.map_err(|it| failed(file, format!("this detsim cannot read its record: {it}")))?;
+    let mut loaded = load(&shown(file), &format!("{}: {PLAN}", shown(file)), &archive.plan)?;
+    let environment = header::read(&loaded.story).map_err(|why| failed(file, why))?;
+    let servers = environment.map(|it| it.servers).unwrap_or_default();
+    confirm(file, &programs(&loaded, &servers, &archive.manifest), is_trusted)?;
+
+    let folder = Folder::open(None, "replay")?;
+    let unwritable = |error| failed(folder.path(), error);
+    folder.put(RECORD, &archive.record).map_err(unwritable)?;
+    let plan = folder.put(PLAN, &archive.plan).map_err(unwritable)?;
+    eprintln!("the bundle's plan is {}", shown(&plan));
+    let choice = match archive.manifest.carries_files {
+        true => with_carried_files(&archive, &servers, &folder, &mut loaded, options)?,
+        false => with_local_files(&archive.manifest, &loaded, options)?,
+    };
+    if options.world.is_none() {
+        choice.require_deterministic("a bundle")?;
+    }
+    Ok((Named { loaded, seed: Some(record.seed), choice }, record))
+}
+
+fn failed(path: &Path, why: impl std::fmt::Display) -> Usage {
+    Usage(format!("{}: {why}", shown(path)))
+}
+
+fn utility(choice: &Choice) -> Option<PathBuf> {
+    Some(choice.servers().first()?.utility())
+}
+
+/// The paths of the snapshots that a plan imports.
+fn imports(plan: &mut Loaded) -> impl Iterator<Item = &mut String> {
+    plan.script.lines.iter_mut().filter_map(|line| match &mut line.statement {
+        Some(Statement::Import { file, .. }) => Some(file),
+        _ => None,
+    })
+}
+
+/// Describes what a replay would execute. It goes by the plan, since that is what runs.
+fn programs(plan: &Loaded, servers: &[ServerBinary], manifest: &Manifest) -> Vec<String> {
+    let source = if manifest.carries_files { "from the bundle" } else { "from this machine" };
+    let server = |it: &ServerBinary| {
+        let path = it.path.iter().filter(|_| !manifest.carries_files);
+        let path: String = path.map(|it| format!(" ({} if that exists)", it.display())).collect();
+        format!("{} and its tools, {source}{path}", it.release())
+    };
+    let apps = plan.script.statements().filter(|(_, it)| matches!(it, Statement::App { .. }));
+    let libraries = manifest.inputs.iter().filter(|it| {
+        manifest.carries_files && it.kind == InputKind::Library && it.sha256.is_some()
+    });
+    let others = apps.map(|(_, it)| it.to_string()).chain(libraries.map(|it| it.name.clone()));
+    servers.iter().map(server).chain(others.map(|it| format!("{it}, {source}"))).collect()
+}
+
+fn confirm(file: &Path, programs: &[String], is_trusted: bool) -> Result<(), Usage> {
+    if programs.is_empty() {
+        return Ok(());
+    }
+    eprintln!("{} runs these programs, with your permissions:", shown(file));
+    programs.iter().for_each(|it| eprintln!("  {}", it.replace(char::is_control, "?")));
+    let mut answer = String::new();
+    if !is_trusted && io::stdin().is_terminal() {
+        eprint!("Run them? [y/N] ");
+        io::stdin().read_line(&mut answer).map_err(|error| Usage(error.to_string()))?;
+    }
+    match is_trusted || matches!(&*answer.trim().to_lowercase(), "y" | "yes") {
+        true => Ok(()),
+        false => Err(Usage("Nothing was run. If you trust the bundle, add --yes.".to_owned())),
+    }
+}
+
+/// Writes the carried files into `folder`, and chooses a world that reads no others.
+fn with_carried_files(
+    Archive { manifest, files, .. }: &Archive,
+    servers: &[ServerBinary],
+    folder: &Folder,
+    plan: &mut Loaded,
+    options: &WorldArgs,
+) -> Result<Choice, Usage> {
+    let put = |name: &Path, sum: &String| {
+        let path = folder.path().join(name);
+        let written = folder::write(&path, &files[sum])
+            .and_then(|()| std::fs::set_permissions(&path, PermissionsExt::from_mode(0o700)));
+        written.map_err(|error| failed(&path, error)).map(|()| path)
+    };
+    if servers.len() != manifest.servers.len() {
+        return Err(Usage("the bundle is damaged: it lacks a server of its plan".to_owned()));
+    }
+    let mut options = options.clone();
+    let home = |index: usize| PathBuf::from(format!("server-{}", index + 1));
+    if options.server.is_empty() && options.world.is_none() {
+        // A header admits only the names `etcd` and `detcd`.
+        for (index, ServerBinary { name, .. }) in servers.iter().enumerate() {
+            let path = put(&home(index).join(name), &manifest.servers[index])?;
+            options.server.push(format!("{name}={}", path.display()));
+        }
+    }
+    let mut choice = Choice::of_plan(plan, &options)?;
+    if let Some((path, sum)) = utility(&choice).zip(manifest.utility.as_ref()) {
+        put(&home(0).join(path.file_name().unwrap_or_default()), sum)?;
+    }
+    let mut paths = BTreeMap::new();
+    for Entry { kind, name, sha256 } in &manifest.inputs {
+        // A guest only learns that a directory exists, so any directory can stand for it.
+        let file =
+            sha256.as_ref().map(|sum| put(&Path::new("files").join(sum), sum)).transpose()?;
+        paths.insert((*kind, name.clone()), file.unwrap_or_else(|| folder.path().to_owned()));
+    }
+    choice.inputs = Arc::new(Inputs::only(paths));
+    for name in imports(plan) {
+        let path = choice.inputs.find(InputKind::File, name);
+        *name = shown(&path.ok_or_else(|| Usage(format!("the bundle does not contain {name}")))?);
+    }
+    Ok(choice)
+}
+
+/// Chooses a world that reads this machine's files, and says which of them differ.
+fn with_local_files(
+    manifest: &Manifest,
+    plan: &Loaded,
+    options: &WorldArgs,
+) -> Result<Choice, Usage> {
+    let mut choice = Choice::of_plan(plan, options)?;
+    let inputs = manifest
+        .inputs
+        .iter()
+        .map(|it| (&*it.name, choice.inputs.find(it.kind, &it.name), &it.sha256));
+    let tool =
+        manifest.utility.iter().map(|_| ("the server's tool", utility(&choice), &manifest.utility));
+    let differences: Vec<String> = inputs
+        .chain(tool)
+        .filter_map(|(name, path, then)| {
+            let Some(path) = path.filter(|it| it.exists()) else {
+                return Some(format!("{name} is missing"));
+            };
+            let now = std::fs::read(path).ok().map(|bytes| sha256(&bytes));
+            (now != *then).then(|| format!("{name} has another SHA-256"))
+        })
+        .collect();
+    for it in &differences {
+        eprintln!("this run will differ from the one recorded in {}: {it}", plan.name);
+    }
+    choice.difference = choice.difference.or(differences.into_iter().next());
+    Ok(choice)
+}

@@ -1,0 +1,173 @@
+//! Looks inside a run at one moment: at goroutines, at disks, or with gdb. Each look repeats the run
+//! up to that moment, so it cannot change the run that is judged.
+
+use std::io;
+use std::path::{Component, Path};
+use std::process::{Child, Command};
+use std::sync::Arc;
+use std::time::Duration;
+
+use detsim::world::{DiskFile, GuestProcess, World, WorldEvent};
+use detsim_record::words::seconds;
+use detsim_record::{Goroutines, MemberIndex, MemberName, RunRecord, Time, Verdict, file_stem};
+
+use super::goroutines;
+use crate::Usage;
+use crate::campaign::{Job, supervise};
+use crate::folder::Folder;
+use crate::worlds::Choice;
+
+/// A host at one moment.
+#[derive(Debug)]
+pub struct Host {
+    /// Its name.
+    pub name: MemberName,
+    /// What the names of its saved files begin with.
+    pub stem: String,
+    /// The files on its disk.
+    pub files: Vec<DiskFile>,
+    /// Go's dump of its goroutines; empty unless it runs a Go program in the sandbox.
+    pub dump: String,
+}
+
+impl Host {
+    /// Its goroutines, with the likeliest causes of a hang first.
+    pub fn goroutines(&self) -> Vec<Goroutines> {
+        goroutines::parse(&self.name.0, &self.dump)
+    }
+
+    /// Writes its disk as the folder `STEM`, and its dump as `STEM.goroutines`.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be written.
+    pub fn save(&self, folder: &Folder) -> io::Result<()> {
+        for DiskFile { path, bytes, length } in &self.files {
+            let is_inside =
+                Path::new(path).components().all(|it| matches!(it, Component::Normal(_)));
+            assert!(is_inside, "a simulated disk resolves `..` before it creates {path}");
+            let file = folder.put(&format!("{}/{path}", self.stem), bytes)?;
+            std::fs::File::options().write(true).open(file)?.set_len(*length)?;
+        }
+        if !self.dump.is_empty() {
+            folder.put(&format!("{}.goroutines", self.stem), &self.dump)?;
+        }
+        Ok(())
+    }
+}
+
+/// The time of a run's primary finding, or of the first one that it expects.
+pub fn time_of_finding(record: &RunRecord) -> Option<Time> {
+    Some(record.primary().or(record.expected.first())?.at.min(record.history.ended))
+}
+
+/// Repeats a run, and calls `look` when it reaches a time. The run goes on if `look` returns true.
+fn stop_at(
+    job: &Job<'_>,
+    choice: &Choice,
+    at: Time,
+    look: impl FnOnce(&mut dyn World) -> bool,
+) -> Result<(), Usage> {
+    choice.require_deterministic("--stop-at")?;
+    let mut look = Some(look);
+    let record = supervise(job, choice, &mut |world, until| {
+        let next = if look.is_some() { until.min(at) } else { until };
+        let event = world.advance(next);
+        if look.take_if(|_| world.now() >= at).is_some_and(|look| !look(world)) {
+            return None;
+        }
+        // The runner must not learn of the stop.
+        Some(if next < until && event == WorldEvent::Reached {
+            world.advance(until)
+        } else {
+            event
+        })
+    });
+    let ended = seconds(record.simulated_ns, 3);
+    look.map_or(Ok(()), |_| Err(Usage(format!("--stop-at: the run ends earlier, at {ended} s"))))
+}
+
+/// All hosts of a run at a time.
+///
+/// # Errors
+///
+/// If the world is not deterministic, or the run ends earlier.
+pub fn hosts_at(job: &Job<'_>, choice: &Choice, at: Time) -> Result<Vec<Host>, Usage> {
+    let mut hosts = Vec::new();
+    stop_at(job, choice, at, |world| {
+        let names = world.members().to_vec();
+        let simulation = world.simulation_mut().expect("the world is deterministic");
+        for (index, name) in MemberIndex::enumerate(names) {
+            let (stem, files) = (file_stem(&name, index), simulation.files(index));
+            hosts.push(Host {
+                name,
+                stem,
+                files,
+                dump: simulation.quit(index).unwrap_or_default(),
+            });
+        }
+        false
+    })?;
+    Ok(hosts)
+}
+
+/// If a sandboxed etcd has violated liveness, adds its goroutines at that time to the record.
+pub fn explain_hang(job: &Job<'_>, choice: &Choice, record: &mut RunRecord) {
+    let choice = choice.of(&job.scenario.name);
+    if record.verdict == Verdict::Liveness
+        && choice.servers().iter().any(|server| server.release.is_some())
+        && let Some(Ok(hosts)) = time_of_finding(record).map(|at| hosts_at(job, choice, at))
+    {
+        record.evidence.goroutines = hosts.iter().flat_map(Host::goroutines).collect();
+    }
+}
+
+/// Repeats a run, and attaches gdb to a host's program at a time. Simulated time stands still
+/// whenever gdb has stopped that program. Returns when gdb has exited.
+///
+/// # Errors
+///
+/// As [`hosts_at`], if the host runs no sandboxed program then, and if gdb cannot be started.
+pub fn debug(job: &Job<'_>, choice: &Choice, at: Time, host: &str) -> Result<(), Usage> {
+    let mut gdb =
+        Err(io::Error::other(format!("{host} runs no program in the sandbox at that time")));
+    stop_at(job, choice, at, |world| {
+        let index = world.members().iter().position(|it| it.0 == host).map(MemberIndex);
+        if let Some(process) = index.and_then(|it| world.simulation()?.process(it)) {
+            gdb = attach(&process);
+        }
+        gdb.is_ok()
+    })?;
+    gdb.and_then(|mut it| it.wait()).map(drop).map_err(|error| Usage(format!("--gdb: {error}")))
+}
+
+/// Starts gdb, and waits until it has stopped the process.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "it waits for a real process, while the run stands still"
+)]
+fn attach(GuestProcess { id, program, load_bias }: &GuestProcess) -> io::Result<Child> {
+    // Ctrl-C is for gdb.
+    signal_hook::flag::register(signal_hook::consts::SIGINT, Arc::default())?;
+    let mut gdb = Command::new("gdb");
+    for command in [
+        // The guest kernel runs on these signals.
+        "handle SIGSYS SIGSEGV SIGVTALRM nostop noprint pass".to_owned(),
+        "set confirm off".to_owned(),
+        "set auto-load python-scripts off".to_owned(),
+        format!("file /proc/{id}/exe"),
+        format!("add-symbol-file {program:?} -o {load_bias}"),
+        "set exec-file-mismatch off".to_owned(),
+        format!("attach {id}"),
+    ] {
+        gdb.args(["-ex", &command]);
+    }
+    let started = gdb.arg("--quiet").spawn();
+    let mut gdb =
+        started.map_err(|error| io::Error::other(format!("cannot start gdb: {error}")))?;
+    let status = || std::fs::read_to_string(format!("/proc/{id}/status"));
+    while gdb.try_wait()?.is_none() && status()?.contains("TracerPid:\t0") {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    Ok(gdb)
+}

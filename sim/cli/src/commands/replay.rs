@@ -1,0 +1,192 @@
+//! `detsim replay`: repeats one run, compares it with its record, and looks inside it.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use detsim_campaign::campaign::{self, Job, Keep};
+use detsim_campaign::demands::{DemandArgs, Demands};
+use detsim_campaign::folder::Folder;
+use detsim_campaign::library::shown;
+use detsim_campaign::worlds::{Choice, WorldArgs};
+use detsim_campaign::{Named, Usage, bundle, evidence, inside, output, time};
+use detsim_record::words::{counted, seconds};
+use detsim_record::{RunRecord, Time, Verdict};
+use detsim_reports::story;
+use detsim_results::run_summary::json_line;
+
+use super::{explain, run};
+
+/// How many stacks of each host are printed without `--verbose`.
+const STACKS: usize = 8;
+
+#[derive(Args, Debug)]
+pub struct Replay {
+    /// A scenario's name or file, or the `.bundle`, `.plan`, `.json` or `.html` file of a run.
+    plan: String,
+    /// The seed, when the file does not name it.
+    #[arg(long)]
+    seed: Option<u64>,
+    #[command(flatten)]
+    world: WorldArgs,
+    #[command(flatten)]
+    demands: DemandArgs,
+    /// Also explain the violations that follow from the main one, and list what was checked. With
+    /// --stop-at, list all goroutines.
+    #[arg(long, short, conflicts_with = "json")]
+    verbose: bool,
+    /// Print one JSON object instead of the summary.
+    #[arg(long)]
+    json: bool,
+    /// Write the event trace to this file, one event per line.
+    #[arg(long, value_name = "FILE")]
+    trace: Option<PathBuf>,
+    /// Look inside the run at this simulated time (`2.5s`), or at its `finding`. This prints the
+    /// members' goroutines, and saves their disks for `etcdutl` and `bbolt`.
+    #[arg(long, value_name = "TIME", value_parser = moment, conflicts_with = "json")]
+    stop_at: Option<Moment>,
+    /// With --stop-at: attach gdb to this member or application instead, and let the run go on.
+    #[arg(long, value_name = "MEMBER", requires = "stop_at")]
+    gdb: Option<String>,
+    /// Save the run as a bundle, which replays on another machine.
+    #[arg(long, value_name = "FILE")]
+    bundle: Option<PathBuf>,
+    /// Put the run's servers, applications, libraries and files into that bundle.
+    #[arg(long, requires = "bundle")]
+    with_files: bool,
+    /// Run the programs of a bundle without asking.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Moment {
+    At(Time),
+    Finding,
+}
+
+fn moment(text: &str) -> Result<Moment, String> {
+    match time(text) {
+        Ok(time) => Ok(Moment::At(Time::ZERO.after(time))),
+        Err(_) if text == "finding" => Ok(Moment::Finding),
+        Err(_) => Err("expected `finding`, or a time above zero like `2.5s`".to_owned()),
+    }
+}
+
+pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
+    let (named, recorded) = find(command)?;
+    let (job, choice) = (named.job()?, &named.choice);
+    if command.stop_at.is_some() || command.bundle.is_some() {
+        choice.require_deterministic("--stop-at and --bundle")?;
+    }
+    let keep = if command.trace.is_some() { Keep::Trace } else { Keep::Nothing };
+    let gate =
+        Demands::new(&command.demands, [&job.scenario.name])?.less(&command.world.defects.file)?;
+    let (mut record, trace) = campaign::run_one(&job, choice, keep);
+    inside::explain_hang(&job, choice, &mut record);
+    if let Some(file) = &command.trace {
+        run::write_trace(file, &trace)?;
+    }
+    let again = output::replay_command(job.scenario, &record, choice);
+    if let Err(Usage(what)) = evidence::keep_replay(&record, &again) {
+        eprintln!("{what}");
+    }
+    if let Some(file) = &command.bundle {
+        bundle::save(file, &record, choice, command.with_files)?;
+        eprintln!("the bundle is {}", shown(file));
+    }
+    gate.judge_one(&mut record, choice);
+    let mut difference = difference(recorded.as_ref(), &record, choice);
+    // Whoever names another release, world or seed asks for another run.
+    let is_meant = choice.replacement.is_some()
+        || recorded.is_some_and(|then| then.world != record.world || then.seed != record.seed);
+    if let Some(why) = difference.take_if(|_| !is_meant && record.verdict <= Verdict::Accepted) {
+        (record.verdict, record.reason) =
+            (Verdict::Undecided, format!("nothing failed, but {why}"));
+    }
+    if command.json {
+        difference.iter().for_each(|it| eprintln!("{it}"));
+        println!("{}", json_line(&record, &again));
+        return Ok(record.verdict.exit_code());
+    }
+    let detail = if command.verbose { story::Detail::Verbose } else { story::Detail::Brief };
+    print!("{}", story::render(&record, detail));
+    difference.iter().for_each(|it| println!("{it}"));
+    match command.stop_at {
+        Some(moment) => look(command, moment, &job, choice, &record)?,
+        None if record.verdict > Verdict::Accepted => println!("{again}"),
+        None => {}
+    }
+    Ok(record.verdict.exit_code())
+}
+
+/// The run that the command names, and its earlier record if there is one.
+fn find(command: &Replay) -> Result<(Named, Option<RunRecord>), Usage> {
+    let path = Path::new(&command.plan);
+    if bundle::is_bundle(path) {
+        let (named, record) = bundle::open(path, &command.world, command.yes)?;
+        return Ok((Named { seed: command.seed.or(named.seed), ..named }, Some(record)));
+    }
+    let named = Named::find(&command.plan, command.seed, &command.world)?;
+    if explain::is_record(path) {
+        return Ok((named, Some(explain::read_record(path)?)));
+    }
+    // A report keeps a record beside its plan and its page. An edited plan is another run.
+    let beside = explain::read_record(&path.with_extension("json")).ok();
+    let beside = beside.filter(|it| it.plan == named.loaded.text());
+    Ok((named, beside))
+}
+
+/// Says how a replay differs from the run that was recorded, if it does.
+fn difference(recorded: Option<&RunRecord>, now: &RunRecord, choice: &Choice) -> Option<String> {
+    let why = choice.difference.as_ref().map(|it| format!(": {it}"));
+    let Some(then) = recorded else {
+        return Some(format!("this run differs from the recorded one{}", why?));
+    };
+    let found = format!("{} {}", then.verdict.name(), then.signature);
+    let build = if then.binary == now.binary { "this build" } else { "another build" };
+    let (found, why) = (found.trim_end(), why.unwrap_or_default());
+    (then.trace_hash != now.trace_hash).then(|| {
+        format!("this run differs from the one that {build} of detsim recorded as {found}{why}")
+    })
+}
+
+/// Prints the hosts' goroutines and saves their disks, or starts gdb.
+fn look(
+    command: &Replay,
+    moment: Moment,
+    job: &Job<'_>,
+    choice: &Choice,
+    record: &RunRecord,
+) -> Result<(), Usage> {
+    let at = match moment {
+        Moment::At(time) => Some(time),
+        Moment::Finding => inside::time_of_finding(record),
+    };
+    let at =
+        at.ok_or_else(|| Usage("--stop-at: the run has no finding; name a time".to_owned()))?;
+    if let Some(host) = &command.gdb {
+        return inside::debug(job, choice, at, host);
+    }
+    let (hosts, folder) = (inside::hosts_at(job, choice, at)?, Folder::open(None, "replay")?);
+    for host in &hosts {
+        let path = shown(&folder.path().join(&host.stem));
+        host.save(&folder).map_err(|error| Usage(format!("{path}: {error}")))?;
+        println!("\n{} at {} s", host.name.0, seconds(at.0, 6));
+        println!("  disk: {}", if host.files.is_empty() { "empty" } else { &path });
+        let stacks = host.goroutines();
+        if !stacks.is_empty() {
+            println!("  goroutines: {path}.goroutines");
+        }
+        let listed = if command.verbose { stacks.len() } else { STACKS.min(stacks.len()) };
+        stacks[..listed]
+            .iter()
+            .for_each(|it| println!("  {:>4}  {:<20} {}", it.count, it.state, it.place));
+        if listed < stacks.len() {
+            println!("        and {}", counted(stacks.len() - listed, "more stacks"));
+        }
+    }
+    if let Some(host) = hosts.first().filter(|_| !choice.servers().is_empty()) {
+        println!("\nTo debug a member from this moment on, add `--gdb {}`.", host.name.0);
+    }
+    Ok(())
+}

@@ -1,0 +1,61 @@
+//! Tests that one file carries a run, and that a bad one does no harm.
+
+use super::{SCENARIO, Workdir, assert_prints, printed, read, shell, skip, write};
+
+/// A dynamically linked program reads a file. The run fails unless the file says `right`.
+const READER: &str = "seed 1\ncluster n1\napp a1 cmd=\"./reader note\" files=note\nstart a1\n\
+                      expect a1 exits code=0 log=right\n";
+
+fn trace(printed: &str) -> &str {
+    &printed.split_once(", trace ").unwrap_or_else(|| panic!("no trace: {printed}")).1[..16]
+}
+
+#[test]
+fn a_bundle_asks_first_and_brings_its_files_or_says_which_differ() {
+    if let Err(why) = detsim_sandbox::probe() {
+        return skip(&why.to_string());
+    }
+    let workdir = Workdir::new("bundled-files");
+    write(&workdir, "it.scenario", READER);
+    shell(&workdir, "cp $(command -v cat) reader; echo wrong >note");
+    let first = printed(&workdir, "replay it.scenario --bundle full.bundle --with-files");
+    assert_prints(&workdir, "replay it.scenario --bundle small.bundle", "unmet");
+    assert_eq!(trace(&printed(&workdir, "replay small.bundle --yes")), trace(&first));
+
+    write(&workdir, "note", "right\n");
+    assert_prints(&workdir, "replay small.bundle --yes", "note has another SHA-256");
+    assert_eq!(workdir.run(&["replay", "small.bundle", "--yes"]).status.code(), Some(6));
+
+    shell(&workdir, "rm -r reader note it.scenario detsim-out");
+    let asked = printed(&workdir, "replay full.bundle");
+    assert!(asked.contains("./reader note") && asked.contains("Nothing was run"), "{asked}");
+    assert!(!workdir.0.join("detsim-out").exists());
+    // With this root, the machine has no library for guests.
+    let again = shell(&workdir, "! DETSIM_SYSROOT=empty $DETSIM replay full.bundle --yes");
+    assert_eq!(trace(&again), trace(&first));
+}
+
+#[test]
+fn a_night_writes_a_bundle_and_a_bad_one_is_refused() {
+    let workdir = Workdir::new("bundled-night");
+    write(&workdir, "it.scenario", SCENARIO);
+    printed(&workdir, "nightly it.scenario --seeds 2 --shrink 0s --out out");
+    assert!(read(&workdir, "out/index.html").contains(".bundle\""));
+    // This fails if there is more than one.
+    shell(&workdir, "mv $(find out -name '*.bundle') it.bundle; rm -r out it.scenario");
+    assert_prints(&workdir, "replay it.bundle", "expected value=2");
+    assert_prints(&workdir, "shrink it.bundle", "it.bundle is a bundle");
+    for (change, expected) in [
+        ("head -c -4 ../it.bundle", "the bundle is damaged"),
+        ("echo text", "the bundle is damaged"),
+        ("rm run.plan; tar -cz *", "it has no run.plan"),
+        ("echo '{\"format\":2}' >manifest.json; tar -cz *", "format 2, and needs a newer detsim"),
+        ("touch ../x; tar -czP * ../x", "its entry \"../x\" is not named by its SHA-256"),
+        ("ln -s run.plan link; tar -cz *", "its entry \"link\" is not a plain file"),
+    ] {
+        let unpack = "rm -rf in detsim-out; mkdir in; cd in; tar -xf ../it.bundle";
+        shell(&workdir, &format!("{unpack}; ({change}) >../bad.bundle"));
+        assert_prints(&workdir, "replay bad.bundle --yes", expected);
+        assert!(!workdir.0.join("detsim-out").exists(), "{change}");
+    }
+}

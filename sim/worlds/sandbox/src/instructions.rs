@@ -1,0 +1,195 @@
+//! Finds `CPUID`, `RDTSC` and `SYSCALL` in ELF files, so that a guest can patch those that its
+//! machine cannot trap. Most of AMD's processors cannot trap the first, gVisor cannot trap the
+//! second, and qemu-user cannot trap any.
+//!
+//! The same bytes also occur in operands and in data. So the code is decoded from the entry of each
+//! function. The entries come from unwind tables, symbols or Go's function table.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use detsim_guest::protocol::INTERCEPTED;
+use detsim_kernel::disk::digest;
+use gimli::{BaseAddresses, CieOrFde, EhFrame, LittleEndian, UnwindSection};
+use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind};
+use memchr::memmem;
+use object::read::elf::ProgramHeader;
+use object::{File, Object, ObjectKind, ObjectSection, ObjectSymbol, SectionKind, SymbolKind};
+
+use crate::symbols;
+
+/// How far a function's code may go on after its recorded end. glibc's `clone3` ends its unwind
+/// entry before its system call.
+const OVERHANG_BYTES: usize = 64;
+
+/// Where an instruction is.
+struct Site {
+    address: u64,
+    offset: u64,
+}
+
+/// A program or a dynamic linker, which the guest kernel loads itself.
+#[derive(Clone, Default)]
+pub struct Image {
+    /// The instructions to patch, as addresses in a guest's memory.
+    pub sites: Vec<u64>,
+    /// The path that it names as its dynamic linker.
+    pub linker: Option<String>,
+    /// It lists none of its functions, so its instructions cannot be found.
+    pub is_opaque: bool,
+}
+
+/// Reads a file once, which is loaded at `base` if it is position-independent. The image is empty
+/// if the file cannot be read, which the guest will report.
+pub fn in_image(path: &Path, base: u64, patched: u32) -> Image {
+    static KNOWN: Mutex<BTreeMap<(PathBuf, u64, u32), Image>> = Mutex::new(BTreeMap::new());
+    let read = || {
+        let bytes = std::fs::read(path).ok()?;
+        let file = File::parse(&*bytes).ok()?;
+        let File::Elf64(elf) = &file else { return None };
+        let mut headers = elf.elf_program_headers().iter();
+        let linker = headers.find_map(|it| it.interpreter(elf.endian(), &*bytes).ok()?);
+        let bias = if file.kind() == ObjectKind::Dynamic { base } else { 0 };
+        let found = sites(&file, patched);
+        Some(Image {
+            sites: found.iter().flatten().map(|site| site.address + bias).collect(),
+            linker: linker.map(|it| String::from_utf8_lossy(it).into_owned()),
+            is_opaque: found.is_none(),
+        })
+    };
+    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    let key = (path.to_owned(), base, patched);
+    known.entry(key).or_insert_with(|| read().unwrap_or_default()).clone()
+}
+
+/// The instructions to patch in a library, as offsets in its file. Any other file has none.
+pub fn in_library(bytes: &[u8], patched: u32) -> Vec<u64> {
+    static KNOWN: Mutex<BTreeMap<(u64, u32), Vec<u64>>> = Mutex::new(BTreeMap::new());
+    let Some(file) = File::parse(bytes).ok().filter(|_| patched != 0) else { return Vec::new() };
+    let find = || sites(&file, patched).iter().flatten().map(|site| site.offset).collect();
+    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    known.entry((digest(bytes), patched)).or_insert_with(find).clone()
+}
+
+/// Returns `None` if something is to be patched, and the file lists no function.
+fn sites(file: &File<'_>, patched: u32) -> Option<Vec<Site>> {
+    if patched == 0 {
+        return Some(Vec::new());
+    }
+    let (functions, mut sites) = (functions(file), Vec::new());
+    for section in file.sections().filter(|it| it.kind() == SectionKind::Text) {
+        let (Ok(code), Some((offset, _))) = (section.data(), section.file_range()) else {
+            continue;
+        };
+        let start = section.address();
+        let sought = INTERCEPTED.iter().filter(|(bit, _)| patched & bit != 0);
+        let candidates: BTreeSet<usize> =
+            sought.flat_map(|(_, encoding)| memmem::find_iter(code, encoding)).collect();
+        let in_function = |function: &Range<u64>| {
+            let within = |address: u64| Some(address.checked_sub(start)? as usize);
+            let (from, to) = (within(function.start)?, within(function.end)?.min(code.len()));
+            let length = to.checked_sub(from).filter(|it| *it > 0)?;
+            let extent = from..code.len().min(to + OVERHANG_BYTES);
+            candidates.range(extent.clone()).next()?;
+            Some(reached(&code[extent], length as u64).map(move |at| from + at as usize))
+        };
+        let found: BTreeSet<usize> = functions.iter().filter_map(in_function).flatten().collect();
+        let found = found.intersection(&candidates).map(|at| *at as u64);
+        sites.extend(found.map(|at| Site { address: start + at, offset: offset + at }));
+    }
+    (!functions.is_empty()).then_some(sites)
+}
+
+/// The addresses of all functions that the file names. Some are named more than once.
+fn functions(file: &File<'_>) -> Vec<Range<u64>> {
+    let symbols = file.symbols().chain(file.dynamic_symbols());
+    let symbols = symbols.filter(|it| it.kind() == SymbolKind::Text);
+    let mut all: Vec<_> =
+        symbols.map(|it| it.address()..it.address().saturating_add(it.size())).collect();
+    let of_go = symbols::of_go(file).unwrap_or_default();
+    let ends = of_go.iter().skip(1).map(|(start, _)| *start).chain([u64::MAX]);
+    all.extend(of_go.iter().zip(ends).map(|((start, _), end)| *start..end));
+    let Some(section) = file.section_by_name(".eh_frame") else { return all };
+    let table = EhFrame::new(section.data().unwrap_or_default(), LittleEndian);
+    let bases = BaseAddresses::default().set_eh_frame(section.address());
+    let mut entries = table.entries(&bases);
+    while let Ok(Some(entry)) = entries.next() {
+        if let CieOrFde::Fde(entry) = entry
+            && let Ok(entry) = entry.parse(EhFrame::cie_from_offset)
+        {
+            all.push(entry.initial_address()..entry.end_address());
+        }
+    }
+    all
+}
+
+/// The offsets of the instructions that control flow reaches, in code that begins with a function
+/// of this length.
+fn reached(code: &[u8], length: u64) -> impl Iterator<Item = u64> + use<> {
+    let from = |at: u64| {
+        let rest = code.get(at as usize..).unwrap_or_default();
+        Decoder::with_ip(64, rest, at, DecoderOptions::NONE).into_iter()
+    };
+    let (mut reached, mut targets, mut has_switch) = (BTreeMap::new(), vec![0], false);
+    while let Some(target) = targets.pop() {
+        for it in from(target) {
+            use Mnemonic::{Call, Hlt, INVALID, Int3, Jmp, Ret, Ud2};
+            if reached.insert(it.ip(), it).is_some() {
+                break;
+            } else if it.op0_kind() == OpKind::NearBranch64 {
+                targets.push(it.near_branch64());
+            } else {
+                has_switch |= it.mnemonic() == Jmp;
+            }
+            // Anything may follow a function that ends with a call, which then never returns.
+            let is_last_call = it.mnemonic() == Call && it.next_ip() == length;
+            if is_last_call || matches!(it.mnemonic(), Jmp | Ret | Ud2 | Int3 | Hlt | INVALID) {
+                break;
+            }
+        }
+    }
+    // The cases of a `switch` are reached through a table. They count if the function is nothing
+    // but valid instructions, in step with those that were reached.
+    if has_switch {
+        let all: BTreeMap<u64, Instruction> =
+            from(0).take_while(|it| it.ip() < length).map(|it| (it.ip(), it)).collect();
+        if !all.values().any(Instruction::is_invalid)
+            && reached.range(..length).all(|(at, _)| all.contains_key(at))
+        {
+            reached.extend(all);
+        }
+    }
+    reached.into_keys()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The offsets of the `CPUID`s in a function.
+    fn in_code(code: &[u8]) -> Vec<u64> {
+        let all = reached(code, code.len() as u64);
+        all.filter(|at| code[*at as usize..].starts_with(b"\x0f\xa2")).collect()
+    }
+
+    #[test]
+    fn code_goes_on_after_the_recorded_end_unless_that_is_a_call() {
+        // xor eax, eax; syscall; ret
+        assert_eq!(Vec::from_iter(reached(b"\x31\xc0\x0f\x05\xc3", 2)), [0, 2, 4]);
+        // call rax; data
+        assert_eq!(Vec::from_iter(reached(b"\xff\xd0\x0f\x05\xc3", 2)), [0]);
+    }
+
+    #[test]
+    fn only_instructions_are_found() {
+        // mov ax, 0xa20f; cpuid; ret; data
+        assert_eq!(in_code(b"\x66\xb8\x0f\xa2\x0f\xa2\xc3\x0f\xa2"), [4]);
+        // jmp over data; cpuid; jne to the entry; ret
+        assert_eq!(in_code(b"\xeb\x02\x0f\xa2\x0f\xa2\x75\xf8\xc3"), [4]);
+        // jmp rax; and then a case, or a table
+        assert_eq!(in_code(b"\xff\xe0\x0f\xa2\xc3"), [2]);
+        assert_eq!(in_code(b"\xff\xe0\x0f\xa2\x06\x00"), [0; 0]);
+    }
+}

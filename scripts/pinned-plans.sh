@@ -31,7 +31,8 @@ tools=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-tools/pinned-plans-1
 if [ ! -e "$tools/complete" ]; then
     need micromamba >/dev/null
     micromamba create --quiet --yes --no-deps --prefix "$tools" -c conda-forge \
-        etcd=3.4.16=ha8f183a_0 pigz=2.8 libzlib=1.3.1=hb9d3cd8_2 sysroot_linux-64=2.34=h087de78_3
+        etcd=3.4.16=ha8f183a_0 pigz=2.8=h421ea60_2 libzlib=1.3.1=hb9d3cd8_2 \
+        sysroot_linux-64=2.34=h087de78_3
     touch "$tools/complete"
 fi
 export DETSIM_SYSROOT=$tools/x86_64-conda-linux-gnu/sysroot

@@ -107,6 +107,8 @@ fn obtain_peers(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) {
     }
     let script = |path: &str| Command::new(root.join("scripts").join(path));
     stages.command("peers", script("peers.sh").arg("--tools").args(scope.minors()));
+    // For the pinned plans. If it appeared only during the tests, some would find it by chance.
+    stages.command("pinned etcd", script("peers.sh").arg("3.7"));
     if scope == Scope::Full {
         let mut older = script("peers.sh");
         stages.command("older peers", older.arg(scenarios::REVERSING).args(OLD_RELEASES));
@@ -167,9 +169,11 @@ fn with_clients(root: &Path, peers: Peers, options: Options<'_>, stages: &mut St
         let languages = options.without.iter().filter(|it| **it != ADVISORIES);
         libraries.args(languages.flat_map(|it| ["--without", it]));
         stages.command("clients", libraries.arg(&detcd).args(scenarios::etcd(root, "3.6")));
-        let mut examples = test_binary(root, "command");
-        examples.arg("guides::").env("DETSIM_GUIDE", "applications").env("DETSIM_FULL_GUIDES", "1");
-        stages.command("applications", &mut examples);
+        for guide in ["applications", "from-seed-to-cause"] {
+            let mut examples = test_binary(root, "command");
+            examples.arg("guides::").env("DETSIM_GUIDE", guide).env("DETSIM_FULL_GUIDES", "1");
+            stages.command(guide, &mut examples);
+        }
     }
     stages.command("hostile", Command::new(scenarios::built("examples/hostile")).arg(detcd));
 }

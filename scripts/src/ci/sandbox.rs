@@ -47,20 +47,22 @@ pub fn add(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) {
             once.args(["--seed", "1"]).args(REPEATED).args(all),
         );
     }
-    if scope == Scope::Full && peers == Peers::Needed {
+    if peers == Peers::Skipped {
+        return;
+    }
+    stages.command("pinned plans", &mut pinned_plans(root, &[]));
+    if scope == Scope::Full {
+        for host in ["qemu", "gvisor"] {
+            stages.command(&format!("pinned {host}"), &mut pinned_plans(root, &["--under", host]));
+        }
         stages.function("track record", || track_record(root));
-        stages.function("pinned plans", || pinned_plans(root));
     }
 }
 
-fn pinned_plans(root: &Path) -> Ending {
+fn pinned_plans(root: &Path, options: &[&str]) -> Command {
     let mut script = Command::new(root.join("scripts/pinned-plans.sh"));
-    match script.arg(scenarios::built("detsim")).status() {
-        Ok(status) if status.success() => Ending::Passed,
-        Ok(status) if status.code() == Some(77) => Ending::Skipped("not on this machine".into()),
-        Ok(status) => Ending::Failed(status.to_string()),
-        Err(error) => Ending::Failed(error.to_string()),
-    }
+    script.args(options).arg(scenarios::built("detsim"));
+    script
 }
 
 /// Each bug must show on its release in one of ten seeds, and in none where it is fixed.

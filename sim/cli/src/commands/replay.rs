@@ -86,7 +86,11 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
     if let Some(file) = &command.trace {
         run::write_trace(file, &trace)?;
     }
-    let again = output::replay_command(job.scenario, &record, choice);
+    let is_as_recorded = recorded.as_ref().is_some_and(|it| it.trace_hash == record.trace_hash);
+    let again = match is_as_recorded && bundle::is_bundle(Path::new(&command.plan)) {
+        true => detsim_results::command::line([&*output::program(), "replay", &command.plan]),
+        false => output::replay_command(job.scenario, &record, choice),
+    };
     if let Err(Usage(what)) = evidence::keep_replay(&record, &again) {
         eprintln!("{what}");
     }

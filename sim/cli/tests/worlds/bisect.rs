@@ -18,7 +18,8 @@ fn git_gets_a_skip_for_whatever_proves_nothing() {
         ("skipped", etcd, "", 125),
         ("missing", etcd, "", 128),
     ] {
-        let line = format!("bisect {scenario}.scenario --git {binary} --failure-rate 95% {options}");
+        let line =
+            format!("bisect {scenario}.scenario --git {binary} --failure-rate 95% {options}");
         let output = workdir.run(&Vec::from_iter(line.split_whitespace()));
         assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
     }

@@ -1,6 +1,8 @@
 //! Tests that one file carries a run, and that a bad one does no harm.
 
-use super::{SCENARIO, Workdir, assert_prints, printed, read, shell, skip, write};
+use super::{
+    SCENARIO, Workdir, assert_prints, failed_in_the_sandbox, printed, read, shell, skip, write,
+};
 
 /// A dynamically linked program reads a file. The run fails unless the file says `right`.
 const READER: &str = "seed 1\ncluster n1\napp a1 cmd=\"./reader note\" files=note\nstart a1\n\
@@ -58,4 +60,23 @@ fn a_night_writes_a_bundle_and_a_bad_one_is_refused() {
         assert_prints(&workdir, "replay bad.bundle --yes", expected);
         assert!(!workdir.0.join("detsim-out").exists(), "{change}");
     }
+}
+
+#[test]
+fn another_user_replays_a_bundle_in_an_empty_root() {
+    let Some((workdir, _)) = failed_in_the_sandbox("empty-root") else { return };
+    let refusal =
+        shell(&workdir, "unshare -Urpf --mount-proc unshare --map-user=4321 true || true");
+    if !refusal.is_empty() {
+        return skip(refusal.trim());
+    }
+    let first = printed(&workdir, "replay out/wrong-1.plan --bundle root/it.bundle --with-files");
+    let again = shell(
+        &workdir,
+        "cd root; mkdir dev proc; touch dev/null; cp $DETSIM detsim
+         cp --parents -L $(ldd detsim | grep -o '/[^ ]*') .
+         ! unshare -Urpf --mount-proc=proc sh -c 'mount --bind /dev/null dev/null
+             env -i unshare --map-user=4321 --root=. /detsim replay it.bundle --yes'",
+    );
+    assert_eq!(trace(&again), trace(&first));
 }

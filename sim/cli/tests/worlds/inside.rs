@@ -25,7 +25,11 @@ fn a_stop_shows_where_etcd_waits_and_saves_a_database_that_etcdutl_reads() {
 #[test]
 fn a_stop_in_the_loop_world_saves_the_disk_of_that_moment() {
     let workdir = Workdir::new("stopped-loop");
-    write(&workdir, "it.scenario", "seed 1\ncluster n1\nstart all\nwait 3s\nput needle 1\nwait 2s\n");
+    write(
+        &workdir,
+        "it.scenario",
+        "seed 1\ncluster n1\nstart all\nwait 3s\nput needle 1\nwait 2s\n",
+    );
     shell(&workdir, "$DETSIM replay it.scenario --stop-at 2s; ! grep -r needle detsim-out");
     shell(&workdir, "$DETSIM replay it.scenario --stop-at 4s; grep -r needle detsim-out");
     assert_prints(&workdir, "replay it.scenario --stop-at 1h", "the run ends earlier, at 5.");
@@ -36,7 +40,8 @@ fn a_stop_in_the_loop_world_saves_the_disk_of_that_moment() {
 #[test]
 fn the_page_of_a_hang_has_goroutines() {
     let Some((workdir, world)) = failed_in_the_sandbox("hang") else { return };
-    let text = "cluster n1 n2\nstart n1\nstart n2 token=other\nconverge within=2s\n";
+    // No write fits into this limit, so the cluster never serves.
+    let text = "cluster n1 max-request-bytes=1\nstart all\nconverge\n";
     write(&workdir, "it.scenario", text);
     let run = format!("run it.scenario --seed 1 --shrink 0s --out hang {world}");
     assert_prints(&workdir, &run, "liveness");

@@ -74,7 +74,11 @@ fn a_plan_chooses_its_world_and_says_when_its_binary_is_another() {
     assert_prints(&workdir, "replay old.plan", &format!("was 0123, and is {sha256}"));
     assert!(!printed(&workdir, "replay out/wrong-1.plan").contains("differ"));
     write(&workdir, "old.plan", &read(&workdir, "old.plan").replace("value=2", "value=1"));
-    assert_eq!(workdir.run(&["replay", "old.plan"]).status.code(), Some(6), "it is no reproduction");
+    assert_eq!(
+        workdir.run(&["replay", "old.plan"]).status.code(),
+        Some(6),
+        "it is no reproduction"
+    );
 }
 
 #[test]

@@ -28,10 +28,13 @@ fn serve(folder: PathBuf) -> String {
 fn publish(workdir: &Workdir, etcd: &str) -> String {
     let version = shell(workdir, &format!("{etcd} --version | sed -n 's/^etcd Version: //p'"));
     let (version, name) = (version.trim(), format!("etcd-v{}-linux-amd64", version.trim()));
-    shell(workdir, &format!(
-        "mkdir -p v{version}/{name}; cd v{version}; cp {etcd} {name}/etcd
+    shell(
+        workdir,
+        &format!(
+            "mkdir -p v{version}/{name}; cd v{version}; cp {etcd} {name}/etcd
          tar -c {name} | gzip -1 >{name}.tar.gz; sha256sum {name}.tar.gz >SHA256SUMS"
-    ));
+        ),
+    );
     version.to_owned()
 }
 
@@ -46,7 +49,8 @@ fn without_go_a_release_is_downloaded_and_verified_and_the_plan_says_so() {
         let variables = format!("PATH=\"{path}\" XDG_CACHE_HOME=$PWD/{cache}");
         shell(&workdir, &format!("! env -i {variables} DETSIM_ETCD_DOWNLOADS={url} $DETSIM {line}"))
     };
-    let run = format!("run wrong.scenario --seed 1 --shrink 0s --world sandbox --server etcd={version}");
+    let run =
+        format!("run wrong.scenario --seed 1 --shrink 0s --world sandbox --server etcd={version}");
     assert!(detsim("a", "$PWD/bin", &format!("{run} --out got")).contains("unmet"));
     assert!(read(&workdir, "got/wrong-1.plan").contains(" origin=official "));
 
@@ -66,8 +70,7 @@ fn without_go_a_release_is_downloaded_and_verified_and_the_plan_says_so() {
 fn a_seed_draws_the_same_scenario_without_the_servers_tools() {
     let Some((workdir, world)) = failed_in_the_sandbox("without-tools") else { return };
     let etcd = world.split_once("etcd=").unwrap().1;
-    let show = "for seed in SEEDS; do
-        $DETSIM sweep --show $seed --world sandbox --server etcd=./etcd; done";
+    let show = "$DETSIM sweep --show 14 --world sandbox --server etcd=./etcd";
     let without = shell(&workdir, &format!("cp {etcd} etcd; {show}"));
     assert!(without.contains("\nrestore "), "choose a seed that restores a backup");
     assert_eq!(without, shell(&workdir, &format!("touch etcdutl; {show}")));

@@ -174,7 +174,7 @@ fn with_carried_files(
     }
     let mut options = options.clone();
     let home = |index: usize| PathBuf::from(format!("server-{}", index + 1));
-    if options.server.is_empty() && options.world.is_none() {
+    if options.server.is_empty() && options.world.iter().all(|it| it == detsim_sandbox::NAME) {
         // A header admits only the names `etcd` and `detcd`.
         for (index, ServerBinary { name, .. }) in servers.iter().enumerate() {
             let path = put(&home(index).join(name), &manifest.servers[index])?;

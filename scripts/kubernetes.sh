@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows a Kubernetes secret from creation to restore, as described in docs/kubernetes-secret.md:
+# Follows a secret from creation to restore, as in docs/applications/kubernetes-secret.md:
 # a member started with the unit file's flags, a real kube-apiserver that encrypts secrets, a
 # snapshot that is saved, moved and restored, and common mistakes along the way. Prints each step,
 # and stops at the first failure.

@@ -275,7 +275,15 @@ pub fn main_with(registry: Registry, provider: Provider) -> ExitCode {
     worlds::provide(provider);
     detsim::allocator::keep_freed_memory();
     interrupt::exit_on_broken_pipe();
-    let matches = help::command().get_matches();
+    let matches = help::command().try_get_matches().unwrap_or_else(|error| {
+        // `git bisect run` would take the usual exit code for a bad commit.
+        let is_git = |it: std::ffi::OsString| it.to_string_lossy().starts_with("--git");
+        if error.use_stderr() && std::env::args_os().any(is_git) {
+            let _ = error.print();
+            std::process::exit(bisect::GIT_ABORT.into());
+        }
+        error.exit()
+    });
     execute(Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
 }
 

@@ -1,7 +1,7 @@
 //! `detsim bisect`: finds the release or commit of etcd that introduced a failure, or fixed it.
 //!
-//! A failure may need several seeds. So one failed run proves that a build has it, but a build passes
-//! only after so many runs that the failure would very likely have shown.
+//! A failure may need several seeds. So one failed run proves that a build has it, but a build
+//! passes only after so many runs that the failure would very likely have shown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,33 +9,34 @@ use clap::Args;
 use detsim_record::words::counted;
 use detsim_record::{Finding, Release, RunRecord, Verdict};
 
-use crate::accept::AcceptArgs;
+use crate::accept::{AcceptArgs, Accepted};
 use crate::campaign::run_in;
 use crate::interrupt::Interrupt;
-use crate::library::{Library, Loaded};
+use crate::library::{Library, Loaded, read};
 use crate::pool::{self, Pool};
 use crate::worlds::{Choice, WorldArgs};
-use crate::{Usage, sweep};
+use crate::{Usage, header, sweep};
 
 /// The highest accepted probability that a build with the failure passes all of its runs.
 const RISK: f64 = 0.01;
 /// The failure rate is estimated from this many failed runs, if the seeds suffice.
 const FAILURES: u64 = 6;
-/// The exit codes at which `git bisect run` skips a commit, and stops.
+/// The exit code at which `git bisect run` skips a commit.
 const GIT_SKIP: u8 = 125;
-const GIT_ABORT: u8 = 128;
+/// The exit code at which it stops.
+pub const GIT_ABORT: u8 = 128;
 
 /// The command line.
 #[derive(Args, Debug)]
 pub struct Bisect {
     /// A scenario's name or file, or a plan.
     scenario: String,
-    /// The builds of etcd, oldest first: ranges of patch releases (`3.5.0..3.5.16`), single releases,
-    /// or paths of binaries. The first and the last must differ in whether they fail.
+    /// The builds of etcd, oldest first: ranges of patch releases (`3.5.0..3.5.16`), single
+    /// releases, or paths of binaries. The first and the last must differ in whether they fail.
     #[arg(required_unless_present = "git", conflicts_with = "git")]
     builds: Vec<String>,
-    /// Test only this binary, as the command of `git bisect run`. The exit code is 0 if it passes, 1
-    /// if it fails, and 125 if that is unknown.
+    /// Test only this binary, as the command of `git bisect run`. The exit code is 0 if it passes,
+    /// 1 if it fails, and 125 if that is unknown.
     #[arg(long, value_name = "BINARY", requires = "failure_rate")]
     git: Option<String>,
     /// With --git: the share of seeds that fail on a build with the bug, such as `20%`.
@@ -44,7 +45,7 @@ pub struct Bisect {
     /// With --git: exchange the exit codes 0 and 1, to find the commit that fixed the bug.
     #[arg(long, requires = "git")]
     find_fix: bool,
-    /// The failure to look for, such as `watch/missing-event`. Default: the one that best tells the
+    /// The failure to look for, as `detsim run` names it. Default: the one that best tells the
     /// first build from the last, and with --git any failure.
     #[arg(long, value_name = "CHECKER/RULE")]
     finding: Option<String>,
@@ -113,17 +114,42 @@ impl Build {
 struct Tester<'a> {
     command: &'a Bisect,
     scenario: Loaded,
+    /// The sandbox, with the scenario's own servers after the first.
+    world: WorldArgs,
     interrupt: Interrupt,
 }
 
 impl Tester<'_> {
-    fn obtain(&self, name: &str) -> Build {
-        let options = WorldArgs {
+    /// Refuses whatever would give every build the same wrong result.
+    fn new(command: &Bisect) -> Result<Tester<'_>, Usage> {
+        let scenario = Library::find().one(&command.scenario)?;
+        let wrong = |what: &str| Usage(format!("{}: {what}", scenario.name));
+        if scenario.expects_finding() {
+            return Err(wrong("remove `expect finding`, so that a build with the bug fails"));
+        }
+        if let Some(name) = &command.finding {
+            let is_rule = read("", &format!("cluster n1\nallow finding {name}")).is_ok();
+            if !is_rule || !name.contains('/') {
+                let hint = "`detsim list checkers` lists them";
+                return Err(Usage(format!("--finding: there is no rule `{name}`; {hint}")));
+            }
+        }
+        Accepted::new(&command.defects)?;
+        let own = header::read(&scenario.story).map_err(|it| wrong(&it))?.unwrap_or_default();
+        let others = own.servers.iter().skip(1);
+        let world = WorldArgs {
             world: Some(detsim_sandbox::NAME.to_owned()),
-            server: vec![format!("etcd={name}")],
-            defects: self.command.defects.clone(),
+            server: others.map(|it| format!("{}={}", it.name, it.version)).collect(),
+            tls: own.has_tls,
+            defects: command.defects.clone(),
             ..WorldArgs::default()
         };
+        Ok(Tester { command, scenario, world, interrupt: Interrupt::catch()? })
+    }
+
+    fn obtain(&self, name: &str) -> Build {
+        let mut options = self.world.clone();
+        options.server.insert(0, format!("etcd={name}"));
         let choice = Choice::new(&options);
         let obstacle = choice.as_ref().err().map(|it| it.0.replacen("--server: ", "", 1));
         Build { name: name.to_owned(), choice: choice.ok(), obstacle, ..Build::default() }
@@ -137,30 +163,35 @@ impl Tester<'_> {
             return Ok(false);
         };
         let pool = Pool { threads, deadline: None, stop: self.interrupt.flag() };
+        // A plan's own seed is the likeliest to fail.
+        let first = detsim::run::planned_seed(&self.scenario.script).unwrap_or(1);
+        let run = |nth: u64| run_in(&choice, &self.scenario, first.wrapping_add(nth - 1));
         let mut records = Vec::new();
-        pool.run(seeds, |seed| run_in(&choice, &self.scenario, seed), &mut |it| records.extend(it));
+        pool.run(seeds, run, &mut |it| records.extend(it));
         records.sort_by_key(|it| it.seed);
         records.iter().for_each(|it| build.add(it));
         if self.interrupt.is_requested() { Err(Usage("interrupted".to_owned())) } else { Ok(true) }
     }
 
     /// Prints and returns whether a build fails; `None` if that is unknown. It passes with `needed`
-    /// passed runs. A run that is skipped or fails otherwise proves nothing.
+    /// passed runs. A run that is skipped or fails otherwise proves nothing, so at most a
+    /// third of the runs may be such.
     fn fails(
         &self,
         build: &mut Build,
         finding: Option<&str>,
         needed: u64,
     ) -> Result<Option<bool>, Usage> {
-        let is_open = |it: &Build| it.passed < needed && it.runs < needed.saturating_mul(4);
+        let is_open = |it: &Build| it.passed < needed && it.runs - it.passed <= needed / 2;
         while build.failed(finding).is_empty() && is_open(build) && self.run_more(build)? {}
         let (failed, runs) = (build.failed(finding), counted(build.runs as usize, "runs"));
         let (fails, text) = match (failed.first(), &build.obstacle) {
             (Some(seed), _) => {
                 (Some(true), format!("fails    {} of {runs}, first with seed {seed}", failed.len()))
             }
-            _ if build.passed >= needed => {
-                (Some(false), format!("passes   {} of {runs}", build.passed))
+            (_, why) if build.passed >= needed => {
+                let why = String::from_iter(why.iter().map(|it| format!("; {it}")));
+                (Some(false), format!("passes   {} of {runs}{why}", build.passed))
             }
             (_, Some(why)) => (None, format!("unknown  {why}")),
             _ => (None, format!("unknown  {runs} passed, but {needed} must: raise --max-seeds")),
@@ -193,7 +224,7 @@ impl Tester<'_> {
                     let (why, [first, last]) = (String::from_iter(why), &ends);
                     let (first, last, runs) = (&first.name, &last.name, first.runs);
                     return Err(Usage(format!(
-                        "neither {first} nor {last} shows the failure with seeds 1..{runs}{why}"
+                        "neither {first} nor {last} shows the failure in {runs} runs{why}"
                     )));
                 }
             }
@@ -253,9 +284,7 @@ impl Tester<'_> {
 ///
 /// If the scenario cannot be read, the first or last build is unavailable, or neither fails.
 pub fn bisect(command: &Bisect) -> Result<u8, Usage> {
-    let scenario = Library::find().one(&command.scenario);
-    let tester = scenario
-        .and_then(|scenario| Ok(Tester { command, scenario, interrupt: Interrupt::catch()? }));
+    let tester = Tester::new(command);
     let Some((binary, rate)) = command.git.as_ref().zip(command.failure_rate) else {
         let names: Vec<_> = command.builds.iter().map(|it| expand(it)).collect::<Result<_, _>>()?;
         return tester?.of_builds(&names.concat());
@@ -285,8 +314,8 @@ fn expand(argument: &str) -> Result<Vec<String>, Usage> {
     }
 }
 
-/// How many runs in a row must pass to rule out a failure that showed in `failed` of `runs`. The rate
-/// is only an estimate, so each run's odds follow Laplace's rule of succession.
+/// How many runs in a row must pass to rule out a failure that showed in `failed` of `runs`. The
+/// rate is only an estimate, so each run's odds follow Laplace's rule of succession.
 fn runs_needed(failed: u64, runs: u64) -> u64 {
     let (mut risk, mut passed) = (1.0, 0);
     while risk > RISK {

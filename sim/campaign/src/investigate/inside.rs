@@ -1,5 +1,5 @@
-//! Looks inside a run at one moment: at goroutines, at disks, or with gdb. Each look repeats the run
-//! up to that moment, so it cannot change the run that is judged.
+//! Looks inside a run at one moment: at goroutines, at disks, or with gdb. Each look repeats the
+//! run up to that moment, so it cannot change the run that is judged.
 
 use std::io;
 use std::path::{Component, Path};

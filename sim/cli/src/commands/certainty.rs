@@ -11,7 +11,7 @@ use detsim::language::ast::{Branch, Statement};
 use detsim::language::value::{Settings, Value};
 use detsim::seed::RandomSource;
 use detsim_campaign::Usage;
-use detsim_campaign::campaign::run_in;
+use detsim_campaign::campaign::{Job, run_within};
 use detsim_campaign::interrupt::Interrupt;
 use detsim_campaign::library::Loaded;
 use detsim_campaign::pool::{self, Pool};
@@ -43,7 +43,8 @@ pub(crate) fn find(
     // A much later failure may have a different cause, so branches get little extra time.
     let until = at.after(Duration::from_nanos(at.0 / 10) + GRACE);
     let fails = |script: Script| {
-        let record = run_in(choice, &Loaded::new(&loaded.name, script), record.seed);
+        let job = Job { scenario: &Loaded::new(&loaded.name, script), seed: record.seed };
+        let record = run_within(&job, choice, pool.deadline, Duration::MAX);
         let predicate = |found: &Finding| found.at <= until && found.signature() == signature;
         record.findings.iter().any(predicate)
     };
@@ -58,7 +59,9 @@ pub(crate) fn find(
             done.push(result);
         });
         done.sort_unstable();
-        (done.len() == branches.len()).then(|| done.iter().map(|(_, fails)| *fails).collect())
+        // A branch that was abandoned at the deadline must not count as passed.
+        (done.len() == branches.len() && !pool::is_past(pool.deadline))
+            .then(|| done.iter().map(|(_, fails)| *fails).collect())
     };
     let kinds = kinds(&loaded.script);
     let certainty = certainty::find(&signature, at, &kinds, &mut judge);

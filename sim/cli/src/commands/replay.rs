@@ -101,8 +101,14 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
     gate.judge_one(&mut record, choice);
     let mut difference = difference(recorded.as_ref(), &record, choice);
     // Whoever names another release, world or seed asks for another run.
-    let is_meant = choice.replacement.is_some()
-        || recorded.is_some_and(|then| then.world != record.world || then.seed != record.seed);
+    let WorldArgs { world, server, .. } = &command.world;
+    let is_meant = choice.replacement.is_some() && (world.is_some() || !server.is_empty())
+        || recorded.as_ref().is_some_and(|it| it.world != record.world || it.seed != record.seed);
+    let is_plan = job.scenario.story.first().is_some_and(|it| it.starts_with("Plan of "));
+    if is_plan && recorded.is_none() && difference.is_none() && record.verdict <= Verdict::Accepted
+    {
+        eprintln!("without this plan's record, detsim cannot tell whether this is the same run");
+    }
     if let Some(why) = difference.take_if(|_| !is_meant && record.verdict <= Verdict::Accepted) {
         (record.verdict, record.reason) =
             (Verdict::Undecided, format!("nothing failed, but {why}"));
@@ -136,7 +142,8 @@ fn find(command: &Replay) -> Result<(Named, Option<RunRecord>), Usage> {
     }
     // A report keeps a record beside its plan and its page. An edited plan is another run.
     let beside = explain::read_record(&path.with_extension("json")).ok();
-    let beside = beside.filter(|it| it.plan == named.loaded.text());
+    let statements = |plan: &str| String::from_iter(plan.lines().filter(|it| !it.starts_with('#')));
+    let beside = beside.filter(|it| statements(&it.plan) == statements(&named.loaded.text()));
     Ok((named, beside))
 }
 
@@ -149,7 +156,9 @@ fn difference(recorded: Option<&RunRecord>, now: &RunRecord, choice: &Choice) ->
     let found = format!("{} {}", then.verdict.name(), then.signature);
     let build = if then.binary == now.binary { "this build" } else { "another build" };
     let (found, why) = (found.trim_end(), why.unwrap_or_default());
-    (then.trace_hash != now.trace_hash).then(|| {
+    // Another build's checkers may judge the same events differently.
+    let has_lost_findings = now.verdict == Verdict::Passed && !then.findings.is_empty();
+    (then.trace_hash != now.trace_hash || has_lost_findings).then(|| {
         format!("this run differs from the one that {build} of detsim recorded as {found}{why}")
     })
 }

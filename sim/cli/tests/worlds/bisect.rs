@@ -16,6 +16,9 @@ fn git_gets_a_skip_for_whatever_proves_nothing() {
         ("right", etcd, "--max-seeds 1", 125),
         ("right", "./unbuilt", "", 125),
         ("skipped", etcd, "", 125),
+        ("right", etcd, "--finding watch/undeliverd", 128),
+        ("right", etcd, "--accept nonsense", 128),
+        ("right", etcd, "--nonsense", 128),
         ("missing", etcd, "", 128),
     ] {
         let line =

@@ -40,8 +40,8 @@ fn a_stop_in_the_loop_world_saves_the_disk_of_that_moment() {
 #[test]
 fn the_page_of_a_hang_has_goroutines() {
     let Some((workdir, world)) = failed_in_the_sandbox("hang") else { return };
-    // No write fits into this limit, so the cluster never serves.
-    let text = "cluster n1 max-request-bytes=1\nstart all\nconverge\n";
+    let text = "option without-exemption=paused\ncluster n1\nstart all\nwait 12s\npause n1\n\
+                get k timeout=8s; expect any\ncheck all\n";
     write(&workdir, "it.scenario", text);
     let run = format!("run it.scenario --seed 1 --shrink 0s --out hang {world}");
     assert_prints(&workdir, &run, "liveness");

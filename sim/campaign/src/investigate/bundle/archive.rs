@@ -116,7 +116,7 @@ fn entries(file: File) -> io::Result<BTreeMap<String, Vec<u8>>> {
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
         if entry.header().entry_type().is_file() {
             entry.read_to_end(&mut bytes)?;
-            entries.insert(name, bytes);
+            entries.insert(name.trim_start_matches("./").to_owned(), bytes);
         } else if !entry.header().entry_type().is_dir() {
             return Err(io::Error::other(format!("its entry {name:?} is not a plain file")));
         }

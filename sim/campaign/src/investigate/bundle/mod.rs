@@ -49,7 +49,10 @@ pub fn save(
     if record.signature != run.signature {
         return Err(Usage("the run's plan does not reproduce its result".to_owned()));
     }
-    imports(&mut plan).for_each(|name| _ = choice.inputs.find(InputKind::File, name));
+    for name in imports(&mut plan) {
+        let missing = || Usage(format!("the snapshot {name} cannot be put into a bundle"));
+        choice.inputs.find(InputKind::File, name).ok_or_else(missing)?;
+    }
     let mut files = BTreeMap::new();
     let mut add = |path: &Path| {
         let bytes = std::fs::read(path).map_err(|error| failed(path, error))?;
@@ -87,6 +90,10 @@ pub fn open(
     let record =
         record.map_err(|it| failed(file, format!("this detsim cannot read its record: {it}")))?;
     let mut loaded = load(&shown(file), &format!("{}: {PLAN}", shown(file)), &archive.plan)?;
+    // The user must be shown the very statements that will run.
+    if loaded.template().is_some() {
+        return Err(failed(file, "the bundle is damaged: its plan has choices"));
+    }
     let environment = header::read(&loaded.story).map_err(|why| failed(file, why))?;
     let servers = environment.map(|it| it.servers).unwrap_or_default();
     confirm(file, &programs(&loaded, &servers, &archive.manifest), is_trusted)?;

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use crate::Kernel;
 use crate::abi::{MAP_ANONYMOUS, MAP_FIXED, MAP_PRIVATE, PROT_EXEC, PROT_RW, PROT_RWX, sys};
-use crate::calls::{STACK_BYTES, USER};
+use crate::calls::{Memory, STACK_BYTES, USER};
 use crate::layout::{INTERPRETER, PAGE, PROGRAM, STUBS};
 use crate::machine::entry::{Frame, register, trap};
 use crate::machine::{host, patch, user};
@@ -28,7 +28,7 @@ struct Image {
 }
 
 /// Maps an ELF file; at `base`, if it is position-independent.
-fn map(path: &str, base: u64) -> Result<Image, String> {
+fn map(memory: &mut Memory, path: &str, base: u64) -> Result<Image, String> {
     let file =
         host::File::open(path).map_err(|errno| format!("errno {} at its opening", errno.0))?;
     let field = |offset: u64, length: usize| {
@@ -57,7 +57,7 @@ fn map(path: &str, base: u64) -> Result<Image, String> {
                 image.headers = at + table - offset;
             }
             let is_code = field(header + 4, 4) & 1 != 0;
-            map_segment(&file, (offset, stored), (at, size), is_code)
+            map_segment(memory, &file, (offset, stored), (at, size), is_code)
                 .ok_or("it cannot be mapped")?;
         }
     }
@@ -65,6 +65,7 @@ fn map(path: &str, base: u64) -> Result<Image, String> {
 }
 
 fn map_segment(
+    memory: &mut Memory,
     file: &host::File,
     (offset, stored): (u64, u64),
     (at, size): (u64, u64),
@@ -74,6 +75,7 @@ fn map_segment(
     let (start, protection) = (at - slack, PROT_RW | if is_code { PROT_EXEC } else { 0 });
     host::change_memory(sys::MMAP, [start, slack + size, protection, flags | MAP_ANONYMOUS])
         .ok()?;
+    memory.note(start, slack + size, protection);
     if stored > 0 {
         // A file that was cut off would fault much later.
         (file.read_at(offset + stored - 1, &mut [0]) == 1).then_some(())?;
@@ -112,8 +114,9 @@ fn write_vdso(clock_gettime: u64) {
 impl Kernel {
     /// Loads the program, and makes its first thread.
     pub fn load(&mut self) {
-        let load = |path: &str, base| {
-            map(path, base).unwrap_or_else(|why| give_up(format!("run {path}: {why}"), Vec::new()))
+        let mut load = |path: &str, base| {
+            map(&mut self.memory, path, base)
+                .unwrap_or_else(|why| give_up(format!("run {path}: {why}"), Vec::new()))
         };
         let program = load(&self.program.path, PROGRAM);
         let linker = program.is_dynamic.then(|| load(&self.program.linker, INTERPRETER));

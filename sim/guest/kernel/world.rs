@@ -70,7 +70,7 @@ impl Kernel {
                 Some(Event::Run { clocks }) => break self.clock.begin_turn(clocks),
                 Some(Event::HashMemory {}) => {
                     let is_emulated = self.program.patched & protocol::SYSCALL != 0;
-                    let hash = crate::calls::hash_memory(is_emulated);
+                    let hash = self.memory.hash(is_emulated);
                     self.tell(&Call::Yield { ready: NEVER, deadline: NEVER, hash });
                     self.outbox.send(|bytes| host::write_all(1, bytes));
                 }

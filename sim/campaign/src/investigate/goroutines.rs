@@ -23,7 +23,9 @@ pub fn parse(host: &str, dump: &str) -> Vec<Goroutines> {
     groups.sort_by_key(|it| {
         let is_held =
             ["Mutex", "semacquire", "syscall", "runn"].iter().any(|how| it.state.contains(how));
-        (!it.frames.iter().any(is_etcds), !is_held, it.state == "IO wait")
+        let is_central =
+            ["etcdserver.", "mvcc.", "lease."].iter().any(|package| it.place.starts_with(package));
+        (!it.frames.iter().any(is_etcds), !is_held, !is_central)
     });
     groups
 }

@@ -1,6 +1,5 @@
 //! `mmap` and related calls. The real kernel maps the memory, at deterministic addresses set here.
 
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -8,7 +7,7 @@ use crate::abi::{
     EINVAL, ENOMEM, Errno, MAP_ANONYMOUS, MAP_DENYWRITE, MAP_FIXED, MAP_FIXED_NOREPLACE,
     MAP_POPULATE, MAP_PRIVATE, MAP_SHARED, PROT_EXEC, PROT_RW, sys,
 };
-use crate::layout::{LIBRARIES, MAPPINGS, PAGE, STUBS};
+use crate::layout::{LIBRARIES, MAPPINGS, PAGE};
 use crate::machine::{host, patch, user};
 use crate::random::mix;
 use crate::{Kernel, Outcome};
@@ -29,14 +28,16 @@ pub struct Memory {
     mappings: Range<u64>,
     /// The mappings of files, each with its inode.
     of_files: Vec<(Range<u64>, u64)>,
+    /// The pages that are writable and not executable. An emulator's `/proc/self/maps` is inexact.
+    data: Vec<Range<u64>>,
     /// The program's auxiliary vector.
     pub auxiliary: Vec<u64>,
 }
 
 impl Default for Memory {
     fn default() -> Memory {
-        let (of_files, auxiliary) = Default::default();
-        Memory { libraries: LIBRARIES, mappings: MAPPINGS, of_files, auxiliary }
+        let (of_files, data, auxiliary) = Default::default();
+        Memory { libraries: LIBRARIES, mappings: MAPPINGS, of_files, data, auxiliary }
     }
 }
 
@@ -47,7 +48,50 @@ impl Memory {
         mapped.expect("there is room for a stack")
     }
 
-    fn map(
+    fn map(&mut self, arguments: [u64; 6]) -> Result<u64, Errno> {
+        self.place(arguments).inspect(|at| self.note(*at, arguments[1], arguments[2]))
+    }
+
+    /// Records the protection that a range of pages has been given; 0 if it was unmapped.
+    pub fn note(&mut self, start: u64, length: u64, protection: u64) {
+        let end = (start + length).next_multiple_of(PAGE);
+        let outside = |it: &Range<u64>| [it.start..it.end.min(start), it.start.max(end)..it.end];
+        self.data = self.data.iter().flat_map(outside).filter(|it| !it.is_empty()).collect();
+        self.data.extend((protection == PROT_RW).then_some(start..end));
+    }
+
+    pub fn protect(&mut self, start: u64, length: u64, protection: u64) -> Outcome {
+        host::change_memory(sys::MPROTECT, [start, length, protection])?;
+        self.note(start, length, protection);
+        Ok(0)
+    }
+
+    /// A hash of the words that are not zero in the program's writable memory, with their
+    /// addresses. Code is left out, because patches change it.
+    pub fn hash(&mut self, is_emulated: bool) -> u64 {
+        // Allocators reserve gigabytes. Anonymous pages that are neither present nor swapped are
+        // zero. An emulator's page map is that of its own addresses.
+        let pagemap = host::File::open("/proc/self/pagemap").ok().filter(|_| !is_emulated);
+        self.data.sort_unstable_by_key(|it| it.start);
+        let pages = |&Range { start, end }: &Range<u64>| {
+            let is_anonymous = start >= LIBRARIES.end
+                && self.of_files.iter().all(|(it, _)| it.end <= start || end <= it.start);
+            let mut entries = alloc::vec![0xff; ((end - start) / PAGE * 8) as usize];
+            if let Some(pagemap) = pagemap.as_ref().filter(|_| is_anonymous) {
+                pagemap.read_at(start / PAGE * 8, &mut entries);
+            }
+            let is_touched =
+                move |page: &u64| entries[((page - start) / PAGE * 8) as usize + 7] >> 6 != 0;
+            (start..end).step_by(PAGE as usize).filter(is_touched)
+        };
+        let addresses = self.data.iter().flat_map(pages).flat_map(|it| (it..it + PAGE).step_by(8));
+        addresses.fold(0, |hash, address| match user::load_or_zero(address) {
+            0 => hash,
+            word => mix(hash, word ^ address),
+        })
+    }
+
+    fn place(
         &mut self,
         [hint, length, protection, flags, file, offset]: [u64; 6],
     ) -> Result<u64, Errno> {
@@ -115,6 +159,10 @@ impl Kernel {
         }
         host::move_memory(from, to, length)?;
         self.forget_mappings(to, length);
+        if self.memory.data.iter().any(|it| it.contains(&from)) {
+            self.memory.note(from, length, 0);
+            self.memory.note(to, length, PROT_RW);
+        }
         for (range, _) in self.memory.of_files.iter_mut().filter(|it| it.0.start == from) {
             *range = to..to + length;
         }
@@ -143,47 +191,7 @@ impl Kernel {
     fn forget_mappings(&mut self, start: u64, length: u64) {
         let end = (start + length).next_multiple_of(PAGE);
         self.memory.of_files.retain(|(range, _)| range.start < start || range.end > end);
+        self.memory.note(start, length, 0);
         self.forget_unused_inodes();
     }
-}
-
-pub fn protect(start: u64, length: u64, protection: u64) -> Outcome {
-    Ok(host::change_memory(sys::MPROTECT, [start, length, protection])?)
-}
-
-/// A hash of the words that are not zero in the program's writable memory, with their addresses.
-/// Code is left out, because patches change it. So is the stack on which Linux began the process.
-pub fn hash_memory(is_emulated: bool) -> u64 {
-    let maps = host::File::open("/proc/self/maps").expect("the host has /proc");
-    let (mut text, mut piece) = (Vec::new(), [0; 4096]);
-    while let count @ 1.. = host::read(maps.0, &mut piece) {
-        text.extend_from_slice(&piece[..count]);
-    }
-    let range = |line: &str| {
-        let (start, end) = line.split_once(" rw-")?.0.split_once('-')?;
-        let [start, end] = [start, end].map(|it| u64::from_str_radix(it, 16).ok());
-        Some(start?..end?).filter(|it| {
-            host::is_for_program(it.start, it.end - it.start) && !STUBS.contains(&it.start)
-        })
-    };
-    // Allocators reserve gigabytes. Anonymous pages that are neither present nor swapped are zero.
-    // An emulator's page map is that of its own addresses.
-    let pagemap = host::File::open("/proc/self/pagemap").ok().filter(|_| !is_emulated);
-    let pages = |line: &str| {
-        let (range, is_anonymous) = (range(line)?, line.split(' ').nth(4) == Some("0"));
-        let mut entries = alloc::vec![0xff; ((range.end - range.start) / PAGE * 8) as usize];
-        if let Some(pagemap) = pagemap.as_ref().filter(|_| is_anonymous) {
-            pagemap.read_at(range.start / PAGE * 8, &mut entries);
-        }
-        let is_touched =
-            move |page: &u64| entries[((page - range.start) / PAGE * 8) as usize + 7] >> 6 != 0;
-        Some((range.start..range.end).step_by(PAGE as usize).filter(is_touched))
-    };
-    let text = String::from_utf8_lossy(&text);
-    let pages = text.lines().filter(|it| !it.ends_with("[stack]")).filter_map(pages).flatten();
-    let addresses = pages.flat_map(|page| (page..page + PAGE).step_by(8));
-    addresses.fold(0, |hash, address| match user::load_or_zero(address) {
-        0 => hash,
-        word => mix(hash, word ^ address),
-    })
 }

@@ -17,7 +17,7 @@ use alloc::string::String;
 use self::descriptors::Buffers;
 pub use self::descriptors::{DescriptionId, Descriptors};
 pub use self::files::Files;
-pub use self::memory::{Memory, STACK_BYTES, hash_memory};
+pub use self::memory::{Memory, STACK_BYTES};
 pub use self::process::{PROCESS, USER};
 pub use self::signals::{Signals, ThreadSignals};
 pub use self::sockets::Sockets;
@@ -74,7 +74,7 @@ impl Kernel {
             TGKILL => self.kill(a, Some(b), c),
             MMAP => self.mmap(arguments),
             MUNMAP => self.munmap(a, b),
-            MPROTECT => memory::protect(a, b, c),
+            MPROTECT => self.memory.protect(a, b, c),
             MADVISE => self.madvise(a, b, c),
             MREMAP => self.mremap(arguments),
             // A heap that cannot grow: `malloc` maps memory instead.

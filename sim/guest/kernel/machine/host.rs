@@ -98,7 +98,7 @@ pub fn write_all(descriptor: u64, mut bytes: &[u8]) {
 }
 
 /// Whether a range of addresses may be the program's.
-pub fn is_for_program(start: u64, length: u64) -> bool {
+fn is_for_program(start: u64, length: u64) -> bool {
     let end = start.saturating_add(length);
     end <= KERNEL.start || start >= KERNEL.end && end <= HEAP.start
 }

@@ -63,7 +63,17 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("sim/src/", &[]),
     (
         "sim/worlds/sandbox/src/",
-        &["affinity", "child", "symbols", "inputs", "instructions", "process", "world", "apps"],
+        &[
+            "affinity",
+            "child",
+            "checkpoints",
+            "symbols",
+            "inputs",
+            "instructions",
+            "process",
+            "world",
+            "apps",
+        ],
     ),
 ];
 

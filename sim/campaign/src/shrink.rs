@@ -232,7 +232,7 @@ pub fn shrink_run(
     workers: Workers<'_>,
 ) -> Result<Shrunk, Usage> {
     // Without its `option accept=`, a new failure could shrink to an accepted one of the same rule.
-    let mut choice = workers.choice.of(&loaded.name).clone();
+    let mut choice = workers.choice.of(&loaded.name).with_checkpoints();
     choice.accepted.0.extend(record.policy.accepted.iter().cloned());
     let workers = Workers { choice: &choice, ..workers };
     let goal = Goal { runs: None, time: Some(budget), least: 0 };

@@ -119,14 +119,14 @@ impl Awaited {
         Ok(match (self, ending) {
             (_, Ending::Unprocessed) => ServerFrame::Unprocessed(name),
             (Awaited::Reply { read, message }, Ending::Done) => {
-                ServerFrame::Reply(name, Box::new(Ok(read(message)?)))
+                ServerFrame::Reply(name, Box::new(Ok(read(message)?)), Code::Ok)
             }
             (Awaited::Reply { .. }, Ending::Failed(code, text)) => {
-                ServerFrame::Reply(name, Box::new(Err(error(code, text))))
+                ServerFrame::Reply(name, Box::new(Err(error(code, text))), code)
             }
-            (Awaited::Items(_), Ending::Done) => ServerFrame::End(name, Ok(())),
+            (Awaited::Items(_), Ending::Done) => ServerFrame::End(name, Ok(()), Code::Ok),
             (Awaited::Items(_), Ending::Failed(code, text)) => {
-                ServerFrame::End(name, Err(error(code, text)))
+                ServerFrame::End(name, Err(error(code, text)), code)
             }
         })
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use detcd::api::{CallError, Request, Response};
+use detcd::api::{CallError, Code, Request, Response};
 use detcd::member::io::{CallOptions, StreamItem, StreamMessage};
 use detsim_record::OpId;
 
@@ -33,12 +33,12 @@ pub enum ServerFrame {
     Ready,
     /// The connection takes no more calls.
     GoAway,
-    /// The answer to a unary request.
-    Reply(OpId, Box<Result<Response, CallError>>),
+    /// The answer to a unary request, and its status code.
+    Reply(OpId, Box<Result<Response, CallError>>, Code),
     /// A message of a stream, and what it takes of the stream's window in bytes.
     Item(OpId, Box<StreamItem>, u64),
-    /// The end of a stream.
-    End(OpId, Result<(), CallError>),
+    /// The end of a stream, and its status code.
+    End(OpId, Result<(), CallError>, Code),
     /// The status and the body of a page.
     Page(OpId, u16, Bytes),
     /// The call was refused before the member saw it.
@@ -63,7 +63,7 @@ impl ServerFrame {
     /// Roughly its size when encoded.
     pub fn size_bytes(&self) -> u32 {
         let content = match self {
-            ServerFrame::Reply(_, result) => match &**result {
+            ServerFrame::Reply(_, result, _) => match &**result {
                 Ok(Response::Range(range)) => {
                     range.kvs.iter().map(|kv| kv.key.len() + kv.value.len() + 20).sum()
                 }

@@ -14,6 +14,7 @@ mod dialect;
 mod frame;
 mod grpc;
 mod http;
+mod kept;
 mod pool;
 pub mod requests;
 pub mod tap;
@@ -23,12 +24,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
 
-use detcd::api::{ApiError, CallError, Request, Response};
+use detcd::api::{ApiError, CallError, Code, Request, Response};
 use detcd::config::CompatVersion;
 use detcd::member::io::{CallOptions, Credentials, StreamItem};
 use detcd::proto::etcdserverpb as pb;
 use detsim_harness::run::Options;
-use detsim_harness::world::{LoginScope, WorldEvent};
+use detsim_harness::world::{Detail, LoginScope, RawResponse, WorldEvent};
 use detsim_kernel::seed::Streams;
 use detsim_record::{
     Body, Call, ConcurrencyCall, Header, Observation, OpId, Outcome, Reply, Time, WatchMessage,
@@ -37,10 +38,12 @@ use detsim_record::{
 pub use self::codec::{Codec, Unreadable};
 pub use self::dialect::Dialect;
 pub use self::frame::{ClientFrame, ServerFrame};
+use self::kept::KeptResponses;
 pub use self::pool::{ConnectionId, Protocol, Sockets, Speech};
 use self::pool::{Pool, Route};
 use self::watches::{WatchState, WatchStream};
 use crate::convert::Shape;
+use prost::Message;
 
 /// How clients use their connections.
 #[derive(Clone, Copy, Debug)]
@@ -148,6 +151,7 @@ pub struct Clients {
     /// The watch streams that more watches may join, by endpoint, number and `require_leader`.
     joinable: BTreeMap<(usize, u32, bool), OpId>,
     timers: BinaryHeap<Reverse<(Time, OpId, Timer)>>,
+    kept: KeptResponses,
 }
 
 impl Pending {
@@ -223,6 +227,7 @@ impl Clients {
             calls: BTreeMap::new(),
             joinable: BTreeMap::new(),
             timers: BinaryHeap::new(),
+            kept: KeptResponses::default(),
         }
     }
 
@@ -246,6 +251,21 @@ impl Clients {
             LoginScope::All => self.credentials = credentials,
             LoginScope::NextOperation => self.own_credentials = Some(credentials),
         }
+    }
+
+    /// Keeps the response to the operation that was just invoked with this call.
+    pub fn keep_response(&mut self, op: OpId, call: &Call, detail: Detail) {
+        let method = match convert::shape(call) {
+            Shape::Unary(request) => Some(detcd_wire::grpc::question(&request).path),
+            Shape::Stream(_, message) => Some(detcd_wire::grpc::encode_message(&message).0.path),
+            Shape::Page(_) => None,
+        };
+        self.kept.keep(op, method, detail);
+    }
+
+    /// What was kept of the response to an operation.
+    pub fn response(&self, op: OpId) -> RawResponse {
+        self.kept.get(op)
     }
 
     /// Sends an operation to an endpoint. A watch times out only until it is created.
@@ -338,22 +358,30 @@ impl Clients {
                 self.operations_on(from).into_iter().for_each(|op| self.begin(sockets, op));
             }
             ServerFrame::GoAway => self.pool.retire(sockets, from),
-            ServerFrame::Reply(op, result) => {
+            ServerFrame::Reply(op, result, code) => {
                 let Some(pending) = self.pending.get(&op) else { return };
+                self.kept.add_code(op, code);
                 let outcome = match *result {
-                    Ok(response) => pending.answered(response),
+                    Ok(response) => {
+                        self.kept.add(op, || kept::encode(&response));
+                        pending.answered(response)
+                    }
                     Err(error) => pending.refused(&error),
                 };
                 self.complete(sockets, op, outcome);
             }
             ServerFrame::Page(op, status, body) => {
                 if self.pending.contains_key(&op) {
+                    self.kept.add(op, || body.to_vec());
                     self.complete(sockets, op, convert::page(status, &body));
                 }
             }
             ServerFrame::Item(name, item, bytes) => self.item(sockets, name, *item, bytes),
-            ServerFrame::End(name, result) => {
-                self.operations_of(name).into_iter().for_each(|op| self.end(sockets, op, &result));
+            ServerFrame::End(name, result, code) => {
+                for op in self.operations_of(name) {
+                    self.kept.add_code(op, code);
+                    self.end(sockets, op, &result);
+                }
             }
             ServerFrame::Unprocessed(name) => {
                 for op in self.operations_of(name) {
@@ -436,6 +464,8 @@ impl Clients {
         match (item, awaited) {
             (StreamItem::Watch(response), _) => self.watch_response(sockets, name, response, bytes),
             (StreamItem::KeepAlive(response), Some(Awaited::KeepAlive)) => {
+                self.kept.add(name, || response.encode_to_vec());
+                self.kept.add_code(name, Code::Ok);
                 self.cancel(sockets, name);
                 self.complete(sockets, name, Outcome::Ok(convert::keep_alive(&response)));
             }
@@ -448,6 +478,7 @@ impl Clients {
                 self.consumed(sockets, name, bytes);
             }
             (StreamItem::Observe(response), Some(Awaited::Timeout(header, all))) => {
+                self.kept.add(name, || response.encode_to_vec());
                 *header = convert::header(response.header);
                 let kv = response.kv.map(convert::key_value).unwrap_or_default();
                 all.push(Observation { at: sockets.now(), revision: header.revision, kv });

@@ -20,6 +20,11 @@ pub const ENDINGS: [&str; 3] = ["succeeds", "is refused", "is lost"];
 /// Client errors that mean no response arrived.
 const UNANSWERED: [&str; 2] = ["connection lost", "context deadline exceeded"];
 
+/// The protobuf definitions of etcd's API.
+pub(crate) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(detcd::proto::DESCRIPTORS).expect("they were built with the program")
+});
+
 static API: LazyLock<Api> = LazyLock::new(Api::read);
 
 /// The rows: `KV.Range`, `KV.Range limit`, `KV.Range sort_order=ASCEND`, and for the fields of a
@@ -96,10 +101,8 @@ struct Api {
 
 impl Api {
     fn read() -> Api {
-        let pool = DescriptorPool::decode(detcd::proto::DESCRIPTORS)
-            .expect("they were built with the program");
         let mut api = Api::default();
-        for service in pool.services() {
+        for service in DESCRIPTORS.services() {
             for method in service.methods() {
                 let name = format!("{}.{}", service.name(), method.name());
                 let row = api.row(name.clone());

@@ -9,6 +9,7 @@ use detcd::member::io::StreamMessage;
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::watch_request::RequestUnion;
 use detsim_record::{Body, Header, OpId, Outcome, Reply, Time, Watch};
+use prost::Message;
 
 use super::{Awaited, ClientEvent, ClientFrame, Clients, Route, Sockets, Timer};
 use crate::convert::{self, Shape};
@@ -226,6 +227,7 @@ impl Clients {
         if response.created && stream.answered(&response) {
             sockets.send(self.calls[&name].connection, cancel(name, response.watch_id));
         }
+        watches.iter().for_each(|op| self.kept.add(*op, || response.encode_to_vec()));
         let (header, has_ended) = (convert::header(response.header), response.canceled);
         let messages = std::iter::repeat_n(convert::watch_message(response), watches.len());
         for (&op, message) in watches.iter().zip(messages) {

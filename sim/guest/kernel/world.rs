@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::abi::Errno;
-use crate::machine::host;
+use crate::machine::{entry, host};
 use crate::protocol::{self, Batch, Call, Event, Field, NEVER, Reply};
 use crate::random::Randomness;
 use crate::scheduler::Channel;
@@ -74,11 +74,39 @@ impl Kernel {
                     self.tell(&Call::Yield { ready: NEVER, deadline: NEVER, hash });
                     self.outbox.send(|bytes| host::write_all(1, bytes));
                 }
+                Some(Event::Fork { input, output }) => {
+                    if let Some(process) = self.fork(&input, &output) {
+                        self.tell(&Call::Forked { process });
+                        self.outbox.send(|bytes| host::write_all(1, bytes));
+                    }
+                }
                 _ => unreachable!("a batch ends with a question"),
             }
         }
         self.inbox = inbox;
         events.into_iter().for_each(|event| self.handle(event));
+    }
+
+    /// Copies the process. Returns the copy's ID, 0 if that is impossible, and in the copy `None`.
+    fn fork(&mut self, input: &str, output: &str) -> Option<u32> {
+        let pipes = (host::File::open(input), host::File::open_for_writing(output));
+        let ((Ok(input), Ok(output)), Some(mapped)) = (pipes, self.memory.shared_inodes()) else {
+            return Some(0);
+        };
+        // Linux would let both processes share the page cache.
+        let caches = Vec::from_iter(mapped.iter().map(|it| self.files.copy_page_cache(*it)));
+        match host::fork() {
+            Ok(0) => {}
+            copy => return Some(copy.unwrap_or(0) as u32),
+        }
+        input.become_descriptor(0);
+        output.become_descriptor(1);
+        entry::watch_for_spinning();
+        for (inode, cache) in mapped.into_iter().zip(caches) {
+            self.memory.map_again(inode, &cache);
+            self.files.replace_page_cache(inode, cache);
+        }
+        None
     }
 
     fn handle(&mut self, event: Event) {
@@ -102,7 +130,9 @@ impl Kernel {
             }
             Event::Signal { number } => self.raise(None, number.into()),
             Event::Stall { stalls } => self.set_stalls(stalls),
-            Event::Run { .. } | Event::HashMemory {} => unreachable!("it ends a batch"),
+            Event::Run { .. } | Event::HashMemory {} | Event::Fork { .. } => {
+                unreachable!("it ends a batch")
+            }
         }
     }
 }

@@ -265,6 +265,9 @@ messages! {
         /// Asks at once, outside of any turn, for a `Yield` whose hash is that of the program's
         /// writable memory.
         HashMemory {} = 11,
+        /// Asks at once, outside of any turn, for a copy of the process. The copy is a child of the
+        /// world, and takes its batches from and answers to the pipes at these paths.
+        Fork { input: String, output: String } = 12,
     }
 
     /// What a guest tells its world.
@@ -296,6 +299,8 @@ messages! {
         Exit { code: i32, signal: u32 } = 11,
         /// The program cannot go on here. `what` follows "cannot".
         Unsupported { what: String, stack: Vec<u64> } = 12,
+        /// Answers `Fork` with the copy's process ID, or with 0 if there is no copy.
+        Forked { process: u32 } = 13,
     }
 
     /// An operation on the disk. Paths are relative to the root, and have no `.` or `..`.

@@ -391,6 +391,31 @@ pub trait Clients {
     fn close(&mut self, op: OpId);
     /// Makes clients authenticate with this token.
     fn log_in(&mut self, token: &str, scope: LoginScope);
+    /// Keeps what the member answers to an operation that was just invoked with this call.
+    fn keep_response(&mut self, op: OpId, call: &Call, detail: Detail);
+    /// What was kept of the answer to an operation so far.
+    fn response(&self, op: OpId) -> RawResponse;
+}
+
+/// How much of a response is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    /// Only its status code.
+    Code,
+    /// Its content too.
+    Content,
+}
+
+/// A response as the member sent it. The history has only the parts that checkers read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RawResponse {
+    /// The name of its gRPC status code; `None` if the member has sent no status.
+    pub code: Option<&'static str>,
+    /// Each field by its path, such as `kvs.0.mod-revision`, with its value as text. The value of a
+    /// list is its length. The messages of a stream are merged, as protobuf defines it.
+    pub fields: Vec<(String, String)>,
+    /// The body of an HTTP response.
+    pub page: String,
 }
 
 /// Who presents a token.

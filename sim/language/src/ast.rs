@@ -13,6 +13,7 @@ use super::budget::Budget;
 use super::value::{Settings, word_for};
 use crate::capability::Capability;
 use crate::fault::{BackupDamage, ClockFault, CrashPoint, DiskFault, MessageClass, Stall};
+use crate::response::Comparison;
 
 /// A scenario or a plan.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -336,7 +337,7 @@ pub enum Action {
     Stall(Targets, Option<Stall>),
     /// Sets what a host name, in lower case, resolves to.
     Resolve(String, Address),
-    /// A client operation whose response is not awaited.
+    /// A client operation during which the script goes on.
     Ask(Box<Operation>),
 }
 
@@ -453,7 +454,21 @@ pub enum Request {
         extent: Extent,
         /// The start revision; by default, the watch starts now.
         revision: Option<i64>,
+        prev_kv: bool,
+        /// The client requests progress whenever the watch has been silent for this long.
+        progress: Option<Duration>,
+        /// Watches on one member share a gRPC stream if they give it the same name.
+        stream: Option<String>,
+        end: WatchEnd,
+    },
+    /// Lets time pass, and then reads what a named watch has received since it was created.
+    WatchEvents {
+        watch: String,
         lasts: Duration,
+    },
+    /// Cancels a named watch.
+    WatchCancel {
+        watch: String,
     },
     Delete {
         key: String,
@@ -541,6 +556,15 @@ pub enum Request {
     /// A request to the lock or the election service. A proclamation or resignation gets its
     /// `create_revision` when it is sent, from the campaign that was won.
     Concurrency(ConcurrencyCall),
+}
+
+/// When a scripted watch ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WatchEnd {
+    /// After this long.
+    After(Duration),
+    /// When `watch-cancel` names it, or when the clients are stopped. The script goes on meanwhile.
+    Named(String),
 }
 
 /// An alarm and its member.
@@ -636,8 +660,14 @@ pub enum Answer {
     Hash(String),
     /// The reported cluster version.
     ClusterVersion(String),
-    /// The series of the metrics that this selects add up to this value.
-    Metric(String, i64),
+    /// The member has answered with the gRPC status code of this name.
+    Code(String),
+    /// A field of the response compares like this.
+    Field(Comparison),
+    /// The sum of some series compares like this with a number, or with the sum of other series.
+    Metric(Comparison),
+    /// The metrics have no series that this selects.
+    NoMetric(String),
     /// The response includes this alarm.
     Alarm(AlarmOf),
     /// The transaction took its success branch.

@@ -20,6 +20,7 @@ mod needs;
 mod parser;
 mod print;
 pub mod promises;
+pub mod response;
 pub mod statements;
 pub mod steps;
 mod syntax;

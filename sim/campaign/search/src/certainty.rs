@@ -1,6 +1,6 @@
 //! Finds when a failure became certain. The failing run is replayed many times up to some point and
 //! reseeded there. The share of these branches that fail the same way estimates the probability of
-//! the failure at that point. Where it rises most, each source of randomness is reseeded alone.
+//! the failure at that point. Bisection narrows down where it rises most, and there each source of randomness is reseeded alone.
 //!
 //! This module runs nothing itself: the caller's `Judge` runs the branches.
 
@@ -15,10 +15,9 @@ const MOMENTS: u64 = 10;
 /// Branches per sample time and round, and the number of rounds.
 const BRANCHES: u32 = 2;
 const ROUNDS: usize = 4;
-/// Sample times added inside the interval with the steepest rise.
-const BETWEEN: u64 = 3;
-/// Extra rounds at the initial sample times, if time remains.
-const AGAIN: usize = 12;
+/// If time remains, the initial sample times get more rounds until each estimate is as precise as
+/// one of 50 % from this many branches. Estimates near 0 and 100 % need far fewer.
+const PRECISE_RUNS: u32 = 16;
 /// Resolution of the search, in nanoseconds.
 const NEAR_NS: u64 = 10_000_000;
 /// The smallest rise that counts, in thousandths.
@@ -41,9 +40,7 @@ pub fn find(signature: &str, at: Time, kinds: &[RandomSource], judge: &mut Judge
     search.repeat(&even, ROUNDS, &mut moments);
     let mut decided = steepest(&moments);
     while let Some((from, to)) = decided.filter(|(from, to)| to - from > NEAR_NS) {
-        let parts = BETWEEN + 1;
-        let between: Vec<u64> = (1..parts).map(|part| from + (to - from) / parts * part).collect();
-        if search.repeat(&between, ROUNDS, &mut moments) == 0 {
+        if search.repeat(&[from.midpoint(to)], ROUNDS, &mut moments) == 0 {
             break;
         }
         let inside = moments.iter().filter(|odds| (from..=to).contains(&odds.at));
@@ -59,8 +56,13 @@ pub fn find(signature: &str, at: Time, kinds: &[RandomSource], judge: &mut Judge
         RandomSource::ALL.iter().filter(|(_, kind)| kinds.contains(kind)).map(|(name, _)| *name);
     let untried =
         names.filter(|name| decided.is_some() && of_kinds.iter().all(|(tried, _)| tried != name));
-    let is_open = moments.iter().any(|odds| odds.failed < odds.runs);
-    search.repeat(&even, if is_open { AGAIN } else { 0 }, &mut moments);
+    loop {
+        let vague = moments.iter().filter(|odds| even.contains(&odds.at) && !is_precise(odds));
+        let vague = Vec::from_iter(vague.map(|odds| odds.at));
+        if vague.is_empty() || search.repeat(&vague, 1, &mut moments) == 0 {
+            break;
+        }
+    }
     Certainty {
         signature: signature.to_owned(),
         at: at.0,
@@ -69,6 +71,17 @@ pub fn find(signature: &str, at: Time, kinds: &[RandomSource], judge: &mut Judge
         untried: untried.map(str::to_owned).collect(),
         kinds: of_kinds,
     }
+}
+
+/// Whether an estimate's 95 % confidence interval (Wilson, 1927) is at most as wide as the widest
+/// that `PRECISE_RUNS` branches can give.
+fn is_precise(odds: &BranchOutcomes) -> bool {
+    const Z_SQUARED: f64 = 3.84;
+    let width_squared = |failed: u32, runs: u32| {
+        let variance = f64::from(failed * (runs - failed)) / f64::from(runs);
+        (variance + Z_SQUARED / 4.0) / (f64::from(runs) + Z_SQUARED).powi(2)
+    };
+    width_squared(odds.failed, odds.runs) <= width_squared(PRECISE_RUNS / 2, PRECISE_RUNS)
 }
 
 /// The adjacent sample times with the steepest rise in probability, if it is large and significant.

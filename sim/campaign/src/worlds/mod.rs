@@ -19,7 +19,7 @@ use detsim::world::{Launch, World, WorldError};
 pub use detsim_process::Audience;
 use detsim_process::ProcessWorld;
 use detsim_record::{Environment, ServerBinary};
-use detsim_sandbox::{Inputs, SandboxWorld, WithApps};
+use detsim_sandbox::{Checkpoints, Inputs, SandboxWorld, WithApps};
 use detsim_servers::tls::Tls;
 use detsim_servers::{Server, ServerError};
 
@@ -101,6 +101,7 @@ pub static WORLDS: [WorldKind; 5] = [
             let mut world = SandboxWorld::new(&choice.servers, &scenario.script, seed)?;
             choice.tls().into_iter().for_each(|tls| world.use_tls(tls));
             world.inputs = choice.inputs.clone();
+            world.checkpoints = choice.checkpoints.clone();
             Ok(with_apps(world, scenario, choice))
         },
     },
@@ -212,6 +213,7 @@ pub struct Choice {
     pub difference: Option<String>,
     /// Where sandboxed programs and their files are found.
     pub(crate) inputs: Arc<Inputs>,
+    checkpoints: Option<Arc<Checkpoints>>,
     /// The choices of the scenarios that name their own worlds, by their names.
     own: BTreeMap<String, Choice>,
 }
@@ -219,7 +221,7 @@ pub struct Choice {
 impl Default for Choice {
     fn default() -> Choice {
         let (servers, environment, audience, accepted, replacement, own) = Default::default();
-        let (difference, inputs) = Default::default();
+        let (difference, inputs, checkpoints) = Default::default();
         Choice {
             kind: &WORLDS[0],
             servers,
@@ -229,6 +231,7 @@ impl Default for Choice {
             replacement,
             difference,
             inputs,
+            checkpoints,
             own,
         }
     }
@@ -432,6 +435,13 @@ impl Choice {
         let environment = self.environment.clone().map(|it| Environment { hashes_memory, ..it });
         let own = self.own.iter().map(|(name, own)| (name.clone(), own.hashing_memory())).collect();
         Choice { environment, own, ..self.clone() }
+    }
+
+    /// The same world, for many runs that begin alike. Real servers then do not repeat the work
+    /// that they have done in an earlier one.
+    #[must_use]
+    pub fn with_checkpoints(&self) -> Choice {
+        Choice { checkpoints: Some(Arc::default()), ..self.clone() }
     }
 
     /// The same world, before a user who watches its runs in real time.

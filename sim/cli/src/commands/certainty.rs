@@ -36,6 +36,7 @@ pub(crate) fn find(
         )));
     };
     let signature = first.signature();
+    let choice = &choice.of(&loaded.name).with_checkpoints();
     let interrupt = Interrupt::catch()?;
     let pool = Pool { threads, deadline: pool::deadline(Some(budget)), stop: interrupt.flag() };
     let mut progress = Progress::new(Goal { runs: None, time: Some(budget), least: 0 });

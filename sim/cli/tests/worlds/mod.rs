@@ -2,6 +2,7 @@
 
 mod bisect;
 mod bundles;
+mod checkpoints;
 mod inferred;
 mod inside;
 mod releases;

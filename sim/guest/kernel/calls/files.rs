@@ -41,6 +41,8 @@ struct Inode {
     openings: u32,
     locks: Vec<Lock>,
     page_cache: Option<host::File>,
+    /// The page cache has only zeros from this offset on.
+    written: u64,
     sites: Vec<u64>,
 }
 
@@ -69,6 +71,23 @@ impl Files {
     /// The offsets at which instructions are patched in a file that has a page cache.
     pub fn sites(&self, inode: u64) -> &[u64] {
         &self.inodes[&inode].sites
+    }
+
+    /// A copy of a file's page cache.
+    pub fn copy_page_cache(&self, inode: u64) -> host::File {
+        let (Inode { length, page_cache, written, .. }, copy) =
+            (&self.inodes[&inode], host::File::anonymous());
+        let mut buffer = alloc::vec![0; 64 << 10];
+        for offset in (0..*written).step_by(buffer.len()) {
+            let count = page_cache.as_ref().expect("it is mapped").read_at(offset, &mut buffer);
+            copy.write_at(offset, &buffer[..count]);
+        }
+        copy.set_length(*length);
+        copy
+    }
+
+    pub fn replace_page_cache(&mut self, inode: u64, cache: host::File) {
+        self.inodes.get_mut(&inode).expect("it is mapped").page_cache = Some(cache);
     }
 
     pub fn length(&mut self, file: &OpenFile) -> u64 {
@@ -137,6 +156,7 @@ impl Kernel {
         let end = self.on_disk(write)?.length;
         let inode = self.files.inode(&file);
         inode.set_length(inode.length.max(end));
+        inode.written = inode.written.max(end);
         if let Some(cache) = &inode.page_cache {
             from.slices().fold(end - count, |offset, slice| {
                 cache.write_at(offset, slice);
@@ -227,6 +247,7 @@ impl Kernel {
             let (inode, cache) = (self.files.inode(&file), host::File::anonymous());
             cache.write_at(0, &loaded.bytes);
             cache.set_length(inode.length);
+            inode.written = loaded.bytes.len() as u64;
             (inode.page_cache, inode.sites) = (Some(cache), loaded.sites);
         }
         Ok((file.inode, self.files.inode(&file).page_cache.as_ref().expect("it was made").0))

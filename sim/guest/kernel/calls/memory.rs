@@ -1,5 +1,6 @@
 //! `mmap` and related calls. The real kernel maps the memory, at deterministic addresses set here.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -22,12 +23,21 @@ const MADV_HUGEPAGE: u64 = 14;
 const MADV_POPULATE_READ: u64 = 22;
 const MADV_POPULATE_WRITE: u64 = 23;
 
+struct FileMapping {
+    range: Range<u64>,
+    inode: u64,
+    offset: u64,
+    protection: u64,
+    is_shared: bool,
+}
+
 pub struct Memory {
     /// The addresses that were not handed out yet. None is used twice.
     libraries: Range<u64>,
     mappings: Range<u64>,
-    /// The mappings of files, each with its inode.
-    of_files: Vec<(Range<u64>, u64)>,
+    of_files: Vec<FileMapping>,
+    /// The program has made an anonymous mapping that a fork would share.
+    has_shared_pages: bool,
     /// The pages that are writable and not executable. An emulator's `/proc/self/maps` is inexact.
     data: Vec<Range<u64>>,
     /// The program's auxiliary vector.
@@ -36,8 +46,15 @@ pub struct Memory {
 
 impl Default for Memory {
     fn default() -> Memory {
-        let (of_files, data, auxiliary) = Default::default();
-        Memory { libraries: LIBRARIES, mappings: MAPPINGS, of_files, data, auxiliary }
+        let (of_files, has_shared_pages, data, auxiliary) = Default::default();
+        Memory {
+            libraries: LIBRARIES,
+            mappings: MAPPINGS,
+            of_files,
+            has_shared_pages,
+            data,
+            auxiliary,
+        }
     }
 }
 
@@ -75,7 +92,7 @@ impl Memory {
         self.data.sort_unstable_by_key(|it| it.start);
         let pages = |&Range { start, end }: &Range<u64>| {
             let is_anonymous = start >= LIBRARIES.end
-                && self.of_files.iter().all(|(it, _)| it.end <= start || end <= it.start);
+                && self.of_files.iter().all(|it| it.range.end <= start || end <= it.range.start);
             let mut entries = alloc::vec![0xff; ((end - start) / PAGE * 8) as usize];
             if let Some(pagemap) = pagemap.as_ref().filter(|_| is_anonymous) {
                 pagemap.read_at(start / PAGE * 8, &mut entries);
@@ -118,7 +135,24 @@ impl Memory {
     }
 
     pub fn maps(&self, inode: u64) -> bool {
-        self.of_files.iter().any(|(_, it)| *it == inode)
+        self.of_files.iter().any(|it| it.inode == inode)
+    }
+
+    /// The files whose page cache a fork must copy and map again. Libraries never change. `None` if
+    /// there is memory that cannot be copied like this.
+    pub fn shared_inodes(&self) -> Option<BTreeSet<u64>> {
+        let others = self.of_files.iter().filter(|it| !LIBRARIES.contains(&it.range.start));
+        let inodes = others.map(|it| it.is_shared.then_some(it.inode));
+        inodes.collect::<Option<_>>().filter(|_| !self.has_shared_pages)
+    }
+
+    /// Makes the mappings of one of those files show another page cache.
+    pub fn map_again(&self, inode: u64, cache: &host::File) {
+        for it in self.of_files.iter().filter(|it| it.inode == inode) {
+            let (Range { start, end }, flags) = (it.range.clone(), MAP_SHARED | MAP_FIXED);
+            let arguments = [start, end - start, it.protection, flags, cache.0, it.offset];
+            host::change_memory(sys::MMAP, arguments).expect("it replaces a mapping like itself");
+        }
     }
 }
 
@@ -127,6 +161,7 @@ impl Kernel {
         let [_, length, protection, flags, descriptor, offset] = arguments;
         if flags & MAP_ANONYMOUS != 0 {
             let address = self.memory.map(arguments)?;
+            self.memory.has_shared_pages |= flags & MAP_SHARED != 0;
             // Go's heap grows in such steps. Huge pages save a tenth of the time.
             if protection != 0
                 && (2 * HUGE_PAGE..=32 * HUGE_PAGE).contains(&length)
@@ -141,8 +176,9 @@ impl Kernel {
         let inode;
         (inode, arguments[4]) = self.page_cache(descriptor)?;
         let address = self.memory.map(arguments)?;
-        self.memory.of_files.push((address..address + length, inode));
-        if protection & PROT_EXEC != 0 && flags & MAP_SHARED == 0 {
+        let (range, is_shared) = (address..address + length, flags & MAP_SHARED != 0);
+        self.memory.of_files.push(FileMapping { range, inode, offset, protection, is_shared });
+        if protection & PROT_EXEC != 0 && !is_shared {
             let sites = self.files.sites(inode).iter();
             for at in sites.filter_map(|it| it.checked_sub(offset)).filter(|at| at + 1 < length) {
                 patch::instruction(address + at, protection);
@@ -163,8 +199,8 @@ impl Kernel {
             self.memory.note(from, length, 0);
             self.memory.note(to, length, PROT_RW);
         }
-        for (range, _) in self.memory.of_files.iter_mut().filter(|it| it.0.start == from) {
-            *range = to..to + length;
+        for mapping in self.memory.of_files.iter_mut().filter(|it| it.range.start == from) {
+            mapping.range = to..to + length;
         }
         Ok(to)
     }
@@ -190,7 +226,7 @@ impl Kernel {
 
     fn forget_mappings(&mut self, start: u64, length: u64) {
         let end = (start + length).next_multiple_of(PAGE);
-        self.memory.of_files.retain(|(range, _)| range.start < start || range.end > end);
+        self.memory.of_files.retain(|it| it.range.start < start || it.range.end > end);
         self.memory.note(start, length, 0);
         self.forget_unused_inodes();
     }

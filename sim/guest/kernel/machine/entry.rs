@@ -228,16 +228,23 @@ pub fn trap(instructions: u32) -> u32 {
     refused
 }
 
+/// Makes a call that sets the process up, or gives up.
+fn must<const N: usize>(what: &str, number: u64, arguments: [u64; N]) {
+    // SAFETY: each of these calls only reads what its arguments point to. The handlers that they
+    // install run on a stack of their own.
+    if let Err(errno) = unsafe { host::call(number, arguments) } {
+        give_up(format!("{what} on this machine (errno {})", errno.0), Vec::new());
+    }
+}
+
+/// Has Linux send a signal for each second of CPU time. A fork does not inherit that.
+pub fn watch_for_spinning() {
+    must("watch for spinning", sys::SETITIMER, [1, [1_u64, 0, 1, 0].as_ptr() as u64]);
+}
+
 /// Makes all traps and faults of other code enter the kernel, and the process end with the thread
 /// that has started it. Gives up if the host forbids any of this.
 pub fn take_control() {
-    fn must<const N: usize>(what: &str, number: u64, arguments: [u64; N]) {
-        // SAFETY: each of these calls only reads what its arguments point to. The handlers that
-        // they install run on a stack of their own.
-        if let Err(errno) = unsafe { host::call(number, arguments) } {
-            give_up(format!("{what} on this machine (errno {})", errno.0), Vec::new());
-        }
-    }
     must("tie a guest to its parent", sys::PRCTL, [1, SIGKILL]);
     must("name a process", sys::PRCTL, [15, c"detsim-guest".as_ptr() as u64]);
     let stack = [&raw mut SIGNAL_STACK as u64, 0, STACK_BYTES as u64];
@@ -250,7 +257,7 @@ pub fn take_control() {
         must("handle signals", sys::RT_SIGACTION, [signal, action.as_ptr() as u64, 0, 8]);
     }
     must("handle signals", sys::RT_SIGPROCMASK, [2, [0_u64].as_ptr() as u64, 0, 8]);
-    must("watch for spinning", sys::SETITIMER, [1, [1_u64, 0, 1, 0].as_ptr() as u64]);
+    watch_for_spinning();
     // Lets a debugger attach that the parent has started. It fails where Yama does not forbid that.
     const PR_SET_PTRACER: u64 = 0x5961_6d61;
     // SAFETY: neither call touches memory.

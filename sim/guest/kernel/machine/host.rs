@@ -29,14 +29,37 @@ pub fn exit(code: u64) -> ! {
     }
 }
 
+/// Copies the process. Returns the copy's ID, and 0 in the copy. The copy has the same parent,
+/// which can so wait for it.
+pub fn fork() -> Result<u64, Errno> {
+    const CLONE_PARENT: u64 = 0x8000;
+    // SAFETY: the process has one thread, and the copy goes on in memory of its own.
+    unsafe { call(sys::CLONE, [CLONE_PARENT | crate::abi::SIGCHLD]) }
+}
+
 /// A file descriptor of the host.
 pub struct File(pub u64);
 
 impl File {
     pub fn open(path: &str) -> Result<File, Errno> {
+        File::open_with(path, 0)
+    }
+
+    pub fn open_for_writing(path: &str) -> Result<File, Errno> {
+        const O_WRONLY: u64 = 1;
+        File::open_with(path, O_WRONLY)
+    }
+
+    fn open_with(path: &str, flags: u64) -> Result<File, Errno> {
         let path: Vec<u8> = path.bytes().chain([0]).collect();
         // SAFETY: the path is terminated, and only read.
-        unsafe { call(sys::OPEN, [path.as_ptr() as u64]) }.map(File)
+        unsafe { call(sys::OPEN, [path.as_ptr() as u64, flags]) }.map(File)
+    }
+
+    /// Replaces standard input (0) or standard output (1).
+    pub fn become_descriptor(self, descriptor: u64) {
+        // SAFETY: it touches no memory.
+        unsafe { call(sys::DUP2, [self.0, descriptor]) }.expect("both descriptors are open");
     }
 
     /// A file in memory.

@@ -93,6 +93,17 @@ pub fn call_with_lookup(
             }
             Call::Concurrency(Box::new(requested))
         }
+        Request::Watch { key, extent, revision, prev_kv, progress, stream, .. } => {
+            Call::Watch(Watch {
+                key: Blob::text(key),
+                range_end: range_end(key, extent),
+                start_revision: revision.unwrap_or(0),
+                prev_kv: *prev_kv,
+                request_progress_ms: progress.map_or(0, |it| it.as_millis() as u64),
+                stream: stream.as_ref().map_or(0, |name| runner.watches.stream(name)),
+                ..Watch::default()
+            })
+        }
         other => plain_call(other),
     })
 }
@@ -151,12 +162,6 @@ fn plain_call(request: &Request) -> Call {
             success: success.iter().map(key_operation).collect(),
             failure: failure.iter().map(key_operation).collect(),
         })),
-        Request::Watch { key, extent, revision, .. } => Call::Watch(Watch {
-            key: Blob::text(key),
-            range_end: range_end(key, extent),
-            start_revision: revision.unwrap_or(0),
-            ..Watch::default()
-        }),
         Request::LeaseGrant { id, ttl_s } => Call::LeaseGrant { id: *id, ttl_s: *ttl_s },
         Request::LeaseRevoke { id } => Call::LeaseRevoke { id: *id },
         Request::LeaseKeepAlive { id } => Call::LeaseKeepAlive { id: *id },

@@ -1,11 +1,13 @@
 //! Operations issued as faults. Each has its own client and is not awaited. The runner's view of
-//! the configuration is updated when the response arrives.
+//! the configuration is updated when the response arrives, and its expectations are checked then.
 
-use detsim_language::ast::{Operation, Request, Target};
-use detsim_record::{Body, Call, MemberIndex, Outcome};
+use detsim_language::ast::{AlarmOf, Answer, Operation, Request, Target};
+use detsim_record::{AlarmEntry, Body, Call, MemberIndex, OpId, Outcome};
 
+use super::answers::{detail, require};
 use super::calls::{LookupResult, call_with_lookup, lookup};
-use super::runner::Runner;
+use super::runner::{Ended, Runner};
+use super::watches;
 use crate::cluster::member::Restart;
 use crate::stop::Stop;
 
@@ -26,6 +28,12 @@ pub fn request_detached(
     operation: &mut Operation,
 ) -> Result<Option<MemberIndex>, Stop> {
     runner.control().note_joined();
+    if let Request::WatchCancel { watch } = &operation.request {
+        let Some(op) = runner.watches.named(watch) else { return Ok(None) };
+        runner.world.close(op);
+        check(runner, operation, &watches::result(&runner.history, op));
+        return Ok(Some(runner.history.operations[op.0 as usize].member));
+    }
     let Some(via) = someone_for(runner, operation)? else { return Ok(None) };
     if let Request::MoveLeader { to } = &operation.request {
         let Some(to) = now_is(runner, to)? else { return Ok(None) };
@@ -51,14 +59,44 @@ pub fn request_detached(
 
 fn send_apart(runner: &mut Runner<'_>, requested: PendingRequest, call: Call) {
     let (via, timeout) = (requested.via, requested.operation.timeout);
-    let (traffic, mut context) = runner.traffic();
-    let op = traffic.invoke_detached(via, call, timeout, &mut context);
+    let op = if let Request::Watch { end, .. } = &requested.operation.request {
+        watches::open(runner, via, call, end, timeout)
+    } else {
+        let (traffic, mut context) = runner.traffic();
+        traffic.invoke_detached(via, call, timeout, &mut context)
+    };
+    runner.keep_response(op, detail(&requested.operation));
     runner.requested.insert(op, requested);
 }
 
+/// Records the first expectation of an operation that its response does not meet. The script goes
+/// on, since it is at another line by now.
+pub fn check(runner: &mut Runner<'_>, operation: &Operation, ended: &Ended) {
+    runner.execution.has_expectations |= !operation.expect.is_empty();
+    let _recorded = operation.expect.iter().try_for_each(|answer| {
+        let alarm = if let Answer::Alarm(of) = answer { alarm_entry(runner, of) } else { None };
+        require(runner, operation, (answer, alarm), ended)
+    });
+}
+
+/// An alarm with its member's ID, as far as that is known without a request.
+fn alarm_entry(runner: &mut Runner<'_>, of: &AlarmOf) -> Option<AlarmEntry> {
+    let member = match &of.member {
+        Some(name) => runner.world.status(runner.cluster.index_of(name).ok()?).identity?,
+        None => 0,
+    };
+    Some(AlarmEntry { member, alarm: of.alarm })
+}
+
 /// Handles the completion of a detached operation or its lookup.
-pub fn answered(runner: &mut Runner<'_>, requested: PendingRequest, outcome: &Outcome) {
+pub fn answered(runner: &mut Runner<'_>, requested: PendingRequest, op: OpId, outcome: Outcome) {
+    if let Request::Watch { .. } = requested.operation.request {
+        return check(runner, &requested.operation, &watches::result(&runner.history, op));
+    }
+    let ended = Ended { op: Some(op), outcome };
+    let outcome = &ended.outcome;
     if !requested.is_lookup {
+        check(runner, &requested.operation, &ended);
         runner.cluster.note_configuration(requested.via, &requested.operation.request, outcome);
         note_added(runner, requested.via, &requested.operation.request, outcome);
         let (word, text) = match outcome {
@@ -69,8 +107,11 @@ pub fn answered(runner: &mut Runner<'_>, requested: PendingRequest, outcome: &Ou
         let what = format!("{} {word}{text}", requested.operation);
         return runner.control().nemesis_event(vec![requested.via], what);
     }
-    let Outcome::Ok(reply) = outcome else { return };
+    let Outcome::Ok(reply) = outcome else { return check(runner, &requested.operation, &ended) };
     if let Body::Alarms(active) = &reply.body {
+        if active.is_empty() {
+            check(runner, &requested.operation, &ended);
+        }
         for entry in active {
             let requested = PendingRequest { is_lookup: false, ..requested.clone() };
             send_apart(runner, requested, Call::AlarmDisarm(*entry));

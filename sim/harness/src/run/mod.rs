@@ -5,6 +5,7 @@
 //! streams, and the runner reads only the world's clock.
 
 mod actions;
+mod answers;
 mod app_calls;
 mod calls;
 mod detached;
@@ -19,6 +20,7 @@ mod schedule;
 mod script;
 mod targets;
 mod traffic;
+mod watches;
 
 use detsim_judge::check;
 use detsim_language::Script;
@@ -36,13 +38,13 @@ use self::script::quiesce::{await_starts, quiesce, settle};
 use crate::stop::Stop;
 use crate::world::World;
 
+pub use answers::hints::HINTS;
 pub use detsim_judge::Check;
 pub use options::{OPTIONS, Options, Wire};
 pub use plan::stopped_at;
 pub use registry::{Registry, RegistryError, VOCABULARY};
 pub use runner::Advance;
 pub use script::budgets;
-pub use script::hints::HINTS;
 
 pub use crate::faults::{faults_of, is_unshrinkable};
 

@@ -17,12 +17,13 @@ use super::memory::{KEPT_MAX_GB, MemoryUsage};
 use super::options::Options;
 use super::schedule::{Schedule, do_asked, do_scheduled};
 use super::traffic::{ClientContext, Traffic};
+use super::watches::{Watches, close_due};
 use crate::cluster::{Cluster, Control, Source};
 use crate::faults::crash_point::{crashed, tool_crashed};
 use crate::faults::damage::serves_damaged_log;
 use crate::omissions::Omissions;
 use crate::stop::Stop;
-use crate::world::{Backups, Exit, World, WorldError, WorldEvent};
+use crate::world::{Backups, Detail, Exit, World, WorldError, WorldEvent};
 
 /// The polling interval for conditions.
 const POLL: Duration = Duration::from_millis(20);
@@ -68,6 +69,7 @@ pub struct Runner<'w> {
     pub app_calls: AppCalls,
     /// The requests of `at` lines and nemeses that are in flight.
     pub requested: BTreeMap<OpId, PendingRequest>,
+    pub watches: Watches,
     /// The host on which an offline tool runs, and the tool's result.
     pub tool: Option<(MemberIndex, Option<ToolExit>)>,
     pub history: History,
@@ -101,6 +103,7 @@ impl<'w> Runner<'w> {
             traffic: Traffic::new(options.client_timeout(), options.patient_timeout()),
             app_calls: AppCalls::default(),
             requested: BTreeMap::new(),
+            watches: Watches::default(),
             tool: None,
             history,
             omissions: Omissions::default(),
@@ -196,7 +199,7 @@ impl<'w> Runner<'w> {
             self.ends_at = Time::NEVER;
             return Err(Stop::Ended);
         }
-        let next = next.min(self.ends_at);
+        let next = next.min(self.ends_at).min(self.watches.next_end());
         let tool_host = self.tool.as_ref().map(|(host, _)| *host);
         match self.advance(next) {
             WorldEvent::Completed { op, outcome } => {
@@ -206,7 +209,7 @@ impl<'w> Runner<'w> {
                 let (traffic, mut context) = self.traffic();
                 traffic.completed(op, outcome, &mut context);
                 if let Some((requested, outcome)) = requested {
-                    answered(self, requested, &outcome);
+                    answered(self, requested, op, outcome);
                 }
             }
             WorldEvent::Watched { op, message } => {
@@ -239,6 +242,7 @@ impl<'w> Runner<'w> {
             self.begin_settling();
         }
         self.control().restart_due_members()?;
+        close_due(self);
         do_scheduled(self)?;
         let (traffic, mut context) = self.traffic();
         traffic.fire_timers(&mut context);
@@ -288,6 +292,16 @@ impl<'w> Runner<'w> {
         call: Call,
         timeout: Duration,
     ) -> Result<Result<OpId, Ended>, Stop> {
+        if let Some(unsent) = self.dial(via, timeout)? {
+            return Ok(Err(unsent));
+        }
+        self.traffic.enter(self.cluster[via].membership.generation);
+        let (traffic, mut context) = self.traffic();
+        Ok(Ok(traffic.invoke(via, call, Some(timeout), &mut context)))
+    }
+
+    /// Waits until a member is ready. If it is not, returns the result of a call to it.
+    pub fn dial(&mut self, via: MemberIndex, timeout: Duration) -> Result<Option<Ended>, Stop> {
         let until = self.world.now().after(timeout);
         let serves = self.pass_until(until, &mut |runner| {
             !runner.cluster[via].is_up()
@@ -297,11 +311,14 @@ impl<'w> Runner<'w> {
         if !serves || !self.cluster[via].is_up() {
             let state = if self.cluster[via].is_up() { "does not serve" } else { "does not run" };
             let what = format!("no connection: {} {state}", self.cluster[via].name);
-            return Ok(Err(Ended { op: None, outcome: Outcome::Fail(what) }));
+            return Ok(Some(Ended { op: None, outcome: Outcome::Fail(what) }));
         }
-        self.traffic.enter(self.cluster[via].membership.generation);
-        let (traffic, mut context) = self.traffic();
-        Ok(Ok(traffic.invoke(via, call, Some(timeout), &mut context)))
+        Ok(None)
+    }
+
+    /// Has the client keep the response to an operation that was just invoked.
+    pub fn keep_response(&mut self, op: OpId, detail: Detail) {
+        self.world.keep_response(op, &self.history.operations[op.0 as usize].call, detail);
     }
 
     pub fn await_end(&mut self, op: OpId, timeout: Duration) -> Result<Ended, Stop> {

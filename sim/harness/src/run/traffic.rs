@@ -22,6 +22,8 @@ enum Owner {
     Script,
     /// A fault, which does not wait.
     Fault,
+    /// A watch of the script, which does not wait either.
+    Watch,
     /// A workload's slot.
     Slot { workload: usize, slot: usize },
 }
@@ -169,7 +171,8 @@ impl Traffic {
         context: &mut ClientContext<'_>,
     ) -> OpId {
         let (client, timeout) = (self.client_table.new_client(), timeout.unwrap_or(self.timeout));
-        invoke(&mut self.client_table, context, Owner::Fault, client, member, call, timeout)
+        let owner = if matches!(call, Call::Watch(_)) { Owner::Watch } else { Owner::Fault };
+        invoke(&mut self.client_table, context, owner, client, member, call, timeout)
     }
 
     /// A client that no operation has had.
@@ -234,7 +237,7 @@ impl Traffic {
         let is_unknown = matches!(outcome, Outcome::Unknown(_));
         match owner {
             Owner::Script if is_unknown => self.script = self.client_table.new_client(),
-            Owner::Script | Owner::Fault => {}
+            Owner::Script | Owner::Fault | Owner::Watch => {}
             Owner::Slot { workload, slot } => {
                 self.workloads[workload].is_answered |= matches!(outcome, Outcome::Ok(_));
                 let ended = &mut self.workloads[workload].slots[slot];
@@ -331,6 +334,7 @@ impl Traffic {
             Owner::Slot { workload, slot } => {
                 self.workloads[workload].slots[slot].watch == Some(*op)
             }
+            Owner::Watch => true,
             Owner::Script | Owner::Fault => false,
         })
     }
@@ -348,7 +352,9 @@ impl Traffic {
     }
 
     fn watches(&self) -> impl Iterator<Item = OpId> {
-        self.workloads.iter().flat_map(|active| active.slots.iter().filter_map(|slot| slot.watch))
+        let slots = self.workloads.iter().flat_map(|active| &active.slots);
+        let own = self.client_table.pending.iter().filter(|(_, owner)| **owner == Owner::Watch);
+        slots.filter_map(|slot| slot.watch).chain(own.map(|(op, _)| *op))
     }
 
     fn with_workload(

@@ -2,7 +2,7 @@
 //! hide errors in later lines.
 //!
 //! A script must declare a name before it uses it. `cluster`, `member`, `app` and `let` declare the
-//! names of hosts. `save` and `backup` declare the names of snapshots.
+//! names of hosts. `save` and `backup` declare the names of snapshots, and `watch` those of watches.
 
 mod cursor;
 mod repeats;
@@ -48,6 +48,8 @@ pub(crate) struct Parser {
     pub bound: Vec<String>,
     /// Names of saved snapshots.
     pub backups: Vec<String>,
+    /// Names of watches that stay open.
+    pub watches: Vec<String>,
     pub has_cluster: bool,
     /// The `repeat`s around this line, outermost first.
     repeats: Vec<OpenRepeat>,
@@ -70,6 +72,7 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
         app_hosts: app_hosts(text),
         bound: Vec::new(),
         backups: Vec::new(),
+        watches: Vec::new(),
         has_cluster: false,
         repeats: Vec::new(),
         statements: 0,

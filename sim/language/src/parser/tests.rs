@@ -386,8 +386,35 @@ fn faults_that_make_no_sense_are_refused() {
         "test:2:11: `half-open` takes `->`, not `|`: the side left of the arrow is not notified",
     );
     refused(
-        "at 1s put k v; expect ok\nrun 2s",
-        "test:2:7: `at` does not wait for the response to a request: remove `; expect`",
+        "watch k as=w\nat 1s watch-events w\nrun 2s",
+        "test:3:7: `at` cannot schedule `watch-events`: put it below the `run`",
+    );
+}
+
+#[test]
+fn expectations_name_codes_fields_and_metrics() {
+    same("compact 99; expect fail code=OutOfRange");
+    same("status; expect quota=2GB db-size<1MB version!=3.5.0 header.raft-term>=2 errors=0");
+    same("at 0s get k; expect count>0 kvs.0.value=\"a b\" kvs.0.key=\"\"\nrun 1s");
+    same("http /metrics; expect metric=\"a{b=c} <= d\" no-metric=\"e\" metric=\"f > 0.5\"");
+    check(
+        "cluster n1\nstatus; expect dbSizeInUse < 9 raft_term=2 metric=\"a{b=\\\"c\\\"} 1\"\n",
+        "cluster n1\nstatus; expect db-size-in-use<9 raft-term=2 metric=\"a{b=c} = 1\"\n",
+    );
+    refused(
+        "get k; expect vaule=v",
+        "test:2:15: no response has a field `vaule`; did you mean `value`?",
+    );
+    refused("status; expect db-size<big", "test:2:16: `db-size` needs a whole number, found `big`");
+}
+
+#[test]
+fn watches_stay_open_under_a_name() {
+    same("watch k prefix prev-kv progress=100ms stream=s as=w via=n1\nwatch-events w for=2s");
+    same("at 0s watch k for=2s; expect none\nat 0s watch k as=w\nat 1s watch-cancel w\nrun 3s");
+    refused(
+        "watch k as=w\nwatch-cancel w via=n1",
+        "test:3:1: `via=` and `timeout=` belong in the line that opens the watch",
     );
 }
 

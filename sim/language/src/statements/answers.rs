@@ -2,11 +2,13 @@
 
 use detsim_record::Alarm;
 
-use super::names::{MEMBER, SAVED};
+use super::names::{MEMBER, SAVED, name};
 use crate::ast::{AlarmOf, Answer};
+use crate::error::did_you_mean;
 use crate::lexer::TokenKind;
+use crate::response::{CODES, Comparison, FIELDS, Relation, ends_with_words, integer, kebab_case};
 use crate::syntax::*;
-use crate::value::{duration, quoted};
+use crate::value::{duration, quoted, word_for};
 
 syntax! {
     pub const ANSWER: Answer;
@@ -28,7 +30,10 @@ syntax! {
     Answer::Alarm(AlarmOf { alarm: Alarm::NoSpace, member }) = [{member: Set("nospace", WHOSE)}];
     Answer::Alarm(AlarmOf { alarm: Alarm::Corrupt, member }) = [{member: Set("corrupt", WHOSE)}];
     Answer::ClusterVersion(version) = [{version: Set("cluster-version", TEXT)}];
-    Answer::Metric(series, value) = [{(series, value): Set("metric", METRIC)}];
+    Answer::Code(code) = [{code: Set("code", CODE)}];
+    Answer::Metric(comparison) = [{comparison: Set("metric", METRIC)}];
+    Answer::NoMetric(selector) = [{selector: Set("no-metric", SELECTOR)}];
+    Answer::Field(comparison) = [{comparison: FIELD}];
 }
 
 syntax! {
@@ -98,8 +103,93 @@ const KEYS: Word<Vec<String>> = Word(
     |keys| TEXT.text(&keys.join(",")),
 );
 const EVENTS: Word<Vec<String>> = Word(KEYS.0, KEYS.1, |events| TEXT.text(&events.join(", ")));
-const METRIC: Word<(String, i64)> = Word(
-    "a series and a whole number, like \"etcd_server_has_leader 1\"",
-    |it| it.split_once(' ').and_then(|(series, sum)| Some((series.to_owned(), sum.parse().ok()?))),
-    |(series, sum)| quoted(&format!("{series} {sum}")),
+const CODE: Custom<String> =
+    Custom { words: || CODES.to_vec(), ..name(|it| it.word_of("a gRPC status code", &CODES)) };
+
+const SELECTOR: Word<String> =
+    Word("a series, like \"etcd_server_has_leader\"", selector, QUOTED.2);
+const METRIC: Word<Comparison> = Word(
+    "a series, a sign and a number or series, like \"etcd_server_has_leader = 1\"",
+    |text| {
+        let (subject, rest) = text.split_once(' ')?;
+        let (relation, operand) = Relation::split(rest).unwrap_or((Relation::Equal, rest));
+        let operand = operand.trim_start();
+        let number = operand.parse::<f64>().ok().filter(|it| it.is_finite());
+        let operand = number.map(|_| operand.to_owned()).or_else(|| selector(operand))?;
+        Some(Comparison { subject: selector(subject)?, relation, operand })
+    },
+    |it| {
+        let sign = word_for(&Relation::SIGNS, &it.relation);
+        quoted(&format!("{} {sign} {}", it.subject, it.operand))
+    },
 );
+
+/// Reads `name` or `name{label=value,...}`. Quotes around the values are dropped.
+fn selector(text: &str) -> Option<String> {
+    let text = text.replace('"', "");
+    let (name, labels) = text.split_once('{').unwrap_or((&text, "}"));
+    let is_name = |it: &str| {
+        it.starts_with(|first: char| first.is_ascii_alphabetic())
+            && it.chars().all(|it| it.is_ascii_alphanumeric() || "_:".contains(it))
+    };
+    let is_label = |it: &str| it.split_once('=').is_some_and(|(name, _)| is_name(name));
+    let is_valid = is_name(name) && labels.strip_suffix('}')?.split_terminator(',').all(is_label);
+    (is_valid && !text.contains(' ')).then_some(text)
+}
+
+/// With `=`, these names begin answers of their own.
+const NOT_FIELDS: [&str; 7] = ["value", "count", "keys", "events", "revision", "hash", "ttl"];
+
+/// A comparison of a field: `db-size<1MB`, `kvs.0.version=2` or `version != "3.5.0"`.
+const FIELD: Custom<Comparison> = custom(field, |it| {
+    let sign = word_for(&Relation::SIGNS, &it.relation);
+    format!(" {}{sign}{}", it.subject, TEXT.text(&it.operand))
+});
+
+fn field(parser: &mut Parser) -> Parsed<Comparison> {
+    let (column, names) = (parser.column(), || FIELDS.split(' '));
+    parser.would_take("a field like `db-size<1MB`", []);
+    let (comparison, tokens) = comparison(parser.rest()).ok_or(Failure::Mismatch)?;
+    let Comparison { subject, relation, operand } = &comparison;
+    let is_known = |(at, part): &(usize, &str)| match at {
+        0 => names().any(|name| ends_with_words(name, part)),
+        _ => part.parse::<usize>().is_ok() || names().any(|name| name == *part),
+    };
+    let unknown = subject.split('.').enumerate().find(|it| !is_known(it));
+    if *relation == Relation::Equal && NOT_FIELDS.contains(&subject.as_str()) {
+        return Err(Failure::Mismatch);
+    } else if let Some((_, part)) = unknown {
+        let others = ["code", "metric", "no-metric", "cluster-version", "nospace", "corrupt"];
+        let meant = did_you_mean(part, others.into_iter().chain(names()));
+        return invalid(column, format!("no response has a field `{part}`{meant}"));
+    } else if relation.is_order() && integer(operand).is_none() {
+        return invalid(column, format!("`{subject}` needs a whole number, found `{operand}`"));
+    }
+    (0..tokens).for_each(|_| parser.advance());
+    Ok(comparison)
+}
+
+/// The comparison with which some tokens begin, and how many of them it takes.
+fn comparison<'a>(tokens: impl Iterator<Item = &'a TokenKind>) -> Option<(Comparison, usize)> {
+    let mut text = String::new();
+    for (index, token) in tokens.take(3).enumerate() {
+        let (word, is_quoted) = match token {
+            TokenKind::Quoted(word) if text.contains(SIGN) => (word.clone(), true),
+            TokenKind::Quoted(_) | TokenKind::Semicolon => return None,
+            _ => (token.show(), matches!(token, TokenKind::Setting { quoted: true, .. })),
+        };
+        // Only a sign can follow the name.
+        (index == 0 || text.contains(SIGN) || word.starts_with(SIGN)).then_some(())?;
+        text += &word;
+        let Some((subject, rest)) = text.find(SIGN).map(|at| text.split_at(at)) else { continue };
+        let (relation, operand) = Relation::split(rest)?;
+        if is_quoted || !operand.is_empty() {
+            let (subject, operand) = (kebab_case(subject), operand.to_owned());
+            return Some((Comparison { subject, relation, operand }, index + 1));
+        }
+    }
+    None
+}
+
+/// The characters with which the sign of a relation begins.
+const SIGN: [char; 4] = ['=', '!', '<', '>'];

@@ -43,6 +43,13 @@ pub const MEMBER: Custom<String> =
 /// The name of a snapshot that an earlier line has saved or imported.
 pub const SAVED: Custom<String> = name(|it| it.word_of("a saved snapshot", &it.backups.clone()));
 pub const NEW_SNAPSHOT: Word<String> = plain("a name for the snapshot");
+/// The name of a watch that an earlier line has opened.
+pub const WATCH: Custom<String> = name(|it| it.word_of("an open watch", &it.watches.clone()));
+pub const NEW_WATCH: Custom<String> = name(|parser| {
+    let name = plain::<String>("a name for the watch").parse(parser)?;
+    parser.watches.extend((!parser.watches.contains(&name)).then(|| name.clone()));
+    Ok(name)
+});
 pub const NEW_MEMBER: Custom<String> = name(|it| declare(it, |it| &mut it.members));
 pub const NEW_APP: Custom<String> = name(|it| declare(it, |it| &mut it.apps));
 /// The name that `let` binds. A script may bind the same name again.

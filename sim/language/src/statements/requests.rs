@@ -6,8 +6,8 @@ use detsim_record::ConcurrencyCall::{Campaign, Leader, Lock, Observe, Proclaim, 
 use detsim_record::{AuthCall, Blob, Contender, DowngradeAction, Right};
 
 use super::answers::{ANSWERS, TTL, WHOSE};
-use super::names::{MEMBER, NEW_SNAPSHOT, ONE, TARGET, check_variables};
-use crate::ast::{AlarmOf, Compare, Extent, Operation, Request, SORTS, Target};
+use super::names::{MEMBER, NEW_SNAPSHOT, NEW_WATCH, ONE, TARGET, WATCH, check_variables};
+use crate::ast::{AlarmOf, Compare, Extent, Operation, Request, SORTS, Target, WatchEnd};
 use crate::capability::Capability::{Backups, Http};
 use crate::lexer::TokenKind;
 use crate::syntax::*;
@@ -31,8 +31,17 @@ syntax! {
 
     "watch k prefix for=5s" or "subscribe": "watches the keys with a prefix for five seconds"
     "watch k rev=2 for=1s; expect events=\"put k v, delete k\"": "checks the events of a watch"
-    Request::Watch { key, extent, revision, lasts } = ["watch" {key: KEY} {extent: EXTENT}
-        {revision: Opt(REV)} {lasts: OrShown(Set("for", DURATION), Duration::from_secs(1))}];
+    "watch k as=w stream=s": "opens the watch `w` on the stream `s`, and goes on with the script"
+    Request::Watch { key, extent, revision, prev_kv, progress, stream, end } = ["watch" {key: KEY}
+        {extent: EXTENT} {revision: Opt(REV)} {prev_kv: Switch("prev-kv")} {progress: PROGRESS}
+        {stream: Opt(Set("stream", TEXT))} {end: WATCH_END}];
+
+    "watch-events w for=1s; expect count=2": "waits, and checks what an open watch has received"
+    Request::WatchEvents { watch, lasts } =
+        ["watch-events" {watch: WATCH} {lasts: OrShown(FOR, WATCHED_FOR)}];
+
+    "watch-cancel w": "cancels an open watch"
+    Request::WatchCancel { watch } = ["watch-cancel" {watch: WATCH}];
 
     "txn if value k = a then put k b else get k" or "cas" "transaction": "runs a transaction"
     Request::Txn { compare, success, failure } = ["txn" {compare: Clause("if", COMPARE)}
@@ -205,6 +214,29 @@ const PATH: Check<Word<String>> = Check(
     "`http` takes the path of a page, such as /metrics or /readyz; for /v3, use `option gateway`",
 );
 
+const PROGRESS: Check<Opt<Set<Word<Duration>>>> = Check(
+    Opt(Set("progress", DURATION)),
+    |it| it.is_none_or(|it| it.as_millis() > 0),
+    "`progress=` must be at least 1ms",
+);
+const FOR: Set<Word<Duration>> = Set("for", DURATION);
+const WATCHED_FOR: Duration = Duration::from_secs(1);
+const AS: Set<Custom<String>> = Set("as", NEW_WATCH);
+const WATCH_END: Custom<WatchEnd> = custom(
+    |parser| match (parser.column(), Opt(FOR).parse(parser)?, Opt(AS).parse(parser)?) {
+        (column, Some(_), Some(_)) => {
+            invalid(column, "a watch with `as=` stays open until `watch-cancel`: remove `for=`")
+        }
+        (_, lasts, name) => {
+            Ok(name.map_or(WatchEnd::After(lasts.unwrap_or(WATCHED_FOR)), WatchEnd::Named))
+        }
+    },
+    |end| match end {
+        WatchEnd::After(lasts) => FOR.print(lasts),
+        WatchEnd::Named(name) => AS.print(name),
+    },
+);
+
 const fn blob(what: &'static str) -> Word<Blob> {
     Word(what, |it| Some(Blob::text(it)), |it| KEY.text(&String::from_utf8_lossy(&it.0).into()))
 }
@@ -234,7 +266,11 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
         return Err(Failure::Mismatch);
     }
     let (via, timeout) = (anywhere(parser, &VIA)?, anywhere(parser, &TIMEOUT)?);
-    let request = REQUEST.parse(parser)?;
+    let (column, request) = (parser.column(), REQUEST.parse(parser)?);
+    let is_open = matches!(request, Request::WatchEvents { .. } | Request::WatchCancel { .. });
+    if is_open && (via.is_some() || timeout.is_some()) {
+        return invalid(column, "`via=` and `timeout=` belong in the line that opens the watch");
+    }
     parser.would_take("`via=`, `timeout=`", [VIA.0, TIMEOUT.0]);
     Ok(Operation { request, via, timeout, expect: ANSWERS.parse(parser)? })
 }
@@ -255,11 +291,15 @@ fn not_awaited(parser: &mut Parser) -> Parsed<Box<Operation>> {
         return Err(Failure::Mismatch);
     }
     let (column, operation) = (parser.column(), operation(parser)?);
-    if let Request::Watch { .. } = operation.request {
-        return invalid(column, "`at` cannot schedule a watch: use `workload watch`");
+    match operation.request {
+        Request::WatchEvents { .. } => {
+            invalid(column, "`at` cannot schedule `watch-events`: put it below the `run`")
+        }
+        Request::Watch { end: WatchEnd::Named(_), .. } if !operation.expect.is_empty() => {
+            invalid(column, "this watch stays open: check it with `watch-events` below the `run`")
+        }
+        _ => Ok(Box::new(operation)),
     }
-    let what = "`at` does not wait for the response to a request: remove `; expect`";
-    if operation.expect.is_empty() { Ok(Box::new(operation)) } else { invalid(column, what) }
 }
 
 const PREFIX: Switch = Switch("prefix");

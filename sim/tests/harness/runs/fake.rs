@@ -314,6 +314,12 @@ impl Clients for FakeWorld {
     fn close(&mut self, _: OpId) {}
 
     fn log_in(&mut self, _: &str, _: detsim::world::LoginScope) {}
+
+    fn keep_response(&mut self, _: OpId, _: &Call, _: detsim::world::Detail) {}
+
+    fn response(&self, _: OpId) -> detsim::world::RawResponse {
+        detsim::world::RawResponse::default()
+    }
 }
 
 impl Simulation for FakeWorld {

@@ -6,7 +6,7 @@ use detsim_record::{RunRecord, Verdict};
 
 use super::script;
 
-fn simulate(text: &str) -> RunRecord {
+pub fn simulate(text: &str) -> RunRecord {
     let script = script(text);
     run(&Setup { scenario: "test", script: &script, seed: 1 }, &mut loop_world(&script, 1))
 }

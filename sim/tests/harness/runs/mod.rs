@@ -1,5 +1,6 @@
 //! Tests of the runner in a fake world.
 
+mod answers;
 mod branches;
 mod budgets;
 mod fake;

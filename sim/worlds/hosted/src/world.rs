@@ -11,8 +11,8 @@ use detsim::language::Script;
 use detsim::loop_world::{self, LoopWorld};
 use detsim::record::{Call, Evidence, MemberIndex, MemberName, OpId, Time};
 use detsim::world::{
-    Backups, Clients, Faults, Hosts, Launch, LoginScope, MemberStatus, Simulation, World,
-    WorldError, WorldEvent, host_address,
+    Backups, Clients, Detail, Faults, Hosts, Launch, LoginScope, MemberStatus, RawResponse,
+    Simulation, World, WorldError, WorldEvent, host_address,
 };
 use detsim_kernel::net::SocketId;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -223,5 +223,13 @@ impl<S: Simulator> Clients for HostedWorld<S> {
 
     fn log_in(&mut self, token: &str, scope: LoginScope) {
         self.inner.log_in(token, scope);
+    }
+
+    fn keep_response(&mut self, op: OpId, call: &Call, detail: Detail) {
+        self.inner.keep_response(op, call, detail);
+    }
+
+    fn response(&self, op: OpId) -> RawResponse {
+        self.inner.response(op)
     }
 }

@@ -106,6 +106,10 @@ macro_rules! implement_world {
             fn log_in(&mut self, token: &str, scope: LoginScope) {
                 self.testbed_mut().clients.log_in(token, scope);
             }
+            fn keep_response(&mut self, op: OpId, call: &Call, detail: Detail) {
+                self.testbed_mut().clients.keep_response(op, call, detail);
+            }
+            fn response(&self, op: OpId) -> RawResponse { self.testbed().clients.response(op) }
         }
 
         impl$(<$inner: $crate::OnKernel>)? Simulation for $world$(<$inner>)? {

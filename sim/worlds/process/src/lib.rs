@@ -35,8 +35,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use detsim_client as client;
 use detsim_harness::world::{
-    Backups, Clients, Hosts, Launch, LoginScope, MemberStatus, Simulation, World, WorldError,
-    WorldEvent,
+    Backups, Clients, Detail, Hosts, Launch, LoginScope, MemberStatus, RawResponse, Simulation,
+    World, WorldError, WorldEvent,
 };
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_record::{
@@ -516,6 +516,14 @@ impl Clients for ProcessWorld {
 
     fn log_in(&mut self, token: &str, scope: LoginScope) {
         self.clients.log_in(token, scope);
+    }
+
+    fn keep_response(&mut self, op: OpId, call: &Call, detail: Detail) {
+        self.clients.keep_response(op, call, detail);
+    }
+
+    fn response(&self, op: OpId) -> RawResponse {
+        self.clients.response(op)
     }
 }
 

@@ -2,7 +2,7 @@
 //! each other across processors takes a third more CPU time, and on a busy machine twice as long.
 
 #[cfg(target_os = "linux")]
-pub use self::linux::Pinned;
+pub use self::linux::{Pinned, share_with};
 
 /// Elsewhere there are no guests.
 #[cfg(not(target_os = "linux"))]
@@ -16,6 +16,9 @@ impl Pinned {
     }
 }
 
+#[cfg(not(target_os = "linux"))]
+pub fn share_with(_: rustix::process::Pid) {}
+
 #[cfg(target_os = "linux")]
 mod linux {
     use std::sync::{Mutex, PoisonError};
@@ -24,6 +27,12 @@ mod linux {
 
     /// The processors of this process's worlds, each once for each world.
     static TAKEN: Mutex<Vec<usize>> = Mutex::new(Vec::new());
+
+    /// Moves a process to the processors of the current thread. A fork has those of its origin.
+    pub fn share_with(process: rustix::process::Pid) {
+        // If this fails, the run is only slower.
+        let _ = sched_getaffinity(None).and_then(|own| sched_setaffinity(Some(process), &own));
+    }
 
     /// While it lives, the thread and the processes that it starts run on one processor.
     #[derive(Debug)]

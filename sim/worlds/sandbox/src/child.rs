@@ -1,15 +1,17 @@
 //! The real process in which a guest kernel runs, and the pipes to it.
 
+use std::ffi::OsString;
 use std::fmt;
 use std::fs::File;
-use std::io::{self, Read, Write};
-use std::os::fd::AsRawFd;
-use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::io::{self, PipeReader, PipeWriter, Read, Write};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use detsim_guest::protocol::{self, Batch, Call, Event, Field};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use thiserror::Error;
 
 /// The variable that names an emulator for guests, such as `/usr/bin/qemu-x86_64`. It is for tests:
@@ -53,14 +55,19 @@ fn image() -> Result<File, Unavailable> {
     Err(Unavailable(format!("run on {OS} on {ARCH}, only on Linux on x86-64")))
 }
 
+/// The path by which other processes open a file descriptor of this one.
+fn path_of(descriptor: RawFd) -> Result<OsString, Unavailable> {
+    let own = std::fs::canonicalize("/proc/self");
+    let own = own.map_err(|error| Unavailable(format!("work without /proc ({error})")))?;
+    Ok(own.join(format!("fd/{descriptor}")).into_os_string())
+}
+
 /// Starts a guest kernel, which ends with the current thread at the latest.
 fn spawn(arguments: &[&str]) -> Result<std::process::Child, Unavailable> {
     static IMAGE: LazyLock<Result<File, Unavailable>> = LazyLock::new(image);
     let image = IMAGE.as_ref().map_err(Clone::clone)?;
-    // Not by `self`: an emulator opens the file after `execve` has closed the child's descriptor.
-    let own = std::fs::canonicalize("/proc/self");
-    let own = own.map_err(|error| Unavailable(format!("work without /proc ({error})")))?;
-    let path = own.join(format!("fd/{}", image.as_raw_fd())).into_os_string();
+    // An emulator opens the file after `execve` has closed the child's descriptor.
+    let path = path_of(image.as_raw_fd())?;
     let line = Vec::from_iter(std::env::var_os(EMULATOR).into_iter().chain([path]));
     let mut command = Command::new(&line[0]);
     command.args(&line[1..]);
@@ -71,7 +78,7 @@ fn spawn(arguments: &[&str]) -> Result<std::process::Child, Unavailable> {
 }
 
 /// The calls in a batch, with their times.
-fn calls(mut batch: &[u8]) -> impl Iterator<Item = (u64, Call)> {
+pub fn calls(mut batch: &[u8]) -> impl Iterator<Item = (u64, Call)> {
     std::iter::from_fn(move || Some((u64::take(&mut batch)?, Call::take(&mut batch)?)))
 }
 
@@ -102,63 +109,86 @@ pub fn probe() -> Result<Cpu, Unavailable> {
 /// A guest kernel that runs. Dropping it ends its process.
 #[derive(Debug)]
 pub struct Child {
-    process: std::process::Child,
-    /// The events that it has not been told yet.
-    events: Batch,
+    id: Pid,
+    input: PipeWriter,
+    output: PipeReader,
     buffer: Vec<u8>,
+    /// How it has ended, once it has been reaped.
+    status: Option<ExitStatus>,
 }
 
 impl Child {
     pub fn start() -> Result<Child, Unavailable> {
-        Ok(Child { process: spawn(&[])?, events: Batch::default(), buffer: Vec::new() })
-    }
-
-    /// Adds an event to those of the next exchange.
-    pub fn post(&mut self, event: &Event) {
-        self.events.push(event);
-    }
-
-    /// Sends the events with a last one, and waits for the calls with which the guest answers. If
-    /// its process is gone, the answer is that it is unsupported.
-    pub fn exchange(&mut self, last: &Event) -> Vec<(u64, Call)> {
-        self.post(last);
-        let (Some(input), Some(output)) = (&mut self.process.stdin, &mut self.process.stdout)
-        else {
+        let mut process = spawn(&[])?;
+        let (Some(input), Some(output)) = (process.stdin.take(), process.stdout.take()) else {
             unreachable!("both are pipes")
         };
+        let (input, output) = (OwnedFd::from(input).into(), OwnedFd::from(output).into());
+        Ok(Child::new(Pid::from_child(&process), input, output))
+    }
+
+    fn new(id: Pid, input: PipeWriter, output: PipeReader) -> Child {
+        Child { id, input, output, buffer: Vec::new(), status: None }
+    }
+
+    /// Sends a batch of events, and waits for the calls with which the guest answers.
+    ///
+    /// # Errors
+    ///
+    /// If its process is gone.
+    pub fn exchange(&mut self, batch: &[u8]) -> Result<&[u8], Unavailable> {
         // A guest that has given up has still said why.
-        let _ = self.events.send(|bytes| input.write_all(bytes));
-        let mut read = |to: &mut [u8]| loop {
+        let _ = self.input.write_all(batch);
+        let Child { id, output, buffer, status, .. } = self;
+        let read = |to: &mut [u8]| loop {
             match output.read(to) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 read => break read.unwrap_or(0),
             }
         };
-        if let Some(batch) = protocol::receive(&mut self.buffer, &mut read) {
-            return calls(batch).collect();
-        }
-        let status =
-            self.process.wait().map_or_else(|error| error.to_string(), |it| it.to_string());
-        let what = format!("continue after a sandboxed process has died ({status})");
-        vec![(0, Call::Unsupported { what, stack: Vec::new() })]
+        protocol::receive(buffer, read).ok_or_else(|| {
+            let status = status.get_or_insert_with(|| end(*id));
+            Unavailable(format!("continue after a sandboxed process has died ({status})"))
+        })
+    }
+
+    /// A copy of the process, which ends with `detsim` at the latest. `None` if the guest
+    /// or the machine does not allow that.
+    pub fn fork(&mut self) -> Option<Child> {
+        let ((its_input, input), (output, its_output)) = (io::pipe().ok()?, io::pipe().ok()?);
+        let path = |it: RawFd| path_of(it).ok()?.into_string().ok();
+        let (from, to) = (path(its_input.as_raw_fd())?, path(its_output.as_raw_fd())?);
+        let mut request = Batch::default();
+        request.push(&Event::Fork { input: from, output: to });
+        let answer = request.send(|batch| calls(self.exchange(batch).ok()?).next());
+        let (_, Call::Forked { process }) = answer? else { return None };
+        let id = Pid::from_raw(process as i32)?;
+        crate::affinity::share_with(id);
+        Some(Child::new(id, input, output))
     }
 
     pub fn id(&self) -> u32 {
-        self.process.id()
+        self.id.as_raw_pid() as u32
     }
 
     /// The processor time that it has used.
     pub fn cpu_time(&self) -> Duration {
-        let counters = std::fs::read_to_string(format!("/proc/{}/schedstat", self.process.id()));
+        let counters = std::fs::read_to_string(format!("/proc/{}/schedstat", self.id()));
         let nanos = counters.ok().and_then(|it| it.split(' ').next()?.parse().ok());
         Duration::from_nanos(nanos.unwrap_or(0))
     }
 }
 
+/// Ends a process that has not been reaped, and reaps it.
+fn end(id: Pid) -> ExitStatus {
+    // It may have ended by itself.
+    let _ = kill_process(id, Signal::KILL);
+    let reaped = rustix::io::retry_on_intr(|| waitpid(Some(id), WaitOptions::empty()));
+    ExitStatus::from_raw(reaped.ok().flatten().map_or(0, |(_, status)| status.as_raw()))
+}
+
 impl Drop for Child {
     fn drop(&mut self) {
-        // These fail only if it has been reaped.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.status.get_or_insert_with(|| end(self.id));
     }
 }

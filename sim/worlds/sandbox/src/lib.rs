@@ -7,6 +7,7 @@
 
 mod affinity;
 mod apps;
+mod checkpoints;
 mod child;
 mod inputs;
 mod instructions;
@@ -17,6 +18,7 @@ mod world;
 use detsim_harness::world::WorldError;
 
 pub use self::apps::WithApps;
+pub use self::checkpoints::Checkpoints;
 pub use self::child::{Cpu, Unavailable, probe};
 pub use self::inputs::{Input, InputKind, Inputs};
 pub use self::world::{CAPABILITIES, SandboxWorld};

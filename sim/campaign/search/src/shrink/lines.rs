@@ -1,7 +1,8 @@
 //! A script as lines of words. Any part can be removed or reduced without interpreting it; the
 //! parser decides whether the result is still valid.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -35,6 +36,16 @@ const NEEDED: &str = "#";
 
 /// The fractions to which a number is reduced, most aggressive first.
 const SHARES: [(u32, u32); 6] = [(0, 1), (1, 16), (1, 4), (1, 2), (3, 4), (9, 10)];
+
+/// The fractions for numbers other than the length of a `run`, which matter less.
+const FEW_SHARES: [(u32, u32); 3] = [(0, 1), (1, 8), (1, 2)];
+
+/// The first words of the lines that most failures need.
+const FRAME: [&str; 7] = ["option", "cluster", "member", "app", "workload", "run", "check"];
+
+/// A digest of the words that a change removes and adds, wherever they stand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Edit(u64);
 
 /// A word's position: line index and word index.
 pub type Position = (usize, usize);
@@ -103,6 +114,23 @@ impl Lines {
         self.lines.iter().map(text).collect()
     }
 
+    /// A digest of the text.
+    pub fn digest(&self) -> u64 {
+        digest(&self.lines)
+    }
+
+    /// The change that leads from `earlier` to these lines.
+    pub fn edit_of(&self, earlier: &Lines) -> Edit {
+        let mut counts: BTreeMap<(&str, &str), i64> = BTreeMap::new();
+        for (lines, sign) in [(self, 1), (earlier, -1)] {
+            for line in &lines.lines {
+                line.iter().for_each(|word| *counts.entry((&line[0], word)).or_default() += sign);
+            }
+        }
+        counts.retain(|_, count| *count != 0);
+        Edit(digest(&counts))
+    }
+
     /// Parses the lines with a seed; `None` if they are not a valid script.
     pub fn script(&self, seed: u64) -> Option<Script> {
         let text = format!("seed {seed}\n{}", self.text());
@@ -117,8 +145,32 @@ impl Lines {
     }
 
     /// The lines that may be removed.
-    pub fn free(&self) -> Vec<usize> {
+    fn free(&self) -> Vec<usize> {
         (0..self.lines.len()).filter(|line| !is_pinned(&self.lines[*line])).collect()
+    }
+
+    /// Those of them that most failures need: `FRAME`, and the first `start`.
+    pub fn frame(&self) -> Vec<usize> {
+        let start = self.beginning("start").pop_first();
+        let is_frame = |at: &usize| Some(*at) == start || FRAME.contains(&&*self.lines[*at][0]);
+        self.free().into_iter().filter(is_frame).collect()
+    }
+
+    /// The others.
+    pub fn details(&self) -> Vec<usize> {
+        let frame = self.frame();
+        self.free().into_iter().filter(|line| !frame.contains(line)).collect()
+    }
+
+    /// Candidates that keep only their `check` lines after a `run`, `settle` or `converge`; shortest
+    /// first.
+    pub fn without_ends(&self) -> Vec<Lines> {
+        let ends = ["run", "settle", "converge"].into_iter().flat_map(|word| self.beginning(word));
+        let without = |end: usize| {
+            let later = self.free().into_iter().filter(|at| *at > end);
+            self.without_lines(&later.filter(|at| self.lines[*at][0] != "check").collect())
+        };
+        BTreeSet::from_iter(ends).into_iter().map(without).collect()
     }
 
     /// A copy without the given lines.
@@ -273,7 +325,7 @@ impl Lines {
             }
             lines
         };
-        if lasts.is_zero() { Vec::new() } else { SHARES.iter().map(shorter).collect() }
+        if lasts.is_zero() { Vec::new() } else { FEW_SHARES.iter().map(shorter).collect() }
     }
 
     fn set_time(&mut self, line: usize, time: Duration) {
@@ -307,6 +359,12 @@ impl RunPhase {
     pub fn lasts(&self) -> Duration {
         self.end.0
     }
+}
+
+fn digest(value: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
 }
 
 fn is_pinned(line: &[String]) -> bool {
@@ -373,8 +431,11 @@ fn smaller(word: &str) -> Vec<String> {
             ref other => other.clone(),
         }
     };
-    let mut all: Vec<String> =
-        SHARES.iter().map(|of| format!("{name}{}", share(of))).filter(|it| it != word).collect();
+    let mut all: Vec<String> = FEW_SHARES
+        .iter()
+        .map(|of| format!("{name}{}", share(of)))
+        .filter(|it| it != word)
+        .collect();
     all.dedup();
     all
 }
@@ -438,7 +499,7 @@ mod tests {
         };
         let shorter = lines.with_shorter_pause(phase, 1);
         assert_eq!(times(&shorter[0]), "2s 2s 3s 7s");
-        assert_eq!(times(&shorter[3]), "2s 3.5s 4.5s 8.5s");
+        assert_eq!(times(&shorter[2]), "2s 3.5s 4.5s 8.5s");
         let sooner = lines.with_sooner_end(phase);
         assert_eq!(times(&sooner[0]), "625ms");
         assert_eq!(times(&sooner[2]), "2s 5s");
@@ -446,8 +507,8 @@ mod tests {
 
     #[test]
     fn numbers_are_reduced_and_rounded_except_in_kept_settings() {
-        assert_eq!(smaller("rate=200/s")[..3], ["rate=1/s", "rate=12/s", "rate=50/s"]);
-        assert_eq!(smaller("latency=1ms..4ms")[2], "latency=250us..1ms");
+        assert_eq!(smaller("rate=200/s"), ["rate=1/s", "rate=25/s", "rate=100/s"]);
+        assert_eq!(smaller("latency=1ms..4ms")[2], "latency=500us..2ms");
         assert_eq!(smaller("clients=1"), [""; 0]);
         assert_eq!(smaller("all"), [""; 0]);
         assert_eq!(rounder("1.234567s"), ["2s", "1.3s", "1.24s"]);

@@ -2,9 +2,10 @@
 //! and Hildebrandt, 2002) removes lines, members and words in ever smaller groups; then times and
 //! numbers are reduced.
 //!
-//! Changing a script perturbs its run, so the same failure may need a different seed. Each
-//! candidate is tried with several seeds, and with more if the failure is rare. This module runs
-//! nothing: a `Judge` decides whether an attempt reproduces the failure.
+//! Changing a script perturbs its run, so the same failure may need a different seed. Other seeds
+//! are where the time goes, so they are spent on the candidates that promise most (see `Effort`),
+//! and more of them if the failure is rare. This module runs nothing: a `Judge` decides whether an
+//! attempt reproduces the failure.
 //!
 //! The same rule can often be broken for a trivial reason, such as the only disk being wiped. A
 //! judge therefore also asks `Cause` whether an attempt is any harder on the cluster.
@@ -17,13 +18,12 @@ mod requests;
 mod tests;
 mod unmet;
 
-use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use detsim_language::{Script, Vocabulary, parse};
 use detsim_record::{RunRecord, Time, Verdict};
-use lines::Lines;
+use lines::{Edit, Lines};
 pub use loss::Loss;
 pub use needs::needs;
 use unmet::Unmet;
@@ -121,8 +121,9 @@ pub fn shrink(
 ) -> Shrunk {
     let needed = (record.verdict == Verdict::Unmet).then(|| unmet::needed(script));
     let lines = Lines::of(script, vocabulary, &needed.unwrap_or_default());
-    let (seed, tried) = (record.seed, BTreeSet::new());
-    let mut shrinker = Shrinker { judge, lines, seed, record, often: 0, tried };
+    let (seed, (tried, rejected)) = (record.seed, Default::default());
+    let mut shrinker = Shrinker { judge, lines, seed, record, often: 0, tried, rejected };
+    shrinker.drop_the_rest();
     shrinker.reduce();
     shrinker.write_out();
     shrinker.round();
@@ -133,6 +134,18 @@ pub fn shrink(
     Shrunk { script, record, often, is_unfinished }
 }
 
+/// How many seeds a candidate gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effort {
+    /// Only the failing seed.
+    Least,
+    /// One more, unless most seeds fail: the candidate has as many lines as before, or smaller
+    /// groups follow if it is rejected.
+    Some,
+    /// Enough to expect two failures if the candidate fails as often as the script.
+    Full,
+}
+
 /// The state of a shrink in progress.
 struct Shrinker<'a> {
     judge: &'a mut dyn Judge,
@@ -141,76 +154,105 @@ struct Shrinker<'a> {
     record: RunRecord,
     /// How many of `SAMPLE` other seeds reproduce the failure.
     often: u64,
-    /// Digests of the candidates that did not reproduce it.
-    tried: BTreeSet<u64>,
+    /// The candidates that did not reproduce it, by their digests and seeds.
+    tried: BTreeSet<(u64, u64)>,
+    /// The edits that led to those, each with its number of seeds and the script's length at the
+    /// time. An edit gets as many seeds again only after lines have gone.
+    rejected: BTreeMap<Edit, (usize, usize)>,
 }
 
 impl Shrinker<'_> {
+    /// Ends the script when its failure has shown. That leaves the run up to there as it is, so it
+    /// needs no other seed, and it makes all later attempts cheaper.
+    fn drop_the_rest(&mut self) {
+        self.attempt(self.lines.without_ends(), Effort::Least, u64::MAX);
+        self.end_sooner(Effort::Least);
+    }
+
     /// Repeats all passes until none makes progress or time runs out.
     fn reduce(&mut self) {
+        // The first round has the longest runs and the most to remove, so it tries few seeds.
+        self.often = SAMPLE / 2;
+        let mut sampled = None;
         loop {
             let before = self.lines.clone();
-            self.end_sooner();
-            self.look_how_often();
             self.leave_out_lines();
             self.leave_out_members();
+            self.end_sooner(Effort::Some);
+            self.leave_out_words();
             self.lessen();
             self.shorten_pauses();
-            self.leave_out_words();
-            if self.lines == before || !self.judge.has_time() {
+            if self.lines == before && sampled.is_some() || !self.judge.has_time() {
                 return;
+            }
+            if sampled.replace(self.lines.len()) != Some(self.lines.len()) {
+                self.look_how_often();
             }
         }
     }
 
-    /// Tries candidates in order, each with several seeds. Adopts the first that reproduces the
-    /// failure and returns its index.
+    /// Tries candidates in order. Adopts the first that reproduces the failure and returns its
+    /// index.
     fn attempt(
         &mut self,
         candidates: impl IntoIterator<Item = Lines>,
+        effort: Effort,
         operations_max: u64,
     ) -> Option<usize> {
         let mut candidates = candidates.into_iter().enumerate();
         while self.judge.has_time() {
             // A long script has very many candidates, so generate them lazily.
-            let some: Vec<(usize, Lines)> = candidates.by_ref().take(TOGETHER).collect();
+            let mut some: Vec<(usize, Lines)> = candidates.by_ref().take(TOGETHER).collect();
             if some.is_empty() {
                 break;
             }
-            if let Some(found) = self.attempt_some(&some, operations_max) {
+            some.retain(|(_, lines)| *lines != self.lines && lines.keeps_pins_of(&self.lines));
+            if let Some(found) = self.attempt_some(&some, effort, operations_max) {
                 return Some(found);
             }
         }
         None
     }
 
-    fn attempt_some(&mut self, some: &[(usize, Lines)], operations_max: u64) -> Option<usize> {
-        let seeds = self.seeds();
-        let mut attempts = Vec::new();
-        let mut owners = Vec::new();
+    fn attempt_some(
+        &mut self,
+        some: &[(usize, Lines)],
+        effort: Effort,
+        operations_max: u64,
+    ) -> Option<usize> {
+        let (mut attempts, mut owners, length) = (Vec::new(), Vec::new(), self.lines.len());
+        let edits = Vec::from_iter(some.iter().map(|(_, lines)| lines.edit_of(&self.lines)));
+        let all = self.seeds(effort);
         for (owner, (_, lines)) in some.iter().enumerate() {
-            let is_new = *lines != self.lines && lines.keeps_pins_of(&self.lines);
-            if !is_new || self.tried.contains(&digest(lines)) {
-                continue;
-            }
+            let earlier = self.rejected.get(&edits[owner]);
+            let is_stale = earlier.is_some_and(|it| it.0 >= all.len() && it.1 <= length);
+            let mut seeds = if is_stale { vec![self.seed] } else { all.clone() };
+            let digest = lines.digest();
+            seeds.retain(|seed| !self.tried.contains(&(digest, *seed)));
             attempts.extend(with_seeds(lines, &seeds, operations_max));
-            owners.resize(attempts.len(), owner);
+            owners.resize(attempts.len(), (owner, digest));
         }
         let found = self.judge.first(&attempts);
-        let end = found.as_ref().map_or(some.len(), |(at, _)| owners[*at]);
-        self.tried.extend(some[..end].iter().map(|(_, lines)| digest(lines)));
-        let (at, record) = found?;
-        (self.lines, self.seed) = (some[end].1.clone(), attempts[at].seed);
-        self.record = record;
+        let failed = found.as_ref().map_or(attempts.len(), |(at, _)| *at);
+        self.tried.extend(owners.iter().zip(&attempts[..failed]).map(|(it, of)| (it.1, of.seed)));
+        let end = owners.get(failed).map_or(some.len(), |(owner, _)| *owner);
+        self.rejected.extend(edits[..end].iter().map(|edit| (*edit, (all.len(), length))));
+        (_, self.record) = found?;
+        (self.lines, self.seed) = (some[end].1.clone(), attempts[failed].seed);
         self.judge.now_has(self.lines.len() + 1);
         Some(some[end].0)
     }
 
     /// The failing seed followed by others; fewer if runs are long.
-    fn seeds(&self) -> Vec<u64> {
-        let count = (2 * SAMPLE / (self.often + 1)).min(self.affordable()).clamp(1, SEEDS_MAX);
-        let others = (1..).filter(|seed| *seed != self.seed).take(count as usize - 1);
-        std::iter::once(self.seed).chain(others).collect()
+    fn seeds(&self, effort: Effort) -> Vec<u64> {
+        let wanted = match effort {
+            Effort::Least => 1,
+            Effort::Some => 1 + u64::from(self.often < SAMPLE * 3 / 4),
+            Effort::Full => (2 * SAMPLE / (self.often + 1)).min(SEEDS_MAX),
+        };
+        let others = (1..).filter(|seed| *seed != self.seed);
+        let count = wanted.min(self.affordable()).max(1) as usize;
+        std::iter::once(self.seed).chain(others).take(count).collect()
     }
 
     /// Estimates the failure rate. If runs are too long to sample, assumes that it is low.
@@ -233,21 +275,23 @@ impl Shrinker<'_> {
     }
 
     /// Delta debugging over `count` parts: removes ever smaller groups, starting from the end.
-    /// `without` builds the script without a range of its current parts.
+    /// `without` builds the script without a range of its current parts. `effort` is for single
+    /// parts.
     fn leave_out(
         &mut self,
         count: impl Fn(&Lines) -> usize,
         without: impl Fn(&Lines, Range<usize>) -> Lines,
-        operations_max: u64,
+        (effort, operations_max): (Effort, u64),
     ) {
-        let mut size = count(&self.lines).div_ceil(2).next_power_of_two();
+        let mut size = count(&self.lines).next_power_of_two();
         while size > 0 && self.judge.has_time() {
+            let effort = if size == 1 { effort } else { Effort::Some };
             let mut end = count(&self.lines);
             while end > 0 {
                 let lines = self.lines.clone();
                 let group = |nth: usize| end.saturating_sub((nth + 1) * size)..end - nth * size;
                 let groups = (0..end.div_ceil(size)).map(|nth| without(&lines, group(nth)));
-                match self.attempt(groups, operations_max) {
+                match self.attempt(groups, effort, operations_max) {
                     Some(found) => end = group(found).start.min(count(&self.lines)),
                     None => break,
                 }
@@ -256,31 +300,36 @@ impl Shrinker<'_> {
         }
     }
 
+    /// Removes lines. Those that most failures need would spoil any group, so they go one by one.
     fn leave_out_lines(&mut self) {
         let without = |lines: &Lines, group: Range<usize>| {
-            lines.without_lines(&lines.free()[group].iter().copied().collect())
+            lines.without_lines(&lines.details()[group].iter().copied().collect())
         };
-        self.leave_out(|lines| lines.free().len(), without, u64::MAX);
+        self.leave_out(|lines| lines.details().len(), without, (Effort::Full, u64::MAX));
+        for line in self.lines.frame().into_iter().rev() {
+            self.attempt([self.lines.without_lines(&[line].into())], Effort::Full, u64::MAX);
+        }
     }
 
     fn leave_out_members(&mut self) {
         let without =
             |lines: &Lines, group: Range<usize>| lines.without_members(&lines.members()[group]);
-        self.leave_out(|lines| lines.members().len(), without, u64::MAX);
+        self.leave_out(|lines| lines.members().len(), without, (Effort::Full, u64::MAX));
     }
 
     /// A removed setting reverts to its default, which may be larger, so operations are capped.
     fn leave_out_words(&mut self) {
         let without =
             |lines: &Lines, group: Range<usize>| lines.without_words(&lines.words()[group]);
-        self.leave_out(|lines| lines.words().len(), without, self.record.operations);
+        let limits = (Effort::Some, self.record.operations);
+        self.leave_out(|lines| lines.words().len(), without, limits);
     }
 
     /// Ends each `run` sooner.
-    fn end_sooner(&mut self) {
+    fn end_sooner(&mut self, effort: Effort) {
         for index in 0..self.lines.phases().len() {
             while let Some(phase) = self.lines.phases().get(index) {
-                if self.attempt(self.lines.with_sooner_end(phase), u64::MAX).is_none() {
+                if self.attempt(self.lines.with_sooner_end(phase), effort, u64::MAX).is_none() {
                     break;
                 }
             }
@@ -293,16 +342,16 @@ impl Shrinker<'_> {
             let Some(phase) = self.lines.phases().get(index).cloned() else { return };
             for pause in phase.pauses() {
                 let Some(phase) = self.lines.phases().get(index).cloned() else { return };
-                self.attempt(self.lines.with_shorter_pause(&phase, pause), u64::MAX);
+                self.attempt(self.lines.with_shorter_pause(&phase, pause), Effort::Least, u64::MAX);
             }
         }
     }
 
-    /// Makes numbers smaller.
+    /// Makes numbers smaller, each as far as it goes.
     fn lessen(&mut self) {
-        for index in 0..self.lines.numbers().len() {
-            let Some(number) = self.lines.numbers().get(index).copied() else { return };
-            self.attempt(self.lines.with_smaller(number), u64::MAX);
+        for number in self.lines.numbers() {
+            while self.attempt(self.lines.with_smaller(number), Effort::Least, u64::MAX).is_some() {
+            }
         }
     }
 
@@ -321,7 +370,7 @@ impl Shrinker<'_> {
         }
         let (lines, seed, record) = (self.lines.clone(), self.seed, self.record.clone());
         let written = self.lines.without_lines(&workloads).with_before("run", &requested);
-        if self.attempt([written], u64::MAX).is_none() {
+        if self.attempt([written], Effort::Full, u64::MAX).is_none() {
             return;
         }
         self.reduce();
@@ -333,20 +382,16 @@ impl Shrinker<'_> {
     /// Rounds random times to readable values.
     fn round(&mut self) {
         for position in self.lines.uneven() {
-            self.attempt(self.lines.with_rounder(position), u64::MAX);
+            self.attempt(self.lines.with_rounder(position), Effort::Some, u64::MAX);
         }
     }
 }
 
 /// One attempt per seed; none if the lines are not a valid script.
 fn with_seeds(lines: &Lines, seeds: &[u64], operations_max: u64) -> Vec<Attempt> {
-    let Some(script) = lines.script(seeds[0]) else { return Vec::new() };
+    let Some(script) = seeds.first().and_then(|seed| lines.script(*seed)) else {
+        return Vec::new();
+    };
     let with = |seed: &u64| Attempt { script: script.clone(), seed: *seed, operations_max };
     seeds.iter().map(with).collect()
-}
-
-fn digest(lines: &Lines) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    lines.text().hash(&mut hasher);
-    hasher.finish()
 }

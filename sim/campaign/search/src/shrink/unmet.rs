@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use detsim_harness::run::stopped_at;
 use detsim_language::Script;
-use detsim_language::ast::{Answer, Expect, Extent, Operation, Request, Statement, Target};
+use detsim_language::ast::{
+    Answer, Expect, Extent, Operation, Request, Statement, Target, WatchEnd,
+};
 use detsim_record::{
     Call, FaultEvent, FaultKind, LinkEnd, Outcome, PerMember, RunRecord, Time, Verdict,
     lasting_faults,
@@ -34,10 +36,15 @@ pub fn needed(plan: &Script) -> BTreeSet<usize> {
     let is_needed = |it: &Statement| match it {
         // Leases expire meanwhile.
         Statement::Wait(_) | Statement::Run(_) if has_leases => true,
-        it if matches!(request(it), Some(Request::Get { .. } | Request::Watch { .. })) => false,
+        it if request(it).is_some_and(is_passing_read) => false,
         it => depends_on(unmet, it),
     };
     (0..at).filter(|at| is_needed(earlier[*at])).chain([at]).collect()
+}
+
+/// Whether a request leaves nothing behind that a later line could refer to.
+fn is_passing_read(request: &Request) -> bool {
+    matches!(request, Request::Get { .. } | Request::Watch { end: WatchEnd::After(_), .. })
 }
 
 fn request(statement: &Statement) -> Option<&Request> {
@@ -85,9 +92,14 @@ fn depends_on(unmet: &Statement, earlier: &Statement) -> bool {
     }
 }
 
-/// Whether an answer is one that a healthy cluster does not give by itself.
+/// Whether an answer may be one that a healthy cluster does not give by itself.
 fn is_trouble(answer: &Answer) -> bool {
-    matches!(answer, Answer::Fail(_) | Answer::Unknown(_) | Answer::Error(_) | Answer::Alarm(_))
+    // A field or a metric may tell of anything that has happened.
+    use Answer::{Alarm, Code, Error, Fail, Field, Metric, NoMetric, Unknown};
+    matches!(
+        answer,
+        Fail(_) | Unknown(_) | Error(_) | Alarm(_) | Code(_) | Field(_) | Metric(_) | NoMetric(_)
+    )
 }
 
 /// Whether what an operation expects may depend on an earlier write.

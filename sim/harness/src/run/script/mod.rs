@@ -5,7 +5,6 @@ pub mod apps;
 pub mod budgets;
 mod converge;
 mod expectations;
-pub mod hints;
 mod offline;
 pub mod quiesce;
 mod restores;

@@ -8,10 +8,10 @@ use detsim_language::ast::{Answer, Statement, Target, Targets};
 use detsim_record::{Body, Call, MemberIndex, Outcome};
 
 use super::restores::{OPERATOR_DELAY, tool_ends};
-use super::scripted::compare;
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::launch::launch;
 use crate::run::actions::await_stopped;
+use crate::run::answers::compare;
 use crate::run::runner::{Runner, ToolExit};
 use crate::stop::Stop;
 use crate::world::{Exit, IMPORTED_INDEX};

@@ -6,22 +6,27 @@
 use std::time::Duration;
 
 use detsim_language::ast;
-use detsim_language::ast::{Answer, Operation, Request, Target};
-use detsim_record::{
-    AlarmEntry, Blob, Body, Call, KeyValue, MemberIndex, Observed, Outcome, Reply, TxnOpReply,
-    TxnReply, WatchMessage,
-};
+use detsim_language::ast::{Answer, Operation, Request, Target, WatchEnd};
+use detsim_record::{AlarmEntry, Body, Call, MemberIndex, Outcome, Reply, Time};
 
-use super::hints::hint;
+use crate::run::answers::{detail, require};
 use crate::run::calls::{LookupResult, call_with_lookup, lookup};
 use crate::run::runner::{Ended, Runner};
+use crate::run::watches;
 use crate::stop::Stop;
+use crate::world::Detail;
 
 /// The error before the cluster version is decided. The request has no effect.
 const NOT_CAPABLE: &str = "etcdserver: not capable";
 
 /// Performs an operation and checks its response. Returns it with targets resolved.
 pub fn perform_scripted(runner: &mut Runner<'_>, operation: &Operation) -> Result<Operation, Stop> {
+    runner.execution.has_expectations = true;
+    if let Request::WatchEvents { watch, .. } | Request::WatchCancel { watch } = &operation.request
+    {
+        let (via, ended) = revisit_watch(runner, watch, operation)?;
+        return check(runner, via, operation, &ended).map(|()| operation.clone());
+    }
     let via = match (&operation.via, &operation.request) {
         (Some(target), _) => runner.one(target)?,
         (None, Request::MoveLeader { .. }) => runner.one(&Target::Leader)?,
@@ -31,7 +36,6 @@ pub fn perform_scripted(runner: &mut Runner<'_>, operation: &Operation) -> Resul
         }
         (None, _) => runner.control().any_ready(None),
     };
-    runner.execution.has_expectations = true;
     let mut concrete = operation.clone();
     concrete.via = Some(runner.cluster.name_of(via));
     if let Request::MoveLeader { to } = &operation.request {
@@ -44,8 +48,8 @@ pub fn perform_scripted(runner: &mut Runner<'_>, operation: &Operation) -> Resul
         Ok(call) => {
             runner.cluster.note_leaving(&concrete.request)?;
             match &concrete.request {
-                Request::Watch { lasts, .. } => watch(runner, via, call, *lasts, timeout)?,
-                _ => ask_capable(runner, via, &call, timeout)?,
+                Request::Watch { end, .. } => watch(runner, via, call, (end, operation), timeout)?,
+                _ => ask_capable(runner, via, (&call, detail(operation)), timeout)?,
             }
         }
         Err(ended) => ended,
@@ -55,32 +59,26 @@ pub fn perform_scripted(runner: &mut Runner<'_>, operation: &Operation) -> Resul
         _ => ended,
     };
     runner.cluster.note_configuration(via, &concrete.request, &ended.outcome);
-    let expected = match operation.expect.as_slice() {
-        [] => &[Answer::Ok],
-        some => some,
-    };
-    for answer in expected {
+    check(runner, via, &concrete, &ended)?;
+    Ok(concrete)
+}
+
+/// Checks a response against what its operation expects, which is success by default.
+fn check(
+    runner: &mut Runner<'_>,
+    via: MemberIndex,
+    operation: &Operation,
+    ended: &Ended,
+) -> Result<(), Stop> {
+    let timeout = operation.timeout.unwrap_or(runner.traffic.timeout());
+    for answer in if operation.expect.is_empty() { &[Answer::Ok] } else { &operation.expect[..] } {
         let alarm = match answer {
             Answer::Alarm(alarm) => resolve_alarm(runner, via, alarm, timeout)?,
             _ => None,
         };
-        let compared = match &concrete.request {
-            Request::Watch { .. } => {
-                compare_events(answer, &events_of(runner, &ended), &ended.outcome)
-            }
-            _ => compare(answer, alarm, &ended.outcome),
-        };
-        if let Err(found) = compared {
-            let hint = hint(&found);
-            let what = format!("`{concrete}`: expected {answer}, found {found}{hint}");
-            let shown = ended.op.map(|op| (op, runner.world.now()));
-            return Err(runner.observe_in(Observed::Unmet("answer".to_owned()), what, shown));
-        }
+        require(runner, operation, (answer, alarm), ended)?;
     }
-    if !matches!(ended.outcome, Outcome::Ok(_)) {
-        runner.traffic.last_expected_error = runner.world.now();
-    }
-    Ok(concrete)
+    Ok(())
 }
 
 /// Disarms the listed alarms. Returns the result of the last call.
@@ -125,12 +123,17 @@ fn resolve_alarm(
 fn ask_capable(
     runner: &mut Runner<'_>,
     via: MemberIndex,
-    call: &Call,
+    (call, detail): (&Call, Detail),
     timeout: Duration,
 ) -> Result<Ended, Stop> {
     let until = runner.world.now().after(timeout);
     loop {
-        let ended = runner.ask(via, call.clone(), timeout)?;
+        let op = match runner.send(via, call.clone(), timeout)? {
+            Ok(op) => op,
+            Err(unsent) => return Ok(unsent),
+        };
+        runner.keep_response(op, detail);
+        let ended = runner.await_end(op, timeout)?;
         let is_early = matches!(&ended.outcome, Outcome::Fail(text) if text == NOT_CAPABLE);
         if !is_early || runner.world.now() >= until {
             return Ok(ended);
@@ -139,37 +142,55 @@ fn ask_capable(
     }
 }
 
-/// Watches for a while.
+/// Opens a watch. Waits until it ends, or with a name only until it is created.
 fn watch(
     runner: &mut Runner<'_>,
     via: MemberIndex,
     call: Call,
-    lasts: Duration,
+    (end, operation): (&WatchEnd, &Operation),
     timeout: Duration,
 ) -> Result<Ended, Stop> {
-    let op = match runner.send(via, call, lasts + timeout)? {
-        Ok(op) => op,
-        Err(ended) => return Ok(ended),
+    let sent = match end {
+        WatchEnd::After(lasts) => runner.send(via, call, *lasts + timeout)?,
+        WatchEnd::Named(_) => match runner.dial(via, timeout)? {
+            Some(unsent) => Err(unsent),
+            None => Ok(watches::open(runner, via, call, end, Some(timeout))),
+        },
     };
-    runner.pass(lasts)?;
-    runner.world.close(op);
-    let ended = runner.await_end(op, timeout)?;
-    // The stream of a watch that a member cancels ends well; to the script, the watch failed.
-    let messages = runner.history.watched.iter().filter(|it| it.op == op).map(|it| &it.message);
-    let outcome = messages.filter_map(cancellation).next().map(Outcome::Fail);
-    Ok(Ended { outcome: outcome.unwrap_or(ended.outcome), ..ended })
+    let op = match sent {
+        Ok(op) => op,
+        Err(unsent) => return Ok(unsent),
+    };
+    runner.keep_response(op, detail(operation));
+    if let WatchEnd::After(lasts) = end {
+        runner.pass(*lasts)?;
+        runner.world.close(op);
+        runner.await_end(op, timeout)?;
+    } else {
+        let earlier = runner.history.watched.len();
+        runner.pass_until(Time::NEVER, &mut |runner| {
+            runner.history.operations[op.0 as usize].outcome.is_some()
+                || runner.history.watched[earlier..].iter().any(|it| it.op == op)
+        })?;
+    }
+    Ok(watches::result(&runner.history, op))
 }
 
-/// The events that a watch received.
-fn events_of(runner: &Runner<'_>, ended: &Ended) -> Vec<String> {
-    let watched = runner.history.watched.iter().filter(|watched| Some(watched.op) == ended.op);
-    let events = watched.flat_map(|watched| &watched.message.events);
-    let text = |blob: &Blob| String::from_utf8_lossy(&blob.0).into_owned();
-    let received = events.map(|event| match event.is_delete {
-        true => format!("delete {}", text(&event.kv.key)),
-        false => format!("put {} {}", text(&event.kv.key), text(&event.kv.value)),
-    });
-    received.collect()
+/// Performs `watch-events` or `watch-cancel`. Returns the watch's member and its result so far.
+fn revisit_watch(
+    runner: &mut Runner<'_>,
+    name: &str,
+    operation: &Operation,
+) -> Result<(MemberIndex, Ended), Stop> {
+    let never = || Stop::Impossible(format!("the watch {name} was never opened"));
+    let op = runner.watches.named(name).ok_or_else(never)?;
+    if let Request::WatchEvents { lasts, .. } = operation.request {
+        runner.pass(lasts)?;
+    } else {
+        runner.world.close(op);
+        runner.await_end(op, Duration::ZERO)?;
+    }
+    Ok((runner.history.operations[op.0 as usize].member, watches::result(&runner.history, op)))
 }
 
 /// The call for a request, or the result of its failed lookup.
@@ -186,143 +207,5 @@ fn call(
     match &ended.outcome {
         Outcome::Ok(reply) => call_with_lookup(runner, request, &LookupResult::from(reply)).map(Ok),
         _ => Ok(Err(ended)),
-    }
-}
-
-/// Checks an outcome against `answer`, whose alarm is resolved in `alarm`. On a mismatch, returns
-/// the actual outcome as text.
-pub fn compare(
-    answer: &Answer,
-    alarm: Option<AlarmEntry>,
-    outcome: &Outcome,
-) -> Result<(), String> {
-    let holds = match (answer, outcome) {
-        (Answer::Any, _) | (Answer::Ok, Outcome::Ok(_)) => true,
-        (Answer::Fail(expected), Outcome::Fail(text))
-        | (Answer::Unknown(expected), Outcome::Unknown(text))
-        | (Answer::Error(expected), Outcome::Fail(text) | Outcome::Unknown(text)) => {
-            text.contains(expected.as_str())
-        }
-        (Answer::Alarm(_), Outcome::Ok(Reply { body: Body::Alarms(active), .. })) => {
-            alarm.is_some_and(|alarm| active.contains(&alarm))
-        }
-        (expected, Outcome::Ok(reply)) => compare_reply(expected, reply),
-        _ => false,
-    };
-    match (answer, outcome) {
-        _ if holds => Ok(()),
-        (Answer::Metric(series, _), Outcome::Ok(reply)) => Err(match metric(reply, series) {
-            Some(value) => format!("{series} {value}"),
-            None => "no such series".to_owned(),
-        }),
-        _ => Err(show(outcome)),
-    }
-}
-
-/// Why a member canceled a watch, as etcd's client reports it.
-fn cancellation(message: &WatchMessage) -> Option<String> {
-    if message.compact_revision != 0 {
-        return Some("etcdserver: mvcc: required revision has been compacted".to_owned());
-    }
-    Some(message.cancel_reason.clone()).filter(|reason| !reason.is_empty())
-}
-
-/// Like `compare`, for the events of a watch.
-fn compare_events(answer: &Answer, received: &[String], outcome: &Outcome) -> Result<(), String> {
-    let holds = match answer {
-        Answer::Events(expected) => received == expected,
-        Answer::None => received.is_empty(),
-        Answer::Count(count) => received.len() as i64 == *count,
-        _ => return compare(answer, None, outcome),
-    };
-    match outcome {
-        Outcome::Ok(_) if holds => Ok(()),
-        Outcome::Ok(_) if received.is_empty() => Err("no events".to_owned()),
-        Outcome::Ok(_) => Err(format!("events=\"{}\"", received.join(", "))),
-        _ => Err(show(outcome)),
-    }
-}
-
-fn compare_reply(expected: &Answer, reply: &Reply) -> bool {
-    match expected {
-        Answer::Value(value) => {
-            let kvs = keys(&reply.body);
-            matches!(kvs.as_slice(), [kv] if kv.value == Blob::text(value))
-        }
-        Answer::ClusterVersion(expected) => {
-            matches!(&reply.body, Body::Downgrade { version } if version == expected)
-        }
-        Answer::Metric(series, value) => metric(reply, series) == Some(*value),
-        Answer::None => count(&reply.body) == 0,
-        Answer::Count(total) => count(&reply.body) == *total,
-        Answer::Keys(expected) => {
-            let found = keys(&reply.body).into_iter().map(|kv| &kv.key);
-            found.eq(&expected.iter().map(|key| Blob::text(key)).collect::<Vec<Blob>>())
-        }
-        Answer::Ttl(seconds) => match &reply.body {
-            Body::LeaseGrant { ttl_s, .. }
-            | Body::LeaseKeepAlive { ttl_s, .. }
-            | Body::LeaseTimeToLive { granted_ttl_s: ttl_s, .. } => ttl_s == seconds,
-            _ => false,
-        },
-        Answer::Revision(revision) => reply.header.revision == *revision,
-        Answer::Succeeded => matches!(&reply.body, Body::Txn(txn) if txn.succeeded),
-        Answer::NotSucceeded => matches!(&reply.body, Body::Txn(txn) if !txn.succeeded),
-        _ => false,
-    }
-}
-
-fn metric(reply: &Reply, series: &str) -> Option<i64> {
-    if let Body::Metrics(metrics) = &reply.body { metrics.sum(series) } else { None }
-}
-
-/// The key-value pairs in a response; for a write, the previous ones.
-fn keys(body: &Body) -> Vec<&KeyValue> {
-    match body {
-        Body::Range(range) => range.kvs.iter().collect(),
-        Body::Put { prev_kv } => prev_kv.iter().collect(),
-        Body::DeleteRange { prev_kvs, .. } => prev_kvs.iter().collect(),
-        Body::Txn(txn) => read_by(txn),
-        Body::Leader(kv) => vec![kv],
-        Body::Observed(all) => all.iter().map(|it| &it.kv).collect(),
-        _ => Vec::new(),
-    }
-}
-
-/// The key-value pairs read by a transaction, including nested ones.
-fn read_by(txn: &TxnReply) -> Vec<&KeyValue> {
-    let read = txn.responses.iter().flat_map(|response| match response {
-        TxnOpReply::Range { reply, .. } => reply.kvs.iter().collect(),
-        TxnOpReply::Txn(inner) => read_by(inner),
-        _ => Vec::new(),
-    });
-    read.collect()
-}
-
-fn count(body: &Body) -> i64 {
-    match body {
-        Body::Range(range) => range.count,
-        Body::DeleteRange { deleted, .. } => *deleted,
-        Body::Members { members, .. } => members.len() as i64,
-        Body::LeaseLeases { ids } => ids.len() as i64,
-        Body::Alarms(active) => active.len() as i64,
-        other => keys(other).len() as i64,
-    }
-}
-
-fn show(outcome: &Outcome) -> String {
-    match outcome {
-        Outcome::Fail(text) => format!("fail \"{text}\""),
-        Outcome::Unknown(text) => format!("unknown \"{text}\""),
-        Outcome::Ok(reply) => {
-            let kvs = keys(&reply.body);
-            let shown = kvs.iter().take(5).map(|kv| format!("{:?}={:?}", kv.key, kv.value));
-            let shown: Vec<String> = shown.collect();
-            let revision = reply.header.revision;
-            let total = count(&reply.body);
-            format!("ok revision={revision} count={total} {}", shown.join(" "))
-                .trim_end()
-                .to_owned()
-        }
     }
 }

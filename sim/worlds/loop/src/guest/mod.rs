@@ -89,7 +89,7 @@ impl Detcd {
         Detcd {
             index,
             sockets: Sockets::default(),
-            typed: TypedClients::default(),
+            typed: TypedClients::new(config.compat),
             workers: Workers::new(index),
             probe: Probe::new(index, &config),
             node: Node::new(config),

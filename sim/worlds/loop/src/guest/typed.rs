@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detcd::api::{CallError, Code};
+use detcd::config::CompatVersion;
 use detcd::driver::node::Node;
 use detcd::id::{RequestId, StreamId};
 use detcd::member::io::{Input, Output};
@@ -34,6 +36,8 @@ pub(super) struct TypedClients {
     calls: BTreeMap<OpId, OpenCall>,
     /// Each connection is closed when its call is over.
     is_draining: bool,
+    /// The version of etcd whose status codes the member sends.
+    compat: CompatVersion,
 }
 
 fn send(kernel: &mut Kernel, socket: SocketId, frame: ServerFrame) {
@@ -42,6 +46,10 @@ fn send(kernel: &mut Kernel, socket: SocketId, frame: ServerFrame) {
 }
 
 impl TypedClients {
+    pub fn new(compat: CompatVersion) -> TypedClients {
+        TypedClients { compat, ..TypedClients::default() }
+    }
+
     pub fn count(&self) -> usize {
         self.sockets.len()
     }
@@ -96,6 +104,8 @@ impl TypedClients {
     /// Sends an output that is addressed to clients, unless they have left.
     pub fn send(&mut self, kernel: &mut Kernel, output: Output) {
         let name = |id: u64| OpId(id as u32);
+        let code =
+            |error: Option<&CallError>| error.map_or(Code::Ok, |it| it.code_for(self.compat));
         let (name, frame) = match output {
             Output::Broadcast(all) => return all.into_items().for_each(|it| self.send(kernel, it)),
             Output::StreamItem { id, item, bytes } => {
@@ -104,8 +114,14 @@ impl TypedClients {
                 }
                 return;
             }
-            Output::Reply { id, result } => (name(id.0), ServerFrame::Reply(name(id.0), result)),
-            Output::StreamEnd { id, result } => (name(id.0), ServerFrame::End(name(id.0), result)),
+            Output::Reply { id, result } => {
+                let code = code((*result).as_ref().err());
+                (name(id.0), ServerFrame::Reply(name(id.0), result, code))
+            }
+            Output::StreamEnd { id, result } => {
+                let code = code(result.as_ref().err());
+                (name(id.0), ServerFrame::End(name(id.0), result, code))
+            }
             other => unreachable!("{other:?} is not for clients"),
         };
         if let Some(call) = self.calls.remove(&name) {

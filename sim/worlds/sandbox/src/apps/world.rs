@@ -90,7 +90,7 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
 
     fn guest(&self, host: MemberIndex) -> Option<GuestProcess> {
         let Some(app) = self.apps.get(&host) else { return self.inner.guest(host) };
-        Some(app.process.as_ref()?.describe())
+        app.process.as_ref()?.describe()
     }
 
     fn quit_guest(&mut self, host: MemberIndex) -> Option<String> {

@@ -117,6 +117,14 @@ static void private(void) {
     printf("%s %s %s\n", mapped, mapped + 4096, mapped + 8192);
 }
 
+// Counts in a file, which it reads through a shared mapping and changes by writing.
+static void counter(void) {
+    int file = open("count", O_RDWR | O_CREAT, 0600);
+    ftruncate(file, 4096);
+    volatile long *mapped = mmap(0, 4096, PROT_READ, MAP_SHARED, file, 0);
+    for (long next; (next = *mapped + 1); usleep(1000)) pwrite(file, &next, sizeof next, 0), printf("%ld\n", *mapped);
+}
+
 // Appends a byte to a log and then says so, again and again.
 static void logger(int syncs) {
     int file = open("log", O_WRONLY | O_CREAT | O_APPEND, 0600);
@@ -190,6 +198,7 @@ int main(int count, char **arguments) {
     CASE("files", files());
     CASE("append", append());
     CASE("private", private());
+    CASE("counter", counter());
     CASE("synced", logger(1));
     CASE("unsynced", logger(0));
     CASE("outside", outside());

@@ -29,7 +29,8 @@ use rand_chacha::rand_core::RngCore;
 
 use self::files::Files;
 use self::sockets::Sockets;
-use crate::child::{Child, Unavailable, probe};
+use crate::checkpoints::{Checkpoints, Guest};
+use crate::child::{Unavailable, probe};
 use crate::inputs::{InputKind, Inputs};
 use crate::instructions;
 use crate::symbols::Symbols;
@@ -70,6 +71,8 @@ pub struct Command {
     pub patched: u32,
     /// Where its libraries are.
     pub inputs: Arc<Inputs>,
+    /// What it shares with the guests of other runs.
+    pub checkpoints: Option<Arc<Checkpoints>>,
     /// It reports the traffic on the connections that it dials.
     pub is_tapped: bool,
 }
@@ -151,7 +154,7 @@ pub enum Report {
 pub struct Process {
     pub program: PathBuf,
     host: HostId,
-    child: Child,
+    guest: Guest,
     /// The calls of its last turn that are not due yet.
     calls: VecDeque<(u64, Call)>,
     /// When it wants its next turn.
@@ -174,15 +177,16 @@ impl Process {
     ) -> Result<Process, Unavailable> {
         let patched = command.patched | probe()?.untrapped;
         let boot = protocol::Event::Boot { program: command.for_guest(host, patched)? };
-        let Command { program, files, synced_renames, inputs, is_tapped, .. } = command;
-        let mut child = Child::start()?;
-        child.post(&protocol::Event::Seed { seed });
-        child.post(&boot);
+        let Command { program, files, synced_renames, inputs, checkpoints, is_tapped, .. } =
+            command;
+        let mut guest = Guest::start(checkpoints)?;
+        guest.post(&protocol::Event::Seed { seed });
+        guest.post(&boot);
         kernel.spawn(host);
         let mut process = Process {
             program,
             host,
-            child,
+            guest,
             calls: VecDeque::new(),
             ready: kernel.now(),
             has_news: false,
@@ -223,32 +227,32 @@ impl Process {
 
     /// Tells the guest something in a turn as soon as it can have one.
     pub fn notify(&mut self, kernel: &mut Kernel, event: &protocol::Event) {
-        self.child.post(event);
+        self.guest.post(event);
         (self.ready, self.has_news) = (kernel.now(), true);
         self.arm(kernel);
     }
 
     /// Tells the guest something in its next turn.
     pub fn post(&mut self, event: &protocol::Event) {
-        self.child.post(event);
+        self.guest.post(event);
     }
 
     pub fn cpu_time(&self) -> Duration {
-        self.child.cpu_time()
+        self.guest.cpu_time()
     }
 
     /// A hash of the program's writable memory.
     pub fn memory_hash(&mut self) -> Option<u64> {
-        match self.child.exchange(&protocol::Event::HashMemory {}).pop()? {
+        match self.guest.exchange(&protocol::Event::HashMemory {}).pop()? {
             (_, Call::Yield { hash, .. }) => Some(hash),
             _ => None,
         }
     }
 
     /// The real process, for a debugger.
-    pub fn describe(&self) -> GuestProcess {
+    pub fn describe(&self) -> Option<GuestProcess> {
         let load_bias = Symbols::of(&self.program).bias;
-        GuestProcess { id: self.child.id(), program: self.program.clone(), load_bias }
+        Some(GuestProcess { id: self.guest.id()?, program: self.program.clone(), load_bias })
     }
 
     /// Sends the program SIGQUIT, and returns what it then writes to standard error. It runs alone,
@@ -256,7 +260,7 @@ impl Process {
     pub fn quit(&mut self, kernel: &Kernel) -> String {
         let is_end = |it: &Call| matches!(it, Call::Exit { .. } | Call::Unsupported { .. });
         let (clocks, mut printed) = (kernel.clocks(self.host), Vec::new());
-        self.child.post(&protocol::Event::Signal { number: SIGQUIT });
+        self.guest.post(&protocol::Event::Signal { number: SIGQUIT });
         // A guest is up to a quantum ahead of the kernel.
         let mut now = self.calls.back().map_or(0, |(at, _)| *at).max(kernel.now().0);
         for _ in 0..QUIT_TURNS {
@@ -270,7 +274,7 @@ impl Process {
                 wall: clocks.wall.0,
                 wall_span: 0,
             };
-            self.calls = self.child.exchange(&protocol::Event::Run { clocks }).into();
+            self.calls = self.guest.exchange(&protocol::Event::Run { clocks }).into();
             now += QUANTUM_NS;
             for (at, call) in &self.calls {
                 now = now.max(*at);
@@ -334,7 +338,7 @@ impl Process {
             wall_span: last.wall.0.abs_diff(first.wall.0),
         };
         self.ready = Time::NEVER;
-        self.calls = self.child.exchange(&protocol::Event::Run { clocks }).into();
+        self.calls = self.guest.exchange(&protocol::Event::Run { clocks }).into();
     }
 
     fn perform(&mut self, kernel: &mut Kernel, call: Call, reports: &mut Vec<Report>) {
@@ -364,6 +368,7 @@ impl Process {
                 self.sockets.on_connection(socket, |it| kernel.shutdown(it))
             }
             Call::Close { socket } => self.close(kernel, socket, reports),
+            Call::Forked { .. } => unreachable!("it is no part of a turn"),
         }
     }
 }

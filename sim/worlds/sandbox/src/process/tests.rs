@@ -141,6 +141,30 @@ fn a_seed_decides_the_order_of_threads_and_all_else_down_to_memory() {
 }
 
 #[test]
+fn a_guest_that_is_forked_from_a_checkpoint_runs_as_one_that_was_started() {
+    need_sandbox!();
+    let count = |checkpoints: Option<Arc<Checkpoints>>, branch_ms: u64| {
+        let mut hosts = Hosts::new(1);
+        let command = Command { program: DYNAMIC.clone(), checkpoints, ..Command::default() };
+        let host = hosts.start_command("counter", command);
+        hosts.pass(Duration::from_millis(branch_ms));
+        let is_idle = hosts.guests[host.0].process.as_ref().unwrap().describe().is_none();
+        hosts.notify(host, &protocol::Event::Seed { seed: branch_ms });
+        hosts.pass(SECOND / 10);
+        let memory = hosts.guests[host.0].process.as_mut().unwrap().memory_hash();
+        (is_idle, (hosts.guests.remove(host.0).printed, hosts.kernel.hash(), memory))
+    };
+    let checkpoints = Arc::new(Checkpoints::default());
+    assert!(!count(Some(checkpoints.clone()), 3_000).0);
+    for branch_ms in [2_000, 2_001, 1_500, 2_500, 2_000] {
+        let (is_idle, run) = count(Some(checkpoints.clone()), branch_ms);
+        assert!(is_idle, "no process runs while the answers are known");
+        assert!(run == count(None, branch_ms).1, "from {branch_ms} ms");
+    }
+    assert!(checkpoints.count() > 1);
+}
+
+#[test]
 fn etcds_own_tools_save_and_restore_a_backup_from_a_seed() {
     need_sandbox!();
     let release = scripts::peers::minor();

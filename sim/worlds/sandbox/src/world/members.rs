@@ -175,7 +175,8 @@ impl SandboxWorld {
     ) -> Result<(), WorldError> {
         self.testbed.need_idle(member)?;
         let (synced_renames, inputs) = (self.synced_renames.clone(), self.inputs.clone());
-        let command = Command { synced_renames, inputs, ..command };
+        let command =
+            Command { synced_renames, inputs, checkpoints: self.checkpoints.clone(), ..command };
         let process = Process::launch(&mut self.testbed, member, command, wipes);
         let process = process.map_err(|unavailable| cannot(unavailable.0))?;
         let host = &mut self.members[member];

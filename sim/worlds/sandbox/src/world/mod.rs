@@ -27,7 +27,7 @@ use detsim_servers::tls::{NO_HTTP, Tls};
 use self::members::Member;
 use self::observer::Observer;
 use crate::affinity::Pinned;
-use crate::{Inputs, NAME, cannot, probe};
+use crate::{Checkpoints, Inputs, NAME, cannot, probe};
 
 /// What the sandbox world can do, if its servers allow it.
 pub const CAPABILITIES: &[Capability] =
@@ -47,6 +47,8 @@ pub struct SandboxWorld {
     servers: Vec<Server>,
     /// Where their libraries are found.
     pub inputs: Arc<Inputs>,
+    /// What they share with the servers of other runs, if anything.
+    pub checkpoints: Option<Arc<Checkpoints>>,
     members: Vec<Member>,
     /// The roles that servers have logged.
     roles: Vec<RaftState>,
@@ -93,6 +95,7 @@ impl SandboxWorld {
             testbed: Testbed::new(NAME, capabilities(servers), settings, link, connections),
             servers: servers.to_vec(),
             inputs: Arc::default(),
+            checkpoints: None,
             members: Vec::new(),
             roles: Vec::new(),
             observer: Observer::default(),
@@ -189,7 +192,7 @@ impl OnKernel for SandboxWorld {
     }
 
     fn guest(&self, member: MemberIndex) -> Option<GuestProcess> {
-        Some(self.members[member].running.as_ref()?.process.describe())
+        self.members[member].running.as_ref()?.process.describe()
     }
 
     fn quit_guest(&mut self, member: MemberIndex) -> Option<String> {

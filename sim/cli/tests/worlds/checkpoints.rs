@@ -1,0 +1,24 @@
+//! Tests that forking a real etcd from checkpoints, as shrinking does, changes no run.
+
+use detsim_campaign::campaign::run_in;
+use detsim_campaign::library::{Loaded, read};
+use detsim_campaign::worlds::{Choice, WorldArgs};
+
+#[test]
+fn branches_have_the_same_events_and_memory_with_and_without_checkpoints() {
+    let Some(etcd) = scripts::peers::etcd("checkpoints") else { return };
+    let (world, server) = (Some("sandbox".to_owned()), vec![format!("etcd={}", etcd.display())]);
+    let options = WorldArgs { world, server, hash_memory: true, ..WorldArgs::default() };
+    let Ok(plain) = Choice::new(&options) else { return super::skip("there is no sandbox") };
+    let shared = plain.with_checkpoints();
+    for branch in ["1.9s draw 1", "1.5s draw 1", "1.5s draw 2", "1.6s draw 1 of=disk"] {
+        let text = format!(
+            "from {branch}\ncluster n1 heartbeat-interval=20 election-timeout=200\nstart all\n\
+             expect all ready\nworkload register\nrun 2s\ncheck linearizability\n"
+        );
+        let scenario = Loaded::new("branch", read("branch", &text).unwrap());
+        let [one, other] = [&plain, &shared].map(|choice| run_in(choice, &scenario, 1));
+        assert!(one.operations > 20 && one.findings.is_empty(), "{:?}", one.findings);
+        assert_eq!(one.trace_hash, other.trace_hash, "{branch}");
+    }
+}

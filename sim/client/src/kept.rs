@@ -1,0 +1,158 @@
+//! Keeps responses as their members sent them, for the expectations of a script. The protobuf
+//! definitions of etcd's API name their fields.
+
+use std::collections::BTreeMap;
+
+use detcd::api::{AuthResponse, Code, Response};
+use detcd::proto::etcdserverpb::AuthEnableResponse;
+use detsim_harness::world::{Detail, RawResponse};
+use detsim_language::response::{CODES, kebab_case};
+use detsim_record::OpId;
+use prost::Message;
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
+
+use crate::requests::DESCRIPTORS;
+
+/// The responses of the operations for which they are kept.
+#[derive(Debug, Default)]
+pub struct KeptResponses(BTreeMap<OpId, Kept>);
+
+#[derive(Debug)]
+struct Kept {
+    detail: Detail,
+    /// The path of its gRPC method; `None` for a page.
+    method: Option<&'static str>,
+    code: Option<Code>,
+    /// The page, or the encoded messages one after another, which decode as their merger.
+    content: Vec<u8>,
+}
+
+impl KeptResponses {
+    pub fn keep(&mut self, op: OpId, method: Option<&'static str>, detail: Detail) {
+        self.0.insert(op, Kept { detail, method, code: None, content: Vec::new() });
+    }
+
+    pub fn add_code(&mut self, op: OpId, code: Code) {
+        self.0.entry(op).and_modify(|kept| kept.code = Some(code));
+    }
+
+    /// Adds a page or an encoded message, which is made only if it is kept.
+    pub fn add(&mut self, op: OpId, content: impl FnOnce() -> Vec<u8>) {
+        if let Some(kept) = self.0.get_mut(&op).filter(|it| it.detail == Detail::Content) {
+            kept.content.extend(content());
+        }
+    }
+
+    pub fn get(&self, op: OpId) -> RawResponse {
+        let Some(Kept { detail, method, code, content }) = self.0.get(&op) else {
+            return RawResponse::default();
+        };
+        let mut raw = RawResponse { code: code.map(|it| CODES[it as usize]), ..Default::default() };
+        match method {
+            _ if *detail == Detail::Code => {}
+            None => raw.page = String::from_utf8_lossy(content).into_owned(),
+            Some(path) => {
+                let message = DynamicMessage::decode(response_of(path), &content[..]);
+                flatten("", &message.expect("it was encoded here"), &mut raw.fields);
+            }
+        }
+        raw
+    }
+}
+
+/// The type of the responses of the method at `/package.Service/Method`.
+fn response_of(path: &str) -> MessageDescriptor {
+    let (service, name) = path[1..].split_once('/').expect("it is a method's path");
+    let service = DESCRIPTORS.get_service_by_name(service);
+    let method = service.and_then(|it| it.methods().find(|method| method.name() == name));
+    method.expect("clients call methods of the API").output()
+}
+
+/// Lists a message's fields, also those with default values, which the encoding leaves out.
+fn flatten(prefix: &str, message: &DynamicMessage, fields: &mut Vec<(String, String)>) {
+    for field in message.descriptor().fields() {
+        if message.has_field(&field) || !field.supports_presence() {
+            let path = format!("{prefix}{}", kebab_case(field.name()));
+            add_value(path, &field.kind(), &message.get_field(&field), fields);
+        }
+    }
+}
+
+fn add_value(path: String, kind: &Kind, value: &Value, fields: &mut Vec<(String, String)>) {
+    let text = match value {
+        Value::Message(message) => return flatten(&format!("{path}."), message, fields),
+        Value::List(items) => {
+            fields.push((path.clone(), items.len().to_string()));
+            let mut add = |(at, item)| add_value(format!("{path}.{at}"), kind, item, fields);
+            return items.iter().enumerate().for_each(&mut add);
+        }
+        Value::EnumNumber(number) => {
+            let known = kind.as_enum().and_then(|it| it.get_value(*number));
+            known.map_or_else(|| number.to_string(), |it| it.name().to_owned())
+        }
+        Value::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+        Value::String(text) => text.clone(),
+        Value::Bool(it) => it.to_string(),
+        Value::I64(it) => it.to_string(),
+        Value::U32(it) => it.to_string(),
+        Value::U64(it) => it.to_string(),
+        other => unreachable!("no response has a field like {other:?}"),
+    };
+    fields.push((path, text));
+}
+
+/// A unary response in protobuf's encoding.
+pub fn encode(response: &Response) -> Vec<u8> {
+    macro_rules! encode {
+        ($($plain:ident)*; $($auth:ident)*) => {
+            match response {
+                $(Response::$plain(it) => it.encode_to_vec(),)*
+                $(Response::Auth(AuthResponse::$auth(it)) => it.encode_to_vec(),)*
+                Response::Auth(AuthResponse::Done(header)) => {
+                    AuthEnableResponse { header: *header }.encode_to_vec()
+                }
+            }
+        };
+    }
+    encode! {
+        Range Put DeleteRange Txn Compact LeaseGrant LeaseRevoke LeaseTimeToLive LeaseLeases
+        MemberAdd MemberRemove MemberUpdate MemberPromote MemberList Alarm Status Defragment Hash
+        HashKv MoveLeader Downgrade Lock Unlock Campaign Proclaim Leader Resign;
+        Status Authenticate UserGet UserList RoleGet RoleList
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use detcd::config::CompatVersion;
+    use detsim_language::response::FIELDS;
+
+    use super::*;
+
+    #[test]
+    fn the_language_knows_the_name_of_every_field() {
+        let is_scripted = |path: &&str| {
+            !path.starts_with("/grpc.") && !path.ends_with("/Snapshot") && !path.ends_with("Stream")
+        };
+        let paths = detcd_wire::grpc::method_paths(CompatVersion::V3_7).filter(is_scripted);
+        let mut unseen = Vec::from_iter(paths.map(response_of));
+        let (mut seen, mut names) = (BTreeSet::new(), BTreeSet::new());
+        while let Some(message) = unseen.pop() {
+            if seen.insert(message.full_name().to_owned()) {
+                names.extend(message.fields().map(|it| kebab_case(it.name())));
+                unseen.extend(message.fields().filter_map(|it| it.kind().as_message().cloned()));
+            }
+        }
+        assert_eq!(Vec::from_iter(names).join(" "), FIELDS);
+    }
+
+    #[test]
+    fn the_language_has_the_codes_in_the_order_of_their_numbers() {
+        for (number, name) in (0..).zip(CODES) {
+            let code = format!("{:?}", Code::of_number(Some(number))).replace("lled", "led");
+            assert!(code.eq_ignore_ascii_case(name), "{code} is not {name}");
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Compares the series on a page of metrics, which is in Prometheus' text format.
+
+use detsim_language::response::Comparison;
+
+/// A line of the page, or a selector, which has no value.
+struct Series<'a> {
+    name: &'a str,
+    labels: Vec<(&'a str, &'a str)>,
+    value: f64,
+}
+
+impl<'a> Series<'a> {
+    fn new(text: &'a str, value: f64) -> Series<'a> {
+        let (name, labels) = text.split_once('{').unwrap_or((text, ""));
+        let labels = labels.trim_end_matches('}').split(',').filter_map(|it| it.split_once('='));
+        let labels = labels.map(|(label, value)| (label, value.trim_matches('"'))).collect();
+        Series { name, labels, value }
+    }
+}
+
+/// The values of the series that have a selector's name and labels; `None` if no series has that
+/// name. It is an error if none has one of these labels, so that a misspelt label cannot pass.
+fn select(selector: &str, page: &str) -> Result<Option<Vec<f64>>, String> {
+    if !page.starts_with("# ") {
+        return Err("a response that is not a page of metrics".to_owned());
+    }
+    let wanted = Series::new(selector, 0.0);
+    let samples = page.lines().filter(|it| it.starts_with(wanted.name)).filter_map(|line| {
+        let (series, value) = line.rsplit_once(' ')?;
+        Some(Series::new(series, value.parse().ok()?))
+    });
+    let mut named = Vec::from_iter(samples.filter(|it| it.name == wanted.name));
+    if named.is_empty() {
+        return Ok(None);
+    }
+    let exists = |label| named.iter().flat_map(|it| &it.labels).any(|it| it.0 == label);
+    if let Some((label, _)) = wanted.labels.iter().find(|it| !exists(it.0)) {
+        return Err(format!("no label {label} in {}", wanted.name));
+    }
+    named.retain(|series| wanted.labels.iter().all(|it| series.labels.contains(it)));
+    Ok(Some(named.iter().map(|it| it.value).collect()))
+}
+
+/// Compares the sum of the subject's series with a number or with another sum. A server creates a
+/// labelled counter when it first counts, so labels that no series has add up to 0.
+pub fn compare(comparison: &Comparison, page: &str) -> Result<(), String> {
+    let Comparison { subject, relation, operand } = comparison;
+    let sum = |selector: &str| -> Result<f64, String> {
+        let values = select(selector, page)?;
+        let values =
+            values.ok_or_else(|| format!("no metric {}", Series::new(selector, 0.0).name))?;
+        Ok(values.iter().fold(0.0, |sum, it| sum + it))
+    };
+    let (value, number) = (sum(subject)?, operand.parse::<f64>());
+    let other = number.clone().or_else(|_| sum(operand))?;
+    match (value.partial_cmp(&other), number) {
+        (Some(ordering), _) if relation.admits(ordering) => Ok(()),
+        (_, Ok(_)) => Err(format!("{subject} = {value}")),
+        (_, Err(_)) => Err(format!("{subject} = {value} and {operand} = {other}")),
+    }
+}
+
+/// Requires that a selector selects no series.
+pub fn absent(selector: &str, page: &str) -> Result<(), String> {
+    match select(selector, page)?.map_or(0, |it| it.len()) {
+        0 => Ok(()),
+        count => Err(format!("{count} such series")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_language::response::Relation::{self, *};
+
+    use super::*;
+
+    const PAGE: &str = "# TYPE calls counter\ncalls{code=\"OK\",method=\"Put\"} 4\n\
+                        calls{code=\"OK\",method=\"Txn\"} 1\ncalls_seconds_sum 2.5e-01\n";
+
+    fn check(subject: &str, relation: Relation, operand: &str) -> Result<(), String> {
+        let (subject, operand) = (subject.to_owned(), operand.to_owned());
+        compare(&Comparison { subject, relation, operand }, PAGE)
+    }
+
+    #[test]
+    fn sums_are_compared_with_numbers_and_with_each_other() {
+        assert_eq!(check("calls{code=OK}", Equal, "5"), Ok(()));
+        assert_eq!(check("calls_seconds_sum", Less, "0.3"), Ok(()));
+        let found = "calls{method=Txn} = 1 and calls{method=Put} = 4";
+        assert_eq!(check("calls{method=Txn}", AtLeast, "calls{method=Put}").unwrap_err(), found);
+    }
+
+    #[test]
+    fn what_was_never_counted_is_zero_but_a_misspelt_name_is_not() {
+        assert_eq!(check("calls{code=Unavailable}", Equal, "0"), Ok(()));
+        assert_eq!(check("call", Equal, "0").unwrap_err(), "no metric call");
+        assert_eq!(check("calls{cod=OK}", Equal, "0").unwrap_err(), "no label cod in calls");
+        assert_eq!(absent("calls{code=Unavailable}", PAGE), Ok(()));
+        assert_eq!(absent("calls", PAGE).unwrap_err(), "2 such series");
+        assert!(absent("calls", "ok").is_err());
+    }
+}

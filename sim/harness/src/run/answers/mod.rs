@@ -1,0 +1,195 @@
+//! Compares a response with what a script expects after `; expect`.
+
+mod fields;
+pub mod hints;
+mod metrics;
+
+use detsim_language::ast::{Answer, Operation, Request, WatchEnd};
+use detsim_record::{
+    AlarmEntry, Blob, Body, Call, History, KeyValue, Observed, OpId, Outcome, Reply, TxnOpReply,
+    TxnReply,
+};
+
+use self::hints::hint;
+use super::runner::{Ended, Runner};
+use crate::stop::Stop;
+use crate::world::{Detail, RawResponse};
+
+/// How much of the response the expectations of an operation need. A later line may ask anything
+/// of a watch that stays open.
+pub fn detail(operation: &Operation) -> Detail {
+    let reads =
+        |it: &Answer| matches!(it, Answer::Field(_) | Answer::Metric(_) | Answer::NoMetric(_));
+    let stays_open = matches!(operation.request, Request::Watch { end: WatchEnd::Named(_), .. });
+    if stays_open || operation.expect.iter().any(reads) { Detail::Content } else { Detail::Code }
+}
+
+/// Records an unmet expectation unless the response fits `answer`, whose alarm is resolved in
+/// `alarm`.
+pub fn require(
+    runner: &mut Runner<'_>,
+    operation: &Operation,
+    (answer, alarm): (&Answer, Option<AlarmEntry>),
+    Ended { op, outcome }: &Ended,
+) -> Result<(), Stop> {
+    let raw = || op.map(|op| runner.world.response(op)).unwrap_or_default();
+    let is_watch =
+        |op: &OpId| matches!(runner.history.operations[op.0 as usize].call, Call::Watch(_));
+    let compared = match (answer, outcome, op.filter(is_watch)) {
+        (Answer::Code(code), ..) if raw().code == Some(code) => Ok(()),
+        (Answer::Field(comparison), _, Some(_))
+        | (Answer::Field(comparison), Outcome::Ok(_), _) => {
+            fields::compare(comparison, &raw().fields)
+        }
+        (Answer::Metric(comparison), Outcome::Ok(_), _) => {
+            metrics::compare(comparison, &raw().page)
+        }
+        (Answer::NoMetric(selector), Outcome::Ok(_), _) => metrics::absent(selector, &raw().page),
+        (.., Some(watch)) => compare_events(answer, &events_of(&runner.history, watch), outcome),
+        _ => compare(answer, alarm, outcome),
+    };
+    let Err(found) = compared else {
+        if !matches!(outcome, Outcome::Ok(_)) {
+            runner.traffic.last_expected_error = runner.world.now();
+        }
+        return Ok(());
+    };
+    let code = match (raw(), answer) {
+        (RawResponse { code: None, .. }, Answer::Code(_)) => " without a gRPC status".to_owned(),
+        (RawResponse { code: None | Some("OK"), .. }, _) => String::new(),
+        (RawResponse { code: Some(code), .. }, _) => format!(" code={code}"),
+    };
+    let what = format!("`{operation}`: expected {answer}, found {found}{code}{}", hint(&found));
+    let shown = op.map(|op| (op, runner.world.now()));
+    Err(runner.observe_in(Observed::Unmet("answer".to_owned()), what, shown))
+}
+
+/// The events that a watch has received.
+fn events_of(history: &History, watch: OpId) -> Vec<String> {
+    let watched = history.watched.iter().filter(|watched| watched.op == watch);
+    let events = watched.flat_map(|watched| &watched.message.events);
+    let text = |blob: &Blob| String::from_utf8_lossy(&blob.0).into_owned();
+    let received = events.map(|event| match event.is_delete {
+        true => format!("delete {}", text(&event.kv.key)),
+        false => format!("put {} {}", text(&event.kv.key), text(&event.kv.value)),
+    });
+    received.collect()
+}
+
+/// Checks an outcome against `answer`, whose alarm is resolved in `alarm`. On a mismatch, returns
+/// the actual outcome as text.
+pub fn compare(
+    answer: &Answer,
+    alarm: Option<AlarmEntry>,
+    outcome: &Outcome,
+) -> Result<(), String> {
+    let holds = match (answer, outcome) {
+        (Answer::Any, _) | (Answer::Ok, Outcome::Ok(_)) => true,
+        (Answer::Fail(expected), Outcome::Fail(text))
+        | (Answer::Unknown(expected), Outcome::Unknown(text))
+        | (Answer::Error(expected), Outcome::Fail(text) | Outcome::Unknown(text)) => {
+            text.contains(expected.as_str())
+        }
+        (Answer::Alarm(_), Outcome::Ok(Reply { body: Body::Alarms(active), .. })) => {
+            alarm.is_some_and(|alarm| active.contains(&alarm))
+        }
+        (expected, Outcome::Ok(reply)) => compare_reply(expected, reply),
+        _ => false,
+    };
+    if holds { Ok(()) } else { Err(show(outcome)) }
+}
+
+/// Like `compare`, for the events of a watch.
+fn compare_events(answer: &Answer, received: &[String], outcome: &Outcome) -> Result<(), String> {
+    let holds = match answer {
+        Answer::Events(expected) => received == expected,
+        Answer::None => received.is_empty(),
+        Answer::Count(count) => received.len() as i64 == *count,
+        _ => return compare(answer, None, outcome),
+    };
+    match outcome {
+        Outcome::Ok(_) if holds => Ok(()),
+        Outcome::Ok(_) if received.is_empty() => Err("no events".to_owned()),
+        Outcome::Ok(_) => Err(format!("events=\"{}\"", received.join(", "))),
+        _ => Err(show(outcome)),
+    }
+}
+
+fn compare_reply(expected: &Answer, reply: &Reply) -> bool {
+    match expected {
+        Answer::Value(value) => {
+            let kvs = keys(&reply.body);
+            matches!(kvs.as_slice(), [kv] if kv.value == Blob::text(value))
+        }
+        Answer::ClusterVersion(expected) => {
+            matches!(&reply.body, Body::Downgrade { version } if version == expected)
+        }
+        Answer::None => count(&reply.body) == 0,
+        Answer::Count(total) => count(&reply.body) == *total,
+        Answer::Keys(expected) => {
+            let found = keys(&reply.body).into_iter().map(|kv| &kv.key);
+            found.eq(&expected.iter().map(|key| Blob::text(key)).collect::<Vec<Blob>>())
+        }
+        Answer::Ttl(seconds) => match &reply.body {
+            Body::LeaseGrant { ttl_s, .. }
+            | Body::LeaseKeepAlive { ttl_s, .. }
+            | Body::LeaseTimeToLive { granted_ttl_s: ttl_s, .. } => ttl_s == seconds,
+            _ => false,
+        },
+        Answer::Revision(revision) => reply.header.revision == *revision,
+        Answer::Succeeded => matches!(&reply.body, Body::Txn(txn) if txn.succeeded),
+        Answer::NotSucceeded => matches!(&reply.body, Body::Txn(txn) if !txn.succeeded),
+        _ => false,
+    }
+}
+
+/// The key-value pairs in a response; for a write, the previous ones.
+fn keys(body: &Body) -> Vec<&KeyValue> {
+    match body {
+        Body::Range(range) => range.kvs.iter().collect(),
+        Body::Put { prev_kv } => prev_kv.iter().collect(),
+        Body::DeleteRange { prev_kvs, .. } => prev_kvs.iter().collect(),
+        Body::Txn(txn) => read_by(txn),
+        Body::Leader(kv) => vec![kv],
+        Body::Observed(all) => all.iter().map(|it| &it.kv).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// The key-value pairs read by a transaction, including nested ones.
+fn read_by(txn: &TxnReply) -> Vec<&KeyValue> {
+    let read = txn.responses.iter().flat_map(|response| match response {
+        TxnOpReply::Range { reply, .. } => reply.kvs.iter().collect(),
+        TxnOpReply::Txn(inner) => read_by(inner),
+        _ => Vec::new(),
+    });
+    read.collect()
+}
+
+fn count(body: &Body) -> i64 {
+    match body {
+        Body::Range(range) => range.count,
+        Body::DeleteRange { deleted, .. } => *deleted,
+        Body::Members { members, .. } => members.len() as i64,
+        Body::LeaseLeases { ids } => ids.len() as i64,
+        Body::Alarms(active) => active.len() as i64,
+        other => keys(other).len() as i64,
+    }
+}
+
+fn show(outcome: &Outcome) -> String {
+    match outcome {
+        Outcome::Fail(text) => format!("fail \"{text}\""),
+        Outcome::Unknown(text) => format!("unknown \"{text}\""),
+        Outcome::Ok(reply) => {
+            let kvs = keys(&reply.body);
+            let shown = kvs.iter().take(5).map(|kv| format!("{:?}={:?}", kv.key, kv.value));
+            let shown: Vec<String> = shown.collect();
+            let revision = reply.header.revision;
+            let total = count(&reply.body);
+            format!("ok revision={revision} count={total} {}", shown.join(" "))
+                .trim_end()
+                .to_owned()
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The script's watches that stay open while it goes on: those with a name, and those of `at`
+//! lines.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use detsim_language::ast::WatchEnd;
+use detsim_record::{Body, Call, Header, History, MemberIndex, OpId, Outcome, Reply, Time};
+
+use super::runner::{Ended, Runner};
+
+/// The number of the script's first stream. Those of workloads are below it.
+const FIRST_STREAM: u32 = 1 << 30;
+
+/// What the runner knows of those watches.
+#[derive(Debug, Default)]
+pub struct Watches {
+    named: BTreeMap<String, OpId>,
+    /// When the others are closed.
+    ends: BTreeSet<(Time, OpId)>,
+    streams: Vec<String>,
+}
+
+impl Watches {
+    /// The last watch that was opened under this name.
+    pub fn named(&self, name: &str) -> Option<OpId> {
+        self.named.get(name).copied()
+    }
+
+    /// When the next watch is closed.
+    pub fn next_end(&self) -> Time {
+        self.ends.first().map_or(Time::NEVER, |(at, _)| *at)
+    }
+
+    /// The number of the stream with this name, as `Watch::stream` takes it.
+    pub fn stream(&mut self, name: &str) -> u32 {
+        let index = self.streams.iter().position(|it| it == name).unwrap_or_else(|| {
+            self.streams.push(name.to_owned());
+            self.streams.len() - 1
+        });
+        FIRST_STREAM + index as u32
+    }
+}
+
+/// Opens a watch as a new client. `timeout` limits the wait for its creation.
+pub fn open(
+    runner: &mut Runner<'_>,
+    via: MemberIndex,
+    call: Call,
+    end: &WatchEnd,
+    timeout: Option<Duration>,
+) -> OpId {
+    let (traffic, mut context) = runner.traffic();
+    let op = traffic.invoke_detached(via, call, timeout, &mut context);
+    match end {
+        WatchEnd::After(lasts) => {
+            _ = runner.watches.ends.insert((runner.world.now().after(*lasts), op))
+        }
+        WatchEnd::Named(name) => _ = runner.watches.named.insert(name.clone(), op),
+    }
+    op
+}
+
+/// Closes the watches whose time is up.
+pub fn close_due(runner: &mut Runner<'_>) {
+    while runner.watches.next_end() <= runner.world.now()
+        && let Some((_, op)) = runner.watches.ends.pop_first()
+    {
+        runner.world.close(op);
+    }
+}
+
+/// How a watch has fared so far. To a script, it has failed if its member has canceled it or has
+/// never confirmed it, although its stream then ends well.
+pub fn result(history: &History, op: OpId) -> Ended {
+    let messages = history.watched.iter().filter(|it| it.op == op).map(|it| &it.message);
+    let canceled = messages.clone().find_map(|message| match message.compact_revision {
+        0 => Some(message.cancel_reason.as_str()).filter(|reason| !reason.is_empty()),
+        // As etcd's client reports it.
+        _ => Some("etcdserver: mvcc: required revision has been compacted"),
+    });
+    let outcome = match (canceled, &history.operations[op.0 as usize].outcome, messages.last()) {
+        (Some(reason), ..) => Outcome::Fail(reason.to_owned()),
+        (_, None | Some(Outcome::Ok(_)), None) => {
+            Outcome::Fail("the watch was not created".to_owned())
+        }
+        (_, Some(outcome), _) => outcome.clone(),
+        (_, None, Some(last)) => {
+            let header = Header { revision: last.revision, ..Header::default() };
+            Outcome::Ok(Reply { header, body: Body::WatchClosed })
+        }
+    };
+    Ended { op: Some(op), outcome }
+}

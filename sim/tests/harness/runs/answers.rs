@@ -1,0 +1,42 @@
+//! Tests that expectations of codes, fields, metrics, background requests and open watches can
+//! fail. The scenarios in `scenarios/operations/requests` show that they can hold.
+
+use detsim_record::Verdict;
+
+use super::idle::simulate;
+
+#[test]
+fn a_wrong_expectation_is_unmet_and_says_what_was_found_also_in_its_plan() {
+    for (statements, found) in [
+        ("compact 99; expect code=Unavailable", "future revision\" code=OutOfRange"),
+        ("compact 99; expect fail \"OutOfRange\"", "future revision\" code=OutOfRange"),
+        ("kill n1\nget k; expect code=Unavailable", "without a gRPC status"),
+        ("status; expect quota=0", "found db-size-quota=2147483648"),
+        ("get k; expect version>1", "found kvs.0.version=1"),
+        ("get k; expect quota!=0", "no such field among header.cluster-id"),
+        ("compact 99; expect raft-term!=0", "found fail"),
+        ("http /metrics; expect metric=\"etcd_server_has_leader < 1\"", "has_leader = 1"),
+        ("http /metrics; expect metric=\"etcd_server_has_laeder = 0\"", "no metric etcd_s"),
+        ("http /metrics; expect no-metric=\"etcd_server_has_leader\"", "1 such series"),
+        ("get k; expect no-metric=\"etcd_nonsense\"", "not a page of metrics"),
+        ("at 0s get k; expect value=w\nrun 1s", "\"k\"=\"v\""),
+        ("at 999999us get k; expect none\nrun 1s", "count=1"),
+        ("kill n1\nat 0s get k via=n1; expect ok\nrun 1s", "no connection"),
+        ("at 0s watch k for=70s; expect none\nrun 1s\nput k w", "events=\"put k w\""),
+        ("watch k as=w\nput k w\nwatch-events w; expect none", "events=\"put k w\""),
+        ("watch k as=w\nwatch-cancel w\nput k w\nwatch-events w; expect count=1", "no events"),
+        ("watch k as=w\nkill n1\nwatch-events w", "connection lost"),
+        ("watch k as=w\nat 0s watch-cancel w; expect count=1\nrun 1s", "no events"),
+        ("put k w\ncompact\nwatch k rev=1 as=w\nwatch-events w", "has been compacted"),
+        ("pause n1\nwatch k for=1s; expect none", "was not created"),
+    ] {
+        for wire in ["messages", "bytes"] {
+            let text = format!("option wire={wire}\ncluster n1\nstart n1\nput k v\n{statements}\n");
+            let record = simulate(&text);
+            assert_eq!(record.verdict, Verdict::Unmet, "{statements}: {}", record.reason);
+            let given = &record.findings[0].explanation;
+            assert!(given.contains(found), "{statements}: {given}");
+            assert_eq!(simulate(&record.plan).verdict, Verdict::Unmet, "{}", record.plan);
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Lets runs that begin alike share their guests' work, as the attempts of a shrink do.
+//!
+//! A guest's answer is a function of the batches of events that it has received. So while a run
+//! sends a guest the same batches as an earlier run did, it gets the recorded answers, and no
+//! process runs. At the first new batch, the guest is forked from its latest **checkpoint**: a
+//! process that waits after one of those batches. It catches up from there, and leaves more
+//! checkpoints on the way. None of this changes a run, and scripts play no part in it.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use detsim_guest::protocol::{Batch, Call, Event};
+
+use crate::child::{Child, Unavailable, calls};
+
+/// A guest that catches up leaves a checkpoint after this many turns. A checkpoint costs about as
+/// much CPU time as a hundred turns of a busy etcd.
+const INTERVAL: usize = 1_000;
+/// It leaves one where it has caught up if that took this many turns: other runs often differ at
+/// the same place.
+const LAST_INTERVAL: usize = 100;
+/// The most checkpoints that are kept. One of etcd holds about 10 MB of its own.
+const CHECKPOINTS_MAX: usize = 64;
+/// The most bytes of answers in each of two generations.
+const GENERATION_BYTES: usize = 64 << 20;
+/// What an answer takes beyond its own bytes.
+const OVERHEAD_BYTES: usize = 64;
+
+/// A hash of all batches that a guest has received, which identifies its state.
+type State = u64;
+
+/// The answers and checkpoints of earlier runs. Threads may share them. Dropping them ends the
+/// processes.
+#[derive(Debug, Default)]
+pub struct Checkpoints {
+    answers: Mutex<Answers>,
+    /// The one that was used last is at the end.
+    processes: Mutex<Vec<(State, Child)>>,
+}
+
+/// The answer with which a guest has reached each state. Those that are not used for a whole
+/// generation are forgotten.
+#[derive(Debug, Default)]
+struct Answers {
+    young: BTreeMap<State, Arc<[u8]>>,
+    young_bytes: usize,
+    old: BTreeMap<State, Arc<[u8]>>,
+}
+
+impl Answers {
+    fn get(&mut self, state: State) -> Option<Arc<[u8]>> {
+        if let Some(answer) = self.young.get(&state) {
+            return Some(answer.clone());
+        }
+        let answer = self.old.remove(&state)?;
+        self.insert(state, answer.clone());
+        Some(answer)
+    }
+
+    fn insert(&mut self, state: State, answer: Arc<[u8]>) {
+        if self.young_bytes > GENERATION_BYTES {
+            (self.old, self.young_bytes) = (std::mem::take(&mut self.young), 0);
+        }
+        self.young_bytes += answer.len() + OVERHEAD_BYTES;
+        self.young.insert(state, answer);
+    }
+}
+
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Checkpoints {
+    /// How many processes it keeps.
+    pub fn count(&self) -> usize {
+        lock(&self.processes).len()
+    }
+
+    /// Forks the latest checkpoint among these turns. Also returns how many of them it has had.
+    fn fork(&self, turns: &[Turn]) -> Option<(Child, usize)> {
+        let mut processes = lock(&self.processes);
+        let indices = BTreeMap::from_iter(processes.iter().map(|it| it.0).zip(0..));
+        let found = |(at, turn): (usize, &Turn)| Some((at + 1, *indices.get(&turn.state)?));
+        let (done, index) = turns.iter().enumerate().rev().find_map(found)?;
+        processes[index..].rotate_left(1);
+        Some((processes.last_mut()?.1.fork()?, done))
+    }
+
+    /// Keeps a fork of a process that is in this state.
+    fn add(&self, state: State, process: &mut Child) {
+        let Some(fork) = process.fork() else { return };
+        let mut processes = lock(&self.processes);
+        processes.push((state, fork));
+        if processes.len() > CHECKPOINTS_MAX {
+            processes.remove(0);
+        }
+    }
+}
+
+/// A turn whose answer was known.
+#[derive(Debug)]
+struct Turn {
+    batch: Vec<u8>,
+    answer: Arc<[u8]>,
+    state: State,
+}
+
+/// A guest as its world sees it. Dropping it ends its process.
+#[derive(Debug)]
+pub struct Guest {
+    /// The events that it has not been told yet.
+    events: Batch,
+    /// `None` while all its answers were known.
+    process: Option<Child>,
+    checkpoints: Option<Arc<Checkpoints>>,
+    state: State,
+    /// The turns that it has had without a process.
+    skipped: Vec<Turn>,
+}
+
+impl Guest {
+    pub fn start(checkpoints: Option<Arc<Checkpoints>>) -> Result<Guest, Unavailable> {
+        let process = checkpoints.is_none().then(Child::start).transpose()?;
+        Ok(Guest { events: Batch::default(), process, checkpoints, state: 0, skipped: Vec::new() })
+    }
+
+    /// Adds an event to those of the next exchange.
+    pub fn post(&mut self, event: &Event) {
+        self.events.push(event);
+    }
+
+    /// Sends the events with a last one, and returns the calls with which the guest answers. If it
+    /// cannot go on, the answer is that it is unsupported.
+    pub fn exchange(&mut self, last: &Event) -> Vec<(u64, Call)> {
+        self.post(last);
+        let mut events = std::mem::take(&mut self.events);
+        let answer = events.send(|batch| self.answer(batch));
+        self.events = events;
+        let unsupported = |Unavailable(what)| Call::Unsupported { what, stack: Vec::new() };
+        answer.unwrap_or_else(|why| vec![(0, unsupported(why))])
+    }
+
+    fn answer(&mut self, batch: &[u8]) -> Result<Vec<(u64, Call)>, Unavailable> {
+        if let Some(checkpoints) = &self.checkpoints {
+            let mut hasher = DefaultHasher::new();
+            (self.state, batch).hash(&mut hasher);
+            self.state = hasher.finish();
+            if self.process.is_none() {
+                let known = lock(&checkpoints.answers).get(self.state);
+                if let Some(answer) = known {
+                    let answered = calls(&answer).collect();
+                    self.skipped.push(Turn { batch: batch.to_vec(), answer, state: self.state });
+                    return Ok(answered);
+                }
+                self.process = Some(catch_up(checkpoints, &std::mem::take(&mut self.skipped))?);
+            }
+        }
+        let answer = self.process.as_mut().expect("it has been started").exchange(batch)?;
+        if let Some(checkpoints) = &self.checkpoints {
+            lock(&checkpoints.answers).insert(self.state, answer.into());
+        }
+        Ok(calls(answer).collect())
+    }
+
+    /// Its process on this machine, if it has needed one.
+    pub fn id(&self) -> Option<u32> {
+        self.process.as_ref().map(Child::id)
+    }
+
+    /// The processor time that it has used.
+    pub fn cpu_time(&self) -> Duration {
+        self.process.as_ref().map_or(Duration::ZERO, Child::cpu_time)
+    }
+}
+
+/// A process that has had these turns. Where guests cannot fork, it repeats them all.
+fn catch_up(checkpoints: &Checkpoints, turns: &[Turn]) -> Result<Child, Unavailable> {
+    let (mut process, mut saved) = match checkpoints.fork(turns) {
+        Some(forked) => forked,
+        None => (Child::start()?, 0),
+    };
+    for (index, turn) in turns.iter().enumerate().skip(saved) {
+        if *process.exchange(&turn.batch)? != *turn.answer {
+            return Err(Unavailable("repeat a run: the program is not deterministic".to_owned()));
+        }
+        let done = index + 1;
+        if done - saved >= if done == turns.len() { LAST_INTERVAL } else { INTERVAL } {
+            checkpoints.add(turn.state, &mut process);
+            saved = done;
+        }
+    }
+    Ok(process)
+}

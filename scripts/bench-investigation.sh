@@ -27,7 +27,8 @@ measure() {
     local detsim=(taskset -c "${CORE:-0}" "$1")
     if [ "$job" = shrink ]; then
         "${detsim[@]}" shrink "${@:2}" --budget "$budget" --out "$work/small" >/dev/null &&
-            echo "$(grep -cv '^#' "$work/small") lines"
+            echo "$(grep -cv '^#' "$work/small") lines$(sed -n 's/^# .*\( ran out of time\).*/,\1/p' \
+                "$work/small")"
     else
         "${detsim[@]}" explain "${@:2}" --certainty="$budget" --out "$work/page.html" |
             tr -s ' \n' ' '

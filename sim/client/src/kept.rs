@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use detcd::api::{AuthResponse, Code, Response};
 use detcd::proto::etcdserverpb::AuthEnableResponse;
-use detsim_harness::world::{Detail, RawResponse};
+use detsim_harness::world::{Detail, FieldValue, RawResponse};
 use detsim_language::response::{CODES, kebab_case};
 use detsim_record::OpId;
 use prost::Message;
@@ -69,7 +69,7 @@ fn response_of(path: &str) -> MessageDescriptor {
 }
 
 /// Lists a message's fields, also those with default values, which the encoding leaves out.
-fn flatten(prefix: &str, message: &DynamicMessage, fields: &mut Vec<(String, String)>) {
+fn flatten(prefix: &str, message: &DynamicMessage, fields: &mut Vec<(String, FieldValue)>) {
     for field in message.descriptor().fields() {
         if message.has_field(&field) || !field.supports_presence() {
             let path = format!("{prefix}{}", kebab_case(field.name()));
@@ -78,27 +78,28 @@ fn flatten(prefix: &str, message: &DynamicMessage, fields: &mut Vec<(String, Str
     }
 }
 
-fn add_value(path: String, kind: &Kind, value: &Value, fields: &mut Vec<(String, String)>) {
-    let text = match value {
+fn add_value(path: String, kind: &Kind, value: &Value, fields: &mut Vec<(String, FieldValue)>) {
+    let value = match value {
         Value::Message(message) => return flatten(&format!("{path}."), message, fields),
         Value::List(items) => {
-            fields.push((path.clone(), items.len().to_string()));
-            let mut add = |(at, item)| add_value(format!("{path}.{at}"), kind, item, fields);
-            return items.iter().enumerate().for_each(&mut add);
+            fields.push((path.clone(), FieldValue::Number(items.len() as i128)));
+            let add = |(at, item)| add_value(format!("{path}.{at}"), kind, item, fields);
+            return items.iter().enumerate().for_each(add);
         }
         Value::EnumNumber(number) => {
-            let known = kind.as_enum().and_then(|it| it.get_value(*number));
-            known.map_or_else(|| number.to_string(), |it| it.name().to_owned())
+            let all = kind.as_enum().expect("it has a value of one");
+            let name = all.get_value(*number).map_or(number.to_string(), |it| it.name().into());
+            FieldValue::OneOf(name, all.values().map(|it| it.name().to_owned()).collect())
         }
-        Value::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),
-        Value::String(text) => text.clone(),
-        Value::Bool(it) => it.to_string(),
-        Value::I64(it) => it.to_string(),
-        Value::U32(it) => it.to_string(),
-        Value::U64(it) => it.to_string(),
+        Value::Bool(it) => FieldValue::OneOf(it.to_string(), vec!["false".into(), "true".into()]),
+        Value::Bytes(bytes) => FieldValue::Text(String::from_utf8_lossy(bytes).into_owned()),
+        Value::String(text) => FieldValue::Text(text.clone()),
+        Value::I64(it) => FieldValue::Number((*it).into()),
+        Value::U32(it) => FieldValue::Number((*it).into()),
+        Value::U64(it) => FieldValue::Number((*it).into()),
         other => unreachable!("no response has a field like {other:?}"),
     };
-    fields.push((path, text));
+    fields.push((path, value));
 }
 
 /// A unary response in protobuf's encoding.

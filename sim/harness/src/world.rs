@@ -411,11 +411,22 @@ pub enum Detail {
 pub struct RawResponse {
     /// The name of its gRPC status code; `None` if the member has sent no status.
     pub code: Option<&'static str>,
-    /// Each field by its path, such as `kvs.0.mod-revision`, with its value as text. The value of a
+    /// Each field by its path, such as `kvs.0.mod-revision`, with its value. The value of a
     /// list is its length. The messages of a stream are merged, as protobuf defines it.
-    pub fields: Vec<(String, String)>,
+    pub fields: Vec<(String, FieldValue)>,
     /// The body of an HTTP response.
     pub page: String,
+}
+
+/// The value of a field in a response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FieldValue {
+    /// A whole number.
+    Number(i128),
+    /// A string, or bytes.
+    Text(String),
+    /// A Boolean or an enumeration: its value, and all that it can have.
+    OneOf(String, Vec<String>),
 }
 
 /// Who presents a token.

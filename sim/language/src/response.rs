@@ -3,7 +3,7 @@
 
 use std::cmp::Ordering;
 
-use crate::value::size;
+use crate::value::{duration, size};
 
 /// gRPC's status codes in the order of their numbers, with the names that etcd's metrics and Go
 /// clients print.
@@ -99,9 +99,10 @@ pub struct Comparison {
     pub operand: String,
 }
 
-/// Reads a whole number, or a size such as `2GB`.
+/// Reads a whole number, a size such as `2GB`, or whole seconds such as `10s`.
 pub fn integer(text: &str) -> Option<i128> {
-    text.parse().ok().or_else(|| size(text).map(i128::from))
+    let seconds = || duration(text).filter(|it| it.subsec_nanos() == 0).map(|it| it.as_secs());
+    text.parse().ok().or_else(|| size(text).or_else(seconds).map(i128::from))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Finds when a failure became certain. The failing run is replayed many times up to some point and
 //! reseeded there. The share of these branches that fail the same way estimates the probability of
-//! the failure at that point. Bisection narrows down where it rises most, and there each source of randomness is reseeded alone.
+//! the failure at that point. Bisection narrows down where it rises most. There, each source
+//! of randomness is reseeded alone.
 //!
 //! This module runs nothing itself: the caller's `Judge` runs the branches.
 

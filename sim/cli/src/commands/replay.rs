@@ -73,6 +73,11 @@ fn moment(text: &str) -> Result<Moment, String> {
 }
 
 pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
+    if let Some(file) =
+        command.bundle.as_ref().filter(|it| it.extension() != Some("bundle".as_ref()))
+    {
+        return Err(Usage(format!("--bundle: the name {} must end in .bundle", shown(file))));
+    }
     let (named, recorded) = find(command)?;
     let (job, choice) = (named.job()?, &named.choice);
     if command.stop_at.is_some() || command.bundle.is_some() {

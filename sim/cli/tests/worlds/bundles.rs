@@ -21,6 +21,7 @@ fn a_bundle_asks_first_and_brings_its_files_or_says_which_differ() {
     write(&workdir, "it.scenario", READER);
     shell(&workdir, "cp $(command -v cat) reader; echo wrong >note");
     let first = printed(&workdir, "replay it.scenario --bundle full.bundle --with-files");
+    assert_prints(&workdir, "replay it.scenario --bundle it.scenario", "must end in .bundle");
     assert_prints(&workdir, "replay it.scenario --bundle small.bundle", "unmet");
     assert_eq!(trace(&printed(&workdir, "replay small.bundle --yes")), trace(&first));
 

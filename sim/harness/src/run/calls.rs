@@ -2,7 +2,7 @@
 //! latest revision.
 
 use detsim_language::ast;
-use detsim_language::ast::{Extent, Request, Target};
+use detsim_language::ast::{Extent, Request, Target, WatchEnd};
 use detsim_language::value::{Settings, meant};
 use detsim_record::{
     AlarmEntry, Blob, Body, Call, Compare, ConcurrencyCall, Contender, DeleteRange, MemberEntry,
@@ -92,6 +92,9 @@ pub fn call_with_lookup(
                 *create_revision = leader_revision(runner, contender)?;
             }
             Call::Concurrency(Box::new(requested))
+        }
+        Request::Watch { end: WatchEnd::Named(name), .. } if runner.watches.named(name).is_ok() => {
+            return Err(Stop::Impossible(format!("the watch {name} is open: cancel it first")));
         }
         Request::Watch { key, extent, revision, prev_kv, progress, stream, .. } => {
             Call::Watch(Watch {

@@ -4,7 +4,7 @@
 use detsim_language::ast::{AlarmOf, Answer, Operation, Request, Target};
 use detsim_record::{AlarmEntry, Body, Call, MemberIndex, OpId, Outcome};
 
-use super::answers::{detail, require};
+use super::answers::{detail, member_id, require};
 use super::calls::{LookupResult, call_with_lookup, lookup};
 use super::runner::{Ended, Runner};
 use super::watches;
@@ -29,9 +29,7 @@ pub fn request_detached(
 ) -> Result<Option<MemberIndex>, Stop> {
     runner.control().note_joined();
     if let Request::WatchCancel { watch } = &operation.request {
-        let Some(op) = runner.watches.named(watch) else { return Ok(None) };
-        runner.world.close(op);
-        check(runner, operation, &watches::result(&runner.history, op));
+        let op = watches::cancel(runner, watch)?;
         return Ok(Some(runner.history.operations[op.0 as usize].member));
     }
     let Some(via) = someone_for(runner, operation)? else { return Ok(None) };
@@ -71,7 +69,7 @@ fn send_apart(runner: &mut Runner<'_>, requested: PendingRequest, call: Call) {
 
 /// Records the first expectation of an operation that its response does not meet. The script goes
 /// on, since it is at another line by now.
-pub fn check(runner: &mut Runner<'_>, operation: &Operation, ended: &Ended) {
+fn check(runner: &mut Runner<'_>, operation: &Operation, ended: &Ended) {
     runner.execution.has_expectations |= !operation.expect.is_empty();
     let _recorded = operation.expect.iter().try_for_each(|answer| {
         let alarm = if let Answer::Alarm(of) = answer { alarm_entry(runner, of) } else { None };
@@ -79,10 +77,21 @@ pub fn check(runner: &mut Runner<'_>, operation: &Operation, ended: &Ended) {
     });
 }
 
+/// Records that an operation was not sent, if it expects anything of the response. Returns whether
+/// it does.
+pub fn missed(runner: &mut Runner<'_>, operation: &Operation) -> bool {
+    let expects = operation.expect.iter().any(|it| *it != Answer::Any);
+    if expects {
+        let why = "its member was down, or it could have cost the cluster its quorum";
+        runner.unmet("answer", format!("`{operation}` was not sent: {why}"));
+    }
+    expects
+}
+
 /// An alarm with its member's ID, as far as that is known without a request.
 fn alarm_entry(runner: &mut Runner<'_>, of: &AlarmOf) -> Option<AlarmEntry> {
     let member = match &of.member {
-        Some(name) => runner.world.status(runner.cluster.index_of(name).ok()?).identity?,
+        Some(name) => member_id(runner, name)?,
         None => 0,
     };
     Some(AlarmEntry { member, alarm: of.alarm })

@@ -13,13 +13,13 @@ use detsim_language::ast::{Action, Named, Statement};
 use detsim_language::capability::Capability;
 use detsim_language::fault::End;
 use detsim_language::value::{Settings, Value};
-use detsim_record::{Outcome, Time};
+use detsim_record::Time;
 
 use super::actions::act;
-use super::detached::{check, is_changing};
+use super::detached::{is_changing, missed};
 use super::plan::Plan;
 use super::registry::Registry;
-use super::runner::{Ended, Runner};
+use super::runner::Runner;
 use crate::cluster::Source;
 use crate::cluster::member::{Join, Member};
 use crate::faults::injection_of;
@@ -148,10 +148,8 @@ pub fn do_scheduled(runner: &mut Runner<'_>) -> Result<(), Stop> {
                     let why = injection_of(&mut action).why_missed;
                     runner.omissions.leave_out(&given, &format!("did nothing: {why}"));
                     if let Action::Ask(operation) = &action
-                        && !operation.expect.is_empty()
+                        && missed(runner, operation)
                     {
-                        let outcome = Outcome::Fail(format!("no connection: {why}"));
-                        check(runner, operation, &Ended { op: None, outcome });
                         runner.schedule.done.push((given.clone(), given));
                     }
                 }

@@ -8,6 +8,7 @@ use detsim_language::ast::WatchEnd;
 use detsim_record::{Body, Call, Header, History, MemberIndex, OpId, Outcome, Reply, Time};
 
 use super::runner::{Ended, Runner};
+use crate::stop::Stop;
 
 /// The number of the script's first stream. Those of workloads are below it.
 const FIRST_STREAM: u32 = 1 << 30;
@@ -22,9 +23,16 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// The last watch that was opened under this name.
-    pub fn named(&self, name: &str) -> Option<OpId> {
-        self.named.get(name).copied()
+    /// The watch with this name.
+    pub fn named(&self, name: &str) -> Result<OpId, Stop> {
+        let why = "`watch-cancel`, `settle`, `converge` and `check` close watches";
+        let closed = || Stop::Impossible(format!("the watch {name} is not open; {why}"));
+        self.named.get(name).copied().ok_or_else(closed)
+    }
+
+    /// Forgets the names, because all watches are closed. A closed watch must not seem quiet.
+    pub fn forget_names(&mut self) {
+        self.named.clear();
     }
 
     /// When the next watch is closed.
@@ -61,6 +69,14 @@ pub fn open(
     op
 }
 
+/// Cancels a named watch. Like etcd's client, it does not wait for the member.
+pub fn cancel(runner: &mut Runner<'_>, name: &str) -> Result<OpId, Stop> {
+    let op = runner.watches.named(name)?;
+    runner.watches.named.remove(name);
+    runner.world.close(op);
+    Ok(op)
+}
+
 /// Closes the watches whose time is up.
 pub fn close_due(runner: &mut Runner<'_>) {
     while runner.watches.next_end() <= runner.world.now()
@@ -73,13 +89,14 @@ pub fn close_due(runner: &mut Runner<'_>) {
 /// How a watch has fared so far. To a script, it has failed if its member has canceled it or has
 /// never confirmed it, although its stream then ends well.
 pub fn result(history: &History, op: OpId) -> Ended {
-    let messages = history.watched.iter().filter(|it| it.op == op).map(|it| &it.message);
+    let mut messages = history.watched.iter().filter(|it| it.op == op).map(|it| &it.message);
     let canceled = messages.clone().find_map(|message| match message.compact_revision {
         0 => Some(message.cancel_reason.as_str()).filter(|reason| !reason.is_empty()),
         // As etcd's client reports it.
         _ => Some("etcdserver: mvcc: required revision has been compacted"),
     });
-    let outcome = match (canceled, &history.operations[op.0 as usize].outcome, messages.last()) {
+    let outcome = match (canceled, &history.operations[op.0 as usize].outcome, messages.next_back())
+    {
         (Some(reason), ..) => Outcome::Fail(reason.to_owned()),
         (_, None | Some(Outcome::Ok(_)), None) => {
             Outcome::Fail("the watch was not created".to_owned())

@@ -2,7 +2,8 @@
 //! hide errors in later lines.
 //!
 //! A script must declare a name before it uses it. `cluster`, `member`, `app` and `let` declare the
-//! names of hosts. `save` and `backup` declare the names of snapshots, and `watch` those of watches.
+//! names of hosts. `save` and `backup` declare the names of snapshots, and `watch` declares
+//! those of watches.
 
 mod cursor;
 mod repeats;

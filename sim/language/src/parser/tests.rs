@@ -405,6 +405,9 @@ fn expectations_name_codes_fields_and_metrics() {
         "get k; expect vaule=v",
         "test:2:15: no response has a field `vaule`; did you mean `value`?",
     );
+    for wrong in ["quota==2GB", "code!=OK", "metric=\"a{b=~c} = 0\"", "no-metric=\"a{b!=c}\""] {
+        assert!(parse("it", &format!("cluster n1\nstatus; expect {wrong}"), VOCABULARY).is_err());
+    }
     refused("status; expect db-size<big", "test:2:16: `db-size` needs a whole number, found `big`");
 }
 

@@ -111,7 +111,9 @@ const SELECTOR: Word<String> =
 const METRIC: Word<Comparison> = Word(
     "a series, a sign and a number or series, like \"etcd_server_has_leader = 1\"",
     |text| {
-        let (subject, rest) = text.split_once(' ')?;
+        let end = text.find(|it| it == ' ' || it == '{' || SIGN.contains(&it))?;
+        let labels = if text[end..].starts_with('{') { text[end..].find('}')? + 1 } else { 0 };
+        let (subject, rest) = (&text[..end + labels], text[end + labels..].trim_start());
         let (relation, operand) = Relation::split(rest).unwrap_or((Relation::Equal, rest));
         let operand = operand.trim_start();
         let number = operand.parse::<f64>().ok().filter(|it| it.is_finite());
@@ -124,15 +126,17 @@ const METRIC: Word<Comparison> = Word(
     },
 );
 
-/// Reads `name` or `name{label=value,...}`. Quotes around the values are dropped.
+/// Reads `name` or `name{label=value,...}`. Quotes around the values are dropped. Prometheus'
+/// other matchers are refused.
 fn selector(text: &str) -> Option<String> {
-    let text = text.replace('"', "");
+    let text = text.replace('"', "").replace(", ", ",");
     let (name, labels) = text.split_once('{').unwrap_or((&text, "}"));
     let is_name = |it: &str| {
         it.starts_with(|first: char| first.is_ascii_alphabetic())
             && it.chars().all(|it| it.is_ascii_alphanumeric() || "_:".contains(it))
     };
-    let is_label = |it: &str| it.split_once('=').is_some_and(|(name, _)| is_name(name));
+    let is_label =
+        |it: &str| it.split_once('=').is_some_and(|it| is_name(it.0) && !it.1.starts_with('~'));
     let is_valid = is_name(name) && labels.strip_suffix('}')?.split_terminator(',').all(is_label);
     (is_valid && !text.contains(' ')).then_some(text)
 }
@@ -143,7 +147,8 @@ const NOT_FIELDS: [&str; 7] = ["value", "count", "keys", "events", "revision", "
 /// A comparison of a field: `db-size<1MB`, `kvs.0.version=2` or `version != "3.5.0"`.
 const FIELD: Custom<Comparison> = custom(field, |it| {
     let sign = word_for(&Relation::SIGNS, &it.relation);
-    format!(" {}{sign}{}", it.subject, TEXT.text(&it.operand))
+    let operand = if it.operand.starts_with(SIGN) { QUOTED } else { TEXT };
+    format!(" {}{sign}{}", it.subject, operand.text(&it.operand))
 });
 
 fn field(parser: &mut Parser) -> Parsed<Comparison> {
@@ -158,8 +163,11 @@ fn field(parser: &mut Parser) -> Parsed<Comparison> {
     let unknown = subject.split('.').enumerate().find(|it| !is_known(it));
     if *relation == Relation::Equal && NOT_FIELDS.contains(&subject.as_str()) {
         return Err(Failure::Mismatch);
+    } else if subject == "code" && *relation != Relation::Equal {
+        return invalid(column, "`code` takes only `=`");
     } else if let Some((_, part)) = unknown {
-        let others = ["code", "metric", "no-metric", "cluster-version", "nospace", "corrupt"];
+        let others =
+            ["code", "metric", "no-metric", "cluster-version", "nospace", "corrupt", "quota"];
         let meant = did_you_mean(part, others.into_iter().chain(names()));
         return invalid(column, format!("no response has a field `{part}`{meant}"));
     } else if relation.is_order() && integer(operand).is_none() {
@@ -183,7 +191,9 @@ fn comparison<'a>(tokens: impl Iterator<Item = &'a TokenKind>) -> Option<(Compar
         text += &word;
         let Some((subject, rest)) = text.find(SIGN).map(|at| text.split_at(at)) else { continue };
         let (relation, operand) = Relation::split(rest)?;
-        if is_quoted || !operand.is_empty() {
+        if operand.starts_with(SIGN) && !is_quoted {
+            return None;
+        } else if is_quoted || !operand.is_empty() {
             let (subject, operand) = (kebab_case(subject), operand.to_owned());
             return Some((Comparison { subject, relation, operand }, index + 1));
         }

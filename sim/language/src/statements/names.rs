@@ -44,7 +44,10 @@ pub const MEMBER: Custom<String> =
 pub const SAVED: Custom<String> = name(|it| it.word_of("a saved snapshot", &it.backups.clone()));
 pub const NEW_SNAPSHOT: Word<String> = plain("a name for the snapshot");
 /// The name of a watch that an earlier line has opened.
-pub const WATCH: Custom<String> = name(|it| it.word_of("an open watch", &it.watches.clone()));
+pub const WATCH: Custom<String> = name(|parser| match parser.watches.clone() {
+    none if none.is_empty() => invalid(parser.column(), "open a watch first: `watch k as=w`"),
+    names => parser.word_of("an open watch", &names),
+});
 pub const NEW_WATCH: Custom<String> = name(|parser| {
     let name = plain::<String>("a name for the watch").parse(parser)?;
     parser.watches.extend((!parser.watches.contains(&name)).then(|| name.clone()));

@@ -31,7 +31,7 @@ syntax! {
 
     "watch k prefix for=5s" or "subscribe": "watches the keys with a prefix for five seconds"
     "watch k rev=2 for=1s; expect events=\"put k v, delete k\"": "checks the events of a watch"
-    "watch k as=w stream=s": "opens the watch `w` on the stream `s`, and goes on with the script"
+    "watch k stream=s as=w": "opens the watch `w` on the stream `s`, and goes on with the script"
     Request::Watch { key, extent, revision, prev_kv, progress, stream, end } = ["watch" {key: KEY}
         {extent: EXTENT} {revision: Opt(REV)} {prev_kv: Switch("prev-kv")} {progress: PROGRESS}
         {stream: Opt(Set("stream", TEXT))} {end: WATCH_END}];
@@ -272,7 +272,11 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
         return invalid(column, "`via=` and `timeout=` belong in the line that opens the watch");
     }
     parser.would_take("`via=`, `timeout=`", [VIA.0, TIMEOUT.0]);
-    Ok(Operation { request, via, timeout, expect: ANSWERS.parse(parser)? })
+    let (column, expect) = (parser.column(), ANSWERS.parse(parser)?);
+    if matches!(request, Request::WatchCancel { .. }) && !expect.is_empty() {
+        return invalid(column, "`watch-cancel` awaits no answer: put `watch-events` above it");
+    }
+    Ok(Operation { request, via, timeout, expect })
 }
 
 /// Takes a setting from anywhere before the semicolon, even from inside a transaction.

@@ -162,8 +162,8 @@ impl Lines {
         self.free().into_iter().filter(|line| !frame.contains(line)).collect()
     }
 
-    /// Candidates that keep only their `check` lines after a `run`, `settle` or `converge`; shortest
-    /// first.
+    /// Candidates that keep only their `check` lines after a `run`, `settle` or `converge`;
+    /// shortest first.
     pub fn without_ends(&self) -> Vec<Lines> {
         let ends = ["run", "settle", "converge"].into_iter().flat_map(|word| self.beginning(word));
         let without = |end: usize| {

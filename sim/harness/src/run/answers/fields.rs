@@ -3,12 +3,19 @@
 use detsim_language::response::{Comparison, ends_with_words, integer};
 use detsim_language::value::quoted_if_needed;
 
+use crate::world::FieldValue;
+
 /// How many paths a message lists.
 const SHOWN: usize = 24;
 
 /// Compares the field that has the subject as its path, or else the only one whose path ends with
-/// it. The error says what was found.
-pub fn compare(comparison: &Comparison, fields: &[(String, String)]) -> Result<(), String> {
+/// it. `member_id` is the ID of the member that the operand names, if it names one. The error says
+/// what was found.
+pub fn compare(
+    comparison: &Comparison,
+    member_id: Option<u64>,
+    fields: &[(String, FieldValue)],
+) -> Result<(), String> {
     let Comparison { subject, relation, operand } = comparison;
     let mut named = Vec::from_iter(fields.iter().filter(|it| ends_with_words(&it.0, subject)));
     if named.iter().any(|it| it.0 == *subject) {
@@ -20,14 +27,28 @@ pub fn compare(comparison: &Comparison, fields: &[(String, String)]) -> Result<(
         [] => return Err(format!("no such field among {}", paths(fields.iter()))),
         _ => return Err(format!("several such fields: {}", paths(named.into_iter()))),
     };
-    let holds = match (value.parse::<i128>(), integer(operand)) {
-        (Ok(value), Some(operand)) => relation.admits(value.cmp(&operand)),
-        _ => !relation.is_order() && relation.admits(value.cmp(operand)),
+    let ordering = match value {
+        FieldValue::Number(value) => {
+            integer(operand).or(member_id.map(i128::from)).map(|operand| value.cmp(&operand))
+        }
+        FieldValue::OneOf(_, all) if !all.contains(operand) => None,
+        FieldValue::OneOf(value, _) | FieldValue::Text(value) => {
+            (!relation.is_order()).then(|| value.cmp(operand))
+        }
     };
-    if holds { Ok(()) } else { Err(format!("{path}={}", quoted_if_needed(value))) }
+    let (shown, kind) = match value {
+        FieldValue::Number(value) => (value.to_string(), "a whole number".to_owned()),
+        FieldValue::Text(value) => (quoted_if_needed(value), "text".to_owned()),
+        FieldValue::OneOf(value, all) => (value.clone(), format!("one of {}", all.join(", "))),
+    };
+    match ordering {
+        Some(ordering) if relation.admits(ordering) => Ok(()),
+        Some(_) => Err(format!("{path}={shown}")),
+        None => Err(format!("{path}={shown}, which is {kind} and cannot be compared like this")),
+    }
 }
 
-fn paths<'a>(fields: impl ExactSizeIterator<Item = &'a (String, String)>) -> String {
+fn paths<'a>(fields: impl ExactSizeIterator<Item = &'a (String, FieldValue)>) -> String {
     let more = if fields.len() > SHOWN { ", ..." } else { "" };
     Vec::from_iter(fields.take(SHOWN).map(|it| it.0.as_str())).join(", ") + more
 }
@@ -39,11 +60,14 @@ mod tests {
     use super::*;
 
     fn check(subject: &str, relation: Relation, operand: &str) -> Result<(), String> {
-        let fields = [("header.raft-term", "2"), ("raft-term", "10"), ("db-size-quota", "2048")];
-        let fields = fields.into_iter().chain([("version", "3.6.0"), ("storage-version", "")]);
-        let fields = Vec::from_iter(fields.map(|it| (it.0.to_owned(), it.1.to_owned())));
+        let numbers = [("header.raft-term", 2), ("raft-term", 10), ("db-size-quota", 2048)];
+        let texts = [("version", "3.6.0"), ("storage-version", ""), ("value", "1024")];
+        let flag = FieldValue::OneOf("true".into(), vec!["false".into(), "true".into()]);
+        let numbers = numbers.map(|it| (it.0, FieldValue::Number(it.1))).into_iter();
+        let all = numbers.chain(texts.map(|it| (it.0, FieldValue::Text(it.1.to_owned()))));
+        let fields = Vec::from_iter(all.chain([("more", flag)]).map(|it| (it.0.to_owned(), it.1)));
         let (subject, operand) = (subject.to_owned(), operand.to_owned());
-        compare(&Comparison { subject, relation, operand }, &fields)
+        compare(&Comparison { subject, relation, operand }, None, &fields)
     }
 
     #[test]
@@ -51,9 +75,18 @@ mod tests {
         assert_eq!(check("quota", Equal, "2KB"), Ok(()));
         assert_eq!(check("raft-term", Greater, "9"), Ok(()));
         assert_eq!(check("version", NotEqual, "3.6.0").unwrap_err(), "version=3.6.0");
-        assert_eq!(check("version", Less, "4").unwrap_err(), "version=3.6.0");
         let several = "several such fields: header.raft-term, raft-term";
         assert_eq!(check("term", AtLeast, "0").unwrap_err(), several);
         assert!(check("leader", NotEqual, "0").unwrap_err().starts_with("no such field among h"));
+    }
+
+    #[test]
+    fn an_operand_of_another_type_is_neither_equal_nor_unequal() {
+        for (subject, relation, operand) in
+            [("quota", NotEqual, "2GiB"), ("more", NotEqual, "flase"), ("version", Less, "4")]
+        {
+            assert!(check(subject, relation, operand).unwrap_err().ends_with("like this"));
+        }
+        assert_eq!(check("value", Equal, "1KB").unwrap_err(), "value=1024");
     }
 }

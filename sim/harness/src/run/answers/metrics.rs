@@ -62,7 +62,10 @@ pub fn compare(comparison: &Comparison, page: &str) -> Result<(), String> {
 
 /// Requires that a selector selects no series.
 pub fn absent(selector: &str, page: &str) -> Result<(), String> {
-    match select(selector, page)?.map_or(0, |it| it.len()) {
+    // A histogram has no series under its own name.
+    let (name, labels) = selector.split_at(selector.find('{').unwrap_or(selector.len()));
+    let count = |selector: &str| Ok::<_, String>(select(selector, page)?.map_or(0, |it| it.len()));
+    match count(selector)? + count(&format!("{name}_count{labels}"))? {
         0 => Ok(()),
         count => Err(format!("{count} such series")),
     }
@@ -75,7 +78,8 @@ mod tests {
     use super::*;
 
     const PAGE: &str = "# TYPE calls counter\ncalls{code=\"OK\",method=\"Put\"} 4\n\
-                        calls{code=\"OK\",method=\"Txn\"} 1\ncalls_seconds_sum 2.5e-01\n";
+                        calls{code=\"OK\",method=\"Txn\"} 1\ncalls_seconds_sum 2.5e-01\n\
+                        calls_seconds_count 5\n";
 
     fn check(subject: &str, relation: Relation, operand: &str) -> Result<(), String> {
         let (subject, operand) = (subject.to_owned(), operand.to_owned());
@@ -97,6 +101,7 @@ mod tests {
         assert_eq!(check("calls{cod=OK}", Equal, "0").unwrap_err(), "no label cod in calls");
         assert_eq!(absent("calls{code=Unavailable}", PAGE), Ok(()));
         assert_eq!(absent("calls", PAGE).unwrap_err(), "2 such series");
+        assert_eq!(absent("calls_seconds", PAGE).unwrap_err(), "1 such series");
         assert!(absent("calls", "ok").is_err());
     }
 }

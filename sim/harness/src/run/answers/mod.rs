@@ -32,6 +32,10 @@ pub fn require(
     (answer, alarm): (&Answer, Option<AlarmEntry>),
     Ended { op, outcome }: &Ended,
 ) -> Result<(), Stop> {
+    let member_id = match answer {
+        Answer::Field(comparison) => member_id(runner, &comparison.operand),
+        _ => None,
+    };
     let raw = || op.map(|op| runner.world.response(op)).unwrap_or_default();
     let is_watch =
         |op: &OpId| matches!(runner.history.operations[op.0 as usize].call, Call::Watch(_));
@@ -39,7 +43,7 @@ pub fn require(
         (Answer::Code(code), ..) if raw().code == Some(code) => Ok(()),
         (Answer::Field(comparison), _, Some(_))
         | (Answer::Field(comparison), Outcome::Ok(_), _) => {
-            fields::compare(comparison, &raw().fields)
+            fields::compare(comparison, member_id, &raw().fields)
         }
         (Answer::Metric(comparison), Outcome::Ok(_), _) => {
             metrics::compare(comparison, &raw().page)
@@ -62,6 +66,11 @@ pub fn require(
     let what = format!("`{operation}`: expected {answer}, found {found}{code}{}", hint(&found));
     let shown = op.map(|op| (op, runner.world.now()));
     Err(runner.observe_in(Observed::Unmet("answer".to_owned()), what, shown))
+}
+
+/// The ID of the member with this name, as far as it is known without a request.
+pub fn member_id(runner: &mut Runner<'_>, name: &str) -> Option<u64> {
+    runner.world.status(runner.cluster.index_of(name).ok()?).identity
 }
 
 /// The events that a watch has received.
@@ -105,6 +114,7 @@ fn compare_events(answer: &Answer, received: &[String], outcome: &Outcome) -> Re
         Answer::Events(expected) => received == expected,
         Answer::None => received.is_empty(),
         Answer::Count(count) => received.len() as i64 == *count,
+        Answer::Value(_) | Answer::Keys(_) => false,
         _ => return compare(answer, None, outcome),
     };
     match outcome {

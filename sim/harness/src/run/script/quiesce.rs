@@ -34,6 +34,7 @@ pub fn settle(runner: &mut Runner<'_>) -> Result<(), Stop> {
     runner.begin_settling();
     stop_apps(runner)?;
     runner.pass_until(Time::NEVER, &mut |runner| runner.watches.next_end() == Time::NEVER)?;
+    runner.watches.forget_names();
     // The world guarantees that every operation completes by its timeout.
     let until =
         runner.world.now().after(runner.traffic.longest_timeout() + Duration::from_secs(60));

@@ -22,9 +22,13 @@ const NOT_CAPABLE: &str = "etcdserver: not capable";
 /// Performs an operation and checks its response. Returns it with targets resolved.
 pub fn perform_scripted(runner: &mut Runner<'_>, operation: &Operation) -> Result<Operation, Stop> {
     runner.execution.has_expectations = true;
-    if let Request::WatchEvents { watch, .. } | Request::WatchCancel { watch } = &operation.request
-    {
-        let (via, ended) = revisit_watch(runner, watch, operation)?;
+    if let Request::WatchCancel { watch } = &operation.request {
+        return watches::cancel(runner, watch).map(|_| operation.clone());
+    } else if let Request::WatchEvents { watch, lasts } = &operation.request {
+        let op = runner.watches.named(watch)?;
+        runner.pass(*lasts)?;
+        let via = runner.history.operations[op.0 as usize].member;
+        let ended = watches::result(&runner.history, op);
         return check(runner, via, operation, &ended).map(|()| operation.clone());
     }
     let via = match (&operation.via, &operation.request) {
@@ -174,23 +178,6 @@ fn watch(
         })?;
     }
     Ok(watches::result(&runner.history, op))
-}
-
-/// Performs `watch-events` or `watch-cancel`. Returns the watch's member and its result so far.
-fn revisit_watch(
-    runner: &mut Runner<'_>,
-    name: &str,
-    operation: &Operation,
-) -> Result<(MemberIndex, Ended), Stop> {
-    let never = || Stop::Impossible(format!("the watch {name} was never opened"));
-    let op = runner.watches.named(name).ok_or_else(never)?;
-    if let Request::WatchEvents { lasts, .. } = operation.request {
-        runner.pass(lasts)?;
-    } else {
-        runner.world.close(op);
-        runner.await_end(op, Duration::ZERO)?;
-    }
-    Ok((runner.history.operations[op.0 as usize].member, watches::result(&runner.history, op)))
 }
 
 /// The call for a request, or the result of its failed lookup.

@@ -9,8 +9,9 @@ use super::items::{Item, items};
 use super::*;
 use crate::check::script::Script;
 
-/// The number of healthy histories checked, and of defective ones. `DETSIM_HISTORIES` overrides it.
-const HISTORIES: u64 = 100_000;
+/// The number of healthy histories checked, and of defective ones. `DETSIM_HISTORIES` overrides it:
+/// a full CI run checks 100,000.
+const HISTORIES: u64 = 20_000;
 /// Steps after which the exhaustive search gives up.
 const EXHAUSTIVE_STEPS: u64 = 50_000;
 

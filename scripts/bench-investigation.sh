@@ -6,7 +6,8 @@
 # Gives each plan in tests/fixtures/failures to each build of detsim in turn, on one core. Prints a
 # row for each: the CPU seconds of detsim and its servers, and the result. That is the number of
 # lines after `shrink`, and the verdict of `explain --certainty`. A row that has used up BUDGET,
-# such as `240s`, is only a lower bound. $PLANS selects other plans, named RELEASE-ANYTHING.plan.
+# such as `240s`, is only a lower bound. $PLANS selects other plans, named RELEASE-ANYTHING.plan,
+# and $CORE another core.
 #
 # The plans are the first five failures of two sweeps with `--reproduce all --accept none`. Do not
 # tune on them.
@@ -26,9 +27,9 @@ trap 'rm -rf "$work"' EXIT
 measure() {
     local detsim=(taskset -c "${CORE:-0}" "$1")
     if [ "$job" = shrink ]; then
-        "${detsim[@]}" shrink "${@:2}" --budget "$budget" --out "$work/small" >/dev/null &&
-            echo "$(grep -cv '^#' "$work/small") lines$(sed -n 's/^# .*\( ran out of time\).*/,\1/p' \
-                "$work/small")"
+        "${detsim[@]}" shrink "${@:2}" --budget "$budget" --out "$work/small" >/dev/null || return
+        echo -n "$(grep -cv '^#' "$work/small") lines"
+        ! grep -q '^#.* ran out of time' "$work/small" || echo ", ran out of time"
     else
         "${detsim[@]}" explain "${@:2}" --certainty="$budget" --out "$work/page.html" |
             tr -s ' \n' ' '

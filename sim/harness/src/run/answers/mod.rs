@@ -39,10 +39,15 @@ pub fn require(
     let raw = || op.map(|op| runner.world.response(op)).unwrap_or_default();
     let is_watch =
         |op: &OpId| matches!(runner.history.operations[op.0 as usize].call, Call::Watch(_));
+    // A broken watch has fields too, but it must not pass for a quiet one.
+    let may_fail = operation.expect.iter().any(|it| {
+        matches!(it, Answer::Fail(_) | Answer::Unknown(_) | Answer::Error(_) | Answer::Any)
+    });
     let compared = match (answer, outcome, op.filter(is_watch)) {
         (Answer::Code(code), ..) if raw().code == Some(code) => Ok(()),
-        (Answer::Field(comparison), _, Some(_))
-        | (Answer::Field(comparison), Outcome::Ok(_), _) => {
+        (Answer::Field(comparison), _, watch)
+            if matches!(outcome, Outcome::Ok(_)) || watch.is_some() && may_fail =>
+        {
             fields::compare(comparison, member_id, &raw().fields)
         }
         (Answer::Metric(comparison), Outcome::Ok(_), _) => {

@@ -6,12 +6,11 @@
 
 pub mod drill;
 pub mod junit;
+pub mod measured;
 pub mod nights;
 pub mod obligations;
 pub mod page;
 mod render;
-pub mod servers;
-pub mod sizing;
 pub mod story;
 pub mod summary;
 pub mod sweep;

@@ -12,7 +12,7 @@
 
 use std::convert::Infallible;
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::{fmt, io};
 
 use bytes::Bytes;
@@ -49,6 +49,8 @@ pub enum ReadError {
 pub struct StoredRow {
     len: u32,
     checksum: u32,
+    /// Who is told when the row is dropped, and the row's index there.
+    owner: OnceLock<(Weak<dyn RowOwner>, u32)>,
     place: Mutex<Place>,
 }
 
@@ -64,6 +66,22 @@ struct Place {
     /// The row in memory, for as long as its home, a pin or a response holds it.
     copy: Weak<Bytes>,
     pins: u32,
+}
+
+/// Hands out rows, and remembers them for as long as they are in use.
+pub trait RowOwner: Send + Sync {
+    /// The row with this index has been dropped.
+    fn forget(&self, index: usize);
+}
+
+impl Drop for StoredRow {
+    fn drop(&mut self) {
+        if let Some((owner, index)) = self.owner.get()
+            && let Some(owner) = owner.upgrade()
+        {
+            owner.forget(*index as usize);
+        }
+    }
 }
 
 enum Home {
@@ -107,9 +125,27 @@ impl StoredRow {
     /// A row that is in memory.
     pub fn new(row: Bytes) -> Arc<StoredRow> {
         let len = u32::try_from(row.len()).expect("a row is shorter than 2 GiB");
-        let checksum = crc32c::crc32c(&row);
-        let place = Place { home: Home::Memory(Arc::new(row)), copy: Weak::new(), pins: 0 };
-        Arc::new(StoredRow { len, checksum, place: Mutex::new(place) })
+        StoredRow::at_home(len, crc32c::crc32c(&row), Home::Memory(Arc::new(row)))
+    }
+
+    /// A row of this length and CRC-32C at an offset of a file.
+    pub fn in_file(len: u32, checksum: u32, file: &RowFile, offset: u64) -> Arc<StoredRow> {
+        StoredRow::at_home(len, checksum, Home::File(Arc::clone(file), offset))
+    }
+
+    fn at_home(len: u32, checksum: u32, home: Home) -> Arc<StoredRow> {
+        let place = Place { home, copy: Weak::new(), pins: 0 };
+        Arc::new(StoredRow { len, checksum, owner: OnceLock::new(), place: Mutex::new(place) })
+    }
+
+    /// Has an owner told when the row is dropped. A row has at most one.
+    pub fn belongs_to(&self, owner: Weak<dyn RowOwner>, index: usize) {
+        assert!(self.owner.set((owner, index as u32)).is_ok(), "a row is archived once");
+    }
+
+    /// The CRC-32C of its bytes.
+    pub fn checksum(&self) -> u32 {
+        self.checksum
     }
 
     /// Its length in bytes.

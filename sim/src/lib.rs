@@ -40,5 +40,6 @@ pub use detsim_language::{self as language, capability, fault};
 #[cfg(feature = "allocator")]
 pub use detsim_loop::allocator;
 pub use detsim_loop::{self as loop_world, bench, loop_world};
+pub use detsim_measure as measure;
 pub use detsim_record as record;
 pub use detsim_search::{certainty, shrink, swarm};

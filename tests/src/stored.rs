@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use detcd::api::ApiError;
+use detcd::config::Archiving;
 use detcd::lease::{Lessor, LessorConfig};
 use detcd::mvcc::{Counting, Store, View};
 use detcd::proto::etcdserverpb as pb;
+use detcd::proto::mvccpb::KeyValue;
 use detcd::storage::backend::{BoltEngine, Database};
+use detcd::stored::Pins;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
@@ -27,6 +30,7 @@ struct Run {
     twin: Store,
     lessor: Lessor,
     random: ChaCha8Rng,
+    archiving: Option<Archiving>,
 }
 
 fn all_keys() -> pb::RangeRequest {
@@ -37,8 +41,26 @@ fn list(view: &View) -> Result<pb::RangeResponse, ApiError> {
     view.range(&all_keys(), Counting::Range)
 }
 
+/// All that a view can tell of the past: every fifth revision's keys, and every change.
+fn past(view: &View) -> Vec<KeyValue> {
+    let revisions = (view.compact_revision().max(1)..=view.revision()).step_by(5);
+    let lists = revisions.flat_map(|revision| {
+        view.range(&pb::RangeRequest { revision, ..all_keys() }, Counting::Range).unwrap().kvs
+    });
+    let changes = view.events(0).map(|change| {
+        let rows = Vec::from_iter(change.stored_row().cloned());
+        let _pins = Pins::load(&rows).unwrap();
+        change.kv()
+    });
+    lists.chain(changes).collect()
+}
+
 impl Run {
     fn new(name: &str, page_bytes: u32) -> Run {
+        Run::archiving(name, page_bytes, None)
+    }
+
+    fn archiving(name: &str, page_bytes: u32, archiving: Option<Archiving>) -> Run {
         let folder = Folder::new(&format!("stored-{name}-{page_bytes}"));
         let engine = BoltEngine::new(options(page_bytes));
         engine.create(&folder.disk(), PATH).unwrap();
@@ -46,13 +68,13 @@ impl Run {
         let config = LessorConfig { ttl_seconds_min: 1, retry: Duration::ZERO, checkpoint: false };
         let (store, twin, lessor) = (Store::new(), Store::new(), Lessor::new(config));
         let random = ChaCha8Rng::seed_from_u64(page_bytes.into());
-        let mut run = Run { folder, engine, database, store, twin, lessor, random };
+        let mut run = Run { folder, engine, database, store, twin, lessor, random, archiving };
         run.load();
         run
     }
 
     fn load(&mut self) {
-        let empty = Store::new().storing_above(RESIDENT_BYTES_MAX);
+        let empty = Store::new().storing_above(RESIDENT_BYTES_MAX).archiving(self.archiving);
         let image = self.database.image().unwrap();
         self.store = Store::restore(empty, &image, &mut self.lessor).unwrap();
         self.store.note_written();
@@ -60,6 +82,7 @@ impl Run {
 
     fn commit(&mut self) {
         self.database.commit(self.store.take_changes()).unwrap();
+        self.store.release_archived();
     }
 
     fn put(&mut self, key: u32, len: u32) {
@@ -78,9 +101,21 @@ impl Run {
         self.commit();
     }
 
-    fn compact(&mut self) {
+    fn delete(&mut self, key: u32) {
+        let delete = pb::DeleteRangeRequest { key: format!("k{key}").into(), ..Default::default() };
         for store in [&mut self.store, &mut self.twin] {
-            store.compact(store.revision()).unwrap();
+            store.delete_range(&delete, &mut self.lessor).unwrap();
+        }
+    }
+
+    fn compact(&mut self) {
+        self.compact_but(0);
+    }
+
+    /// Compacts all but so many revisions.
+    fn compact_but(&mut self, kept: i64) {
+        for store in [&mut self.store, &mut self.twin] {
+            store.compact(store.revision() - kept).unwrap();
             assert!(store.compact_slice(u64::MAX).1);
         }
         self.commit();
@@ -187,4 +222,59 @@ fn a_value_that_was_changed_in_the_file_is_not_served() {
     assert_eq!(list(&view), Err(ApiError::Stopped));
     let failure = view.read_failure().unwrap();
     assert!(failure.starts_with("revision 2: the row at offset"), "{failure}");
+}
+
+#[test]
+fn the_archive_has_every_revision_through_compactions_defragmentations_and_loads() {
+    for page_bytes in [512, 4_096, 65_536] {
+        let mut run = Run::archiving("archive", page_bytes, Some(Archiving::TINY));
+        let mut older = None;
+        for round in 1..=30 {
+            run.delete(round);
+            run.write(20);
+            if round % 4 == 0 {
+                older = Some((run.store.view(), past(&run.twin.view())));
+                run.compact_but(i64::from(round % 17));
+            }
+            if round % 7 == 0 {
+                run.defragment();
+                if round % 2 == 0 {
+                    older = None;
+                    run.load();
+                }
+            }
+            run.check();
+            assert!(past(&run.store.view()) == past(&run.twin.view()), "round {round}");
+            assert!(older.iter().all(|(view, seen)| past(view) == *seen), "round {round}");
+        }
+    }
+}
+
+#[test]
+fn superseded_small_values_leave_memory_and_current_ones_stay() {
+    let mut run = Run::archiving("superseded", 512, Some(Archiving::TINY));
+    (0..40).for_each(|at| run.put(at % 4, 50));
+    let is_in_file = |run: &Run| run.store.kv_at(b"k0", 2).unwrap().stored_row().is_some();
+    assert!(!is_in_file(&run), "it is not committed");
+    run.commit();
+    assert!(is_in_file(&run) && !run.reads_file());
+    run.load();
+    assert!(is_in_file(&run) && !run.reads_file());
+    let old = pb::RangeRequest { revision: 2, ..all_keys() };
+    let _pins = run.store.pin_range(&old);
+    assert_eq!(run.store.range(&old), run.twin.range(&old));
+}
+
+#[test]
+fn compacted_archives_give_their_pages_back() {
+    let mut run = Run::archiving("reuse", 4_096, Some(Archiving::TINY));
+    let mut churn = || {
+        for _ in 0..10 {
+            run.write(100);
+            run.compact_but(7);
+        }
+        run.database.size().total_bytes
+    };
+    let sizes = [churn(), churn(), churn(), churn()];
+    assert!(sizes[3] < sizes[0] * 3 / 2, "{sizes:?}");
 }

@@ -158,5 +158,5 @@ fn plot(label: &str, nights: &[&Night], series: &[(&str, Vec<u64>)]) -> Markup {
     let x_labels = nights.iter().enumerate().map(|(at, night)| (x(at), night.number.to_string()));
     let y_labels = vec![(0.0, "0".to_owned()), (1.0, most.to_string())];
     let lines = series.iter().map(line).collect();
-    Plot { label, x_labels: x_labels.collect(), y_labels, lines, marked: None }.svg()
+    Plot { label, x_labels: x_labels.collect(), y_labels, lines, ..Plot::default() }.svg()
 }

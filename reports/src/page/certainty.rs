@@ -54,6 +54,7 @@ fn plot(found: &Certainty) -> Markup {
             .to_vec(),
         lines: vec![Line { name: String::new(), points: points.collect() }],
         marked: found.decided.map(|(from, to)| (position(from), position(to))),
+        events: Vec::new(),
     }
     .svg()
 }

@@ -22,6 +22,8 @@ pub struct Plot<'a> {
     pub lines: Vec<Line>,
     /// A highlighted range of the horizontal axis.
     pub marked: Option<(f64, f64)>,
+    /// Moments on the horizontal axis, each with a label.
+    pub events: Vec<(f64, String)>,
 }
 
 /// One line.
@@ -51,6 +53,10 @@ impl Plot<'_> {
             let half = label.chars().count() as f64 * CHARACTER.0 / 2.0;
             (x(*position).min(SIZE.0 - half), half + 3.0, label)
         });
+        let events = self.events.iter().map(|(position, label)| {
+            let half = label.chars().count() as f64 * CHARACTER.0 / 2.0;
+            ((x(*position) + half).min(SIZE.0 - half), half, label)
+        });
         let y_labels = self.y_labels.iter().map(|(at, label)| (y(*at), CHARACTER.1 / 2.0, label));
         html! {
             div.scrolls {
@@ -64,7 +70,11 @@ impl Plot<'_> {
                         rect.marked x=(short(x(from))) y=(TOP) height=(y(0.0) - TOP)
                             width=(short((x(to) - x(from)).max(2.0))) {}
                     }
+                    @for (at, label) in &self.events {
+                        line.event x1=(short(x(*at))) x2=(short(x(*at))) y1=(TOP) y2=(y(0.0)) { title { (label) } }
+                    }
                     @for (number, line) in self.lines.iter().enumerate() { (line.svg(number)) }
+                    @for (x, label) in spaced(events) { text.event x=(short(x)) y=(TOP + 10.0) { (label) } }
                     @for (x, label) in spaced(x_labels) {
                         text x=(short(x)) y=(SIZE.1 - 4.0) { (label) }
                     }
@@ -175,6 +185,7 @@ mod tests {
                 points: vec![point(0.0, 0.0, ""), point(1.0, 7.0, "all")],
             }],
             marked: Some((0.5, 0.5)),
+            events: Vec::new(),
         };
         let svg = plot.svg().into_string();
         assert!(svg.contains("points=\"52.0,148.0 992.0,8.0\""), "{svg}");

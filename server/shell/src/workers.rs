@@ -4,7 +4,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, Builder};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use detcd::config::Config;
 use detcd::config::flags::Tracing;
 use detcd::driver::disk::{DatabaseDone, DatabaseJob, LogDone, LogJob};
 use detcd::driver::open::{self, OpenError, OpenSettings};
+use detcd::driver::turns::Turns;
 use detcd::member::DiskImage;
 use detcd::member::bootstrap::Resolution;
 use detcd::member::work::{Work, WorkDone, WorkQueue};
@@ -23,6 +24,7 @@ use detcd::storage::bolt::BoltOptions;
 use detcd::storage::wal::WalSettings;
 use detcd::version::Version;
 use detcd_tls::Lookup;
+use detcd_wire::ids;
 use mio::Waker;
 
 use crate::allocator;
@@ -108,12 +110,20 @@ enum LogTask {
     Close,
 }
 
+/// The slow work of one queue.
+type Waiting = Arc<Mutex<Turns<Box<Work>>>>;
+
+fn lock(waiting: &Waiting) -> MutexGuard<'_, Turns<Box<Work>>> {
+    waiting.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Channels to the worker threads.
 #[derive(Debug)]
 pub struct Workers {
     log: Sender<LogTask>,
     database: Sender<DatabaseJob>,
-    tasks: Vec<(WorkQueue, Sender<Box<Work>>)>,
+    /// Each queue, with a channel that has one message for each of its items.
+    tasks: Vec<(WorkQueue, Waiting, Sender<()>)>,
     traces: Sender<Bytes>,
 }
 
@@ -133,12 +143,12 @@ impl Workers {
         })?;
         let mut tasks = Vec::new();
         for (queue, name, threads) in HELPERS {
-            let (sender, waiting) = unbounded();
+            let (waiting, (sender, arrivals)) = (Waiting::default(), unbounded());
             for _ in 0..threads {
-                let (waiting, own) = (waiting.clone(), mailbox.clone());
-                spawn(name, move || help(&waiting, &own))?;
+                let (waiting, arrivals, own) = (waiting.clone(), arrivals.clone(), mailbox.clone());
+                spawn(name, move || help(&waiting, &arrivals, &own))?;
             }
-            tasks.push((queue, sender));
+            tasks.push((queue, waiting, sender));
         }
         Ok(Workers { log, database, tasks, traces })
     }
@@ -158,10 +168,12 @@ impl Workers {
         let _ = self.database.send(job);
     }
 
-    /// Runs work on a thread of its queue.
+    /// Runs work on a thread of its queue, when its client's connection has its turn.
     pub fn work(&self, work: Box<Work>) {
-        let found = self.tasks.iter().find(|(queue, _)| *queue == work.queue);
-        let _ = found.expect("every queue has threads").1.send(work);
+        let found = self.tasks.iter().find(|(queue, ..)| *queue == work.queue);
+        let (_, waiting, arrivals) = found.expect("every queue has threads");
+        lock(waiting).push(work.call.map(|call| ids::split(call).0), work.weight, work);
+        let _ = arrivals.send(());
     }
 
     /// Queues spans for the trace collector, or drops them if the queue is full.
@@ -284,8 +296,9 @@ fn run_log(mut log: LogStore, mailbox: &Mailbox, tasks: &Receiver<LogTask>) {
     }
 }
 
-fn help(waiting: &Receiver<Box<Work>>, mailbox: &Mailbox) {
-    while let Some(work) = next_task(waiting) {
+fn help(waiting: &Waiting, arrivals: &Receiver<()>, mailbox: &Mailbox) {
+    while next_task(arrivals).is_some() {
+        let work = lock(waiting).pop().expect("work is queued before it is announced");
         mailbox.send(Message::Work(work.run()));
     }
 }

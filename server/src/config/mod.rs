@@ -17,9 +17,26 @@ pub use self::v2::V2DataPolicy;
 use crate::planted::Planted;
 pub use crate::version::CompatVersion;
 
-/// The default of `Config::resident_value_bytes_max`. Up to here, a value in memory takes about as
-/// much as etcd needs to index it.
+/// The default of `Config::resident_value_bytes_max`. Up to here, a key's current value takes about
+/// as much memory as etcd needs to index the key.
 pub const RESIDENT_VALUE_BYTES_MAX: usize = 512;
+
+/// Which changes of the store's history are archived, so that their values leave memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Archiving {
+    /// So many of the latest changes stay whole, for watchers that are a little behind. At most as
+    /// many as in `DEFAULT`.
+    pub recent_changes: usize,
+    /// So many changes are archived together.
+    pub segment_changes: usize,
+}
+
+impl Archiving {
+    /// That of a `detcd` process.
+    pub const DEFAULT: Archiving = Archiving { recent_changes: 4_096, segment_changes: 128 };
+    /// So small that short tests reach the archive.
+    pub const TINY: Archiving = Archiving { recent_changes: 2, segment_changes: 3 };
+}
 
 /// The default of `Config::step_keys_max`.
 pub const STEP_KEYS_MAX: usize = 5_000;
@@ -140,6 +157,8 @@ pub struct Config {
     pub thrifty_reads: bool,
     /// Longer values are read from the database's file instead of being kept in memory.
     pub resident_value_bytes_max: usize,
+    /// `None` keeps superseded values in memory.
+    pub archiving: Option<Archiving>,
     /// A worker makes the watch events of a revision, or searches the keys of a lock or an
     /// election, if there are more keys than this.
     pub step_keys_max: usize,
@@ -216,6 +235,7 @@ impl Default for Config {
             flags: Settings::default(),
             direct_follower_reads: true,
             resident_value_bytes_max: RESIDENT_VALUE_BYTES_MAX,
+            archiving: Some(Archiving::DEFAULT),
             step_keys_max: STEP_KEYS_MAX,
             thrifty_reads: true,
             planted: Planted::NONE,

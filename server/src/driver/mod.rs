@@ -9,4 +9,5 @@ pub mod peers;
 pub mod roles;
 #[cfg(test)]
 mod tests;
+pub mod turns;
 pub mod workers;

@@ -43,6 +43,10 @@ pub struct Work {
     pub job: Job,
     /// The queue to wait in.
     pub queue: WorkQueue,
+    /// The units that the job is expected to take.
+    pub weight: u64,
+    /// The `RequestId` or `StreamId` of the client's call that waits for it, if one does.
+    pub call: Option<u64>,
     /// Dangles once the member has no use for the result.
     waiter: Weak<()>,
 }
@@ -54,7 +58,7 @@ pub enum WorkQueue {
     Entries,
     /// Passwords, which anybody may have checked.
     Passwords,
-    /// Reads that cost no more than `SLICE_BUDGET`.
+    /// Reads that are expected to take no more than `SLICE_BUDGET`.
     ShortReads,
     /// Other reads, and hashes.
     LongReads,
@@ -138,16 +142,24 @@ pub enum WorkResult {
 }
 
 impl Job {
-    fn queue(&self, store: &Store) -> WorkQueue {
-        let cost = match self {
-            Job::Entry(_) => return WorkQueue::Entries,
-            Job::HashPassword { .. } | Job::CheckPassword { .. } => return WorkQueue::Passwords,
-            Job::Events(_) | Job::HashKv(_) | Job::Discard(_) => u64::MAX,
+    /// The units that it is expected to take, with the bytes that it reads.
+    fn weight(&self, store: &Store) -> u64 {
+        match self {
             Job::Load(rows) => rows.iter().map(|row| 1 + units_of(row.size_bytes())).sum(),
-            Job::Range(request, counting) => store.range_cost(request, *counting),
-            Job::Txn(request) => store.txn_cost(request, SLICE_BUDGET),
-        };
-        if cost <= SLICE_BUDGET { WorkQueue::ShortReads } else { WorkQueue::LongReads }
+            Job::Range(request, _) => store.range_weight(request),
+            Job::Txn(request) => store.txn_weight(request),
+            Job::HashPassword { .. } | Job::CheckPassword { .. } => 1,
+            Job::Entry(_) | Job::Events(_) | Job::HashKv(_) | Job::Discard(_) => STEP_BUDGET,
+        }
+    }
+
+    fn queue(&self, weight: u64) -> WorkQueue {
+        match self {
+            Job::Entry(_) => WorkQueue::Entries,
+            Job::HashPassword { .. } | Job::CheckPassword { .. } => WorkQueue::Passwords,
+            _ if weight <= SLICE_BUDGET => WorkQueue::ShortReads,
+            _ => WorkQueue::LongReads,
+        }
     }
 }
 
@@ -199,11 +211,12 @@ impl<W> PendingWork<W> {
         PendingWork { waiters: BTreeMap::new(), last: 0 }
     }
 
-    pub fn register(&mut self, waiter: W, job: Job, store: &Store) -> Work {
+    pub fn register(&mut self, waiter: W, call: Option<u64>, job: Job, store: &Store) -> Work {
         self.last += 1;
         let (id, present) = (WorkId(self.last), Arc::new(()));
-        let (view, queue) = (store.view(), job.queue(store));
-        let work = Work { id, view, job, queue, waiter: Arc::downgrade(&present) };
+        let (view, weight) = (store.view(), job.weight(store));
+        let queue = job.queue(weight);
+        let work = Work { id, view, job, queue, weight, call, waiter: Arc::downgrade(&present) };
         self.waiters.insert(id, (waiter, present));
         work
     }
@@ -213,7 +226,7 @@ impl<W> PendingWork<W> {
         self.last += 1;
         let (id, queue) = (WorkId(self.last), WorkQueue::LongReads);
         let job = Job::Discard(Garbage { _value: Box::new(garbage) });
-        Box::new(Work { id, view, job, queue, waiter: Weak::new() })
+        Box::new(Work { id, view, job, queue, weight: 1, call: None, waiter: Weak::new() })
     }
 
     pub fn take(&mut self, id: WorkId) -> Option<W> {

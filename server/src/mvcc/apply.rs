@@ -2,8 +2,11 @@
 //! effect, and it fails identically on every member. The exception is a stored value that cannot be
 //! read, after which the store must not be used.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
+use super::archive::Segment;
 use super::change::{Change, PACKED_VALUE_MAX, Value};
 use super::cost::units_of;
 use super::keys::KeyRange;
@@ -304,6 +307,11 @@ impl Store {
             moves.push((change.owned_key(), lease_before, lease));
         }
         self.written.add(|| Written::Recorded(change.clone()));
+        if self.written.is_recording()
+            && let Some(segment) = self.seal()
+        {
+            self.written.add(|| Written::Sealed(segment));
+        }
         self.last.push(change);
         lease_before
     }
@@ -333,10 +341,13 @@ impl Store {
         if revision.main < self.finished_compact_revision {
             self.state.base.insert(revision, change.clone());
         } else {
-            let last = self.state.log.back().map(Change::revision);
-            assert!(last < Some(revision), "changes are appended in the order of their revisions");
-            self.state.log.push_back(change.clone());
+            self.state.log.push(change.clone());
         }
         change
+    }
+
+    /// Seals some older changes if it is time to. The database must get their segment.
+    pub(super) fn seal(&mut self) -> Option<Arc<Segment>> {
+        self.state.log.seal(self.archiving?, &self.state.keys)
     }
 }

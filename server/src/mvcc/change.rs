@@ -1,8 +1,8 @@
 //! One change to one key, as stored in the history and sent to watchers.
 //!
-//! Changes are most of a member's memory. A small put is therefore a single allocation that holds
-//! its row of the `key` bucket, which the database, the hashes and readers all use without a copy.
-//! A large put has a `StoredRow` instead, whose bytes are in the database's file.
+//! A small put is a single allocation that holds its row of the `key` bucket, which the database,
+//! the hashes and readers all use without a copy. A large put, or one from the archive, has a
+//! `StoredRow` instead, whose bytes are in the database's file.
 
 use std::fmt;
 use std::ops::Range;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 
 use super::pair::Pair;
-use super::revision::Revision;
+use super::revision::{Revision, Stamp};
 use crate::proto::mvccpb::KeyValue;
 use crate::stored::{Pins, ReadError, StoredRow};
 
@@ -126,6 +126,24 @@ impl Change {
         Change(Layout::Plain(Arc::new(plain)))
     }
 
+    /// A change that was archived, with its create revision, version and lease. It has no digest,
+    /// which only a key's newest change needs.
+    pub(super) fn archived(
+        revision: Revision,
+        key: &Arc<[u8]>,
+        [create_revision, version, lease]: [i64; 3],
+        value: Option<Value>,
+    ) -> Change {
+        let value = match value {
+            Some(Value::Stored(row, range)) => Kept::Stored(row, range),
+            Some(Value::Memory(_)) => unreachable!("an archived value is in the file"),
+            None => Kept::Memory(None),
+        };
+        let key = Arc::clone(key);
+        let plain = Plain { revision, digest: 0, key, create_revision, version, lease, value };
+        Change(Layout::Plain(Arc::new(plain)))
+    }
+
     /// A put that copies `pair`, and so keeps no larger buffer in memory.
     pub(super) fn copied(
         revision: Revision,
@@ -166,6 +184,12 @@ impl Change {
         }
     }
 
+    /// Its revision, and whether it is a deletion.
+    #[inline]
+    pub(super) fn stamp(&self) -> Stamp {
+        Stamp::new(self.revision(), self.is_delete())
+    }
+
     /// Whether the change is a deletion.
     #[inline]
     pub fn is_delete(&self) -> bool {
@@ -197,6 +221,41 @@ impl Change {
     /// The key, in a buffer that does not keep the value alive.
     pub fn owned_key(&self) -> Bytes {
         Bytes::copy_from_slice(self.key())
+    }
+
+    /// The same, shared with other changes if possible.
+    pub(super) fn shared_key(&self) -> Arc<[u8]> {
+        match &self.0 {
+            Layout::Packed(_) => self.key().into(),
+            Layout::Plain(plain) => Arc::clone(&plain.key),
+        }
+    }
+
+    /// The length and the checksum of its row in the database, and where its value is in that row.
+    /// `None` for a delete, and for a put that must stay in memory.
+    pub(super) fn row_summary(&self) -> Option<(u32, u32, Range<u32>)> {
+        match &self.0 {
+            Layout::Packed(bytes) => {
+                let row = &bytes[ROW_AT..];
+                let Pair { value, mod_revision, .. } = Pair::decode(row);
+                let start =
+                    if value.is_empty() { 0 } else { value.as_ptr().addr() - row.as_ptr().addr() };
+                let value = start as u32..(start + value.len()) as u32;
+                let is_plain = mod_revision == self.revision().main;
+                is_plain.then(|| (row.len() as u32, crc32c::crc32c(row), value))
+            }
+            Layout::Plain(plain) => match &plain.value {
+                Kept::Stored(row, value) => {
+                    Some((row.size_bytes() as u32, row.checksum(), value.clone()))
+                }
+                Kept::Memory(_) => None,
+            },
+        }
+    }
+
+    /// Whether it holds other bytes than this row of the database, which encodes it.
+    pub(super) fn differs_from(&self, row: &[u8]) -> bool {
+        matches!(&self.0, Layout::Packed(bytes) if bytes[ROW_AT..] != *row)
     }
 
     /// Its fields, borrowed, with an empty value.

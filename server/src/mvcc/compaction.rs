@@ -103,14 +103,13 @@ impl Compaction {
                 CompactionStage::Log => {
                     if prefetched == 0 {
                         prefetched = PREFETCHED;
-                        prefetch(state, state.log.iter().take(PREFETCHED));
+                        prefetch(state, state.log.whole_front().take(PREFETCHED));
                     }
                     prefetched -= 1;
-                    budget.spend(state.log.front());
-                    self.visit_log_front(state, removed);
+                    self.visit_log_front(state, budget, removed);
                 }
                 CompactionStage::Edge(position) => {
-                    budget.spend(state.log.get(position));
+                    budget.spend(state.log.get(position).as_deref());
                     if self.visit_edge(state, position, defect, removed) {
                         return true;
                     }
@@ -152,13 +151,18 @@ impl Compaction {
         }
     }
 
-    fn visit_log_front(&mut self, state: &mut StoreState, removed: &mut dyn FnMut(&Change)) {
-        let front = state.log.front().filter(|front| front.revision().main < self.revision);
-        let Some(change) = front.cloned() else {
+    fn visit_log_front(
+        &mut self,
+        state: &mut StoreState,
+        budget: &mut Budget,
+        removed: &mut dyn FnMut(&Change),
+    ) {
+        if state.log.revision(0).is_none_or(|front| front.main >= self.revision) {
             self.stage = CompactionStage::Edge(0);
-            return;
-        };
-        state.log.pop_front();
+            return budget.spend(state.log.get(0).as_deref());
+        }
+        let change = state.log.remove(0, &state.keys);
+        budget.spend(Some(&change));
         if self.visit(state, &change, removed) {
             let replaced = state.base.insert(change.revision(), change);
             assert!(replaced.is_none(), "a change is in `base` or in `log`, never in both");
@@ -199,7 +203,7 @@ impl Compaction {
     ) -> bool {
         match state.log.get(position) {
             Some(change) if change.revision().main == self.revision => {
-                self.hasher.feed(change, || state.is_newest_at(change, self.revision));
+                self.hasher.feed(&change, || state.is_newest_at(&change, self.revision));
                 let is_dropped =
                     defect.is(Defect::MvccCompactTombstoneEq) || defect.is(Defect::MvccRevFromRows);
                 if is_dropped && change.is_delete() {
@@ -228,15 +232,14 @@ fn prefetch<'c>(state: &StoreState, changes: impl Iterator<Item = &'c Change> + 
         black_box((change.key().first().copied(), change.stored_row().map(|row| row.size_bytes())));
     }
     let histories = state.keys.prefetch(changes.map(Change::key));
-    let next: Vec<&Change> = histories.iter().filter_map(|it| it.second_oldest()).collect();
-    for change in next.into_iter().chain(histories.iter().map(|it| it.newest())) {
-        black_box(change.revision());
+    for history in histories {
+        black_box((history.second_oldest(), history.newest().revision()));
     }
 }
 
 /// Removes a tombstone at exactly the compacted revision, for a planted defect.
 fn remove_edge(state: &mut StoreState, position: usize) -> Change {
-    let change = state.log.remove(position);
+    let change = state.log.remove(position, &state.keys);
     let history = state.keys.get_mut(change.key()).expect("a change stands under its key");
     if !history.remove_oldest() {
         state.keys.remove(change.key());

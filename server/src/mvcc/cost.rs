@@ -16,6 +16,9 @@ use crate::proto::etcdserverpb::request_op::Request;
 /// no more.
 const VALUE_UNITS_MAX: u64 = 2_500;
 
+/// The values of a range are taken to be as long as the longest of its first few.
+const SAMPLED_VALUES: usize = 4;
+
 /// A read that may wait for the disk costs more than any step may.
 pub(super) const FILE_READ_UNITS: u64 = 1 << 20;
 
@@ -47,6 +50,32 @@ impl Store {
             Counting::Chunk => 0,
         };
         1 + walked * self.key_units(request.sort_target() == SortTarget::Value) + counted
+    }
+
+    /// The units that a range is expected to take, with the bytes of the values that it returns.
+    /// Unlike `range_cost`, this is no bound: it decides only how long the range waits for a worker.
+    pub fn range_weight(&self, request: &pb::RangeRequest) -> u64 {
+        let (state, range) = (&self.state, KeyRange::new(&request.key, &request.range_end));
+        let count = state.count(range, state.revision);
+        let found = count.live.min(range::fetched(request) as u64);
+        // Deleted keys are taken to be spread evenly.
+        let walked = if found == count.live { count.keys } else { found * count.keys / count.live };
+        let returned = found.min(if request.limit > 0 { request.limit as u64 } else { u64::MAX });
+        let histories = range.bounds().map(|(start, end)| state.keys.range(start, end));
+        let sample = histories.into_iter().flatten().take(SAMPLED_VALUES);
+        let bytes = sample.map(|it| it.newest().value_bytes() as u64).max().unwrap_or(0);
+        1 + walked + if request.keys_only { 0 } else { returned * bytes / 1_024 }
+    }
+
+    /// The same for a transaction that only reads.
+    pub fn txn_weight(&self, request: &pb::TxnRequest) -> u64 {
+        let compared = request.compare.iter().map(|it| self.visited(&it.key, &it.range_end, 0));
+        let ops = request.success.iter().chain(&request.failure).map(|op| match &op.request {
+            Some(Request::RequestRange(range)) => self.range_weight(range),
+            Some(Request::RequestTxn(nested)) => self.txn_weight(nested),
+            _ => 0,
+        });
+        compared.chain(ops).sum()
     }
 
     /// The most units that a deletion would spend.

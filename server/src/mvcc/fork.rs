@@ -11,7 +11,8 @@ impl Store {
     /// A store with the same keys and history, for one request. Until it is joined or dropped, this
     /// one must neither be written nor compacted.
     pub fn fork(&self) -> Store {
-        let mut fork = Store::new().storing_above(self.resident_bytes_max);
+        let mut fork =
+            Store::new().storing_above(self.resident_bytes_max).archiving(self.archiving);
         fork.state = self.state.clone();
         fork.finished_compact_revision = self.finished_compact_revision;
         fork.live_digest = self.live_digest;

@@ -2,6 +2,7 @@
 //! CRC-32C over the pairs of the `key` bucket as etcd stores them. For a large row that is kept
 //! only on disk, a checksum cached in memory is used, so hashing reads no file.
 
+use std::borrow::Cow;
 use std::sync::PoisonError;
 
 use super::change::{Body, Change};
@@ -141,11 +142,11 @@ fn compute(state: &StoreState, revision: i64) -> Result<CompactionHash, ApiError
         return Ok(last);
     }
     let mut hasher = KeyHasher::new(state.compact_revision, revision);
-    let changes = state.base.values().chain(state.log.iter());
+    let changes = state.base.values().map(Cow::Borrowed).chain(state.log.iter_from(0));
     for change in changes.take_while(|change| change.revision().main <= revision) {
         let is_old = change.revision().main <= state.compact_revision;
-        if !is_old || state.survives(change, state.compact_revision) {
-            hasher.feed(change, || state.is_newest_at(change, revision));
+        if !is_old || state.survives(&change, state.compact_revision) {
+            hasher.feed(&change, || state.is_newest_at(&change, revision));
         }
     }
     let hash = hasher.finish();

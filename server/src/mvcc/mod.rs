@@ -5,9 +5,10 @@
 //! persistent maps, so a `View` pins a revision in constant time, and a write while one is held
 //! copies only the modified paths. `Store::take_written` returns the changes to persist, and
 //! `Restore` rebuilds a store from the `key` bucket. The only I/O here is the reading of large
-//! values (`crate::stored`).
+//! and of superseded values (`crate::stored`, `archive`).
 
 mod apply;
+mod archive;
 mod change;
 mod compaction;
 mod cost;
@@ -30,6 +31,7 @@ mod written;
 #[cfg(test)]
 mod tests;
 
+pub use archive::{Placed, Segment};
 pub use change::Change;
 pub use cost::units_of;
 pub use hash::CompactionHash;

@@ -2,6 +2,8 @@
 //! member on the disk. Each method returns `None` if a value is not in the page cache, or if there
 //! are too many values. A worker must then run the request.
 
+use std::borrow::Cow;
+
 use super::change::Change;
 use super::cost::units_of;
 use super::keys::KeyRange;
@@ -19,41 +21,71 @@ struct Pinner<'a> {
     pins: Pins,
     /// Whether a response is made. Otherwise only the values that decide the effect are read.
     is_answered: bool,
+    /// The request may supersede a value and then read it, which finds the copy in the archive.
+    rereads: bool,
 }
 
 impl Store {
     /// Whether any value may have to be read from the database's file.
     pub fn has_stored_values(&self) -> bool {
+        self.has_large_values() || self.state.log.has_archive()
+    }
+
+    /// Whether a read at a revision, or 0 for the current one, may need the database's file.
+    pub fn has_stored_values_at(&self, revision: i64) -> bool {
+        self.has_large_values() || revision > 0 && self.state.log.has_archive()
+    }
+
+    fn has_large_values(&self) -> bool {
         self.value_bytes_max > self.resident_bytes_max
     }
 
     /// For a range.
     pub fn pin_range(&self, request: &pb::RangeRequest) -> Option<Pins> {
-        self.pin(true, |pinner| pinner.range(request))
+        self.pin(request.revision, true, |pinner| pinner.range(request))
     }
 
     /// For a put.
     pub fn pin_put(&self, request: &pb::PutRequest, is_answered: bool) -> Option<Pins> {
-        self.pin(is_answered, |pinner| pinner.put(request))
+        self.pin(0, is_answered, |pinner| pinner.put(request))
     }
 
     /// For a deletion.
     pub fn pin_delete(&self, request: &pb::DeleteRangeRequest, is_answered: bool) -> Option<Pins> {
-        self.pin(is_answered, |pinner| pinner.delete(request))
+        self.pin(0, is_answered, |pinner| pinner.delete(request))
     }
 
     /// For a transaction.
     pub fn pin_txn(&self, request: &pb::TxnRequest, is_answered: bool) -> Option<Pins> {
-        self.pin(is_answered, |pinner| pinner.txn(request))
+        self.pin(named_revision(request), is_answered, |pinner| {
+            pinner.rereads = named_revision(request) > 0;
+            pinner.txn(request)
+        })
     }
 
+    /// `revision` is positive if the request reads the past.
     #[inline]
-    fn pin(&self, is_answered: bool, add: impl FnOnce(&mut Pinner<'_>) -> bool) -> Option<Pins> {
-        let mut pinner = Pinner { store: self, pins: Pins::default(), is_answered };
-        let is_pinned = !self.has_stored_values() || add(&mut pinner);
+    fn pin(
+        &self,
+        revision: i64,
+        is_answered: bool,
+        add: impl FnOnce(&mut Pinner<'_>) -> bool,
+    ) -> Option<Pins> {
+        let mut pinner = Pinner { store: self, pins: Pins::default(), is_answered, rereads: false };
+        let is_pinned = !self.has_stored_values_at(revision) || add(&mut pinner);
         self.spend(units_of(pinner.pins.read_bytes()));
         is_pinned.then_some(pinner.pins)
     }
+}
+
+/// The highest revision that a range of a transaction names; 0 if none does.
+fn named_revision(request: &pb::TxnRequest) -> i64 {
+    let named = request.success.iter().chain(&request.failure).map(|op| match &op.request {
+        Some(Request::RequestRange(range)) => range.revision,
+        Some(Request::RequestTxn(nested)) => named_revision(nested),
+        _ => 0,
+    });
+    named.max().unwrap_or(0)
 }
 
 impl Pinner<'_> {
@@ -94,7 +126,10 @@ impl Pinner<'_> {
 
     fn values(&mut self, key: &[u8], range_end: &[u8], revision: i64) -> bool {
         let state = &self.store.state;
-        let pin = |change: &Change| change.try_pin(&mut self.pins);
+        let pin = |change: Cow<'_, Change>| {
+            change.try_pin(&mut self.pins)
+                && (!self.rereads || state.logged(change.revision()).try_pin(&mut self.pins))
+        };
         match KeyRange::new(key, range_end) {
             KeyRange::One(key) => state.live_at(key, revision).is_none_or(pin),
             range => state.live_range(range, revision, &mut 0).all(pin),

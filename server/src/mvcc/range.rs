@@ -142,8 +142,8 @@ pub(super) fn range(
         *units += 1;
         if let Some(change) = state.live_at(key, revision) {
             response.count = 1;
-            if !request.count_only && passes_filters(request, change) {
-                response.kvs.push(kv_for(state, request, change, units)?);
+            if !request.count_only && passes_filters(request, &change) {
+                response.kvs.push(kv_for(state, request, &change, units)?);
             }
         }
     } else {
@@ -177,7 +177,8 @@ fn fill(
 ) -> Result<(), ApiError> {
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
     let fetch = fetched(request);
-    let mut found: Vec<&Change> = state.live_range(range, revision, units).take(fetch).collect();
+    let fetched: Vec<_> = state.live_range(range, revision, units).take(fetch).collect();
+    let mut found: Vec<&Change> = fetched.iter().map(|change| &**change).collect();
     response.count = found.len() as i64;
     if found.len() == fetch && counting == Counting::Range {
         let count = state.count(range, revision);

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 
+use super::archive::Segment;
 use super::change::{Change, Value};
 use super::compaction::Compaction;
 use super::pair::{Pair, digests_of};
-use super::revision::Revision;
+use super::revision::{Revision, Stamp};
 use super::store::Store;
 use crate::lease::Lessor;
 use crate::planted::Defect;
@@ -32,7 +33,7 @@ pub enum RestoreError {
         /// The one before it.
         last: Revision,
     },
-    /// A revision above `Revision::LOADED_MAX`.
+    /// A revision above `Revision::LOADED_MAX`, or with an impossible sub revision.
     #[error("key bucket has revision {0:?}, which leaves no room for later ones")]
     TooHigh(Revision),
     /// A value that is not a key-value pair.
@@ -55,6 +56,7 @@ pub struct Restore {
 struct Row {
     revision: Revision,
     is_delete: bool,
+    row: Bytes,
     kv: KeyValue,
     /// Its value, if that stays in the file.
     stored: Option<Value>,
@@ -89,6 +91,14 @@ impl Restore {
         self.pair_in_file(key, value, |_, row| StoredRow::new(row))
     }
 
+    /// Seals some older changes if it is time to, and has the database `locate` their rows.
+    pub fn archive(&mut self, mut locate: impl FnMut(Arc<Segment>)) {
+        while let Some(segment) = self.store.seal() {
+            locate(segment);
+            self.store.release_archived();
+        }
+    }
+
     /// Like `pair`. If the value is too large to be kept in memory, `store` makes its row.
     ///
     /// # Errors
@@ -97,7 +107,7 @@ impl Restore {
     pub fn pair_in_file(
         &mut self,
         key: &[u8],
-        value: Bytes,
+        row: Bytes,
         store: impl FnOnce(Revision, Bytes) -> Arc<StoredRow>,
     ) -> Result<(), RestoreError> {
         let (revision, is_delete) =
@@ -105,23 +115,21 @@ impl Restore {
         if revision <= self.last {
             return Err(RestoreError::Order { found: revision, last: self.last });
         }
-        if revision.main > Revision::LOADED_MAX {
+        if revision.main > Revision::LOADED_MAX || !(0..=Stamp::SUB_MAX).contains(&revision.sub) {
             return Err(RestoreError::TooHigh(revision));
         }
         self.last = revision;
-        let row =
-            (!is_delete && value.len() > self.store.resident_bytes_max).then(|| value.clone());
-        let mut kv = KeyValue::decode(value).map_err(|_| RestoreError::Value(revision))?;
-        let is_large = kv.value.len() > self.store.resident_bytes_max;
-        let stored = row.filter(|_| is_large && kv.mod_revision == revision.main).map(|row| {
+        let mut kv = KeyValue::decode(row.clone()).map_err(|_| RestoreError::Value(revision))?;
+        let is_large = !is_delete && kv.value.len() > self.store.resident_bytes_max;
+        let stored = (is_large && kv.mod_revision == revision.main).then(|| {
             // The decoded value is a slice of the row.
             let tail_bytes = row.as_ptr_range().end.addr() - kv.value.as_ptr_range().end.addr();
-            Value::within(store(revision, row), kv.value.len(), tail_bytes)
+            Value::within(store(revision, row.clone()), kv.value.len(), tail_bytes)
         });
         if is_delete {
             kv.mod_revision = revision.main;
         }
-        self.read.push(Row { revision, is_delete, kv, stored });
+        self.read.push(Row { revision, is_delete, row, kv, stored });
         if self.read.len() == ROWS {
             self.add_rows();
         }
@@ -143,7 +151,7 @@ impl Restore {
     }
 
     fn add_row(&mut self, row: Row, digest: Option<u64>) {
-        let Row { revision, is_delete, kv, stored } = row;
+        let Row { revision, is_delete, row, kv, stored } = row;
         if is_delete
             && self.store.defect().is(Defect::MvccRestoreDropTombstone)
             && self.store.state.keys.get(&kv.key).is_none()
@@ -157,9 +165,17 @@ impl Restore {
         // Nothing may be a slice of the row: if the file is mapped, reading it could wait for the
         // disk.
         let pair = Pair::of(&kv);
-        self.store.append(&kv.key, |newest| match is_delete || stored.is_some() {
-            true => Change::plain(revision, pair, stored, digest, newest),
-            false => Change::copied(revision, pair, digest, newest),
+        self.store.append(&kv.key, |newest| {
+            if is_delete || stored.is_some() {
+                return Change::plain(revision, pair, stored, digest, newest);
+            }
+            let change = Change::copied(revision, pair, digest, newest);
+            // The archive could not read such a row back, and leaves a plain change in memory.
+            let value = || Some(Value::Memory(Bytes::copy_from_slice(pair.value)));
+            match change.differs_from(&row) {
+                true => Change::plain(revision, pair, value(), digest, newest),
+                false => change,
+            }
         });
     }
 

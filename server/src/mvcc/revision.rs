@@ -48,3 +48,35 @@ impl Revision {
         Some((Revision::new(part(0)?, part(9)?), is_tombstone))
     }
 }
+
+/// A change's revision and whether it is a delete, in 12 bytes. There are millions of these.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Stamp {
+    main: [u32; 2],
+    /// The sub revision times two, plus one for a delete.
+    rest: u32,
+}
+
+impl Stamp {
+    /// The highest sub revision. No request changes that many keys.
+    pub const SUB_MAX: i64 = i32::MAX as i64;
+
+    pub(super) fn new(Revision { main, sub }: Revision, is_delete: bool) -> Stamp {
+        assert!((0..=Stamp::SUB_MAX).contains(&sub), "a sub revision counts changes");
+        let rest = (sub as u32) << 1 | u32::from(is_delete);
+        Stamp { main: [main as u32, (main >> 32) as u32], rest }
+    }
+
+    /// The revision of the change.
+    #[inline]
+    pub fn revision(self) -> Revision {
+        let main = i64::from(self.main[1]) << 32 | i64::from(self.main[0]);
+        Revision { main, sub: (self.rest >> 1).into() }
+    }
+
+    /// Whether the change is a delete.
+    #[inline]
+    pub fn is_delete(self) -> bool {
+        self.rest & 1 == 1
+    }
+}

@@ -1,15 +1,19 @@
 //! The data of the MVCC store and its read views: copy-on-write maps that clone in constant time.
 //!
-//! `keys` holds every version of every key. The same changes are also kept in revision order: in
-//! `base` (sparse, older than the last finished compaction), then in `log` (complete, the rest).
+//! The changes are kept in revision order: in `base` (sparse, older than the last finished
+//! compaction), then in `log` (complete, the rest). `keys` has each key's newest change, and the
+//! revisions of its older ones.
 
-use imbl::{OrdMap, Vector};
+use imbl::OrdMap;
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use super::archive::Log;
 use super::change::Change;
 use super::cost::FILE_READ_UNITS;
 use super::hash::CompactionHash;
+use super::index::history::History;
 use super::index::{Count, Index};
 use super::keys::KeyRange;
 use super::revision::Revision;
@@ -22,7 +26,7 @@ use crate::proto::mvccpb::KeyValue;
 pub(super) struct StoreState {
     pub(super) keys: Index,
     pub(super) base: OrdMap<Revision, Change>,
-    pub(super) log: Vector<Change>,
+    pub(super) log: Log,
     pub(super) revision: i64,
     pub(super) compact_revision: i64,
     /// The hashes of finished compactions, ascending by revision.
@@ -50,7 +54,7 @@ impl StoreState {
         StoreState {
             keys: Index::default(),
             base: OrdMap::new(),
-            log: Vector::new(),
+            log: Log::default(),
             revision: 1,
             compact_revision: -1,
             hashes: Arc::default(),
@@ -85,8 +89,25 @@ impl StoreState {
     }
 
     /// The version of `key` at `revision`. Does not check whether `revision` is compacted.
-    pub(super) fn live_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
-        self.keys.get(key)?.at(revision).filter(|change| !change.is_delete())
+    pub(super) fn live_at(&self, key: &[u8], revision: i64) -> Option<Cow<'_, Change>> {
+        self.put_at(self.keys.get(key)?, revision)
+    }
+
+    /// The put that a reader at `revision` finds in a key's history.
+    #[inline]
+    fn put_at<'a>(&'a self, history: &'a History, revision: i64) -> Option<Cow<'a, Change>> {
+        let newest = history.newest();
+        if newest.revision().main <= revision {
+            return (!newest.is_delete()).then_some(Cow::Borrowed(newest));
+        }
+        Some(self.logged(history.at(revision).filter(|it| !it.is_delete())?.revision()))
+    }
+
+    /// A change that a key's history names, as a reader finds it once it is superseded.
+    pub(super) fn logged(&self, revision: Revision) -> Cow<'_, Change> {
+        let found = self.base.get(&revision).map(Cow::Borrowed);
+        let found = found.or_else(|| self.log.get(self.log.position(revision)));
+        found.filter(|it| it.revision() == revision).expect("a key's changes are in the log")
     }
 
     /// The keys of a range at `revision`, ascending. Adds the number of keys visited to `units`.
@@ -95,11 +116,11 @@ impl StoreState {
         range: KeyRange<'k>,
         revision: i64,
         units: &'u mut u64,
-    ) -> impl Iterator<Item = &'a Change> + use<'a, 'k, 'u> {
+    ) -> impl Iterator<Item = Cow<'a, Change>> + use<'a, 'k, 'u> {
         let histories = range.bounds().map(|(start, end)| self.keys.range(start, end));
         histories.into_iter().flatten().filter_map(move |history| {
             *units += 1;
-            history.at(revision).filter(|change| !change.is_delete())
+            self.put_at(history, revision)
         })
     }
 
@@ -135,31 +156,17 @@ impl StoreState {
     }
 
     /// See `Store::events`.
-    pub fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
-        let position = self.log_position(from_revision.max(self.compact_revision));
-        self.log.focus().narrow(position..).into_iter()
+    pub fn events(&self, from_revision: i64) -> impl Iterator<Item = Cow<'_, Change>> {
+        self.log.iter_from(self.log_position(from_revision.max(self.compact_revision)))
     }
 
     /// See `Store::kv_at`.
-    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<Cow<'_, Change>> {
         (revision >= self.compact_revision).then(|| self.live_at(key, revision))?
     }
 
     /// Where in `log` the changes of main revision `revision` and later begin.
     pub(super) fn log_position(&self, revision: i64) -> usize {
-        let Some(last) = self.log.last().filter(|last| last.revision().main >= revision) else {
-            return self.log.len();
-        };
-        // This guess is exact if each later request made one change, as most do.
-        let distance = last.revision().main.abs_diff(revision);
-        let distance = usize::try_from(distance).unwrap_or(usize::MAX);
-        let guess = (self.log.len() - 1).saturating_sub(distance);
-        let is_before = |position: usize| self.log[position].revision().main < revision;
-        if !is_before(guess) && (guess == 0 || is_before(guess - 1)) {
-            return guess;
-        }
-        let first = Revision::new(revision, 0);
-        let found = self.log.binary_search_by(|change| change.revision().cmp(&first));
-        found.unwrap_or_else(|position| position)
+        self.log.position(Revision::new(revision, 0))
     }
 }

@@ -2,6 +2,7 @@
 //! compaction and history. Puts, deletes and transactions are in `apply`.
 
 use bytes::Bytes;
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use super::txn;
 use super::view::View;
 use super::written::{Written, WrittenLog};
 use crate::api::ApiError;
-use crate::config::Config;
+use crate::config::{Archiving, Config};
 use crate::digest::Digest;
 use crate::planted::{Defect, Planted};
 use crate::proto::etcdserverpb as pb;
@@ -41,6 +42,8 @@ pub struct Store {
     pub(super) value_bytes_max: usize,
     /// Longer values are stored rows.
     pub(super) resident_bytes_max: usize,
+    /// `None` keeps all changes whole.
+    pub(super) archiving: Option<Archiving>,
     units: Cell<u64>,
     pub(crate) counts: StoreCounts,
 }
@@ -65,6 +68,7 @@ impl Store {
             moves: None,
             value_bytes_max: 0,
             resident_bytes_max: usize::MAX,
+            archiving: None,
             units: Cell::new(0),
             counts: StoreCounts::default(),
         }
@@ -79,7 +83,19 @@ impl Store {
 
     /// An empty store for a member with this configuration.
     pub fn of(config: &Config) -> Store {
-        Store::with_defect(config.defect()).storing_above(config.resident_value_bytes_max)
+        let store = Store::with_defect(config.defect()).archiving(config.archiving);
+        store.storing_above(config.resident_value_bytes_max)
+    }
+
+    /// Makes it archive older changes, as long as its changes are written to a database.
+    #[must_use]
+    pub fn archiving(self, archiving: Option<Archiving>) -> Store {
+        Store { archiving, ..self }
+    }
+
+    /// Frees the archived changes that the database has committed. No value may be pinned.
+    pub fn release_archived(&mut self) {
+        self.state.log.release();
     }
 
     /// Makes later values of more than so many bytes stored rows.
@@ -227,7 +243,7 @@ impl Store {
     fn finish_compaction(&mut self, revision: i64, hash: Option<CompactionHash>) {
         assert!(revision > self.finished_compact_revision, "compactions finish in order");
         assert!(
-            self.state.log.front().is_none_or(|first| first.revision().main >= revision)
+            self.state.log.revision(0).is_none_or(|first| first.main >= revision)
                 || self.defect().is(Defect::MvccRevFromRows),
             "a finished compaction has visited all earlier changes"
         );
@@ -275,12 +291,12 @@ impl Store {
 
     /// The changes of main revision `from_revision` and later, in order. Those before the
     /// compacted revision are no longer complete and are left out.
-    pub fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
+    pub fn events(&self, from_revision: i64) -> impl Iterator<Item = Cow<'_, Change>> {
         self.state.events(from_revision)
     }
 
     /// The put that a reader at `revision` finds under `key`; none if compacted.
-    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<Cow<'_, Change>> {
         self.state.kv_at(key, revision)
     }
 
@@ -332,7 +348,7 @@ impl Store {
         }
         let mut units = 0;
         let live = self.state.live_range(range, self.state.revision, &mut units);
-        let keys = live.map(Change::owned_key).collect();
+        let keys = live.map(|change| change.owned_key()).collect();
         self.spend(units);
         keys
     }

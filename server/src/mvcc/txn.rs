@@ -87,7 +87,7 @@ fn holds(state: &StoreState, compare: &pb::Compare, units: &mut u64) -> Result<b
     // A missing key compares as zeros, except that every comparison of its value fails.
     let missing = || Ok(!is_of_value && holds_for(Pair::default()));
     let mut read_units = 0;
-    let present = |change: &Change| match is_of_value {
+    let mut present = |change: &Change| match is_of_value {
         true => Ok(holds_for(Pair::of(&state.read(change, &mut read_units)?))),
         false => Ok(holds_for(change.head())),
     };
@@ -98,7 +98,7 @@ fn holds(state: &StoreState, compare: &pb::Compare, units: &mut u64) -> Result<b
         }
         range => {
             let mut found = state.live_range(range, state.revision, units).peekable();
-            if found.peek().is_none() { missing() } else { all(found.map(present)) }
+            if found.peek().is_none() { missing() } else { all(found.map(|it| present(&it))) }
         }
     };
     *units += read_units;

@@ -1,5 +1,7 @@
 //! A read-only view of the store at one revision, which later writes do not affect.
 
+use std::borrow::Cow;
+
 use super::Change;
 use super::hash;
 use super::range::{self, Counting};
@@ -31,12 +33,12 @@ impl View {
     }
 
     /// See `Store::events`.
-    pub fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
+    pub fn events(&self, from_revision: i64) -> impl Iterator<Item = Cow<'_, Change>> {
         self.state.events(from_revision)
     }
 
     /// See `Store::kv_at`.
-    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<Cow<'_, Change>> {
         self.state.kv_at(key, revision)
     }
 

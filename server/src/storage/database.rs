@@ -9,6 +9,7 @@ use super::snap::MembersImage;
 use crate::id::MemberId;
 use crate::message::RaftMessage;
 use crate::message::SnapshotMark;
+use crate::mvcc::Segment;
 use crate::stored::StoredRow;
 
 /// A change of one key of a bucket.
@@ -22,6 +23,8 @@ pub struct BucketChange {
     pub value: Option<Bytes>,
     /// The row that is put or deleted, if the store reads it from the database's file.
     pub stored: Option<Arc<StoredRow>>,
+    /// Earlier rows, which the store will read from the file once the database has located them.
+    pub sealed: Option<Arc<Segment>>,
 }
 
 impl BucketChange {
@@ -31,12 +34,18 @@ impl BucketChange {
         key: impl Into<Bytes>,
         value: impl Into<Bytes>,
     ) -> BucketChange {
-        BucketChange { bucket, key: key.into(), value: Some(value.into()), stored: None }
+        BucketChange {
+            bucket,
+            key: key.into(),
+            value: Some(value.into()),
+            stored: None,
+            sealed: None,
+        }
     }
 
     /// Deletes a row.
     pub fn delete(bucket: &'static str, key: impl Into<Bytes>) -> BucketChange {
-        BucketChange { bucket, key: key.into(), value: None, stored: None }
+        BucketChange { bucket, key: key.into(), value: None, stored: None, sealed: None }
     }
 }
 

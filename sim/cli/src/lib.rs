@@ -24,8 +24,8 @@ use detsim_campaign::{
 };
 
 use commands::{
-    bench, check, completions, diff, explain, list, planted, planted_sweep, replay, run, serve,
-    size,
+    check, completions, diff, explain, list, measure::bench, measure::size, planted, planted_sweep,
+    replay, run, serve,
 };
 pub use hosted::hand_over;
 
@@ -149,7 +149,7 @@ enum Command {
     /// and how long writes stop after the loss of a leader, a host or a zone.
     ///
     /// `--world process --server etcd=PATH` measures the same with real processes.
-    Size(size::Size),
+    Size(Box<size::Size>),
     /// Measure latency, throughput and outages as clients see them.
     ///
     /// By default, it measures simulated clusters under steady load, after their leader is killed,
@@ -157,7 +157,7 @@ enum Command {
     ///
     /// To make `detsim run` fail on a slow result, add a line such as `expect p99 put < 20ms` to
     /// the scenario.
-    Bench(bench::Bench),
+    Bench(Box<bench::Bench>),
     /// Print a scenario, or the plan that repeats a run.
     Show {
         /// A scenario's name or file, or the `.plan`, `.json` or `.html` file of a run.

@@ -15,6 +15,7 @@ extern crate alloc;
 mod abi;
 mod calls;
 mod clock;
+mod compute;
 mod layout;
 mod loader;
 #[allow(unsafe_code)]
@@ -32,6 +33,7 @@ use alloc::vec::Vec;
 use self::abi::Errno;
 use self::calls::{Descriptors, Files, Memory, Signals, Sockets};
 use self::clock::Clock;
+use self::compute::Cores;
 use self::machine::cpu::Cpu;
 use self::machine::patch::Patches;
 use self::protocol::{Batch, Program, Stalls};
@@ -60,6 +62,7 @@ struct Kernel {
     cpu: Cpu,
     patches: Patches,
     clock: Clock,
+    cores: Cores,
     random: Randomness,
     threads: Threads,
     signals: Signals,

@@ -1,8 +1,8 @@
 //! The deterministic scheduler of the program's threads.
 //!
-//! Computation takes no virtual time, but each kernel entry takes a little, so that polling loops
-//! end. When a thread blocks, or after a random number of entries, a random runnable thread runs
-//! next. When no thread is runnable, virtual time jumps ahead.
+//! Computation takes no virtual time unless `compute` charges for it. But each kernel entry takes a
+//! little, so that polling loops end. When a thread blocks, or after a random number of entries, a
+//! random runnable thread runs next. When no thread is runnable, virtual time jumps ahead.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -76,6 +76,8 @@ pub struct Thread {
     pub signals: ThreadSignals,
     pub call: Option<Pending>,
     pub channel: Channel,
+    /// The nanoseconds of computing for which it has yet to be charged.
+    pub owed: u64,
     /// It can run from this virtual time on, or from the monotonic time `deadline`.
     ready: u64,
     deadline: u64,
@@ -122,6 +124,12 @@ impl Threads {
     pub fn delay(&mut self, until: u64) {
         (self.current().ready, self.slice) = (until, 0);
     }
+
+    /// The same, unless it is kept for longer already.
+    pub fn delay_to_at_least(&mut self, until: u64) {
+        let ready = self.current().ready;
+        self.delay(until.max(ready));
+    }
 }
 
 impl Kernel {
@@ -156,12 +164,14 @@ impl Kernel {
                 self.stall_at_call();
             }
             Cause::Hook => self.stall_at_function(),
+            Cause::Counted => {}
             Cause::Fault { signal, code, address } => {
                 if !self.emulate_instruction(instruction) {
                     self.fault(signal, code, address);
                 }
             }
         }
+        self.charge(matches!(cause, Cause::Call | Cause::TrappedCall));
         self.threads.slice = self.threads.slice.saturating_sub(1);
         self.run()
     }
@@ -208,6 +218,7 @@ impl Kernel {
             };
             let thread = self.threads.current();
             (thread.call, thread.frame.general[RAX]) = (None, result);
+            thread.owed += self.cores.cost_of_result(number, result);
             let who = number << 32 | u64::from(thread.id);
             self.hash =
                 mix(mix(self.hash, who ^ result), self.clock.now ^ thread.frame.general[RSP]);

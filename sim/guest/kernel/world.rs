@@ -130,6 +130,7 @@ impl Kernel {
             }
             Event::Signal { number } => self.raise(None, number.into()),
             Event::Stall { stalls } => self.set_stalls(stalls),
+            Event::Compute { processor } => self.set_processor(processor),
             Event::Run { .. } | Event::HashMemory {} | Event::Fork { .. } => {
                 unreachable!("it ends a batch")
             }

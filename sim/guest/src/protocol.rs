@@ -33,6 +33,9 @@ pub const CPUID: u32 = 2;
 /// The instructions that `PR_SET_TSC` traps.
 pub const RDTSC: u32 = 4;
 
+/// The most that one answer brings of a file that is mapped. Both sides copy it several times.
+pub const LOADED_MAX: u64 = 64 << 20;
+
 /// A time that never comes.
 pub const NEVER: u64 = u64::MAX;
 
@@ -216,6 +219,20 @@ messages! {
         pub longest: u64,
     }
 
+    /// How much virtual time computing takes.
+    pub struct Processor {
+        /// How many threads compute at once, and how many processors the program sees; 1 to 64.
+        pub cores: u32,
+        /// The entries of these Go functions are counted, by their addresses in memory.
+        pub functions: Vec<u64>,
+        /// The cost of a thousand such entries.
+        pub per_thousand_calls: u64,
+        /// The cost of a system call.
+        pub per_system_call: u64,
+        /// The cost of reading or writing 1,024 bytes with a system call.
+        pub per_kilobyte: u64,
+    }
+
     /// The answer to a call for which a thread waits.
     pub struct Reply {
         /// Linux's error number, or 0.
@@ -268,6 +285,8 @@ messages! {
         /// Asks at once, outside of any turn, for a copy of the process. The copy is a child of the
         /// world, and takes its batches from and answers to the pipes at these paths.
         Fork { input: String, output: String } = 12,
+        /// Makes computing take time. If it comes at all, it comes third.
+        Compute { processor: Processor } = 13,
     }
 
     /// What a guest tells its world.
@@ -314,11 +333,13 @@ messages! {
         Rename { from: String, to: String } = 5,
         SyncDirectory { path: String } = 6,
         Read { handle: u32, offset: u64, count: u64 } = 7,
-        /// Reads a whole file, to map it, except for the zeros at its end.
+        /// Reads a file to map it, except for the zeros at its end, and at most `LOADED_MAX` bytes.
         Load { handle: u32 } = 8,
         Write { handle: u32, offset: u64, bytes: Vec<u8> } = 9,
         SetLength { handle: u32, length: u64 } = 10,
         Sync { handle: u32 } = 11,
+        /// Continues a `Load` that has read `LOADED_MAX` bytes.
+        LoadFrom { handle: u32, offset: u64 } = 12,
     }
 }
 

@@ -15,15 +15,15 @@ use std::time::Duration;
 use detsim_judge::defects::{self, Defect};
 use detsim_kernel::seed::RandomSource;
 use detsim_language::apps::CERTIFICATES;
-use detsim_language::ast::Action;
+use detsim_language::ast::{Action, Origin};
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{
     BackupDamage, DiskFault, EffectCounts, Fault, FaultTarget, LinkQuality, Stall,
 };
 use detsim_language::flags;
 use detsim_record::{
-    Call, Claim, Evidence, Imported, Internals, MemberIndex, MemberName, NemesisEvent, OpId,
-    Outcome, Release, Time,
+    Call, Claim, Evidence, History, Imported, Internals, MemberIndex, MemberName, NemesisEvent,
+    OpId, Outcome, Release, Time,
 };
 use thiserror::Error;
 
@@ -292,6 +292,9 @@ pub trait World: Hosts + Faults + Clients {
     /// Learns what the runner has just done or seen, for a user who watches the run.
     fn announce(&mut self, _event: &NemesisEvent) {}
 
+    /// Completes the history with what only the world knows, once the run has ended.
+    fn conclude(&mut self, _history: &mut History) {}
+
     /// The error for a capability that it lacks.
     fn unsupported(&self, capability: Capability) -> WorldError {
         let what = self.capabilities().explain(capability);
@@ -450,7 +453,7 @@ pub trait Backups {
     fn defragment_offline(&mut self, member: MemberIndex, data_dir: &str)
     -> Result<(), WorldError>;
     /// Imports an external snapshot as if a client had saved it. Returns its content and size.
-    fn import(&mut self, backup: &str, file: &str) -> Result<(Imported, u64), WorldError>;
+    fn import(&mut self, backup: &str, origin: &Origin) -> Result<(Imported, u64), WorldError>;
     /// The status of a saved snapshot, or the tool's exit status if it cannot read the file.
     fn backup_status(&mut self, backup: &str) -> Result<Result<BackupStatus, Exit>, WorldError>;
     /// Damages a saved snapshot.

@@ -21,7 +21,7 @@ const EXPECT: &str = "expect";
 const EXPECTATIONS: &[&[&str]] = &[
     &["answer", "exits", "exit-code", "exit-log", "running", "ready", "log", "no-log"],
     &["leader", "no-leader", "same-data", "different-data", "cluster-id", "members", "term"],
-    &["reads", "latency", "outage", "errors", "throughput", "unmeasured"],
+    &["reads", "latency", "outage", "errors", "throughput", "shortfall", "unmeasured"],
     &["restore", "backup", "defragment", "possible"],
 ];
 const STUCK: (&str, &str) = ("converge", "stuck");

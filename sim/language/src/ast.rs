@@ -12,7 +12,9 @@ use detsim_record::{Alarm, AuthCall, ConcurrencyCall, DowngradeAction, SortTarge
 use super::budget::Budget;
 use super::value::{Settings, word_for};
 use crate::capability::Capability;
-use crate::fault::{BackupDamage, ClockFault, CrashPoint, DiskFault, MessageClass, Stall};
+use crate::fault::{
+    BackupDamage, ClockFault, CrashPoint, DiskFault, DiskModel, MessageClass, Stall,
+};
 use crate::response::Comparison;
 
 /// A scenario or a plan.
@@ -170,6 +172,10 @@ pub enum Statement {
         /// The file's path.
         file: String,
     },
+    /// Gives the initial members a database before they first start.
+    Preload(Origin),
+    /// Lets time pass. Budgets and benchmarks count nothing before its end.
+    WarmUp(Duration),
     /// Reads the status of a saved snapshot.
     Inspect {
         /// The snapshot's name.
@@ -235,6 +241,16 @@ impl Flag {
     pub fn existing() -> Flag {
         Flag::new("initial-cluster-state", "existing")
     }
+}
+
+/// Where a snapshot comes from that no cluster of the run has saved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The file at this path.
+    File(String),
+    /// It is generated, with about so many bytes in all and in each value.
+    #[allow(missing_docs)]
+    Generated { bytes: u64, value_bytes: u64 },
 }
 
 /// Some members.
@@ -333,6 +349,10 @@ pub enum Action {
     CopyDisk(Target, Target),
     /// Sets the duration of each step; zero restores the default.
     Processor(Targets, Duration),
+    /// Gives hosts a number of cores.
+    Cores(Targets, u32),
+    /// Describes disks as they are without faults.
+    UsualDisk(Targets, DiskModel),
     /// Delays single threads, or ends that with `None`.
     Stall(Targets, Option<Stall>),
     /// Sets what a host name, in lower case, resolves to.

@@ -20,6 +20,8 @@ pub struct Budget {
 pub enum Limit {
     /// `p99 put < 20ms`.
     Latency { percentile: u32, of: RequestClass, below: Duration },
+    /// `stddev put < 100ms`.
+    Deviation { of: RequestClass, below: Duration },
     /// `outage < 2s`.
     Outage { below: Duration },
     /// `errors put < 1%`.

@@ -36,10 +36,13 @@ capabilities! {
     HostNames "host-names" "change what a name resolves to";
     PowerLoss "power-loss" "cut the power";
     CrashPoints "crash-points" "kill a process at a chosen moment";
-    DiskFaults "disk-faults" "make a disk slow or faulty";
+    DiskFaults "disk-faults" "make a disk faulty";
+    SlowDisks "slow-disks" "slow a disk's syncs down";
+    ThrottledDisks "throttled-disks" "limit a disk's IOPS or bandwidth";
     FullDisks "full-disks" "fill a disk";
     ClockFaults "clock-faults" "change clocks";
     SlowProcessors "slow-processors" "slow a processor down";
+    Cores "cores" "give a host a number of cores";
     Stalls "stalls" "stall single threads";
     Apps "apps" "run applications";
     Backups "backups" "save, restore or defragment database files";

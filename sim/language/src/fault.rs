@@ -6,7 +6,7 @@ use std::time::Duration;
 
 pub use detsim_kernel::Side;
 pub use detsim_kernel::clock::ClockFault;
-pub use detsim_kernel::disk::OperationTime;
+pub use detsim_kernel::disk::{DiskModel, OperationTime, SyncTime};
 pub use detsim_kernel::effects::{EffectCounts, FaultEffect};
 pub use detsim_kernel::net::LinkQuality;
 use detsim_record::MemberIndex;
@@ -37,6 +37,10 @@ pub enum Fault {
     Resolve(String, Option<IpAddr>),
     /// A change of a disk.
     Disk(MemberIndex, DiskFault),
+    /// What a disk is like without faults. What the model leaves open stays as it was.
+    UsualDisk(MemberIndex, DiskModel),
+    /// How many cores a host has, from its next process on.
+    Cores(MemberIndex, u32),
     /// Copies the first host's disk to the second's. Neither may be running a process.
     CopyDisk(MemberIndex, MemberIndex),
     /// A change of a host's clocks.
@@ -163,6 +167,8 @@ pub enum DiskFault {
     SyncLatency(OperationTime),
     /// Limits reads and writes, in bytes per second.
     Bandwidth(u64),
+    /// Limits the write requests of syncs, per second.
+    Iops(u64),
     /// Syncs block until `Recover`.
     Hang,
     /// The next sync fails with an input/output error.
@@ -199,7 +205,7 @@ pub enum DiskFault {
     Remember,
     /// Restores the content saved by `Remember`. No process may have the disk open.
     RollBack,
-    /// Ends hangs, added latency, bandwidth limits, faked syncs and lack of space.
+    /// Ends hangs, added latency, limits, faked syncs and lack of space.
     Recover,
 }
 

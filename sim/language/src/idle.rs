@@ -139,7 +139,7 @@ impl Waiting<'_> {
 /// Whether clients may get to send requests while the statement executes.
 fn takes_time(statement: &Statement) -> bool {
     match statement {
-        Statement::Run(time) | Statement::Wait(time) => !time.is_zero(),
+        Statement::Run(time) | Statement::Wait(time) | Statement::WarmUp(time) => !time.is_zero(),
         Statement::Expect(expect) => {
             !matches!(expect, Expect::Finding(_) | Expect::Checked(_) | Expect::Budget(_))
         }
@@ -157,6 +157,7 @@ fn takes_time(statement: &Statement) -> bool {
         | Statement::Check { .. }
         | Statement::Allow(_)
         | Statement::Import { .. }
+        | Statement::Preload(_)
         | Statement::Inspect { .. }
         | Statement::CorruptBackup { .. } => false,
         Statement::Do(action) => !matches!(action, Action::Start(_) | Action::Heal(_)),

@@ -15,6 +15,8 @@ pub enum ValueType {
     Integer,
     /// Per second: `200/s`.
     Rate,
+    /// A rate, or a ramp from one to another: `100/s..1000/s`.
+    Ramp,
     /// `1.5s`, `200us`, `0ms`.
     Duration,
     /// A range of durations, `5s..15s`, or a single one.
@@ -59,6 +61,7 @@ impl ValueType {
             ValueType::Count => "a whole number like `16`".to_owned(),
             ValueType::Integer => "a whole number like `-7`".to_owned(),
             ValueType::Rate => "a rate like `200/s`".to_owned(),
+            ValueType::Ramp => "a rate like `200/s`, or a ramp like `100/s..1000/s`".to_owned(),
             ValueType::Duration => "a duration like `1.5s`".to_owned(),
             ValueType::Span => "a duration or a range like `5s..15s`".to_owned(),
             ValueType::Percent => "a percentage like `2.5%`".to_owned(),
@@ -80,7 +83,11 @@ impl ValueType {
                 let is_plain = digits.bytes().all(|byte| byte.is_ascii_digit());
                 text.parse().ok().filter(|_| is_plain).map(Value::Integer)
             }
-            ValueType::Rate => text.strip_suffix("/s").and_then(digits).map(Value::Rate),
+            ValueType::Rate => rate(text).map(Value::Rate),
+            ValueType::Ramp => match text.split_once("..") {
+                Some((from, to)) => Some(Value::Ramp(rate(from)?, rate(to)?)),
+                None => rate(text).map(Value::Rate),
+            },
             ValueType::Duration => duration(text).map(Value::Duration),
             ValueType::Span => match text.split_once("..") {
                 Some((low, high)) => {
@@ -111,6 +118,8 @@ pub enum Value {
     Count(u64),
     Integer(i64),
     Rate(u64),
+    /// From one rate to another.
+    Ramp(u64, u64),
     Duration(Duration),
     Span(Duration, Duration),
     /// Per 10,000.
@@ -127,6 +136,7 @@ impl fmt::Display for Value {
             Value::Count(count) => write!(f, "{count}"),
             Value::Integer(number) => write!(f, "{number}"),
             Value::Rate(rate) => write!(f, "{rate}/s"),
+            Value::Ramp(from, to) => write!(f, "{from}/s..{to}/s"),
             Value::Duration(duration) => f.write_str(&show_duration(*duration)),
             Value::Span(low, high) if low == high => f.write_str(&show_duration(*low)),
             Value::Span(low, high) => {
@@ -200,6 +210,15 @@ impl Settings {
         }
     }
 
+    /// The rates at which a ramp begins and ends. They are equal for a constant rate.
+    pub fn ramp(&self, name: &str) -> Option<(u64, u64)> {
+        match *self.get(name)? {
+            Value::Rate(rate) => Some((rate, rate)),
+            Value::Ramp(from, to) => Some((from, to)),
+            _ => None,
+        }
+    }
+
     /// A whole number that may be negative.
     pub fn integer(&self, name: &str) -> Option<i64> {
         match self.get(name)? {
@@ -259,8 +278,12 @@ pub(crate) fn digits(text: &str) -> Option<u64> {
     plain.then(|| text.parse().ok()).flatten()
 }
 
+fn rate(text: &str) -> Option<u64> {
+    digits(text.strip_suffix("/s")?)
+}
+
 /// A number with at most `decimals` decimals, in units of the last place.
-fn decimal(text: &str, decimals: u32) -> Option<u64> {
+pub(crate) fn decimal(text: &str, decimals: u32) -> Option<u64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     if part.len() > decimals as usize || (text.contains('.') && part.is_empty()) {
         return None;
@@ -270,7 +293,7 @@ fn decimal(text: &str, decimals: u32) -> Option<u64> {
     digits(whole)?.checked_mul(10_u64.pow(decimals))?.checked_add(part)
 }
 
-fn undecimal(units: u64, decimals: u32) -> String {
+pub(crate) fn undecimal(units: u64, decimals: u32) -> String {
     let scale = 10_u64.pow(decimals);
     let text = format!("{}.{:0width$}", units / scale, units % scale, width = decimals as usize);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
@@ -384,6 +407,7 @@ mod tests {
         check(ValueType::Size, "2048KB", "2MB");
         check(ValueType::Size, "0", "0");
         check(ValueType::Rate, "200/s", "200/s");
+        check(ValueType::Ramp, "100/s..1000/s", "100/s..1000/s");
         check(ValueType::Words(&["a", "b"]), "b,a", "b,a");
     }
 

@@ -486,6 +486,23 @@ pub fn seconds(nanos: u64, digits: usize) -> String {
     format!("{}.{:0digits$}", rounded / unit, rounded % unit)
 }
 
+/// Nanoseconds to three digits, as a scenario would write them: `3.59ms`. The largest number stands
+/// for a request that got no answer.
+pub fn measured(nanos: u64) -> String {
+    if nanos == u64::MAX {
+        return "no answer".to_owned();
+    }
+    let digits = nanos.checked_ilog10().unwrap_or(0);
+    let (unit, name) = [(1, "ns"), (1_000, "us"), (1_000_000, "ms"), (1_000_000_000, "s")]
+        [(digits as usize / 3).min(3)];
+    let step = 10_u64.pow(digits.saturating_sub(2));
+    if nanos == 0 {
+        "0s".to_owned()
+    } else {
+        format!("{}{name}", (nanos / step * step) as f64 / f64::from(unit))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

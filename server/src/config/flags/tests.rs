@@ -128,6 +128,7 @@ fn settings_reach_the_member() {
         backend_batch_interval: Duration::from_secs(1),
         backend_batch_limit: 12,
         resident_value_bytes_max: usize::MAX,
+        archiving: None,
         raft_read_timeout: Duration::from_secs(9),
         unsafe_no_fsync: true,
         auth_token: "jwt,x".to_owned(),

@@ -28,8 +28,8 @@ impl LargeRevision {
     /// If a value cannot be read from the database's file.
     pub fn read(self, history: &impl Changes) -> Result<LargeEvents, ReadError> {
         let changes = history.events(self.revision);
-        let mut changes: Vec<&Change> =
-            changes.take_while(|change| change.revision().main == self.revision).collect();
+        let all: Vec<_> = changes.take_while(|it| it.revision().main == self.revision).collect();
+        let mut changes: Vec<&Change> = all.iter().map(|change| &**change).collect();
         changes.sort_by_key(|change| change.key());
         let (mut served, mut count) = (Vec::new(), 0);
         for (slot, watcher) in self.watchers {
@@ -43,7 +43,7 @@ impl LargeRevision {
             let mut wanted: Vec<&Change> = within.copied().filter(|it| watcher.wants(it)).collect();
             wanted.sort_by_key(|change| change.revision());
             let sources = wanted.iter().flat_map(|change| watcher.sources(change, history));
-            let rows: Vec<_> = sources.filter_map(Change::stored_row).map(Arc::clone).collect();
+            let rows: Vec<_> = sources.filter_map(|it| it.stored_row().map(Arc::clone)).collect();
             let _pins = Pins::load(&rows)?;
             let events: Vec<Event> = wanted.iter().map(|it| watcher.event(it, history)).collect();
             count += events.len();

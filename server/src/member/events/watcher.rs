@@ -1,5 +1,7 @@
 //! One watcher, and the table of all of them.
 
+use std::borrow::Cow;
+
 use prost::Message;
 
 use super::range::KeyRange;
@@ -13,28 +15,28 @@ use crate::proto::mvccpb::event::EventType;
 /// The part of the store's interface that a worker needs for events.
 pub trait Changes {
     /// The changes of a revision and of all later ones, in order.
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change>;
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = Cow<'_, Change>>;
 
     /// The put visible at a revision; `None` if the key is absent or the revision is compacted.
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change>;
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<Cow<'_, Change>>;
 }
 
 impl Changes for Store {
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = Cow<'_, Change>> {
         Store::events(self, from_revision)
     }
 
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<Cow<'_, Change>> {
         Store::kv_at(self, key, revision)
     }
 }
 
 impl Changes for View {
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = Cow<'_, Change>> {
         View::events(self, from_revision)
     }
 
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<Cow<'_, Change>> {
         View::kv_at(self, key, revision)
     }
 }
@@ -130,7 +132,7 @@ impl Watcher {
 
     /// The previous version of a changed key, if it wants that. It is absent if compacted, and for
     /// a new key, even one that the same transaction has deleted.
-    fn previous<'h>(&self, change: &Change, history: &'h impl Changes) -> Option<&'h Change> {
+    fn previous<'h>(&self, change: &Change, history: &'h impl Changes) -> Option<Cow<'h, Change>> {
         let has_one = self.wants_prev_kv && !change.is_create();
         has_one.then(|| history.kv_at(change.key(), change.revision().main - 1))?
     }
@@ -140,14 +142,14 @@ impl Watcher {
         &self,
         change: &'h Change,
         history: &'h impl Changes,
-    ) -> impl Iterator<Item = &'h Change> {
-        std::iter::once(change).chain(self.previous(change, history))
+    ) -> impl Iterator<Item = Cow<'h, Change>> {
+        std::iter::once(Cow::Borrowed(change)).chain(self.previous(change, history))
     }
 
     /// The event for a change whose `sources` are pinned.
     pub fn event(&self, change: &Change, history: &impl Changes) -> Event {
         let kind = if change.is_delete() { EventType::Delete } else { EventType::Put };
-        let prev_kv = self.previous(change, history).map(Change::kv);
+        let prev_kv = self.previous(change, history).map(|it| it.kv());
         Event { r#type: kind as i32, kv: Some(change.kv()), prev_kv }
     }
 }

@@ -115,6 +115,14 @@ pub enum WorkWaiter {
 }
 
 impl WorkWaiter {
+    /// The number of the client's request or stream that waits, if one does.
+    pub fn call(&self) -> Option<u64> {
+        match self {
+            WorkWaiter::RangeStream(stream) => Some(stream.0),
+            other => other.client().map(|request| request.0),
+        }
+    }
+
     /// The client whose cancellation drops this waiter.
     pub fn client(&self) -> Option<RequestId> {
         match self {

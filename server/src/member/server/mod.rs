@@ -401,7 +401,10 @@ impl Server {
             Input::SnapshotStatus { peer, delivered } => {
                 self.snapshot_status(peer, delivered, now, out);
             }
-            Input::DatabaseDurable(receipt) => self.persistence.received(receipt),
+            Input::DatabaseDurable(receipt) => {
+                self.persistence.received(receipt);
+                self.state.store.release_archived();
+            }
             Input::DatabaseTaskDone { id, answer } => self.task_done(id, answer, now, out),
             Input::SnapshotDone(mark) => self.snapshot_saved(&mark, now, out),
             Input::SnapshotPinned { pin, mark } => {

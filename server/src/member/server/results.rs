@@ -110,8 +110,8 @@ impl Server {
 
     fn serve_range(&mut self, id: RequestId, range: pb::RangeRequest, out: &mut Outputs) {
         let store = &self.state.store;
-        let is_cheap =
-            range.range_end.is_empty() && (out.has_budget() || !store.has_stored_values());
+        let is_cheap = range.range_end.is_empty()
+            && (out.has_budget() || !store.has_stored_values_at(range.revision));
         let pins = is_cheap.then(|| store.pin_range(&range)).flatten();
         let result = pins.map(|_pins| store.range(&range));
         out.spend(store.take_units());
@@ -179,7 +179,8 @@ impl Server {
 
     /// Like `start_work`, for a waiter that keeps the ID in order to give the work up.
     pub(super) fn hand_out(&mut self, worker: WorkWaiter, job: Job, out: &mut Outputs) -> WorkId {
-        let work = self.waiting.work.register(worker, job, &self.state.store);
+        let call = worker.call();
+        let work = self.waiting.work.register(worker, call, job, &self.state.store);
         let id = work.id;
         out.push(Output::Work(Box::new(work)));
         id

@@ -55,6 +55,7 @@ fn diverged(size: usize, configure: impl Fn(&mut Config)) -> (Cluster, usize) {
     let at = value.iter().rposition(|byte| *byte == b'3').expect("the value");
     value[at] ^= 1;
     image.apply(&[crate::storage::database::BucketChange {
+        sealed: None,
         bucket: bucket::KEY,
         stored: None,
         key,

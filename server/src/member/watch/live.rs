@@ -2,6 +2,7 @@
 //! watcher whose stream's window is exhausted, or whose event must wait for the disk, becomes
 //! unsynced and reads the revision later.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use prost::Message;
@@ -37,10 +38,10 @@ impl WatchHub {
             let mut changes = history.events(self.notified + 1).peekable();
             let mut same: Vec<Change> = Vec::new();
             while let Some(change) = changes.next() {
-                same.push(change.clone());
-                let next = changes.peek().map(|next| next.revision().main);
-                if next != Some(change.revision().main) {
-                    self.send_revision(change.revision().main, &same, history, now, out);
+                let own = change.revision().main;
+                same.push(change.into_owned());
+                if changes.peek().is_none_or(|next| next.revision().main != own) {
+                    self.send_revision(own, &same, history, now, out);
                     same.clear();
                 }
             }
@@ -86,7 +87,7 @@ impl WatchHub {
             let group;
             (group, rest) = rest.split_at(rest.iter().take_while(is_alike).count());
             let sources = |it: &(Slot, usize)| watcher.sources(&changes[it.1], history);
-            let pin = |change: &Change| change.try_pin(&mut pins);
+            let pin = |change: Cow<'_, Change>| change.try_pin(&mut pins);
             if history.has_stored_values() && !first.iter().flat_map(sources).all(pin) {
                 group.iter().for_each(|run| self.fall_behind(run[0].0, revision, now));
                 continue;

@@ -6,6 +6,7 @@
 //! the queue. So a watcher far behind delays the others by one turn, not by its whole history.
 //! Between turns only each watcher's next revision is kept.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::sync::Arc;
@@ -267,13 +268,13 @@ impl WatchHub {
             same.clear();
             let all = std::iter::from_fn(|| changes.next_if(|it| it.revision().main == revision));
             same.extend(all.take(self.settings.step_keys_max + 1));
-            is_large = self.is_large(same.iter().copied(), &turn.matcher, UNSYNCED_FACTOR);
+            is_large = self.is_large(same.iter().map(|it| &**it), &turn.matcher, UNSYNCED_FACTOR);
             if is_large {
                 turn.units += same.len() as u64;
                 break revision - 1;
             }
             let mut pins = Pins::default();
-            let pin = |change: &Change| change.try_pin(&mut pins);
+            let pin = |change: Cow<'_, Change>| change.try_pin(&mut pins);
             if history.has_stored_values()
                 && !self.sources(&turn, &same, history).into_iter().all(pin)
             {
@@ -309,11 +310,11 @@ impl WatchHub {
     fn sources<'h>(
         &self,
         turn: &Turn,
-        changes: &[&'h Change],
+        changes: &'h [Cow<'_, Change>],
         history: &'h impl History,
-    ) -> Vec<&'h Change> {
+    ) -> Vec<Cow<'h, Change>> {
         let mut sources = Vec::new();
-        for &change in changes {
+        for change in changes {
             // Of the watchers that want a change, one with `prev_kv` needs what any other does.
             let mut neediest: Option<&Watcher> = None;
             turn.matcher.find(change.key(), |reader| {
@@ -340,8 +341,8 @@ impl WatchHub {
             {
                 break;
             }
-            let sources = self.sources(turn, &[change], history);
-            for row in sources.into_iter().filter_map(Change::stored_row) {
+            let sources = self.sources(turn, std::slice::from_ref(&change), history);
+            for row in sources.iter().filter_map(|it| it.stored_row()) {
                 bytes += row.size_bytes();
                 rows.push(Arc::clone(row));
             }
@@ -375,7 +376,7 @@ impl WatchHub {
     fn read(
         &mut self,
         turn: &mut Turn,
-        changes: &[&Change],
+        changes: &[Cow<'_, Change>],
         history: &impl History,
         out: &mut Outputs,
     ) {

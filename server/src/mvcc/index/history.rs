@@ -1,17 +1,46 @@
-//! The versions of one key, oldest first. The newest is stored inline, as most reads need only it.
+//! The versions of one key. The newest change is stored here, as most reads need only it. Of older
+//! ones there are only the revisions, by which the store finds them in its log.
 
-use imbl::Vector;
-use std::cmp::Ordering;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
+use imbl::Vector;
+
 use crate::mvcc::change::Change;
+use crate::mvcc::revision::Stamp;
+
+/// A write copies up to this many revisions if a view shares them. A persistent vector would copy
+/// fewer, but takes 3 KB however short it is.
+const COPIED_MAX: usize = 512;
 
 /// Never empty, ascending by revision.
 #[derive(Clone, Debug)]
 pub(in crate::mvcc) struct History {
     newest: Change,
     /// All before the newest; absent if there are none.
-    older: Option<Arc<Vector<Change>>>,
+    older: Option<Arc<Older>>,
+}
+
+#[derive(Clone, Debug)]
+struct Older {
+    /// The copy of the key that archived changes share.
+    key: Arc<[u8]>,
+    /// These come before `later`.
+    earlier: Option<Box<Vector<Stamp>>>,
+    later: VecDeque<Stamp>,
+}
+
+impl Older {
+    fn earlier_len(&self) -> usize {
+        self.earlier.as_ref().map_or(0, |it| it.len())
+    }
+
+    fn get(&self, index: usize) -> Option<Stamp> {
+        match index.checked_sub(self.earlier_len()) {
+            Some(index) => self.later.get(index).copied(),
+            None => self.earlier.as_ref()?.get(index).copied(),
+        }
+    }
 }
 
 impl History {
@@ -25,41 +54,60 @@ impl History {
         &self.newest
     }
 
+    /// The key, in a buffer that keeps no value alive.
+    pub(in crate::mvcc) fn shared_key(&self) -> Arc<[u8]> {
+        self.older.as_ref().map_or_else(|| self.newest.shared_key(), |it| Arc::clone(&it.key))
+    }
+
     /// The earliest retained change.
-    pub(in crate::mvcc) fn oldest(&self) -> &Change {
-        let oldest = self.older.as_ref().and_then(|older| older.front());
-        oldest.unwrap_or(&self.newest)
+    pub(in crate::mvcc) fn oldest(&self) -> Stamp {
+        let oldest = self.older.as_ref().and_then(|older| older.get(0));
+        oldest.unwrap_or_else(|| self.newest.stamp())
     }
 
     /// The change that follows the earliest.
-    pub(in crate::mvcc) fn second_oldest(&self) -> Option<&Change> {
-        self.older.as_ref().map(|older| older.get(1).unwrap_or(&self.newest))
+    pub(in crate::mvcc) fn second_oldest(&self) -> Option<Stamp> {
+        self.older.as_ref().map(|older| older.get(1).unwrap_or_else(|| self.newest.stamp()))
     }
 
     /// The latest change of main revision `revision` or before.
-    pub(in crate::mvcc) fn at(&self, revision: i64) -> Option<&Change> {
+    pub(in crate::mvcc) fn at(&self, revision: i64) -> Option<Stamp> {
         if self.newest.revision().main <= revision {
-            return Some(&self.newest);
+            return Some(self.newest.stamp());
         }
         let older = self.older.as_ref()?;
-        let side = |change: &Change| change.revision().main.cmp(&revision).then(Ordering::Less);
-        let later = older.binary_search_by(side).unwrap_or_else(|count| count);
-        later.checked_sub(1).and_then(|last| older.get(last))
+        let is_visible = |stamp: &Stamp| stamp.revision().main <= revision;
+        let count = match (older.later.partition_point(is_visible), &older.earlier) {
+            (0, Some(earlier)) => {
+                let side =
+                    |stamp: &Stamp| true.cmp(&is_visible(stamp)).then(std::cmp::Ordering::Less);
+                earlier.binary_search_by(side).unwrap_or_else(|count| count)
+            }
+            (count, _) => older.earlier_len() + count,
+        };
+        older.get(count.checked_sub(1)?)
     }
 
     /// Adds a change that is later than all others.
     pub(in crate::mvcc) fn push(&mut self, change: Change) {
         assert!(self.newest.revision() < change.revision(), "a key's revisions ascend");
         let before = std::mem::replace(&mut self.newest, change);
-        Arc::make_mut(self.older.get_or_insert_default()).push_back(before);
+        let first = || Older { key: before.shared_key(), earlier: None, later: VecDeque::new() };
+        let older = Arc::make_mut(self.older.get_or_insert_with(|| Arc::new(first())));
+        if older.later.len() == COPIED_MAX {
+            older.earlier.get_or_insert_default().extend(older.later.drain(..));
+        }
+        older.later.push_back(before.stamp());
     }
 
     /// Removes the earliest change, unless that is also the newest. Returns whether it did.
     pub(in crate::mvcc) fn remove_oldest(&mut self) -> bool {
         let Some(older) = &mut self.older else { return false };
-        let changes = Arc::make_mut(older);
-        changes.pop_front().expect("`older` is absent rather than empty");
-        if changes.is_empty() {
+        let Older { earlier, later, .. } = Arc::make_mut(older);
+        let removed = earlier.as_mut().map_or_else(|| later.pop_front(), |it| it.pop_front());
+        removed.expect("a list is absent rather than empty");
+        earlier.take_if(|it| it.is_empty());
+        if later.is_empty() {
             self.older = None;
         }
         true

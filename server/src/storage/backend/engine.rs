@@ -139,7 +139,7 @@ impl Database {
 
     /// Moves the stored rows of `original` here. This must be a copy of it, and not yet written.
     pub fn inherit(&mut self, original: &Places) -> Result<(), DatabaseError> {
-        if let Some(places) = self.places.as_ref().filter(|_| !original.is_empty()) {
+        if let Some(places) = &self.places {
             places.inherit(original, &self.bolt.read().leaves(bucket::KEY.as_bytes())?);
         }
         Ok(())

@@ -1,14 +1,20 @@
-//! Tracks the file offset of each large row that is kept only on disk (`StoredRow`), and updates
-//! the offset when a commit moves the row.
+//! Tracks the file offset of each row that the store reads from the file, and updates the offset
+//! when a commit moves the row. Archived rows are tracked by their `Segment`, and others by their
+//! `StoredRow`.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use crate::mvcc::Revision;
-use crate::storage::bolt::{LeafRow, Leaves};
+use crate::config::Archiving;
+use crate::mvcc::{Placed, Revision, Segment};
+use crate::storage::bolt::Leaves;
 use crate::storage::database::BucketChange;
 use crate::stored::{Reader, RowFile, StoredRow};
+
+/// More rows than a store leaves unsealed.
+const UNSEALED_MAX: usize = 2 * Archiving::DEFAULT.recent_changes;
 
 /// The stored rows of one open database. Clones share them.
 #[derive(Clone, Debug)]
@@ -20,6 +26,10 @@ pub struct Places {
 #[derive(Debug, Default)]
 struct Tracked {
     rows: Rows,
+    /// Ascending.
+    segments: VecDeque<Arc<Segment>>,
+    /// The offsets of the latest puts, for the segments that will hold them. Ascending.
+    unsealed: VecDeque<(Revision, u64)>,
     /// Whether a leaf was rewritten since the file was opened.
     has_moved: bool,
 }
@@ -55,10 +65,117 @@ impl Rows {
             }
         };
         self.len -= usize::from(before.is_some());
+        self.shrink();
+        before
+    }
+
+    /// Replaces the rows within a segment's revisions by these, which are ascending.
+    fn replace(&mut self, segment: &Segment, rows: Vec<(Revision, Arc<StoredRow>)>) {
+        let (first, last) = bounds(segment);
+        let from = self.slots.partition_point(|(it, _)| *it < first);
+        let to = self.slots.partition_point(|(it, _)| *it <= last);
+        self.len += rows.len();
+        let rows = rows.into_iter().map(|(revision, row)| (revision, Some(row)));
+        self.len -= self.slots.splice(from..to, rows).filter(|(_, row)| row.is_some()).count();
+        self.shrink();
+    }
+
+    fn shrink(&mut self) {
         if self.len < self.slots.len().div_ceil(2) {
             self.slots = self.slots.drain(..).filter(|(_, row)| row.is_some()).collect();
         }
-        before
+    }
+}
+
+/// The first and the last revision of a segment.
+fn bounds(segment: &Segment) -> (Revision, Revision) {
+    let revisions = segment.revisions();
+    (revisions[0].revision(), revisions[revisions.len() - 1].revision())
+}
+
+impl Tracked {
+    /// Begins to track a segment, and tells it where the rows are that were committed before.
+    fn add(&mut self, segment: Arc<Segment>, file: &RowFile) {
+        let (_, last) = bounds(&segment);
+        let earlier = self.unsealed.drain(..self.unsealed.partition_point(|(it, _)| *it <= last));
+        segment.place(file, &Vec::from_iter(earlier.map(|(it, offset)| (it, Placed::At(offset)))));
+        self.rows.replace(&segment, Vec::new());
+        let at = self.segments.partition_point(|it| bounds(it).0 < last);
+        self.segments.insert(at, segment);
+    }
+
+    /// Remembers where a put is that no segment holds, if one may come.
+    fn remember(&mut self, revision: Revision, place: Placed<'_>) {
+        let is_last = self.unsealed.back().is_none_or(|(last, _)| *last < revision);
+        let found = match is_last {
+            true => Err(self.unsealed.len()),
+            false => self.unsealed.binary_search_by_key(&revision, |(it, _)| *it),
+        };
+        match (found, place) {
+            (Ok(at), Placed::At(offset)) => self.unsealed[at].1 = offset,
+            (Ok(at), Placed::Inline(_)) => _ = self.unsealed.remove(at),
+            (Err(0), _) if self.unsealed.len() == UNSEALED_MAX => {}
+            (Err(at), Placed::At(offset)) => self.unsealed.insert(at, (revision, offset)),
+            (Err(_), Placed::Inline(_)) => {}
+        }
+        if self.unsealed.len() > UNSEALED_MAX {
+            self.unsealed.pop_front();
+        }
+    }
+
+    /// Tells the rows of these leaves where they are.
+    fn place(&mut self, leaves: &Leaves, file: &RowFile) {
+        let placed = leaves.placed_rows().filter_map(|row| {
+            Some((put_at(row.key)?, row.offset.map_or(Placed::Inline(row.value), Placed::At)))
+        });
+        let (mut placed, mut within) = (placed.peekable(), Vec::new());
+        while let Some((revision, place)) = placed.next() {
+            let is_unsealed = self.segments.back().is_none_or(|it| bounds(it).1 < revision);
+            let later = match is_unsealed {
+                true => 0,
+                false => self.segments.partition_point(|it| bounds(it).0 <= revision),
+            };
+            let segment = later.checked_sub(1).map(|at| &self.segments[at]);
+            let Some(segment) = segment.filter(|it| revision <= bounds(it).1) else {
+                self.rows.get(revision).into_iter().for_each(|row| place.apply(row, file));
+                if is_unsealed {
+                    self.remember(revision, place);
+                }
+                continue;
+            };
+            let (first, last) = bounds(segment);
+            within.clear();
+            within.push((revision, place));
+            within
+                .extend(std::iter::from_fn(|| placed.next_if(|it| (first..=last).contains(&it.0))));
+            segment.place(file, &within);
+        }
+    }
+}
+
+/// Tracks the rows of a store while that is loaded from the leaves that the file was opened with.
+pub struct Loading<'a> {
+    file: &'a RowFile,
+    tracked: MutexGuard<'a, Tracked>,
+}
+
+impl Loading<'_> {
+    /// Notes the offset of the next row.
+    pub fn note(&mut self, key: &[u8], offset: u64) {
+        put_at(key).into_iter().for_each(|it| self.tracked.remember(it, Placed::At(offset)));
+    }
+
+    /// The stored row for a large one.
+    pub fn store(&mut self, revision: Revision, row: Bytes, offset: u64) -> Arc<StoredRow> {
+        let stored = StoredRow::new(row);
+        stored.move_to(self.file, offset);
+        self.tracked.rows.set(revision, Some(Arc::clone(&stored)));
+        stored
+    }
+
+    /// Tells a segment where its rows are, which were all noted.
+    pub fn locate(&mut self, segment: Arc<Segment>) {
+        self.tracked.add(segment, self.file);
     }
 }
 
@@ -73,14 +190,12 @@ impl Places {
         Places { file: Arc::new(file), tracked: Arc::default() }
     }
 
-    /// The stored row for one that is loaded from the leaves that the file was opened with.
-    pub fn load(&self, revision: Revision, row: Bytes, offset: u64) -> Arc<StoredRow> {
+    /// Begins to load a store. A store that was loaded before must no longer be used.
+    pub fn load(&self) -> Loading<'_> {
         let mut tracked = self.lock();
         assert!(!tracked.has_moved, "a store is loaded before its database is written");
-        let stored = tracked.rows.get(revision).map_or_else(|| StoredRow::new(row), Arc::clone);
-        stored.move_to(&self.file, offset);
-        tracked.rows.set(revision, Some(Arc::clone(&stored)));
-        stored
+        *tracked = Tracked::default();
+        Loading { file: &self.file, tracked }
     }
 
     /// Whether the leaves that the file was opened with are still current.
@@ -88,59 +203,45 @@ impl Places {
         !self.lock().has_moved
     }
 
-    /// Whether there is no stored row.
-    pub fn is_empty(&self) -> bool {
-        self.lock().rows.len == 0
-    }
-
-    /// Takes the stored rows out of changes that will be committed. Returns those that they remove.
+    /// Takes the stored rows and the segments out of changes that will be committed. Returns the
+    /// rows that they remove.
     pub fn replace(&self, changes: &mut [BucketChange]) -> Vec<Arc<StoredRow>> {
-        let rows = &mut self.lock().rows;
-        let replaced = changes.iter_mut().filter_map(|change| {
-            let (row, revision) = (change.stored.take()?, put_at(&change.key)?);
-            rows.set(revision, change.value.is_some().then_some(row))
-        });
-        replaced.collect()
+        let tracked = &mut *self.lock();
+        let mut removed = Vec::new();
+        for change in changes {
+            if let Some((row, revision)) = change.stored.take().zip(put_at(&change.key)) {
+                match change.value {
+                    Some(_) => _ = tracked.rows.set(revision, Some(row)),
+                    None => removed.push(revision),
+                }
+            }
+            change.sealed.take().into_iter().for_each(|it| tracked.add(it, &self.file));
+        }
+        // Compaction thaws a segment before it removes one of its rows.
+        while let Some(rows) = tracked.segments.front().and_then(|it| it.thawed_rows()) {
+            let segment = tracked.segments.pop_front().expect("it was just seen");
+            tracked.rows.replace(&segment, rows);
+        }
+        removed.into_iter().filter_map(|revision| tracked.rows.set(revision, None)).collect()
     }
 
     /// Moves the stored rows of these leaves, which have been committed.
     pub fn written(&self, leaves: &Leaves) {
         let mut tracked = self.lock();
         tracked.has_moved |= !leaves.is_empty();
-        if tracked.rows.len == 0 {
-            return;
-        }
-        for row in leaves.placed_rows() {
-            if let Some(stored) = put_at(row.key).and_then(|it| tracked.rows.get(it)) {
-                self.place(stored, &row);
-            }
-        }
+        tracked.place(leaves, &self.file);
     }
 
     /// Takes over the rows of a database of which this one, with these leaves, is a copy.
     pub fn inherit(&self, original: &Places, leaves: &Leaves) {
-        let mut rows = std::mem::take(&mut original.lock().rows).slots.into_iter().peekable();
         let mut tracked = self.lock();
-        for row in leaves.placed_rows() {
-            let Some(revision) = put_at(row.key) else { continue };
-            while rows.next_if(|(other, _)| *other < revision).is_some() {}
-            if let Some((_, Some(stored))) = rows.next_if(|(other, _)| *other == revision) {
-                self.place(&stored, &row);
-                tracked.rows.set(revision, Some(stored));
-            }
-        }
+        *tracked = Tracked { has_moved: false, ..std::mem::take(&mut *original.lock()) };
+        tracked.place(leaves, &self.file);
     }
 
     /// For a planted defect: no longer moves the present rows.
     pub fn forget(&self) {
         self.lock().rows = Rows::default();
-    }
-
-    fn place(&self, stored: &StoredRow, row: &LeafRow<'_>) {
-        match row.offset {
-            Some(offset) => stored.move_to(&self.file, offset),
-            None => stored.keep_in_memory(row.value),
-        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Tracked> {

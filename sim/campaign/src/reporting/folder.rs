@@ -146,8 +146,7 @@ impl Folder {
     ///
     /// If a file cannot be written.
     pub fn put_page(&self, page: impl FnOnce(&str) -> String) -> Result<(), Usage> {
-        let words: Vec<String> = std::env::args().skip(1).collect();
-        let page = self.put("index.html", page(&format!("detsim {}", words.join(" "))));
+        let page = self.put("index.html", page(&crate::worlds::own_command()));
         let page = page.map_err(|error| Usage(format!("cannot write the page: {error}")))?;
         println!("\n{}", shown(&page));
         Ok(())

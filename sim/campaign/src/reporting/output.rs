@@ -323,6 +323,10 @@ pub fn program() -> String {
 
 /// The command that replays a run.
 pub fn replay_command(loaded: &Loaded, record: &RunRecord, choice: &Choice) -> String {
+    if choice.endpoints().is_some() {
+        // Nothing replays a run on somebody else's cluster. It can only be repeated.
+        return crate::worlds::own_command();
+    }
     let (seed, arguments) = (record.seed.to_string(), choice.arguments_for(loaded));
     let program = program();
     let mut words = vec![program.as_str(), "replay", &loaded.name];

@@ -1,6 +1,7 @@
 //! Selects the world (the simulated or real environment) and the server binaries for a run.
 
 mod binaries;
+mod endpoints;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -11,13 +12,14 @@ use detsim::capability::Capability;
 use detsim::defects::DEFECTS;
 use detsim::hosts::OnKernel;
 use detsim::language::Script;
-use detsim::language::ast::Flag;
+use detsim::language::ast::{Flag, Statement};
 use detsim::language::flags::long;
 use detsim::loop_world;
 use detsim::swarm::{LONG, SHORT, Scale, Swarm};
 use detsim::world::{Launch, World, WorldError};
 pub use detsim_process::Audience;
 use detsim_process::ProcessWorld;
+use detsim_process::external::{self, ExternalWorld};
 use detsim_record::{Environment, ServerBinary};
 use detsim_sandbox::{Checkpoints, Inputs, SandboxWorld, WithApps};
 use detsim_servers::tls::Tls;
@@ -25,6 +27,7 @@ use detsim_servers::{Server, ServerError};
 
 pub use self::binaries::named;
 use self::binaries::{beside, binary, find_again};
+pub use self::endpoints::{EndpointArgs, own_command};
 use crate::accept::{AcceptArgs, Accepted};
 use crate::library::{Loaded, tidy_path};
 use crate::sweep::LOOP;
@@ -121,6 +124,20 @@ pub static WORLDS: [WorldKind; 5] = [
     hosted("madsim"),
 ];
 
+/// A cluster that already runs. Only `--endpoints` selects it.
+static EXTERNAL: WorldKind = WorldKind {
+    name: external::NAME,
+    capabilities: external::CAPABILITIES,
+    probe: |_| Ok(None),
+    make: |choice, scenario, _, _| {
+        external::refusal(&scenario.script).map_or(Ok(()), |why| Err(WorldError::Harness(why)))?;
+        let checks =
+            scenario.script.statements().any(|(_, it)| matches!(it, Statement::Check { .. }));
+        let cluster = choice.external.as_ref().expect("it was chosen with a cluster");
+        Ok(Box::new(ExternalWorld::connect(cluster, checks)?))
+    },
+};
+
 /// A world on the kernel, with hosts for applications if the scenario has any.
 fn with_apps(world: impl OnKernel + 'static, of: &Loaded, choice: &Choice) -> Box<dyn World> {
     match of.needs().contains(&Capability::Apps) {
@@ -198,6 +215,15 @@ pub struct WorldArgs {
     pub defects: AcceptArgs,
 }
 
+impl WorldArgs {
+    /// The same for a measurement: servers run in the sandbox, unless a world is named.
+    #[must_use]
+    pub fn measuring(&self) -> WorldArgs {
+        let sandbox = (!self.server.is_empty()).then(|| detsim_sandbox::NAME.to_owned());
+        WorldArgs { world: self.world.clone().or(sandbox), ..self.clone() }
+    }
+}
+
 /// Which world runs take place in, and with which servers. The default is the loop world.
 #[derive(Clone, Debug)]
 pub struct Choice {
@@ -214,6 +240,7 @@ pub struct Choice {
     /// Where sandboxed programs and their files are found.
     pub(crate) inputs: Arc<Inputs>,
     checkpoints: Option<Arc<Checkpoints>>,
+    external: Option<external::Cluster>,
     /// The choices of the scenarios that name their own worlds, by their names.
     own: BTreeMap<String, Choice>,
 }
@@ -221,7 +248,7 @@ pub struct Choice {
 impl Default for Choice {
     fn default() -> Choice {
         let (servers, environment, audience, accepted, replacement, own) = Default::default();
-        let (difference, inputs, checkpoints) = Default::default();
+        let (difference, inputs, checkpoints, external) = Default::default();
         Choice {
             kind: &WORLDS[0],
             servers,
@@ -232,6 +259,7 @@ impl Default for Choice {
             difference,
             inputs,
             checkpoints,
+            external,
             own,
         }
     }
@@ -272,6 +300,42 @@ impl Choice {
             _ => Choice::new(options)?,
         };
         Ok(Choice { own, ..others })
+    }
+
+    /// The running cluster that the options name, for these scenarios; `None` if they name none.
+    ///
+    /// # Errors
+    ///
+    /// If a scenario would change the cluster, or that does not serve.
+    pub fn external(options: &EndpointArgs, scenarios: &[Loaded]) -> Result<Option<Choice>, Usage> {
+        let Some(cluster) = options.cluster()? else { return Ok(None) };
+        for scenario in scenarios {
+            let refusal = external::refusal(&scenario.script);
+            refusal.map_or(Ok(()), |why| Err(Usage(format!("{}: {why}", scenario.name))))?;
+        }
+        let world = ExternalWorld::connect(&cluster, false);
+        let version =
+            world.map_err(|error| Usage(format!("--endpoints: {error}")))?.version.clone();
+        let server = ServerBinary {
+            name: "etcd".to_owned(),
+            version,
+            sha256: None,
+            origin: None,
+            path: None,
+        };
+        let (world, servers) = (EXTERNAL.name.to_owned(), vec![server]);
+        let environment = Some(Environment { world, servers, ..Environment::default() });
+        Ok(Some(Choice {
+            kind: &EXTERNAL,
+            environment,
+            external: Some(cluster),
+            ..Choice::default()
+        }))
+    }
+
+    /// How many endpoints the running cluster has, if this is one.
+    pub fn endpoints(&self) -> Option<usize> {
+        self.external.as_ref().map(|it| it.endpoints.len())
     }
 
     /// The choice for the scenario with this name.

@@ -1,17 +1,15 @@
 //! The subcommands of `detsim`. `sweep`, `nightly`, `merge`, `shrink`, `bisect`, `enumerate` and
 //! `drill` are in the crate `detsim_campaign`.
 
-pub(super) mod bench;
-mod bench_process;
 mod certainty;
 pub(super) mod check;
 pub(super) mod completions;
 pub(super) mod diff;
 pub(super) mod explain;
 pub(super) mod list;
+pub(super) mod measure;
 pub(super) mod planted;
 pub(super) mod planted_sweep;
 pub(super) mod replay;
 pub(super) mod run;
 pub(super) mod serve;
-pub(super) mod size;

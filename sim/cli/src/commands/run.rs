@@ -16,7 +16,7 @@ use detsim_campaign::output::{ColourArgs, Output, OutputFormat, replay_command};
 use detsim_campaign::progress::rough_duration;
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::shrink::AutoShrinkArgs;
-use detsim_campaign::worlds::{Choice, WorldArgs};
+use detsim_campaign::worlds::{Choice, EndpointArgs, WorldArgs};
 use detsim_campaign::{Usage, determinism, pool, time};
 
 /// The default seeds and time budget, sized for interactive use.
@@ -80,6 +80,8 @@ pub struct RunArgs {
     /// Write the event trace of a single run to this file, one event per line.
     #[arg(long, value_name = "FILE", hide = true)]
     trace: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: EndpointArgs,
 }
 
 /// Runs the selected scenarios.
@@ -98,7 +100,9 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
         return Err(Usage("the folder `scenarios` has nothing to run: name a scenario".to_owned()));
     }
     let gate = Demands::of(&how.demands, &scenarios, &selected)?.less(&how.world.defects.file)?;
-    let choice = Choice::of_each(&scenarios, false, &how.world)?;
+    let external = Choice::external(&how.cluster, &scenarios)?;
+    let is_quick = is_quick || external.is_some() && !how.names_seeds() && how.budget.is_none();
+    let choice = external.map_or_else(|| Choice::of_each(&scenarios, false, &how.world), Ok)?;
     let (seeds, budget) = if is_quick { (Seeds::one(1), None) } else { how.extent() };
     let series = scenarios.iter().map(|scenario| {
         // A plan reproduces its run only with its own seed. Override that only if the user named

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use super::descriptors::{Buffers, Object};
 use crate::abi::{EAGAIN, EBADF, EINVAL, ENODEV, EOPNOTSUPP, ESPIPE, O_ACCMODE, O_APPEND};
 use crate::machine::host;
-use crate::protocol::{AT_END, Call, FileOperation, Reply};
+use crate::protocol::{AT_END, Call, FileOperation, LOADED_MAX, Reply};
 use crate::scheduler::Channel;
 use crate::{Kernel, Outcome};
 
@@ -41,6 +41,9 @@ struct Inode {
     openings: u32,
     locks: Vec<Lock>,
     page_cache: Option<host::File>,
+    /// The page cache of a large file, and its length, while its parts arrive. The program must
+    /// not write the file meanwhile.
+    loading: Option<(host::File, u64)>,
     /// The page cache has only zeros from this offset on.
     written: u64,
     sites: Vec<u64>,
@@ -242,13 +245,23 @@ impl Kernel {
     /// A file's inode, and the host's descriptor of its page cache.
     pub fn page_cache(&mut self, descriptor: u64) -> Outcome<(u64, u64)> {
         let file = *self.file(descriptor).map_err(|_| ENODEV)?;
-        if self.files.inode(&file).page_cache.is_none() {
-            let loaded = self.on_disk(|| FileOperation::Load { handle: file.handle })?;
-            let (inode, cache) = (self.files.inode(&file), host::File::anonymous());
-            cache.write_at(0, &loaded.bytes);
-            cache.set_length(inode.length);
-            inode.written = loaded.bytes.len() as u64;
-            (inode.page_cache, inode.sites) = (Some(cache), loaded.sites);
+        while self.files.inode(&file).page_cache.is_none() {
+            let (handle, offset) =
+                (file.handle, self.files.inode(&file).loading.as_ref().map_or(0, |it| it.1));
+            let loaded = self.on_disk(|| match offset {
+                0 => FileOperation::Load { handle },
+                offset => FileOperation::LoadFrom { handle, offset },
+            })?;
+            let inode = self.files.inode(&file);
+            let cache = inode.loading.take().map_or_else(host::File::anonymous, |it| it.0);
+            cache.write_at(offset, &loaded.bytes);
+            inode.written = offset + loaded.bytes.len() as u64;
+            if loaded.bytes.len() as u64 == LOADED_MAX {
+                inode.loading = Some((cache, inode.written));
+            } else {
+                cache.set_length(inode.length);
+                (inode.page_cache, inode.sites) = (Some(cache), loaded.sites);
+            }
         }
         Ok((file.inode, self.files.inode(&file).page_cache.as_ref().expect("it was made").0))
     }

@@ -62,7 +62,7 @@ impl Kernel {
             GETRLIMIT => process::limit(a, b),
             PRLIMIT64 => process::limit(b, d),
             GETRUSAGE => done(user::write(b, [0_u64; 18])),
-            SCHED_GETAFFINITY => process::affinity(b, c),
+            SCHED_GETAFFINITY => process::affinity(b, c, self.cores.count()),
             GETCPU => done([a, b].into_iter().for_each(|at| user::write_optional(at, 0_u32))),
             GETRANDOM => done(self.random.entropy.fill(user::bytes(a, b))).and(Ok(b)),
             RT_SIGACTION => self.sigaction(a, b, c),

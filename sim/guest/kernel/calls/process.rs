@@ -14,8 +14,6 @@ pub const PROCESS: u32 = 100;
 /// The ID of its user and its group.
 pub const USER: u64 = 1000;
 
-/// The processors that the program sees. Go finds fewer races with one, and is no faster.
-const PROCESSORS: u64 = 2;
 const MEMORY_BYTES: u64 = 8 << 30;
 
 const CLONE_THREAD: u64 = 0x1_0000;
@@ -116,10 +114,10 @@ pub fn limit(resource: u64, to: u64) -> Outcome {
     Ok(0)
 }
 
-pub fn affinity(room: u64, to: u64) -> Outcome {
+pub fn affinity(room: u64, to: u64, processors: u32) -> Outcome {
     if room < 8 {
         return Err(EINVAL.into());
     }
-    user::write(to, (1_u64 << PROCESSORS) - 1);
+    user::write(to, u64::MAX >> (64 - processors));
     Ok(8)
 }

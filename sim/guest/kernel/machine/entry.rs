@@ -8,8 +8,8 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::arch::global_asm;
 use core::mem::MaybeUninit;
-use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::{AtomicI64, AtomicU64};
 
 use super::{host, user};
 use crate::Kernel;
@@ -63,6 +63,8 @@ pub enum Cause {
     Clock,
     /// The entry of a hooked function.
     Hook,
+    /// It has entered as many counted functions as it may at a time.
+    Counted,
     /// An instruction has faulted, with this `si_code` and `si_addr`.
     Fault { signal: u64, code: u64, address: u64 },
 }
@@ -71,6 +73,7 @@ pub enum Cause {
 pub const CALL: u32 = 100;
 pub const CLOCK: u32 = 101;
 pub const HOOK: u32 = 102;
+pub const COUNTED: u32 = 103;
 
 #[repr(C)]
 pub struct Gate {
@@ -80,6 +83,8 @@ pub struct Gate {
     /// The end of the running thread's frame.
     frame: AtomicU64,
     fault: [AtomicU64; 2],
+    /// Each entry of a counted function takes one off.
+    pub calls_left: AtomicI64,
 }
 
 pub static GATE: Gate = Gate {
@@ -88,6 +93,7 @@ pub static GATE: Gate = Gate {
     rsp: AtomicU64::new(0),
     frame: AtomicU64::new(0),
     fault: [const { AtomicU64::new(0) }; 2],
+    calls_left: AtomicI64::new(0),
 };
 
 /// The seconds of processor time since the last entry.
@@ -149,6 +155,7 @@ extern "C" fn on_entry() -> *mut Frame {
         CALL => Cause::Call,
         CLOCK => Cause::Clock,
         HOOK => Cause::Hook,
+        COUNTED => Cause::Counted,
         signal if u64::from(signal) == SIGSYS => Cause::TrappedCall,
         signal => Cause::Fault { signal: signal.into(), code, address },
     };

@@ -4,7 +4,7 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::entry::{CALL, CLOCK, GATE, HOOK, enter};
+use super::entry::{CALL, CLOCK, COUNTED, GATE, HOOK, enter};
 use super::{host, user};
 use crate::abi::{MAP_ANONYMOUS, MAP_FIXED, MAP_PRIVATE, PROT_RWX, sys};
 use crate::layout::{PAGE, STUBS};
@@ -133,6 +133,35 @@ impl Patches {
         if self.hooked.contains(&at) {
             return true;
         }
+        // A function that is counted begins with a jump to a copy of its check.
+        let site = match user::read::<[u8; 5]>(at) {
+            [0xe9, distance @ ..] => {
+                (at + 5).wrapping_add_signed(i32::from_le_bytes(distance).into())
+            }
+            _ => at,
+        };
+        let site = if STUBS.contains(&site) { site } else { at };
+        self.after_stack_check(site, |patches, end| {
+            patches.emit_entry(HOOK, patches.next + ENTRY_BYTES + 4);
+            patches.emit(&(at as u32).to_le_bytes());
+            patches.emit_jump(&[0xe9], end);
+        }) && self.hooked.insert(at)
+    }
+
+    /// Makes a Go function count its entries in `GATE`, if it checks its stack.
+    pub fn count(&mut self, at: u64) {
+        self.after_stack_check(at, |patches, end| {
+            // dec qword [calls_left]; jns end
+            patches.emit(&[0x48, 0xff, 0x0c, 0x25]);
+            patches.emit(&(GATE.calls_left.as_ptr() as u32).to_le_bytes());
+            patches.emit_jump(&[0x0f, 0x89], end);
+            patches.emit_entry(COUNTED, end);
+        });
+    }
+
+    /// Moves the check of a Go function's stack into a stub. `emit` adds what follows the check, and
+    /// is told where the function goes on. Returns false if the function has no such check.
+    fn after_stack_check(&mut self, at: u64, emit: impl FnOnce(&mut Patches, u64)) -> bool {
         let code: [u8; 27] = user::read(at);
         // Before Go 1.17, the goroutine is first loaded: mov rcx, fs:[-8]
         let load = if code.starts_with(&[0x64, 0x48, 0x8b, 0x0c, 0x25]) { 9 } else { 0 };
@@ -158,11 +187,9 @@ impl Patches {
         let (stub, end) = (self.next, at + comparison as u64 + length);
         self.emit(&code[..comparison]);
         self.emit_jump(&[0x0f, 0x86], end.wrapping_add_signed(distance.into()));
-        self.emit_entry(HOOK, self.next + ENTRY_BYTES + 4);
-        self.emit(&(at as u32).to_le_bytes());
-        self.emit_jump(&[0xe9], end);
+        emit(self, end);
         divert(at, stub);
-        self.hooked.insert(at)
+        true
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use detsim_language::fault::{CrashPoint, DiskFault};
+use detsim_language::fault::{CrashPoint, DiskFault, DiskModel};
 use detsim_language::value::Settings;
 use detsim_record::{ExitCause, Time};
 
@@ -72,6 +72,8 @@ pub struct Disk {
     pub errors: Vec<DiskFault>,
     /// `heal` came after those errors. The process may still exit because of them.
     pub is_healed: bool,
+    /// What it is like without faults.
+    pub usual: DiskModel,
 }
 
 /// Whether a disk has the data that was synced to it.

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use detsim_language::ast::{Action, Targets};
 use detsim_language::capability::Capability;
-use detsim_language::fault::{DiskFault, Fault, FaultEffect, FaultTarget, OperationTime};
+use detsim_language::fault::{
+    DiskFault, DiskModel, Fault, FaultEffect, FaultTarget, OperationTime,
+};
 use detsim_language::value::Parameter;
 use detsim_language::value::ValueType::{Size, Span};
 use detsim_record::{FaultKind, MemberIndex, PerMember};
@@ -134,12 +136,22 @@ pub fn disk<'a>(targets: &'a mut Targets, fault: &'a DiskFault) -> Injection<'a>
     }
 }
 
+/// `disk TARGETS ... usual`. It describes disks, and is no fault.
+pub fn usual<'a>(targets: &'a mut Targets, model: &'a DiskModel) -> Injection<'a> {
+    let injection = Injection::on_members(targets, move |control, member| {
+        let disk = &mut control.cluster[member].disk;
+        disk.usual = model.over(&disk.usual);
+        control.world.inject(Fault::UsualDisk(member, model.clone())).map(|()| true)
+    });
+    Injection { is_fault: false, ..injection }
+}
+
 /// The state in which a fault leaves the device, unless it changes only files.
 fn active(fault: &DiskFault) -> Option<ActiveFault> {
     use DiskFault::*;
     Some(match fault {
         Hang => HUNG,
-        SyncLatency(_) | Bandwidth(_) => SLOW,
+        SyncLatency(_) | Bandwidth(_) | Iops(_) => SLOW,
         Full => REFUSES.with(Detail::Disk(&Full)),
         ReadOnly => READ_ONLY,
         ReadError => FAILS.with(Detail::Disk(&ReadError)).impairing(Impairs::Nothing),

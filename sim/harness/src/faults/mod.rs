@@ -55,6 +55,7 @@ pub fn injection_of(action: &mut Action) -> Injection<'_> {
         Action::Ask(operation) => request::ask(operation),
         Action::Clock(targets, fault) => clock::clock(targets, *fault),
         Action::CopyDisk(copy, of) => damage::copy_disk(copy, of),
+        Action::Cores(targets, cores) => processor::cores(targets, *cores),
         Action::Cut(sides, class) => partition::cut(sides, *class),
         Action::Disk(targets, fault) => disk::disk(targets, fault),
         Action::HalfOpen(sides) => connection::half_open(sides),
@@ -73,6 +74,7 @@ pub fn injection_of(action: &mut Action) -> Injection<'_> {
         Action::Stall(targets, threads) => stall::stall(targets, threads.as_ref()),
         Action::Start(start) => restart::start(start),
         Action::Stop(targets) => restart::stop(targets),
+        Action::UsualDisk(targets, model) => disk::usual(targets, model),
     }
 }
 

@@ -8,6 +8,8 @@ use detsim_record::{
 
 /// Clients stop when a run retains this many gigabytes.
 pub const KEPT_MAX_GB: u64 = 2;
+/// The same for a run that is measured.
+pub const MEASURED_MAX_GB: u64 = 8;
 
 /// Bytes retained per operation, in members' logs and states, the history, and the checkers.
 const OPERATION: u64 = 8 << 10;
@@ -24,9 +26,9 @@ pub struct MemoryUsage {
 }
 
 impl MemoryUsage {
-    /// Whether the usage exceeds the limit.
-    pub fn exceeds_limit(self) -> bool {
-        self.bytes > KEPT_MAX_GB << 30
+    /// Whether the usage exceeds so many gigabytes.
+    pub fn exceeds(self, gigabytes: u64) -> bool {
+        self.bytes > gigabytes << 30
     }
 
     /// Counts the operations invoked since the last call.
@@ -101,8 +103,8 @@ mod tests {
     #[test]
     fn watch_messages_count_towards_the_limit() {
         let mut kept = MemoryUsage { bytes: KEPT_MAX_GB << 30, operations: 0 };
-        assert!(!kept.exceeds_limit());
+        assert!(!kept.exceeds(KEPT_MAX_GB));
         kept.watched(&WatchMessage::default());
-        assert!(kept.exceeds_limit());
+        assert!(kept.exceeds(KEPT_MAX_GB));
     }
 }

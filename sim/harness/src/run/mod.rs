@@ -9,9 +9,12 @@ mod answers;
 mod app_calls;
 mod calls;
 mod detached;
+mod failover;
+pub mod measure;
 mod memory;
 mod obstacles;
 mod options;
+mod pacing;
 mod plan;
 mod policy;
 mod registry;
@@ -40,11 +43,10 @@ use crate::world::World;
 
 pub use answers::hints::HINTS;
 pub use detsim_judge::Check;
-pub use options::{OPTIONS, Options, Wire};
+pub use options::{CpuCosts, OPTIONS, Options, Wire};
 pub use plan::stopped_at;
 pub use registry::{Registry, RegistryError, VOCABULARY};
 pub use runner::Advance;
-pub use script::budgets;
 
 pub use crate::faults::{faults_of, is_unshrinkable};
 
@@ -180,7 +182,8 @@ fn dropped<'a>(script: &Script, rest: &[Step<'a>]) -> Option<&'a Statement> {
     let is_branch = script.statements().any(|(_, it)| matches!(it, Statement::From(_)));
     let mut rest = rest.iter().map(|step| step.statement).filter(|_| !is_branch);
     rest.find(|it| {
-        !policy::is_for_judge(it) && !matches!(it, Statement::Run(_) | Statement::Wait(_))
+        !policy::is_for_judge(it)
+            && !matches!(it, Statement::Run(_) | Statement::Wait(_) | Statement::WarmUp(_))
     })
 }
 
@@ -229,6 +232,7 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
     runner.history.quiet_periods.retain(|quiet_periods| Some(quiet_periods.healed) != healed);
     runner.history.unended = runner.cluster.faults.active_effects(runner.world);
     let mut internals = runner.world.simulation_mut().map(|it| it.internals()).unwrap_or_default();
+    runner.world.conclude(&mut runner.history);
     runner.world.free_members();
     check::attribute_entries(&runner.history, &mut internals);
     internals

@@ -6,7 +6,7 @@ use std::time::Duration;
 use detsim_judge::check::Exemption;
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::Script;
-use detsim_language::ast::Statement;
+use detsim_language::ast::{Action, Expect, Statement};
 use detsim_language::capability::Capability;
 use detsim_language::needs;
 use detsim_language::value::{Parameter, Settings, Value, ValueType};
@@ -38,6 +38,46 @@ pub const OPTIONS: &[Parameter] = &[
         default: "",
         meaning: "a longer request timeout for a quarter of the workloads' clients. A hung request \
                   can be reported only if its client has not given up",
+    },
+    Parameter {
+        name: "measure",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "workloads keep their rates whatever the cluster does, clients fail over, and \
+                  computing takes time in the sandbox. A budget, a ramp, `warm-up` and `workload kv` \
+                  each imply this",
+    },
+    Parameter {
+        name: "benchmark",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "as `measure`. Also, members' metrics are scraped each second, and the script goes \
+                  on after a budget has failed. `detsim bench` sets this",
+    },
+    Parameter {
+        name: "no-failover",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "measured clients keep to their members, even if those are down, and retry nothing",
+    },
+    Parameter {
+        name: "cpu-per-1000-calls",
+        kind: ValueType::Duration,
+        default: "",
+        meaning: "the CPU time of a thousand calls of Go functions, when the sandbox measures",
+    },
+    Parameter {
+        name: "cpu-per-system-call",
+        kind: ValueType::Duration,
+        default: "",
+        meaning: "the CPU time of a system call, when the sandbox measures",
+    },
+    Parameter {
+        name: "cpu-per-kilobyte",
+        kind: ValueType::Duration,
+        default: "",
+        meaning: "the CPU time for each kilobyte that a server reads or writes, when the sandbox \
+                  measures",
     },
     Parameter {
         name: "latency",
@@ -113,7 +153,15 @@ pub const OPTIONS: &[Parameter] = &[
         kind: ValueType::Switch,
         default: "",
         meaning: "members use a worker thread to build watch events, and to search the keys of a \
-                  lock or an election, from 2 keys on. Normally they do so above 5,000",
+                  lock or an election, from 2 keys on. Normally they do so above 5,000. They \
+                  also archive all but their last few changes, instead of all but the last 4,096",
+    },
+    Parameter {
+        name: "simultaneous-starts",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "a server in the sandbox runs from the moment of its `start`. Normally it waits for \
+                  a random part of its heartbeat interval, so that members do not tick together",
     },
     Parameter {
         name: "follower-reads",
@@ -183,6 +231,33 @@ pub const OPTIONS: &[Parameter] = &[
 /// Sizes of log segments that a seed draws from.
 const SEGMENTS: [&str; 4] = ["64KB", "256KB", "1MB", "4MB"];
 
+/// What computing costs unless a script says otherwise. `docs/accuracy.md` says how this was fitted.
+const CALIBRATION: [(&str, u64); 3] =
+    [("cpu-per-1000-calls", 20_000), ("cpu-per-system-call", 4_000), ("cpu-per-kilobyte", 500)];
+
+/// The virtual time that a sandboxed server's computing takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct CpuCosts {
+    pub per_thousand_calls: Duration,
+    pub per_system_call: Duration,
+    pub per_kilobyte: Duration,
+}
+
+/// Whether a statement makes sense only in a run that is measured.
+fn is_measuring(statement: &Statement) -> bool {
+    match statement {
+        Statement::Workload(it) => {
+            it.kind == crate::workload::KV
+                || matches!(it.settings.get("rate"), Some(Value::Ramp(..)))
+        }
+        Statement::Expect(expect) => matches!(expect, Expect::Budget(_)),
+        Statement::Option(it) => it.has("measure") || it.has("benchmark"),
+        Statement::Do(action) => matches!(action, Action::Cores(..)),
+        other => matches!(other, Statement::WarmUp(_)),
+    }
+}
+
 /// Reduces an option's values to one, chosen by the seed.
 fn draw_one(option: &str, words: &mut Vec<String>, seed: u64) {
     if words.len() > 1 {
@@ -232,7 +307,15 @@ impl Options {
         // The last setting wins.
         given.0.reverse();
         let has_no_typed_form = [Capability::Apps, Capability::Http];
-        if needs(script, VOCABULARY).any(|it| has_no_typed_form.contains(&it.capability)) {
+        if script.steps().iter().any(|step| is_measuring(step.statement)) {
+            let costs =
+                CALIBRATION.map(|(name, ns)| (name, Value::Duration(Duration::from_nanos(ns))));
+            let implied = costs.into_iter().chain([("measure", Value::Switch)]);
+            given.0.extend(implied.map(|(name, value)| (name.to_owned(), value)));
+        }
+        if given.has("benchmark")
+            || needs(script, VOCABULARY).any(|it| has_no_typed_form.contains(&it.capability))
+        {
             given.0.insert(0, ("wire".to_owned(), Value::Words(vec!["bytes".to_owned()])));
         }
         if given.has("production") {
@@ -258,6 +341,28 @@ impl Options {
             }
         }
         Options { settings }
+    }
+
+    /// Whether the run's latencies and rates are meant to be right.
+    pub fn is_measured(&self) -> bool {
+        self.settings.has("measure")
+    }
+
+    /// Whether `option benchmark` is set.
+    pub fn is_benchmark(&self) -> bool {
+        self.settings.has("benchmark")
+    }
+
+    /// Whether the clients of workloads avoid members that are down, and retry as etcd's do.
+    pub fn fails_over(&self) -> bool {
+        self.is_measured() && !self.settings.has("no-failover")
+    }
+
+    /// What computing costs in the sandbox, if it takes time.
+    pub fn cpu_costs(&self) -> Option<CpuCosts> {
+        let [calls, system_call, kilobyte] = CALIBRATION.map(|it| self.settings.duration(it.0));
+        let (per_thousand_calls, per_system_call, per_kilobyte) = (calls?, system_call?, kilobyte?);
+        self.is_measured().then_some(CpuCosts { per_thousand_calls, per_system_call, per_kilobyte })
     }
 
     /// How long a client waits for an answer.
@@ -303,6 +408,11 @@ impl Options {
     /// Whether members hand to workers even what concerns only a few keys.
     pub fn small_steps(&self) -> bool {
         self.settings.get("small-steps").is_some()
+    }
+
+    /// Whether servers in the sandbox run from the moment of their `start`.
+    pub fn simultaneous_starts(&self) -> bool {
+        self.settings.has("simultaneous-starts")
     }
 
     /// Message latency without faults.

@@ -13,7 +13,7 @@ use detsim_record::{
 
 use super::app_calls::{AppCalls, app_event};
 use super::detached::{PendingRequest, answered};
-use super::memory::{KEPT_MAX_GB, MemoryUsage};
+use super::memory::{KEPT_MAX_GB, MEASURED_MAX_GB, MemoryUsage};
 use super::options::Options;
 use super::schedule::{Schedule, do_asked, do_scheduled};
 use super::traffic::{ClientContext, Traffic};
@@ -100,7 +100,7 @@ impl<'w> Runner<'w> {
             branches: Vec::new(),
             cluster: Cluster { recovery: options.recovery(), ..Cluster::default() },
             schedule: Schedule::default(),
-            traffic: Traffic::new(options.client_timeout(), options.patient_timeout()),
+            traffic: Traffic::new(&options),
             app_calls: AppCalls::default(),
             requested: BTreeMap::new(),
             watches: Watches::default(),
@@ -236,16 +236,29 @@ impl<'w> Runner<'w> {
             WorldEvent::Restored { .. } | WorldEvent::Reached => {}
         }
         self.kept.requested(&self.history.operations);
-        if self.kept.exceeds_limit() && !self.traffic.is_settling() {
-            let what = format!("workloads: they were stopped at {KEPT_MAX_GB} GB of history");
-            self.execution.limits.push(what);
-            self.begin_settling();
+        if self.kept.exceeds(KEPT_MAX_GB) && !self.traffic.is_settling() {
+            self.limit_memory()?;
         }
         self.control().restart_due_members()?;
         close_due(self);
         do_scheduled(self)?;
         let (traffic, mut context) = self.traffic();
         traffic.fire_timers(&mut context);
+        Ok(())
+    }
+
+    /// Stops the workloads of a run that has grown large. A measurement may grow larger, and is then
+    /// cut short, because the rest of it would have no load.
+    fn limit_memory(&mut self) -> Result<(), Stop> {
+        if !self.history.load.is_paced {
+            let what = format!("workloads: they were stopped at {KEPT_MAX_GB} GB of history");
+            self.execution.limits.push(what);
+            self.begin_settling();
+        } else if self.kept.exceeds(MEASURED_MAX_GB) {
+            self.begin_settling();
+            let why = format!("its history reached {MEASURED_MAX_GB} GB: run it for less time");
+            return Err(Stop::CutShort(why));
+        }
         Ok(())
     }
 

@@ -1,17 +1,24 @@
 //! Connects clients to the world: numbers and records operations, keeps timers, retires logical
 //! clients after an unknown outcome, and notifies workloads.
 //!
-//! Nothing is retried here: a failure or timeout is final, and is recorded as the client saw it.
+//! Each attempt is an operation, and is recorded as the client saw it. Only measured runs retry.
+//!
+//! Long because a request's whole life is here, from its timer to its workload's reaction.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream, Streams};
+use detsim_measure::Arrivals;
 use detsim_record::{
     Body, Call, ClientId, Header, History, MemberIndex, OpId, Operation, Outcome, Reply, Time,
     WatchMessage, Watched,
 };
 
+use super::failover::{Failover, RETRY};
+use super::options::Options;
+use super::pacing::Schedule;
 use crate::workload::{Clients, Workload};
 use crate::world::{LoginScope, World};
 
@@ -24,6 +31,8 @@ enum Owner {
     Fault,
     /// A watch of the script, which does not wait either.
     Watch,
+    /// The clients, which try a member that was down.
+    Reconnect,
     /// A workload's slot.
     Slot { workload: usize, slot: usize },
 }
@@ -41,6 +50,7 @@ pub struct Traffic {
     /// When a request of the script last failed as the script expected.
     pub last_expected_error: Time,
     is_settling: bool,
+    is_measured: bool,
     login: Option<Login>,
 }
 
@@ -66,7 +76,21 @@ struct Active {
     is_answered: bool,
     workload: Box<dyn Workload>,
     slots: Vec<Slot>,
+    open_loop: Option<OpenLoop>,
 }
+
+/// A measured workload that gets another client whenever a request is due and all are busy.
+struct OpenLoop {
+    arrivals: Arrivals,
+    /// Draws when requests are due.
+    stream: Stream,
+    streams: Streams,
+    /// The slots that are not busy, those first that have been idle longest.
+    idle: VecDeque<usize>,
+}
+
+/// In a timer, stands for the next request of an open loop.
+const ARRIVAL: usize = usize::MAX;
 
 struct Slot {
     stream: Stream,
@@ -78,6 +102,29 @@ struct Slot {
     timeout: Duration,
     /// Its own last login that succeeded, and the token.
     login: Option<(OpId, String)>,
+    schedule: Schedule,
+    /// When its request was due, and when its client gives it up.
+    request: (Time, Time),
+    /// The failed attempt that it repeats when its timer fires.
+    retry: Option<OpId>,
+}
+
+impl Slot {
+    fn new(stream: Stream, client: ClientId, timeout: Duration) -> Slot {
+        let (timer, watch, login, schedule, request, retry) = Default::default();
+        Slot {
+            stream,
+            client,
+            timer,
+            is_busy: false,
+            watch,
+            timeout,
+            login,
+            schedule,
+            request,
+            retry,
+        }
+    }
 }
 
 /// What all clients share.
@@ -86,6 +133,8 @@ struct ClientTable {
     clients: u32,
     pending: BTreeMap<OpId, Owner>,
     timers: BTreeSet<(Time, usize, usize)>,
+    /// `None` if clients do not fail over.
+    failover: Option<Failover>,
 }
 
 impl ClientTable {
@@ -107,18 +156,20 @@ pub struct ClientContext<'a> {
 
 impl Traffic {
     /// No clients but the script's.
-    pub fn new(timeout: Duration, patient_timeout: Option<Duration>) -> Traffic {
-        let mut client_table = ClientTable::default();
+    pub fn new(options: &Options) -> Traffic {
+        let failover = options.fails_over().then(Failover::default);
+        let mut client_table = ClientTable { failover, ..ClientTable::default() };
         let script = client_table.new_client();
         Traffic {
-            timeout,
-            patient_timeout,
+            timeout: options.client_timeout(),
+            patient_timeout: options.patient_timeout(),
             workloads: Vec::new(),
             client_table,
             script,
             generation: 0,
             last_expected_error: Time::ZERO,
             is_settling: false,
+            is_measured: options.is_measured(),
             login: None,
         }
     }
@@ -133,21 +184,63 @@ impl Traffic {
     ) {
         let index = self.workloads.len();
         let mut patience = streams.stream(&format!("workload/{index}/{name}/patient"));
-        let slots = (0..workload.slots()).map(|slot| Slot {
-            stream: streams.stream(&format!("workload/{index}/{name}/{slot}")),
-            client: self.client_table.new_client(),
-            timer: None,
-            is_busy: false,
-            watch: None,
-            timeout: (self.patient_timeout.filter(|_| patience.below(PATIENT_ONE_IN) == 0))
-                .unwrap_or(self.timeout),
-            login: None,
+        let slots = (0..workload.slots()).map(|slot| {
+            let patient = self.patient_timeout.filter(|_| patience.below(PATIENT_ONE_IN) == 0);
+            let stream = streams.stream(&format!("workload/{index}/{name}/{slot}"));
+            Slot::new(stream, self.client_table.new_client(), patient.unwrap_or(self.timeout))
         });
-        let slots = slots.collect();
+        let (slots, now): (Vec<Slot>, _) = (slots.collect(), context.world.now());
+        let open_loop = workload.rates().filter(|_| self.is_measured).map(|rates| OpenLoop {
+            arrivals: Arrivals::new(rates, now),
+            stream: streams.stream(&format!("workload/{index}/{name}/arrivals")),
+            streams: streams.clone(),
+            idle: (0..slots.len()).collect(),
+        });
+        if self.is_measured {
+            let load = &mut context.history.load;
+            // An earlier `warm-up` has ended by now, and an earlier workload goes on being measured.
+            load.begins = if load.is_paced { load.begins } else { Some(now) };
+            (load.ends, load.is_paced) = (None, true);
+        }
         let kind = name.to_owned();
-        self.workloads.push(Active { kind, is_answered: false, workload, slots });
+        self.workloads.push(Active { kind, is_answered: false, workload, slots, open_loop });
         self.is_settling = false;
+        self.plan_arrival(index);
         self.with_workload(index, context, |workload, clients| workload.begin(clients));
+    }
+
+    /// Sets the timer for a workload's next request, if it is an open loop.
+    fn plan_arrival(&mut self, workload: usize) {
+        if let Some(OpenLoop { arrivals, stream, .. }) = &mut self.workloads[workload].open_loop {
+            let due = arrivals.next(|interval| stream.below(interval));
+            self.client_table.timers.insert((due, workload, ARRIVAL));
+        }
+    }
+
+    /// The slot that sends an open loop's next request.
+    fn free_slot(&mut self, workload: usize) -> usize {
+        let Active { kind, slots, open_loop, .. } = &mut self.workloads[workload];
+        let OpenLoop { idle, streams, .. } = open_loop.as_mut().expect("it has arrivals");
+        idle.pop_front().unwrap_or_else(|| {
+            let stream = streams.stream(&format!("workload/{workload}/{kind}/{}", slots.len()));
+            slots.push(Slot::new(stream, self.client_table.new_client(), self.timeout));
+            slots.len() - 1
+        })
+    }
+
+    /// Lets the rates that are ramps, and have not changed yet, change during this time.
+    pub fn ramp(&mut self, during: Range<Time>, history: &mut History) {
+        for open_loop in self.workloads.iter_mut().filter_map(|it| it.open_loop.as_mut()) {
+            if open_loop.arrivals.ramp(during.start, during.end) {
+                history.load.ramp = Some((during.start, during.end));
+            }
+        }
+    }
+
+    /// When each request was due that clients have not sent yet, with its client's last one.
+    pub fn unsent(&self, now: Time) -> impl Iterator<Item = (Time, OpId)> {
+        let slots = self.workloads.iter().flat_map(|active| &active.slots);
+        slots.flat_map(move |slot| slot.schedule.unsent(now))
     }
 
     /// Invokes a call as the script's client.
@@ -210,10 +303,23 @@ impl Traffic {
                 return;
             }
             self.client_table.timers.pop_first();
-            self.workloads[workload].slots[slot].timer = None;
+            let is_arrival = slot == ARRIVAL;
+            let slot = if is_arrival { self.free_slot(workload) } else { slot };
+            let woken = &mut self.workloads[workload].slots[slot];
+            woken.timer = None;
+            if let Some(failed) = woken.retry.take() {
+                self.with_session(workload, context, |_, session| session.retry(slot, failed));
+                continue;
+            }
+            if is_arrival {
+                woken.schedule.due = Some(at);
+                self.plan_arrival(workload);
+            }
             self.with_workload(workload, context, |workload, clients| {
                 workload.woken(slot, clients)
             });
+            // A workload that has sent nothing may wait for something else.
+            self.workloads[workload].slots[slot].schedule.due.take_if(|due| *due <= now);
         }
     }
 
@@ -238,10 +344,19 @@ impl Traffic {
         match owner {
             Owner::Script if is_unknown => self.script = self.client_table.new_client(),
             Owner::Script | Owner::Fault | Owner::Watch => {}
+            Owner::Reconnect => {
+                let failover = self.client_table.failover.as_mut().expect("it has asked for this");
+                failover.reconnected(record.member, outcome, record.completed);
+            }
+            Owner::Slot { workload, slot }
+                if self.plan_retry((workload, slot), record, context.members) => {}
             Owner::Slot { workload, slot } => {
+                let open_loop = self.workloads[workload].open_loop.as_mut();
+                open_loop.into_iter().for_each(|it| it.idle.push_back(slot));
                 self.workloads[workload].is_answered |= matches!(outcome, Outcome::Ok(_));
                 let ended = &mut self.workloads[workload].slots[slot];
                 (ended.is_busy, ended.watch) = (false, None);
+                ended.schedule.answered(record.completed);
                 if let Outcome::Ok(Reply { body: Body::Authenticated { token }, .. }) = outcome {
                     ended.login = Some((record.id, token.clone()));
                 }
@@ -253,6 +368,30 @@ impl Traffic {
                 });
             }
         }
+    }
+
+    /// Sets a slot's timer for another attempt, if its client would make one. Returns whether it did.
+    fn plan_retry(
+        &mut self,
+        (workload, slot): (usize, usize),
+        ended: &Operation,
+        members: usize,
+    ) -> bool {
+        let Some(failover) = &mut self.client_table.failover else { return false };
+        let (outcome, now) = (ended.outcome.as_ref().expect("it has ended"), ended.completed);
+        if !failover.ended(ended.member, &ended.call, outcome, now) {
+            return false;
+        }
+        let own = &mut self.workloads[workload].slots[slot];
+        let at =
+            if failover.route(ended.member, members).is_some() { now } else { now.after(RETRY) };
+        // A slot has only one timer.
+        let retries = at < own.request.1 && own.timer.is_none();
+        if retries {
+            (own.retry, own.timer) = (Some(ended.id), Some(at));
+            self.client_table.timers.insert((at, workload, slot));
+        }
+        retries
     }
 
     /// Tracks the shared credentials, and logs in again when their token is rejected.
@@ -314,7 +453,16 @@ impl Traffic {
             self.with_workload(index, context, |workload, clients| workload.settle(clients));
         }
         self.is_settling = true;
-        self.client_table.timers.clear();
+        let now = context.world.now();
+        context.history.load.unsent.extend(self.unsent(now));
+        context.history.load.ends = context.history.load.is_paced.then_some(now);
+        let slots = self.workloads.iter_mut().flat_map(|active| &mut active.slots);
+        slots.for_each(|slot| slot.schedule = Schedule::default());
+        // A request that is between two attempts is still under way.
+        let is_retry = |workload: usize, slot: usize| {
+            self.workloads[workload].slots.get(slot).is_some_and(|it| it.retry.is_some())
+        };
+        self.client_table.timers.retain(|(_, workload, slot)| is_retry(*workload, *slot));
     }
 
     /// Whether workloads have ended.
@@ -330,13 +478,15 @@ impl Traffic {
 
     /// Whether no operation is outstanding, watches aside.
     pub fn is_quiet(&self) -> bool {
-        self.client_table.pending.iter().all(|(op, owner)| match *owner {
-            Owner::Slot { workload, slot } => {
-                self.workloads[workload].slots[slot].watch == Some(*op)
-            }
-            Owner::Watch => true,
-            Owner::Script | Owner::Fault => false,
-        })
+        let mut timers = self.client_table.timers.iter().filter(|_| self.is_settling);
+        timers.next().is_none()
+            && self.client_table.pending.iter().all(|(op, owner)| match *owner {
+                Owner::Slot { workload, slot } => {
+                    self.workloads[workload].slots[slot].watch == Some(*op)
+                }
+                Owner::Watch => true,
+                Owner::Script | Owner::Fault | Owner::Reconnect => false,
+            })
     }
 
     /// Whether a watch is open.
@@ -363,13 +513,27 @@ impl Traffic {
         context: &mut ClientContext<'_>,
         what: impl FnOnce(&mut dyn Workload, &mut dyn Clients),
     ) {
-        let Active { workload, slots, .. } = &mut self.workloads[index];
+        self.with_session(index, context, |workload, session| what(workload, session));
+    }
+
+    fn with_session(
+        &mut self,
+        index: usize,
+        context: &mut ClientContext<'_>,
+        what: impl FnOnce(&mut dyn Workload, &mut Session<'_, '_>),
+    ) {
+        let Active { workload, slots, open_loop, .. } = &mut self.workloads[index];
         let mut session = Session {
             index,
             slots,
             client_table: &mut self.client_table,
             context,
             is_settling: self.is_settling,
+            pacing: match (open_loop, self.is_measured) {
+                (Some(_), _) => Pacing::Arrivals,
+                (None, true) => Pacing::Schedule,
+                (None, false) => Pacing::Pauses,
+            },
         };
         what(workload.as_mut(), &mut session);
     }
@@ -399,6 +563,80 @@ struct Session<'a, 'w> {
     client_table: &'a mut ClientTable,
     context: &'a mut ClientContext<'w>,
     is_settling: bool,
+    pacing: Pacing,
+}
+
+/// What decides when a workload's clients send.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pacing {
+    /// Each pauses after an answer. This finds bugs cheaply, but hides stalls from a measurement.
+    Pauses,
+    /// Each keeps a schedule of its own.
+    Schedule,
+    /// The workload is an open loop.
+    Arrivals,
+}
+
+impl Session<'_, '_> {
+    /// Makes another attempt at a slot's request.
+    fn retry(&mut self, slot: usize, failed: OpId) {
+        let Operation { member, ref call, .. } = self.context.history.operations[failed.0 as usize];
+        let call = call.clone();
+        self.context.history.load.retried.insert(failed);
+        self.attempt(slot, member, call);
+    }
+
+    /// The member that gets a request for `wanted`. Reconnects to those that were down, if it is time.
+    fn route(&mut self, wanted: MemberIndex) -> MemberIndex {
+        let Some(failover) = &mut self.client_table.failover else { return wanted };
+        let routed = failover.route(wanted, self.context.members).unwrap_or(wanted);
+        for member in failover.reconnects(self.context.world.now()) {
+            let (client, timeout) = (self.client_table.new_client(), Duration::from_secs(1));
+            invoke(
+                self.client_table,
+                self.context,
+                Owner::Reconnect,
+                client,
+                member,
+                Call::Status,
+                timeout,
+            );
+        }
+        routed
+    }
+
+    fn attempt(&mut self, slot: usize, member: MemberIndex, call: Call) {
+        // A scrape is about its member.
+        let member = if matches!(call, Call::Http { .. }) { member } else { self.route(member) };
+        let (owner, now) = (Owner::Slot { workload: self.index, slot }, self.now());
+        let is_watch = matches!(call, Call::Watch(_));
+        let Slot { client, request: (due, deadline), ref login, .. } = self.slots[slot];
+        let login = match (&call, login) {
+            (Call::Authenticate { .. }, _) => Some(self.context.history.next_op()),
+            (_, Some((login, token))) => {
+                self.context.world.log_in(token, LoginScope::NextOperation);
+                Some(*login)
+            }
+            (_, None) => None,
+        };
+        let op = invoke(
+            self.client_table,
+            self.context,
+            owner,
+            client,
+            member,
+            call,
+            deadline.since(now),
+        );
+        self.context.history.operations[op.0 as usize].login = login;
+        if due < now && self.pacing != Pacing::Pauses {
+            self.context.history.load.late.insert(op, due);
+        }
+        match is_watch {
+            true => self.slots[slot].watch = Some(op),
+            false => self.slots[slot].schedule.sent(op, now),
+        }
+    }
 }
 
 impl Clients for Session<'_, '_> {
@@ -418,24 +656,23 @@ impl Clients for Session<'_, '_> {
         if self.is_settling {
             return;
         }
-        let owner = Owner::Slot { workload: self.index, slot };
-        let was_busy = std::mem::replace(&mut self.slots[slot].is_busy, true);
-        assert!(!was_busy, "a slot does one operation at a time");
-        let is_watch = matches!(call, Call::Watch(_));
-        let Slot { client, timeout, ref login, .. } = self.slots[slot];
-        let login = match (&call, login) {
-            (Call::Authenticate { .. }, _) => Some(self.context.history.next_op()),
-            (_, Some((login, token))) => {
-                self.context.world.log_in(token, LoginScope::NextOperation);
-                Some(*login)
-            }
-            (_, None) => None,
-        };
-        let op = invoke(self.client_table, self.context, owner, client, member, call, timeout);
-        self.context.history.operations[op.0 as usize].login = login;
-        if is_watch {
-            self.slots[slot].watch = Some(op);
+        let (now, own) = (self.now(), &mut self.slots[slot]);
+        assert!(!std::mem::replace(&mut own.is_busy, true), "a slot does one operation at a time");
+        own.request = (own.schedule.due.take().unwrap_or(now).min(now), now.after(own.timeout));
+        self.attempt(slot, member, call);
+    }
+
+    fn rest(&mut self, slot: usize, mean: Duration) {
+        if self.pacing == Pacing::Arrivals {
+            return;
         }
+        let (now, own) = (self.now(), &mut self.slots[slot]);
+        let drawn = own.stream.duration(mean / 2, mean * 3 / 2);
+        let at = match self.pacing == Pacing::Schedule && !self.is_settling {
+            true => own.schedule.rest(now, mean, drawn),
+            false => now.after(drawn),
+        };
+        self.wake(slot, at);
     }
 
     fn close(&mut self, slot: usize) {
@@ -446,6 +683,10 @@ impl Clients for Session<'_, '_> {
 
     fn wake(&mut self, slot: usize, at: Time) {
         if self.is_settling {
+            return;
+        }
+        // A slot that is between two attempts needs its timer for the next.
+        if self.slots[slot].retry.is_some() {
             return;
         }
         if let Some(old) = self.slots[slot].timer.replace(at) {

@@ -19,6 +19,14 @@ pub(super) const PADDING: Parameter = Parameter {
               has used its share writes short values. 0 means no limit",
 };
 
+/// The parameter of workloads whose values all have one size.
+pub(super) const SIZE: Parameter = Parameter {
+    name: "size",
+    kind: ValueType::Size,
+    default: "",
+    meaning: "bytes of a value; without this, values are a few bytes long",
+};
+
 /// Generates one slot's unique values and lease ids.
 #[derive(Clone, Debug)]
 pub(super) struct ValueGenerator {

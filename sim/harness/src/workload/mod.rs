@@ -13,6 +13,7 @@ mod auth;
 mod concurrency;
 mod generator;
 mod kubernetes;
+mod kv;
 mod lease;
 pub mod mixed;
 mod monitor;
@@ -31,6 +32,11 @@ use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::value::{Entry, Settings};
 use detsim_record::{Call, MemberIndex, Operation, Outcome, Time, WatchMessage};
 
+pub use self::monitor::Scraper;
+
+/// The name of the workload that exists only to be measured.
+pub const KV: &str = kv::ENTRY.name;
+
 /// Creates a workload from its settings, which include the defaults.
 pub type Build = fn(&Settings) -> Box<dyn Workload>;
 
@@ -40,6 +46,7 @@ pub const BUILT_IN: &[(Entry, Build)] = &[
     (auth::ENTRY, |it| Box::new(auth::AuthWorkload::new(it))),
     (concurrency::ELECTION, |it| Box::new(concurrency::ConcurrencyWorkload::elections(it))),
     (kubernetes::ENTRY, |it| Box::new(kubernetes::Kubernetes::new(it))),
+    (kv::ENTRY, |it| Box::new(kv::Kv::new(it))),
     (lease::ENTRY, |it| Box::new(lease::LeaseWorkload::new(it))),
     (concurrency::LOCK, |it| Box::new(concurrency::ConcurrencyWorkload::locks(it))),
     (mixed::ENTRY, |it| Box::new(mixed::Mixed::new(it))),
@@ -80,6 +87,12 @@ pub trait Clients {
     fn close(&mut self, slot: usize);
     /// Schedules `Workload::woken` for the slot. A slot has one timer; setting it again moves it.
     fn wake(&mut self, slot: usize, at: Time);
+    /// Wakes the slot for its next request, after 0.5 to 1.5 times `mean`. In a measured run, that
+    /// counts from when the last request was due, and not from its answer.
+    fn rest(&mut self, slot: usize, mean: Duration) {
+        let after = self.stream(slot).duration(mean / 2, mean * 3 / 2);
+        self.wake(slot, self.now().after(after));
+    }
 }
 
 /// A setting that the runner adds: how many workloads of the same kind have begun before.
@@ -89,6 +102,12 @@ pub const ROUND: &str = "round";
 pub trait Workload {
     /// How many slots it has.
     fn slots(&self) -> usize;
+    /// Its requests per second, before and after a ramp, if it can be an open loop: `woken` sends
+    /// exactly one request, for any slot, even beyond `slots`. A measured run then wakes a free slot
+    /// whenever a request is due.
+    fn rates(&self) -> Option<(u64, u64)> {
+        None
+    }
     /// Starts the workload.
     fn begin(&mut self, clients: &mut dyn Clients);
     /// A slot's timer fired.
@@ -148,7 +167,7 @@ impl Pace {
 
     /// Schedules the slot's next operation.
     pub fn rest(self, slot: usize, clients: &mut dyn Clients) {
-        wake_within(slot, (self.mean / 2, self.mean * 3 / 2), clients);
+        clients.rest(slot, self.mean);
     }
 }
 

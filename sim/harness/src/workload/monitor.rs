@@ -70,3 +70,32 @@ impl Workload for Monitor {
         wake_within(slot, self.pause, clients);
     }
 }
+
+/// Scrapes the metrics of each of so many members once a second, for the alerts of a benchmark.
+pub struct Scraper(pub usize);
+
+const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Workload for Scraper {
+    fn slots(&self) -> usize {
+        self.0
+    }
+
+    fn begin(&mut self, clients: &mut dyn Clients) {
+        (0..self.0).for_each(|slot| wake_within(slot, (Duration::ZERO, SCRAPE_INTERVAL), clients));
+    }
+
+    fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
+        clients.invoke(slot, clients.member(slot), Call::Http { path: "/metrics".to_owned() });
+    }
+
+    fn completed(
+        &mut self,
+        slot: usize,
+        scrape: &Operation,
+        _: &Outcome,
+        clients: &mut dyn Clients,
+    ) {
+        clients.wake(slot, scrape.invoked.after(SCRAPE_INTERVAL).max(clients.now()));
+    }
+}

@@ -10,6 +10,7 @@ use detsim_record::{
     TxnOp,
 };
 
+use super::generator::SIZE;
 use super::pool::{Pool, ZIPF};
 use super::{Clients, Pace, Workload, targets};
 
@@ -23,16 +24,17 @@ pub const ENTRY: Entry = Entry {
             name: "clients",
             kind: ValueType::Count,
             default: "4",
-            meaning: "number of clients",
+            meaning: "number of clients; a measured run adds more when all are busy",
         },
         Parameter {
             name: "rate",
-            kind: ValueType::Rate,
+            kind: ValueType::Ramp,
             default: "100/s",
-            meaning: "operations per second of all clients together",
+            meaning: "operations per second of all clients together, or a ramp for the next `run`",
         },
         Parameter { name: "keys", kind: ValueType::Count, default: "4", meaning: "number of keys" },
         ZIPF,
+        SIZE,
     ],
 };
 
@@ -41,6 +43,8 @@ pub struct Register {
     clients: usize,
     keys: Pool,
     pace: Pace,
+    rates: (u64, u64),
+    value_bytes: usize,
     /// Values written by each slot.
     written: Vec<u64>,
     /// The value that a slot saw last, by key.
@@ -52,10 +56,13 @@ impl Register {
     pub fn new(settings: &Settings) -> Register {
         let number = |name| settings.number(name).expect("every parameter is set");
         let clients = number("clients") as usize;
+        let rates = settings.ramp("rate").expect("every parameter is set");
         Register {
             clients,
             keys: Pool::new("r", number("keys")).chosen(settings),
-            pace: Pace::new(number("rate"), clients),
+            pace: Pace::new(rates.0, clients),
+            rates,
+            value_bytes: settings.number(SIZE.name).unwrap_or(0) as usize,
             written: vec![0; clients],
             seen: vec![BTreeMap::new(); clients],
         }
@@ -63,7 +70,9 @@ impl Register {
 
     fn value(&mut self, slot: usize) -> Blob {
         self.written[slot] += 1;
-        Blob::text(&format!("c{slot}-{}", self.written[slot]))
+        let mut value = format!("c{slot}-{}", self.written[slot]).into_bytes();
+        value.resize(value.len().max(self.value_bytes), b'.');
+        Blob(value.into())
     }
 
     fn call(&mut self, slot: usize, clients: &mut dyn Clients) -> Call {
@@ -104,6 +113,10 @@ impl Workload for Register {
         self.clients
     }
 
+    fn rates(&self) -> Option<(u64, u64)> {
+        Some(self.rates)
+    }
+
     fn begin(&mut self, clients: &mut dyn Clients) {
         for slot in 0..self.clients {
             self.pace.rest(slot, clients);
@@ -111,6 +124,9 @@ impl Workload for Register {
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
+        let slots = self.written.len().max(slot + 1);
+        self.written.resize(slots, 0);
+        self.seen.resize_with(slots, BTreeMap::new);
         let call = self.call(slot, clients);
         let member = targets(slot, clients);
         clients.invoke(slot, member, call);

@@ -148,6 +148,7 @@ fn of_each_cluster(
     };
     let has_subject = |checker: &Checker| match checker {
         Checker::App => !history.apps.is_empty(),
+        Checker::Monitoring if history.external.is_some() => false,
         Checker::Monitoring => {
             history.operations.iter().any(|it| matches!(it.call, Call::Http { .. }))
         }
@@ -156,6 +157,9 @@ fn of_each_cluster(
     let selected = Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker));
     selected.filter(has_subject).map(of_all).collect()
 }
+
+/// Why most checkers do not judge an external cluster.
+const EXTERNAL: &str = "all rules, because the processes and faults of this cluster are unknown";
 
 /// A history with its internals, if recorded.
 type Seen<'a> = (&'a History, Option<&'a Internals>);
@@ -186,7 +190,19 @@ impl Cluster {
             format!("all rules, because the cluster's initial state is unknown: {why}")
         }));
         for checker in Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker)) {
-            let report = match unknown.as_ref().filter(|_| checker.needs_all_writes()) {
+            let external = own.0.external.as_ref();
+            if let Some(gap) =
+                external.and_then(|it| it.gap.as_ref()).filter(|_| checker.needs_only_keys())
+            {
+                let mut report = Report::new(checker);
+                report.undecided(format!("all rules, because {gap}"));
+                cluster.reports.insert(checker, report.finish());
+                continue;
+            }
+            let unknown = unknown.as_deref().filter(|_| checker.needs_all_writes());
+            let unknown =
+                unknown.or(external.filter(|_| !checker.needs_only_keys()).map(|_| EXTERNAL));
+            let report = match unknown {
                 None => cluster.judge(checker, (own, whole), selection, &health),
                 Some(why) => {
                     let mut report = Report::new(checker);

@@ -88,6 +88,12 @@ impl Checker {
         matches!(self, Log | Responsiveness | Raft | Membership | Resources | Flags)
     }
 
+    /// Whether it holds for a cluster whose processes, users and faults are unknown.
+    pub(super) fn needs_only_keys(self) -> bool {
+        use Checker::{Anomalies, Informers, Linearizability, Reads, SetFull, Watch};
+        matches!(self, Linearizability | Watch | Reads | Anomalies | SetFull | Informers)
+    }
+
     /// Whether the checker must know every write: those that a restored cluster has inherited, and
     /// those of applications.
     pub(super) fn needs_all_writes(self) -> bool {

@@ -187,6 +187,15 @@ impl Inode {
         self.journal.push(Change { end, len_before, kind: ChangeKind::SetLen { len, taken } });
     }
 
+    /// The offset and the length of each write that no sync covers.
+    pub(super) fn unsynced(&self) -> impl Iterator<Item = (u64, u64)> {
+        let synced = self.syncs.last().map_or(0, |(_, covered)| *covered);
+        self.journal[synced..].iter().filter_map(|change| match change.kind {
+            ChangeKind::Write { offset, len, .. } => Some((offset, len as u64)),
+            ChangeKind::SetLen { .. } => None,
+        })
+    }
+
     pub(super) fn sync(&mut self, now: u64, end: u64) {
         self.prune(now);
         if !self.journal.is_empty() {
@@ -201,10 +210,7 @@ impl Inode {
         for at in (synced..self.journal.len()).rev() {
             self.undo_change(at);
         }
-        let writes = self.journal[synced..].iter().filter_map(|change| match change.kind {
-            ChangeKind::Write { offset, len, .. } => Some(sectors(offset, len)),
-            ChangeKind::SetLen { .. } => None,
-        });
+        let writes = self.unsynced().map(|(offset, len)| sectors(offset, len as usize));
         let touched: BTreeSet<u64> = writes.flatten().collect();
         for sector in touched {
             if rng.below(2) == 0 {

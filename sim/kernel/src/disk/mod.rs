@@ -12,6 +12,7 @@
 
 mod file;
 mod inode;
+mod model;
 mod names;
 mod pages;
 mod power;
@@ -28,6 +29,7 @@ use bytes::Bytes;
 
 pub use file::File;
 pub use inode::SECTOR;
+pub use model::{DiskModel, SyncTime, WHOLE};
 pub use pages::Pages;
 pub use timing::{DiskTimes, Kind as OperationKind, LANES, OperationTime};
 
@@ -44,6 +46,8 @@ pub enum Fault {
     SyncTime(OperationTime),
     /// Reads and writes are limited to this many bytes per second until recovery.
     Bandwidth(u64),
+    /// Syncs write at most this many requests per second until recovery.
+    Iops(u64),
     /// Writes and new files fail for lack of space until recovery.
     Full,
     /// Everything that writes, syncs or opens a file fails until recovery or a power loss.
@@ -215,6 +219,12 @@ impl Disk {
         lock(&self.state).queue.times = times;
     }
 
+    /// Describes the disk as it is without faults. What the model leaves open stays as it was.
+    pub fn set_model(&self, model: &DiskModel) {
+        let own = &mut lock(&self.state).queue.model;
+        *own = Some(model.over(&own.take().unwrap_or_default()));
+    }
+
     /// Simulates process death: undoes the operations that end after `at` and keeps all others.
     /// Invalidates all handles.
     pub fn kill(&self, at: Time) {
@@ -233,6 +243,7 @@ impl Disk {
         match fault {
             Fault::SyncTime(time) => state.queue.sync_fault = Some(time),
             Fault::Bandwidth(bytes) => state.queue.bandwidth_fault = Some(bytes),
+            Fault::Iops(requests) => state.queue.iops_fault = Some(requests),
             Fault::Full => state.faults.full = true,
             Fault::ReadOnly => state.faults.read_only = true,
             Fault::SyncError => state.faults.next_sync = true,

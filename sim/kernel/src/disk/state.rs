@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::Lines;
 use super::inode::{Delivery, Inode, SECTOR};
+use super::model::Writeback;
 use super::names::{InodeNumber, Names, ROOT};
 use super::pages::LENGTH_MAX;
 use super::power::Survival;
@@ -163,6 +164,7 @@ impl State {
 
     /// Keeps only what was counted and traced.
     pub(super) fn wipe(&mut self, rng: Stream) {
+        let model = self.queue.model.take();
         *self = State {
             epoch: self.epoch + 1,
             fault_counts: self.fault_counts,
@@ -171,6 +173,7 @@ impl State {
             trace_sink: self.trace_sink.take(),
             ..State::new(self.queue.times, rng)
         };
+        self.queue.model = model;
     }
 
     pub(super) fn reseed(&mut self, seed: u64) {
@@ -199,11 +202,16 @@ impl State {
 
     /// Queues and traces an operation; returns its end time.
     fn operation(&mut self, kind: Kind, what: &[u64], content: &[u8]) -> u64 {
+        self.operation_after(0, kind, what, content)
+    }
+
+    /// The same for one that a limit holds up for so many nanoseconds.
+    fn operation_after(&mut self, waits: u64, kind: Kind, what: &[u64], content: &[u8]) -> u64 {
         self.operations += 1;
         self.changes += u64::from(kind != Kind::Read);
         self.syncs += u64::from(kind == Kind::Sync);
         self.fault_counts.slowed += u64::from(self.queue.is_slowed(kind));
-        let Slot { begun, end, delays } = self.queue.add(kind, content.len());
+        let Slot { begun, end, delays } = self.queue.add(kind, content.len(), waits);
         if let Some(shift) = delays {
             self.shift(shift);
         }
@@ -372,7 +380,8 @@ impl State {
 
     pub(super) fn sync_dir(&mut self, path: &str) -> io::Result<()> {
         let node = self.names.find(path)?;
-        let end = self.operation(Kind::Sync, &[8], path.as_bytes());
+        let waits = self.queue.throttle(|| Writeback::LEAST);
+        let end = self.operation_after(waits, Kind::Sync, &[8], path.as_bytes());
         self.require_writable()?;
         if std::mem::take(&mut self.faults.next_sync) {
             self.fault_counts.failed += 1;
@@ -463,7 +472,8 @@ impl State {
     }
 
     pub(super) fn sync(&mut self, node: InodeNumber) -> io::Result<()> {
-        let end = self.operation(Kind::Sync, &[12, node as u64], &[]);
+        let waits = self.queue.throttle(|| Writeback::of(self.files[&node].unsynced()));
+        let end = self.operation_after(waits, Kind::Sync, &[12, node as u64], &[]);
         self.require_writable()?;
         let now = self.queue.now();
         if std::mem::take(&mut self.faults.next_sync) {
@@ -562,8 +572,7 @@ impl State {
     }
 
     pub(super) fn recover(&mut self, now: u64) -> u64 {
-        let was_slow = self.queue.sync_fault.take().is_some();
-        let was_narrow = self.queue.bandwidth_fault.take().is_some();
+        let was_slow = self.queue.recover();
         self.faults.full = false;
         self.faults.read_only = false;
         self.faults.next_read = false;
@@ -574,7 +583,7 @@ impl State {
         if let Some((since, by)) = hung {
             self.shift_all(Shift::Later { since, by });
         }
-        if was_slow || was_narrow {
+        if was_slow {
             // Operations in flight were scheduled entirely at the slow speed.
             self.shift_all(Shift::Sooner { since: now, times: MENDED_TIMES });
         }

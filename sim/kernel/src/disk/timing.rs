@@ -1,5 +1,6 @@
 //! Disk latencies and the device queue.
 
+use super::model::{DiskModel, Throttle, Writeback};
 use crate::seed::{Draw, Stream};
 
 /// The duration of one kind of operation: uniform within bounds, with an optional tail, plus a
@@ -27,7 +28,7 @@ impl OperationTime {
         OperationTime { min_ns, max_ns, tail_per_10k: 0, ns_per_kib: 0 }
     }
 
-    fn draw(self, bytes: usize, rng: &mut Stream) -> u64 {
+    pub(super) fn draw(self, bytes: usize, rng: &mut Stream) -> u64 {
         let base = match self.max_ns > self.min_ns {
             true => rng.within(self.min_ns..=self.max_ns),
             false => self.min_ns,
@@ -94,13 +95,18 @@ struct Lane {
     ends: Vec<u64>,
 }
 
-/// The device queue. It serves one operation at a time, alternating between busy lanes.
+/// The device queue. It serves one operation at a time, alternating between busy lanes, unless it
+/// has a model and no fault.
 #[derive(Clone, Debug)]
 pub(super) struct Queue {
     pub(super) times: DiskTimes,
     pub(super) sync_fault: Option<OperationTime>,
     /// Bytes per second.
     pub(super) bandwidth_fault: Option<u64>,
+    /// Requests per second.
+    pub(super) iops_fault: Option<u64>,
+    pub(super) model: Option<DiskModel>,
+    throttle: Throttle,
     rng: Stream,
     now: u64,
     lanes: [Lane; LANES],
@@ -145,6 +151,9 @@ impl Queue {
             times,
             sync_fault: None,
             bandwidth_fault: None,
+            iops_fault: None,
+            model: None,
+            throttle: Throttle::default(),
             rng,
             now: 0,
             lanes: Default::default(),
@@ -181,7 +190,7 @@ impl Queue {
     /// Whether a fault changes how long such an operation takes.
     pub(super) fn is_slowed(&self, kind: Kind) -> bool {
         match kind {
-            Kind::Sync => self.sync_fault.is_some(),
+            Kind::Sync => self.sync_fault.is_some() || self.iops_fault.is_some(),
             Kind::Read | Kind::Write => self.bandwidth_fault.is_some(),
             Kind::Metadata => false,
         }
@@ -194,22 +203,42 @@ impl Queue {
         max_ns + limited.max(ns_per_kib * bytes.div_ceil(1024) as u64)
     }
 
-    /// Queues an operation after the one that the other lane has in flight when it is issued.
-    pub(super) fn add(&mut self, kind: Kind, bytes: usize) -> Slot {
+    /// How long a sync that is issued now waits for the limits on IOPS and bandwidth.
+    pub(super) fn throttle(&mut self, writeback: impl FnOnce() -> Writeback) -> u64 {
+        let (bandwidth, iops) =
+            self.model.as_ref().map_or((None, None), |it| (it.bandwidth, it.iops));
+        let limits = DiskModel { sync: None, bandwidth, iops: self.iops_fault.or(iops) };
+        if limits == DiskModel::default() {
+            return 0;
+        }
+        let issued = self.lanes[self.lane].busy_until;
+        self.throttle.admit(issued, writeback(), &limits) - issued
+    }
+
+    /// Queues an operation after the one that the other lane has in flight when it is issued. It
+    /// takes `waits_ns` longer than it would.
+    pub(super) fn add(&mut self, kind: Kind, bytes: usize, waits_ns: u64) -> Slot {
         let time = match kind {
             Kind::Read => self.times.read,
             Kind::Write => self.times.write,
             Kind::Sync => self.sync_fault.unwrap_or(self.times.sync),
             Kind::Metadata => self.times.metadata,
         };
-        let mut takes = time.draw(bytes, &mut self.rng);
+        let usual = self.model.as_ref().and_then(|it| it.sync.as_ref());
+        let mut takes = waits_ns
+            + match usual.filter(|_| kind == Kind::Sync && self.sync_fault.is_none()) {
+                Some(usual) => usual.draw(&mut self.rng),
+                None => time.draw(bytes, &mut self.rng),
+            };
         if let Some(per_second) = self.bandwidth_fault
             && matches!(kind, Kind::Read | Kind::Write)
         {
             takes += (bytes as u64).saturating_mul(1_000_000_000) / per_second;
         }
         let requested = self.lanes[self.lane].busy_until;
-        let other = &self.lanes[1 - self.lane].ends;
+        let is_faulty = self.sync_fault.is_some() || self.bandwidth_fault.is_some();
+        let overlaps = (self.model.is_some() || self.iops_fault.is_some()) && !is_faulty;
+        let other = if overlaps { &[][..] } else { &self.lanes[1 - self.lane].ends };
         let under_way = other.partition_point(|end| *end <= requested);
         let begun = other.get(under_way).copied().unwrap_or(requested);
         let delays =
@@ -236,6 +265,16 @@ impl Queue {
         self.now = self.now.max(now);
         let now = self.now;
         self.lanes = std::array::from_fn(|_| Lane { busy_until: now, last_end: now, ends: vec![] });
-        self.lane = 0;
+        (self.lane, self.throttle) = (0, Throttle::default());
+    }
+
+    /// Ends the faults that slow the disk down. Returns whether there was one.
+    pub(super) fn recover(&mut self) -> bool {
+        let was_slow = self.sync_fault.take().is_some() | self.bandwidth_fault.take().is_some();
+        let was_limited = self.iops_fault.take().is_some();
+        if was_limited {
+            self.throttle = Throttle::default();
+        }
+        was_slow || was_limited
     }
 }

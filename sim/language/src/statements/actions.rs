@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::disks::{USUAL_DISK, needs_of_model};
 use super::flags::{FLAGS, needs_of};
 use super::names::{ONE, TARGET, TARGETS};
 use super::requests::{NOT_AWAITED, REQUEST, members_of};
@@ -73,6 +74,10 @@ syntax! {
     "disk n4 copy-of n1": "replaces the disk of n4 with a copy of the disk of n1"
     Action::CopyDisk(copy, of) = ["disk" {copy: TARGET} "copy-of" {of: TARGET}], members [copy, of];
 
+    "disk all sync-latency=2ms iops=500 usual": "describes disks without a fault; `heal` keeps this"
+    Action::UsualDisk(targets, model) = ["disk" {targets: TARGETS} {model: USUAL_DISK}],
+        needs needs_of_model(model), members targets;
+
     "disk n1 full": "fills a disk; other faults include `hang`, `sync-error`, `rot` and `lose-log`"
     Action::Disk(targets, fault) = ["disk" {targets: TARGETS} {fault: DISK_FAULT}],
         needs (DISK_FAULT.needs)(fault), members targets;
@@ -85,6 +90,11 @@ syntax! {
     Action::Processor(targets, step) =
         ["processor" {targets: TARGETS} {step: Set("step", DURATION)}],
         needs (!step.is_zero()).then_some(SlowProcessors);
+
+    "processor n1 cores=4" or "cpu": "sets a host's number of cores, before its member starts"
+    Action::Cores(targets, cores) = ["processor" {targets: TARGETS} {cores: Check(
+        Set("cores", POSITIVE), |it| *it <= 64, "`cores=` takes at most 64")}],
+        needs [Cores], members targets;
 
     "stall n1 one-in=300 longest=5ms": "delays single threads of a real server at random"
     Action::Stall(targets, Some(stall)) = ["stall" {targets: TARGETS} {stall: STALL}],
@@ -165,9 +175,11 @@ syntax! {
     pub const DISK_FAULT: DiskFault;
     DiskFault::SyncLatency(OperationTime { min_ns, max_ns, tail_per_10k, ns_per_kib }) = [
         {(min_ns, max_ns): Set("sync-latency", SPAN_NS)} {tail_per_10k: Or(Set("tail", PERCENT), 0)}
-        {ns_per_kib: unwritten::<u64>()}], needs [DiskFaults];
+        {ns_per_kib: unwritten::<u64>()}], needs [SlowDisks];
     DiskFault::Bandwidth(bytes) = [{bytes: Check(Set("bandwidth", SIZE), |it| *it > 0,
-        "`bandwidth=` must be more than 0; to block a disk, use `hang`")}], needs [DiskFaults];
+        "`bandwidth=` must be more than 0; to block a disk, use `hang`")}], needs [ThrottledDisks];
+    DiskFault::Iops(requests) = [{requests: Check(Set("iops", NUMBER), |it| *it > 0,
+        "`iops=` must be more than 0; to block a disk, use `hang`")}], needs [ThrottledDisks];
     DiskFault::Hang = ["hang"], needs [DiskFaults];
     DiskFault::SyncError = ["sync-error"], needs [DiskFaults];
     DiskFault::WriteError = ["write-error"], needs [DiskFaults];
@@ -197,7 +209,7 @@ syntax! {
     DiskFault::Recover = ["recover"];
 }
 
-const SPAN_NS: Word<(u64, u64)> = Word(
+pub const SPAN_NS: Word<(u64, u64)> = Word(
     "a duration or a range like `1ms..8ms`",
     |text| match ValueType::Span.read(text)? {
         Value::Span(low, high) => Some((low.as_nanos() as u64, high.as_nanos() as u64)),

@@ -88,6 +88,7 @@ syntax! {
     Limit::Outage { below } = ["outage" "<" {below: DURATION}];
     Limit::Errors { of, below } = ["errors" {of: CLASS} "<" {below: PERCENT}];
     Limit::Throughput { of, above } = ["throughput" {of: CLASS} ">" {above: RATE}];
+    Limit::Deviation { of, below } = ["stddev" {of: CLASS} "<" {below: DURATION}];
     Limit::Latency { percentile, of, below } =
         [{percentile: PERCENTILE} {of: CLASS} "<" {below: DURATION}];
 }

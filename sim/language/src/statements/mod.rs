@@ -8,6 +8,7 @@
 
 pub(crate) mod actions;
 pub(crate) mod answers;
+mod disks;
 pub(crate) mod expectations;
 pub(crate) mod flags;
 pub(crate) mod names;

@@ -10,7 +10,7 @@ use super::flags::{FLAGS, needs_of};
 use super::names::*;
 use super::requests::{OPERATION, REQUEST, members_of};
 use crate::apps;
-use crate::ast::{Action, Branch, Named, Repeat, Restore, Statement};
+use crate::ast::{Action, Branch, Named, Origin, Repeat, Restore, Statement};
 use crate::capability::Capability::{self, *};
 use crate::error::did_you_mean;
 use crate::fault::BackupDamage;
@@ -70,6 +70,13 @@ syntax! {
     "wait 2s" or "sleep" "advance": "lets time pass, while only workloads act"
     Statement::Wait(time) = ["wait" {time: DURATION}];
 
+    "warm-up 2s" or "warmup": "lets time pass like `wait`; measurements begin when it ends"
+    Statement::WarmUp(time) = ["warm-up" {time: DURATION}];
+
+    "preload 500MB size=4KB": "gives the members a database of this size, before `start`"
+    "preload file=backup.db": "restores a snapshot file on all members, before `start`"
+    Statement::Preload(origin) = ["preload" {origin: ORIGIN}], needs [Backups, Imports];
+
     "settle": "stops the workloads, and waits for their outstanding requests"
     Statement::Settle = ["settle"];
 
@@ -123,6 +130,15 @@ syntax! {
     // This entry only prints. `parser::repeats` parses a template, once for each round.
     Repeat::Template { text, rounds } =
         [{text: name(|_| Err(Failure::Mismatch))} {rounds: unwritten::<Vec<Statement>>()}];
+}
+
+syntax! {
+    const ORIGIN: Origin;
+    Origin::File(file) = [{file: Set("file", TEXT)}];
+    Origin::Generated { bytes, value_bytes } = [
+        {bytes: Check(SIZE, |it| *it <= 2 << 30, "`preload` generates at most 2GB")}
+        {value_bytes: Or(Check(Set("size", SIZE), |it| (1..=1 << 20).contains(it),
+            "`size=` takes the size of a value, from 1 to 1MB"), 4 << 10)}];
 }
 
 syntax! {

@@ -12,7 +12,18 @@ use serde::{Deserialize, Serialize};
 pub struct Metrics {
     pub counters: BTreeMap<String, i64>,
     pub gauges: BTreeMap<String, i64>,
+    /// The buckets of the histograms that etcd's alerts read.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub buckets: BTreeMap<String, i64>,
 }
+
+/// The series that are kept in `Metrics::buckets`.
+const BUCKETS: [&str; 4] = [
+    "etcd_disk_wal_fsync_duration_seconds_bucket",
+    "etcd_disk_backend_commit_duration_seconds_bucket",
+    "etcd_network_peer_round_trip_time_seconds_bucket",
+    "grpc_server_handling_seconds_bucket",
+];
 
 impl Metrics {
     /// Reads Prometheus' text format, version 0.0.4.
@@ -33,7 +44,8 @@ impl Metrics {
             let table = match kind {
                 "gauge" => &mut metrics.gauges,
                 "counter" => &mut metrics.counters,
-                _ if split(series).0.ends_with("_count") => &mut metrics.counters,
+                _ if split_series(series).0.ends_with("_count") => &mut metrics.counters,
+                _ if BUCKETS.contains(&split_series(series).0) => &mut metrics.buckets,
                 _ => continue,
             };
             if series.starts_with("etcd_") || series.starts_with("grpc_") && value != 0 {
@@ -46,9 +58,9 @@ impl Metrics {
     /// The sum of the series that have a selector's name and labels, as in
     /// `grpc_server_handled_total{grpc_code=OK}`; `None` if there are none.
     pub fn sum(&self, selector: &str) -> Option<i64> {
-        let (name, wanted) = split(selector);
+        let (name, wanted) = split_series(selector);
         let is_selected = |series: &str| {
-            let (own, labels) = split(series);
+            let (own, labels) = split_series(series);
             own == name && wanted.clone().all(|it| labels.clone().any(|label| label == it))
         };
         let all = self.counters.iter().chain(&self.gauges);
@@ -58,8 +70,8 @@ impl Metrics {
     }
 }
 
-/// A series' name and labels.
-fn split(series: &str) -> (&str, impl Iterator<Item = &str> + Clone) {
+/// A series' name, and its labels as `name=value`.
+pub fn split_series(series: &str) -> (&str, impl Iterator<Item = &str> + Clone) {
     let (name, labels) = series.split_once('{').unwrap_or((series, ""));
     (name, labels.trim_end_matches('}').split_terminator(','))
 }

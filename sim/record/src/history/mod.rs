@@ -1,11 +1,13 @@
 //! The history: client operations with their times and outcomes, and the harness's actions.
 
+mod load;
 mod process;
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::load::Load;
 pub use self::process::{Release, ServerProcess};
 use super::{
     App, Call, Effect, FaultEvent, FaultKind, MemberIndex, NemesisEvent, Outcome, Reply,
@@ -292,6 +294,18 @@ pub enum Awaited {
     Expiry,
 }
 
+/// How a run used a cluster that already ran. Its keys are recorded without their prefix, and its
+/// revisions are renumbered as if nobody else had written.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct External {
+    /// The prefix of all its keys.
+    pub prefix: String,
+    /// The cluster's own numbers for the recorded revisions 2, 3 and so on.
+    pub revisions: Vec<i64>,
+    /// Why `revisions` may lack writes of unknown outcome, if it may.
+    pub gap: Option<String>,
+}
+
 /// Everything seen from outside. A black-box verdict rests on this alone.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct History {
@@ -340,6 +354,13 @@ pub struct History {
     /// What the runner waited for, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<Wait>,
+    /// When requests were due, in a run that is measured.
+    #[serde(default, skip_serializing_if = "Load::is_unmeasured")]
+    pub load: Load,
+    /// Set if the cluster was not started for the run. It may have had other clients, and faults
+    /// that are not recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<External>,
     /// When the run ended.
     pub ended: Time,
 }

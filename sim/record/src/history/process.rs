@@ -88,6 +88,8 @@ impl History {
 
     /// The earliest time at which automatic compaction may have run; `None` if it is never enabled.
     pub fn automatic_compaction_since(&self) -> Option<Time> {
-        self.processes.iter().find(|it| it.compacts_automatically()).map(|it| it.started)
+        let own = self.processes.iter().find(|it| it.compacts_automatically());
+        // Anybody may compact an external cluster.
+        self.external.as_ref().map(|_| Time::ZERO).or(own.map(|it| it.started))
     }
 }

@@ -56,10 +56,24 @@ pub struct Execution {
     pub has_workloads: bool,
     /// Descriptions of the performance limits and recovery deadlines that were met.
     pub met: Vec<String>,
+    /// Each budget that was evaluated, in order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub budgets: Vec<BudgetResult>,
     /// What the run cannot show because of how it was set up, in words.
     pub limits: Vec<String>,
     /// The statements that had no effect, in words.
     pub omissions: Vec<String>,
+}
+
+/// A limit on latency, outages, errors or throughput, and what was measured.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BudgetResult {
+    /// As the script has it: `p99 put < 20ms`.
+    pub budget: String,
+    /// Whether it held.
+    pub holds: bool,
+    /// What was measured, as a clause.
+    pub measured: String,
 }
 
 /// Whether a scenario ran to its end, and if not, why.

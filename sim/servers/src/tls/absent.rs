@@ -16,6 +16,20 @@ impl Tls {
         None
     }
 
+    /// There is none.
+    ///
+    /// # Errors
+    ///
+    /// Always.
+    pub fn of_client(_: &super::ClientFiles) -> Result<Tls, String> {
+        Err("TLS needs a detsim that was built with `--features tls`".to_owned())
+    }
+
+    /// Never called.
+    pub fn session_with(&self, _: &str) -> Session {
+        match *self {}
+    }
+
     /// Never called.
     pub fn files(&self) -> &[(&'static str, String)] {
         match *self {}

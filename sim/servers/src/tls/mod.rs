@@ -6,6 +6,9 @@ mod absent;
 #[cfg(feature = "tls")]
 mod present;
 
+#[cfg(feature = "tls")]
+mod trust;
+
 #[cfg(not(feature = "tls"))]
 pub use absent::{Session, Tls};
 #[cfg(feature = "tls")]
@@ -13,6 +16,17 @@ pub use present::{Session, Tls};
 
 /// Why a world with TLS lacks the capability `http`.
 pub const NO_HTTP: &str = "with TLS, its clients negotiate HTTP/2";
+
+/// How a client reaches a cluster that it has not started. The names are those of etcdctl's flags.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientFiles {
+    /// The authorities that it trusts, as PEM; by default, those of the system.
+    pub cacert: Option<std::path::PathBuf>,
+    /// Its certificate and its key, as PEM, if it presents one.
+    pub identity: Option<(std::path::PathBuf, std::path::PathBuf)>,
+    /// It accepts any certificate.
+    pub insecure_skip_tls_verify: bool,
+}
 
 const AUTHORITY: &str = "ca.pem";
 const CERTIFICATE: &str = "certificate.pem";

@@ -19,7 +19,7 @@ use rustls::crypto::{
     ActiveKeyExchange, CryptoProvider, GetRandomFailed, SecureRandom, SharedSecret,
     SupportedKxGroup,
 };
-use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, NamedGroup, PeerMisbehaved, RootCertStore};
 
 use super::{AUTHORITY, CERTIFICATE, KEY};
@@ -32,7 +32,7 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// One certificate for all members and clients. It has no common name, so it logs nobody in.
 #[derive(Debug)]
 pub struct Tls {
-    files: [(&'static str, String); 3],
+    files: Vec<(&'static str, String)>,
     config: Arc<ClientConfig>,
 }
 
@@ -125,7 +125,16 @@ impl Tls {
             .with_client_auth_cert(vec![leaf.der().clone()], key)?;
         // Runs share the configuration, and must not share tickets.
         (config.alpn_protocols, config.resumption) = (vec![b"h2".to_vec()], Resumption::disabled());
-        Ok(Tls { files, config: Arc::new(config) })
+        Ok(Tls { files: files.into(), config: Arc::new(config) })
+    }
+
+    /// A client with the user's certificates and real random numbers. It has no `files`.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be read or used.
+    pub fn of_client(files: &super::ClientFiles) -> Result<Tls, String> {
+        Ok(Tls { files: Vec::new(), config: Arc::new(super::trust::config(files)?) })
     }
 
     /// The name and the content of each file that [`flags`](super::flags) names.
@@ -135,7 +144,14 @@ impl Tls {
 
     /// A session that has not begun its handshake.
     pub fn session(&self) -> Session {
-        let session = ClientConnection::new(Arc::clone(&self.config), LOOPBACK.into());
+        self.session_with(&LOOPBACK.to_string())
+    }
+
+    /// The same, with a server of this name or address. No certificate has a name that is malformed.
+    pub fn session_with(&self, host: &str) -> Session {
+        let name = ServerName::try_from(host.to_owned());
+        let name = name.unwrap_or_else(|_| IpAddr::V4(Ipv4Addr::UNSPECIFIED).into());
+        let session = ClientConnection::new(Arc::clone(&self.config), name);
         let mut session = session.expect("the configuration is valid");
         session.set_buffer_limit(None);
         Session(Box::new(session))

@@ -9,12 +9,14 @@ use detcd::mvcc::Revision;
 use detcd::proto::etcdserverpb::SnapshotResponse;
 use detcd::proto::mvccpb;
 use detcd::storage::bolt::{self, Bolt, BoltOptions};
+use detcd::storage::database::BucketChange;
 use detcd::storage::disk::Disk;
 use detcd::storage::memory::MemoryDisk;
-use detcd::storage::schema::{DatabaseImage, SchemaError, bucket};
+use detcd::storage::schema::{self, DatabaseImage, SchemaError, bucket};
 use detsim_client::convert::{alarms as alarms_of, key_value};
 use detsim_harness::world::WorldError;
 use detsim_kernel::seed::Streams;
+use detsim_language::ast::Origin;
 use detsim_language::fault::BackupDamage;
 use detsim_record::{Body, Event, Header, Imported, KeyValue, Outcome, Reply};
 use prost::Message;
@@ -140,6 +142,53 @@ pub enum ImportError {
     /// A page, a bucket or a row is corrupt or missing.
     #[error("{0}")]
     Damaged(String),
+}
+
+/// The file of an external snapshot, and its content.
+///
+/// # Errors
+///
+/// If it cannot be read, or no cluster can start from it.
+pub fn obtain(origin: &Origin) -> Result<(Bytes, Imported), WorldError> {
+    let (name, file) = match *origin {
+        Origin::File(ref path) => (&**path, std::fs::read(path).map_err(|it| it.to_string())),
+        Origin::Generated { bytes, value_bytes } => {
+            (NAME, generate(bytes, value_bytes as usize).map_err(|it| it.to_string()))
+        }
+    };
+    let fail = |what: String| WorldError::Harness(format!("{name}: {what}"));
+    let file = Bytes::from(file.map_err(fail)?);
+    let imported = import(&file).map_err(|what| fail(what.to_string()))?;
+    Ok((file, imported))
+}
+
+/// A database of about so many bytes, in which each key `/preloaded/N` was written once.
+fn generate(bytes: u64, value_bytes: usize) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
+    /// What a row takes besides its value.
+    const OVERHEAD: u64 = 80;
+    let (disk, value) = (MemoryDisk::new(), Bytes::from(vec![b'v'; value_bytes]));
+    let mut database = Bolt::create(Arc::new(disk.clone()), NAME, BoltOptions::ETCD)?;
+    schema::initialize(&mut database)?;
+    let mut rows = (2..).map(|revision: i64| {
+        let (key, value) = (format!("/preloaded/{revision:09}").into(), value.clone());
+        let (create_revision, mod_revision) = (revision, revision);
+        let kv =
+            mvccpb::KeyValue { key, create_revision, mod_revision, version: 1, value, lease: 0 };
+        BucketChange::put(
+            bucket::KEY,
+            Revision::new(revision, 0).bucket_key().to_vec(),
+            kv.encode_to_vec(),
+        )
+    });
+    // Pages are not full, so each commit adds only a part of what is missing.
+    while let Some(missing) = bytes.checked_sub(database.size_bytes()).filter(|it| *it > 0) {
+        let count = (missing / 2).min(16 << 20) / (value_bytes as u64 + OVERHEAD);
+        database.commit(rows.by_ref().take(count.max(1) as usize))?;
+    }
+    let size = database.size_bytes() as usize;
+    let mut file = disk.read(NAME).ok_or("the database has no file")?;
+    file.truncate(size);
+    Ok(file)
 }
 
 /// Reads the content of an external snapshot or database. Keys and values are slices of `file`. A

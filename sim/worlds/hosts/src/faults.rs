@@ -21,7 +21,8 @@ macro_rules! with_kernel_capabilities {
     ($($own:ident),*) => {{
         use detsim_language::capability::Capability::*;
         &[$($own,)* VirtualTime, LinkFaults, HostNames, PowerLoss, CrashPoints, DiskFaults,
-          FullDisks, ClockFaults, SlowProcessors, Backups, RangeStream, Http, Detcd]
+          SlowDisks, ThrottledDisks, FullDisks, ClockFaults, SlowProcessors, Backups, Imports,
+          RangeStream, Http, Detcd]
     }};
 }
 
@@ -58,6 +59,9 @@ fn requirements(fault: &Fault) -> (Option<Capability>, Vec<MemberIndex>, HostSta
         Fault::Disk(it, DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::FileDamage(_)) => {
             (None, vec![it], Idle)
         }
+        Fault::Disk(it, DiskFault::SyncLatency(_)) => (Some(Capability::SlowDisks), vec![it], Any),
+        Fault::UsualDisk(it, _) => (Some(Capability::SlowDisks), vec![it], Any),
+        Fault::Cores(it, _) => (Some(Capability::Cores), vec![it], Idle),
         Fault::Disk(it, _) => (Some(Capability::DiskFaults), vec![it], Any),
         Fault::CopyDisk(from, to) => (None, vec![from, to], Idle),
         Fault::Clock(it, _) => (Some(Capability::ClockFaults), vec![it], Any),
@@ -95,7 +99,7 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
         }
         Fault::PowerLoss(members) => members.into_iter().for_each(|it| cut_power(world, it)),
         // The kernel has no part in these: `before_fault` has told the process.
-        Fault::Stop(_) | Fault::Stall(..) => {}
+        Fault::Stop(_) | Fault::Stall(..) | Fault::Cores(..) => {}
         Fault::Pause(member) => kernel.pause(host_of(member)),
         Fault::Resume(member) => kernel.resume(host_of(member)),
         Fault::CrashPoint(member, point) => {
@@ -107,6 +111,7 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
         Fault::Resolve(name, Some(address)) => _ = kernel.names().insert(name, address),
         Fault::Resolve(name, None) => _ = kernel.names().remove(&name),
         Fault::Disk(member, fault) => inject_disk(world.testbed_mut(), member, &fault),
+        Fault::UsualDisk(member, model) => kernel.disk(host_of(member)).set_model(&model),
         Fault::CopyDisk(from, to) => kernel.disk(host_of(to)).take_copy(kernel.disk(host_of(from))),
         Fault::Clock(member, fault) => kernel.skew_clocks(host_of(member), fault),
     }
@@ -175,6 +180,7 @@ fn inject_disk(testbed: &mut Testbed, member: MemberIndex, fault: &DiskFault) {
     match fault {
         DiskFault::SyncLatency(time) => disk.inject(DeviceFault::SyncTime(*time)),
         DiskFault::Bandwidth(bytes) => disk.inject(DeviceFault::Bandwidth(*bytes)),
+        DiskFault::Iops(requests) => disk.inject(DeviceFault::Iops(*requests)),
         DiskFault::SyncError => disk.inject(DeviceFault::SyncError),
         DiskFault::WriteError => disk.inject(DeviceFault::WriteError),
         DiskFault::ReadError => disk.inject(DeviceFault::ReadError),

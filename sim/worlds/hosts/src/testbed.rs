@@ -10,11 +10,12 @@ use detsim_client::{Clients, Unreadable};
 use detsim_harness::world::{DiskFile, DiskState, Exit, WorldError, WorldEvent, with_urls};
 use detsim_kernel::seed::Stream;
 use detsim_kernel::{HostId, Monotonic, Settings};
+use detsim_language::ast::Origin;
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{CrashPoint, DiskFault, EffectCounts, FaultTarget, LinkQuality};
-use detsim_record::{Call, MemberIndex, MemberName, OpId, PerMember, Time};
+use detsim_record::{Call, Imported, MemberIndex, MemberName, OpId, PerMember, Time};
 
-use crate::backup::Snapshots;
+use crate::backup::{self, Snapshot, Snapshots};
 use crate::clients::Connections;
 use crate::{CLIENTS, Event, Kernel, client_address, host_at, host_of, killed};
 
@@ -172,6 +173,15 @@ impl Testbed {
             files.push(DiskFile { path, bytes, length });
         }
         files
+    }
+
+    /// Keeps an external snapshot under a name. Returns its content and its size in bytes.
+    pub fn import(&mut self, name: &str, origin: &Origin) -> Result<(Imported, u64), WorldError> {
+        let (file, imported) = backup::obtain(origin)?;
+        let size = file.len() as u64;
+        self.fact(("import", name, size, imported.revision));
+        self.snapshots.0.insert(name.to_owned(), Snapshot { file, is_imported: true });
+        Ok((imported, size))
     }
 
     /// Keeps the trace as readable lines from now on, with the operations of all disks.

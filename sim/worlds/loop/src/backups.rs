@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use detcd::auth::ROOT;
 use detcd::backup::{self, BackupError, HashCheck, NamedPath, RestoreSettings};
 use detcd::config::{CompatVersion, Config};
@@ -13,8 +12,9 @@ use detcd::report::{Level, LogLine};
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::disk::Disk;
 use detsim_harness::world::{BackupStatus, Backups, Exit, Restore, WorldError};
-use detsim_hosts::backup::{Snapshot, disk_with, import, put_file};
+use detsim_hosts::backup::{Snapshot, disk_with, put_file};
 use detsim_hosts::{host_of, path};
+use detsim_language::ast::Origin;
 use detsim_language::fault::BackupDamage;
 use detsim_record::{Imported, MemberIndex};
 
@@ -90,14 +90,8 @@ impl Backups for LoopWorld {
 
     /// Imports an external snapshot. If it has auth enabled, clients present root's certificate
     /// from now on.
-    fn import(&mut self, name: &str, file: &str) -> Result<(Imported, u64), WorldError> {
-        let fail = |what: &dyn std::fmt::Display| WorldError::Harness(format!("{file}: {what}"));
-        let bytes = Bytes::from(std::fs::read(file).map_err(|error| fail(&error))?);
-        let size = bytes.len() as u64;
-        let imported = import(&bytes).map_err(|what| fail(&what))?;
-        self.shared.testbed.fact(("import", name, size, imported.revision));
-        let snapshot = Snapshot { file: bytes, is_imported: true };
-        self.shared.testbed.snapshots.0.insert(name.to_owned(), snapshot);
+    fn import(&mut self, name: &str, origin: &Origin) -> Result<(Imported, u64), WorldError> {
+        let (imported, size) = self.shared.testbed.import(name, origin)?;
         if imported.is_guarded {
             // The snapshot has only password hashes, so clients cannot log in by password.
             self.shared.testbed.clients.credentials = Credentials::Certificate(ROOT.to_owned());

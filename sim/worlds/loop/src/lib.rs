@@ -23,7 +23,7 @@ mod world;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use detcd::config::{RESIDENT_VALUE_BYTES_MAX, STEP_KEYS_MAX};
+use detcd::config::{Archiving, RESIDENT_VALUE_BYTES_MAX, STEP_KEYS_MAX};
 use detcd::id::{ClusterId, MemberId};
 use detcd::planted::{self, Planted, UnknownDefect};
 use detcd::report::LogLine;
@@ -86,6 +86,8 @@ pub struct Options {
     pub page_cache: PageCache,
     /// See `Config::resident_value_bytes_max`.
     pub resident_value_bytes_max: usize,
+    /// See `Config::archiving`.
+    pub archiving: Archiving,
     /// See `Config::step_keys_max`.
     pub step_keys_max: usize,
     /// Planted defects of the members; they need a build with the `planted` feature.
@@ -111,6 +113,7 @@ impl Options {
             engine: BoltEngine::new(BoltOptions::ETCD).in_chunks_of(PIECE_BYTES),
             page_cache: PageCache::default(),
             resident_value_bytes_max: RESIDENT_VALUE_BYTES_MAX,
+            archiving: Archiving::DEFAULT,
             step_keys_max: STEP_KEYS_MAX,
             planted: Planted::NONE,
         }
@@ -221,7 +224,7 @@ fn with_wire(options: &detsim_harness::run::Options, seed: u64, wire: Wire) -> L
         (settings.resident_value_bytes_max, settings.page_cache.hits_of_four) = (0, hits_of_four);
     }
     if options.small_steps() {
-        settings.step_keys_max = 1;
+        (settings.step_keys_max, settings.archiving) = (1, Archiving::TINY);
     }
     settings.direct_follower_reads = options.direct_follower_reads();
     settings.thrifty_reads = options.thrifty_reads();
@@ -237,14 +240,8 @@ fn with_wire(options: &detsim_harness::run::Options, seed: u64, wire: Wire) -> L
 }
 
 /// What the loop world can do, if it is built and set up for it.
-pub const CAPABILITIES: &[Capability] = with_kernel_capabilities![
-    Apps,
-    ExactLatency,
-    Internals,
-    MessageClasses,
-    Imports,
-    PlantedDefects
-];
+pub const CAPABILITIES: &[Capability] =
+    with_kernel_capabilities![Apps, ExactLatency, Internals, MessageClasses, PlantedDefects];
 
 /// Those that are left with a carrier: all but the first two.
 pub const CARRIED_CAPABILITIES: &[Capability] = CAPABILITIES.split_at(2).1;

@@ -71,6 +71,7 @@ impl LoopWorld {
                     thrifty_reads: options.thrifty_reads,
                     step_keys_max: options.step_keys_max,
                     resident_value_bytes_max: options.resident_value_bytes_max,
+                    archiving: Some(options.archiving),
                     ..config
                 };
                 self.processes[index] = Some(Process::Detcd(Box::new(Detcd::new(index, config))));

@@ -5,9 +5,9 @@ use std::process::{Command, Output, Stdio};
 use std::time::Instant;
 
 use detcd::proto::etcdserverpb::SnapshotResponse;
-use detsim_harness::world::{BackupStatus, Backups, Exit, Restore, World, WorldError, WorldEvent};
+use detsim_harness::world::{BackupStatus, Backups, Exit, Restore, WorldError, WorldEvent};
 use detsim_hosts::backup;
-use detsim_language::capability::Capability;
+use detsim_language::ast::Origin;
 use detsim_language::fault::BackupDamage;
 use detsim_record::{Imported, MemberIndex, Outcome};
 use detsim_servers::tool;
@@ -82,8 +82,11 @@ impl Backups for ProcessWorld {
         std::fs::write(&file, bytes).map_err(harness)
     }
 
-    fn import(&mut self, _: &str, _: &str) -> Result<(Imported, u64), WorldError> {
-        Err(self.unsupported(Capability::Imports))
+    fn import(&mut self, name: &str, origin: &Origin) -> Result<(Imported, u64), WorldError> {
+        let ((bytes, imported), file) = (backup::obtain(origin)?, self.backup_file(name));
+        let harness = |error| WorldError::Harness(format!("{}: {error}", file.display()));
+        std::fs::write(&file, &bytes).map_err(harness)?;
+        Ok((imported, bytes.len() as u64))
     }
 }
 

@@ -9,6 +9,7 @@ use detsim_record::Time;
 use detsim_servers::tls::{Session, Tls};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token, Waker};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 /// The flow-control window of a stream: gRPC's initial one.
 const WINDOW_BYTES: u32 = 64 << 10;
@@ -44,6 +45,10 @@ pub struct ClientHost {
     /// By the number that `Sockets::connect` takes.
     pub endpoints: Vec<Endpoint>,
     pub tls: Option<&'static Tls>,
+    /// The name that each endpoint's certificate must have, unless that is the loopback address.
+    pub hosts: Vec<String>,
+    /// Why the last connection has failed.
+    pub failure: Option<io::Error>,
     began: Instant,
     poll: Poll,
     events: Events,
@@ -96,10 +101,21 @@ impl Connection {
 impl ClientHost {
     /// Sockets whose clock counts from `began`.
     pub(crate) fn new(began: Instant) -> io::Result<ClientHost> {
-        let (endpoints, tls, open, touched) = Default::default();
+        let (endpoints, tls, hosts, failure, open, touched) = Default::default();
         let (poll, events) = (Poll::new()?, Events::with_capacity(64));
         let buffer = vec![0; READ_BYTES];
-        Ok(ClientHost { endpoints, tls, began, poll, events, open, touched, buffer })
+        Ok(ClientHost {
+            endpoints,
+            tls,
+            hosts,
+            failure,
+            began,
+            poll,
+            events,
+            open,
+            touched,
+            buffer,
+        })
     }
 
     /// What ends the wait of `turn` from another thread. There can be one.
@@ -116,7 +132,10 @@ impl ClientHost {
             false => Duration::ZERO,
         };
         // A signal interrupts the wait, and nothing else can go wrong with it.
-        let _ = self.poll.poll(&mut self.events, Some(limit));
+        // mio would round it up to whole milliseconds, which measured requests would be late by.
+        let limit = Timespec::try_from(limit).expect("it is short");
+        let _ = poll(&mut [PollFd::new(self.poll.registry(), PollFlags::IN)], Some(&limit));
+        let _ = self.poll.poll(&mut self.events, Some(Duration::ZERO));
         let ready = self.events.iter().map(|event| event.token()).filter(|it| *it != WAKER);
         let ready: Vec<ConnectionId> = ready.map(|token| token.0).collect();
         // Before the timers: what came in time counts, even if this thread was late.
@@ -143,6 +162,7 @@ impl ClientHost {
         // A server that breaks the protocol is left, as gRPC's own clients leave it.
         let frames = connection.codec.decode(&plain);
         let is_lost = read.is_err() || frames.is_err();
+        self.failure = read.err().or(self.failure.take());
         self.touched.push(id);
         for frame in frames.into_iter().flatten() {
             if self.open[id].is_some() {
@@ -186,7 +206,9 @@ impl Sockets for ClientHost {
             to: (endpoint, to),
             stream: to.address.and_then(|address| self.dial(id, address).ok()),
             is_established: false,
-            tls: self.tls.map(Tls::session),
+            tls: self.tls.map(|tls| {
+                self.hosts.get(endpoint).map_or_else(|| tls.session(), |it| tls.session_with(it))
+            }),
             codec: Codec::new(speech, WINDOW_BYTES),
             unsent: Vec::new(),
         });

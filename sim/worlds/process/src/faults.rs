@@ -28,6 +28,21 @@ impl Faults for ProcessWorld {
             Fault::Resume(member) => self.running(member).map_or(Ok(()), Host::resume),
             Fault::Network(fault) => self.network(&fault),
             Fault::Disk(member, fault) => self.disk(member, &fault),
+            Fault::UsualDisk(member, model) => {
+                self.members[member].host.hardware.describe_disk(&model).map_err(of_hardware)
+            }
+            Fault::Cores(member, cores) => {
+                self.members[member].cores = 0;
+                let taken = self.members.iter().map(|it| it.cores).sum();
+                self.members[member].cores = cores as usize;
+                let hardware = &mut self.members[member].host.hardware;
+                let what = |error| format!("give a host cores of its own: {error}");
+                let taken = hardware.take_cores(cores as usize, taken);
+                taken.map_err(|error| WorldError::Unsupported {
+                    world: crate::NAME,
+                    what: what(error),
+                })
+            }
             Fault::CopyDisk(from, to) => self.copy_disk(from, to),
             Fault::CrashPoint(_, None)
             | Fault::Stall(_, None)
@@ -44,10 +59,19 @@ impl Faults for ProcessWorld {
     fn effect_counts(&self, target: FaultTarget) -> EffectCounts {
         match (target, &self.relays) {
             (FaultTarget::Link(from, to), Some(relays)) => relays.effect_counts((from, to)),
-            (FaultTarget::Member(member), _) => self.members[member].effects,
+            (FaultTarget::Member(member), _) => {
+                let (mut effects, hardware) =
+                    (self.members[member].effects, &self.members[member].host.hardware);
+                effects.add_many(FaultEffect::OperationSlowed, hardware.slowed() as i64);
+                effects
+            }
             _ => EffectCounts::default(),
         }
     }
+}
+
+fn of_hardware(error: std::io::Error) -> WorldError {
+    WorldError::Harness(format!("cannot limit a disk: {error}"))
 }
 
 impl ProcessWorld {
@@ -95,7 +119,14 @@ impl ProcessWorld {
         self.refuse_links()?;
         let log = &self.members[member].log.clone();
         let damaged = match fault {
-            DiskFault::Recover => return self.members[member].host.restore_capacity(),
+            DiskFault::SyncLatency(_)
+            | DiskFault::Bandwidth(_)
+            | DiskFault::Iops(_)
+            | DiskFault::Recover => {
+                let host = &mut self.members[member].host;
+                host.hardware.disk_fault(fault).map_err(of_hardware)?;
+                return if *fault == DiskFault::Recover { host.restore_capacity() } else { Ok(()) };
+            }
             DiskFault::Full => {
                 return match self.members[member].host.fill_disk()? {
                     true => Ok(()),

@@ -20,6 +20,7 @@ use rustix::process::{
 };
 
 use super::files::{copy_folder, empty, find_link};
+use super::hardware::Hardware;
 use super::small_disk::SmallDisk;
 
 /// A member's directory and process.
@@ -28,6 +29,8 @@ pub struct Host {
     directory: PathBuf,
     /// The member's own file system, if it does not use the machine's disk.
     small_disk: Option<SmallDisk>,
+    /// The speed of its disk, and its cores.
+    pub hardware: Hardware,
     child: Option<Child>,
     /// Signals go to the process group that the child leads.
     has_group: bool,
@@ -67,6 +70,7 @@ impl Host {
         Ok(Host {
             directory,
             small_disk,
+            hardware: Hardware::default(),
             child,
             has_group: false,
             is_paused,
@@ -249,12 +253,8 @@ impl Host {
         let log = self.log_path();
         let file = self.begin_incarnation(Instant::now()).map_err(|error| harness(&log, &error))?;
         let output = file.try_clone().map_err(|error| harness(&log, &error))?;
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(output)
-            .stderr(file)
-            .spawn()
-            .map_err(|error| harness(program, &error))?;
+        command.stdin(Stdio::null()).stdout(output).stderr(file);
+        let child = self.hardware.spawn(command).map_err(|error| harness(program, &error))?;
         self.child = Some(child);
         self.is_stopping = false;
         self.is_paused = false;

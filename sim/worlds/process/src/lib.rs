@@ -3,8 +3,8 @@
 //!
 //! Time is real, and runs are not deterministic. Clients are those of the loop world, on real
 //! sockets. Processes are started, signalled and reaped on the world's own thread, and none
-//! outlives the world. Links can be broken if they go through relays, logs can be damaged, and with
-//! root, small disks can be filled. The harness's own requests bypass the relays.
+//! outlives the world. Links can be broken if they go through relays, logs can be damaged, syncs
+//! can be delayed, and with root, disks can be throttled and filled. The harness's own requests bypass the relays.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -18,8 +18,10 @@ mod clients;
 mod confine;
 mod damage;
 mod evidence;
+pub mod external;
 mod faults;
 mod files;
+mod hardware;
 mod host;
 mod launch;
 pub mod load;
@@ -50,6 +52,7 @@ use self::address::{Addresses, MEMBERS_MAX};
 use self::apps::{App, Connections};
 use self::clients::{ClientHost, Endpoint};
 pub use self::files::{Scratch, copy_folder};
+use self::hardware::Hardware;
 use self::host::Host;
 use self::relay::{Dialers, Relays};
 use self::small_disk::SmallDisk;
@@ -67,9 +70,13 @@ pub const CAPABILITIES: &[Capability] = &[
     Capability::RealProcesses,
     Capability::SharedFiles,
     Capability::LinkFaults,
+    Capability::SlowDisks,
+    Capability::ThrottledDisks,
     Capability::FullDisks,
+    Capability::Cores,
     Capability::Apps,
     Capability::Backups,
+    Capability::Imports,
     Capability::RangeStream,
     Capability::Http,
     Capability::Detcd,
@@ -128,6 +135,8 @@ struct Member {
     identity: Option<u64>,
     /// What faults have done to its files.
     effects: detsim_language::fault::EffectCounts,
+    /// How many cores are reserved for it.
+    cores: usize,
     /// The versions of the servers that it has run.
     servers: Vec<String>,
 }
@@ -168,6 +177,14 @@ fn capabilities(servers: &[Server], needs: &[Capability]) -> Capabilities {
     if capabilities.has(Capability::FullDisks) && SmallDisk::new().is_err() {
         let reason = "each member needs its own tmpfs, which only root on Linux can mount";
         capabilities.deny(Capability::FullDisks, reason);
+    }
+    for capability in [Capability::SlowDisks, Capability::ThrottledDisks, Capability::Cores] {
+        let is_wanted = capabilities.has(capability);
+        if let Some(why) =
+            is_wanted.then(|| hardware::lacks(capability, &std::env::temp_dir())).flatten()
+        {
+            capabilities.deny(capability, why);
+        }
     }
     detsim_servers::limit(&mut capabilities, servers);
     capabilities
@@ -303,7 +320,10 @@ impl ProcessWorld {
         let disk = self.capabilities.has(Capability::FullDisks).then(SmallDisk::new).transpose();
         let disk =
             disk.map_err(|error| WorldError::Harness(format!("cannot mount a tmpfs: {error}")))?;
-        let host = Host::new(self.directory.join(file_stem(name, member)), disk)?;
+        let mut host = Host::new(self.directory.join(file_stem(name, member)), disk)?;
+        let hardware = Hardware::new(&self.capabilities, &std::env::temp_dir());
+        host.hardware =
+            hardware.map_err(|it| WorldError::Harness(format!("cannot limit a disk: {it}")))?;
         if let Some(relays) = self.relays.as_mut().filter(|_| app.is_none()) {
             let (at, upstream) = (self.addresses.peer(member), self.addresses.behind_relay(member));
             relays.add(member, Dialers::Peers, &at, &upstream)?;
@@ -321,6 +341,7 @@ impl ProcessWorld {
             snap,
             identity: None,
             effects: Default::default(),
+            cores: 0,
             servers: Vec::new(),
         });
         self.names.push(name.clone());

@@ -45,6 +45,9 @@ use convert::{addressed, role, to_hard_state, to_raft_hard_state};
 pub use status::{RaftProgress, RaftStatus};
 use thrifty::Thrifty;
 
+/// The first tick comes after one of so many fractions of the heartbeat interval.
+const PHASES: u32 = 1_000;
+
 /// etcd's compile-time constants (contract-cluster.md, section 4.1).
 pub(in crate::member) const MAX_SIZE_PER_MESSAGE: u64 = 1024 * 1024;
 const MAX_INFLIGHT: usize = 512;
@@ -168,7 +171,7 @@ impl Consensus {
         config: &Config,
         id: MemberId,
         origin: Origin<'_>,
-        entropy: ChaCha8Rng,
+        mut entropy: ChaCha8Rng,
         now: Monotonic,
     ) -> Result<Consensus, Fatal> {
         let base = (origin.snapshot.index, origin.snapshot.term);
@@ -185,6 +188,8 @@ impl Consensus {
         let node = RawNode::new(&settings, log, &logger)
             .map_err(|error| Fatal(format!("raft cannot start: {error}")))?;
         let tick_interval = Duration::from_millis(config.heartbeat_interval_ms);
+        // Members that start together would tick together, and so split their votes more often.
+        let phase = tick_interval / PHASES * (1 + entropy.next_u32() % PHASES);
         let mut consensus = Consensus {
             drawn_for: (u64::MAX, StateRole::Follower),
             node,
@@ -192,7 +197,7 @@ impl Consensus {
             compat: config.compat,
             election_ticks,
             tick_interval,
-            next_tick: now.after(tick_interval),
+            next_tick: now.after(phase),
             last_tick: now,
             outstanding: VecDeque::new(),
             behind: VecDeque::new(),

@@ -2,6 +2,7 @@
 //! and the store itself.
 
 use bytes::Bytes;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -130,17 +131,17 @@ impl History for Tape {
 }
 
 impl Changes for Tape {
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = Cow<'_, Change>> {
         assert!(from_revision >= self.compact_revision, "history below compaction is not whole");
         let first = self.kept.partition_point(|change| change.revision().main < from_revision);
-        self.kept[first..].iter()
+        self.kept[first..].iter().map(Cow::Borrowed)
     }
 
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<Cow<'_, Change>> {
         if revision < self.compact_revision {
             return None;
         }
-        self.last(key, revision).filter(|change| !change.is_delete())
+        self.last(key, revision).filter(|change| !change.is_delete()).map(Cow::Borrowed)
     }
 }
 
@@ -197,11 +198,11 @@ impl History for Stored {
 }
 
 impl Changes for Stored {
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = Cow<'_, Change>> {
         self.store.events(from_revision)
     }
 
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<Cow<'_, Change>> {
         self.store.kv_at(key, revision)
     }
 }

@@ -136,7 +136,7 @@ impl Written {
 }
 
 fn events(store: &Store, from: i64) -> Vec<Change> {
-    store.events(from).cloned().collect()
+    store.events(from).map(|it| it.into_owned()).collect()
 }
 
 /// Compares the loaded store with the original on every kind of query.

@@ -131,7 +131,7 @@ fn by_kind(parameter: &Parameter, stream: &mut Stream) -> Option<Value> {
             ValueType::Words(all) => Some(some(&drawable(all), stream)),
             _ => None,
         },
-        Value::Integer(_) | Value::Text(_) | Value::Switch => None,
+        Value::Integer(_) | Value::Ramp(..) | Value::Text(_) | Value::Switch => None,
     }
 }
 

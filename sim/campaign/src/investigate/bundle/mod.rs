@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use detsim::capability::Capability;
-use detsim::language::ast::Statement;
+use detsim::language::ast::{Origin, Statement};
 use detsim_record::{RunRecord, ServerBinary};
 use detsim_sandbox::{InputKind, Inputs};
 
@@ -124,7 +124,7 @@ fn utility(choice: &Choice) -> Option<PathBuf> {
 /// The paths of the snapshots that a plan imports.
 fn imports(plan: &mut Loaded) -> impl Iterator<Item = &mut String> {
     plan.script.lines.iter_mut().filter_map(|line| match &mut line.statement {
-        Some(Statement::Import { file, .. }) => Some(file),
+        Some(Statement::Import { file, .. } | Statement::Preload(Origin::File(file))) => Some(file),
         _ => None,
     })
 }

@@ -2,8 +2,8 @@
 //! resolved. The modules below implement the statements as functions of a [`Runner`].
 
 pub mod apps;
-pub mod budgets;
-mod converge;
+mod budgets;
+pub mod converge;
 mod expectations;
 mod offline;
 pub mod quiesce;
@@ -14,7 +14,7 @@ mod workloads;
 use std::cmp::Reverse;
 
 use detsim_kernel::seed::Draw;
-use detsim_language::ast::{Flag, Statement, Target};
+use detsim_language::ast::{Flag, Origin, Statement, Target};
 use detsim_language::capability::Capability;
 use detsim_language::steps::Step;
 use detsim_language::{Script, needs};
@@ -23,7 +23,7 @@ use detsim_record::MemberName;
 use self::apps::add_app;
 use self::converge::converge;
 use self::expectations::{expect, note_vacuous};
-use self::offline::{defragment_offline, import, inspect};
+use self::offline::{defragment_offline, import, inspect, preload};
 use self::quiesce::settle;
 use self::restores::restore;
 use self::scripted::perform_scripted;
@@ -100,10 +100,13 @@ impl Interpreter {
             },
             Statement::Workload(named) => self.workloads.begin(runner, &self.registry, named)?,
             Statement::Run(time) => {
-                let faults = std::mem::take(&mut self.scheduled);
+                let (faults, now) = (std::mem::take(&mut self.scheduled), runner.world.now());
+                runner.traffic.ramp(now..now.after(*time), &mut runner.history);
                 run_for(runner, &self.registry, &mut self.plan, faults, *time)?;
             }
             Statement::Wait(time) => runner.pass(*time)?,
+            Statement::WarmUp(time) => budgets::warm_up(runner, *time)?,
+            Statement::Preload(origin) => preload(runner, origin)?,
             Statement::Settle | Statement::Check { .. } => settle(runner)?,
             Statement::Converge { within } => converge(runner, *within)?,
             Statement::Expect(condition) => {
@@ -114,7 +117,9 @@ impl Interpreter {
             Statement::DefragmentOffline { targets, expect } => {
                 *targets = defragment_offline(runner, targets, expect)?;
             }
-            Statement::Import { backup, file } => import(runner, backup, file)?,
+            Statement::Import { backup, file } => {
+                import(runner, backup, &Origin::File(file.clone()))?
+            }
             Statement::Inspect { backup, expect } => inspect(runner, backup, expect)?,
             Statement::CorruptBackup { backup, damage } => {
                 runner.backups()?.corrupt_backup(backup, *damage)?;

@@ -4,10 +4,11 @@
 //! A killed tool leaves partial output behind. Like an operator, the harness retries once, and the
 //! leftovers must not block the retry.
 
-use detsim_language::ast::{Answer, Statement, Target, Targets};
+use detsim_language::ast::{Answer, Origin, Restore, Statement, Target, Targets};
+use detsim_language::value::{Settings, Value};
 use detsim_record::{Body, Call, MemberIndex, Outcome};
 
-use super::restores::{OPERATOR_DELAY, tool_ends};
+use super::restores::{OPERATOR_DELAY, restore, tool_ends};
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::launch::launch;
 use crate::run::actions::await_stopped;
@@ -18,6 +19,9 @@ use crate::world::{Exit, IMPORTED_INDEX};
 
 /// The default data directory.
 const DATA_DIR: &str = "data";
+
+/// The name of the snapshot that `preload` imports.
+const PRELOADED: &str = "preloaded";
 
 /// The first expectation that a tool's result does not meet, and the actual result.
 pub fn unmet(expected: &[Answer], result: &Result<(), Exit>) -> Option<(Answer, String)> {
@@ -57,8 +61,8 @@ pub fn defragment_offline(
 }
 
 /// Imports an external snapshot, as if the script's client had just saved it.
-pub fn import(runner: &mut Runner<'_>, backup: &str, file: &str) -> Result<(), Stop> {
-    let (imported, size_bytes) = runner.backups()?.import(backup, file)?;
+pub fn import(runner: &mut Runner<'_>, backup: &str, origin: &Origin) -> Result<(), Stop> {
+    let (imported, size_bytes) = runner.backups()?.import(backup, origin)?;
     let body = Body::Snapshot {
         size_bytes,
         version: String::new(),
@@ -69,8 +73,30 @@ pub fn import(runner: &mut Runner<'_>, backup: &str, file: &str) -> Result<(), S
     let (traffic, context) = runner.traffic();
     traffic.note(Call::Snapshot { into: backup.to_owned() }, now, body, context);
     runner.history.imported = runner.history.imported.max(imported.revision);
+    let file = match origin {
+        Origin::File(file) => file.clone(),
+        Origin::Generated { .. } => format!("generated with {} keys", imported.changes.len()),
+    };
     let what = format!("backup {backup} is {file}, at revision {}", imported.revision);
     runner.control().nemesis_event(Vec::new(), what);
+    Ok(())
+}
+
+/// Restores an external snapshot on the initial members, none of which may have run.
+pub fn preload(runner: &mut Runner<'_>, origin: &Origin) -> Result<(), Stop> {
+    if runner.cluster.members.iter().any(|it| it.launch.is_some()) {
+        return Err(Stop::Harness("it must come before the first `start`".to_owned()));
+    }
+    import(runner, PRELOADED, origin)?;
+    let founders =
+        runner.cluster.named(&Vec::from_iter(MemberIndex::below(runner.cluster.founders)));
+    // A member's own database file has no hash.
+    let settings =
+        [("from", Value::Text(PRELOADED.to_owned())), ("skip-hash-check", Value::Switch)];
+    let settings = Settings(settings.map(|(name, value)| (name.to_owned(), value)).to_vec());
+    let had_expectations = runner.execution.has_expectations;
+    restore(runner, &Restore { targets: founders, wipe: false, settings, expect: Vec::new() })?;
+    runner.execution.has_expectations = had_expectations;
     Ok(())
 }
 

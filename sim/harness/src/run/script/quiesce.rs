@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use detsim_judge::check::{Checker, bounds, is_no_space_error, pending};
-use detsim_language::fault::LinkQuality;
+use detsim_language::fault::{DiskModel, LinkQuality, SyncTime};
 use detsim_record::{
     Alarm, Awaited, Body, Call, MemberIndex, Observed, Operation, Outcome, PerMember, Policy,
     QuietPeriod, Reply, Time, Wait,
@@ -113,6 +113,7 @@ fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String
         return Err("a fault was not healed".to_owned());
     }
     runner.cluster.usual_links.values().try_for_each(|link| check_link(runner, link))?;
+    runner.cluster.members.iter().try_for_each(|member| check_disk(runner, &member.disk.usual))?;
     let quorum = |cluster: &Vec<MemberIndex>| {
         let survivors = survivors_of(runner, cluster)?;
         match survivors.iter().find(|it| may_be_misconfigured(runner, **it)) {
@@ -142,6 +143,23 @@ fn check_link(runner: &Runner<'_>, link: &LinkQuality) -> Result<(), &'static st
         return Err("even without faults, a link cannot carry the data within `option recovery=`");
     }
     Ok(())
+}
+
+/// Says why a usual disk is too slow for the bounds of recovery, if it is.
+fn check_disk(runner: &Runner<'_>, disk: &DiskModel) -> Result<(), &'static str> {
+    // An election needs two syncs in a row, and the first write after it two more.
+    let per_request = disk.iops.map_or(0, |iops| 1_000_000_000 / iops);
+    let sync = Duration::from_nanos(disk.sync.as_ref().map_or(0, SyncTime::slow_ns) + per_request);
+    if sync * 4 >= runner.election() {
+        return Err("even without faults, a few syncs take an election timeout");
+    }
+    match disk
+        .bandwidth
+        .is_some_and(|it| bounds::transfer(&runner.history, it) > recovery_bound(runner))
+    {
+        true => Err("even without faults, a disk cannot write the data within `option recovery=`"),
+        false => Ok(()),
+    }
 }
 
 /// Whether a member's flags may keep it out of its cluster, as a script can intend.

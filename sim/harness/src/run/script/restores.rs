@@ -17,8 +17,8 @@ use crate::run::runner::{Runner, ToolExit};
 use crate::stop::Stop;
 use crate::world::{Exit, Restore};
 
-/// The time limit for an offline tool.
-const WITHIN: Duration = Duration::from_secs(120);
+/// The time limit for an offline tool, which may have to write gigabytes to a slow disk.
+const WITHIN: Duration = Duration::from_secs(1_800);
 /// How long an operator takes to notice that a tool was killed.
 pub const OPERATOR_DELAY: Duration = Duration::from_millis(200);
 /// The tool's errors for a non-empty directory.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_judge::defects::{NEWEST_MINOR, Workaround};
 use detsim_language::ast::Named;
+use detsim_language::capability::Capability;
 use detsim_language::value::{Entry, Settings, Value, ValueType};
 use detsim_record::FaultEvent;
 
@@ -12,6 +13,7 @@ use crate::run::options::Options;
 use crate::run::registry::Registry;
 use crate::run::runner::Runner;
 use crate::stop::Stop;
+use crate::workload::Scraper;
 
 const AVOID: &str = "avoid";
 
@@ -45,10 +47,16 @@ impl Workloads {
         let workload = build(&Settings([&settings.0[..], &[round]].concat()));
         // What was expected before the first workload only prepared the test.
         runner.execution.has_expectations &= runner.execution.has_workloads;
+        let is_first = !runner.execution.has_workloads || runner.traffic.is_settling();
         runner.execution.has_workloads = true;
+        let scrapes =
+            runner.options.is_benchmark() && runner.world.capabilities().has(Capability::Http);
         let streams = runner.streams.clone();
         let (traffic, mut context) = runner.traffic();
         traffic.add(&named.kind, workload, &streams, &mut context);
+        if scrapes && is_first {
+            traffic.add("monitor", Box::new(Scraper(context.members)), &streams, &mut context);
+        }
         named.settings = settings;
         Ok(())
     }

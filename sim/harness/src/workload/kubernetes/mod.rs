@@ -21,6 +21,7 @@ use self::candidate::Candidate;
 use self::compactor::Compactor;
 use self::informer::Informer;
 use self::writer::Writer;
+use super::generator::SIZE;
 use super::{Clients, Pace, Workload, targets, wake_within};
 
 /// The workload's name and parameters.
@@ -101,6 +102,7 @@ pub const ENTRY: Entry = Entry {
             default: "/registry/",
             meaning: "prefix of keys and values",
         },
+        SIZE,
     ],
 };
 
@@ -112,6 +114,7 @@ struct KubernetesConfig {
     objects: u64,
     page: i64,
     ttl_s: (u64, u64),
+    object_bytes: usize,
 }
 
 impl KubernetesConfig {
@@ -154,6 +157,7 @@ impl Kubernetes {
             objects: number("objects"),
             page: number("page").max(1) as i64,
             ttl_s: (ttl.0.as_secs(), ttl.1.as_secs()),
+            object_bytes: settings.number(SIZE.name).unwrap_or(0) as usize,
         };
         let writers = number("writers") as usize;
         let informer = |index| Informer::new(&config.resource(index % config.resources));

@@ -88,10 +88,10 @@ impl Writer {
         let known = self.known.get(&object).copied();
         match (stream.weigh(&ACTS), known) {
             (Act::Create, _) | (Act::Update | Act::Delete, None) => {
-                requests::create(&object, self.generator.value(0), 0)
+                requests::create(&object, self.generator.value(config.object_bytes), 0)
             }
             (Act::Update, Some(revision)) => {
-                requests::update(&object, self.generator.value(0), revision)
+                requests::update(&object, self.generator.value(config.object_bytes), revision)
             }
             (Act::Delete, Some(revision)) => requests::delete(&object, revision),
             (Act::Get, _) => Call::Range(requests::get(&object)),
@@ -117,7 +117,11 @@ impl Writer {
                 let lease = lease.id;
                 self.events += 1;
                 let name = format!("{}events/{}-{}", config.prefix, self.slot, self.events);
-                requests::create(&Blob::text(&name), self.generator.value(0), lease)
+                requests::create(
+                    &Blob::text(&name),
+                    self.generator.value(config.object_bytes),
+                    lease,
+                )
             }
             None => {
                 let ttl_s = stream.within(config.ttl_s.0..=config.ttl_s.1);

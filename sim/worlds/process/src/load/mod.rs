@@ -12,6 +12,8 @@ use bytes::Bytes;
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::watch_request::RequestUnion;
 use detcd_wire::grpc::{ChannelEvent, framed};
+use detsim_measure::{Arrivals, Latencies};
+use detsim_record::Time;
 use detsim_servers::tls::Tls;
 use prost::Message as _;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -68,8 +70,8 @@ impl RequestKind {
 pub enum Pace {
     /// Each client sends its next call when the previous one is answered.
     Closed,
-    /// A fixed number of calls per second, regardless of server speed. Latency is measured from the
-    /// scheduled time, so it includes any wait for a free client.
+    /// A fixed number of calls per second, however many are in flight. Latency counts from when a
+    /// call was due.
     Open(u64),
 }
 
@@ -139,49 +141,53 @@ impl Clients {
         Ok(clients)
     }
 
-    /// Makes the calls. Returns how long each took, in nanoseconds. `progress` is told now and
+    /// Makes the calls. Returns how long they took. `progress` is told now and
     /// then how many have been answered.
     ///
     /// # Errors
     ///
     /// If a call fails, or a connection is lost.
-    pub fn drive(&mut self, progress: &mut dyn FnMut(usize)) -> io::Result<Vec<u64>> {
-        let Load { clients, ask, pace, time, calls_max, keys } = self.load;
+    pub fn drive(&mut self, progress: &mut dyn FnMut(usize)) -> io::Result<Latencies> {
+        let Load { ask, pace, time, calls_max, keys, .. } = self.load;
         let mut report_at = Instant::now() + PROGRESS;
-        let (began, mut calls, mut latencies) = (Instant::now(), 0, Vec::new());
+        let (began, mut calls, mut latencies) = (Instant::now(), 0, Latencies::default());
+        let mut arrivals = if let Pace::Open(rate) = pace {
+            Some(Arrivals::new((rate, rate), Time::ZERO))
+        } else {
+            None
+        };
+        let mut arrive = || arrivals.as_mut().map(|it| began + it.next(|_| 0).since(Time::ZERO));
+        let mut next = arrive();
         loop {
-            let (now, mut next) = (Instant::now(), None);
+            let now = Instant::now();
             if now >= report_at {
                 report_at = now + PROGRESS;
-                progress(latencies.len());
+                progress(latencies.len() as usize);
             }
-            while now - began < time
-                && calls < calls_max
-                && let Some(index) = self.idle.front().copied()
+            while calls < calls_max
+                && next.unwrap_or(now) - began < time
+                && next.is_none_or(|due| due <= now)
             {
-                let due = match pace {
-                    Pace::Closed => now,
-                    Pace::Open(rate) => began + Duration::from_nanos(calls * 1_000_000_000 / rate),
-                };
-                if due > now {
-                    next = Some(due);
-                    break;
-                }
-                self.idle.pop_front();
+                let any = next.map(|_| calls as usize % self.callers.len());
+                let Some(index) = any.or_else(|| self.idle.pop_front()) else { break };
                 let (method, message) = ask.request(calls, keys);
-                self.waiting.insert((index, self.callers[index].call(method, &message)), due);
-                calls += 1;
+                self.waiting.insert(
+                    (index, self.callers[index].call(method, &message)),
+                    next.unwrap_or(now),
+                );
+                (calls, next) = (calls + 1, arrive());
             }
-            if next.is_none() && self.idle.len() == clients {
+            let next = next.filter(|due| *due - began < time && calls < calls_max);
+            if next.is_none() && latencies.len() == calls {
                 return Ok(latencies);
             }
             self.exchange(next)?;
             let (now, seen) = (Instant::now(), self.events.values().copied().min());
-            while seen.is_none_or(|seen| latencies.len() < seen)
+            while seen.is_none_or(|seen| latencies.len() < seen as u64)
                 && let Some((index, due)) = self.answered.pop_front()
             {
-                latencies.push((now - due).as_nanos() as u64);
-                self.idle.push_back(index);
+                latencies.record((now - due).as_nanos() as u64);
+                self.idle.extend((pace == Pace::Closed).then_some(index));
             }
         }
     }

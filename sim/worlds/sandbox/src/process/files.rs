@@ -131,6 +131,7 @@ impl Files {
                 (handle, offset as usize, count as usize)
             }
             FileOperation::Load { handle } => (handle, 0, usize::MAX),
+            FileOperation::LoadFrom { handle, offset } => (handle, offset as usize, usize::MAX),
             FileOperation::Sync { handle } => (handle, 0, 0),
             _ => return None,
         };
@@ -157,6 +158,11 @@ impl Files {
         let read = self.file(handle)?.read_at(offset, &mut bytes)?;
         bytes.truncate(read);
         Ok(content(bytes))
+    }
+
+    fn load(&mut self, handle: u32, offset: u64) -> io::Result<Reply> {
+        let left = self.file(handle)?.used().saturating_sub(offset);
+        self.read(handle, offset, left.min(protocol::LOADED_MAX))
     }
 
     fn on_disk(&mut self, operation: FileOperation) -> io::Result<Reply> {
@@ -207,10 +213,8 @@ impl Files {
             FileOperation::Read { handle, offset, count } => {
                 return self.read(handle, offset, count);
             }
-            FileOperation::Load { handle } => {
-                let used = self.file(handle)?.used();
-                return self.read(handle, 0, used);
-            }
+            FileOperation::Load { handle } => return self.load(handle, 0),
+            FileOperation::LoadFrom { handle, offset } => return self.load(handle, offset),
             FileOperation::Write { handle, offset, bytes } => {
                 let file = self.file(handle)?;
                 let offset = if offset == protocol::AT_END { file.len()? } else { offset };

@@ -75,6 +75,10 @@ pub struct Command {
     pub checkpoints: Option<Arc<Checkpoints>>,
     /// It reports the traffic on the connections that it dials.
     pub is_tapped: bool,
+    /// How long it waits before its first instruction, unless it gets a signal.
+    pub delay: Duration,
+    /// What its computing costs, if that takes time.
+    pub processor: Option<protocol::Processor>,
 }
 
 impl Command {
@@ -177,18 +181,21 @@ impl Process {
     ) -> Result<Process, Unavailable> {
         let patched = command.patched | probe()?.untrapped;
         let boot = protocol::Event::Boot { program: command.for_guest(host, patched)? };
+        let ready = kernel.now() + command.delay;
+        let compute =
+            command.processor.clone().map(|processor| protocol::Event::Compute { processor });
         let Command { program, files, synced_renames, inputs, checkpoints, is_tapped, .. } =
             command;
         let mut guest = Guest::start(checkpoints)?;
         guest.post(&protocol::Event::Seed { seed });
-        guest.post(&boot);
+        [Some(boot), compute].iter().flatten().for_each(|event| guest.post(event));
         kernel.spawn(host);
         let mut process = Process {
             program,
             host,
             guest,
             calls: VecDeque::new(),
-            ready: kernel.now(),
+            ready,
             has_news: false,
             step_at: Time::NEVER,
             sockets: Sockets::new(is_tapped),

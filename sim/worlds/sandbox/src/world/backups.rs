@@ -7,7 +7,8 @@ use std::time::Duration;
 use detsim_harness::world::{
     BackupStatus, Backups, Exit, Hosts, Restore, Simulation, World, WorldError, WorldEvent,
 };
-use detsim_language::capability::Capability;
+use detsim_hosts::host_of;
+use detsim_language::ast::Origin;
 use detsim_language::fault::BackupDamage;
 use detsim_record::{Imported, MemberIndex, MemberName, Time};
 use detsim_servers::tool;
@@ -30,7 +31,13 @@ impl Backups for SandboxWorld {
         let arguments =
             tool::restore_arguments(&self.servers[0], Path::new(&path(&restore.from)), &restore);
         let command = self.tool(arguments.map_err(|it| it.in_world(NAME))?, Some(&restore.from))?;
-        self.spawn(member, command, restore.wipe, None)
+        self.spawn(member, command, restore.wipe, None)?;
+        // The tool has not run yet. It copies the file, which may be large.
+        let snapshot = self.testbed.snapshots.get(&restore.from)?;
+        if snapshot.is_imported {
+            self.testbed.kernel.disk(host_of(member)).share_pages_with(snapshot.file);
+        }
+        Ok(())
     }
 
     fn defragment_offline(
@@ -66,8 +73,8 @@ impl Backups for SandboxWorld {
         self.testbed.snapshots.corrupt(name, damage)
     }
 
-    fn import(&mut self, _: &str, _: &str) -> Result<(Imported, u64), WorldError> {
-        Err(self.unsupported(Capability::Imports))
+    fn import(&mut self, name: &str, origin: &Origin) -> Result<(Imported, u64), WorldError> {
+        self.testbed.import(name, origin)
     }
 }
 

@@ -3,12 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
+use detsim_guest::protocol::Processor;
 use detsim_harness::world::{
     Hosts, Launch, MemberStatus, World, WorldError, WorldEvent, host_address,
 };
 use detsim_hosts::clients::{FIRST_TOKEN, socket_of};
 use detsim_hosts::{Event, Task, address, host_of, path};
 use detsim_kernel::HostId;
+use detsim_kernel::seed::Draw;
 use detsim_language::fault::{LinkQuality, Stall};
 use detsim_record::{
     Evidence, MemberIndex, MemberName, PerMember, RaftState, Release, StatusSample, Time,
@@ -24,6 +26,9 @@ use crate::{NAME, cannot, symbols};
 /// What every release logs when it begins to serve.
 const READY: &str = "ready to serve client requests";
 
+/// The cores of a host unless the script says otherwise: the fewest in etcd's hardware guide.
+const CORES: u32 = 2;
+
 /// What the world knows of a member's host, beyond the testbed.
 #[derive(Debug, Default)]
 pub struct Member {
@@ -32,6 +37,8 @@ pub struct Member {
     /// The ID of the last member that ran here.
     pub identity: Option<u64>,
     pub stall: Option<Stall>,
+    /// Its number of cores, if the script gives one.
+    pub cores: Option<u32>,
     /// The versions of the servers that it has run.
     servers: Vec<String>,
     /// The standard output of its last tool.
@@ -102,13 +109,23 @@ impl Hosts for SandboxWorld {
         if !self.members[member].servers.contains(&server.version) {
             self.members[member].servers.push(server.version.clone());
         }
+        let delay = self.start_delay(member, flag("heartbeat-interval"));
+        let processor = self.processor(member, &server.program);
         let (program, arguments) = (server.program.clone(), detsim_servers::arguments(&flags));
         self.testbed.connections.endpoints[member].clone_from(&endpoint);
         let monitor = Some(Monitor::new(host_of(member), endpoint, tls));
         let environment = launch.variables().map(|(name, it)| format!("{name}={it}")).collect();
         self.spawn(
             member,
-            Command { program, arguments, environment, files, ..Command::default() },
+            Command {
+                program,
+                arguments,
+                environment,
+                files,
+                delay,
+                processor,
+                ..Command::default()
+            },
             launch.wipe,
             monitor,
         )?;
@@ -165,6 +182,32 @@ impl Hosts for SandboxWorld {
 }
 
 impl SandboxWorld {
+    /// What a server's computing costs, if it takes time.
+    fn processor(&self, member: MemberIndex, program: &Path) -> Option<Processor> {
+        let (costs, symbols) = (self.cpu_costs?, symbols::Symbols::of(program));
+        let is_go = symbols.functions.iter().any(|(_, name)| name == "runtime.main");
+        let nanos = |time: Duration| time.as_nanos() as u64;
+        Some(Processor {
+            cores: self.members[member].cores.unwrap_or(CORES),
+            functions: symbols.functions.iter().filter(|_| is_go).map(|(at, _)| *at).collect(),
+            per_thousand_calls: nanos(costs.per_thousand_calls),
+            per_system_call: nanos(costs.per_system_call),
+            per_kilobyte: nanos(costs.per_kilobyte),
+        })
+    }
+
+    /// How long a server waits before it runs. Members that started together would tick together,
+    /// and so split their votes far more often than those of a real cluster.
+    fn start_delay(&self, member: MemberIndex, heartbeat_ms: &str) -> Duration {
+        if self.starts_at_once {
+            return Duration::ZERO;
+        }
+        let (kernel, name) = (&self.testbed.kernel, &self.testbed.names[member].0);
+        let stream = format!("member/{name}/{}/delay", kernel.incarnation(host_of(member)));
+        let heartbeat = Duration::from_millis(heartbeat_ms.parse().unwrap_or(100).min(1_000));
+        kernel.streams().stream(&stream).duration(Duration::ZERO, heartbeat)
+    }
+
     /// Starts a server, which has a monitor, or a tool.
     pub(super) fn spawn(
         &mut self,

@@ -11,7 +11,7 @@ mod stalls;
 use std::sync::Arc;
 use std::time::Duration;
 
-use detsim_harness::run::Options;
+use detsim_harness::run::{CpuCosts, Options};
 use detsim_harness::world::{Backups, Exit, GuestProcess, Hosts, World, WorldError, WorldEvent};
 use detsim_hosts::clients::{Connections, Encoding};
 use detsim_hosts::{CLIENTS, Event, OnKernel, Testbed, host_of, with_kernel_capabilities};
@@ -31,7 +31,7 @@ use crate::{Checkpoints, Inputs, NAME, cannot, probe};
 
 /// What the sandbox world can do, if its servers allow it.
 pub const CAPABILITIES: &[Capability] =
-    with_kernel_capabilities![Apps, ExactLatency, RealProcesses, Stalls];
+    with_kernel_capabilities![Apps, Cores, ExactLatency, RealProcesses, Stalls];
 
 /// TCP's receive window. Linux starts at half of this, and lets it grow.
 const WINDOW_BYTES: u64 = 256 << 10;
@@ -55,6 +55,10 @@ pub struct SandboxWorld {
     observer: Observer,
     /// How known defects are worked around: see `Workaround::SyncRename`.
     synced_renames: Vec<&'static str>,
+    /// See `Options::simultaneous_starts`.
+    starts_at_once: bool,
+    /// What computing costs, if it takes time.
+    cpu_costs: Option<CpuCosts>,
     /// The processor time of the guests that have ended.
     cpu_time: Duration,
     _pinned: Option<Pinned>,
@@ -80,6 +84,8 @@ impl SandboxWorld {
         let link = LinkQuality { latency: options.latency(), ..LinkQuality::LAN };
         let mut world = SandboxWorld::empty(servers, seed, link, options.client_window());
         world.testbed.clients.follow(&options, seed);
+        world.starts_at_once = options.simultaneous_starts();
+        world.cpu_costs = options.cpu_costs();
         for defect in world.known_defects().iter().filter(|it| !options.reproduces(it.name)) {
             if let Some(Workaround::SyncRename(ending)) = defect.workaround {
                 world.synced_renames.push(ending);
@@ -100,6 +106,8 @@ impl SandboxWorld {
             roles: Vec::new(),
             observer: Observer::default(),
             synced_renames: Vec::new(),
+            starts_at_once: true,
+            cpu_costs: None,
             cpu_time: Duration::ZERO,
             _pinned: Pinned::current_thread(),
         }
@@ -154,6 +162,7 @@ impl OnKernel for SandboxWorld {
                 let hung = members[member].running.iter().map(|it| it.process.waiting_operations());
                 kernel.count_on_host(host_of(member), FaultEffect::OperationHung, hung.sum());
             }
+            Fault::Cores(member, cores) => members[member].cores = Some(cores),
             Fault::CopyDisk(from, to) => members[to].identity = members[from].identity.take(),
             _ => {}
         }

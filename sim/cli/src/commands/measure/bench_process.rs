@@ -9,11 +9,11 @@ use clap::{Args, ValueEnum};
 use detcd::config::url::strip_scheme;
 use detcd_os::usage::{anonymous_bytes, cpu_time, resident_bytes, thread_cpu_time};
 use detsim_record::{MemberIndex, MemberName, PerMember};
-use detsim_reports::servers::{self as report, Report, Round};
+use detsim_reports::measured::servers::{self as report, Report, Round};
 
+use detsim::measure::Latencies;
 use detsim::world::{Hosts, Launch, World};
-use detsim_campaign::folder::{Folder, write};
-use detsim_campaign::library::shown;
+use detsim_campaign::folder::Folder;
 use detsim_campaign::worlds::named;
 use detsim_campaign::{Usage, time};
 use detsim_process::ProcessWorld;
@@ -21,6 +21,8 @@ use detsim_process::load::kubernetes::{ApiServer, Phase};
 use detsim_process::load::{Clients, Load, Pace, RequestKind, VALUE};
 use detsim_servers::Server;
 use detsim_servers::tls::Tls;
+
+use super::ExportArgs;
 
 /// The time limit for electing the first leader.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
@@ -86,13 +88,12 @@ pub struct Servers {
     /// Duration of each load.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = time)]
     time: Duration,
-    /// Number of rounds; medians are reported.
-    #[arg(long, value_name = "N", default_value_t = 3,
-          value_parser = clap::value_parser!(u8).range(1..=99))]
-    rounds: u8,
-    /// Write all measurements to this CSV file.
-    #[arg(long, value_name = "FILE")]
-    csv: Option<PathBuf>,
+    /// Number of rounds. Each gives one sample of each figure. Default: 3, or 8 with several servers,
+    /// which is enough to show a difference.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=99))]
+    rounds: Option<u8>,
+    #[command(flatten)]
+    export: ExportArgs,
     /// Write the report to this folder, which must be empty. Default: a new folder in
     /// `detsim-out/bench` (`reports/out/bench` inside detsim's repository).
     #[arg(long, value_name = "DIR")]
@@ -191,7 +192,7 @@ impl Cluster {
         };
         let connect = || ApiServer::connect(&self.addresses, command.keys as usize, self.tls);
         let mut api_server = self.api_server.take().map_or_else(connect, Ok)?;
-        let round = self.measure(|| api_server.run(phase));
+        let round = self.measure(|| api_server.run(phase).map(Latencies::from_iter));
         self.api_server = Some(api_server);
         round
     }
@@ -210,12 +211,11 @@ impl Cluster {
     }
 
     /// Measures calls, given what makes them and returns their latencies.
-    fn measure(&self, calls: impl FnOnce() -> io::Result<Vec<u64>>) -> io::Result<Round> {
+    fn measure(&self, calls: impl FnOnce() -> io::Result<Latencies>) -> io::Result<Round> {
         let (began, cpu, own) = (self.world.now(), self.cpu(), thread_cpu_time());
-        let mut latencies = calls()?;
+        let latencies = calls()?;
         let (took, cpu) = (self.world.now().since(began), self.cpu().saturating_sub(cpu));
         let generator_cpu = thread_cpu_time() - own;
-        latencies.sort_unstable();
         Ok(Round {
             latencies,
             took,
@@ -255,11 +255,8 @@ pub(crate) fn servers(command: &Servers) -> Result<u8, Usage> {
         report.loads.extend(in_turn(command, &servers, &parts, *members)?);
     }
     print!("{}", report.text());
-    if let Some(file) = &command.csv {
-        write(file, report.csv())
-            .map_err(|error| Usage(format!("--csv: {}: {error}", shown(file))))?;
-    }
     folder.put_page(|command| report.page(command))?;
+    command.export.write(&report.json(), &report.csv())?;
     Ok(0)
 }
 
@@ -272,17 +269,19 @@ fn in_turn(
 ) -> Result<Vec<report::Load>, Usage> {
     let tls = command.tls.then(Tls::get).flatten();
     let unmeasured = |(name, part): (String, Part)| {
-        let clients = match part {
-            Part::Load(load) => load.clients,
-            Part::Phase(phase) => phase.clients(),
+        let (clients, offered) = match part {
+            Part::Load(Load { clients, pace: Pace::Open(rate), .. }) => (clients, Some(rate)),
+            Part::Load(load) => (load.clients, None),
+            Part::Phase(phase) => (phase.clients(), None),
         };
         let rounds = vec![Vec::new(); servers.len()];
-        (part, report::Load { members, name, clients, rounds })
+        (part, report::Load { members, name, clients, offered, rounds })
     };
     let mut loads: Vec<_> = parts.iter().cloned().map(unmeasured).collect();
-    for number in 1..=command.rounds {
+    let rounds = command.rounds.unwrap_or(if servers.len() > 1 { 8 } else { 3 });
+    for number in 1..=rounds {
         for (index, (name, program)) in servers.iter().enumerate() {
-            eprintln!("members: {members}, round {number} of {}: {name}", command.rounds);
+            eprintln!("members: {members}, round {number} of {rounds}: {name}");
             let failed = |error: String| Usage(format!("{name}, members: {members}: {error}"));
             let mut cluster = Cluster::start(program, members, tls).map_err(failed)?;
             let all = loads.len();

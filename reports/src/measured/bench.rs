@@ -1,0 +1,393 @@
+//! The report of `detsim bench`: budgets, latencies, alerts and comparisons, as tables and exports.
+
+use std::collections::BTreeMap;
+
+use detsim_measure::WHOLE;
+use detsim_measure::benchmark::{COMPARED, Change, Figure, Subject, Unit, compare};
+use detsim_measure::statistics::{Difference, Estimate};
+use detsim_record::words::{and, counted, measured};
+use detsim_record::{BudgetResult, Verdict};
+use detsim_results::tally::Tally;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::{interval, notes, show};
+use crate::cells;
+use crate::render::table::{Cell, Column, Table};
+
+/// Names the layout of the JSON export.
+const FORMAT: &str = "detsim bench 1";
+
+/// The results of a benchmark.
+#[derive(Clone, Debug, Default)]
+pub struct Report {
+    /// What was measured.
+    pub subjects: Vec<Subject>,
+    /// How those differ from each other, or from a baseline.
+    pub comparisons: Vec<Comparison>,
+    /// The servers and the verdicts of all runs.
+    pub tally: Tally,
+}
+
+/// B against A.
+#[derive(Clone, Debug)]
+pub struct Comparison {
+    /// The titles of A and B.
+    pub(super) titles: [String; 2],
+    changes: Vec<Change>,
+    /// If A is a baseline: the share of its medians by which those of B may be worse.
+    tolerance: Option<f64>,
+}
+
+impl Comparison {
+    /// Compares two subjects of one command.
+    pub fn of(a: &Subject, b: &Subject) -> Comparison {
+        Comparison { titles: [a.title(), b.title()], changes: compare(a, b), tolerance: None }
+    }
+
+    /// Holds a subject against a stored one.
+    pub fn with_baseline(then: &Subject, now: &Subject, tolerance: f64) -> Comparison {
+        let titles = [format!("{} (baseline)", then.title()), now.title()];
+        Comparison { titles, changes: compare(then, now), tolerance: Some(tolerance) }
+    }
+
+    fn names(&self, is_meant: impl Fn(&Change) -> bool) -> Vec<String> {
+        self.changes.iter().filter(|it| is_meant(it)).map(|it| it.figure.name.to_owned()).collect()
+    }
+
+    fn regressions(&self) -> Vec<String> {
+        self.names(|it| self.tolerance.is_some_and(|tolerance| it.is_regression(tolerance)))
+    }
+
+    fn is_powerless(&self) -> bool {
+        self.changes.iter().all(|it| it.difference == Difference::TooFewSamples)
+    }
+
+    /// What a baseline adds to the verdicts of the runs. A test that cannot fail does not pass.
+    pub fn verdict(&self) -> Option<Verdict> {
+        let undecided =
+            (self.tolerance.is_some() && self.is_powerless()).then_some(Verdict::Undecided);
+        (!self.regressions().is_empty()).then_some(Verdict::Unmet).or(undecided)
+    }
+
+    /// What it shows, in sentences.
+    pub(super) fn conclusion(&self) -> String {
+        let sentence = |begins: &str, names: Vec<String>| {
+            (!names.is_empty()).then(|| format!("{begins} {}.", and(names)))
+        };
+        let tolerance = show(Unit::Share, 100.0 * self.tolerance.unwrap_or(0.0));
+        let sentences = [
+            sentence("B is better in", self.names(|it| it.is_worse() == Some(false))),
+            sentence("B is worse in", self.names(|it| it.is_worse() == Some(true))),
+            sentence(
+                &format!("This is a regression of more than {tolerance} in"),
+                self.regressions(),
+            ),
+        ];
+        match Vec::from_iter(sentences.into_iter().flatten()).join(" ") {
+            _ if self.is_powerless() => {
+                "There are too few runs to show any difference: use 10 seeds on each side."
+                    .to_owned()
+            }
+            text if text.is_empty() => "No difference shown.".to_owned(),
+            text => text,
+        }
+    }
+
+    pub(super) fn table(&self) -> Table {
+        let numbers = ["A", "95% interval", "B", "95% interval", "B/A"].map(Column::number);
+        let mut table = Table::new(
+            [Column::text("median")].into_iter().chain(numbers).chain([Column::text("")]),
+        );
+        for change in &self.changes {
+            let [[a, a_reach], [b, b_reach]] =
+                change.estimates.map(|it| estimate_cells(&change.figure, &it));
+            let ratio =
+                Some(change.ratio()).filter(|it| it.is_finite() && change.is_worse().is_some());
+            let ratio = ratio.map_or_else(String::new, |it| format!("{it:.2}"));
+            let class = change
+                .is_worse()
+                .map_or("skipped", |is_worse| if is_worse { "unmet" } else { "passed" });
+            table.row(cells![
+                change.figure.name,
+                a,
+                a_reach,
+                b,
+                b_reach,
+                ratio,
+                Cell::from(result(change)).class(class)
+            ]);
+        }
+        table
+    }
+}
+
+fn result(change: &Change) -> &'static str {
+    match change.is_worse() {
+        Some(true) => "worse",
+        Some(false) => "better",
+        None if change.difference == Difference::TooFewSamples => "too few runs",
+        None => "no difference shown",
+    }
+}
+
+/// A median and its interval. With too few runs for an interval, the range stands in brackets.
+fn estimate_cells(figure: &Figure, estimate: &Estimate) -> [String; 2] {
+    let show = |value: f64| match value {
+        0.0 if figure.unit == Unit::Time => "none".to_owned(),
+        f64::INFINITY if figure.key == "outage_ns" => "endless".to_owned(),
+        _ => show(figure.unit, value),
+    };
+    let reach = interval(estimate, &show);
+    [show(estimate.median), if estimate.is_confident { reach } else { format!("({reach})") }]
+}
+
+/// In how many runs each budget held, and what was measured in the first run that broke it.
+pub(super) fn budgets(subject: &Subject) -> Table {
+    let mut table =
+        Table::new([Column::text("budget"), Column::text("result"), Column::text("measured")]);
+    let all =
+        || subject.runs.iter().flat_map(|run| run.budgets.iter().map(move |it| (run.seed, it)));
+    let mut names: Vec<&str> = Vec::new();
+    all().for_each(|(_, it)| names.extend((!names.contains(&&*it.budget)).then_some(&*it.budget)));
+    for name in names {
+        let own: Vec<(u64, &BudgetResult)> = all().filter(|it| it.1.budget == name).collect();
+        let (seed, shown) =
+            own.iter().min_by_key(|it| it.1.holds).expect("it has its name from one");
+        let result = match own.iter().filter(|it| !it.1.holds).count() {
+            0 => Cell::from("held").class("verdict passed"),
+            broken => {
+                Cell::from(format!("broken {broken} of {} times", own.len())).class("verdict unmet")
+            }
+        };
+        table.row(cells![name, result, format!("seed {seed}: {}", shown.measured)]);
+    }
+    table
+}
+
+/// The requests of all runs together.
+pub(super) fn requests(subject: &Subject) -> Table {
+    let numbers = ["count", "offered", "achieved", "p50", "p99", "p99.9", "max", "errors"]
+        .map(Column::number);
+    let mut table = Table::new([Column::text("request")].into_iter().chain(numbers));
+    for (index, (kind, requests)) in subject.requests.iter().enumerate() {
+        // `write` and `all` may say nothing new.
+        if subject.requests[..index].iter().any(|it| it.1 == *requests) {
+            continue;
+        }
+        // Only the writers are offered a rate, not the watchers.
+        let offered = requests.offered().filter(|_| *kind != "watch");
+        let [offered, achieved] = [offered, requests.achieved()]
+            .map(|it| it.map_or("-".to_owned(), |it| show(Unit::Rate, it)));
+        let [p50, p99, p999, max] = [5_000, 9_900, 9_990, WHOLE]
+            .map(|it| requests.latencies.at(it).map(measured).unwrap_or_default());
+        let errors = show(Unit::Share, f64::from(requests.errors().unwrap_or(0)) / 100.0);
+        table.row(cells![*kind, requests.count(), offered, achieved, p50, p99, p999, max, errors]);
+    }
+    if subject.requests.is_empty() {
+        table.note("No request was measured.");
+    }
+    if let Some((offered, achieved)) = subject.shortfall() {
+        table.note(format!("The cluster did not keep up: it served {achieved:.0} of {offered:.0} requests per second."));
+    }
+    table
+}
+
+/// The medians of the runs.
+pub(super) fn medians(subject: &Subject) -> Table {
+    let runs = counted(subject.runs.len(), "runs");
+    let reach = if subject.runs.len() < 6 { "(range)" } else { "95% interval" };
+    let mut table = Table::new([
+        Column::text(format!("of {runs}")),
+        Column::number("median"),
+        Column::number(reach),
+    ]);
+    for figure in &COMPARED {
+        if let Some(estimate) = subject.estimate(figure.key).filter(|it| it.interval != (0.0, 0.0))
+        {
+            let [median, reach] = estimate_cells(figure, &estimate);
+            table.row(cells![figure.name, median, reach]);
+        }
+    }
+    let ramps = subject
+        .runs
+        .iter()
+        .filter(|it| it.ramp.first().map(|it| it.offered) < it.ramp.last().map(|it| it.offered));
+    let missed = ramps.count().saturating_sub(subject.samples("saturation_per_s").len());
+    if missed > 0 {
+        table.note(format!(
+            "In {}, the saturation point is outside the ramp.",
+            counted(missed, "runs")
+        ));
+    }
+    table
+}
+
+/// Sentences on etcd's standard alerts.
+pub(super) fn alerts(subject: &Subject) -> Vec<String> {
+    let scraped = Vec::from_iter(subject.runs.iter().filter_map(|run| run.alerts.as_ref()));
+    let of_all = |count: usize| format!("{count} of {}", counted(scraped.len(), "runs"));
+    let mut fired: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    scraped
+        .iter()
+        .copied()
+        .flatten()
+        .for_each(|it| fired.entry(it.name).or_default().push(it.at_seconds));
+    let sentence = |(name, times): (&&str, &Vec<u64>)| {
+        let minutes = times.iter().min().map_or(0, |it| it / 60);
+        format!(
+            "The alert {name} would fire after {minutes} min, if things stayed as they ended ({}).",
+            of_all(times.len())
+        )
+    };
+    let mut sentences: Vec<String> = fired.iter().map(sentence).collect();
+    let silent = Vec::from_iter(subject.runs.iter().filter(|run| run.has_silent_outage()));
+    if let Some(longest) =
+        silent.iter().filter_map(|run| run.outage).map(|(from, to)| to - from).max()
+    {
+        sentences.push(format!(
+            "An outage of up to {} raised no alert ({}).",
+            measured(longest),
+            of_all(silent.len())
+        ));
+    }
+    if sentences.is_empty() && !subject.runs.is_empty() {
+        let none = if scraped.is_empty() {
+            "Alerts are unknown: no metrics were scraped."
+        } else {
+            "None of etcd's standard alerts would fire."
+        };
+        sentences.push(none.to_owned());
+    }
+    sentences
+}
+
+/// A row for each figure of each run. A request that was not served, and an outage that did not end,
+/// have the value `inf`.
+pub fn csv(subjects: &[Subject]) -> String {
+    let mut table = Table::new(
+        ["scenario", "variant", "server", "world", "seed", "figure", "value"].map(Column::text),
+    );
+    for Subject { scenario, variant, server, world, runs, .. } in subjects {
+        for run in runs {
+            for (figure, value) in &run.figures {
+                table.row(cells![
+                    scenario,
+                    variant,
+                    server,
+                    world,
+                    run.seed,
+                    figure,
+                    value.unwrap_or(f64::INFINITY).to_string()
+                ]);
+            }
+        }
+    }
+    table.csv()
+}
+
+/// The subjects in what [`Report::json`] wrote.
+///
+/// # Errors
+///
+/// If it is anything else.
+pub fn read_baseline(text: &str) -> Result<Vec<Subject>, String> {
+    #[derive(Deserialize)]
+    struct Stored {
+        format: String,
+        subjects: Vec<Subject>,
+    }
+    let wrong = |why: String| format!("it was not written by `detsim bench --json`: {why}");
+    let stored: Stored = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
+    (stored.format == FORMAT)
+        .then_some(stored.subjects)
+        .ok_or_else(|| wrong(format!("its format is `{}`", stored.format)))
+}
+
+fn estimate_json(estimate: &Estimate) -> Value {
+    json!({"median": estimate.median, "interval": estimate.interval, "is_confident": estimate.is_confident})
+}
+
+impl Report {
+    /// For a terminal.
+    pub fn text(&self) -> String {
+        let lines = |lines: Vec<String>| lines.into_iter().map(|it| it + "\n").collect::<String>();
+        let of_subject = |subject: &Subject| {
+            // A comparison has the medians already.
+            let medians = self.comparisons.is_empty().then(|| medians(subject));
+            let tables = [budgets(subject), requests(subject)].into_iter().chain(medians);
+            let tables = Vec::from_iter(tables.filter(|it| !it.is_empty()).map(|it| it.text()));
+            format!("{}\n\n{}{}", subject.title(), tables.join("\n"), lines(alerts(subject)))
+        };
+        let of_comparison = |it: &Comparison| {
+            format!(
+                "A is {}\nB is {}\n\n{}{}\n",
+                it.titles[0],
+                it.titles[1],
+                it.table().text(),
+                it.conclusion()
+            )
+        };
+        let parts =
+            self.subjects.iter().map(of_subject).chain(self.comparisons.iter().map(of_comparison));
+        let last =
+            [notes(&self.subjects), self.tally.lines()].into_iter().filter(|it| !it.is_empty());
+        Vec::from_iter(parts.chain(last.map(lines))).join("\n")
+    }
+
+    /// The figures of every run, their medians, and the comparisons. `null` stands for a request that
+    /// was not served, and for an outage that did not end.
+    pub fn json(&self) -> String {
+        let of_subject = |subject: &Subject| {
+            let median =
+                |it: &Figure| Some((it.key.to_owned(), estimate_json(&subject.estimate(it.key)?)));
+            let mut value = json!(subject);
+            value["medians"] = Map::from_iter(COMPARED.iter().filter_map(median)).into();
+            value
+        };
+        let of_change = |it: &Change| {
+            let [a, b] = it.estimates.each_ref().map(estimate_json);
+            json!({"figure": it.figure.key, "a": a, "b": b, "ratio": it.ratio(), "result": result(it)})
+        };
+        let of_comparison = |it: &Comparison| {
+            let figures = Value::from_iter(it.changes.iter().map(of_change));
+            json!({"a": it.titles[0], "b": it.titles[1], "figures": figures, "conclusion": it.conclusion()})
+        };
+        let subjects = Value::from_iter(self.subjects.iter().map(of_subject));
+        let comparisons = Value::from_iter(self.comparisons.iter().map(of_comparison));
+        format!(
+            "{:#}\n",
+            json!({"format": FORMAT, "subjects": subjects, "comparisons": comparisons})
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_measure::benchmark::Run;
+
+    use super::*;
+
+    /// Writes take about so many microseconds.
+    fn subject(micros: u64, runs: u64) -> Subject {
+        let figures =
+            |seed| [("write.p50_ns".to_owned(), Some(((micros + seed) * 1_000) as f64))].into();
+        let runs = (0..runs).map(|seed| Run { seed, figures: figures(seed), ..Run::default() });
+        Subject { runs: runs.collect(), ..Subject::default() }
+    }
+
+    #[test]
+    fn a_stored_baseline_fails_only_what_is_shown_to_be_worse_than_its_tolerance() {
+        let stored = Report { subjects: vec![subject(1_000, 10)], ..Report::default() }.json();
+        let then = &read_baseline(&stored).unwrap()[0];
+        let verdict = |(micros, runs)| {
+            Comparison::with_baseline(then, &subject(micros, runs), 0.05).verdict()
+        };
+        let verdicts =
+            [(1_001, 10), (1_030, 10), (500, 10), (1_100, 10), (2_000, 1), (1_000, 0)].map(verdict);
+        let (unmet, undecided) = (Some(Verdict::Unmet), Some(Verdict::Undecided));
+        assert_eq!(verdicts, [None, None, None, unmet, undecided, undecided]);
+        assert_eq!(Comparison::of(then, &subject(1_001, 10)).conclusion(), "No difference shown.");
+        assert!(read_baseline("{}").unwrap_err().contains("--json"));
+    }
+}

@@ -1,0 +1,171 @@
+//! Plots of latency: by percentile, against throughput, and over time.
+
+use detsim_measure::benchmark::{Run, Subject, Unit};
+use detsim_measure::statistics::Estimate;
+use detsim_measure::{Interval, Latencies, NEVER, WHOLE};
+use detsim_record::words::measured;
+use maud::{Markup, html};
+
+use super::show;
+use crate::render::plot::{Line, Plot, Point, Scale};
+
+/// The points of a percentile curve.
+const POINTS: u32 = 160;
+/// The legend names no more seeds than there are colours.
+const NAMED_SEEDS: usize = 6;
+
+/// A line whose points have a share of the horizontal axis, a latency, and a tooltip.
+type Curve = (String, Vec<(f64, u64, String)>);
+
+/// Draws curves on a logarithmic axis of latency, whose top stands for no answer. Without a latency
+/// to draw, there is no plot.
+fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
+    let all = || curves.iter().flat_map(|it| &it.1).map(|it| it.1);
+    let answered = || all().filter(|it| (1..NEVER).contains(it));
+    let Some((least, most)) = answered().min().zip(answered().max()) else {
+        return Markup::default();
+    };
+    let (scale, never) = (Scale::new(least, most), all().any(|it| it == NEVER).then_some(NEVER));
+    let height = |it: u64| if it == NEVER { 1.0 } else { 0.86 * scale.position(it) };
+    let y_labels = never
+        .into_iter()
+        .chain(scale.marks())
+        .map(|it| (height(it), if it == NEVER { "never".to_owned() } else { measured(it) }))
+        .collect();
+    let line = |(name, points): &Curve| {
+        let point = |(x, y, tooltip): &(f64, u64, String)| Point {
+            at: (*x, height(*y)),
+            tooltip: tooltip.clone(),
+        };
+        Line { name: name.clone(), points: points.iter().map(point).collect() }
+    };
+    Plot { y_labels, lines: curves.iter().map(line).collect(), ..plot }.svg()
+}
+
+/// Round values from 0 to `most`, with their shares of that.
+fn linear_labels(most: f64, show: impl Fn(f64) -> String) -> Vec<(f64, String)> {
+    let decade = 10_f64.powf((most / 4.0).log10().floor());
+    let step = [1.0, 2.0, 5.0]
+        .map(|it| it * decade)
+        .into_iter()
+        .find(|it| most / it <= 10.0)
+        .unwrap_or(10.0 * decade);
+    (0..=10)
+        .map(|it| f64::from(it) * step)
+        .filter(|it| *it <= most)
+        .map(|it| (it / most, show(it)))
+        .collect()
+}
+
+/// Latency by percentile. Each further nine takes the same width, as in HdrHistogram's plots.
+pub fn percentiles(all: &[(String, &Latencies)]) -> Markup {
+    let most = all.iter().map(|it| it.1.len()).max().unwrap_or(0);
+    let nines = (most.max(10) as f64).log10().ceil().min(4.0);
+    let curve = |(name, latencies): &(String, &Latencies)| {
+        let point = |step: u32| {
+            let x = f64::from(step) / f64::from(POINTS);
+            let percentile = f64::from(WHOLE) * (1.0 - 10_f64.powf(-x * nines));
+            Some((x, latencies.at(percentile.round() as u32)?, String::new()))
+        };
+        (name.clone(), (0..=POINTS).filter_map(point).collect())
+    };
+    let labels = [0.0, 50.0, 90.0, 99.0, 99.9, 99.99]
+        .map(|it: f64| ((2.0 - (100.0 - it).log10()) / nines, format!("p{it}")));
+    let x_labels = labels.into_iter().filter(|it| it.0 < 1.001).collect();
+    draw(
+        Plot { label: "latency by percentile", x_labels, ..Plot::default() },
+        all.iter().map(curve).collect(),
+    )
+}
+
+/// Percentile curves for each main kind of request, with a line for each subject.
+pub fn of_requests(subjects: &[Subject], name: fn(&Subject) -> String) -> Markup {
+    let kinds = [
+        ("write", "Writes"),
+        ("get", "Linearizable gets"),
+        ("watch", "Watch events, from the start of the write"),
+    ];
+    let of_kind = |kind| {
+        Vec::from_iter(
+            subjects.iter().filter_map(|it| Some((name(it), &it.requests_of(kind)?.latencies))),
+        )
+    };
+    html! {
+        @for (curves, heading) in kinds.map(|it| (of_kind(it.0), it.1)) {
+            @if !curves.is_empty() { h3 { (heading) } (percentiles(&curves)) }
+        }
+    }
+}
+
+/// The steps of a subject's ramp, or its whole load as one step. Each is the median of the seeds.
+fn steps(subject: &Subject) -> Vec<Interval> {
+    let count = subject.runs.iter().map(|it| it.ramp.len()).min().unwrap_or(0);
+    let step = |index: usize| {
+        let median = |of: fn(&Interval) -> f64| {
+            Estimate::of(&Vec::from_iter(subject.runs.iter().map(|run| of(&run.ramp[index]))))
+                .map_or(0.0, |it| it.median)
+        };
+        let (p50, p99) = (median(|it| it.p50 as f64) as u64, median(|it| it.p99 as f64) as u64);
+        Interval {
+            at: 0,
+            offered: median(|it| it.offered),
+            achieved: median(|it| it.achieved),
+            p50,
+            p99,
+        }
+    };
+    let whole =
+        subject.requests_of("all").and_then(|it| Interval::of(0, it)).filter(|_| count == 0);
+    (0..count).map(step).chain(whole).collect()
+}
+
+/// The p50 and p99 latency of all requests against the achieved rate.
+pub fn against_throughput(subjects: &[Subject]) -> Markup {
+    let all = Vec::from_iter(subjects.iter().map(steps));
+    let most = 1.05 * all.iter().flatten().map(|it| it.achieved).fold(1.0, f64::max);
+    let plot = |latency: fn(&Interval) -> u64| {
+        let point = |it: &Interval| {
+            let [offered, achieved] = [it.offered, it.achieved].map(|rate| show(Unit::Rate, rate));
+            (
+                it.achieved / most,
+                latency(it),
+                format!("{achieved} of {offered}: {}", measured(latency(it))),
+            )
+        };
+        let curves = subjects
+            .iter()
+            .zip(&all)
+            .map(|(subject, steps)| (subject.title(), steps.iter().map(point).collect()));
+        let x_labels = linear_labels(most, |it| show(Unit::Rate, it));
+        draw(
+            Plot { label: "latency against throughput", x_labels, ..Plot::default() },
+            curves.collect(),
+        )
+    };
+    html! {
+        @if all.iter().all(|it| it.len() < 2) {
+            p.rest { "A constant rate gives one point. A ramp, such as " code { "--load 1000/s..20000/s" } ", gives the curve." }
+        } @else {
+            h3 { "p50" } (plot(|it| it.p50))
+        }
+        h3 { "p99" } (plot(|it| it.p99))
+    }
+}
+
+/// The p99 latency of each seed, beside the faults. Time counts from the end of the warm-up.
+pub fn over_time(subject: &Subject) -> Markup {
+    let ends = subject.runs.iter().filter_map(|run| Some(run.timeline.last()?.at - run.begins));
+    let most = 1.01 * ends.max().unwrap_or(1) as f64;
+    let x = |run: &Run, at: u64| at.saturating_sub(run.begins) as f64 / most;
+    let curve = |(index, run): (usize, &Run)| {
+        let name = if index < NAMED_SEEDS { format!("seed {}", run.seed) } else { String::new() };
+        (name, run.timeline.iter().map(|it| (x(run, it.at), it.p99, String::new())).collect())
+    };
+    let events = subject.runs.iter().flat_map(|run| {
+        run.marks.iter().map(|it| (x(run, it.at), it.what.chars().take(40).collect()))
+    });
+    let x_labels = linear_labels(most, |it| measured(it as u64));
+    let plot =
+        Plot { label: "latency over time", x_labels, events: events.collect(), ..Plot::default() };
+    draw(plot, subject.runs.iter().enumerate().map(curve).collect())
+}

@@ -1,0 +1,334 @@
+//! Compares real servers under the same loads, as a table, a page, CSV and JSON. Each figure is the
+//! median of the rounds; ratios are to the first server.
+
+use std::time::Duration;
+
+use detsim_measure::Latencies;
+use detsim_measure::statistics::{self, Difference, Estimate};
+use maud::{Markup, html};
+use serde_json::{Map, Value, json};
+
+use super::{STYLE, plots};
+use crate::cells;
+use crate::render::html::document;
+use crate::render::table::{Cell, Column, Table};
+
+/// What the cells of a table say besides a figure.
+const LEGEND: [&str; 3] = [
+    "±: how far the median's 95% interval reaches, or the rounds' range if there are fewer than six.",
+    "~: no difference shown. ?: too few rounds to show one; use --rounds 8.",
+    "In a closed loop, clients wait for each answer, so its latencies hide stalls.",
+];
+
+/// Measurements from one round of one load on one server.
+#[derive(Clone, Debug, Default)]
+pub struct Round {
+    /// How long the calls took.
+    pub latencies: Latencies,
+    /// From the first call to the last answer.
+    pub took: Duration,
+    /// CPU time of all members.
+    pub cpu: Duration,
+    /// Resident memory of the largest member afterwards, in bytes.
+    pub resident: u64,
+    /// The most resident memory without a file behind it that a member has afterwards, in bytes.
+    pub anonymous: u64,
+    /// CPU time of the single-threaded load generator.
+    pub generator_cpu: Duration,
+    /// Its resident memory, in bytes.
+    pub generator_resident: u64,
+}
+
+impl Round {
+    fn calls(&self) -> f64 {
+        self.latencies.len() as f64
+    }
+}
+
+/// One load on clusters of one size.
+#[derive(Clone, Debug, Default)]
+pub struct Load {
+    /// The cluster size.
+    pub members: u8,
+    /// The load's name.
+    pub name: String,
+    /// The number of concurrent clients.
+    pub clients: usize,
+    /// The calls per second of an open loop; `None` for a closed one.
+    pub offered: Option<u64>,
+    /// The rounds of each server.
+    pub rounds: Vec<Vec<Round>>,
+}
+
+/// The results of a benchmark.
+#[derive(Clone, Debug, Default)]
+pub struct Report {
+    /// The names of the servers.
+    pub servers: Vec<String>,
+    /// The loads that were run.
+    pub loads: Vec<Load>,
+}
+
+/// A metric: heading, CSV name, decimal places, and its value for a round.
+type Metric = (&'static str, &'static str, usize, fn(&Round) -> f64);
+
+/// The metrics compared between servers.
+const COMPARED: [Metric; 6] = [
+    ("calls/s", "calls_per_s", 0, |it| it.calls() / it.took.as_secs_f64()),
+    ("CPU µs/call", "cpu_us", 1, |it| it.cpu.as_secs_f64() * 1e6 / it.calls()),
+    ("median ms", "median_ms", 3, |it| it.latencies.median().unwrap_or(0) as f64 / 1e6),
+    ("p99 ms", "p99_ms", 3, |it| it.latencies.p99().unwrap_or(0) as f64 / 1e6),
+    ("memory MB", "resident_mb", 1, |it| it.resident as f64 / 1e6),
+    ("anonymous MB", "anonymous_mb", 1, |it| it.anonymous as f64 / 1e6),
+];
+
+/// The indices of those in the summary: throughput, p99 latency and CPU time.
+const SUMMARY: [usize; 3] = [0, 3, 1];
+
+/// Load generator metrics. At 100% CPU, the generator is the bottleneck.
+const GENERATOR: [Metric; 2] = [
+    ("load CPU %", "generator_percent", 0, |it| 100.0 * it.generator_cpu.div_duration_f64(it.took)),
+    ("load MB", "generator_mb", 0, |it| it.generator_resident as f64 / 1e6),
+];
+
+fn metrics() -> impl Iterator<Item = &'static Metric> {
+    COMPARED.iter().chain(&GENERATOR)
+}
+
+/// A table for `Load::add_rows`.
+fn detailed() -> Table {
+    let metrics = metrics().map(|metric| Column::number(metric.0));
+    Table::new([Column::text("")].into_iter().chain(metrics))
+}
+
+impl Load {
+    fn title(&self) -> String {
+        let pace = match self.offered {
+            Some(rate) => format!("offered: {rate}/s"),
+            None => format!("clients: {}, closed loop", self.clients),
+        };
+        format!("{}; members: {}, {pace}", self.name, self.members)
+    }
+
+    /// A metric in each round of the server with this index.
+    fn samples(&self, server: usize, (.., of): &Metric) -> Vec<f64> {
+        self.rounds[server].iter().map(of).collect()
+    }
+
+    fn estimate(&self, server: usize, metric: &Metric) -> Estimate {
+        Estimate::of(&self.samples(server, metric)).expect("there is a round")
+    }
+
+    fn figure(&self, server: usize, metric: &Metric) -> String {
+        let (Estimate { median, interval, .. }, digits) = (self.estimate(server, metric), metric.2);
+        let reach = 100.0 * (median - interval.0).max(interval.1 - median) / median;
+        format!("{median:.digits$} ±{:.0}%", if reach.is_finite() { reach } else { 0.0 })
+    }
+
+    fn section(&self, rows: &Table, servers: &[String]) -> Markup {
+        let pooled = |rounds: &Vec<Round>| {
+            let mut all = Latencies::default();
+            rounds.iter().for_each(|round| all.add(&round.latencies));
+            all
+        };
+        let pooled = Vec::from_iter(self.rounds.iter().map(pooled));
+        let curves = plots::percentiles(&Vec::from_iter(servers.iter().cloned().zip(&pooled)));
+        html! { details { summary { (self.title()) } (rows) (curves) } }
+    }
+}
+
+impl Report {
+    /// How a server differs from the first: for each load, in each of `COMPARED`.
+    fn differences(&self, server: usize) -> Vec<Difference> {
+        let both = |load: &Load| {
+            COMPARED.each_ref().map(|it| [0, server].map(|server| load.samples(server, it)))
+        };
+        let samples = Vec::from_iter(self.loads.iter().flat_map(both));
+        statistics::compare(&Vec::from_iter(samples.iter().map(|[a, b]| (&a[..], &b[..]))))
+    }
+
+    /// The ratios of medians to the first server's, by server, load and metric.
+    fn ratios(&self) -> Vec<Vec<Vec<String>>> {
+        let of_server = |server: usize| {
+            let differences = self.differences(server);
+            let of_load = |(load, differences): (&Load, &[Difference])| {
+                let ratio = |(metric, difference): (&Metric, &Difference)| match difference {
+                    Difference::TooFewSamples => "?".to_owned(),
+                    Difference::NotShown => "~".to_owned(),
+                    _ => format!(
+                        "× {:.2}",
+                        load.estimate(server, metric).median / load.estimate(0, metric).median
+                    ),
+                };
+                COMPARED.iter().zip(differences).map(ratio).collect()
+            };
+            self.loads.iter().zip(differences.chunks(COMPARED.len())).map(of_load).collect()
+        };
+        (0..self.servers.len()).map(of_server).collect()
+    }
+
+    /// Adds a load's row for each server, each but the first followed by a row of ratios.
+    fn add_rows(&self, table: &mut Table, index: usize, ratios: &[Vec<Vec<String>>]) {
+        let load = &self.loads[index];
+        for (server, name) in self.servers.iter().enumerate() {
+            let figures = metrics().map(|metric| load.figure(server, metric));
+            table.row([format!("  {name}")].into_iter().chain(figures).map(Cell::from));
+            if load
+                .offered
+                .is_some_and(|it| load.estimate(server, &COMPARED[0]).median < 0.9 * it as f64)
+            {
+                table.note("It did not keep up with the offered rate.");
+            }
+            if server > 0 {
+                let ratios =
+                    ratios[server][index].iter().cloned().chain(GENERATOR.map(|_| String::new()));
+                table.row(["  ratio".to_owned()].into_iter().chain(ratios).map(Cell::from));
+            }
+        }
+    }
+
+    /// A table for a terminal.
+    pub fn text(&self) -> String {
+        let (mut table, ratios) = (detailed(), self.ratios());
+        for (index, load) in self.loads.iter().enumerate() {
+            table.heading(load.title());
+            self.add_rows(&mut table, index, &ratios);
+        }
+        format!("{}\n{}\n", table.text(), LEGEND.join("\n"))
+    }
+
+    /// For each load and server, each metric's samples, median and interval.
+    pub fn json(&self) -> String {
+        let of_load = |load: &Load| {
+            let of_server = |(server, name): (usize, &String)| {
+                let figure = |metric: &Metric| {
+                    let (Estimate { median, interval, .. }, rounds) =
+                        (load.estimate(server, metric), load.samples(server, metric));
+                    (
+                        metric.1.to_owned(),
+                        json!({"median": median, "interval": interval, "rounds": rounds}),
+                    )
+                };
+                json!({"server": name, "figures": Map::from_iter(metrics().map(figure))})
+            };
+            let Load { members, name, clients, offered, .. } = load;
+            let servers = Value::from_iter(self.servers.iter().enumerate().map(of_server));
+            json!({"load": name, "members": members, "clients": clients, "offered_per_s": offered, "servers": servers})
+        };
+        format!("{:#}\n", json!({"loads": Value::from_iter(self.loads.iter().map(of_load))}))
+    }
+
+    /// The figures of every round.
+    pub fn csv(&self) -> String {
+        let names = ["members", "load", "clients", "server", "round"];
+        let names = names.into_iter().chain(metrics().map(|metric| metric.1));
+        let mut table = Table::new(names.map(Column::text));
+        for Load { members, name, clients, rounds, .. } in &self.loads {
+            for (server, rounds) in self.servers.iter().zip(rounds) {
+                for (number, round) in (1_u64..).zip(rounds) {
+                    let which = cells![u64::from(*members), name, *clients as u64, server, number];
+                    let figure = |(_, _, digits, of): &Metric| format!("{:.digits$}", of(round));
+                    table.row(which.into_iter().chain(metrics().map(figure).map(Cell::from)));
+                }
+            }
+        }
+        table.csv()
+    }
+
+    /// A row for each load, with the servers side by side.
+    fn summary(&self, ratios: &[Vec<Vec<String>>]) -> Table {
+        let servers = |metric| (0..self.servers.len()).map(move |server| (server, metric));
+        let compared = || SUMMARY.into_iter().flat_map(servers);
+        let heading = |(server, metric): (usize, usize)| {
+            Column::number(format!("{} {}", self.servers[server], COMPARED[metric].0))
+        };
+        let which = [Column::text("load"), Column::number("members"), Column::number("clients")];
+        let mut table = Table::new(which.into_iter().chain(compared().map(heading)));
+        for (index, load) in self.loads.iter().enumerate() {
+            let figure = |(server, metric): (usize, usize)| match (
+                server,
+                load.figure(server, &COMPARED[metric]),
+            ) {
+                (0, figure) => figure,
+                (_, figure) => format!("{figure} ({})", ratios[server][index][metric]),
+            };
+            let name = Cell::from(&load.name).class("name");
+            let which = cells![name, u64::from(load.members), load.clients as u64];
+            table.row(which.into_iter().chain(compared().map(figure).map(Cell::from)));
+        }
+        table
+    }
+
+    /// The page: a summary, then for each load all its figures and percentile curves.
+    pub fn page(&self, command: &str) -> String {
+        let (title, ratios) = ("detsim bench process", self.ratios());
+        let section = |(index, load): (usize, &Load)| {
+            let mut rows = detailed();
+            self.add_rows(&mut rows, index, &ratios);
+            load.section(&rows, &self.servers)
+        };
+        let body = html! {
+            header { h1 { (title) } p.command { code { (command) } } }
+            main {
+                section.summary {
+                    h2 { "Summary" }
+                    (self.summary(&ratios))
+                    p.rest {
+                        "Medians of the rounds; ratios are to the first server. "
+                        "CPU time is summed over all members. " (LEGEND.join(" "))
+                    }
+                }
+                section {
+                    h2 { "Each load, with its latency distribution" }
+                    p.rest {
+                        "Memory is the largest member's; the kernel cannot reclaim its anonymous "
+                        "part. The last two columns are the load generator's: at 100 % CPU it is "
+                        "the bottleneck."
+                    }
+                    @for load in self.loads.iter().enumerate() { (section(load)) }
+                }
+            }
+        };
+        document(title, STYLE, &body)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rounds of a second with a hundred calls, of 1 to 100 ms. The second server takes less CPU.
+    fn report(rounds: u64) -> Report {
+        let round = |cpu_ms| Round {
+            latencies: (1..=100).map(|ms| ms * 1_000_000).collect(),
+            took: Duration::from_secs(1),
+            cpu: Duration::from_millis(cpu_ms),
+            ..Round::default()
+        };
+        let rounds = [100, 20].map(|least| (least..least + rounds).map(round).collect()).to_vec();
+        let load =
+            Load { members: 3, name: "put".to_owned(), clients: 8, offered: Some(200), rounds };
+        Report { servers: vec!["one".to_owned(), "<other>".to_owned()], loads: vec![load] }
+    }
+
+    #[test]
+    fn a_ratio_is_printed_only_if_the_rounds_show_a_difference() {
+        let ratios = |rounds| {
+            let text = report(rounds).text();
+            let line = text.lines().find(|it| it.contains("ratio")).unwrap();
+            Vec::from_iter(line.split_whitespace()).join(" ")
+        };
+        assert_eq!([3, 8].map(ratios), ["ratio ? ? ? ? ? ?", "ratio ~ × 0.22 ~ ~ ~ ~"]);
+        assert!(report(3).text().contains("did not keep up"));
+    }
+
+    #[test]
+    fn the_page_opens_with_the_servers_side_by_side_and_exports_have_every_round() {
+        let (report, page) = (report(8), report(8).page("detsim"));
+        assert!(page.find("230.0 ±17% (× 0.22)").unwrap() < page.find("<svg").unwrap());
+        assert!(page.matches("<polyline").count() == 2 && !page.contains("<other>"));
+        assert_eq!(report.csv().lines().count(), 17);
+        let json: Value = serde_json::from_str(&report.json()).unwrap();
+        assert_eq!(json["loads"][0]["servers"][1]["figures"]["cpu_us"]["rounds"][7], 270.0);
+    }
+}

@@ -1,0 +1,358 @@
+//! Compares the settings that `detsim size` has measured, and recommends one if the evidence bears
+//! that.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use detsim_measure::benchmark::{Subject, Unit};
+use detsim_measure::statistics::{Estimate, is_rarer};
+use detsim_measure::{Latencies, NEVER};
+use detsim_record::RunRecord;
+use detsim_record::words::counted;
+use detsim_results::tally::Tally;
+use maud::html;
+use serde_json::json;
+
+use super::recovery::{Recovery, cost, elections, is_write, needs_quorum};
+use super::{STYLE, bench, interval, notes, plots, show};
+use crate::cells;
+use crate::render::html::document;
+use crate::render::table::{Column, Table};
+
+/// The figures of a run without faults.
+const ELECTIONS: &str = "spurious_elections";
+const OBSERVED: &str = "observed_s";
+const COSTS: [&str; 2] = ["peer messages per request", "disk syncs per write, all members"];
+
+/// What the cells of a table may say besides a figure.
+const LEGEND: &str =
+    "none: no request to the other members stalled or failed. never: service did not resume.";
+
+/// A cluster's timing configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Setting {
+    /// `--election-timeout`.
+    pub election: Duration,
+    /// `--heartbeat-interval`.
+    pub heartbeat: Duration,
+}
+
+/// An injected fault.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fault {
+    /// A description: `the leader is killed`.
+    pub description: String,
+    /// What it hits, which decides what is measured.
+    pub kind: FaultKind,
+}
+
+/// What a fault hits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultKind {
+    /// A member with a given role. The metric is the write outage.
+    Member,
+    /// A zone. The write outage is reported apart for the runs in which the zone had the leader.
+    Zone,
+    /// A member that goes down and returns. The metric is its catch-up time.
+    Absence,
+}
+
+impl Fault {
+    /// The names of its figures. Each run gives one of them.
+    fn names(&self) -> Vec<String> {
+        let description = &self.description;
+        match self.kind {
+            FaultKind::Member => vec![format!("write outage after {description}")],
+            FaultKind::Zone => ["with", "without"]
+                .map(|it| format!("write outage after {description}, {it} the leader"))
+                .to_vec(),
+            FaultKind::Absence => vec![format!("catch-up of {description}")],
+        }
+    }
+
+    /// The figure of a run with this fault, in nanoseconds; `None` if service never resumed.
+    pub fn figures(&self, run: &RunRecord) -> BTreeMap<String, Option<f64>> {
+        let figure = |recovery: Recovery| {
+            let name = usize::from(self.kind == FaultKind::Zone && !recovery.hits_leader);
+            let time =
+                if self.kind == FaultKind::Absence { recovery.returns } else { recovery.outage };
+            (self.names().swap_remove(name), time.map(|it| it as f64))
+        };
+        Recovery::of(run).map(figure).into_iter().collect()
+    }
+}
+
+/// The elections and the costs of a run that had no fault for so long.
+pub fn fault_free_figures(
+    run: &RunRecord,
+    lasts: Duration,
+) -> impl Iterator<Item = (String, Option<f64>)> + use<> {
+    let figures = [
+        (ELECTIONS, Some(elections(run) as f64)),
+        (OBSERVED, Some(lasts.as_secs_f64())),
+        (COSTS[0], cost(run, |it| it.sent, needs_quorum)),
+        (COSTS[1], cost(run, |it| it.syncs, is_write)),
+    ];
+    figures.into_iter().filter(|it| it.1.is_some()).map(|it| (it.0.to_owned(), it.1))
+}
+
+/// The results of a sizing experiment.
+#[derive(Clone, Debug, Default)]
+pub struct Report {
+    /// The settings compared.
+    pub settings: Vec<Setting>,
+    /// The runs of each. Their requests are those of the runs without faults.
+    pub subjects: Vec<Subject>,
+    /// The faults injected. Settings are ranked by the first.
+    pub faults: Vec<Fault>,
+    /// A setting may have less than one spurious election in this time. `None` asks for no advice.
+    pub tolerated: Option<Duration>,
+    /// The server and the verdicts, also of the runs that measured nothing.
+    pub tally: Tally,
+}
+
+fn show_time(time: Duration) -> String {
+    let units = [(3_600_000, "h"), (60_000, "m"), (1_000, "s")];
+    let (unit, name) =
+        units.into_iter().find(|it| time.as_millis().is_multiple_of(it.0)).unwrap_or((1, "ms"));
+    format!("{}{name}", time.as_millis() / unit)
+}
+
+fn show_outage(nanos: f64) -> String {
+    match nanos {
+        0.0 => "none".to_owned(),
+        f64::INFINITY => "never".to_owned(),
+        _ => show(Unit::Time, nanos),
+    }
+}
+
+impl Setting {
+    /// A description for display.
+    pub fn describe(self) -> String {
+        let (election, heartbeat) = (show_time(self.election), show_time(self.heartbeat));
+        format!("election timeout {election}, heartbeats every {heartbeat}")
+    }
+}
+
+/// The spurious elections of a setting, and for how long it was observed.
+fn observed(subject: &Subject) -> (u64, Duration) {
+    let [elections, seconds] =
+        [ELECTIONS, OBSERVED].map(|it| subject.samples(it).iter().sum::<f64>());
+    (elections as u64, Duration::from_secs(seconds as u64))
+}
+
+fn describe_elections(subject: &Subject) -> String {
+    let (elections, time) = observed(subject);
+    format!(
+        "{} in {} without faults",
+        counted(elections as usize, "spurious elections"),
+        show_time(time)
+    )
+}
+
+impl Report {
+    /// The write outage by which a setting is ranked.
+    fn outage(&self, setting: usize) -> Option<Estimate> {
+        self.subjects[setting].estimate(&self.faults.first()?.names()[0])
+    }
+
+    /// The settings that serve the load and recover from the first fault, the quickest first.
+    pub fn candidates(&self) -> Vec<usize> {
+        let serving =
+            (0..self.settings.len()).filter(|it| self.subjects[*it].shortfall().is_none());
+        let ranked = serving.filter_map(|it| Some((self.outage(it)?.median as u64, it)));
+        let mut ranked = Vec::from_iter(ranked.filter(|it| it.0 != NEVER));
+        ranked.sort_unstable();
+        ranked.into_iter().map(|it| it.1).collect()
+    }
+
+    /// Whether a setting is shown to have tolerably few elections, or too many; `None` if neither.
+    pub fn is_stable(&self, setting: usize) -> Option<bool> {
+        let (elections, time) = observed(&self.subjects[setting]);
+        is_rarer(elections, time.div_duration_f64(self.tolerated?))
+    }
+
+    /// Sentences that recommend a setting, or say why none is recommended.
+    pub fn advice(&self) -> Vec<String> {
+        let Some(limit) = self.tolerated.map(show_time) else { return Vec::new() };
+        let mut advice = Vec::new();
+        for setting in self.candidates() {
+            let (name, seen) =
+                (self.settings[setting].describe(), describe_elections(&self.subjects[setting]));
+            match self.is_stable(setting) {
+                Some(false) => advice.push(format!(
+                    "Do not use {name}: it had {seen}, which is more than one in {limit}."
+                )),
+                None => advice.push(format!(
+                    "Cannot tell whether {name} has less than one spurious election in {limit}: it \
+                     had {seen}. Raise --observe to at least three times --tolerate, or more if it \
+                     had any."
+                )),
+                Some(true) => {
+                    let outage =
+                        show_outage(self.outage(setting).expect("it is a candidate").median);
+                    advice.push(format!(
+                        "Use {name}: it had {seen}, which shows less than one in {limit} with 95% \
+                         confidence. After {}, its median write outage is {outage}.",
+                        self.faults[0].description
+                    ));
+                    return advice;
+                }
+            }
+        }
+        advice.push("No setting is recommended: none is shown to serve the load, to recover, and to have few enough elections.".to_owned());
+        advice
+    }
+
+    /// The outages and the costs of a setting.
+    fn table(&self, subject: &Subject) -> Table {
+        let numbers = ["runs", "median", "95% interval", "max"].map(Column::number);
+        let mut table = Table::new([Column::text("")].into_iter().chain(numbers));
+        let outages = self
+            .faults
+            .iter()
+            .flat_map(Fault::names)
+            .map(|it| (it, show_outage as fn(f64) -> String));
+        let costs = COSTS.map(|it| (it.to_owned(), (|it| format!("{it:.2}")) as fn(f64) -> String));
+        for (name, show) in outages.chain(costs) {
+            let samples = subject.samples(&name);
+            let Some(estimate) = Estimate::of(&samples) else { continue };
+            let (max, reach) =
+                (samples.iter().copied().fold(0.0, f64::max), interval(&estimate, &show));
+            let reach = if estimate.is_confident { reach } else { "needs 6 runs".to_owned() };
+            table.row(cells![name, samples.len() as u64, show(estimate.median), reach, show(max)]);
+        }
+        table.note(describe_elections(subject));
+        table
+    }
+
+    /// The tables of each setting, for a terminal.
+    pub fn text(&self) -> String {
+        let part = |it: &Subject| {
+            format!(
+                "{}: {}\n{}{}",
+                it.variant,
+                it.source(),
+                bench::requests(it).text(),
+                self.table(it).text()
+            )
+        };
+        let lines = |lines: Vec<String>| lines.into_iter().map(|it| it + "\n").collect::<String>();
+        let mut parts: Vec<String> = self.subjects.iter().map(part).collect();
+        parts.push(format!("{LEGEND}\n{}", lines(notes(&self.subjects))));
+        parts.extend(
+            [self.tally.lines(), self.advice()].into_iter().filter(|it| !it.is_empty()).map(lines),
+        );
+        parts.join("\n")
+    }
+
+    /// The advice, and the figures of every run.
+    pub fn json(&self) -> String {
+        format!("{:#}\n", json!({"advice": self.advice(), "subjects": self.subjects}))
+    }
+
+    /// The page: the advice, the tables of each setting, and the distribution of each figure.
+    pub fn page(&self, command: &str) -> String {
+        let curves = |name: &str| {
+            let samples = |it: &Subject| {
+                Latencies::from_iter(it.samples(name).into_iter().map(|it| it as u64))
+            };
+            let all = Vec::from_iter(self.subjects.iter().map(samples));
+            plots::percentiles(&Vec::from_iter(
+                self.subjects.iter().map(|it| it.variant.clone()).zip(&all),
+            ))
+        };
+        let outages = self.faults.iter().flat_map(Fault::names).map(|name| (curves(&name), name));
+        let body = html! {
+            header { h1 { "detsim size" } p.command { code { (command) } } }
+            main {
+                @for advice in self.advice() { p.advice { (advice) } }
+                @for subject in &self.subjects {
+                    section.summary {
+                        h2 { (subject.variant) ": " (subject.source()) }
+                        (bench::requests(subject)) (self.table(subject))
+                    }
+                }
+                p.rest { (LEGEND) " " (notes(&self.subjects).join(" ")) }
+                section {
+                    h2 { "Percentiles" }
+                    (plots::of_requests(&self.subjects, |it| it.variant.clone()))
+                    @for (curves, name) in outages.filter(|it| !it.0.0.is_empty()) {
+                        details { summary { (name) } (curves) }
+                    }
+                }
+                (crate::summary::tally_section(&self.tally))
+            }
+        };
+        document("detsim size", STYLE, &body)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_measure::benchmark::Run;
+
+    use super::*;
+
+    /// Timeouts of 500 ms and 1 s, each with its elections and the minutes that it was observed for.
+    fn report(observed: [(u32, u32); 2]) -> Report {
+        let faults =
+            vec![Fault { description: "the leader is killed".to_owned(), kind: FaultKind::Member }];
+        let setting = |ms| Setting {
+            election: Duration::from_millis(ms),
+            heartbeat: Duration::from_millis(ms / 10),
+        };
+        let (settings, mut subjects) = (vec![setting(500), setting(1_000)], Vec::new());
+        for (setting, (elections, minutes)) in settings.iter().zip(observed) {
+            let outage = |seed: u64| {
+                (seed < 10).then(|| (setting.election.as_millis() as u64 + seed) as f64 * 1e6)
+            };
+            let run = |seed, figures: &[(&str, Option<f64>)]| Run {
+                seed,
+                figures: figures.iter().map(|it| (it.0.to_owned(), it.1)).collect(),
+                ..Run::default()
+            };
+            let mut runs = Vec::from_iter(
+                (1..=10).map(|seed| run(seed, &[(&faults[0].names()[0], outage(seed))])),
+            );
+            runs.push(run(
+                11,
+                &[(ELECTIONS, Some(elections.into())), (OBSERVED, Some((minutes * 60).into()))],
+            ));
+            subjects.push(Subject { variant: setting.describe(), runs, ..Subject::default() });
+        }
+        Report {
+            settings,
+            subjects,
+            faults,
+            tolerated: Some(Duration::from_secs(3_600)),
+            tally: Tally::default(),
+        }
+    }
+
+    #[test]
+    fn only_a_setting_that_is_shown_to_be_stable_is_recommended() {
+        let advice = |observed| {
+            Vec::from_iter(report(observed).advice().iter().map(|it| it[..24].to_owned())).join("|")
+        };
+        assert_eq!(advice([(0, 180), (0, 1)]), "Use election timeout 500");
+        assert_eq!(advice([(3, 5), (0, 180)]), "Do not use election time|Use election timeout 1s,");
+        assert_eq!(
+            advice([(1, 180), (0, 179)]),
+            "Cannot tell whether elec|Cannot tell whether elec|No setting is recommende"
+        );
+    }
+
+    #[test]
+    fn never_recovering_ranks_worst() {
+        let (text, page) = (report([(0, 1); 2]).text(), report([(0, 1); 2]).page("detsim size"));
+        let line = text.lines().find(|it| it.starts_with("write outage")).unwrap();
+        assert!(
+            Vec::from_iter(line.split_whitespace())
+                .join(" ")
+                .ends_with("10 505ms 502ms to 509ms never"),
+            "{line}"
+        );
+        assert_eq!(page.matches("<polyline").count(), 2);
+    }
+}

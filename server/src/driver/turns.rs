@@ -1,0 +1,71 @@
+//! A queue in which clients' connections take turns, so that one cannot keep the others waiting.
+//!
+//! This is start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996). Connections that all have
+//! work waiting get equal shares of its weight. One that had none waiting is served next.
+
+use std::collections::BTreeMap;
+
+/// Items of several connections, each with a weight.
+#[derive(Debug)]
+pub struct Turns<T> {
+    /// By the virtual time at which each is due, and then by arrival.
+    waiting: BTreeMap<(u64, u64), T>,
+    /// The virtual time at which each connection's last item ends, if that is in the future.
+    ends: BTreeMap<Option<u32>, u64>,
+    /// When the item that was taken last was due.
+    now: u64,
+    arrivals: u64,
+}
+
+impl<T> Default for Turns<T> {
+    fn default() -> Turns<T> {
+        Turns { waiting: BTreeMap::new(), ends: BTreeMap::new(), now: 0, arrivals: 0 }
+    }
+}
+
+impl<T> Turns<T> {
+    /// Adds an item of a connection, or of the member itself.
+    pub fn push(&mut self, connection: Option<u32>, weight: u64, item: T) {
+        let end = self.ends.entry(connection).or_default();
+        let due = self.now.max(*end);
+        (*end, self.arrivals) = (due + weight.max(1), self.arrivals + 1);
+        self.waiting.insert((due, self.arrivals), item);
+    }
+
+    /// Takes the item whose turn it is.
+    pub fn pop(&mut self) -> Option<T> {
+        let ((due, _), item) = self.waiting.pop_first()?;
+        self.now = due;
+        // Connections come and go, so those that have nothing to make up for are forgotten.
+        if self.waiting.is_empty() {
+            self.ends.clear();
+        } else if self.ends.len() > 2 * self.waiting.len() {
+            self.ends.retain(|_, end| *end > due);
+        }
+        Some(item)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_does_not_wait_behind_the_backlog_of_another() {
+        let mut turns = Turns::default();
+        (0..50).for_each(|_| turns.push(Some(1), 100, 'a'));
+        assert_eq!(turns.pop(), Some('a'));
+        turns.push(Some(2), 1, 'b');
+        assert_eq!(turns.pop(), Some('b'));
+    }
+
+    #[test]
+    fn busy_connections_get_equal_weight_and_keep_their_own_order() {
+        let mut turns = Turns::default();
+        (0..3).for_each(|it| turns.push(Some(1), 30, it));
+        (10..16).for_each(|it| turns.push(Some(2), 10, it));
+        let order: Vec<i32> = std::iter::from_fn(|| turns.pop()).collect();
+        assert_eq!(order, [0, 10, 11, 12, 1, 13, 14, 15, 2]);
+        assert!(turns.ends.is_empty());
+    }
+}

@@ -1,0 +1,337 @@
+//! `detsim bench`: runs scenarios or a load, and prints the latency, throughput and outages that
+//! their clients saw. Its subcommands benchmark real servers and the simulator itself.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use detsim::fault::{DiskModel, SyncTime};
+use detsim::language::value::{Value, ValueType};
+use detsim::measure::Requests;
+use detsim::measure::alerts::Series;
+use detsim::measure::benchmark::{Mark, Run, Subject};
+use detsim::run::measure::{measurement, period};
+use detsim_campaign::Usage;
+use detsim_campaign::campaign::run_in;
+use detsim_campaign::demands::{DemandArgs, Demands};
+use detsim_campaign::folder::Folder;
+use detsim_campaign::interrupt::Interrupt;
+use detsim_campaign::library::{Library, Loaded, shown};
+use detsim_campaign::output::{replay_command, with_write_error};
+use detsim_campaign::progress::{self, Goal};
+use detsim_campaign::seeds::{self, Seeds};
+use detsim_campaign::worlds::{Choice, EndpointArgs, WorldArgs};
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::measured::bench::{self as report, Comparison, Report};
+use detsim_reports::summary;
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
+
+use super::cluster::{read_syncs, usual_disks};
+use super::load::LoadArgs;
+use super::{ExportArgs, bench_process, promtool, subject, threads, value, variant};
+
+/// A run with more operations gets no page of its own, because no browser would show that.
+const PAGE_OPERATIONS_MAX: u64 = 50_000;
+
+/// The command line.
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct Bench {
+    #[command(subcommand)]
+    other: Option<Other>,
+    /// Names, groups or files of scenarios. Default: the group `benchmarks`, unless options describe
+    /// a load or a cluster.
+    scenarios: Vec<String>,
+    /// The seeds to run. Each gives one sample of each figure. Default: 1..3, or 1..10 with a
+    /// comparison or `--json`.
+    #[arg(long, value_name = "A..B", value_parser = seeds::ending)]
+    seeds: Option<Seeds>,
+    /// Number of parallel runs. Default: one per core, or 1 in real time.
+    #[arg(long, short)]
+    jobs: Option<usize>,
+    #[command(flatten)]
+    world: WorldArgs,
+    #[command(flatten)]
+    demands: DemandArgs,
+    #[command(flatten)]
+    export: ExportArgs,
+    /// Write the report to this folder, which must be empty. Default: a new folder in
+    /// `detsim-out/bench` (`reports/out/bench` inside detsim's repository).
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    #[command(flatten)]
+    against: ComparisonArgs,
+    #[command(flatten)]
+    load: LoadArgs,
+    #[command(flatten)]
+    cluster: EndpointArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "A against B (to compare servers, repeat --server)")]
+struct ComparisonArgs {
+    /// Also measure with these flags (`election-timeout=500`) or with this statement
+    /// (`disk all iops=500 usual`), and compare. Can be repeated.
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    variant: Vec<String>,
+    /// Compare all scenarios with the first.
+    #[arg(long)]
+    compare: bool,
+    /// Compare with the file that an earlier `--json` wrote. Exit with code 7 if a figure is shown to
+    /// be worse.
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
+    /// By how much a median may be worse than the baseline's.
+    #[arg(long, value_name = "PERCENT", default_value = "5%", requires = "baseline",
+          value_parser = value(ValueType::Percent))]
+    tolerance: Value,
+}
+
+#[derive(Subcommand, Debug)]
+enum Other {
+    /// Compare real servers under full load: calls per second, CPU time and memory.
+    Process(bench_process::Servers),
+    /// Print the statement that describes a real disk, for a scenario.
+    Disk {
+        /// The output of `fio --fdatasync=1 --output-format=json`, or a page of etcd's `/metrics`.
+        file: PathBuf,
+    },
+    /// Measure the simulator itself: simulated seconds and operations per CPU second.
+    #[command(hide = true)]
+    Simulator {
+        /// Default: all.
+        #[arg(value_parser = clap::builder::PossibleValuesParser::new(detsim::bench::MEASURES))]
+        measures: Vec<String>,
+        /// Run at 1% of the full size.
+        #[arg(long)]
+        quick: bool,
+    },
+}
+
+/// Runs a benchmark and prints its results.
+pub(crate) fn bench(command: &Bench) -> Result<u8, Usage> {
+    match &command.other {
+        None => return scenarios(command),
+        Some(Other::Process(command)) => return bench_process::servers(command),
+        Some(Other::Disk { file }) => {
+            let syncs = read_syncs(file)?;
+            let model = DiskModel {
+                sync: Some(SyncTime::Percentiles(syncs.percentiles)),
+                ..DiskModel::default()
+            };
+            println!("# {} syncs, from {}\n{}", syncs.count, shown(file), usual_disks(model));
+        }
+        Some(Other::Simulator { measures, quick }) => {
+            let scale = if *quick { 1 } else { 100 };
+            print!("{}", detsim::bench::table(&detsim::bench::measure(measures, scale)));
+        }
+    }
+    Ok(0)
+}
+
+/// What is run for one subject.
+struct Case {
+    scenario: Loaded,
+    choice: Choice,
+    /// The index of the subject that it is compared with, which may be its own.
+    first: usize,
+}
+
+impl Bench {
+    fn selected(&self) -> Result<Vec<Loaded>, Usage> {
+        let (endpoints, is_described) =
+            (self.cluster.endpoints.len(), self.load != LoadArgs::default());
+        match &self.scenarios[..] {
+            [] if is_described || endpoints > 0 => Ok(vec![self.load.scenario(endpoints)?]),
+            [] => Library::find().select(&["benchmarks".to_owned()]),
+            _ if is_described => Err(Usage(
+                "a scenario describes its own cluster and load: change it, or use --variant".into(),
+            )),
+            named => Library::find().select(named),
+        }
+    }
+
+    /// The worlds in which a scenario is measured: one for each server, unless it mixes them.
+    fn choices(&self, scenario: &Loaded) -> Result<Vec<Choice>, Usage> {
+        if let Some(external) = Choice::external(&self.cluster, std::slice::from_ref(scenario))? {
+            return Ok(vec![external]);
+        }
+        let world = self.world.measuring();
+        if world.server.len() < 2 || scenario.text().contains(" server=") {
+            return Ok(vec![Choice::of_plan(scenario, &world)?]);
+        }
+        let with = |server: &String| WorldArgs { server: vec![server.clone()], ..world.clone() };
+        world.server.iter().map(|server| Choice::new(&with(server))).collect()
+    }
+
+    fn cases(&self, scenarios: &[Loaded]) -> Result<(Vec<Case>, Vec<Subject>), Usage> {
+        let (mut cases, mut subjects) = (Vec::new(), Vec::<Subject>::new());
+        for plain in scenarios {
+            let first = if self.against.compare { 0 } else { cases.len() };
+            for text in [""].into_iter().chain(self.against.variant.iter().map(String::as_str)) {
+                let scenario = variant::of(plain, text)?;
+                for (number, choice) in (1..).zip(self.choices(&scenario)?) {
+                    let mut subject = subject(&scenario.name, text, &choice);
+                    if subjects.iter().any(|it| it.title() == subject.title()) {
+                        subject.server += &format!(" ({number})");
+                    }
+                    subjects.push(subject);
+                    cases.push(Case { scenario: scenario.clone(), choice, first });
+                }
+            }
+        }
+        Ok((cases, subjects))
+    }
+
+    fn seeds(&self, cases: &[Case]) -> Seeds {
+        let compares = cases.iter().enumerate().any(|(index, case)| case.first != index);
+        let last = match compares || self.against.baseline.is_some() || self.export.json.is_some() {
+            true => 10,
+            false if self.cluster.endpoints.is_empty() => 3,
+            false => 1,
+        };
+        self.seeds.unwrap_or(Seeds { first: 1, last: Some(last) })
+    }
+}
+
+/// For each subject, its counterpart in a stored baseline.
+fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, Usage> {
+    let wrong = |why: String| Usage(format!("--baseline: {}: {why}", shown(file)));
+    let text = std::fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;
+    let stored = report::read_baseline(&text).map_err(wrong)?;
+    let counterpart = |now: &Subject| {
+        let alike =
+            stored.iter().filter(|it| it.scenario == now.scenario && it.variant == now.variant);
+        // A new release is held against the old one.
+        let found = alike.min_by_key(|it| it.server != now.server).cloned();
+        found.ok_or_else(|| wrong(format!("it has no figures of {}", now.name())))
+    };
+    subjects.iter().map(counterpart).collect()
+}
+
+/// One run, and what it has measured.
+struct Done {
+    record: RunRecord,
+    run: Run,
+    requests: Vec<(&'static str, Requests)>,
+}
+
+fn run_case(case: &Case, seed: u64) -> Done {
+    let record = run_in(&case.choice, &case.scenario, seed);
+    let history = &record.history;
+    let (measured, period) = (measurement(history), period(history, history.ended));
+    let events =
+        history.nemesis_events.iter().filter(|it| (period.start..=period.end).contains(&it.at));
+    let fired = Series::of(history).map(|series| promtool::fired(&series));
+    let run = Run {
+        budgets: record.execution.budgets.clone(),
+        is_by_promtool: fired.as_ref().is_some_and(|it| it.1),
+        alerts: fired.map(|it| it.0),
+        marks: events.map(|it| Mark { at: it.at.0, what: it.what.clone() }).collect(),
+        ..Run::of(seed, &measured)
+    };
+    Done { record, run, requests: measured.requests }
+}
+
+/// Saves a run that has failed, or the page of one that is to be shown. Returns that page.
+fn save(
+    folder: &mut Folder,
+    record: &RunRecord,
+    summary: &mut RunSummary,
+    is_shown: bool,
+) -> std::io::Result<Option<String>> {
+    if record.operations > PAGE_OPERATIONS_MAX || !is_shown && !summary.has_failed() {
+        return Ok(None);
+    }
+    let name = folder.name(record);
+    if summary.has_failed() {
+        return folder.keep(&name, record, summary).map(|()| summary.page.clone());
+    }
+    let page = format!("{name}.html");
+    folder.put_run(&page, record, &summary.command).map(|_| Some(page))
+}
+
+/// Writes a scenario as it is run, and returns it under that file's name, for replays.
+fn saved(folder: &mut Folder, scenario: &Loaded) -> Result<Loaded, Usage> {
+    let stem = Path::new(&scenario.name.replace("/s", ""))
+        .file_stem()
+        .map(|it| it.to_string_lossy().replace(' ', "-"));
+    let file = folder.free(stem.unwrap_or_default()) + ".scenario";
+    let path =
+        folder.put(&file, scenario.text()).map_err(|error| Usage(format!("{file}: {error}")))?;
+    Ok(Loaded { name: shown(&path), ..scenario.clone() })
+}
+
+fn scenarios(command: &Bench) -> Result<u8, Usage> {
+    let scenarios = command.selected()?;
+    let (cases, mut subjects) = command.cases(&scenarios)?;
+    let demands = Demands::of(&command.demands, &scenarios, &command.scenarios)?;
+    let gate = demands.less(&command.world.defects.file)?;
+    let stored =
+        command.against.baseline.as_ref().map(|file| baselines(file, &subjects)).transpose()?;
+    let (seeds, interrupt) = (command.seeds(&cases), Interrupt::catch()?);
+    let mut folder = Folder::open(command.out.as_deref(), "bench")?;
+    let files =
+        cases.iter().map(|it| saved(&mut folder, &it.scenario)).collect::<Result<Vec<_>, _>>()?;
+    let (mut summaries, mut write_error) = (vec![Vec::new(); cases.len()], None);
+    let goal = Goal {
+        runs: seeds.count().map(|it| it.saturating_mul(cases.len() as u64)),
+        time: None,
+        least: 0,
+    };
+    // The cases take turns, so that noise affects real runs equally.
+    let jobs = seeds.iter().flat_map(|seed| (0..cases.len()).map(move |index| (index, seed)));
+    let work = |(index, seed): (usize, u64)| (index, run_case(&cases[index], seed));
+    let threads = threads(command.jobs, cases.iter().map(|it| &it.choice));
+    progress::follow(
+        (threads, None),
+        goal,
+        &interrupt,
+        jobs,
+        work,
+        &mut |(index, done), progress| {
+            let (Done { record, run, requests }, subject) = (done, &mut subjects[index]);
+            let command = replay_command(&files[index], &record, &cases[index].choice);
+            // A measurement needs no check.
+            let mut summary = RunSummary { command, is_vacuous: false, ..RunSummary::of(&record) };
+            if matches!(record.verdict, Verdict::Skipped | Verdict::Harness) {
+                subject.note(format!("A run measured nothing: {}", summary.explanation));
+            } else {
+                subject.add(run, &requests);
+            }
+            let is_shown = record.seed == seeds.first && record.verdict != Verdict::Skipped;
+            match save(&mut folder, &record, &mut summary, is_shown) {
+                Ok(page) if is_shown => subject.page = page,
+                Ok(_) => {}
+                Err(error) => write_error = Some(error.to_string()),
+            }
+            progress.done(summary.has_failed());
+            summaries[index].push(summary);
+        },
+    );
+    let judged =
+        cases.iter().zip(&mut summaries).map(|(case, runs)| gate.judge(runs, &case.choice));
+    let (worst, summaries) = (judged.max(), summaries.concat());
+    let pairs = cases.iter().enumerate().filter(|(index, case)| case.first != *index);
+    let mut comparisons = Vec::from_iter(
+        pairs.map(|(index, it)| Comparison::of(&subjects[it.first], &subjects[index])),
+    );
+    let tolerance = if let Value::Percent(share) = command.against.tolerance {
+        f64::from(share) / 1e4
+    } else {
+        0.0
+    };
+    let stored = stored.iter().flatten().zip(&subjects);
+    comparisons.extend(stored.map(|(then, now)| Comparison::with_baseline(then, now, tolerance)));
+    let worst = comparisons.iter().filter_map(Comparison::verdict).chain(worst).max();
+    let report = Report { subjects, comparisons, tally: Tally::of(&summaries) };
+    print!("{}", report.text());
+    let failures = summary::failures(&summaries, &shown(folder.path()));
+    if !failures.is_empty() {
+        print!("\n{failures}");
+    }
+    folder.put_page(|command| report.page(command))?;
+    command.export.write(&report.json(), &report::csv(&report.subjects))?;
+    let code = worst.unwrap_or(Verdict::Skipped).exit_code();
+    Ok(interrupt.code(with_write_error(code, write_error.as_deref())))
+}

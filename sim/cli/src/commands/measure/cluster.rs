@@ -1,0 +1,166 @@
+//! The options that describe a real cluster: its zones, links, disks, processors and data.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use detsim::fault::{DiskModel, OperationTime, SyncTime};
+use detsim::language::ast::{Action, Statement, Target};
+use detsim::language::value::{Value, ValueType, show_duration};
+use detsim::measure::disk::{self, Syncs};
+use detsim_campaign::library::{fill, shown};
+use detsim_campaign::{Usage, time};
+
+use super::value;
+
+/// What a sync takes unless an option says otherwise.
+const USUAL_SYNC: Value = Value::Span(Duration::from_micros(300), Duration::from_micros(1_500));
+
+/// The command line.
+#[derive(Args, Clone, Debug, Default, PartialEq)]
+#[command(next_help_heading = "The cluster")]
+pub struct ClusterArgs {
+    /// Number of members in each zone: `a=2,b=2,c=1`. Default: `a=1,b=1,c=1`.
+    #[arg(long, value_name = "ZONE=N", value_delimiter = ',', value_parser = zone)]
+    pub(super) zones: Vec<(String, usize)>,
+    /// Round-trip times between zones, as `ping` shows them: `a-b=2ms,a-c=12ms`. By default, hosts
+    /// are in one data centre.
+    #[arg(long, value_name = "ZONES=TIME", value_delimiter = ',', value_parser = distance)]
+    rtt: Vec<(String, Duration)>,
+    /// Disk sync latency: `2ms`, or a range like `1ms..8ms`. Default: 0.3 to 1.5 ms.
+    #[arg(long, value_name = "TIME", value_parser = value(ValueType::Span))]
+    sync: Option<Value>,
+    /// Take the sync latency from fio's JSON, or from a saved page of etcd's `/metrics`.
+    #[arg(long, value_name = "FILE", conflicts_with = "sync")]
+    disk: Option<PathBuf>,
+    /// Add tail latency. The latency of each message or disk sync doubles with this probability,
+    /// and may double again in the same way, up to one second.
+    #[arg(long, value_name = "PERCENT", value_parser = value(ValueType::Percent))]
+    tail: Option<Value>,
+    /// Limit each disk to so many write requests per second.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    iops: Option<u64>,
+    /// Limit each disk to so many bytes per second: `125MB`.
+    #[arg(long, value_name = "SIZE", value_parser = value(ValueType::Size))]
+    bandwidth: Option<Value>,
+    /// Number of cores of each host. Needs `--server`.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
+    cores: Option<u32>,
+    /// Begin with a database of this size, up to `2GB`.
+    #[arg(long, value_name = "SIZE", value_parser = value(ValueType::Size))]
+    pub(super) preload: Option<Value>,
+    /// Begin with the content of this snapshot file.
+    #[arg(long, value_name = "FILE", conflicts_with = "preload")]
+    pub(super) snapshot: Option<PathBuf>,
+    /// Give each member this flag of etcd: `snapshot-count=5000`. Can be repeated.
+    #[arg(long, value_name = "NAME=VALUE", allow_hyphen_values = true)]
+    flag: Vec<String>,
+}
+
+fn zone(text: &str) -> Result<(String, usize), String> {
+    let read = text.split_once('=').and_then(|(name, count)| Some((name, count.parse().ok()?)));
+    let read = read.filter(|(name, count)| !name.is_empty() && (1..=7).contains(count));
+    let (name, count) = read.ok_or_else(|| format!("expected `a=2`, found `{text}`"))?;
+    Ok((name.to_owned(), count))
+}
+
+fn distance(text: &str) -> Result<(String, Duration), String> {
+    let read = text.split_once('=').filter(|(zones, _)| zones.contains('-'));
+    let read = read.and_then(|(zones, takes)| Some((zones.to_owned(), time(takes).ok()?)));
+    read.ok_or_else(|| format!("expected `a-b=2ms`, found `{text}`"))
+}
+
+/// Reads the measurements of a real disk.
+pub(super) fn read_syncs(file: &Path) -> Result<Syncs, Usage> {
+    let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
+    text.and_then(|text| disk::read(&text)).map_err(|why| Usage(format!("{}: {why}", shown(file))))
+}
+
+/// The statement that gives all members such a disk.
+pub(super) fn usual_disks(model: DiskModel) -> String {
+    Statement::Do(Action::UsualDisk(vec![Target::All], model)).to_string()
+}
+
+/// A cluster as the command line describes it.
+pub(super) struct Cluster {
+    /// Each zone's name and members.
+    pub zones: Vec<(String, Vec<String>)>,
+    /// The first lines of its scenarios, which lack only `${flags}`.
+    outline: String,
+}
+
+impl Cluster {
+    /// Checks the options, and reads the files that they name.
+    pub fn of(options: &ClusterArgs) -> Result<Cluster, Usage> {
+        let usual = ["a", "b", "c"].map(|zone| (zone.to_owned(), 1));
+        let (mut numbers, mut zones) = (1.., Vec::<(String, Vec<String>)>::new());
+        for (zone, count) in if options.zones.is_empty() { &usual[..] } else { &options.zones } {
+            if zones.iter().any(|(known, _)| known == zone) {
+                return Err(Usage(format!("--zones: there are two zones `{zone}`")));
+            }
+            let names = numbers.by_ref().take(*count).map(|number| format!("n{number}"));
+            zones.push((zone.clone(), names.collect()));
+        }
+        let names = Vec::from_iter(zones.iter().flat_map(|it| &it.1).map(String::as_str));
+        let flags = options.flag.iter().map(|it| format!(" {}", it.trim_start_matches('-')));
+        let tail = options.tail.as_ref().map(|tail| format!(" tail={tail}"));
+        let snapshot = options.snapshot.iter().map(|it| Value::Text(it.display().to_string()));
+        let preload = options.preload.iter().map(Value::to_string);
+        let values = [
+            ("names", vec![names.join(" ") + &flags.collect::<String>()]),
+            ("tail-of-links", Vec::from_iter(tail.clone().filter(|_| names.len() > 1))),
+            ("tail", vec![tail.unwrap_or_default()]),
+            ("distance", distances(&zones, &options.rtt)?),
+            ("disk", Vec::from_iter(disk_model(options)?.map(usual_disks))),
+            ("cores", options.cores.iter().map(u32::to_string).collect()),
+            ("preload", preload.chain(snapshot.map(|it| format!("file={it}"))).collect()),
+        ];
+        Ok(Cluster { outline: fill(include_str!("cluster.scenario.in"), &values), zones })
+    }
+
+    /// The number of members.
+    pub fn size(&self) -> usize {
+        self.zones.iter().map(|(_, names)| names.len()).sum()
+    }
+
+    /// The statements that start it, with further flags, each after a space.
+    pub fn statements(&self, flags: &str) -> String {
+        self.outline.replacen("${flags}", flags, 1).trim_end().to_owned()
+    }
+}
+
+/// For each round trip, its two sides and its latency.
+fn distances(
+    zones: &[(String, Vec<String>)],
+    rtt: &[(String, Duration)],
+) -> Result<Vec<String>, Usage> {
+    let find = |name: &str| zones.iter().find(|it| it.0 == name).map(|it| it.1.join(" "));
+    let distance = |(pair, takes): &(String, Duration)| {
+        // Zone names may contain hyphens.
+        let pairs = pair.match_indices('-').map(|(at, _)| (&pair[..at], &pair[at + 1..]));
+        let best = pairs.max_by_key(|(one, other)| (find(one).is_some(), find(other).is_some()));
+        let (one, other) = best.expect("`distance` has seen a hyphen");
+        let side =
+            |zone| find(zone).ok_or_else(|| Usage(format!("--rtt: there is no zone `{zone}`")));
+        Ok(format!("{} | {} latency={}", side(one)?, side(other)?, show_duration(*takes / 2)))
+    };
+    rtt.iter().map(distance).collect()
+}
+
+/// `None` if the options say nothing about disks.
+fn disk_model(options: &ClusterArgs) -> Result<Option<DiskModel>, Usage> {
+    let tail_per_10k = if let Some(Value::Percent(share)) = options.tail { share } else { 0 };
+    let span = options.sync.clone().or(options.tail.as_ref().map(|_| USUAL_SYNC));
+    let sync = match (&options.disk, span) {
+        (Some(file), _) => Some(SyncTime::Percentiles(read_syncs(file)?.percentiles)),
+        (None, Some(Value::Span(low, high))) => {
+            let (min_ns, max_ns) = (low.as_nanos() as u64, high.as_nanos() as u64);
+            Some(SyncTime::Between(OperationTime { min_ns, max_ns, tail_per_10k, ns_per_kib: 0 }))
+        }
+        (None, _) => None,
+    };
+    let bandwidth =
+        if let Some(Value::Size(bytes)) = options.bandwidth { Some(bytes) } else { None };
+    Ok(Some(DiskModel { sync, bandwidth, iops: options.iops })
+        .filter(|it| *it != DiskModel::default()))
+}

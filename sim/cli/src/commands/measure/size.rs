@@ -1,0 +1,347 @@
+//! `detsim size`: measures a cluster's request latency and its write outage after faults, over many
+//! seeds, and recommends an election timeout if the evidence bears that.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use detsim::language::ast::{Action, StartAction, Statement, Target};
+use detsim::language::value::{Value, ValueType, show_duration};
+use detsim::measure::benchmark::Run;
+use detsim::run::measure::measurement;
+use detsim_campaign::campaign::run_in;
+use detsim_campaign::demands::Gate;
+use detsim_campaign::folder::Folder;
+use detsim_campaign::interrupt::Interrupt;
+use detsim_campaign::library::{Loaded, fill, read};
+use detsim_campaign::progress::{self, Goal};
+use detsim_campaign::seeds::{self, Seeds};
+use detsim_campaign::worlds::{Choice, WorldArgs};
+use detsim_campaign::{Usage, time};
+use detsim_record::Verdict;
+use detsim_reports::measured::bench::csv;
+use detsim_reports::measured::sizing::{self, Fault, FaultKind, Report, Setting};
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
+
+use super::cluster::{Cluster, ClusterArgs};
+use super::{ExportArgs, subject, threads, value};
+
+/// For how long a run without a fault is measured.
+const FAULT_FREE: Duration = Duration::from_secs(20);
+/// So many such runs are added at a time, whatever the number of cores.
+const BATCH: u64 = 10;
+/// Real servers are observed for no longer than this, unless the user asks for it.
+const OBSERVED_WITH_SERVERS: Duration = Duration::from_secs(600);
+
+/// The command line.
+#[derive(Args, Debug)]
+pub struct Size {
+    /// Exit with code 6 (undecided) if any run was skipped or hit an accepted defect.
+    #[arg(long)]
+    strict: bool,
+    /// Requests per second. Half are puts, and half are linearizable gets.
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    rate: u32,
+    /// The size of a value.
+    #[arg(long, value_name = "SIZE", default_value = "256", value_parser = value(ValueType::Size))]
+    value_size: Value,
+    /// Number of clients that watch keys. An extra client writes those keys 20 times a second.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=500))]
+    watchers: u32,
+    /// Election timeouts to compare.
+    #[arg(long, value_name = "TIME", value_delimiter = ',', default_value = "1s",
+          value_parser = time)]
+    election_timeout: Vec<Duration>,
+    /// Heartbeat intervals to compare. Default: a tenth of the election timeout.
+    #[arg(long, value_name = "TIME", value_delimiter = ',', value_parser = time)]
+    heartbeat_interval: Vec<Duration>,
+    /// Recommend only a setting that is shown to have less than one spurious election in this time.
+    /// Default: 1h, if there are several settings.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    tolerate: Option<Duration>,
+    /// For how long a setting is observed to show that. Default: three times `--tolerate`, which is
+    /// the least that can show it, but at most 10m with `--server`.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    observe: Option<Duration>,
+    /// How long a member is down before it rejoins.
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time)]
+    absence: Duration,
+    /// The seeds with which each fault is measured. Default: 1..50, or 1..6 with `--server`.
+    #[arg(long, value_name = "A..B", value_parser = seeds::ending)]
+    seeds: Option<Seeds>,
+    /// Number of parallel runs. Default: one per core, or 1 with real processes.
+    #[arg(long, short)]
+    jobs: Option<usize>,
+    #[command(flatten)]
+    export: ExportArgs,
+    /// Write the report to this folder, which must be empty. Default: a new folder in
+    /// `detsim-out/size` (`reports/out/size` inside detsim's repository).
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    #[command(flatten)]
+    world: WorldArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// What the command line asks for.
+struct Plan<'a> {
+    command: &'a Size,
+    cluster: Cluster,
+}
+
+impl Plan<'_> {
+    fn of(command: &Size) -> Result<Plan<'_>, Usage> {
+        Ok(Plan { command, cluster: Cluster::of(&command.cluster)? })
+    }
+
+    /// The faults with their scripts. With several zones each one fails, even a zone that holds the
+    /// majority: a permanent outage is worth reporting.
+    fn faults(&self) -> Vec<(Fault, Vec<Statement>)> {
+        let (all, zones) = (self.cluster.size(), &self.cluster.zones);
+        // Settings are ranked by the first.
+        let of_members = [
+            ("the leader is killed", Action::Kill(vec![Target::Leader])),
+            ("the leader's host loses power", Action::PowerLoss(vec![Target::Leader])),
+            ("the leader is restarted", Action::Restart(StartAction::plain(vec![Target::Leader]))),
+            ("a follower is killed", Action::Kill(vec![Target::Follower])),
+        ];
+        let fault = |description, kind| Fault { description, kind };
+        let mut faults = Vec::new();
+        for (what, action) in of_members {
+            // A cluster of fewer than three members survives only a restart.
+            if all > 2 || matches!(action, Action::Restart(_)) {
+                faults.push((fault(what.into(), FaultKind::Member), vec![Statement::Do(action)]));
+            }
+        }
+        for (zone, names) in zones.iter().filter(|_| zones.len() > 1) {
+            let hosts = names.iter().cloned().map(Target::Name).collect();
+            let script = vec![Statement::Do(Action::PowerLoss(hosts))];
+            faults.push((fault(format!("zone {zone} loses power"), FaultKind::Zone), script));
+        }
+        if all > 2 {
+            let away = show_duration(self.command.absence);
+            let description = format!("a follower that was down for {away}");
+            let script = vec![
+                Statement::Do(Action::Kill(vec![Target::Follower])),
+                Statement::Run(self.command.absence),
+                Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))),
+            ];
+            faults.push((fault(description, FaultKind::Absence), script));
+        }
+        faults
+    }
+
+    /// All combinations of election timeout and heartbeat interval that etcd accepts.
+    fn settings(&self) -> Result<Vec<Setting>, Usage> {
+        let Size { election_timeout, heartbeat_interval, .. } = self.command;
+        let mut settings = Vec::new();
+        for election in election_timeout.iter().copied() {
+            let usual = [(election / 10).max(Duration::from_millis(1))];
+            let heartbeats = match heartbeat_interval.is_empty() {
+                true => &usual[..],
+                false => heartbeat_interval,
+            };
+            let legal = heartbeats.iter().copied().filter(|it| election >= *it * 5);
+            settings.extend(legal.map(|heartbeat| Setting { election, heartbeat }));
+        }
+        match settings.is_empty() {
+            true => Err(Usage(
+                "--election-timeout: etcd requires at least five times --heartbeat-interval"
+                    .to_owned(),
+            )),
+            false => Ok(settings),
+        }
+    }
+
+    /// Builds a scenario, with a fault or without. The seed shifts it within the heartbeat interval.
+    fn scenario(&self, setting: Setting, fault: &[Statement], seed: u64) -> Result<Loaded, Usage> {
+        let Setting { election, heartbeat } = setting;
+        let Size { rate, watchers, value_size, .. } = self.command;
+        let [timeout, interval] = [election, heartbeat].map(|it| it.as_millis());
+        let flags = format!(" election-timeout={timeout} heartbeat-interval={interval}");
+        let offset = heartbeat * u32::try_from(seed % 100 * 37 % 100).unwrap_or(0) / 100;
+        let (offset, after) = match fault {
+            [] => (None, FAULT_FREE),
+            _ => (Some(offset), election * 6 + Duration::from_secs(2)),
+        };
+        let values = [
+            ("rate", vec![rate.to_string()]),
+            ("size", vec![value_size.to_string()]),
+            ("watchers", Vec::from_iter((*watchers > 0).then(|| watchers.to_string()))),
+            ("offset", Vec::from_iter(offset.map(show_duration))),
+            ("fault", fault.iter().map(Statement::to_string).collect()),
+            ("after", vec![show_duration(after)]),
+            ("cluster", vec![self.cluster.statements(&flags)]),
+        ];
+        Ok(Loaded::new("size", read("size", &fill(include_str!("size.scenario.in"), &values))?))
+    }
+}
+
+/// The runs so far.
+struct Experiment<'a> {
+    plan: Plan<'a>,
+    choice: Choice,
+    interrupt: Interrupt,
+    /// For each of the report's faults.
+    scripts: Vec<Vec<Statement>>,
+    report: Report,
+    summaries: Vec<RunSummary>,
+}
+
+impl Experiment<'_> {
+    /// Runs cases with each seed. A case is a setting and a fault, if any, by their indices.
+    fn run(&mut self, cases: &[(usize, Option<usize>)], seeds: Seeds) {
+        let Experiment { plan, choice, interrupt, scripts, report, summaries } = self;
+        let (settings, faults) = (report.settings.clone(), report.faults.clone());
+        let work = |((setting, fault), seed): ((usize, Option<usize>), u64)| {
+            // With one seed for all faults, their runs would be identical up to the fault.
+            let seed = seed
+                .wrapping_mul(scripts.len() as u64 + 1)
+                .wrapping_add(fault.map_or(0, |it| it as u64 + 1));
+            let scenario =
+                plan.scenario(settings[setting], fault.map_or(&[], |it| &scripts[it]), seed);
+            let record = run_in(choice, &scenario.expect("a seed changes only a duration"), seed);
+            let measured = match fault {
+                Some(fault) => (
+                    Run { seed, figures: faults[fault].figures(&record), ..Run::default() },
+                    Vec::new(),
+                ),
+                None => {
+                    let measured = measurement(&record.history);
+                    let mut run = Run::of(seed, &measured);
+                    run.figures.extend(sizing::fault_free_figures(&record, FAULT_FREE));
+                    (run, measured.requests)
+                }
+            };
+            // These runs are there to measure, so it is no shortfall that they check nothing.
+            (
+                setting,
+                RunSummary { is_vacuous: false, remarks: Vec::new(), ..RunSummary::of(&record) },
+                measured,
+            )
+        };
+        let goal = Goal {
+            runs: seeds.count().map(|it| it.saturating_mul(cases.len() as u64)),
+            time: None,
+            least: 0,
+        };
+        let jobs = seeds.iter().flat_map(|seed| cases.iter().map(move |case| (*case, seed)));
+        let threads = threads(plan.command.jobs, [&*choice].into_iter());
+        progress::follow((threads, None), goal, interrupt, jobs, work, &mut |done, progress| {
+            let (setting, summary, (run, requests)) = done;
+            progress.done(summary.has_failed());
+            match summary.verdict {
+                Verdict::Passed | Verdict::Accepted => report.subjects[setting].add(run, &requests),
+                _ => report.subjects[setting]
+                    .note(format!("A run measured nothing: {}", summary.explanation)),
+            }
+            summaries.push(summary);
+        });
+    }
+
+    /// Observes the settings without faults, those with short outages first, until one is shown to
+    /// have few enough elections. Stopping as soon as one looks good would bias the test.
+    fn observe(&mut self, seeds: Seeds, time: Duration) {
+        let runs = time.as_secs().div_ceil(FAULT_FREE.as_secs());
+        for setting in self.report.candidates() {
+            for done in (seeds.count().unwrap_or(runs)..runs).step_by(BATCH as usize) {
+                if self.interrupt.is_requested() || self.report.is_stable(setting) == Some(false) {
+                    break;
+                }
+                let [first, last] =
+                    [done, runs.min(done + BATCH) - 1].map(|it| seeds.first.saturating_add(it));
+                self.run(&[(setting, None)], Seeds { first, last: Some(last) });
+            }
+            if self.report.is_stable(setting) == Some(true) {
+                return;
+            }
+        }
+    }
+}
+
+/// Runs the measurements and reports the results.
+pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
+    let plan = Plan::of(command)?;
+    let settings = plan.settings()?;
+    let choice = Choice::new(&command.world.measuring())?;
+    let has_servers = !choice.servers().is_empty();
+    let seeds =
+        command.seeds.unwrap_or(Seeds { first: 1, last: Some(if has_servers { 6 } else { 50 }) });
+    let (faults, scripts): (Vec<Fault>, Vec<_>) = plan.faults().into_iter().unzip();
+    settings.iter().try_for_each(|setting| plan.scenario(*setting, &scripts[0], 0).map(drop))?;
+    let gate = Gate::plain(command.strict)?;
+    let folder = Folder::open(command.out.as_deref(), "size")?;
+    let of_setting = |setting| {
+        [None].into_iter().chain((0..scripts.len()).map(Some)).map(move |it| (setting, it))
+    };
+    let cases = Vec::from_iter((0..settings.len()).flat_map(of_setting));
+    let tolerated = command.tolerate.or((settings.len() > 1).then_some(Duration::from_secs(3_600)));
+    let subjects = settings.iter().map(|it| subject("size", &it.describe(), &choice)).collect();
+    let report = Report { settings, subjects, faults, tolerated, tally: Tally::default() };
+    let interrupt = Interrupt::catch()?;
+    let mut experiment =
+        Experiment { plan, choice, interrupt, scripts, report, summaries: Vec::new() };
+    experiment.run(&cases, seeds);
+    if let Some(tolerated) = tolerated {
+        let most = if has_servers { OBSERVED_WITH_SERVERS } else { Duration::MAX };
+        experiment.observe(seeds, command.observe.unwrap_or(tolerated.saturating_mul(3).min(most)));
+    }
+    let Experiment { choice, interrupt, mut report, mut summaries, .. } = experiment;
+    let is_short = report.subjects.iter().any(|it| it.shortfall().is_some());
+    let worst = gate.judge(&mut summaries, &choice).max(if is_short {
+        Verdict::Unmet
+    } else {
+        Verdict::Skipped
+    });
+    report.tally = Tally::of(&summaries);
+    print!("{}", report.text());
+    folder.put_page(|command| report.page(command))?;
+    command.export.write(&report.json(), &csv(&report.subjects))?;
+    Ok(interrupt.code(worst.exit_code()))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Wrapped {
+        #[command(flatten)]
+        size: Size,
+    }
+
+    fn command(words: &str) -> Size {
+        Wrapped::parse_from(std::iter::once("size").chain(words.split_whitespace())).size
+    }
+
+    #[test]
+    fn every_scenario_is_legal_and_each_zone_fails() {
+        for (words, faults) in [
+            ("", 8),
+            ("--zones a=2,b=2,c=1 --rtt a-b=2ms,a-c=12ms --sync 3ms", 8),
+            ("--zones a=2,b=1 --sync 1ms..8ms --tail 5%", 7),
+            ("--zones us=1,us-east=1,us-west=1 --rtt us-east-us-west=60ms,us-us-east=2ms", 8),
+            ("--zones a=1 --tail 5% --watchers 0", 1),
+            ("--iops 500 --bandwidth 20MB --cores 2 --preload 1GB --flag --snapshot-count=9", 8),
+        ] {
+            let command = command(words);
+            let plan = Plan::of(&command).expect("it is legal");
+            assert_eq!(plan.faults().len(), faults, "{words}");
+            for (_, fault) in plan.faults() {
+                plan.scenario(plan.settings().expect("etcd takes it")[0], &fault, 3).unwrap();
+            }
+        }
+        let (slow, quick) = ("--heartbeat-interval 300ms", "--heartbeat-interval 50ms,300ms");
+        assert!(Plan::of(&command(slow)).and_then(|plan| plan.settings()).is_err());
+        let quick = command(quick);
+        let settings = Plan::of(&quick).and_then(|plan| plan.settings());
+        assert_eq!(settings.expect("one of them is legal").len(), 1);
+        let unknown = command("--rtt a-x=2ms");
+        let refused = Plan::of(&unknown).map(|_| ()).expect_err("there is no such zone");
+        assert_eq!(refused.0, "--rtt: there is no zone `x`");
+    }
+}

@@ -1,0 +1,101 @@
+//! Fails over between members as etcd's Go client does.
+//!
+//! That client sends only over connections that are ready, and reconnects in the background. It
+//! retries a write only if that was never sent, and a read after any `Unavailable`. Without
+//! keep-alives it does not notice a member that is paused or cut off, and neither does this.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use detsim_record::{Call, MemberIndex, Outcome, Time};
+
+/// How long a client waits before it reconnects: gRPC's first backoff.
+const RECONNECT: Duration = Duration::from_secs(1);
+/// How often a request tries again while no member is ready.
+pub const RETRY: Duration = Duration::from_millis(250);
+
+/// How the simulated client says that a request was never sent.
+const UNSENT: [&str; 2] = ["connection refused", "waiting for connections to become ready"];
+const LOST: &str = "connection lost";
+/// The errors of a read that have the code `Unavailable`.
+const UNAVAILABLE: [&str; 4] =
+    ["no leader", "leader changed", "request timed out", "server stopped"];
+
+/// The members to which clients have no connection.
+#[derive(Debug, Default)]
+pub struct Failover {
+    /// When each is tried again; `Time::NEVER` while an attempt is under way.
+    down: BTreeMap<MemberIndex, Time>,
+    /// Spreads the requests of members that are down over the others.
+    turn: usize,
+}
+
+impl Failover {
+    /// The member that gets a request for `wanted`; `None` if all are down.
+    pub fn route(&mut self, wanted: MemberIndex, members: usize) -> Option<MemberIndex> {
+        if !self.down.contains_key(&wanted) {
+            return Some(wanted);
+        }
+        let up =
+            Vec::from_iter(MemberIndex::below(members).filter(|it| !self.down.contains_key(it)));
+        self.turn += 1;
+        up.get(self.turn.checked_rem(up.len())?).copied()
+    }
+
+    /// The members to reconnect to now. `reconnected` must follow for each.
+    pub fn reconnects(&mut self, now: Time) -> Vec<MemberIndex> {
+        let due = self.down.iter_mut().filter(|(_, at)| **at <= now);
+        due.map(|(member, at)| (*member, std::mem::replace(at, Time::NEVER)).0).collect()
+    }
+
+    /// Takes the outcome of an attempt to reach a member that was down.
+    pub fn reconnected(&mut self, member: MemberIndex, outcome: &Outcome, now: Time) {
+        self.down.remove(&member);
+        if !matches!(outcome, Outcome::Ok(_)) {
+            self.down.insert(member, now.after(RECONNECT));
+        }
+    }
+
+    /// Takes the outcome of a request. Returns whether the client tries it again.
+    pub fn ended(
+        &mut self,
+        member: MemberIndex,
+        call: &Call,
+        outcome: &Outcome,
+        now: Time,
+    ) -> bool {
+        let (Outcome::Fail(text) | Outcome::Unknown(text)) = outcome else {
+            self.down.remove(&member);
+            return false;
+        };
+        let is_unsent = UNSENT.iter().any(|it| text.contains(it));
+        if is_unsent || text == LOST {
+            self.down.entry(member).or_insert(now.after(RECONNECT));
+        }
+        let is_unavailable = text == LOST || UNAVAILABLE.iter().any(|it| text.contains(it));
+        !matches!(call, Call::Watch(_)) && (is_unsent || call.is_read() && is_unavailable)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::{Body, Header, Put, Range, Reply};
+
+    use super::*;
+
+    #[test]
+    fn a_member_is_avoided_from_a_lost_connection_until_it_answers() {
+        let (mut failover, [n1, n2]) = (Failover::default(), [0, 1].map(MemberIndex));
+        let (put, get) = (Call::Put(Put::default()), Call::Range(Range::default()));
+        let lost = Outcome::Unknown(LOST.to_owned());
+        assert!(!failover.ended(n1, &put, &lost, Time::ZERO), "it may have been applied");
+        assert!(failover.ended(n1, &get, &Outcome::Fail(LOST.to_owned()), Time::ZERO));
+        assert_eq!((failover.route(n1, 2), failover.route(n1, 1)), (Some(n2), None));
+        let later = Time::ZERO.after(RECONNECT);
+        let reconnects = [Time::ZERO, later, later].map(|at| failover.reconnects(at).len());
+        assert_eq!(reconnects, [0, 1, 0]);
+        let status = Outcome::Ok(Reply { header: Header::default(), body: Body::Compact });
+        failover.reconnected(n1, &status, later);
+        assert_eq!(failover.route(n1, 2), Some(n1));
+    }
+}

@@ -1,0 +1,311 @@
+//! Measures latency, errors, throughput and outages as clients saw them, for budgets and for
+//! benchmarks. Only the history is read, so the measures mean the same in every world.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use detsim_judge::model::Refusal;
+use detsim_language::budget::RequestClass;
+use detsim_measure::{Interval, Measurement, NEVER, Requests};
+use detsim_record::{Awaited, Call, History, OpId, Operation, Outcome, Time, event_latencies};
+
+use super::script::converge::probe_read;
+
+/// The number of intervals in a timeline, and in a ramp.
+const TIMELINE_STEPS: u32 = 80;
+const RAMP_STEPS: u32 = 25;
+
+/// One request, with all the attempts that its client made.
+#[derive(Clone, Copy, Debug)]
+pub struct Sample<'a> {
+    /// Its last attempt. For a request that was not sent, its client's previous one.
+    pub operation: &'a Operation,
+    /// When it was due.
+    pub due: Time,
+    /// Nanoseconds since then. `NEVER` if it ended without being served.
+    pub latency: u64,
+    /// How it ended, if it has.
+    outcome: Option<&'a Outcome>,
+}
+
+/// A time in which clients asked for a quorum's answer and got none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Outage {
+    /// Its length.
+    pub lasts: Duration,
+    /// When it began.
+    pub from: Time,
+    /// The first request that it held up.
+    pub first: OpId,
+}
+
+/// The period that is measured at `now`. Requests that wait together for the cluster's first answer
+/// measure its bootstrap, and are left out. So is what the runner asks at the end of a run.
+pub fn period(history: &History, now: Time) -> Range<Time> {
+    let answered = history.operations.iter().filter(|it| has_succeeded(it));
+    let first =
+        answered.filter(|it| is_of(RequestClass::All, &it.call)).map(|it| it.completed).min();
+    let is_awaited = |first: &Time| history.operations.get(1).is_some_and(|it| it.invoked < *first);
+    let start = first.filter(is_awaited).max(history.load.begins).unwrap_or(Time::ZERO);
+    let expiry = history.waits.iter().find(|it| it.what == Awaited::Expiry).map(|it| it.from);
+    start..history.load.ends.or(expiry).unwrap_or(now).min(now).max(start)
+}
+
+/// Whether a member has executed a request. It may have refused one that does not fit its state.
+fn is_served(outcome: &Outcome) -> bool {
+    match outcome {
+        Outcome::Ok(_) => true,
+        Outcome::Fail(text) => Refusal::from_text(text).is_some(),
+        Outcome::Unknown(_) => false,
+    }
+}
+
+/// The requests of a history that goes up to `now`.
+pub fn samples(history: &History, now: Time) -> Vec<Sample<'_>> {
+    let (load, probe) = (&history.load, probe_read());
+    let sample = |operation: &'_ Operation, due: Time, outcome: Option<&Outcome>| match outcome {
+        Some(outcome) if !is_served(outcome) => NEVER,
+        Some(_) => operation.completed.since(due).as_nanos() as u64,
+        None => now.since(due).as_nanos() as u64,
+    };
+    let sent = history.operations.iter().filter(|it| !load.retried.contains(&it.id));
+    let sent = sent.map(|it| (it, load.due(it), it.outcome.as_ref()));
+    let unsent =
+        load.unsent.iter().map(|(due, like)| (&history.operations[like.0 as usize], *due, None));
+    let all =
+        sent.chain(unsent).filter(|it| is_of(RequestClass::All, &it.0.call) && it.0.call != probe);
+    all.map(|(operation, due, outcome)| Sample {
+        operation,
+        due,
+        latency: sample(operation, due, outcome),
+        outcome,
+    })
+    .collect()
+}
+
+impl Sample<'_> {
+    /// Whether it is of a class, and was due in a period.
+    pub fn is_in(&self, class: RequestClass, period: &Range<Time>) -> bool {
+        (period.start..=period.end).contains(&self.due) && is_of(class, &self.operation.call)
+    }
+}
+
+/// Measures a class of requests in a period.
+pub fn requests(
+    history: &History,
+    samples: &[Sample<'_>],
+    class: RequestClass,
+    period: &Range<Time>,
+) -> Requests {
+    let lasts = if history.load.is_paced { period.end.since(period.start) } else { Duration::ZERO };
+    let mut requests = Requests { lasts, ..Requests::default() };
+    if class == RequestClass::Watch {
+        requests.latencies = event_latencies(history, period.clone()).into_iter().collect();
+        (requests.ended, requests.served) = (requests.count(), requests.count());
+    }
+    for sample in samples.iter().filter(|it| is_of(class, &it.operation.call)) {
+        let is_served = sample.outcome.is_some() && sample.latency != NEVER;
+        requests.served += u64::from(is_served && period.contains(&sample.operation.completed));
+        if sample.is_in(class, period) {
+            requests.latencies.record(sample.latency);
+            requests.ended += u64::from(sample.outcome.is_some());
+            requests.failed +=
+                u64::from(sample.outcome.is_some_and(|it| !matches!(it, Outcome::Ok(_))));
+        }
+    }
+    requests
+}
+
+/// All figures of a run that has ended.
+pub fn measurement(history: &History) -> Measurement {
+    let (period, samples) = (period(history, history.ended), samples(history, history.ended));
+    let of = |class, period: &Range<Time>| requests(history, &samples, class, period);
+    let steps = |(from, to): (Time, Time), count: u32| {
+        let step = to.since(from) / count;
+        let interval = |number: u32| {
+            let begins = from.after(step * number);
+            Interval::of(
+                begins.after(step / 2).0,
+                &of(RequestClass::All, &(begins..begins.after(step))),
+            )
+        };
+        (0..count).filter_map(interval).collect()
+    };
+    let whole = |(name, class)| {
+        let requests = of(class, &period);
+        // Those that were due before the period can make it serve more than it was offered.
+        (name, Requests { served: requests.served.min(requests.count()), ..requests })
+    };
+    let outage = longest_outage(history, &(period.start..history.ended));
+    let ends = |it: &Operation, outage: Outage| {
+        has_succeeded(it)
+            && it.completed >= outage.from.after(outage.lasts)
+            && is_of(RequestClass::Write, &it.call)
+    };
+    let has_writes = samples.iter().any(|it| it.is_in(RequestClass::Write, &period));
+    Measurement {
+        requests: RequestClass::WORDS
+            .map(whole)
+            .into_iter()
+            .filter(|it| it.1.count() > 0)
+            .collect(),
+        outage: outage.map(|it| (it.from.0, it.from.after(it.lasts).0)),
+        is_outage_open: has_writes
+            && outage.is_some_and(|it| !history.operations.iter().any(|write| ends(write, it))),
+        begins: period.start.0,
+        timeline: steps((period.start, period.end), TIMELINE_STEPS),
+        ramp: history.load.ramp.map_or_else(Vec::new, |ramp| steps(ramp, RAMP_STEPS)),
+    }
+}
+
+/// The longest outage that reaches into a period, which ends with the history. It counts from its
+/// true beginning, or a short period could never show a long outage. `None` if no request needed a
+/// quorum. Writes are also judged alone, because a cluster may serve reads and refuse writes.
+pub fn longest_outage(history: &History, measured: &Range<Time>) -> Option<Outage> {
+    use RequestClass::{Get, Txn, Write};
+    let period = &(period(history, measured.end).start.min(measured.start)..measured.end);
+    let of = |classes: &[RequestClass]| {
+        let is_requested = |it: &&Operation| classes.iter().any(|class| is_of(*class, &it.call));
+        let within = history.operations.iter().filter(|it| period.start < it.completed);
+        longest_wait(
+            &within.filter(is_requested).collect::<Vec<&Operation>>(),
+            period,
+            measured.start,
+        )
+    };
+    of(&[Write]).max(of(&[Write, Get, Txn]))
+}
+
+/// The longest time from a request, or from a success while it waited, to the next success, among
+/// those that end after `after`.
+fn longest_wait(requested: &[&Operation], period: &Range<Time>, after: Time) -> Option<Outage> {
+    let mut ends: Vec<Time> =
+        requested.iter().filter(|it| has_succeeded(it)).map(|it| it.completed).collect();
+    ends.push(requested.iter().map(|it| it.completed.min(period.end)).max()?);
+    ends.sort_unstable();
+    // Requests are in the order of invocation, so the first that has not ended only moves on.
+    let mut waiting = requested.iter().peekable();
+    let (mut since, mut longest) = (period.start, None);
+    for end in ends {
+        while waiting.next_if(|it| it.completed <= since).is_some() {}
+        let Some(first) = waiting.peek() else { break };
+        let from = first.invoked.max(since);
+        let outage = Outage { lasts: end.since(from), from, first: first.id };
+        longest = longest.max((after < end).then_some(outage));
+        since = end;
+    }
+    longest
+}
+
+fn has_succeeded(operation: &Operation) -> bool {
+    matches!(operation.outcome, Some(Outcome::Ok(_)))
+}
+
+fn is_of(class: RequestClass, call: &Call) -> bool {
+    let own = match call {
+        Call::Put(_) => RequestClass::Put,
+        Call::Range(range) if range.serializable => RequestClass::SerializableGet,
+        Call::Range(_) => RequestClass::Get,
+        Call::DeleteRange(_) => RequestClass::Delete,
+        Call::Txn(_) => RequestClass::Txn,
+        Call::LeaseGrant { .. } => RequestClass::LeaseGrant,
+        Call::LeaseKeepAlive { .. } => RequestClass::LeaseKeepAlive,
+        _ => return false,
+    };
+    let may_write = matches!(own, RequestClass::Put | RequestClass::Delete | RequestClass::Txn);
+    match class {
+        RequestClass::All => true,
+        RequestClass::Write => may_write && !call.is_read(),
+        class => class == own,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::{Body, ClientId, Header, MemberIndex, Put, Reply};
+
+    use super::*;
+
+    const fn ms(at: u64) -> Time {
+        Time(at * 1_000_000)
+    }
+
+    /// Puts as (invoked, completed, outcome), in milliseconds: `+` ok, `-` refused, `?` unknown.
+    fn history(puts: &[(u64, u64, char)]) -> History {
+        let operation = |(id, (invoked, completed, outcome)): (u32, &(u64, u64, char))| Operation {
+            id: OpId(id),
+            client: ClientId(id),
+            member: MemberIndex(0),
+            invoked: ms(*invoked),
+            call: Call::Put(Put::default()),
+            completed: if *outcome == ' ' { Time::NEVER } else { ms(*completed) },
+            outcome: match outcome {
+                '+' => Some(Outcome::Ok(Reply { header: Header::default(), body: Body::Compact })),
+                '-' => Some(Outcome::Fail(String::new())),
+                '?' => Some(Outcome::Unknown(String::new())),
+                _ => None,
+            },
+            login: None,
+            sequence: Default::default(),
+        };
+        History { operations: (0..).zip(puts).map(operation).collect(), ..History::default() }
+    }
+
+    #[test]
+    fn an_outage_lasts_from_the_first_request_held_up_to_the_next_success() {
+        let outage = |puts: &[(u64, u64, char)]| {
+            let outage = longest_outage(&history(puts), &(ms(0)..ms(9_000)));
+            outage.map(|it| (it.from.0 / 1_000_000, it.lasts.as_millis()))
+        };
+        assert_eq!(outage(&[]), None);
+        assert_eq!(outage(&[(0, 5, '+'), (8_000, 8_003, '+')]), Some((0, 5)), "idle is no outage");
+        let retried = [(0, 5, '+'), (100, 600, '?'), (700, 701, '-'), (1_500, 1_600, '+')];
+        assert_eq!(outage(&retried), Some((100, 1_500)));
+        let others_succeed = [(0, 5_000, '?'), (10, 2_000, '+'), (2_001, 4_500, '+')];
+        assert_eq!(outage(&others_succeed), Some((2_000, 2_500)));
+        assert_eq!(outage(&[(0, 5, '+'), (100, 0, ' ')]), Some((100, 8_900)), "it goes on");
+        assert_eq!(outage(&[(0, 5, '+'), (100, 600, '?')]), Some((100, 500)), "clients left");
+    }
+
+    /// The writes of the first two seconds.
+    fn writes(mut history: History) -> Requests {
+        history.load.is_paced = true;
+        requests(&history, &samples(&history, ms(2_000)), RequestClass::Write, &(ms(0)..ms(2_000)))
+    }
+
+    fn millis(requests: &Requests, percentile: u32) -> Option<u64> {
+        requests.latencies.at(percentile).filter(|it| *it != NEVER).map(|it| it / 1_000_000)
+    }
+
+    #[test]
+    fn a_request_that_is_not_served_is_slower_than_all_others() {
+        let puts = [(0, 3, '+'), (10, 11, '+'), (20, 22, '+'), (30, 31, '?'), (40, 41, '-')];
+        let writes = writes(history(&puts));
+        assert_eq!(
+            [1, 4_000, 6_000, 6_001].map(|it| millis(&writes, it)),
+            [Some(1), Some(2), Some(3), None]
+        );
+        assert_eq!((writes.errors(), writes.achieved()), (Some(4_000), Some(1.5)));
+    }
+
+    #[test]
+    fn latency_counts_from_when_a_request_was_due() {
+        let mut history = history(&[(100, 101, '-'), (101, 110, '+'), (1_000, 0, ' ')]);
+        history.load.retried.insert(OpId(0));
+        history.load.late.insert(OpId(1), ms(70));
+        history.load.unsent.push((ms(1_500), OpId(2)));
+        let writes = writes(history);
+        assert_eq!([1, 5_000, 10_000].map(|it| millis(&writes, it)), [40, 500, 1_000].map(Some));
+        assert_eq!((writes.count(), writes.errors()), (3, Some(0)));
+    }
+
+    #[test]
+    fn neither_the_wait_for_the_first_answer_nor_a_warm_up_is_measured() {
+        let begins = |history: &History| period(history, ms(2_000)).start;
+        let mut waited = history(&[(0, 905, '+'), (5, 900, '+'), (910, 912, '+')]);
+        assert_eq!(begins(&waited), ms(900));
+        assert_eq!(begins(&history(&[(900, 903, '+'), (903, 905, '+')])), Time::ZERO);
+        waited.load.begins = Some(ms(1_200));
+        assert_eq!(begins(&waited), ms(1_200));
+    }
+}

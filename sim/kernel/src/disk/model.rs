@@ -1,0 +1,168 @@
+//! Describes a disk that works as it should: how long its syncs take, and what limits it.
+//!
+//! Such a disk is like a cloud volume below Linux's page cache. Reads and writes reach only the
+//! cache. A sync pays for the pages that were written, and syncs of different files overlap.
+
+use super::timing::OperationTime;
+use crate::seed::{Draw, Stream};
+
+/// The size of a page of the cache.
+const PAGE_BYTES: u64 = 4_096;
+/// Adjacent pages are written in requests of up to this size, as on Amazon's EBS.
+const REQUEST_BYTES_MAX: u64 = 256 << 10;
+/// A limit may be exceeded by what it would have allowed in this much idle time. Linux's
+/// `blk-throttle` has slices of this length.
+const BURST_NS: u64 = 100_000_000;
+
+/// The whole of a distribution, in the unit of `SyncTime::Percentiles`.
+pub const WHOLE: u32 = 1_000_000;
+
+/// How long a sync takes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SyncTime {
+    /// Uniform, with an optional tail.
+    Between(OperationTime),
+    /// A measured distribution, linear between its points. Each is a share in millionths, and the
+    /// nanoseconds within which that share of syncs ends. Both ascend, and there is at least one.
+    Percentiles(Vec<(u32, u64)>),
+}
+
+impl SyncTime {
+    /// Draws the nanoseconds of one sync.
+    pub fn draw(&self, rng: &mut Stream) -> u64 {
+        let points = match self {
+            SyncTime::Between(time) => return time.draw(0, rng),
+            SyncTime::Percentiles(points) => points,
+        };
+        let share = rng.below(WHOLE.into()) as u32;
+        let after = points.partition_point(|(at, _)| *at <= share);
+        match (after.checked_sub(1).map(|at| points[at]), points.get(after)) {
+            (Some((from, low)), Some(&(to, high))) => {
+                let part = u128::from(high - low) * u128::from(share - from);
+                low + (part / u128::from(to - from)) as u64
+            }
+            (Some((_, only)), None) | (None, Some(&(_, only))) => only,
+            (None, None) => unreachable!("a distribution has a point"),
+        }
+    }
+
+    /// The nanoseconds within which all but the slowest hundredth of syncs end, roughly.
+    pub fn slow_ns(&self) -> u64 {
+        match self {
+            SyncTime::Between(time) if time.tail_per_10k > 100 => 4 * time.max_ns,
+            SyncTime::Between(time) => time.max_ns,
+            SyncTime::Percentiles(points) => {
+                let slow = points.iter().find(|(share, _)| *share >= WHOLE / 100 * 99);
+                slow.or(points.last()).map_or(0, |(_, time)| *time)
+            }
+        }
+    }
+}
+
+/// A disk without faults. What is `None` is as on a good solid-state disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DiskModel {
+    /// How long a sync takes if no limit holds it up.
+    pub sync: Option<SyncTime>,
+    /// The most bytes that it writes in a second; more than 0.
+    pub bandwidth: Option<u64>,
+    /// The most write requests that it serves in a second; more than 0.
+    pub iops: Option<u64>,
+}
+
+impl DiskModel {
+    /// This model, with what it leaves open taken from an earlier one.
+    #[must_use]
+    pub fn over(&self, earlier: &DiskModel) -> DiskModel {
+        DiskModel {
+            sync: self.sync.clone().or_else(|| earlier.sync.clone()),
+            bandwidth: self.bandwidth.or(earlier.bandwidth),
+            iops: self.iops.or(earlier.iops),
+        }
+    }
+}
+
+/// What a sync sends to the device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Writeback {
+    requests: u64,
+    bytes: u64,
+}
+
+impl Writeback {
+    /// That of a directory, or of a file without changes.
+    pub(super) const LEAST: Writeback = Writeback { requests: 1, bytes: PAGE_BYTES };
+
+    /// That of writes, each an offset and a length.
+    pub(super) fn of(writes: impl Iterator<Item = (u64, u64)>) -> Writeback {
+        let pages = writes.map(|(at, len)| (at / PAGE_BYTES, (at + len).div_ceil(PAGE_BYTES)));
+        let mut pages: Vec<(u64, u64)> = pages.collect();
+        pages.sort_unstable();
+        pages.dedup_by(|next, run| {
+            let is_adjacent = next.0 <= run.1;
+            run.1 = if is_adjacent { run.1.max(next.1) } else { run.1 };
+            is_adjacent
+        });
+        let runs = || pages.iter().map(|(first, end)| (end - first) * PAGE_BYTES);
+        match runs().map(|bytes| bytes.div_ceil(REQUEST_BYTES_MAX)).sum() {
+            0 => Writeback::LEAST,
+            requests => Writeback { requests, bytes: runs().sum() },
+        }
+    }
+}
+
+/// A token bucket that all of a disk's syncs share.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Throttle {
+    /// When the device has earned what it has spent so far.
+    paid_at: u64,
+}
+
+impl Throttle {
+    /// When a writeback that is ready at `now` has passed these limits.
+    pub(super) fn admit(&mut self, now: u64, sent: Writeback, limits: &DiskModel) -> u64 {
+        let takes = |amount: u64, per_second: Option<u64>| {
+            per_second.map_or(0, |it| (u128::from(amount) * 1_000_000_000 / u128::from(it)) as u64)
+        };
+        let cost = takes(sent.requests, limits.iops).max(takes(sent.bytes, limits.bandwidth));
+        self.paid_at = self.paid_at.max(now.saturating_sub(BURST_NS)) + cost;
+        self.paid_at.max(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::seed::Streams;
+
+    #[test]
+    fn adjacent_pages_make_one_request() {
+        let of = |writes: &[(u64, u64)]| Writeback::of(writes.iter().copied());
+        assert_eq!(of(&[]), Writeback::LEAST);
+        assert_eq!(
+            of(&[(4_090, 10), (0, 1), (8_192, 1)]),
+            Writeback { requests: 1, bytes: 12_288 }
+        );
+        assert_eq!(of(&[(0, 1), (8_192, 1)]), Writeback { requests: 2, bytes: 8_192 });
+        assert_eq!(of(&[(0, 1 << 20)]), Writeback { requests: 4, bytes: 1 << 20 });
+    }
+
+    #[test]
+    fn a_throttle_allows_a_short_burst_and_then_its_rate() {
+        let (mut throttle, now) = (Throttle::default(), 5_000_000_000);
+        let limits = DiskModel { iops: Some(100), ..DiskModel::default() };
+        let waits = (0..110).map(|_| throttle.admit(now, Writeback::LEAST, &limits) - now);
+        let waits: Vec<u64> = waits.collect();
+        assert_eq!([waits[9], waits[10], waits[109]], [0, 10_000_000, 1_000_000_000]);
+    }
+
+    #[test]
+    fn drawn_times_have_the_given_percentiles() {
+        let time = SyncTime::Percentiles(vec![(0, 1_000), (500_000, 2_000), (990_000, 50_000)]);
+        let mut rng = Streams::new(1).stream("disk");
+        let mut drawn: Vec<u64> = (0..20_000).map(|_| time.draw(&mut rng)).collect();
+        drawn.sort_unstable();
+        assert!((1_450..1_550).contains(&drawn[5_000]), "{}", drawn[5_000]);
+        assert!(drawn[0] >= 1_000 && drawn[19_900] == 50_000);
+    }
+}

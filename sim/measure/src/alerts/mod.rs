@@ -1,0 +1,232 @@
+//! Says which of the alerts in etcd's monitoring mixin a run would have raised.
+//!
+//! The names, thresholds and waiting times are those of `contrib/mixin` in etcd's repository. Its
+//! alert on the database's growth is left out, because it needs four hours of history.
+
+mod series;
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde_json::json;
+
+pub use self::series::{STEP_SECONDS, Series};
+
+/// An alert that fires.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Fired {
+    /// Its name in the mixin.
+    pub name: &'static str,
+    /// When it first fires, in seconds since the run began.
+    pub at_seconds: u64,
+}
+
+struct Alert {
+    name: &'static str,
+    /// How long its condition must hold before it fires.
+    minutes: usize,
+    /// Its condition in PromQL, for the members of one cluster.
+    query: &'static str,
+    /// The same condition, at a step of the series.
+    holds: fn(&Series, usize) -> bool,
+}
+
+/// The status codes that count as failures of the server.
+const FAILURES: [&str; 7] = [
+    "DataLoss",
+    "DeadlineExceeded",
+    "FailedPrecondition",
+    "Internal",
+    "ResourceExhausted",
+    "Unavailable",
+    "Unknown",
+];
+
+const SIZE: &str = "etcd_mvcc_db_total_size_in_bytes";
+
+const ALERTS: [Alert; 13] = [
+    Alert {
+        name: "etcdMembersDown",
+        minutes: 20,
+        query: "min(up) == 0 or max(sum by (To) (rate(etcd_network_peer_sent_failures_total[2m]))) > 0.01",
+        holds: |it, at| {
+            let failures = it.increases("etcd_network_peer_sent_failures_total", at, 2);
+            it.values("up", at).any(|up| up == 0.0) || failures.map(|it| it.1).sum::<f64>() > 1.2
+        },
+    },
+    Alert {
+        name: "etcdInsufficientMembers",
+        minutes: 3,
+        query: "2 * sum(up) <= count(up)",
+        holds: |it, at| {
+            2.0 * it.values("up", at).sum::<f64>() <= it.values("up", at).count() as f64
+        },
+    },
+    Alert {
+        name: "etcdNoLeader",
+        minutes: 1,
+        query: "min(etcd_server_has_leader) == 0",
+        holds: |it, at| it.values("etcd_server_has_leader", at).any(|it| it == 0.0),
+    },
+    Alert {
+        name: "etcdHighNumberOfLeaderChanges",
+        minutes: 5,
+        query: "max(etcd_server_leader_changes_seen_total - \
+                min_over_time(etcd_server_leader_changes_seen_total[15m])) >= 4",
+        holds: |it, at| {
+            it.increases("etcd_server_leader_changes_seen_total", at, 15).any(|it| it.1 >= 4.0)
+        },
+    },
+    Alert {
+        name: "etcdHighNumberOfFailedGRPCRequests",
+        minutes: 5,
+        query: "max(failed_calls) > 0.05",
+        holds: |it, at| failed_calls(it, at) > 0.05,
+    },
+    Alert {
+        name: "etcdHighNumberOfFailedGRPCRequests",
+        minutes: 10,
+        query: "max(failed_calls) > 0.01",
+        holds: |it, at| failed_calls(it, at) > 0.01,
+    },
+    Alert {
+        name: "etcdGRPCRequestsSlow",
+        minutes: 10,
+        query: "max(histogram_quantile(0.99, rate(grpc_server_handling_seconds_bucket\
+                {grpc_type='unary', grpc_method!='Defragment'}[5m])) > 0.15)",
+        holds: |it, at| it.slowest_p99("grpc_server_handling_seconds_bucket", at) > 0.15,
+    },
+    Alert {
+        name: "etcdMemberCommunicationSlow",
+        minutes: 10,
+        query: "max(histogram_quantile(0.99, \
+                rate(etcd_network_peer_round_trip_time_seconds_bucket[5m])) > 0.15)",
+        holds: |it, at| it.slowest_p99(series::ROUND_TRIPS, at) > 0.15,
+    },
+    Alert {
+        name: "etcdHighNumberOfFailedProposals",
+        minutes: 15,
+        query: "max(rate(etcd_server_proposals_failed_total[15m])) > 5",
+        holds: |it, at| {
+            it.increases("etcd_server_proposals_failed_total", at, 15).any(|it| it.1 > 5.0 * 900.0)
+        },
+    },
+    Alert {
+        name: "etcdHighFsyncDurations",
+        minutes: 10,
+        query: "max(histogram_quantile(0.99, \
+                rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.5)",
+        holds: |it, at| it.slowest_p99("etcd_disk_wal_fsync_duration_seconds_bucket", at) > 0.5,
+    },
+    Alert {
+        name: "etcdHighCommitDurations",
+        minutes: 10,
+        query: "max(histogram_quantile(0.99, \
+                rate(etcd_disk_backend_commit_duration_seconds_bucket[5m])) > 0.25)",
+        holds: |it, at| {
+            it.slowest_p99("etcd_disk_backend_commit_duration_seconds_bucket", at) > 0.25
+        },
+    },
+    Alert {
+        name: "etcdDatabaseQuotaLowSpace",
+        minutes: 10,
+        query: "max(etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes) > 0.95",
+        holds: |it, at| {
+            let quotas = it.values("etcd_server_quota_backend_bytes", at);
+            it.values(SIZE, at).zip(quotas).any(|(size, quota)| size > 0.95 * quota)
+        },
+    },
+    Alert {
+        name: "etcdDatabaseHighFragmentationRatio",
+        minutes: 10,
+        query: "max((etcd_mvcc_db_total_size_in_use_in_bytes > 104857600) / \
+                etcd_mvcc_db_total_size_in_bytes < 0.5)",
+        holds: |it, at| {
+            let used = it.values("etcd_mvcc_db_total_size_in_use_in_bytes", at);
+            it.values(SIZE, at)
+                .zip(used)
+                .any(|(size, used)| used > 104_857_600.0 && used < size / 2.0)
+        },
+    },
+];
+
+/// The largest share of failures among the calls of one method at one member.
+fn failed_calls(series: &Series, at: usize) -> f64 {
+    let mut calls: BTreeMap<(usize, &str), (f64, f64)> = BTreeMap::new();
+    for (name, increase) in series.increases("grpc_server_handled_total", at, 5) {
+        let (failed, all) = calls.entry((name.member, name.label("grpc_method"))).or_default();
+        *failed += if FAILURES.contains(&name.label("grpc_code")) { increase } else { 0.0 };
+        *all += increase;
+    }
+    calls.values().map(|(failed, all)| failed / all).fold(0.0, f64::max)
+}
+
+/// Each alert once, at its earliest time, and in the order of those times.
+fn earliest(mut fired: Vec<Fired>) -> Vec<Fired> {
+    fired.sort_by_key(|it| (it.name, it.at_seconds));
+    fired.dedup_by_key(|it| it.name);
+    fired.sort_by_key(|it| it.at_seconds);
+    fired
+}
+
+/// The alerts that fire.
+pub fn evaluate(series: &Series) -> Vec<Fired> {
+    let first_firing = |alert: &Alert| {
+        let (needed, mut held) = (alert.minutes * 60 / STEP_SECONDS, 0);
+        let step = (0..series.steps()).position(|at| {
+            held = if (alert.holds)(series, at) { held + 1 } else { 0 };
+            held > needed
+        })?;
+        Some(Fired {
+            name: alert.name,
+            at_seconds: series.begins_seconds + (step * STEP_SECONDS) as u64,
+        })
+    };
+    earliest(ALERTS.iter().filter_map(first_firing).collect())
+}
+
+/// The name under which `promtool` must find [`promtool_rules`], beside [`promtool_test`].
+pub const RULES_FILE: &str = "rules.yml";
+
+/// The alerts as a rule file of Prometheus. JSON is a subset of its YAML.
+pub fn promtool_rules() -> String {
+    let calls = |codes: &str| {
+        format!(
+            "sum by (instance, grpc_method) (rate(grpc_server_handled_total{{grpc_code=~'{codes}'}}[5m]))"
+        )
+    };
+    let failed = format!("{} / ({} > 0)", calls(&FAILURES.join("|")), calls(".*"));
+    let rule = |it: &Alert| {
+        let waits = format!("{}m", it.minutes);
+        json!({"alert": it.name, "expr": it.query, "for": waits, "labels": {"waits": waits}})
+    };
+    let rules = [json!({"record": "failed_calls", "expr": failed})]
+        .into_iter()
+        .chain(ALERTS.iter().map(rule));
+    json!({"groups": [{"name": "etcd", "rules": Vec::from_iter(rules)}]}).to_string()
+}
+
+/// A file for `promtool test rules`. It expects that no alert fires, so promtool lists those that do.
+pub fn promtool_test(series: &Series) -> String {
+    let (step, all) = (format!("{STEP_SECONDS}s"), format!("{}s", series.steps() * STEP_SECONDS));
+    let query = format!("min_over_time(timestamp(ALERTS{{alertstate='firing'}})[{all}:{step}])");
+    let input =
+        series.for_promtool().map(|(series, values)| json!({"series": series, "values": values}));
+    let check = json!({"expr": query, "eval_time": all, "exp_samples": []});
+    let test = json!({"interval": step, "input_series": Vec::from_iter(input), "promql_expr_test": [check]});
+    json!({"rule_files": [RULES_FILE], "evaluation_interval": step, "tests": [test]}).to_string()
+}
+
+/// The alerts in what `promtool test rules` has printed; `None` if it has not evaluated the test.
+pub fn read_promtool(series: &Series, printed: &str) -> Option<Vec<Fired>> {
+    let Some((_, got)) = printed.split_once("got:") else {
+        return printed.contains("SUCCESS").then(Vec::new);
+    };
+    let fired = got.split("alertname=\"").skip(1).map(|sample| {
+        let name = ALERTS.iter().find(|it| sample.split('"').next() == Some(it.name))?.name;
+        let seconds =
+            sample.split_once('}')?.1.split([',', '\n']).next()?.trim().parse::<f64>().ok()?;
+        Some(Fired { name, at_seconds: series.begins_seconds + seconds as u64 })
+    });
+    fired.collect::<Option<Vec<Fired>>>().map(earliest)
+}

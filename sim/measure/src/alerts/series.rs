@@ -1,0 +1,194 @@
+//! Turns the scrapes of a run into the time series that Prometheus would have stored.
+//!
+//! An alert waits for minutes, and a run lasts for seconds. So the series go on for half an hour as
+//! the run has ended: members stay up or down, gauges keep their values, and each counter grows as
+//! it did in a typical second of the run's second half.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::{Body, Call, History, Metrics, split_series};
+
+/// The time between two samples.
+pub const STEP_SECONDS: usize = 15;
+/// For how long the series go on after the run.
+const LATER_SECONDS: usize = 35 * 60;
+const SECOND: u64 = 1_000_000_000;
+
+/// A member probes each peer only twice a minute, so no typical second shows this histogram.
+pub(super) const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds_bucket";
+
+/// The counters and gauges that alerts read.
+const READ: [&str; 8] = [
+    "etcd_mvcc_db_total_size_in_bytes",
+    "etcd_mvcc_db_total_size_in_use_in_bytes",
+    "etcd_network_peer_sent_failures_total",
+    "etcd_server_has_leader",
+    "etcd_server_leader_changes_seen_total",
+    "etcd_server_proposals_failed_total",
+    "etcd_server_quota_backend_bytes",
+    "grpc_server_handled_total",
+];
+
+/// Names one series.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Name {
+    pub member: usize,
+    /// As `Metrics` has it: `grpc_server_handled_total{grpc_code=OK}`.
+    text: String,
+}
+
+impl Name {
+    /// The value of a label; empty if it has none.
+    pub fn label(&self, label: &str) -> &str {
+        let mut labels = split_series(&self.text).1.filter_map(|it| it.split_once('='));
+        labels.find(|it| it.0 == label).map_or("", |it| it.1)
+    }
+}
+
+/// The series of all members. A sample is `None` while its member cannot be scraped.
+#[derive(Clone, Debug, Default)]
+pub struct Series {
+    /// When the first sample is, in seconds since the run began.
+    pub(super) begins_seconds: u64,
+    all: Vec<(Name, Vec<Option<f64>>)>,
+}
+
+/// When a scrape began, in nanoseconds, and its page if it succeeded.
+type Scrape<'a> = (u64, Option<&'a Metrics>);
+
+fn value(page: &Metrics, series: &str) -> f64 {
+    // `Metrics` leaves out the series of gRPC that are zero.
+    let tables = [&page.counters, &page.gauges, &page.buckets];
+    tables.iter().find_map(|it| it.get(series)).map_or(0.0, |it| *it as f64)
+}
+
+/// By how much a series goes on growing in each second after its last scrape.
+fn growth(scrapes: &[Scrape<'_>], last: &Metrics, series: &str) -> f64 {
+    if last.gauges.contains_key(series) {
+        return 0.0;
+    } else if series.starts_with(ROUND_TRIPS) {
+        return value(last, series);
+    }
+    let rates = scrapes[scrapes.len() / 2..].windows(2).filter_map(|pair| {
+        let grown = value(pair[1].1?, series) - value(pair[0].1?, series);
+        Some(grown.max(0.0) * SECOND as f64 / (pair[1].0 - pair[0].0).max(1) as f64)
+    });
+    let mut rates: Vec<f64> = rates.collect();
+    rates.sort_unstable_by(f64::total_cmp);
+    rates.get(rates.len().saturating_sub(1) / 2).copied().unwrap_or(0.0)
+}
+
+impl Series {
+    /// From the scrapes of `/metrics` in a history; `None` if none has succeeded.
+    pub fn of(history: &History) -> Option<Series> {
+        let mut members: BTreeMap<usize, Vec<Scrape<'_>>> = BTreeMap::new();
+        for operation in &history.operations {
+            if matches!(&operation.call, Call::Http { path } if path == "/metrics") {
+                let body = operation.reply().map(|reply| &reply.body);
+                let page = if let Some(Body::Metrics(page)) = body { Some(&**page) } else { None };
+                members.entry(operation.member.0).or_default().push((operation.invoked.0, page));
+            }
+        }
+        let scrapes = || members.values().flatten();
+        let begins = scrapes().filter(|it| it.1.is_some()).map(|it| it.0).min()?;
+        let lasts = ((scrapes().map(|it| it.0).max()? - begins) / SECOND) as usize + LATER_SECONDS;
+        let times = || (0..=lasts).step_by(STEP_SECONDS).map(|it| begins + it as u64 * SECOND);
+        let mut all = Vec::new();
+        for (member, scrapes) in &members {
+            let latest =
+                |at: u64| scrapes[scrapes.partition_point(|it| it.0 <= at).saturating_sub(1)];
+            let name = |text: &str| Name { member: *member, text: text.to_owned() };
+            all.push((
+                name("up"),
+                times().map(|at| Some(latest(at).1.iter().count() as f64)).collect(),
+            ));
+            let pages = || scrapes.iter().filter_map(|it| it.1);
+            let plain = pages().flat_map(|it| it.counters.keys().chain(it.gauges.keys()));
+            let plain = plain.filter(|it| READ.contains(&split_series(it).0));
+            let (ends, last) = latest(u64::MAX);
+            for series in BTreeSet::from_iter(plain.chain(pages().flat_map(|it| it.buckets.keys())))
+            {
+                let grows = last.map_or(0.0, |last| growth(scrapes, last, series));
+                let sample = |at: u64| {
+                    let later = at.saturating_sub(ends) as f64 / SECOND as f64;
+                    Some(value(latest(at).1?, series) + grows * later)
+                };
+                all.push((name(series), times().map(sample).collect()));
+            }
+        }
+        Some(Series { begins_seconds: begins / SECOND, all })
+    }
+
+    /// The number of samples in each series.
+    pub(super) fn steps(&self) -> usize {
+        self.all[0].1.len()
+    }
+
+    fn named(&self, metric: &str) -> impl Iterator<Item = &(Name, Vec<Option<f64>>)> {
+        self.all.iter().filter(move |(name, _)| split_series(&name.text).0 == metric)
+    }
+
+    /// A metric's values at a step, in the order of the members that are up.
+    pub(super) fn values(&self, metric: &str, at: usize) -> impl Iterator<Item = f64> {
+        self.named(metric).filter_map(move |(_, samples)| samples[at])
+    }
+
+    /// By how much each series of a counter has grown in the minutes before a step.
+    pub(super) fn increases(
+        &self,
+        metric: &str,
+        at: usize,
+        minutes: usize,
+    ) -> impl Iterator<Item = (&Name, f64)> {
+        self.named(metric).map(move |(name, samples)| {
+            let window =
+                samples[at.saturating_sub(minutes * 60 / STEP_SECONDS)..=at].iter().flatten();
+            // A counter that falls has begun again at zero.
+            let grown = |(before, after): (&f64, &f64)| {
+                if after < before { *after } else { after - before }
+            };
+            (name, window.clone().zip(window.skip(1)).map(grown).sum())
+        })
+    }
+
+    /// The highest 99th percentile of the last five minutes among a metric's histograms, in seconds.
+    /// It is interpolated within its bucket, as by PromQL's `histogram_quantile`.
+    pub(super) fn slowest_p99(&self, metric: &str, at: usize) -> f64 {
+        let mut histograms: BTreeMap<(usize, &str), Vec<(f64, f64)>> = BTreeMap::new();
+        for (name, count) in self.increases(metric, at, 5) {
+            let is_excepted = name.label("grpc_type").ends_with("stream")
+                || name.label("grpc_method") == "Defragment";
+            if let (Ok(bound), Some((labels, _)), false) =
+                (name.label("le").parse(), name.text.split_once("le="), is_excepted)
+            {
+                histograms.entry((name.member, labels)).or_default().push((bound, count));
+            }
+        }
+        let p99 = |mut buckets: Vec<(f64, f64)>| {
+            buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
+            let rank = 0.99 * buckets.last().filter(|it| it.1 > 0.0)?.1;
+            let within = buckets.iter().position(|it| it.1 >= rank)?;
+            let (lower, below) = within.checked_sub(1).map_or((0.0, 0.0), |at| buckets[at]);
+            let (upper, count) = buckets[within];
+            let part = (rank - below) / (count - below);
+            Some(if upper.is_finite() { lower + (upper - lower) * part } else { lower })
+        };
+        histograms.into_values().filter_map(p99).fold(0.0, f64::max)
+    }
+
+    /// Each series with its samples, as a unit test of `promtool` writes them.
+    pub(super) fn for_promtool(&self) -> impl Iterator<Item = (String, String)> {
+        self.all.iter().map(|(name, samples)| {
+            let (metric, labels) = split_series(&name.text);
+            let labels = labels.filter_map(|it| it.split_once('='));
+            let labels: String =
+                labels.map(|(label, value)| format!(", {label}={value:?}")).collect();
+            let samples =
+                samples.iter().map(|it| it.map_or("stale".to_owned(), |it| format!("{it:.3}")));
+            (
+                format!("{metric}{{instance='{}'{labels}}}", name.member),
+                Vec::from_iter(samples).join(" "),
+            )
+        })
+    }
+}

@@ -1,0 +1,65 @@
+//! The schedule of an open loop. It ignores answers, so a server that stalls cannot slow its own
+//! load down and hide the stall (Gil Tene, "How NOT to Measure Latency": coordinated omission).
+
+use detsim_record::Time;
+
+/// When requests are due, at a constant rate or along a ramp.
+#[derive(Clone, Debug)]
+pub struct Arrivals {
+    /// Requests per second before and after the ramp; at least 1.
+    rates: (u64, u64),
+    /// When the ramp begins and ends. Until that is known, the first rate holds.
+    ramp: Option<(Time, Time)>,
+    /// Where the interval of the next request begins.
+    at: Time,
+}
+
+impl Arrivals {
+    /// Requests from `from` on, at the first of two rates per second. 0 counts as 1.
+    pub fn new((first, last): (u64, u64), from: Time) -> Arrivals {
+        Arrivals { rates: (first.max(1), last.max(1)), ramp: None, at: from }
+    }
+
+    /// Moves linearly to the second rate during this time, unless the rates are equal or it has had
+    /// a ramp already. Returns whether it will.
+    pub fn ramp(&mut self, from: Time, to: Time) -> bool {
+        let is_new = self.rates.0 != self.rates.1 && self.ramp.is_none() && from < to;
+        self.ramp = if is_new { Some((from, to)) } else { self.ramp };
+        is_new
+    }
+
+    fn rate(&self) -> u64 {
+        let (Some((from, to)), (first, last)) = (self.ramp, self.rates) else {
+            return self.rates.0;
+        };
+        let (done, all) = (self.at.min(to).since(from).as_nanos(), to.since(from).as_nanos());
+        ((u128::from(first) * (all - done) + u128::from(last) * done) / all) as u64
+    }
+
+    /// When the next request is due. Time is divided into one interval for each request, so the rate
+    /// is exact. `below` chooses a place in an interval of so many nanoseconds.
+    pub fn next(&mut self, below: impl FnOnce(u64) -> u64) -> Time {
+        let (begins, interval) = (self.at.0, (1_000_000_000 / self.rate()).max(1));
+        self.at = Time(begins + interval);
+        Time(begins + below(interval))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_is_exact_and_a_ramp_is_linear() {
+        let second = |number: u64| Time(number * 1_000_000_000);
+        let mut arrivals = Arrivals::new((100, 1_100), Time::ZERO);
+        assert!(arrivals.ramp(second(1), second(3)) && !arrivals.ramp(second(3), second(9)));
+        let mut counts = [0_u64; 4];
+        let due = std::iter::repeat_with(|| arrivals.next(|interval| interval / 2));
+        due.take_while(|it| *it < second(4))
+            .for_each(|it| counts[(it.0 / second(1).0) as usize] += 1);
+        let is_near =
+            counts.iter().zip([100, 350, 850, 1_100]).all(|(it, to)| it.abs_diff(to) <= 2);
+        assert!(is_near, "{counts:?}");
+    }
+}

@@ -1,0 +1,276 @@
+//! The results of `detsim bench`: the runs of each server or setting, and how those compare.
+
+use std::collections::BTreeMap;
+
+use detsim_record::BudgetResult;
+use serde::{Deserialize, Serialize};
+
+use crate::alerts::Fired;
+use crate::statistics::{self, Difference, Estimate};
+use crate::{Interval, Measurement, NEVER, Requests, WHOLE};
+
+/// A shorter time without a successful write is ordinary latency, in nanoseconds.
+pub const OUTAGE_MIN: u64 = 200_000_000;
+
+/// What a figure counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unit {
+    /// Nanoseconds; infinite for a request that was not served. Less is better.
+    Time,
+    /// Requests per second. More is better.
+    Rate,
+    /// Percent. Less is better.
+    Share,
+}
+
+/// A figure that each run gives once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Figure {
+    /// Its name in JSON and CSV.
+    pub key: &'static str,
+    /// Its name in tables.
+    pub name: &'static str,
+    /// Its unit.
+    pub unit: Unit,
+}
+
+/// The figures that get intervals, and that are compared. Each further one makes all tests weaker.
+pub const COMPARED: [Figure; 10] = {
+    const fn figure(key: &'static str, name: &'static str, unit: Unit) -> Figure {
+        Figure { key, name, unit }
+    }
+    [
+        figure("write.p50_ns", "write p50", Unit::Time),
+        figure("write.p99_ns", "write p99", Unit::Time),
+        figure("get.p50_ns", "get p50", Unit::Time),
+        figure("get.p99_ns", "get p99", Unit::Time),
+        figure("serializable-get.p99_ns", "serializable-get p99", Unit::Time),
+        figure("watch.p99_ns", "watch p99", Unit::Time),
+        figure("all.achieved_per_s", "achieved", Unit::Rate),
+        figure("all.errors_percent", "errors", Unit::Share),
+        figure("outage_ns", "longest outage", Unit::Time),
+        figure("saturation_per_s", "saturation", Unit::Rate),
+    ]
+};
+
+/// A fault, for a plot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mark {
+    /// When it was injected or ended, in nanoseconds since the run began.
+    pub at: u64,
+    /// What was done.
+    pub what: String,
+}
+
+/// What one seed gave.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Run {
+    /// The seed.
+    pub seed: u64,
+    /// By names such as `put.p99_ns`. `None` stands for a request that was not served, and for an
+    /// outage that did not end.
+    pub figures: BTreeMap<String, Option<f64>>,
+    /// The budgets of its scenario.
+    pub budgets: Vec<BudgetResult>,
+    /// The alerts that it would have raised; `None` if no metrics could be scraped.
+    #[serde(skip_deserializing)]
+    pub alerts: Option<Vec<Fired>>,
+    /// Whether Prometheus' `promtool` has evaluated them, and not detsim.
+    #[serde(skip_deserializing)]
+    pub is_by_promtool: bool,
+    /// When its longest outage began and ended, if that was at least [`OUTAGE_MIN`].
+    #[serde(skip)]
+    pub outage: Option<(u64, u64)>,
+    /// When the measured period began, in nanoseconds since the run began.
+    #[serde(skip)]
+    pub begins: u64,
+    /// See [`Measurement::timeline`].
+    #[serde(skip)]
+    pub timeline: Vec<Interval>,
+    /// See [`Measurement::ramp`].
+    #[serde(skip)]
+    pub ramp: Vec<Interval>,
+    /// Its faults.
+    #[serde(skip)]
+    pub marks: Vec<Mark>,
+}
+
+impl Run {
+    /// The figures of a run, without budgets, alerts and faults.
+    pub fn of(seed: u64, measurement: &Measurement) -> Run {
+        let mut figures = BTreeMap::new();
+        for (kind, requests) in &measurement.requests {
+            let mut add = |name: &str, value| figures.insert(format!("{kind}.{name}"), value);
+            for (name, share) in
+                [("p50_ns", 5_000), ("p99_ns", 9_900), ("p999_ns", 9_990), ("max_ns", WHOLE)]
+            {
+                add(
+                    name,
+                    requests.latencies.at(share).filter(|it| *it != NEVER).map(|it| it as f64),
+                );
+            }
+            let plain = [
+                ("count", Some(requests.count() as f64)),
+                ("offered_per_s", requests.offered()),
+                ("achieved_per_s", requests.achieved()),
+                ("errors_percent", requests.errors().map(|it| f64::from(it) / 100.0)),
+            ];
+            plain.into_iter().filter(|it| it.1.is_some()).for_each(|(name, it)| _ = add(name, it));
+        }
+        let lasts = measurement.outage.map(|(from, to)| to - from);
+        let others = [
+            ("outage_ns", lasts.map(|it| if it < OUTAGE_MIN { 0.0 } else { it as f64 })),
+            ("saturation_per_s", measurement.knee()),
+        ];
+        figures.extend(
+            others.into_iter().filter(|it| it.1.is_some()).map(|it| (it.0.to_owned(), it.1)),
+        );
+        if measurement.is_outage_open && lasts >= Some(OUTAGE_MIN) {
+            figures.insert("outage_ns".to_owned(), None);
+        }
+        let outage = measurement.outage.filter(|_| lasts >= Some(OUTAGE_MIN));
+        let (timeline, ramp) = (measurement.timeline.clone(), measurement.ramp.clone());
+        Run { seed, figures, outage, begins: measurement.begins, timeline, ramp, ..Run::default() }
+    }
+
+    /// Whether it had an outage that was over before any alert would have fired.
+    pub fn has_silent_outage(&self) -> bool {
+        let is_in_time = |fired: &Fired, ends: u64| {
+            self.figures.get("outage_ns") == Some(&None) || fired.at_seconds * 1_000_000_000 <= ends
+        };
+        let outage = self.outage.zip(self.alerts.as_ref());
+        outage.is_some_and(|((_, ends), alerts)| !alerts.iter().any(|it| is_in_time(it, ends)))
+    }
+}
+
+/// One scenario with one server and one setting.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Subject {
+    /// The scenario's name.
+    pub scenario: String,
+    /// What was added to the scenario; empty if nothing was.
+    pub variant: String,
+    /// Whose figures these are: `etcd 3.7.5`.
+    pub server: String,
+    /// The world's name.
+    pub world: String,
+    /// In the order of their seeds.
+    pub runs: Vec<Run>,
+    /// The requests of all runs together, by the name of their kind.
+    #[serde(skip)]
+    pub requests: Vec<(&'static str, Requests)>,
+    /// What a reader must know about these figures, in sentences.
+    pub notes: Vec<String>,
+    /// The page of one of its runs, relative to the report's folder.
+    #[serde(skip)]
+    pub page: Option<String>,
+}
+
+impl Subject {
+    /// Its scenario and its variant.
+    pub fn name(&self) -> String {
+        match &*self.variant {
+            "" => self.scenario.clone(),
+            variant => format!("{} with {variant}", self.scenario),
+        }
+    }
+
+    /// Its server and its world: `etcd 3.7.5 in the sandbox world`.
+    pub fn source(&self) -> String {
+        format!("{} in the {} world", self.server, self.world)
+    }
+
+    /// Its name and its source.
+    pub fn title(&self) -> String {
+        format!("{}: {}", self.name(), self.source())
+    }
+
+    /// Adds a note, unless it has that one.
+    pub fn note(&mut self, note: String) {
+        self.notes.extend((!self.notes.contains(&note)).then_some(note));
+    }
+
+    /// The requests of a kind, such as `write`.
+    pub fn requests_of(&self, kind: &str) -> Option<&Requests> {
+        self.requests.iter().find(|it| it.0 == kind).map(|it| &it.1)
+    }
+
+    /// The offered and the achieved rate, if the cluster has not kept up.
+    pub fn shortfall(&self) -> Option<(f64, f64)> {
+        let all = self.requests_of("all").filter(|it| it.falls_short())?;
+        all.offered().zip(all.achieved())
+    }
+
+    /// Adds a run.
+    pub fn add(&mut self, run: Run, requests: &[(&'static str, Requests)]) {
+        for (kind, more) in requests {
+            match self.requests.iter_mut().find(|it| it.0 == *kind) {
+                Some((_, all)) => all.add(more),
+                None => self.requests.push((kind, more.clone())),
+            }
+        }
+        self.runs.insert(self.runs.partition_point(|it| it.seed < run.seed), run);
+    }
+
+    /// A figure of each run that has it.
+    pub fn samples(&self, key: &str) -> Vec<f64> {
+        let samples = self.runs.iter().filter_map(|run| run.figures.get(key));
+        samples.map(|it| it.unwrap_or(f64::INFINITY)).collect()
+    }
+
+    /// The median of a figure, with its interval.
+    pub fn estimate(&self, key: &str) -> Option<Estimate> {
+        Estimate::of(&self.samples(key))
+    }
+}
+
+/// How one figure differs between A and B.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Change {
+    /// The figure.
+    pub figure: Figure,
+    /// Its medians for A and for B.
+    pub estimates: [Estimate; 2],
+    /// Whether chance explains it.
+    pub difference: Difference,
+}
+
+impl Change {
+    /// B's median as a multiple of A's; 1 if they are equal, even at zero or infinity.
+    pub fn ratio(&self) -> f64 {
+        let [a, b] = self.estimates.map(|it| it.median);
+        if a == b { 1.0 } else { b / a }
+    }
+
+    /// Whether B is shown to be worse, or to be better; `None` if neither is shown.
+    pub fn is_worse(&self) -> Option<bool> {
+        match self.difference {
+            Difference::Lower => Some(self.figure.unit == Unit::Rate),
+            Difference::Higher => Some(self.figure.unit != Unit::Rate),
+            Difference::NotShown | Difference::TooFewSamples => None,
+        }
+    }
+
+    /// Whether B is shown to be worse, and its median by more than this share of A's.
+    pub fn is_regression(&self, tolerance: f64) -> bool {
+        self.is_worse() == Some(true) && (self.ratio() - 1.0).abs() > tolerance
+    }
+}
+
+/// Compares the figures that both subjects have, with their seeds as samples. Figures that are zero
+/// throughout, such as errors usually are, do not count against the others.
+pub fn compare(a: &Subject, b: &Subject) -> Vec<Change> {
+    let samples =
+        COMPARED.iter().map(|figure| (*figure, a.samples(figure.key), b.samples(figure.key)));
+    let is_telling = |(_, a, b): &(Figure, Vec<f64>, Vec<f64>)| {
+        !a.is_empty() && !b.is_empty() && a.iter().chain(b).any(|it| *it != 0.0)
+    };
+    let samples: Vec<_> = samples.filter(is_telling).collect();
+    let differences =
+        statistics::compare(&Vec::from_iter(samples.iter().map(|it| (&*it.1, &*it.2))));
+    let change = |((figure, a, b), difference): (&(Figure, Vec<f64>, Vec<f64>), Difference)| {
+        let estimates = [a, b].map(|it| Estimate::of(it).expect("there are samples"));
+        Change { figure: *figure, estimates, difference }
+    };
+    samples.iter().zip(differences).map(change).collect()
+}

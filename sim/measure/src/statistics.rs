@@ -1,0 +1,205 @@
+//! Intervals and tests for a few samples of unknown distribution, such as one figure for each seed.
+
+/// The chance, over all figures of one comparison, of showing a difference where there is none.
+const ALPHA: f64 = 0.05;
+
+/// Up to so many samples on both sides together, a test is exact.
+const EXACT_MAX: usize = 60;
+
+/// The median of some samples, with an interval.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Estimate {
+    /// The median; the lower of the two middle samples if their number is even.
+    pub median: f64,
+    /// The interval's ends, which are samples.
+    pub interval: (f64, f64),
+    /// Whether the interval holds the true median with 95 % confidence. That takes six samples.
+    /// With fewer, it is their range.
+    pub is_confident: bool,
+}
+
+impl Estimate {
+    /// From order statistics (Conover, Practical Nonparametric Statistics, section 3.2); `None`
+    /// without samples.
+    pub fn of(samples: &[f64]) -> Option<Estimate> {
+        let mut sorted = samples.to_vec();
+        sorted.sort_unstable_by(f64::total_cmp);
+        let (count, last) = (sorted.len(), sorted.len().checked_sub(1)?);
+        // The number of samples below the true median is binomial. Logarithms cannot underflow.
+        let (mut ln_chance, mut tail, mut outside) = (count as f64 * 0.5_f64.ln(), 0.0, 0_usize);
+        while tail + ln_chance.exp() <= ALPHA / 2.0 {
+            tail += ln_chance.exp();
+            ln_chance += ((count - outside) as f64 / (outside + 1) as f64).ln();
+            outside += 1;
+        }
+        let skipped = outside.saturating_sub(1);
+        let interval = (sorted[skipped], sorted[last - skipped]);
+        Some(Estimate { median: sorted[last / 2], interval, is_confident: outside > 0 })
+    }
+}
+
+/// How the samples of B compare with those of A.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Difference {
+    /// So few samples could show no difference, whatever they were.
+    TooFewSamples,
+    /// Chance explains them. There may still be a small difference.
+    NotShown,
+    /// B is lower.
+    Lower,
+    /// B is higher.
+    Higher,
+}
+
+/// Compares several figures, each given as the samples of A and of B, by Mann and Whitney's test.
+/// Holm's correction keeps the chance of any false difference below 5 %.
+pub fn compare(figures: &[(&[f64], &[f64])]) -> Vec<Difference> {
+    let tests: Vec<(f64, bool)> = figures.iter().map(|(a, b)| rank_test(a, b)).collect();
+    let undecided = |(a, b): &(&[f64], &[f64])| {
+        let orders: f64 = (1..=a.len()).map(|it| (b.len() + it) as f64 / it as f64).product();
+        match 2.0 / orders > ALPHA / figures.len() as f64 {
+            true => Difference::TooFewSamples,
+            false => Difference::NotShown,
+        }
+    };
+    let mut differences: Vec<Difference> = figures.iter().map(undecided).collect();
+    let mut order: Vec<usize> = (0..tests.len()).collect();
+    order.sort_by(|one, other| tests[*one].0.total_cmp(&tests[*other].0));
+    for (rank, index) in order.into_iter().enumerate() {
+        let (p_value, is_higher) = tests[index];
+        if p_value > ALPHA / (tests.len() - rank) as f64 {
+            break;
+        }
+        differences[index] = if is_higher { Difference::Higher } else { Difference::Lower };
+    }
+    differences
+}
+
+/// The two-sided p-value, and whether `b` ranks higher.
+fn rank_test(a: &[f64], b: &[f64]) -> (f64, bool) {
+    let mut all = [a, b].concat();
+    all.sort_unstable_by(f64::total_cmp);
+    // Twice the rank, so that the mean rank of equal samples is a whole number.
+    let rank = |it: &f64| all.partition_point(|x| x < it) + all.partition_point(|x| x <= it) + 1;
+    let (sum, expected) = (b.iter().map(rank).sum::<usize>(), b.len() * (all.len() + 1));
+    let (distance, ranks) = (sum.abs_diff(expected), Vec::from_iter(all.iter().map(rank)));
+    let p_value = match distance {
+        0 => 1.0,
+        _ if all.len() <= EXACT_MAX => {
+            let ways = subset_sums(&ranks, b.len());
+            let extreme = ways.iter().enumerate().filter(|it| it.0.abs_diff(expected) >= distance);
+            extreme.map(|it| it.1).sum::<f64>() / ways.iter().sum::<f64>()
+        }
+        _ => {
+            let count = all.len() as f64;
+            let squares: f64 = ranks.iter().map(|it| (*it as f64 - count - 1.0).powi(2)).sum();
+            let variance = (a.len() * b.len()) as f64 * squares / (count * (count - 1.0));
+            // An upper bound of the normal distribution's tails, which is close where it matters.
+            let z = distance as f64 / variance.sqrt();
+            2.0 * (-z * z / 2.0).exp() / (z * std::f64::consts::TAU.sqrt())
+        }
+    };
+    (p_value, sum > expected)
+}
+
+/// For each sum, in how many ways `count` of the numbers add up to it.
+fn subset_sums(numbers: &[usize], count: usize) -> Vec<f64> {
+    let total: usize = numbers.iter().sum();
+    let mut ways = vec![vec![0.0; total + 1]; count + 1];
+    ways[0][0] = 1.0;
+    for number in numbers {
+        for taken in (1..=count).rev() {
+            let (fewer, own) = ways.split_at_mut(taken);
+            own[0][*number..].iter_mut().zip(&fewer[taken - 1]).for_each(|(to, from)| *to += from);
+        }
+    }
+    ways.swap_remove(count)
+}
+
+/// What a count of rare events shows about a limit on their rate, with 95 % confidence. `allowed`
+/// is how many the limit allows in the observed time. `Some(true)` if the rate is below the limit,
+/// `Some(false)` if it is above, and `None` if that takes more observation.
+pub fn is_rarer(count: u64, allowed: f64) -> Option<bool> {
+    // The chances of exactly 0, 1, 2, … events, if they came at the limit (Poisson).
+    let ln_chances = (1..).scan(-allowed, |ln_chance: &mut f64, next: u32| {
+        Some(std::mem::replace(ln_chance, *ln_chance + (allowed / f64::from(next)).ln()))
+    });
+    let fewer_than =
+        |count: u64| ln_chances.clone().take(count as usize).map(f64::exp).sum::<f64>();
+    match (fewer_than(count + 1) <= ALPHA, 1.0 - fewer_than(count) <= ALPHA) {
+        (true, _) => Some(true),
+        (_, true) => Some(false),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn numbers(range: std::ops::Range<u32>) -> Vec<f64> {
+        range.map(f64::from).collect()
+    }
+
+    #[test]
+    fn the_interval_of_a_median_has_the_ranks_of_the_tables() {
+        let of = |count: u32| {
+            Estimate::of(&numbers(1..count + 1)).map(|it| (it.interval, it.is_confident))
+        };
+        assert_eq!(
+            [of(0), of(1), of(5)],
+            [None, Some(((1.0, 1.0), false)), Some(((1.0, 5.0), false))]
+        );
+        let confident = [6, 10, 20, 2_000].map(|count| of(count).filter(|it| it.1).unwrap().0);
+        assert_eq!(confident, [(1.0, 6.0), (2.0, 9.0), (6.0, 15.0), (956.0, 1_045.0)]);
+    }
+
+    #[test]
+    fn p_values_are_exact_for_few_samples_and_close_for_many() {
+        let (apart, is_higher) = rank_test(&numbers(0..5), &numbers(5..10));
+        assert!(is_higher && (apart - 2.0 / 252.0).abs() < 1e-12);
+        assert_eq!(rank_test(&[1.0; 9], &[1.0; 9]).0, 1.0);
+        let shifted = |count| rank_test(&numbers(0..count), &numbers(7..count + 7)).0;
+        assert!(
+            (0.5..2.0).contains(&(shifted(31) / shifted(30))),
+            "{} {}",
+            shifted(30),
+            shifted(31)
+        );
+        assert!(rank_test(&numbers(0..8), &[f64::INFINITY; 8]).0 < 0.001);
+    }
+
+    #[test]
+    fn noise_rarely_shows_a_difference_in_any_of_many_figures() {
+        let mut state = 1_u64;
+        let mut draw = |count: usize| -> Vec<f64> {
+            let next = |_| {
+                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                (state >> 40) as f64
+            };
+            (0..count).map(next).collect()
+        };
+        let is_shown = |_: &u32| {
+            let samples: Vec<_> = (0..8).map(|_| (draw(10), draw(10))).collect();
+            let figures: Vec<_> = samples.iter().map(|(a, b)| (&a[..], &b[..])).collect();
+            compare(&figures).iter().any(|it| *it != Difference::NotShown)
+        };
+        let shown = (0..200).filter(is_shown).count();
+        assert!((1..=16).contains(&shown), "{shown}");
+    }
+
+    #[test]
+    fn three_samples_are_too_few_and_ten_show_a_shift() {
+        let (low, high) = (numbers(0..10), numbers(8..18));
+        assert_eq!(compare(&[(&low[..3], &high[..3])]), [Difference::TooFewSamples]);
+        let differences = compare(&[(&low, &high), (&high, &low), (&low, &low)]);
+        assert_eq!(differences, [Difference::Higher, Difference::Lower, Difference::NotShown]);
+    }
+
+    #[test]
+    fn no_event_in_three_times_the_allowed_interval_shows_that_they_are_rarer() {
+        let of = [(0, 2.9), (0, 3.0), (1, 3.0), (1, 4.8), (1, 0.05), (1, 0.06), (4, 1.0)];
+        let expected = [None, Some(true), None, Some(true), Some(false), None, Some(false)];
+        assert_eq!(of.map(|(count, allowed)| is_rarer(count, allowed)), expected);
+    }
+}

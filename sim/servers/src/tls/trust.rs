@@ -1,0 +1,87 @@
+//! Configures a TLS client from the files that a user would give to etcdctl.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+
+use super::ClientFiles;
+
+fn certificates(flag: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let wrong = |what: &dyn std::fmt::Display| format!("{flag}: {}: {what}", file.display());
+    let all = CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    Some(all.map_err(|it| wrong(&it))?)
+        .filter(|it| !it.is_empty())
+        .ok_or_else(|| wrong(&"it has no certificate"))
+}
+
+pub fn config(files: &ClientFiles) -> Result<ClientConfig, String> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(match &files.cacert {
+        Some(file) => certificates("--cacert", file)?,
+        None => rustls_native_certs::load_native_certs().certs,
+    });
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    let anybody = Anybody(provider.signature_verification_algorithms);
+    let builder =
+        ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions();
+    let builder = builder.expect("the provider supports them").with_root_certificates(roots);
+    let mut config = match &files.identity {
+        Some((cert, key)) => {
+            let wrong = |what: &dyn std::fmt::Display| format!("--key: {}: {what}", key.display());
+            let key = PrivateKeyDer::from_pem_file(key).map_err(|it| wrong(&it))?;
+            builder
+                .with_client_auth_cert(certificates("--cert", cert)?, key)
+                .map_err(|it| wrong(&it))?
+        }
+        None => builder.with_no_client_auth(),
+    };
+    if files.insecure_skip_tls_verify {
+        config.dangerous().set_certificate_verifier(Arc::new(anybody));
+    }
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    Ok(config)
+}
+
+/// Accepts any certificate whose key the server has, for `--insecure-skip-tls-verify`.
+#[derive(Debug)]
+struct Anybody(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for Anybody {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signed, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signed, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}

@@ -1,0 +1,94 @@
+//! Decides, before anything is sent, whether a script leaves a cluster as it is.
+
+use detsim_language::Script;
+use detsim_language::ast::{Action, Expect, Named, Request, Statement};
+
+const CHANGES: &str = "it would change the cluster, or needs control over its members";
+
+/// The first statement that an external cluster must not or cannot get, with its line and the reason.
+pub fn refusal(script: &Script) -> Option<String> {
+    script.steps().iter().find_map(|step| {
+        let why = why_not(step.statement)?;
+        let location = step.location().map(|it| format!("{it}: ")).unwrap_or_default();
+        Some(format!("{location}`{}` is refused with --endpoints: {why}", step.statement))
+    })
+}
+
+fn why_not(statement: &Statement) -> Option<&'static str> {
+    match statement {
+        Statement::Cluster { flags, .. } => {
+            (!flags.is_empty()).then_some("the members have their own flags")
+        }
+        Statement::Do(Action::Start(start)) => {
+            (start.wipe || !start.flags.is_empty()).then_some(CHANGES)
+        }
+        Statement::Workload(workload) => why_not_workload(workload),
+        Statement::Operation(operation) => {
+            use Request::{Delete, Get, Put, Txn};
+            (!matches!(operation.request, Put { .. } | Get { .. } | Delete { .. } | Txn { .. }))
+                .then_some("only `put`, `get`, `delete` and `txn` keep to the run's own keys")
+        }
+        Statement::Option(options) => (options.has("dialects") || options.has("gateway"))
+            .then_some("clients speak only plain gRPC"),
+        Statement::Expect(
+            Expect::Ready { .. } | Expect::Budget(_) | Expect::Finding(_) | Expect::Checked(_),
+        )
+        | Statement::Seed(_)
+        | Statement::Run(_)
+        | Statement::Wait(_)
+        | Statement::WarmUp(_)
+        | Statement::Settle
+        | Statement::Check { .. }
+        | Statement::Allow(_) => None,
+        _ => Some(CHANGES),
+    }
+}
+
+fn why_not_workload(Named { kind, settings }: &Named) -> Option<&'static str> {
+    match kind.as_str() {
+        "kv" | "register" | "set" | "append" | "wr" => None,
+        "watch" => {
+            settings.has("compact").then_some("it would compact the cluster: remove `compact=`")
+        }
+        "kubernetes" => (settings.number("compactors") != Some(0))
+            .then_some("it would compact the cluster: add `compactors=0`"),
+        _ => Some(
+            "only `kv`, `register`, `set`, `append`, `wr`, `watch` and `kubernetes` keep to their own keys",
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_harness::run::Registry;
+
+    use super::*;
+
+    #[test]
+    fn whatever_reaches_beyond_the_own_keys_is_refused_with_its_line() {
+        let of = |line: &str| {
+            let text = format!("cluster n1 n2\nstart all\n{line}\nrun 20s\ncheck all\n");
+            refusal(&Registry::BUILT_IN.parse("test", &text).expect("it is a scenario"))
+        };
+        for line in ["workload register", "workload kubernetes compactors=0", "delete a prefix"] {
+            assert_eq!(of(line), None);
+        }
+        let changes = [
+            "compact",
+            "defragment",
+            "kill n1",
+            "at 1s put a b",
+            "nemesis kill",
+            "member-remove n2",
+        ];
+        for line in
+            changes.into_iter().chain(["workload mixed", "workload kubernetes", "workload auth"])
+        {
+            assert!(
+                of(line).is_some_and(|it| it.starts_with("line 3: ")),
+                "{line}: {:?}",
+                of(line)
+            );
+        }
+    }
+}

@@ -1,0 +1,493 @@
+//! The external world: a cluster that already runs, and that detsim only sends requests to.
+//!
+//! A run writes below a prefix of its own, and removes that at its end. Others may use the cluster
+//! meanwhile. Their writes leave gaps between the run's revisions, which the checkers would report.
+//! So a watch of the prefix learns which revisions are the run's, and the history is renumbered.
+
+mod admission;
+mod fields;
+mod namespace;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::time::{Duration, Instant};
+
+use detsim_client::{self as client, ClientEvent};
+use detsim_harness::world::{
+    Backups, Clients, Detail, Faults, FieldValue, Hosts, Launch, LoginScope, MemberStatus,
+    RawResponse, Simulation, World, WorldError, WorldEvent,
+};
+use detsim_language::capability::{Capabilities, Capability};
+use detsim_language::fault::{EffectCounts, Fault, FaultTarget, LinkQuality};
+use detsim_record::{
+    Blob, Body, Call, Compare, DeleteRange, Evidence, External, History, MemberIndex, MemberName,
+    OpId, Operator, Outcome, Put, Range, Release, Reply, Target, Time, Txn, TxnOp, Watch,
+    WatchMessage,
+};
+use detsim_servers::tls::{NO_HTTP, Tls};
+
+pub use self::admission::refusal;
+use self::namespace::{Namespace, has_written, renumber};
+use crate::clients::{ClientHost, Endpoint};
+
+/// The world's name.
+pub const NAME: &str = "external";
+/// What it can do at best.
+pub const CAPABILITIES: &[Capability] = &[Capability::Http];
+
+/// The timeout of the world's own requests.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// For how long the end of a run waits for a cluster that does not serve.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// The pause before the world repeats a request of its own.
+const PAUSE: Duration = Duration::from_millis(200);
+/// The world's own operations count down from the largest ID, and stay above this one.
+const OWN_MIN: u32 = 1 << 31;
+
+/// How to reach a cluster.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    /// Each member's host and port, or those of a proxy.
+    pub endpoints: Vec<(String, u16)>,
+    /// `None` for plain HTTP/2.
+    pub tls: Option<&'static Tls>,
+    /// A user and a password, if clients log in.
+    pub login: Option<(String, String)>,
+    /// Each run's prefix is below this one.
+    pub prefix: String,
+}
+
+/// A connection to a cluster, for one run.
+pub struct ExternalWorld {
+    cluster: Cluster,
+    capabilities: Capabilities,
+    namespace: Namespace,
+    /// What the server says of itself: `3.7.5`.
+    pub version: String,
+    began: Instant,
+    names: Vec<MemberName>,
+    clients: client::Clients,
+    sockets: ClientHost,
+    waiting: VecDeque<WorldEvent>,
+    last_own: OpId,
+    /// The outcomes of the world's own requests that nobody has taken.
+    answers: Vec<(OpId, Outcome)>,
+    /// The request that renews the token, while there is one.
+    logging_in: Option<OpId>,
+    observer: Option<Observer>,
+    /// The leases that the run has asked for, by the cluster's IDs.
+    leases: BTreeSet<i64>,
+    /// A request may have written, and nothing has been removed since.
+    is_dirty: bool,
+}
+
+/// The watch that learns the run's revisions.
+struct Observer {
+    /// Its operation, or when it is opened again.
+    watch: Result<OpId, Time>,
+    /// The first revision that it has not seen.
+    next: i64,
+    revisions: BTreeSet<i64>,
+    is_compacted: bool,
+}
+
+impl ExternalWorld {
+    /// Connects, logs in, and chooses a prefix without keys. If the history is to be `checked`, the
+    /// world watches that prefix. It writes nothing.
+    ///
+    /// # Errors
+    ///
+    /// If no endpoint serves, or the user may not read the prefix.
+    pub fn connect(cluster: &Cluster, checked: bool) -> Result<ExternalWorld, WorldError> {
+        let began = Instant::now();
+        let mut sockets =
+            ClientHost::new(began).map_err(|it| WorldError::Harness(format!("polling: {it}")))?;
+        for (host, port) in &cluster.endpoints {
+            let found = (&**host, *port).to_socket_addrs();
+            let found = found.map_err(|error| WorldError::Harness(format!("{host}: {error}")))?;
+            // `localhost` has an IPv6 address too, at which etcd does not listen by default.
+            let address = found.min_by_key(SocketAddr::is_ipv6);
+            sockets.endpoints.push(Endpoint { address, generation: 0 });
+            sockets.hosts.push(host.clone());
+        }
+        sockets.tls = cluster.tls;
+        let mut capabilities = Capabilities::of(CAPABILITIES);
+        cluster.tls.into_iter().for_each(|_| capabilities.deny(Capability::Http, NO_HTTP));
+        let settings =
+            client::Settings { calls_per_connection: usize::MAX, window_update_bytes: 1 };
+        let (version, names, waiting, answers, logging_in, observer, leases) = Default::default();
+        let mut world = ExternalWorld {
+            cluster: cluster.clone(),
+            capabilities,
+            namespace: Namespace::new(&cluster.prefix, RandomState::new().hash_one(began)),
+            version,
+            began,
+            names,
+            clients: client::Clients::new(settings),
+            sockets,
+            waiting,
+            last_own: OpId(u32::MAX),
+            answers,
+            logging_in,
+            observer,
+            leases,
+            is_dirty: false,
+        };
+        let revision = world.greet().map_err(WorldError::Harness)?;
+        let (watch, revisions) = (Err(Time::ZERO), BTreeSet::new());
+        world.observer = checked.then_some(Observer {
+            watch,
+            next: revision + 1,
+            revisions,
+            is_compacted: false,
+        });
+        Ok(world)
+    }
+
+    /// Returns the cluster's revision.
+    fn greet(&mut self) -> Result<i64, String> {
+        if let Some(login) = self.login() {
+            let reply =
+                self.ask(&login, Duration::ZERO).map_err(|it| format!("cannot log in: {it}"))?;
+            self.take_token(&reply);
+        }
+        let (key, range_end) = self.namespace.all();
+        let list = Call::Range(Range { key, range_end, limit: 1, ..Range::default() });
+        let prefix = self.namespace.prefix.clone();
+        let reply =
+            self.ask(&list, Duration::ZERO).map_err(|it| format!("cannot read {prefix}: {it}"))?;
+        if !matches!(&reply.body, Body::Range(found) if found.kvs.is_empty()) {
+            return Err(format!("the prefix {prefix} has keys already"));
+        }
+        let _ = self.ask(&Call::Status, Duration::ZERO);
+        let fields = self.clients.response(self.last_own).fields.into_iter();
+        let version = fields.filter(|it| it.0 == "version").map(|it| it.1).next_back();
+        self.version =
+            if let Some(FieldValue::Text(it)) = version { it } else { "unknown".to_owned() };
+        Ok(reply.header.revision)
+    }
+
+    fn login(&self) -> Option<Call> {
+        self.cluster.login.clone().map(|(user, password)| Call::Authenticate { user, password })
+    }
+
+    fn take_token(&mut self, reply: &Reply) {
+        if let Body::Authenticated { token } = &reply.body {
+            self.clients.log_in(token, LoginScope::All);
+        }
+    }
+
+    /// Sends a request of the world's own, as it is. Each goes to the next endpoint.
+    fn send(&mut self, call: &Call) -> OpId {
+        self.last_own.0 -= 1;
+        let endpoint = self.last_own.0 as usize % self.cluster.endpoints.len();
+        self.clients.invoke(&mut self.sockets, self.last_own, endpoint, call, TIMEOUT);
+        if *call == Call::Status {
+            self.clients.keep_response(self.last_own, call, Detail::Content);
+        }
+        self.last_own
+    }
+
+    /// Sends it until it succeeds: to each endpoint once, and further for as long as `patience`.
+    fn ask(&mut self, call: &Call, patience: Duration) -> Result<Reply, String> {
+        let until = self.now().after(patience);
+        for tried in 1.. {
+            let op = self.send(call);
+            while self.answers.iter().all(|it| it.0 != op) {
+                self.turn(PAUSE);
+            }
+            let error = match self.answers.drain(..).find(|it| it.0 == op).expect("it has come").1 {
+                Outcome::Ok(reply) => return Ok(reply),
+                Outcome::Fail(error) | Outcome::Unknown(error) => error,
+            };
+            let is_refused = !error.starts_with("connection")
+                && !error.contains("deadline")
+                && !error.starts_with("etcdserver");
+            if tried >= self.cluster.endpoints.len() && (is_refused || self.now() >= until) {
+                let cause = self.sockets.failure.take().filter(|_| error.starts_with("connection"));
+                return Err(
+                    cause.map_or_else(|| error.clone(), |cause| format!("{error} ({cause})"))
+                );
+            }
+            self.turn(if patience.is_zero() { patience } else { PAUSE });
+        }
+        unreachable!("numbers do not end")
+    }
+
+    /// Waits up to `limit` for the clients, and queues what has happened to the run's operations.
+    fn turn(&mut self, limit: Duration) {
+        if let Some(Observer { watch: Err(at), next, is_compacted: false, .. }) = self.observer
+            && at <= self.now()
+        {
+            let (key, range_end) = self.namespace.all();
+            let watch = Watch {
+                key,
+                range_end,
+                start_revision: next,
+                require_leader: true,
+                ..Watch::default()
+            };
+            let op = self.send(&Call::Watch(watch));
+            self.observer.iter_mut().for_each(|it| it.watch = Ok(op));
+        }
+        self.sockets.turn(&mut self.clients, limit);
+        while let Some(event) = self.clients.events.pop_front() {
+            match event {
+                ClientEvent::Completed(op, outcome) => self.completed(op, outcome),
+                ClientEvent::Watched(op, message) if op.0 >= OWN_MIN => self.observed(&message),
+                ClientEvent::Watched(op, mut message) => {
+                    fields::of_message(&mut message, &mut |it| self.namespace.inward(it));
+                    self.waiting.push_back(WorldEvent::Watched { op, message });
+                }
+                ClientEvent::Saved(..) => unreachable!("no snapshot is asked for"),
+            }
+        }
+    }
+
+    fn completed(&mut self, op: OpId, mut outcome: Outcome) {
+        let (now, is_login) = (self.now(), self.logging_in.take_if(|it| *it == op).is_some());
+        match &mut outcome {
+            Outcome::Ok(reply) if is_login => self.take_token(reply),
+            Outcome::Ok(reply) if op.0 < OWN_MIN => {
+                if let Body::LeaseGrant { id, .. } = reply.body {
+                    self.leases.insert(id);
+                }
+                fields::of_reply(reply, &mut |it| self.namespace.inward(it));
+            }
+            // A token expires, and a member forgets simple ones when it restarts.
+            Outcome::Fail(error) if error.contains("auth token") && self.logging_in.is_none() => {
+                self.logging_in = self.login().map(|login| self.send(&login));
+            }
+            _ => {}
+        }
+        match self.observer.as_mut().filter(|it| it.watch == Ok(op)) {
+            Some(observer) => observer.watch = Err(now.after(PAUSE)),
+            None if op.0 >= OWN_MIN => self.answers.push((op, outcome)),
+            None => self.waiting.push_back(WorldEvent::Completed { op, outcome }),
+        }
+    }
+
+    fn observed(&mut self, message: &WatchMessage) {
+        let Some(observer) = &mut self.observer else { return };
+        observer.revisions.extend(message.events.iter().map(|it| it.kv.mod_revision));
+        observer.next = observer.next.max(observer.revisions.last().map_or(0, |last| last + 1));
+        observer.is_compacted |= message.compact_revision > 0;
+    }
+
+    /// Waits until the watch has seen all of the run's revisions. Says why it has not, if so.
+    fn catch_up(&mut self) -> Result<(), String> {
+        let key = Blob::text(&format!("{}end", self.namespace.prefix));
+        let last =
+            self.ask(&Call::Put(Put { key, value: Blob::text("end"), ..Put::default() }), PATIENCE);
+        let last =
+            last.map_err(|error| format!("the cluster did not serve at the end: {error}"))?;
+        let until = self.now().after(PATIENCE);
+        while let Some(observer) = self.observer.as_mut() {
+            if observer.next > last.header.revision {
+                // The history ends before the last write.
+                observer.revisions.remove(&last.header.revision);
+                break;
+            } else if observer.is_compacted {
+                return Err(
+                    "the cluster was compacted before detsim had watched its own writes".to_owned()
+                );
+            } else if self.now() > until {
+                return Err("a watch of the run's keys did not catch up".to_owned());
+            }
+            self.turn(PAUSE);
+        }
+        Ok(())
+    }
+
+    /// Removes the run's keys and leases.
+    fn clean_up(&mut self) -> Result<(), String> {
+        let (key, range_end) = self.namespace.all();
+        let all = DeleteRange { key: key.clone(), range_end: range_end.clone(), prev_kv: false };
+        if self.ask(&Call::DeleteRange(all), PATIENCE).is_ok() {
+            // Those that have expired are refused.
+            std::mem::take(&mut self.leases)
+                .into_iter()
+                .for_each(|id| _ = self.ask(&Call::LeaseRevoke { id }, Duration::ZERO));
+            return Ok(());
+        }
+        // kine deletes only as Kubernetes does: one key, if it has not changed.
+        let list = Call::Range(Range { key, range_end, ..Range::default() });
+        let Body::Range(found) = self.ask(&list, Duration::ZERO)?.body else { return Ok(()) };
+        for kv in found.kvs {
+            let (key, target) = (kv.key, Target::Mod(kv.mod_revision));
+            let compare = Compare {
+                key: key.clone(),
+                range_end: Blob::default(),
+                operator: Operator::Equal,
+                target,
+            };
+            let success = vec![TxnOp::DeleteRange(DeleteRange {
+                key: key.clone(),
+                ..DeleteRange::default()
+            })];
+            let failure = vec![TxnOp::Range(Range { key, ..Range::default() })];
+            self.ask(
+                &Call::Txn(Box::new(Txn { compare: vec![compare], success, failure })),
+                Duration::ZERO,
+            )?;
+        }
+        Ok(())
+    }
+}
+
+impl World for ExternalWorld {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn capabilities(&self) -> &Capabilities {
+        &self.capabilities
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO.after(self.began.elapsed())
+    }
+
+    fn advance(&mut self, until: Time) -> WorldEvent {
+        loop {
+            if self.waiting.is_empty() {
+                self.turn(until.since(self.now()).min(PAUSE));
+            }
+            match self.waiting.pop_front() {
+                Some(event) => return event,
+                None if until <= self.now() => return WorldEvent::Reached,
+                None => {}
+            }
+        }
+    }
+
+    fn conclude(&mut self, history: &mut History) {
+        // Replies name all other revisions. A lease deletes its keys without one.
+        let is_unknown = |it: &detsim_record::Operation| {
+            !matches!(it.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
+        };
+        let needs_watch = !self.leases.is_empty() || history.operations.iter().any(is_unknown);
+        let gap = (needs_watch && self.observer.is_some()).then(|| self.catch_up().err()).flatten();
+        let mut own = self.observer.take().map(|it| it.revisions).unwrap_or_default();
+        let replies = history.operations.iter().filter_map(|it| it.reply());
+        own.extend(replies.filter(|it| has_written(it)).map(|it| it.header.revision));
+        let (prefix, revisions) = (self.namespace.prefix.clone(), renumber(history, &own));
+        history.external = Some(External { prefix, revisions, gap });
+    }
+
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        None
+    }
+
+    fn simulation(&self) -> Option<&dyn Simulation> {
+        None
+    }
+
+    fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
+        None
+    }
+}
+
+impl Hosts for ExternalWorld {
+    fn members(&self) -> &[MemberName] {
+        &self.names
+    }
+
+    fn releases(&self) -> Vec<Option<Release>> {
+        vec![Release::parse(&self.version)]
+    }
+
+    fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
+        self.names.push(name.clone());
+        Ok(MemberIndex(self.names.len() - 1))
+    }
+
+    fn start(&mut self, _: MemberIndex, _: &Launch) -> Result<(), WorldError> {
+        Ok(())
+    }
+
+    fn status(&mut self, _: MemberIndex) -> MemberStatus {
+        MemberStatus { running: true, ready: true, ..MemberStatus::default() }
+    }
+
+    fn log_contains(&mut self, _: MemberIndex, _: &str) -> bool {
+        false
+    }
+
+    fn free_members(&mut self) {
+        if std::mem::take(&mut self.is_dirty)
+            && let Err(error) = self.clean_up()
+        {
+            let prefix = &self.namespace.prefix;
+            eprintln!(
+                "the run's keys were not removed: {error}. Use `etcdctl del --prefix {prefix}`"
+            );
+        }
+    }
+
+    fn evidence(&mut self) -> Evidence {
+        Evidence { servers: vec![format!("etcd {}", self.version)], ..Evidence::default() }
+    }
+}
+
+impl Faults for ExternalWorld {
+    fn inject(&mut self, fault: Fault) -> Result<(), WorldError> {
+        Err(detsim_hosts::faults::refusal(self, &fault))
+    }
+
+    fn link_quality(&self) -> LinkQuality {
+        LinkQuality::LAN
+    }
+
+    fn effect_counts(&self, _: FaultTarget) -> EffectCounts {
+        EffectCounts::default()
+    }
+}
+
+impl Clients for ExternalWorld {
+    fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
+        let mut sent = call.clone();
+        if !fields::of_call(&mut sent, &mut |it| self.namespace.outward(it)) {
+            let what = format!("send {call:?}, which reaches beyond the run's keys");
+            let outcome = Outcome::Fail("it was not sent".to_owned());
+            self.waiting.push_back(WorldEvent::Completed { op, outcome });
+            return self
+                .waiting
+                .push_back(WorldEvent::Failed(WorldError::Unsupported { world: NAME, what }));
+        }
+        if !sent.is_read() && !std::mem::replace(&mut self.is_dirty, true) {
+            eprintln!("writing below {}", self.namespace.prefix);
+        }
+        if let Call::LeaseGrant { id, .. } = sent
+            && id != 0
+        {
+            self.leases.insert(id);
+        }
+        let endpoint = member.0 % self.cluster.endpoints.len();
+        self.clients.invoke(&mut self.sockets, op, endpoint, &sent, timeout);
+        self.sockets.flush(&mut self.clients);
+    }
+
+    fn close(&mut self, op: OpId) {
+        self.clients.close_watch(&mut self.sockets, op);
+    }
+
+    fn log_in(&mut self, token: &str, scope: LoginScope) {
+        self.clients.log_in(token, scope);
+    }
+
+    fn keep_response(&mut self, op: OpId, call: &Call, detail: Detail) {
+        self.clients.keep_response(op, call, detail);
+    }
+
+    fn response(&self, op: OpId) -> RawResponse {
+        self.clients.response(op)
+    }
+}
+
+impl Drop for ExternalWorld {
+    fn drop(&mut self) {
+        self.free_members();
+    }
+}

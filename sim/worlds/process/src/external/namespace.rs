@@ -1,0 +1,124 @@
+//! Keeps a run apart from the other clients of its cluster.
+
+use std::collections::BTreeSet;
+
+use detsim_record::{Blob, Body, History, Outcome, Reply, TxnOpReply, TxnReply};
+
+use super::fields::{self, Field};
+
+/// The keys and leases of one run.
+#[derive(Clone, Debug)]
+pub struct Namespace {
+    /// Ends with a slash.
+    pub prefix: String,
+    /// Random bits, which keep the lease IDs that workloads choose apart from all others.
+    salt: i64,
+}
+
+impl Namespace {
+    /// Below `parent`, by a random number.
+    pub fn new(parent: &str, random: u64) -> Namespace {
+        let prefix = format!("{}/{random:016x}/", parent.trim_end_matches('/'));
+        Namespace { prefix, salt: (random >> 2 | 1 << 61) as i64 }
+    }
+
+    /// The `key` and `range_end` of all its keys.
+    pub fn all(&self) -> (Blob, Blob) {
+        let end = format!("{}0", &self.prefix[..self.prefix.len() - 1]);
+        (Blob::text(&self.prefix), Blob::text(&end))
+    }
+
+    /// Translates a field of the run for the cluster.
+    pub fn outward(&self, field: Field<'_>) {
+        match field {
+            Field::End(end) if end.0.is_empty() => {}
+            Field::End(end) if *end.0 == *b"\0" => *end = self.all().1,
+            Field::Key(key) | Field::End(key) => {
+                *key = Blob([self.prefix.as_bytes(), &key.0].concat().into())
+            }
+            Field::Lease(id) if *id != 0 => *id ^= self.salt,
+            Field::Lease(_) | Field::Revision(_) | Field::Since(_) => {}
+        }
+    }
+
+    /// Translates a field of the cluster for the run. A key outside the prefix stays as it is.
+    pub fn inward(&self, field: Field<'_>) {
+        match field {
+            Field::Key(key) if key.0.starts_with(self.prefix.as_bytes()) => {
+                *key = Blob(key.0[self.prefix.len()..].to_vec().into());
+            }
+            Field::Lease(_) => self.outward(field),
+            _ => {}
+        }
+    }
+}
+
+/// Whether a response says that its request made a revision.
+pub fn has_written(reply: &Reply) -> bool {
+    fn of_txn(reply: &TxnReply) -> bool {
+        reply.responses.iter().any(|response| match response {
+            TxnOpReply::Range { .. } => false,
+            TxnOpReply::Put { .. } => true,
+            TxnOpReply::DeleteRange { deleted, .. } => *deleted > 0,
+            TxnOpReply::Txn(nested) => of_txn(nested),
+        })
+    }
+    match &reply.body {
+        Body::Put { .. } => true,
+        Body::DeleteRange { deleted, .. } => *deleted > 0,
+        Body::Txn(reply) => of_txn(reply),
+        _ => false,
+    }
+}
+
+/// Numbers a history's revisions as an empty cluster would have. `own` are the cluster's revisions
+/// at which the run's keys changed. Their order is kept, and so is every anomaly among them.
+pub fn renumber(history: &mut History, own: &BTreeSet<i64>) -> Vec<i64> {
+    let own = Vec::from_iter(own.iter().copied());
+    let visit = &mut |field: Field<'_>| match field {
+        Field::Revision(it @ 1..) => *it = 1 + own.partition_point(|own| own <= it) as i64,
+        Field::Since(it @ 2..) => *it = 2 + own.partition_point(|own| own < it) as i64,
+        _ => {}
+    };
+    for operation in &mut history.operations {
+        fields::of_call(&mut operation.call, visit);
+        if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
+            fields::of_reply(reply, visit);
+        }
+    }
+    history.watched.iter_mut().for_each(|it| fields::of_message(&mut it.message, visit));
+    own
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::{Call, DeleteRange, Txn, TxnOp};
+
+    use super::*;
+
+    #[test]
+    fn no_request_leaves_the_prefix() {
+        let namespace = Namespace::new("/detsim/", 0xab);
+        let everything =
+            DeleteRange { key: Blob::text("\0"), range_end: Blob::text("\0"), prev_kv: false };
+        let inner = Txn { failure: vec![TxnOp::DeleteRange(everything)], ..Txn::default() };
+        let mut call =
+            Call::Txn(Box::new(Txn { success: vec![TxnOp::Txn(inner)], ..Txn::default() }));
+        assert!(fields::of_call(&mut call, &mut |it| namespace.outward(it)));
+        let mut keys = Vec::new();
+        fields::of_call(&mut call, &mut |it| {
+            if let Field::Key(key) | Field::End(key) = it {
+                keys.push(key.clone());
+            }
+        });
+        assert_eq!(
+            keys,
+            ["/detsim/00000000000000ab/\0", "/detsim/00000000000000ab0"].map(Blob::text)
+        );
+        for mut call in
+            [Call::Compact { revision: 2, physical: false }, Call::Defragment, Call::LeaseLeases]
+        {
+            assert!(!fields::of_call(&mut call, &mut |_| {}), "{call:?}");
+        }
+    }
+}

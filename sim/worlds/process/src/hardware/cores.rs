@@ -1,0 +1,55 @@
+//! Reserves cores for a member, and keeps detsim's own thread off them.
+
+use std::io;
+use std::process::{Child, Command};
+
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+
+/// Some of the cores that detsim may use. The thread that has taken them must drop them.
+#[derive(Debug)]
+pub struct Cores(Vec<usize>);
+
+/// Changes whether the current thread may run on these cores.
+fn allow(cores: &[usize], is_allowed: bool) -> io::Result<()> {
+    let mut own = sched_getaffinity(None)?;
+    cores.iter().for_each(|core| if is_allowed { own.set(*core) } else { own.unset(*core) });
+    Ok(sched_setaffinity(None, &own)?)
+}
+
+impl Cores {
+    /// The last `count` cores before those that are `taken`. One must be left for the clients.
+    pub fn take(count: usize, taken: usize) -> io::Result<Cores> {
+        let own = sched_getaffinity(None)?;
+        let free = Vec::from_iter((0..CpuSet::MAX_CPU).filter(|core| own.is_set(*core)));
+        if count >= free.len() {
+            let (wanted, all) = (count + taken, free.len() + taken);
+            let what =
+                format!("members ask for {wanted} cores and clients need one, but there are {all}");
+            return Err(io::Error::other(what));
+        }
+        let cores = free[free.len() - count..].to_vec();
+        allow(&cores, false).map(|()| Cores(cores))
+    }
+
+    pub fn set(&self) -> CpuSet {
+        let mut set = CpuSet::new();
+        self.0.iter().for_each(|core| set.set(*core));
+        set
+    }
+}
+
+impl Drop for Cores {
+    fn drop(&mut self) {
+        let _ = allow(&self.0, true);
+    }
+}
+
+/// Starts a process on these cores, which it inherits from the current thread.
+pub fn spawn_on(cores: Option<CpuSet>, command: &mut Command) -> io::Result<Child> {
+    let Some(cores) = cores else { return command.spawn() };
+    let own = sched_getaffinity(None)?;
+    sched_setaffinity(None, &cores)?;
+    let child = command.spawn();
+    let _ = sched_setaffinity(None, &own);
+    child
+}

@@ -1,0 +1,98 @@
+//! One host's disk and cores, on Linux.
+
+use std::io;
+use std::path::Path;
+use std::process::{Child, Command};
+
+use detsim_language::capability::{Capabilities, Capability};
+use detsim_language::fault::{DiskFault, DiskModel, SyncTime};
+
+use super::cores::Cores;
+use super::syncs::{Delay, SlowSyncs};
+use super::throttle::Throttle;
+
+/// Why this machine lacks a capability for members whose files are in this folder, if it does.
+pub fn lacks(capability: Capability, folder: &Path) -> Option<String> {
+    let tried = match capability {
+        Capability::SlowDisks => SlowSyncs::probe().map_err(|it| ("seccomp's notifications", it)),
+        Capability::ThrottledDisks => Throttle::new(folder)
+            .map(drop)
+            .map_err(|it| ("root, and a cgroup for a block device", it)),
+        _ => Ok(()),
+    };
+    tried.err().map(|(needs, error)| format!("that needs {needs} ({error})"))
+}
+
+/// What a host's processes get. The default leaves them alone.
+#[derive(Debug, Default)]
+pub struct Hardware {
+    syncs: Option<SlowSyncs>,
+    throttle: Option<Throttle>,
+    cores: Option<Cores>,
+    usual: DiskModel,
+    /// What faults have changed of that.
+    faults: DiskModel,
+}
+
+impl Hardware {
+    /// For a world with these capabilities, and a host whose files are in this folder.
+    pub fn new(capabilities: &Capabilities, folder: &Path) -> io::Result<Hardware> {
+        let throttle = capabilities.has(Capability::ThrottledDisks).then(|| Throttle::new(folder));
+        let syncs = capabilities.has(Capability::SlowDisks).then(SlowSyncs::default);
+        Ok(Hardware { syncs, throttle: throttle.transpose()?, ..Hardware::default() })
+    }
+
+    /// Says what the disk is like without faults.
+    pub fn describe_disk(&mut self, model: &DiskModel) -> io::Result<()> {
+        self.usual = model.over(&self.usual);
+        self.apply()
+    }
+
+    /// Injects a fault that slows the disk down. Any other ends those.
+    pub fn disk_fault(&mut self, fault: &DiskFault) -> io::Result<()> {
+        match *fault {
+            DiskFault::SyncLatency(time) => self.faults.sync = Some(SyncTime::Between(time)),
+            DiskFault::Bandwidth(bytes) => self.faults.bandwidth = Some(bytes),
+            DiskFault::Iops(requests) => self.faults.iops = Some(requests),
+            _ => self.faults = DiskModel::default(),
+        }
+        self.apply()
+    }
+
+    fn apply(&mut self) -> io::Result<()> {
+        let DiskModel { sync, bandwidth, iops } = self.faults.over(&self.usual);
+        let (is_serial, is_limited) = (self.faults.sync.is_some(), bandwidth.or(iops).is_some());
+        if let Some(syncs) = &self.syncs {
+            syncs.set(sync.map(|time| Delay { time, is_serial, reaches_disk: is_limited }));
+        }
+        self.throttle.as_ref().map_or(Ok(()), |it| it.limit(bandwidth, iops))
+    }
+
+    /// How many syncs have been delayed, and how many requests have passed the limits.
+    pub fn slowed(&self) -> u64 {
+        self.syncs.as_ref().map_or(0, SlowSyncs::delayed)
+            + self.throttle.as_ref().map_or(0, Throttle::requests)
+    }
+
+    /// Confines its next processes to `count` cores, after those that other hosts have `taken`.
+    pub fn take_cores(&mut self, count: usize, taken: usize) -> io::Result<()> {
+        self.cores = None;
+        self.cores = Some(Cores::take(count, taken)?);
+        Ok(())
+    }
+
+    /// Starts a process.
+    pub fn spawn(&mut self, mut command: Command) -> io::Result<Child> {
+        let cores = self.cores.as_ref().map(Cores::set);
+        let mut spawn = move || super::cores::spawn_on(cores, &mut command);
+        let mut child = match &mut self.syncs {
+            Some(syncs) => syncs.supervise(spawn)?,
+            None => spawn()?,
+        };
+        if let Some(Err(error)) = self.throttle.as_ref().map(|it| it.admit(child.id())) {
+            let _ = (child.kill(), child.wait());
+            return Err(error);
+        }
+        Ok(child)
+    }
+}

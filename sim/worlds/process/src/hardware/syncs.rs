@@ -1,0 +1,155 @@
+//! Delays a process's `fsync` and `fdatasync`, without privileges (`man 2 seccomp_unotify`).
+//!
+//! A seccomp filter belongs to a thread and to its children. So a new thread installs one, starts
+//! the process, and then answers the calls that the filter holds up.
+#![allow(unsafe_code, reason = "seccomp's notifications have only a C interface")]
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::process::Child;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc};
+use std::time::{Duration, Instant};
+
+use detsim_kernel::seed::Streams;
+use detsim_language::fault::SyncTime;
+use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+/// How soon an idle thread notices that its process has been replaced.
+const IDLE: Duration = Duration::from_millis(100);
+
+/// What happens to each sync.
+#[derive(Clone, Debug)]
+pub struct Delay {
+    pub time: SyncTime,
+    /// It begins only when the one before has ended, as on a faulty device.
+    pub is_serial: bool,
+    /// It is then performed, for a limit to count its writes. Otherwise it succeeds without that,
+    /// so that the speed of this machine's disk does not matter. No power is cut in this world.
+    pub reaches_disk: bool,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    delay: Option<Delay>,
+    delayed: u64,
+}
+
+fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The syncs of one host's processes.
+#[derive(Debug, Default)]
+pub struct SlowSyncs {
+    shared: Arc<Mutex<Shared>>,
+    /// The thread of the current process ends when this is dropped.
+    current: Arc<()>,
+}
+
+impl SlowSyncs {
+    /// Fails if this machine does not allow it.
+    pub fn probe() -> io::Result<()> {
+        std::thread::spawn(|| install_filter().map(drop)).join().expect("it does not panic")
+    }
+
+    /// Sets the delay from now on.
+    pub fn set(&self, delay: Option<Delay>) {
+        lock(&self.shared).delay = delay;
+    }
+
+    /// How many syncs have been delayed.
+    pub fn delayed(&self) -> u64 {
+        lock(&self.shared).delayed
+    }
+
+    /// Starts a process whose syncs are delayed.
+    pub fn supervise(
+        &mut self,
+        mut spawn: impl FnMut() -> io::Result<Child> + Send + 'static,
+    ) -> io::Result<Child> {
+        self.current = Arc::new(());
+        let (shared, wanted) = (Arc::clone(&self.shared), Arc::downgrade(&self.current));
+        let (sender, started) = mpsc::channel();
+        std::thread::Builder::new().name("syncs".to_owned()).spawn(
+            move || match install_filter() {
+                Ok(listener) => {
+                    let _ = sender.send(spawn());
+                    serve(&listener, &shared, &wanted);
+                }
+                Err(error) => _ = sender.send(Err(error)),
+            },
+        )?;
+        started.recv().expect("the thread answers")
+    }
+}
+
+/// Makes the syncs of this thread and of its children wait. Returns where they are announced.
+fn install_filter() -> io::Result<OwnedFd> {
+    let step = |code: u32, jt: u8, k: u32| libc::sock_filter { code: code as u16, jt, jf: 0, k };
+    let mut filter = [
+        step(BPF_LD | BPF_W | BPF_ABS, 0, 0),
+        step(BPF_JMP | BPF_JEQ, 2, libc::SYS_fsync as u32),
+        step(BPF_JMP | BPF_JEQ, 1, libc::SYS_fdatasync as u32),
+        step(BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
+        step(BPF_RET, 0, libc::SECCOMP_RET_USER_NOTIF),
+    ];
+    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+    rustix::thread::set_no_new_privs(true)?;
+    // Older kernels slow a process down against Spectre once it has a filter, unless told not to.
+    let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
+    // SAFETY: the call only reads the program, which outlives it.
+    match unsafe {
+        libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &program)
+    } {
+        // SAFETY: it has returned a new descriptor, which nothing else owns.
+        listener @ 0.. => Ok(unsafe { OwnedFd::from_raw_fd(listener as i32) }),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// The ID of the next call that waits; `None` if its thread has been killed meanwhile.
+fn receive(listener: &OwnedFd) -> Option<u64> {
+    // SAFETY: the structure has only integers, and the kernel requires them to be zero.
+    let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
+    // SAFETY: this request fills such a structure.
+    let result =
+        unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_RECV, &mut call) };
+    (result == 0).then_some(call.id)
+}
+
+/// Lets a call go on to the disk, or succeed. This fails only if its thread has been killed.
+fn release(listener: &OwnedFd, id: u64, reaches_disk: bool) {
+    let flags = if reaches_disk { libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32 } else { 0 };
+    let answer = libc::seccomp_notif_resp { id, val: 0, error: 0, flags };
+    // SAFETY: this request reads such a structure.
+    unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &answer) };
+}
+
+fn serve(listener: &OwnedFd, shared: &Mutex<Shared>, wanted: &Weak<()>) {
+    let mut draws = Streams::new(listener.as_raw_fd() as u64).stream("disk");
+    let mut waiting = BTreeSet::<(Instant, u64, bool)>::new();
+    while wanted.strong_count() > 0 {
+        let left =
+            waiting.first().map_or(IDLE, |it| it.0.saturating_duration_since(Instant::now()));
+        let limit = Timespec::try_from(left.min(IDLE)).expect("it is short");
+        if poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&limit)) == Ok(1)
+            && let Some(id) = receive(listener)
+        {
+            let (now, Shared { delay, delayed }) = (Instant::now(), &mut *lock(shared));
+            *delayed += u64::from(delay.is_some());
+            waiting.insert(delay.as_ref().map_or((now, id, true), |delay| {
+                let before =
+                    waiting.last().filter(|_| delay.is_serial).map_or(now, |it| it.0.max(now));
+                (before + Duration::from_nanos(delay.time.draw(&mut draws)), id, delay.reaches_disk)
+            }));
+        }
+        while let Some(&(due, id, reaches_disk)) = waiting.first()
+            && due <= Instant::now()
+        {
+            waiting.pop_first();
+            release(listener, id, reaches_disk);
+        }
+    }
+}

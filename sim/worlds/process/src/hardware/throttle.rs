@@ -1,0 +1,83 @@
+//! Limits a process's writes with Linux's own `blk-throttle`, through a cgroup. This needs root.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+const ROOT: &str = "/sys/fs/cgroup";
+
+/// A cgroup, which is removed with this. Its processes must have ended by then.
+#[derive(Debug)]
+pub struct Throttle {
+    group: PathBuf,
+    /// The whole disk, as `MAJOR:MINOR`.
+    device: String,
+    /// It is in the hierarchy `blkio` of cgroups version 1.
+    is_legacy: bool,
+}
+
+impl Throttle {
+    /// For the disk that holds this folder.
+    pub fn new(folder: &Path) -> io::Result<Throttle> {
+        static MADE: AtomicU32 = AtomicU32::new(0);
+        let number = fs::metadata(folder)?.dev();
+        let device =
+            format!("/sys/dev/block/{}:{}", rustix::fs::major(number), rustix::fs::minor(number));
+        let is_partition = Path::new(&device).join("partition").exists();
+        let device = fs::read_to_string(Path::new(&device).join(if is_partition {
+            "../dev"
+        } else {
+            "dev"
+        }));
+        let device =
+            device.map_err(|_| io::Error::other("the temporary folder is on no block device"))?;
+        let legacy = Path::new(ROOT).join("blkio");
+        let is_legacy = legacy.exists();
+        let name =
+            format!("detsim-{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
+        let group = if is_legacy { legacy.join(name) } else { Path::new(ROOT).join(name) };
+        fs::create_dir(&group)?;
+        let throttle = Throttle { group, device: device.trim().to_owned(), is_legacy };
+        throttle.limit(None, None).map(|()| throttle)
+    }
+
+    /// Sets the bytes and the requests that may be written in a second.
+    pub fn limit(&self, bandwidth: Option<u64>, iops: Option<u64>) -> io::Result<()> {
+        let none = if self.is_legacy { "0" } else { "max" };
+        let [bandwidth, iops] =
+            [bandwidth, iops].map(|it| it.map_or(none.to_owned(), |it| it.to_string()));
+        let set = |file: &str, limits: &str| {
+            fs::write(self.group.join(file), format!("{} {limits}", self.device))
+        };
+        match self.is_legacy {
+            true => set("blkio.throttle.write_bps_device", &bandwidth)
+                .and(set("blkio.throttle.write_iops_device", &iops)),
+            false => set("io.max", &format!("wbps={bandwidth} wiops={iops}")),
+        }
+    }
+
+    /// Moves a process into the group.
+    pub fn admit(&self, process: u32) -> io::Result<()> {
+        fs::write(self.group.join("cgroup.procs"), process.to_string())
+    }
+
+    /// How many write requests its processes have made.
+    pub fn requests(&self) -> u64 {
+        let (file, before) = if self.is_legacy {
+            ("blkio.throttle.io_serviced", "Write ")
+        } else {
+            ("io.stat", "wios=")
+        };
+        let statistics = fs::read_to_string(self.group.join(file)).unwrap_or_default();
+        let counts = statistics.split(before).skip(1);
+        counts.filter_map(|it| it.split_whitespace().next()?.parse::<u64>().ok()).sum()
+    }
+}
+
+impl Drop for Throttle {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir(&self.group);
+    }
+}

@@ -135,7 +135,6 @@ fn result(change: &Change) -> &'static str {
 fn estimate_cells(figure: &Figure, estimate: &Estimate) -> [String; 2] {
     let show = |value: f64| match value {
         0.0 if figure.unit == Unit::Time => "none".to_owned(),
-        f64::INFINITY if figure.key == "outage_ns" => "endless".to_owned(),
         _ => show(figure.unit, value),
     };
     let reach = interval(estimate, &show);
@@ -214,6 +213,10 @@ pub(super) fn medians(subject: &Subject) -> Table {
         .iter()
         .filter(|it| it.ramp.first().map(|it| it.offered) < it.ramp.last().map(|it| it.offered));
     let missed = ramps.count().saturating_sub(subject.samples("saturation_per_s").len());
+    let open = subject.runs.iter().filter(|it| it.is_outage_open).count();
+    if open > 0 {
+        table.note(format!("In {}, the outage was not over at the end.", counted(open, "runs")));
+    }
     if missed > 0 {
         table.note(format!(
             "In {}, the saturation point is outside the ramp.",
@@ -262,8 +265,7 @@ pub(super) fn alerts(subject: &Subject) -> Vec<String> {
     sentences
 }
 
-/// A row for each figure of each run. A request that was not served, and an outage that did not end,
-/// have the value `inf`.
+/// A row for each figure of each run. A request that was not served has the value `inf`.
 pub fn csv(subjects: &[Subject]) -> String {
     let mut table = Table::new(
         ["scenario", "variant", "server", "world", "seed", "figure", "value"].map(Column::text),
@@ -335,8 +337,8 @@ impl Report {
         Vec::from_iter(parts.chain(last.map(lines))).join("\n")
     }
 
-    /// The figures of every run, their medians, and the comparisons. `null` stands for a request that
-    /// was not served, and for an outage that did not end.
+    /// The figures of every run, their medians, and the comparisons. `null` stands for a request
+    /// that was not served.
     pub fn json(&self) -> String {
         let of_subject = |subject: &Subject| {
             let median =

@@ -14,8 +14,8 @@ const STALLED: u64 = 3;
 /// How a cluster got over a fault; times are in nanoseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// Time from the fault until a write invoked after it first succeeds; `None` if none does. It is
-    /// 0 if no remaining member stalled or failed a request meanwhile.
+    /// Time from the fault until a write invoked after it first succeeds; `None` if none does. It
+    /// is 0 if no remaining member stalled or failed a request meanwhile.
     pub outage: Option<u64>,
     /// Whether the fault hit the leader, if observable.
     pub hits_leader: bool,

@@ -294,7 +294,8 @@ mod tests {
 
     use super::*;
 
-    /// Timeouts of 500 ms and 1 s, each with its elections and the minutes that it was observed for.
+    /// Timeouts of 500 ms and 1 s, each with its elections and the minutes that it was observed
+    /// for.
     fn report(observed: [(u32, u32); 2]) -> Report {
         let faults =
             vec![Fault { description: "the leader is killed".to_owned(), kind: FaultKind::Member }];

@@ -71,10 +71,14 @@ impl Plot<'_> {
                             width=(short((x(to) - x(from)).max(2.0))) {}
                     }
                     @for (at, label) in &self.events {
-                        line.event x1=(short(x(*at))) x2=(short(x(*at))) y1=(TOP) y2=(y(0.0)) { title { (label) } }
+                        line.event x1=(short(x(*at))) x2=(short(x(*at))) y1=(TOP) y2=(y(0.0)) {
+                            title { (label) }
+                        }
                     }
                     @for (number, line) in self.lines.iter().enumerate() { (line.svg(number)) }
-                    @for (x, label) in spaced(events) { text.event x=(short(x)) y=(TOP + 10.0) { (label) } }
+                    @for (x, label) in spaced(events) {
+                        text.event x=(short(x)) y=(TOP + 10.0) { (label) }
+                    }
                     @for (x, label) in spaced(x_labels) {
                         text x=(short(x)) y=(SIZE.1 - 4.0) { (label) }
                     }

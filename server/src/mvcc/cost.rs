@@ -53,7 +53,8 @@ impl Store {
     }
 
     /// The units that a range is expected to take, with the bytes of the values that it returns.
-    /// Unlike `range_cost`, this is no bound: it decides only how long the range waits for a worker.
+    /// Unlike `range_cost`, this is no bound: it decides only how long the range waits for a
+    /// worker.
     pub fn range_weight(&self, request: &pb::RangeRequest) -> u64 {
         let (state, range) = (&self.state, KeyRange::new(&request.key, &request.range_end));
         let count = state.count(range, state.revision);

@@ -121,7 +121,9 @@ impl Pool {
         if self.is_full(id) && !self.is_retired(id) {
             self.available(self.connections[id].route).push(id);
         }
-        self.connections[id].calls.retain(|it| *it != call);
+        let calls = &mut self.connections[id].calls;
+        // It is usually among the oldest.
+        calls.iter().position(|it| *it == call).map(|at| calls.remove(at));
         self.close_if_over(sockets, id);
     }
 

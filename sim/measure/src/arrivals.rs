@@ -36,8 +36,8 @@ impl Arrivals {
         ((u128::from(first) * (all - done) + u128::from(last) * done) / all) as u64
     }
 
-    /// When the next request is due. Time is divided into one interval for each request, so the rate
-    /// is exact. `below` chooses a place in an interval of so many nanoseconds.
+    /// When the next request is due. Time is divided into one interval for each request, so the
+    /// rate is exact. `below` chooses a place in an interval of so many nanoseconds.
     pub fn next(&mut self, below: impl FnOnce(u64) -> u64) -> Time {
         let (begins, interval) = (self.at.0, (1_000_000_000 / self.rate()).max(1));
         self.at = Time(begins + interval);

@@ -67,8 +67,7 @@ pub struct Mark {
 pub struct Run {
     /// The seed.
     pub seed: u64,
-    /// By names such as `put.p99_ns`. `None` stands for a request that was not served, and for an
-    /// outage that did not end.
+    /// By names such as `put.p99_ns`. `None` stands for a request that was not served.
     pub figures: BTreeMap<String, Option<f64>>,
     /// The budgets of its scenario.
     pub budgets: Vec<BudgetResult>,
@@ -81,6 +80,8 @@ pub struct Run {
     /// When its longest outage began and ended, if that was at least [`OUTAGE_MIN`].
     #[serde(skip)]
     pub outage: Option<(u64, u64)>,
+    /// Whether that outage went on until the run ended.
+    pub is_outage_open: bool,
     /// When the measured period began, in nanoseconds since the run began.
     #[serde(skip)]
     pub begins: u64,
@@ -125,18 +126,17 @@ impl Run {
         figures.extend(
             others.into_iter().filter(|it| it.1.is_some()).map(|it| (it.0.to_owned(), it.1)),
         );
-        if measurement.is_outage_open && lasts >= Some(OUTAGE_MIN) {
-            figures.insert("outage_ns".to_owned(), None);
-        }
         let outage = measurement.outage.filter(|_| lasts >= Some(OUTAGE_MIN));
         let (timeline, ramp) = (measurement.timeline.clone(), measurement.ramp.clone());
-        Run { seed, figures, outage, begins: measurement.begins, timeline, ramp, ..Run::default() }
+        let (is_outage_open, begins) =
+            (outage.is_some() && measurement.is_outage_open, measurement.begins);
+        Run { seed, figures, outage, is_outage_open, begins, timeline, ramp, ..Run::default() }
     }
 
     /// Whether it had an outage that was over before any alert would have fired.
     pub fn has_silent_outage(&self) -> bool {
         let is_in_time = |fired: &Fired, ends: u64| {
-            self.figures.get("outage_ns") == Some(&None) || fired.at_seconds * 1_000_000_000 <= ends
+            self.is_outage_open || fired.at_seconds * 1_000_000_000 <= ends
         };
         let outage = self.outage.zip(self.alerts.as_ref());
         outage.is_some_and(|((_, ends), alerts)| !alerts.iter().any(|it| is_in_time(it, ends)))

@@ -10,6 +10,8 @@ const SERVED_PERCENT_MIN: u64 = 90;
 const IN_FLIGHT: u64 = 5;
 /// A ramp has passed its knee once a step of it serves less than this share of its load.
 const KNEE_SHARE: f64 = 0.95;
+/// So it has if its median latency is this much above twice the lowest.
+const QUEUED_NS: u64 = 100_000_000;
 
 /// The requests of one kind that were due in a period.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -113,7 +115,13 @@ impl Measurement {
     /// The highest rate of a rising ramp that the cluster kept up with, in requests per second.
     /// `None` if it kept up to the end, or never did.
     pub fn knee(&self) -> Option<f64> {
-        let last = self.ramp.iter().rposition(|it| it.achieved >= KNEE_SHARE * it.offered)?;
+        // Beyond the knee, answers come in bursts. Those do not empty the queue.
+        let usual =
+            self.ramp.iter().map(|it| it.p50).min()?.saturating_mul(2).saturating_add(QUEUED_NS);
+        let last = self
+            .ramp
+            .iter()
+            .rposition(|it| it.achieved >= KNEE_SHARE * it.offered && it.p50 <= usual)?;
         let (kept, next) = (self.ramp[last], self.ramp.get(last + 1)?);
         (next.offered > kept.offered).then_some(kept.offered.min(kept.achieved))
     }

@@ -10,7 +10,8 @@
 //! 2. It is **sealed** into a segment, which goes to the database with the store's other writes.
 //!    The log still holds the whole change.
 //! 3. Once the database has told the segment where its rows are, the log **releases** the change.
-//! 4. Compaction **thaws** the oldest segment into whole changes again, and removes them one by one.
+//! 4. Compaction **thaws** the oldest segment into whole changes again, and removes them one by
+//! one.
 
 mod segment;
 

@@ -1,7 +1,7 @@
 //! The subset of an HTTP/2 client (RFC 9113) that gRPC needs, without I/O. Response data is
 //! delivered as it arrives; the application replenishes stream windows explicitly.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 
@@ -105,6 +105,8 @@ pub struct Caller {
     /// The server's SETTINGS have arrived.
     is_ready: bool,
     requests: BTreeMap<u32, OpenRequest>,
+    /// Those that may have something to send. Thousands of others may wait for their answers.
+    sending: BTreeSet<u32>,
     next: u32,
     window: i64,
     /// The initial send window of a new stream.
@@ -131,6 +133,7 @@ impl Caller {
             output,
             is_ready: false,
             requests: BTreeMap::new(),
+            sending: BTreeSet::new(),
             next: 1,
             window: WINDOW,
             first_window: WINDOW,
@@ -159,6 +162,7 @@ impl Caller {
         if let Some(request) = self.requests.get_mut(&stream) {
             request.unsent.extend_from_slice(data);
             request.is_ending = is_last;
+            self.sending.insert(stream);
             self.flush();
         }
     }
@@ -290,12 +294,13 @@ impl Caller {
 
     /// Sends as much as flow control allows, oldest request first.
     fn flush(&mut self) {
-        for (id, request) in &mut self.requests {
+        self.sending.retain(|id| {
+            let Some(request) = self.requests.get_mut(id) else { return false };
             while !request.unsent.is_empty() || request.is_ending {
                 let window = request.window.min(self.window).max(0) as usize;
                 let length = request.unsent.len().min(window).min(PAYLOAD_MAX);
                 if length == 0 && !request.unsent.is_empty() {
-                    break;
+                    return true;
                 }
                 let part = request.unsent.split_to(length);
                 let ends = request.unsent.is_empty() && std::mem::take(&mut request.is_ending);
@@ -305,6 +310,7 @@ impl Caller {
                 request.window -= (length + padding) as i64;
                 self.window -= (length + padding) as i64;
             }
-        }
+            false
+        });
     }
 }

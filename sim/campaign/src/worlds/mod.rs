@@ -1,4 +1,6 @@
 //! Selects the world (the simulated or real environment) and the server binaries for a run.
+//!
+//! Long because it has the table of all worlds, beside the choice among them.
 
 mod binaries;
 mod endpoints;
@@ -114,9 +116,13 @@ pub static WORLDS: [WorldKind; 5] = [
         probe: |_| Ok(None),
         make: |choice, scenario, needs, seed| {
             let programs: Vec<&Path> = choice.servers.iter().map(|it| &*it.program).collect();
-            let mut world = ProcessWorld::before(choice.audience.clone(), &programs, needs)?;
+            let options = detsim::run::Options::of(&scenario.script, seed);
+            // A benchmark scrapes metrics where it can, and runs without that too.
+            let needs =
+                [needs, options.is_benchmark().then_some(Capability::Http).as_slice()].concat();
+            let mut world = ProcessWorld::before(choice.audience.clone(), &programs, &needs)?;
             choice.tls().map(|tls| world.use_tls(tls)).transpose()?;
-            world.use_options(&detsim::run::Options::of(&scenario.script, seed), seed);
+            world.use_options(&options, seed);
             Ok(Box::new(world))
         },
     },

@@ -9,7 +9,7 @@ use std::io::Write;
 use std::process::Command;
 use std::time::Duration;
 
-use detsim_reports::servers::{Load, Report, Round};
+use detsim_reports::measured::servers::{Load, Report, Round};
 
 use super::histories::unpack;
 use super::{Workdir, text};
@@ -119,6 +119,7 @@ fn servers() -> String {
         members: 3,
         name: name.to_owned(),
         clients: 64,
+        offered: None,
         rounds: vec![vec![round(40)], vec![round(1)]],
     };
     let loads = ["get, serializable", "put, seen by 100 watchers"].map(load).to_vec();

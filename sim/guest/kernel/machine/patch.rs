@@ -159,8 +159,8 @@ impl Patches {
         });
     }
 
-    /// Moves the check of a Go function's stack into a stub. `emit` adds what follows the check, and
-    /// is told where the function goes on. Returns false if the function has no such check.
+    /// Moves the check of a Go function's stack into a stub. `emit` adds what follows the check,
+    /// and is told where the function goes on. Returns false if the function has no such check.
     fn after_stack_check(&mut self, at: u64, emit: impl FnOnce(&mut Patches, u64)) -> bool {
         let code: [u8; 27] = user::read(at);
         // Before Go 1.17, the goroutine is first loaded: mov rcx, fs:[-8]

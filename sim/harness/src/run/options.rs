@@ -231,9 +231,10 @@ pub const OPTIONS: &[Parameter] = &[
 /// Sizes of log segments that a seed draws from.
 const SEGMENTS: [&str; 4] = ["64KB", "256KB", "1MB", "4MB"];
 
-/// What computing costs unless a script says otherwise. `docs/accuracy.md` says how this was fitted.
+/// What computing costs unless a script says otherwise. `docs/accuracy.md` says how this was
+/// fitted.
 const CALIBRATION: [(&str, u64); 3] =
-    [("cpu-per-1000-calls", 20_000), ("cpu-per-system-call", 4_000), ("cpu-per-kilobyte", 500)];
+    [("cpu-per-1000-calls", 14_000), ("cpu-per-system-call", 3_000), ("cpu-per-kilobyte", 1_800)];
 
 /// The virtual time that a sandboxed server's computing takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

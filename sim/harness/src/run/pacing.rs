@@ -16,7 +16,7 @@ pub struct Schedule {
     /// By how much its last request was late, and how long it has waited for answers since.
     behind: Duration,
     /// Its last request.
-    last: Option<OpId>,
+    pub last: Option<OpId>,
     /// Since when it waits for an answer, if it does.
     waiting_since: Option<Time>,
     /// When the request is due that it sends as it wakes up.

@@ -247,8 +247,8 @@ impl<'w> Runner<'w> {
         Ok(())
     }
 
-    /// Stops the workloads of a run that has grown large. A measurement may grow larger, and is then
-    /// cut short, because the rest of it would have no load.
+    /// Stops the workloads of a run that has grown large. A measurement may grow larger, and is
+    /// then cut short, because the rest of it would have no load.
     fn limit_memory(&mut self) -> Result<(), Stop> {
         if !self.history.load.is_paced {
             let what = format!("workloads: they were stopped at {KEPT_MAX_GB} GB of history");

@@ -198,7 +198,8 @@ impl Traffic {
         });
         if self.is_measured {
             let load = &mut context.history.load;
-            // An earlier `warm-up` has ended by now, and an earlier workload goes on being measured.
+            // An earlier `warm-up` has ended by now, and an earlier workload goes on being
+            // measured.
             load.begins = if load.is_paced { load.begins } else { Some(now) };
             (load.ends, load.is_paced) = (None, true);
         }
@@ -240,7 +241,16 @@ impl Traffic {
     /// When each request was due that clients have not sent yet, with its client's last one.
     pub fn unsent(&self, now: Time) -> impl Iterator<Item = (Time, OpId)> {
         let slots = self.workloads.iter().flat_map(|active| &active.slots);
-        slots.flat_map(move |slot| slot.schedule.unsent(now))
+        // In real time, the runner itself may be late.
+        let late = self.workloads.iter().filter(|_| !self.is_settling).filter_map(move |active| {
+            let mut arrivals = active.open_loop.as_ref()?.arrivals.clone();
+            let last = active.slots.iter().find_map(|slot| slot.schedule.last)?;
+            Some(
+                std::iter::repeat_with(move || (arrivals.next(|_| 0), last))
+                    .take_while(move |it| it.0 < now),
+            )
+        });
+        slots.flat_map(move |slot| slot.schedule.unsent(now)).chain(late.flatten())
     }
 
     /// Invokes a call as the script's client.
@@ -370,7 +380,8 @@ impl Traffic {
         }
     }
 
-    /// Sets a slot's timer for another attempt, if its client would make one. Returns whether it did.
+    /// Sets a slot's timer for another attempt, if its client would make one. Returns whether it
+    /// did.
     fn plan_retry(
         &mut self,
         (workload, slot): (usize, usize),
@@ -452,9 +463,9 @@ impl Traffic {
         for index in 0..self.workloads.len() {
             self.with_workload(index, context, |workload, clients| workload.settle(clients));
         }
-        self.is_settling = true;
         let now = context.world.now();
         context.history.load.unsent.extend(self.unsent(now));
+        self.is_settling = true;
         context.history.load.ends = context.history.load.is_paced.then_some(now);
         let slots = self.workloads.iter_mut().flat_map(|active| &mut active.slots);
         slots.for_each(|slot| slot.schedule = Schedule::default());
@@ -586,7 +597,8 @@ impl Session<'_, '_> {
         self.attempt(slot, member, call);
     }
 
-    /// The member that gets a request for `wanted`. Reconnects to those that were down, if it is time.
+    /// The member that gets a request for `wanted`. Reconnects to those that were down, if it is
+    /// time.
     fn route(&mut self, wanted: MemberIndex) -> MemberIndex {
         let Some(failover) = &mut self.client_table.failover else { return wanted };
         let routed = failover.route(wanted, self.context.members).unwrap_or(wanted);

@@ -103,8 +103,8 @@ pub trait Workload {
     /// How many slots it has.
     fn slots(&self) -> usize;
     /// Its requests per second, before and after a ramp, if it can be an open loop: `woken` sends
-    /// exactly one request, for any slot, even beyond `slots`. A measured run then wakes a free slot
-    /// whenever a request is due.
+    /// exactly one request, for any slot, even beyond `slots`. A measured run then wakes a free
+    /// slot whenever a request is due.
     fn rates(&self) -> Option<(u64, u64)> {
         None
     }

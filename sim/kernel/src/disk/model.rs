@@ -10,9 +10,9 @@ use crate::seed::{Draw, Stream};
 const PAGE_BYTES: u64 = 4_096;
 /// Adjacent pages are written in requests of up to this size, as on Amazon's EBS.
 const REQUEST_BYTES_MAX: u64 = 256 << 10;
-/// A limit may be exceeded by what it would have allowed in this much idle time. Linux's
-/// `blk-throttle` has slices of this length.
-const BURST_NS: u64 = 100_000_000;
+/// Limits hold for each slice of time, as in Linux's `blk-throttle`. Once a slice's allowance is
+/// used up, writes wait for the next slice.
+const SLICE_NS: u64 = 100_000_000;
 
 /// The whole of a distribution, in the unit of `SyncTime::Percentiles`.
 pub const WHOLE: u32 = 1_000_000;
@@ -90,8 +90,9 @@ pub(super) struct Writeback {
 }
 
 impl Writeback {
-    /// That of a directory, or of a file without changes.
-    pub(super) const LEAST: Writeback = Writeback { requests: 1, bytes: PAGE_BYTES };
+    /// What every sync sends besides a file's pages: a block of metadata, and a flush. This is what
+    /// `blkio.throttle.io_serviced` counts on ext4.
+    pub(super) const LEAST: Writeback = Writeback { requests: 2, bytes: PAGE_BYTES };
 
     /// That of writes, each an offset and a length.
     pub(super) fn of(writes: impl Iterator<Item = (u64, u64)>) -> Writeback {
@@ -104,14 +105,13 @@ impl Writeback {
             is_adjacent
         });
         let runs = || pages.iter().map(|(first, end)| (end - first) * PAGE_BYTES);
-        match runs().map(|bytes| bytes.div_ceil(REQUEST_BYTES_MAX)).sum() {
-            0 => Writeback::LEAST,
-            requests => Writeback { requests, bytes: runs().sum() },
-        }
+        let requests: u64 = runs().map(|bytes| bytes.div_ceil(REQUEST_BYTES_MAX)).sum();
+        let Writeback { requests: own, bytes } = Writeback::LEAST;
+        Writeback { requests: requests + own, bytes: runs().sum::<u64>() + bytes }
     }
 }
 
-/// A token bucket that all of a disk's syncs share.
+/// The allowance that all of a disk's syncs share.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Throttle {
     /// When the device has earned what it has spent so far.
@@ -125,8 +125,8 @@ impl Throttle {
             per_second.map_or(0, |it| (u128::from(amount) * 1_000_000_000 / u128::from(it)) as u64)
         };
         let cost = takes(sent.requests, limits.iops).max(takes(sent.bytes, limits.bandwidth));
-        self.paid_at = self.paid_at.max(now.saturating_sub(BURST_NS)) + cost;
-        self.paid_at.max(now)
+        self.paid_at = self.paid_at.max(now - now % SLICE_NS) + cost;
+        now.max(self.paid_at.saturating_sub(1) / SLICE_NS * SLICE_NS)
     }
 }
 
@@ -141,19 +141,19 @@ mod tests {
         assert_eq!(of(&[]), Writeback::LEAST);
         assert_eq!(
             of(&[(4_090, 10), (0, 1), (8_192, 1)]),
-            Writeback { requests: 1, bytes: 12_288 }
+            Writeback { requests: 3, bytes: 16_384 }
         );
-        assert_eq!(of(&[(0, 1), (8_192, 1)]), Writeback { requests: 2, bytes: 8_192 });
-        assert_eq!(of(&[(0, 1 << 20)]), Writeback { requests: 4, bytes: 1 << 20 });
+        assert_eq!(of(&[(0, 1), (8_192, 1)]), Writeback { requests: 4, bytes: 12_288 });
+        assert_eq!(of(&[(0, 1 << 20)]), Writeback { requests: 6, bytes: 1_052_672 });
     }
 
     #[test]
-    fn a_throttle_allows_a_short_burst_and_then_its_rate() {
+    fn a_throttle_allows_a_burst_in_each_slice() {
         let (mut throttle, now) = (Throttle::default(), 5_000_000_000);
-        let limits = DiskModel { iops: Some(100), ..DiskModel::default() };
+        let limits = DiskModel { iops: Some(200), ..DiskModel::default() };
         let waits = (0..110).map(|_| throttle.admit(now, Writeback::LEAST, &limits) - now);
         let waits: Vec<u64> = waits.collect();
-        assert_eq!([waits[9], waits[10], waits[109]], [0, 10_000_000, 1_000_000_000]);
+        assert_eq!([waits[9], waits[10], waits[109]], [0, 100_000_000, 1_000_000_000]);
     }
 
     #[test]

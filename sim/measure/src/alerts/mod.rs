@@ -206,7 +206,8 @@ pub fn promtool_rules() -> String {
     json!({"groups": [{"name": "etcd", "rules": Vec::from_iter(rules)}]}).to_string()
 }
 
-/// A file for `promtool test rules`. It expects that no alert fires, so promtool lists those that do.
+/// A file for `promtool test rules`. It expects that no alert fires, so promtool lists those that
+/// do.
 pub fn promtool_test(series: &Series) -> String {
     let (step, all) = (format!("{STEP_SECONDS}s"), format!("{}s", series.steps() * STEP_SECONDS));
     let query = format!("min_over_time(timestamp(ALERTS{{alertstate='firing'}})[{all}:{step}])");

@@ -151,8 +151,8 @@ impl Series {
         })
     }
 
-    /// The highest 99th percentile of the last five minutes among a metric's histograms, in seconds.
-    /// It is interpolated within its bucket, as by PromQL's `histogram_quantile`.
+    /// The highest 99th percentile of the last five minutes among a metric's histograms, in
+    /// seconds. It is interpolated within its bucket, as by PromQL's `histogram_quantile`.
     pub(super) fn slowest_p99(&self, metric: &str, at: usize) -> f64 {
         let mut histograms: BTreeMap<(usize, &str), Vec<(f64, f64)>> = BTreeMap::new();
         for (name, count) in self.increases(metric, at, 5) {

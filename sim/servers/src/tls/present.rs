@@ -147,7 +147,8 @@ impl Tls {
         self.session_with(&LOOPBACK.to_string())
     }
 
-    /// The same, with a server of this name or address. No certificate has a name that is malformed.
+    /// The same, with a server of this name or address. No certificate has a name that is
+    /// malformed.
     pub fn session_with(&self, host: &str) -> Session {
         let name = ServerName::try_from(host.to_owned());
         let name = name.unwrap_or_else(|_| IpAddr::V4(Ipv4Addr::UNSPECIFIED).into());

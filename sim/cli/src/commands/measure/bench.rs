@@ -33,14 +33,17 @@ use super::{ExportArgs, bench_process, promtool, subject, threads, value, varian
 /// A run with more operations gets no page of its own, because no browser would show that.
 const PAGE_OPERATIONS_MAX: u64 = 50_000;
 
+const BUSY: &str =
+    "detsim's own clients used more than half a core, and may have limited the load.";
+
 /// The command line.
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Bench {
     #[command(subcommand)]
     other: Option<Other>,
-    /// Names, groups or files of scenarios. Default: the group `benchmarks`, unless options describe
-    /// a load or a cluster.
+    /// Names, groups or files of scenarios. Default: the group `benchmarks`, unless options
+    /// describe a load or a cluster.
     scenarios: Vec<String>,
     /// The seeds to run. Each gives one sample of each figure. Default: 1..3, or 1..10 with a
     /// comparison or `--json`.
@@ -77,8 +80,8 @@ struct ComparisonArgs {
     /// Compare all scenarios with the first.
     #[arg(long)]
     compare: bool,
-    /// Compare with the file that an earlier `--json` wrote. Exit with code 7 if a figure is shown to
-    /// be worse.
+    /// Compare with the file that an earlier `--json` wrote. Exit with code 7 if a figure is shown
+    /// to be worse.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
     /// By how much a median may be worse than the baseline's.
@@ -294,10 +297,16 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
             let command = replay_command(&files[index], &record, &cases[index].choice);
             // A measurement needs no check.
             let mut summary = RunSummary { command, is_vacuous: false, ..RunSummary::of(&record) };
+            summary.remarks.retain(|it| !it.contains("`check all`"));
             if matches!(record.verdict, Verdict::Skipped | Verdict::Harness) {
                 subject.note(format!("A run measured nothing: {}", summary.explanation));
             } else {
                 subject.add(run, &requests);
+                if !cases[index].choice.is_deterministic()
+                    && 2 * record.cpu_ns > record.history.ended.0
+                {
+                    subject.note(BUSY.to_owned());
+                }
             }
             let is_shown = record.seed == seeds.first && record.verdict != Verdict::Skipped;
             match save(&mut folder, &record, &mut summary, is_shown) {

@@ -88,8 +88,8 @@ pub struct Servers {
     /// Duration of each load.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = time)]
     time: Duration,
-    /// Number of rounds. Each gives one sample of each figure. Default: 3, or 8 with several servers,
-    /// which is enough to show a difference.
+    /// Number of rounds. Each gives one sample of each figure. Default: 3, or 8 with several
+    /// servers, which is enough to show a difference.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=99))]
     rounds: Option<u8>,
     #[command(flatten)]

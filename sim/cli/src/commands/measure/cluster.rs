@@ -27,6 +27,9 @@ pub struct ClusterArgs {
     /// are in one data centre.
     #[arg(long, value_name = "ZONES=TIME", value_delimiter = ',', value_parser = distance)]
     rtt: Vec<(String, Duration)>,
+    /// The round-trip time within a zone, and between clients and members. Default: 0.4 to 2 ms.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    local_rtt: Option<Duration>,
     /// Disk sync latency: `2ms`, or a range like `1ms..8ms`. Default: 0.3 to 1.5 ms.
     #[arg(long, value_name = "TIME", value_parser = value(ValueType::Span))]
     sync: Option<Value>,
@@ -108,6 +111,14 @@ impl Cluster {
         let preload = options.preload.iter().map(Value::to_string);
         let values = [
             ("names", vec![names.join(" ") + &flags.collect::<String>()]),
+            (
+                "latency",
+                options
+                    .local_rtt
+                    .iter()
+                    .map(|it| Value::Span(*it * 2 / 5, *it * 3 / 5).to_string())
+                    .collect(),
+            ),
             ("tail-of-links", Vec::from_iter(tail.clone().filter(|_| names.len() > 1))),
             ("tail", vec![tail.unwrap_or_default()]),
             ("distance", distances(&zones, &options.rtt)?),

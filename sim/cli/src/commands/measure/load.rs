@@ -55,8 +55,8 @@ fn load(text: &str) -> Result<Load, String> {
 #[command(next_help_heading = "A load, in place of a scenario")]
 pub struct LoadArgs {
     /// A rate of puts and gets (`500/s`), a ramp that finds the saturation point
-    /// (`1000/s..20000/s`), a load of `etcdctl check perf` (`check-perf-s`, `-m`, `-l`, `-xl`), or a
-    /// class of etcd's hardware guide (`small`, `medium`, `large`). Default: 200/s.
+    /// (`1000/s..20000/s`), a load of `etcdctl check perf` (`check-perf-s`, `-m`, `-l`, `-xl`), or
+    /// a class of etcd's hardware guide (`small`, `medium`, `large`). Default: 200/s.
     #[arg(long, value_parser = load)]
     load: Option<Load>,
     /// For how long the load is measured, after a warm-up. Default: 10s.

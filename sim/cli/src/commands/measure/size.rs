@@ -155,7 +155,8 @@ impl Plan<'_> {
         }
     }
 
-    /// Builds a scenario, with a fault or without. The seed shifts it within the heartbeat interval.
+    /// Builds a scenario, with a fault or without. The seed shifts it within the heartbeat
+    /// interval.
     fn scenario(&self, setting: Setting, fault: &[Statement], seed: u64) -> Result<Loaded, Usage> {
         let Setting { election, heartbeat } = setting;
         let Size { rate, watchers, value_size, .. } = self.command;

@@ -5,7 +5,8 @@ use detsim_language::ast::{Action, Expect, Named, Request, Statement};
 
 const CHANGES: &str = "it would change the cluster, or needs control over its members";
 
-/// The first statement that an external cluster must not or cannot get, with its line and the reason.
+/// The first statement that an external cluster must not or cannot get, with its line and the
+/// reason.
 pub fn refusal(script: &Script) -> Option<String> {
     script.steps().iter().find_map(|step| {
         let why = why_not(step.statement)?;

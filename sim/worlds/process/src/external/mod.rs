@@ -9,15 +9,15 @@ mod fields;
 mod namespace;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::hash::{BuildHasher, RandomState};
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use detsim_client::{self as client, ClientEvent};
 use detsim_harness::world::{
     Backups, Clients, Detail, Faults, FieldValue, Hosts, Launch, LoginScope, MemberStatus,
     RawResponse, Simulation, World, WorldError, WorldEvent,
 };
+use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{EffectCounts, Fault, FaultTarget, LinkQuality};
 use detsim_record::{
@@ -92,6 +92,12 @@ struct Observer {
     is_compacted: bool,
 }
 
+/// A number that no other run has, on this machine or another.
+fn nonce() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
+    Streams::new(now).stream(&std::process::id().to_string()).below(u64::MAX)
+}
+
 impl ExternalWorld {
     /// Connects, logs in, and chooses a prefix without keys. If the history is to be `checked`, the
     /// world watches that prefix. It writes nothing.
@@ -120,7 +126,7 @@ impl ExternalWorld {
         let mut world = ExternalWorld {
             cluster: cluster.clone(),
             capabilities,
-            namespace: Namespace::new(&cluster.prefix, RandomState::new().hash_one(began)),
+            namespace: Namespace::new(&cluster.prefix, nonce()),
             version,
             began,
             names,

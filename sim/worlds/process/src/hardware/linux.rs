@@ -3,12 +3,13 @@
 use std::io;
 use std::path::Path;
 use std::process::{Child, Command};
+use std::time::Duration;
 
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{DiskFault, DiskModel, SyncTime};
 
 use super::cores::Cores;
-use super::syncs::{Delay, SlowSyncs};
+use super::syncs::{Delay, SlowSyncs, own_time};
 use super::throttle::Throttle;
 
 /// Why this machine lacks a capability for members whose files are in this folder, if it does.
@@ -28,6 +29,8 @@ pub fn lacks(capability: Capability, folder: &Path) -> Option<String> {
 pub struct Hardware {
     syncs: Option<SlowSyncs>,
     throttle: Option<Throttle>,
+    /// What a sync takes on the real disk, if the world can limit that.
+    own_sync: Duration,
     cores: Option<Cores>,
     usual: DiskModel,
     /// What faults have changed of that.
@@ -39,7 +42,8 @@ impl Hardware {
     pub fn new(capabilities: &Capabilities, folder: &Path) -> io::Result<Hardware> {
         let throttle = capabilities.has(Capability::ThrottledDisks).then(|| Throttle::new(folder));
         let syncs = capabilities.has(Capability::SlowDisks).then(SlowSyncs::default);
-        Ok(Hardware { syncs, throttle: throttle.transpose()?, ..Hardware::default() })
+        let own_sync = throttle.as_ref().map_or(Ok(Duration::ZERO), |_| own_time(folder))?;
+        Ok(Hardware { syncs, own_sync, throttle: throttle.transpose()?, ..Hardware::default() })
     }
 
     /// Says what the disk is like without faults.
@@ -63,7 +67,11 @@ impl Hardware {
         let DiskModel { sync, bandwidth, iops } = self.faults.over(&self.usual);
         let (is_serial, is_limited) = (self.faults.sync.is_some(), bandwidth.or(iops).is_some());
         if let Some(syncs) = &self.syncs {
-            syncs.set(sync.map(|time| Delay { time, is_serial, reaches_disk: is_limited }));
+            syncs.set(sync.map(|time| Delay {
+                time,
+                is_serial,
+                performed: is_limited.then_some(self.own_sync),
+            }));
         }
         self.throttle.as_ref().map_or(Ok(()), |it| it.limit(bandwidth, iops))
     }

@@ -5,8 +5,10 @@
 #![allow(unsafe_code, reason = "seccomp's notifications have only a C interface")]
 
 use std::collections::BTreeSet;
-use std::io;
+use std::fs::File;
+use std::io::{self, Write};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::path::Path;
 use std::process::Child;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc};
 use std::time::{Duration, Instant};
@@ -25,9 +27,9 @@ pub struct Delay {
     pub time: SyncTime,
     /// It begins only when the one before has ended, as on a faulty device.
     pub is_serial: bool,
-    /// It is then performed, for a limit to count its writes. Otherwise it succeeds without that,
-    /// so that the speed of this machine's disk does not matter. No power is cut in this world.
-    pub reaches_disk: bool,
+    /// If it is then performed, for a limit to count its writes: what that takes on this machine,
+    /// which is part of `time`. Otherwise it just succeeds. No power is cut in this world.
+    pub performed: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
@@ -83,6 +85,19 @@ impl SlowSyncs {
         )?;
         started.recv().expect("the thread answers")
     }
+}
+
+/// How long this machine's disk usually takes for a small append and its sync, in this folder.
+pub fn own_time(folder: &Path) -> io::Result<Duration> {
+    let path = folder.join("sync-probe");
+    let mut file = File::create_new(&path)?;
+    let mut timed = || {
+        let began = Instant::now();
+        file.write_all(&[0; 512]).and_then(|()| file.sync_data()).map(|()| began.elapsed())
+    };
+    let times: io::Result<BTreeSet<Duration>> = (0..15).map(|_| timed()).collect();
+    std::fs::remove_file(path)?;
+    Ok(times?.into_iter().nth(7).unwrap_or_default())
 }
 
 /// Makes the syncs of this thread and of its children wait. Returns where they are announced.
@@ -142,7 +157,12 @@ fn serve(listener: &OwnedFd, shared: &Mutex<Shared>, wanted: &Weak<()>) {
             waiting.insert(delay.as_ref().map_or((now, id, true), |delay| {
                 let before =
                     waiting.last().filter(|_| delay.is_serial).map_or(now, |it| it.0.max(now));
-                (before + Duration::from_nanos(delay.time.draw(&mut draws)), id, delay.reaches_disk)
+                let time = Duration::from_nanos(delay.time.draw(&mut draws));
+                (
+                    before + time.saturating_sub(delay.performed.unwrap_or_default()),
+                    id,
+                    delay.performed.is_some(),
+                )
             }));
         }
         while let Some(&(due, id, reaches_disk)) = waiting.first()

@@ -186,10 +186,13 @@ impl SandboxWorld {
     fn processor(&self, member: MemberIndex, program: &Path) -> Option<Processor> {
         let (costs, symbols) = (self.cpu_costs?, symbols::Symbols::of(program));
         let is_go = symbols.functions.iter().any(|(_, name)| name == "runtime.main");
+        // This one releases a goroutine's status, for which another thread may spin without a call.
+        // So no thread must be made to wait at its entry.
+        let is_counted = |it: &&(u64, String)| is_go && it.1 != "runtime.casfrom_Gscanstatus";
         let nanos = |time: Duration| time.as_nanos() as u64;
         Some(Processor {
             cores: self.members[member].cores.unwrap_or(CORES),
-            functions: symbols.functions.iter().filter(|_| is_go).map(|(at, _)| *at).collect(),
+            functions: symbols.functions.iter().filter(is_counted).map(|(at, _)| *at).collect(),
             per_thousand_calls: nanos(costs.per_thousand_calls),
             per_system_call: nanos(costs.per_system_call),
             per_kilobyte: nanos(costs.per_kilobyte),

@@ -529,7 +529,9 @@ impl<'a, 'r> WatchState<'a, 'r> {
     /// Checks that the compaction happened, and that the watch needed a compacted revision.
     fn compacted(&mut self, watched: &Watched) {
         let compacted = watched.message.compact_revision;
-        let is_needed = if self.has_diverged { true } else { self.next < compacted };
+        // The revisions of an external cluster's other clients have no numbers of their own.
+        let may_be_between = self.history.external.is_some() && self.next == compacted;
+        let is_needed = self.has_diverged || self.next < compacted || may_be_between;
         if !is_needed {
             let text = format!(
                 "it was cancelled for compaction up to {compacted}, but needs only revisions from \

@@ -223,39 +223,6 @@ fn a_run_is_compared_with_itself_without_one_of_its_lines() {
 }
 
 #[test]
-fn size_measures_write_downtime() {
-    let workdir = Workdir::new("size");
-    let settings = ["--election-timeout", "500ms,1s", "--absence", "5s"];
-    let csv = ["--csv", "figures.csv"];
-    let output = workdir.run(&[&["size", "--seeds", "1..2"], &settings[..], &csv].concat());
-    let printed = text(&output.stdout);
-    let measurements = std::fs::read_to_string(workdir.0.join("figures.csv")).unwrap();
-    assert!(
-        measurements
-            .starts_with("what,election_timeout_ms,heartbeat_interval_ms,seed,unit,value\n")
-    );
-    let after = |election: &str| -> Vec<f64> {
-        let begins = format!("write outage after the leader is killed,{election},");
-        let rows = measurements.lines().filter(|line| line.starts_with(&begins));
-        rows.map(|row| row.rsplit(',').next().unwrap().parse::<f64>().unwrap() / 1e9).collect()
-    };
-    // An election starts after one to two election timeouts.
-    assert!(after("500").iter().all(|s| (0.4..1.5).contains(s)), "{printed}");
-    assert!(after("1000").iter().all(|s| (0.8..3.0).contains(s)), "{printed}");
-    assert_eq!((after("500").len(), after("1000").len()), (2, 2));
-    assert!(printed.contains("\nUse election timeout 500ms, "), "{printed}");
-    assert!(workdir.0.join("detsim-out/size/1/index.html").exists());
-}
-
-#[test]
-fn size_fails_if_no_member_starts() {
-    let output =
-        Workdir::new("no-size").run(&["size", "--seeds", "1..1", "--election-timeout", "60s"]);
-    assert!(text(&output.stderr).contains("8 of the runs measured nothing"));
-    assert!(!output.status.success());
-}
-
-#[test]
 fn merge_fails_on_missing_or_truncated_shards() {
     let workdir = Workdir::new("merge");
     for (part, out) in [("1/2", "one"), ("2/2", "two")] {

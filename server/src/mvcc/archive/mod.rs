@@ -11,7 +11,7 @@
 //!    The log still holds the whole change.
 //! 3. Once the database has told the segment where its rows are, the log **releases** the change.
 //! 4. Compaction **thaws** the oldest segment into whole changes again, and removes them one by
-//! one.
+//!    one.
 
 mod segment;
 

@@ -1,8 +1,189 @@
-//! A smoke test of `detsim bench process`. It checks the servers' responses, but not their speed.
+//! Tests of the commands that measure. Figures are checked only in virtual time.
+
+mod endpoints;
 
 use std::path::Path;
 
+use super::verdicts::has_sandbox;
 use super::{Workdir, skip, text};
+
+/// What a command has printed and exported.
+struct Measured {
+    code: i32,
+    printed: String,
+    csv: String,
+}
+
+impl Measured {
+    /// Runs a command, with a scenario whose lines are separated by ` / ` in the file `it`.
+    fn of(workdir: &Workdir, command: &str, scenario: &str) -> Measured {
+        std::fs::write(workdir.0.join("it"), scenario.replace(" / ", "\n")).unwrap();
+        let output = workdir.run(&Vec::from_iter(command.split(' ').chain(["--csv", "csv"])));
+        let csv = std::fs::read_to_string(workdir.0.join("csv")).unwrap_or_default();
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        Measured { code: output.status.code().unwrap(), printed, csv }
+    }
+
+    /// A figure of each run.
+    fn all(&self, figure: &str) -> Vec<f64> {
+        let rows = self.csv.lines().filter_map(|row| row.rsplit_once(','));
+        rows.filter(|it| it.0.ends_with(&format!(",{figure}")))
+            .map(|it| it.1.parse().unwrap())
+            .collect()
+    }
+
+    #[track_caller]
+    fn has(&self, figure: &str, range: std::ops::Range<f64>) -> &Measured {
+        let all = self.all(figure);
+        assert!(
+            !all.is_empty() && all.iter().all(|it| range.contains(it)),
+            "{all:?}\n{}",
+            self.printed
+        );
+        self
+    }
+
+    #[track_caller]
+    fn says(&self, code: i32, text: &str) -> &Measured {
+        assert!(
+            self.code == code && self.printed.contains(text),
+            "{}\n{}",
+            self.code,
+            self.printed
+        );
+        self
+    }
+}
+
+#[test]
+fn a_freeze_counts_for_all_the_requests_that_it_holds_up() {
+    let workdir = Workdir::new("freeze");
+    for workload in ["register clients=4", "append", "kubernetes"] {
+        let scenario = format!(
+            "cluster n1 / start all / expect all ready / workload {workload} rate=100/s / run 1s / \
+             pause n1 / run 4s / resume n1 / run 2s / expect p90 write < 20ms / check all"
+        );
+        let measured = Measured::of(&workdir, "bench it --seeds 1..1", &scenario);
+        measured
+            .says(7, "broken 1 of 1 times")
+            .says(7, "raised no alert")
+            .has("write.p99_ns", 3.5e9..4.2e9);
+    }
+}
+
+#[test]
+fn a_shortfall_fails_a_budget_that_its_latencies_would_meet() {
+    let scenario = "option client-timeout=1m / cluster n1 / disk n1 bandwidth=200KB usual / start all / \
+                    workload kv rate=100/s reads=0% size=4KB / run 3s / expect p50 put < 1m";
+    Measured::of(&Workdir::new("shortfall"), "bench it --seeds 1..1", scenario)
+        .says(7, "unmet expect/shortfall")
+        .says(7, "did not keep up")
+        .has("put.offered_per_s", 99.0..102.0)
+        .has("put.achieved_per_s", 1.0..50.0);
+}
+
+#[test]
+fn a_usual_disk_stays_slow_and_neither_preloading_nor_a_warm_up_counts() {
+    let scenario = "cluster n1 / preload 2MB / disk all sync-latency=30ms usual / start all / put a b / \
+                    workload kv rate=10/s reads=0% / pause n1 / wait 2s / heal / warm-up 1s / run 2s / \
+                    get /preloaded/ prefix count-only limit=1; expect ok / check all";
+    Measured::of(&Workdir::new("usual"), "bench it --seeds 1..1", scenario)
+        .says(0, "detcd in the loop world")
+        .says(0, "do not predict")
+        .has("put.p50_ns", 30e6..90e6)
+        .has("put.max_ns", 30e6..500e6);
+}
+
+#[test]
+fn clients_fail_over_unless_they_are_told_not_to() {
+    let scenario = "cluster n1 n2 n3 / start all / expect all ready / workload kv / run 1s / \
+                    kill follower / run 2s / check all";
+    let workdir = Workdir::new("failover");
+    Measured::of(&workdir, "bench it --seeds 1..1", scenario).has("all.errors_percent", 0.0..0.5);
+    let keeping = format!("option no-failover / {scenario}");
+    Measured::of(&workdir, "bench it --seeds 1..1", &keeping).has("all.errors_percent", 15.0..30.0);
+}
+
+#[test]
+fn a_baseline_notices_a_disk_that_is_a_fifth_slower_but_not_other_seeds() {
+    let workdir = Workdir::new("baseline");
+    let bench = |options: &str| {
+        Measured::of(&workdir, &format!("bench --zones a=1 --time 1s {options}"), "")
+    };
+    bench("--sync 1ms..5ms --json then").says(0, "95% interval");
+    bench("--sync 1ms..5ms --baseline then --seeds 11..20").says(0, "No difference shown.");
+    bench("--sync 1.2ms..6ms --baseline then --seeds 11..20")
+        .says(7, "regression of more than 5% in write p50");
+    bench("--sync 9ms --baseline then --seeds 1..1").says(6, "too few runs");
+    bench("--load 9/s --baseline then").says(2, "it has no figures of load 9/s");
+}
+
+#[test]
+fn promtool_and_detsim_find_the_same_alerts() {
+    let workdir = Workdir::new("alerts");
+    let scenario = "cluster n1 n2 n3\nstart all\nexpect all ready\ndisk n1 sync-latency=700ms\n\
+                    workload kv rate=20/s\nrun 8s\nkill n2 n3\nrun 12s\n";
+    std::fs::write(workdir.0.join("it"), scenario).unwrap();
+    let run = |path: &std::ffi::OsStr| {
+        let mut bench = workdir.detsim(&["bench", "it", "--seeds", "1..1", "--json", "json"]);
+        assert!(bench.env("PATH", path).output().unwrap().status.success());
+        let json = std::fs::read(workdir.0.join("json")).unwrap();
+        serde_json::from_slice::<serde_json::Value>(&json).unwrap()["subjects"][0]["runs"][0].take()
+    };
+    let (own, installed) = (run("".as_ref()), run(&std::env::var_os("PATH").unwrap()));
+    let alerts = own["alerts"].to_string();
+    let names = ["etcdNoLeader", "etcdInsufficientMembers", "etcdMembersDown"];
+    assert!(names.iter().all(|it| alerts.contains(it)), "{alerts}");
+    if installed["is_by_promtool"] != true {
+        return skip("no `promtool` is installed.");
+    }
+    assert_eq!(own["alerts"], installed["alerts"]);
+}
+
+#[test]
+fn a_ramp_finds_the_knee_of_etcd_and_more_cores_move_it() {
+    let Some(etcd) = scripts::peers::etcd("knee").filter(|_| has_sandbox()) else { return };
+    // A slow processor saturates after few requests.
+    let scenario = "option cpu-per-1000-calls=700us / cluster n1 / processor n1 cores=1 / start all / \
+                    expect all ready within=1m / workload kv rate=20/s..1200/s / warm-up 1s / run 4s";
+    let (workdir, command) =
+        (Workdir::new("knee"), format!("bench it --seeds 1..1 --server etcd={}", etcd.display()));
+    let knees = [scenario, &scenario.replace("cores=1", "cores=2")].map(|scenario| {
+        let measured = Measured::of(&workdir, &command, scenario);
+        measured
+            .says(0, "in the sandbox world")
+            .has("saturation_per_s", 100.0..1_100.0)
+            .all("saturation_per_s")[0]
+    });
+    assert!(knees[1] > 1.3 * knees[0], "{knees:?}");
+}
+
+#[test]
+fn size_measures_outages_and_recommends_only_what_it_has_shown() {
+    let workdir = Workdir::new("size");
+    let size = |options: &str| {
+        Measured::of(
+            &workdir,
+            &format!("size --zones a=3 --rate 50 --watchers 0 --absence 1s --seeds 1..1 {options}"),
+            "",
+        )
+    };
+    // An election starts after one to two election timeouts.
+    size("--election-timeout 500ms --tolerate 10s")
+        .says(0, "Use election timeout 500ms")
+        .has("write outage after the leader is killed", 0.4e9..1.5e9);
+    size("--election-timeout 500ms,1s --observe 20s").says(0, "No setting is recommended");
+    size("--sync 300ms..600ms")
+        .has("write.max_ns", 1e9..9e9)
+        .has("write outage after a follower is killed", 0.0..9e9);
+    size("--bandwidth 20KB --value-size 4KB").says(7, "did not keep up");
+    let refused = size("--election-timeout 60s");
+    assert!(
+        refused.code != 0 && refused.printed.contains("measured nothing"),
+        "{}",
+        refused.printed
+    );
+}
 
 #[test]
 fn the_kubernetes_profile_runs_every_phase() {

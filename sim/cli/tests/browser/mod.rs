@@ -149,7 +149,12 @@ fn every_kind_of_page_is_legible_and_works() {
         ("sweep", "sweep --seeds 1..2 -j 1"),
         ("first-night", "nightly --budget 1s -j 1"),
         ("night", "nightly --budget 1s -j 1"),
-        ("size", "size --seeds 1..2 --zones a=3 --absence 2s --election-timeout 200ms,500ms -j 1"),
+        (
+            "size",
+            "size --seeds 1..2 --zones a=3 --absence 2s --election-timeout 200ms,500ms --tolerate 10s",
+        ),
+        ("bench", "bench benchmarks/leader-loss --seeds 1..2 --variant pre-vote=false"),
+        ("ramp", "bench --load 100/s..900/s --time 2s --iops 100 --seeds 1..2"),
         ("drill", "drill snapshot.db --seeds 1..1 -j 1"),
     ] {
         let page = browser.page_of(name, line);

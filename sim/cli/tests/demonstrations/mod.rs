@@ -70,18 +70,3 @@ fn a_spent_budget_is_mentioned() {
     assert!(!small.contains("ran out") && !small.contains("put a"), "{small}");
     assert!(small.contains("\nput k v"), "{small}");
 }
-
-#[test]
-fn bench_measures_a_cluster_beyond_its_budget() {
-    let workdir = Workdir::new("bench");
-    let script = "option client-timeout=200ms\ncluster n1 n2 n3\nstart all\nworkload register\n\
-                  run 1.5s\nexpect p50 put < 1us\nkill leader\nrun 3s\n";
-    std::fs::write(workdir.0.join("it"), script).unwrap();
-    let output = workdir.run(&["bench", "it", "--seeds", "1..1"]);
-    let printed = text(&output.stdout);
-    assert!(output.status.success() && printed.contains("\nput "), "{printed}");
-    let outage = printed.lines().find_map(|line| line.strip_prefix("longest outage of a run: "));
-    let outage = outage.and_then(detsim::language::value::duration).unwrap();
-    assert!((800..3_000).contains(&outage.as_millis()), "{printed}");
-    assert_eq!(workdir.run(&["run", "it", "--seed", "1", "--shrink", "0s"]).status.code(), Some(7));
-}

@@ -21,7 +21,7 @@ fn assert_ends(workdir: &Workdir, name: &str, options: &str, (code, words): (i32
     assert!(printed.contains(words), "{name} {options} lacks `{words}`:\n{printed}");
 }
 
-fn has_sandbox() -> bool {
+pub(super) fn has_sandbox() -> bool {
     detsim_sandbox::probe().inspect_err(|unavailable| skip(&unavailable.to_string())).is_ok()
 }
 

@@ -231,7 +231,7 @@ pub const OPTIONS: &[Parameter] = &[
 /// Sizes of log segments that a seed draws from.
 const SEGMENTS: [&str; 4] = ["64KB", "256KB", "1MB", "4MB"];
 
-/// What computing costs unless a script says otherwise. `docs/accuracy.md` says how this was
+/// What computing costs unless a script says otherwise. `tests/benches/accuracy` says how this was
 /// fitted.
 const CALIBRATION: [(&str, u64); 3] =
     [("cpu-per-1000-calls", 14_000), ("cpu-per-system-call", 3_000), ("cpu-per-kilobyte", 1_800)];

@@ -265,6 +265,27 @@ fn saved(folder: &mut Folder, scenario: &Loaded) -> Result<Loaded, Usage> {
     Ok(Loaded { name: shown(&path), ..scenario.clone() })
 }
 
+/// Each subject against the first of its group, and against its stored counterpart if it has one.
+fn comparisons(
+    command: &Bench,
+    cases: &[Case],
+    subjects: &[Subject],
+    stored: &[Subject],
+) -> Vec<Comparison> {
+    let pairs = cases.iter().enumerate().filter(|(index, case)| case.first != *index);
+    let mut comparisons = Vec::from_iter(
+        pairs.map(|(index, it)| Comparison::of(&subjects[it.first], &subjects[index])),
+    );
+    let tolerance = if let Value::Percent(share) = command.against.tolerance {
+        f64::from(share) / 1e4
+    } else {
+        0.0
+    };
+    let stored = stored.iter().zip(subjects);
+    comparisons.extend(stored.map(|(then, now)| Comparison::with_baseline(then, now, tolerance)));
+    comparisons
+}
+
 fn scenarios(command: &Bench) -> Result<u8, Usage> {
     let scenarios = command.selected()?;
     let (cases, mut subjects) = command.cases(&scenarios)?;
@@ -321,17 +342,7 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
     let judged =
         cases.iter().zip(&mut summaries).map(|(case, runs)| gate.judge(runs, &case.choice));
     let (worst, summaries) = (judged.max(), summaries.concat());
-    let pairs = cases.iter().enumerate().filter(|(index, case)| case.first != *index);
-    let mut comparisons = Vec::from_iter(
-        pairs.map(|(index, it)| Comparison::of(&subjects[it.first], &subjects[index])),
-    );
-    let tolerance = if let Value::Percent(share) = command.against.tolerance {
-        f64::from(share) / 1e4
-    } else {
-        0.0
-    };
-    let stored = stored.iter().flatten().zip(&subjects);
-    comparisons.extend(stored.map(|(then, now)| Comparison::with_baseline(then, now, tolerance)));
+    let comparisons = comparisons(command, &cases, &subjects, &stored.unwrap_or_default());
     let worst = comparisons.iter().filter_map(Comparison::verdict).chain(worst).max();
     let report = Report { subjects, comparisons, tally: Tally::of(&summaries) };
     print!("{}", report.text());

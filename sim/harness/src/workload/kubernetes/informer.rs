@@ -132,6 +132,7 @@ mod tests {
     #[test]
     fn a_list_compacted_between_pages_is_retried_unpaginated() {
         let config = KubernetesConfig {
+            object_bytes: 0,
             prefix: "/".to_owned(),
             resources: 1,
             objects: 9,

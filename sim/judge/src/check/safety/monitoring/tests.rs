@@ -13,8 +13,11 @@ const PUTS: [&str; 3] = [
 
 fn scrape(script: &mut Script, at: u64, counters: &[(&str, i64)], gauges: &[(&str, i64)]) {
     let table = |all: &[(&str, i64)]| all.iter().map(|it| (it.0.to_owned(), it.1)).collect();
-    let body =
-        Body::Metrics(Box::new(Metrics { counters: table(counters), gauges: table(gauges) }));
+    let body = Body::Metrics(Box::new(Metrics {
+        counters: table(counters),
+        gauges: table(gauges),
+        ..Metrics::default()
+    }));
     script.ok(at, at + 5, Call::Http { path: "/metrics".to_owned() }, 0, body);
 }
 

@@ -21,7 +21,11 @@ fn losses_are_ordered_by_what_is_left_of_an_acknowledged_write() {
     let replace = "kill n3\nmember-remove n3\nwait 6s\nmember-add n3\nstart n3 wipe state=existing";
     assert_eq!(loss(replace), Loss::Nothing);
     assert_eq!(loss("kill all\nstart n3 wipe"), Loss::Minority);
-    assert_eq!(loss("kill n2\nput l v\nkill all\nstart n3 wipe"), Loss::Stranded, "n2 lacks it");
+    assert_eq!(
+        loss("kill n2\nwait 3s\nput l v via=n1\nkill all\nstart n3 wipe"),
+        Loss::Stranded,
+        "n2 lacks it"
+    );
     assert_eq!(loss("kill all\nstart n1 n2 wipe"), Loss::Stranded);
     assert_eq!(loss("kill all\nstart n1 n2 wipe token=other\nstart n3\nwait 3s"), Loss::Apart);
     assert_eq!(loss("kill all\nstart n1 wipe\ndisk n2 n3 lose-log"), Loss::Everything);

@@ -73,13 +73,13 @@ fn a_freeze_counts_for_all_the_requests_that_it_holds_up() {
 
 #[test]
 fn a_shortfall_fails_a_budget_that_its_latencies_would_meet() {
-    let scenario = "option client-timeout=1m / cluster n1 / disk n1 bandwidth=200KB usual / start all / \
-                    workload kv rate=100/s reads=0% size=4KB / run 3s / expect p50 put < 1m";
+    let scenario = "option client-timeout=1m / cluster n1 / disk n1 bandwidth=500KB usual / start all / put a b / \
+                    workload kv rate=100/s reads=0% size=4KB / run 6s / expect p50 put < 1m";
     Measured::of(&Workdir::new("shortfall"), "bench it --seeds 1..1", scenario)
         .says(7, "unmet expect/shortfall")
         .says(7, "did not keep up")
         .has("put.offered_per_s", 99.0..102.0)
-        .has("put.achieved_per_s", 1.0..50.0);
+        .has("put.achieved_per_s", 20.0..70.0);
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn size_measures_outages_and_recommends_only_what_it_has_shown() {
     size("--sync 300ms..600ms")
         .has("write.max_ns", 1e9..9e9)
         .has("write outage after a follower is killed", 0.0..9e9);
-    size("--bandwidth 20KB --value-size 4KB").says(7, "did not keep up");
+    size("--bandwidth 150KB --value-size 4KB").says(7, "did not keep up");
     let refused = size("--election-timeout 60s");
     assert!(
         refused.code != 0 && refused.printed.contains("measured nothing"),

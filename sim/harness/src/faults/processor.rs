@@ -33,20 +33,6 @@ pub fn processor(targets: &mut Targets, step: Duration) -> Injection<'_> {
         .called((!step.is_zero()).then_some("slow processor"))
 }
 
-/// `processor TARGETS cores=N`. It describes hosts, and is no fault. Go counts cores at its start.
-pub fn cores(targets: &mut Targets, cores: u32) -> Injection<'_> {
-    let injection = Injection::on_members(targets, move |control, member| {
-        if control.cluster[member].is_up() {
-            let name = &control.cluster[member].name;
-            return Err(WorldError::Harness(format!(
-                "{name} is running: set its cores before `start`"
-            )));
-        }
-        control.world.inject(Fault::Cores(member, cores)).map(|()| true)
-    });
-    Injection { is_fault: false, ..injection }
-}
-
 fn set(control: &mut Control<'_>, member: MemberIndex, step: Duration) -> Result<(), WorldError> {
     control.world.inject(Fault::Processor(member, step))?;
     match step.is_zero() {
@@ -61,4 +47,18 @@ fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError
         set(control, member, Duration::ZERO)?;
     }
     Ok(())
+}
+
+/// `processor TARGETS cores=N`. It describes hosts, and is no fault. Go counts cores at its start.
+pub fn cores(targets: &mut Targets, cores: u32) -> Injection<'_> {
+    let injection = Injection::on_members(targets, move |control, member| {
+        if control.cluster[member].is_up() {
+            let name = &control.cluster[member].name;
+            return Err(WorldError::Harness(format!(
+                "{name} is running: set its cores before `start`"
+            )));
+        }
+        control.world.inject(Fault::Cores(member, cores)).map(|()| true)
+    });
+    Injection { is_fault: false, ..injection }
 }

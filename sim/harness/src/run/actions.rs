@@ -132,5 +132,9 @@ pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result
     let name = &runner.cluster[stuck].name;
     let within = within.as_secs();
     let what = format!("{name} did not stop within {within}s of being asked");
+    let disk = &runner.cluster[stuck].disk.usual;
+    if disk.bandwidth.or(disk.iops).is_some() {
+        return Err(Stop::CutShort(format!("{what}, but the limits of its disk may explain that")));
+    }
     Err(runner.observe(Observed::StillRunning(stuck), what))
 }

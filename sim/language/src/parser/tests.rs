@@ -336,7 +336,7 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
     refused(
         "disk n1 hung",
         "test:2:9: expected `copy-of`, a member (n1, n2, n3) or all, leader, follower, followers, \
-         minority, majority, any, rest, `sync-latency=`, `bandwidth=`, `hang`, \
+         minority, majority, any, rest, `sync-latency=`, `bandwidth=`, `iops=`, `hang`, \
          `sync-error`, `write-error`, `full`, `read-only`, \
          `tear-tail`, `corrupt-middle`, `read-error`, `rot`, `lost-write`, `misdirected-write`, \
          `syncs-lie`, `names-lie`, `remember`, `roll-back`, `lose-first-segment`, `lose-last-segment`, \

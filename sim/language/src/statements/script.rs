@@ -73,7 +73,7 @@ syntax! {
     "warm-up 2s" or "warmup": "lets time pass like `wait`; measurements begin when it ends"
     Statement::WarmUp(time) = ["warm-up" {time: DURATION}];
 
-    "preload 500MB size=4KB": "gives the members a database of this size, before `start`"
+    "preload 500MB size=1KB": "gives the members a database of this size, before `start`"
     "preload file=backup.db": "restores a snapshot file on all members, before `start`"
     Statement::Preload(origin) = ["preload" {origin: ORIGIN}], needs [Backups, Imports];
 

@@ -19,7 +19,7 @@ fn every_budget_can_hold_and_can_fail() {
         ("max all < 1s", "pause follower", "expect/latency"),
         ("outage < 500ms", "kill leader", "expect/outage"),
         ("outage < 1s last=1s", "kill all", "expect/outage"),
-        ("errors all < 1%", "kill follower", "expect/errors"),
+        ("errors all < 1%", "pause follower", "expect/errors"),
         ("throughput all > 35/s last=1s", "kill majority", "expect/throughput"),
     ] {
         let healthy = simulate("", budget);

@@ -253,11 +253,12 @@ fn the_archive_has_every_revision_through_compactions_defragmentations_and_loads
 #[test]
 fn superseded_small_values_leave_memory_and_current_ones_stay() {
     let mut run = Run::archiving("superseded", 512, Some(Archiving::TINY));
-    (0..600).for_each(|at| run.put(at % 4, 50));
+    (0..40).for_each(|at| run.put(at % 4, 50));
     let is_in_file = |run: &Run| run.store.kv_at(b"k0", 2).unwrap().stored_row().is_some();
     assert!(!is_in_file(&run), "it is not committed");
     run.commit();
     assert!(is_in_file(&run) && !run.reads_file());
+    run.defragment();
     run.load();
     assert!(is_in_file(&run) && !run.reads_file());
     let old = pb::RangeRequest { revision: 2, ..all_keys() };

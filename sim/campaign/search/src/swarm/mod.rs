@@ -39,9 +39,9 @@ const NEMESES: [(u64, usize); 4] = [(3, 1), (3, 2), (2, 3), (2, 4)];
 const BESIDE: [(u64, usize); 2] = [(2, 0), (1, 1)];
 /// Profiles that run for longer get no extra workloads or nemeses.
 const BUSY_MAX: Duration = Duration::from_secs(60);
-/// Workloads that are not drawn like the others: one needs the lines of a profile before it, and
-/// the other links that carry bytes.
-const SET_APART: [&str; 2] = ["auth", "monitor"];
+/// Workloads that are not drawn like the others: `auth` needs the lines of a profile before it,
+/// `kv` is only for measurements, and `monitor` needs links that carry bytes.
+const SET_APART: [&str; 3] = ["auth", "kv", "monitor"];
 /// Spare hosts for the membership nemesis.
 const SPARE: usize = 2;
 /// Fault-free message latency in microseconds, by weight: within a host, rack, region, country.

@@ -57,9 +57,6 @@ const RANGES: &[(&str, Range)] = &[
     ("watch.require-leader", OneOf(&["50%", "100%"])),
     ("watch.large", OneOf(&["16", "1KB", "8KB", "64KB"])),
     ("watch.slow-beside", OneOf(&["50%", "100%"])),
-    // They are for benchmarks. Other workloads have large values, and limit their memory.
-    ("kubernetes.size", Default),
-    ("register.size", Default),
     ("watch.slow-shared", OneOf(&["0%", "50%", "100%"])),
     ("watch.watchers", OneOf(&["1", "2", "4", "8"])),
     ("watch.whole", OneOf(&["5%", "50%"])),

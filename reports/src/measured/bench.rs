@@ -37,18 +37,28 @@ pub struct Comparison {
     changes: Vec<Change>,
     /// If A is a baseline: the share of its medians by which those of B may be worse.
     tolerance: Option<f64>,
+    /// The figures that a baseline has, and B lacks.
+    missing: Vec<String>,
 }
 
 impl Comparison {
     /// Compares two subjects of one command.
     pub fn of(a: &Subject, b: &Subject) -> Comparison {
-        Comparison { titles: [a.title(), b.title()], changes: compare(a, b), tolerance: None }
+        Comparison {
+            titles: [a.title(), b.title()],
+            changes: compare(a, b),
+            tolerance: None,
+            missing: Vec::new(),
+        }
     }
 
     /// Holds a subject against a stored one.
     pub fn with_baseline(then: &Subject, now: &Subject, tolerance: f64) -> Comparison {
         let titles = [format!("{} (baseline)", then.title()), now.title()];
-        Comparison { titles, changes: compare(then, now), tolerance: Some(tolerance) }
+        let is_missing =
+            |it: &&Figure| now.estimate(it.key).is_none() && then.estimate(it.key).is_some();
+        let missing = COMPARED.iter().filter(is_missing).map(|it| it.name.to_owned()).collect();
+        Comparison { titles, changes: compare(then, now), tolerance: Some(tolerance), missing }
     }
 
     fn names(&self, is_meant: impl Fn(&Change) -> bool) -> Vec<String> {
@@ -65,8 +75,9 @@ impl Comparison {
 
     /// What a baseline adds to the verdicts of the runs. A test that cannot fail does not pass.
     pub fn verdict(&self) -> Option<Verdict> {
-        let undecided =
-            (self.tolerance.is_some() && self.is_powerless()).then_some(Verdict::Undecided);
+        let undecided = (self.tolerance.is_some() && self.is_powerless()
+            || !self.missing.is_empty())
+        .then_some(Verdict::Undecided);
         (!self.regressions().is_empty()).then_some(Verdict::Unmet).or(undecided)
     }
 
@@ -77,6 +88,7 @@ impl Comparison {
         };
         let tolerance = show(Unit::Share, 100.0 * self.tolerance.unwrap_or(0.0));
         let sentences = [
+            sentence("B cannot be compared in", self.missing.clone()),
             sentence("B is better in", self.names(|it| it.is_worse() == Some(false))),
             sentence("B is worse in", self.names(|it| it.is_worse() == Some(true))),
             sentence(
@@ -185,6 +197,9 @@ pub(super) fn requests(subject: &Subject) -> Table {
     }
     if subject.requests.is_empty() {
         table.note("No request was measured.");
+    }
+    if let Some(error) = subject.runs.iter().find_map(|it| it.usual_error.as_ref()) {
+        table.note(format!("The most frequent error: {error}"));
     }
     if let Some((offered, achieved)) = subject.shortfall() {
         table.note(format!("The cluster did not keep up: it served {achieved:.0} of {offered:.0} requests per second."));

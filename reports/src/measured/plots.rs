@@ -26,7 +26,7 @@ fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
         return Markup::default();
     };
     let (scale, never) = (Scale::new(least, most), all().any(|it| it == NEVER).then_some(NEVER));
-    let height = |it: u64| if it == NEVER { 1.0 } else { 0.86 * scale.position(it) };
+    let height = |it: u64| if it == NEVER { 0.88 } else { 0.76 * scale.position(it) };
     let y_labels = never
         .into_iter()
         .chain(scale.marks())
@@ -119,15 +119,15 @@ fn steps(subject: &Subject) -> Vec<Interval> {
     (0..count).map(step).chain(whole).collect()
 }
 
-/// The p50 and p99 latency of all requests against the achieved rate.
+/// The p50 and p99 latency of all requests against the offered rate.
 pub fn against_throughput(subjects: &[Subject]) -> Markup {
     let all = Vec::from_iter(subjects.iter().map(steps));
-    let most = 1.05 * all.iter().flatten().map(|it| it.achieved).fold(1.0, f64::max);
+    let most = 1.05 * all.iter().flatten().map(|it| it.offered).fold(1.0, f64::max);
     let plot = |latency: fn(&Interval) -> u64| {
         let point = |it: &Interval| {
             let [offered, achieved] = [it.offered, it.achieved].map(|rate| show(Unit::Rate, rate));
             (
-                it.achieved / most,
+                it.offered / most,
                 latency(it),
                 format!("{achieved} of {offered}: {}", measured(latency(it))),
             )
@@ -145,10 +145,10 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
     html! {
         @if all.iter().all(|it| it.len() < 2) {
             p.rest { "A constant rate gives one point. A ramp, such as " code { "--load 1000/s..20000/s" } ", gives the curve." }
-        } @else {
-            h3 { "p50" } (plot(|it| it.p50))
         }
-        h3 { "p99" } (plot(|it| it.p99))
+        @for (heading, plot) in [("p50", plot(|it| it.p50)), ("p99", plot(|it| it.p99))] {
+            @if !plot.0.is_empty() { h3 { (heading) ", by the offered rate" } (plot) }
+        }
     }
 }
 

@@ -71,6 +71,8 @@ pub struct Run {
     pub figures: BTreeMap<String, Option<f64>>,
     /// The budgets of its scenario.
     pub budgets: Vec<BudgetResult>,
+    /// The error that its clients got most often, unless errors were rare.
+    pub usual_error: Option<String>,
     /// The alerts that it would have raised; `None` if no metrics could be scraped.
     #[serde(skip_deserializing)]
     pub alerts: Option<Vec<Fired>>,

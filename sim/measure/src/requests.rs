@@ -79,7 +79,8 @@ pub struct Interval {
     pub offered: f64,
     /// Requests per second that were served in it.
     pub achieved: f64,
-    /// The median latency of those that were due, in nanoseconds.
+    /// The median latency of those that were due, or of their writes if that is higher, in
+    /// nanoseconds.
     pub p50: u64,
     /// Their 99th percentile.
     pub p99: u64,

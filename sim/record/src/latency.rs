@@ -5,12 +5,14 @@ use std::ops::Range;
 
 use crate::{Call, History, Outcome, Time};
 
-/// Nanoseconds from the invocation of a put to the arrival of its event, within a period, for
-/// watches that already existed when the put was invoked.
+/// Nanoseconds from when a put was due to the arrival of its event, within a period, for
+/// watches that already existed at that time.
 pub fn event_latencies(history: &History, period: Range<Time>) -> Vec<u64> {
     let operations = history.operations.iter().filter(|it| period.start <= it.invoked);
     let written = operations.filter_map(|it| match (&it.call, &it.outcome) {
-        (Call::Put(_), Some(Outcome::Ok(reply))) => Some((reply.header.revision, it.invoked)),
+        (Call::Put(_), Some(Outcome::Ok(reply))) => {
+            Some((reply.header.revision, history.load.due(it)))
+        }
         _ => None,
     });
     let written: BTreeMap<i64, Time> = written.collect();

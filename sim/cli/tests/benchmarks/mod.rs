@@ -83,6 +83,18 @@ fn a_shortfall_fails_a_budget_that_its_latencies_would_meet() {
 }
 
 #[test]
+fn neither_stuck_requests_nor_quick_reads_hide_that_writes_fail() {
+    let workdir = Workdir::new("hidden");
+    let stuck = "cluster n1 / start all / put a b / workload kv / run 1s / pause n1 / run 3s / expect errors all < 1%";
+    Measured::of(&workdir, "bench it --seeds 1..1", stuck).says(7, "had no answer yet");
+    let full =
+        "bench --seeds 1..1 --zones a=1 --time 2s --reads 95% --flag quota-backend-bytes=1000";
+    Measured::of(&workdir, full, "").says(7, "database space exceeded");
+    let locks = "cluster n1 / start all / workload lock / run 1s / expect p90 all < 1s / check all";
+    Measured::of(&workdir, "bench it --seeds 1..1 --strict", locks).says(6, "has no rate");
+}
+
+#[test]
 fn a_usual_disk_stays_slow_and_neither_preloading_nor_a_warm_up_counts() {
     let scenario = "cluster n1 / preload 2MB / disk all sync-latency=30ms usual / start all / put a b / \
                     workload kv rate=10/s reads=0% / pause n1 / wait 2s / heal / warm-up 1s / run 2s / \
@@ -115,6 +127,8 @@ fn a_baseline_notices_a_disk_that_is_a_fifth_slower_but_not_other_seeds() {
     bench("--sync 1.2ms..6ms --baseline then --seeds 11..20")
         .says(7, "regression of more than 5% in write p50");
     bench("--sync 9ms --baseline then --seeds 1..1").says(6, "too few runs");
+    bench("--sync 1ms..5ms --baseline then --reads 100%")
+        .says(6, "cannot be compared in write p50");
     bench("--load 9/s --baseline then").says(2, "it has no figures of load 9/s");
 }
 

@@ -14,6 +14,8 @@ use super::script::converge::probe_read;
 /// The number of intervals in a timeline, and in a ramp.
 const TIMELINE_STEPS: u32 = 80;
 const RAMP_STEPS: u32 = 25;
+/// A shorter step would mostly show single commits of the database.
+const RAMP_STEP_MIN: Duration = Duration::from_millis(200);
 
 /// One request, with all the attempts that its client made.
 #[derive(Clone, Copy, Debug)]
@@ -66,6 +68,10 @@ pub fn samples(history: &History, now: Time) -> Vec<Sample<'_>> {
     let sample = |operation: &'_ Operation, due: Time, outcome: Option<&Outcome>| match outcome {
         Some(outcome) if !is_served(outcome) => NEVER,
         Some(_) => operation.completed.since(due).as_nanos() as u64,
+        // One that was never sent has waited only until the load ended.
+        None if operation.outcome.is_some() => {
+            load.ends.unwrap_or(now).since(due).as_nanos() as u64
+        }
         None => now.since(due).as_nanos() as u64,
     };
     let sent = history.operations.iter().filter(|it| !load.retried.contains(&it.id));
@@ -124,10 +130,13 @@ pub fn measurement(history: &History) -> Measurement {
         let step = to.since(from) / count;
         let interval = |number: u32| {
             let begins = from.after(step * number);
-            Interval::of(
-                begins.after(step / 2).0,
-                &of(RequestClass::All, &(begins..begins.after(step))),
-            )
+            let of = |class| of(class, &(begins..begins.after(step)));
+            let all = Interval::of(begins.after(step / 2).0, &of(RequestClass::All))?;
+            // Quick reads must not hide writes that queue up.
+            Some(Interval {
+                p50: all.p50.max(of(RequestClass::Write).latencies.median().unwrap_or(0)),
+                ..all
+            })
         };
         (0..count).filter_map(interval).collect()
     };
@@ -154,7 +163,10 @@ pub fn measurement(history: &History) -> Measurement {
             && outage.is_some_and(|it| !history.operations.iter().any(|write| ends(write, it))),
         begins: period.start.0,
         timeline: steps((period.start, period.end), TIMELINE_STEPS),
-        ramp: history.load.ramp.map_or_else(Vec::new, |ramp| steps(ramp, RAMP_STEPS)),
+        ramp: history.load.ramp.map_or_else(Vec::new, |(from, to)| {
+            let count = to.since(from).div_duration_f64(RAMP_STEP_MIN) as u32;
+            steps((from, to), count.clamp(8, RAMP_STEPS))
+        }),
     }
 }
 

@@ -1,6 +1,7 @@
 //! `detsim bench`: runs scenarios or a load, and prints the latency, throughput and outages that
 //! their clients saw. Its subcommands benchmark real servers and the simulator itself.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -20,7 +21,7 @@ use detsim_campaign::output::{replay_command, with_write_error};
 use detsim_campaign::progress::{self, Goal};
 use detsim_campaign::seeds::{self, Seeds};
 use detsim_campaign::worlds::{Choice, EndpointArgs, WorldArgs};
-use detsim_record::{RunRecord, Verdict};
+use detsim_record::{Call, History, Outcome, RunRecord, Verdict};
 use detsim_reports::measured::bench::{self as report, Comparison, Report};
 use detsim_reports::summary;
 use detsim_results::run_summary::RunSummary;
@@ -142,6 +143,11 @@ struct Case {
 
 impl Bench {
     fn selected(&self) -> Result<Vec<Loaded>, Usage> {
+        if self.export.json.is_some() && self.export.json == self.against.baseline {
+            return Err(Usage(
+                "--json would overwrite the baseline, even with a regression".into(),
+            ));
+        }
         let (endpoints, is_described) =
             (self.cluster.endpoints.len(), self.load != LoadArgs::default());
         match &self.scenarios[..] {
@@ -229,11 +235,33 @@ fn run_case(case: &Case, seed: u64) -> Done {
     let run = Run {
         budgets: record.execution.budgets.clone(),
         is_by_promtool: fired.as_ref().is_some_and(|it| it.1),
+        usual_error: usual_error(history).map(str::to_owned),
         alerts: fired.map(|it| it.0),
         marks: events.map(|it| Mark { at: it.at.0, what: it.what.clone() }).collect(),
         ..Run::of(seed, &measured)
     };
     Done { record, run, requests: measured.requests }
+}
+
+/// What the files of a scenario are named after: `load-200` for `load 200/s`.
+fn stem(scenario: &str) -> String {
+    let load = scenario.strip_prefix("load ").map(|it| format!("load-{}", it.replace("/s", "")));
+    load.unwrap_or_else(|| {
+        Path::new(scenario).file_stem().unwrap_or_default().display().to_string()
+    })
+}
+
+/// The error that clients got most often, if more than one in a hundred requests got it.
+fn usual_error(history: &History) -> Option<&str> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for operation in history.operations.iter().filter(|it| !history.load.retried.contains(&it.id)) {
+        if let Some(Outcome::Fail(error) | Outcome::Unknown(error)) = &operation.outcome {
+            *counts.entry(error).or_default() +=
+                usize::from(!matches!(operation.call, Call::Http { .. }));
+        }
+    }
+    let usual = counts.into_iter().max_by_key(|it| it.1);
+    usual.filter(|it| 100 * it.1 > history.operations.len()).map(|it| it.0)
 }
 
 /// Saves a run that has failed, or the page of one that is to be shown. Returns that page.
@@ -246,7 +274,7 @@ fn save(
     if record.operations > PAGE_OPERATIONS_MAX || !is_shown && !summary.has_failed() {
         return Ok(None);
     }
-    let name = folder.name(record);
+    let name = folder.free(format!("{}-{}", stem(&record.scenario), record.seed));
     if summary.has_failed() {
         return folder.keep(&name, record, summary).map(|()| summary.page.clone());
     }
@@ -256,10 +284,7 @@ fn save(
 
 /// Writes a scenario as it is run, and returns it under that file's name, for replays.
 fn saved(folder: &mut Folder, scenario: &Loaded) -> Result<Loaded, Usage> {
-    let stem = Path::new(&scenario.name.replace("/s", ""))
-        .file_stem()
-        .map(|it| it.to_string_lossy().replace(' ', "-"));
-    let file = folder.free(stem.unwrap_or_default()) + ".scenario";
+    let file = folder.free(stem(&scenario.name)) + ".scenario";
     let path =
         folder.put(&file, scenario.text()).map_err(|error| Usage(format!("{file}: {error}")))?;
     Ok(Loaded { name: shown(&path), ..scenario.clone() })
@@ -343,6 +368,8 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
         cases.iter().zip(&mut summaries).map(|(case, runs)| gate.judge(runs, &case.choice));
     let (worst, summaries) = (judged.max(), summaries.concat());
     let comparisons = comparisons(command, &cases, &subjects, &stored.unwrap_or_default());
+    let is_dead = subjects.iter().any(|it| it.requests_of("all").is_some_and(|it| it.served == 0));
+    let worst = worst.max(is_dead.then_some(Verdict::Unmet));
     let worst = comparisons.iter().filter_map(Comparison::verdict).chain(worst).max();
     let report = Report { subjects, comparisons, tally: Tally::of(&summaries) };
     print!("{}", report.text());

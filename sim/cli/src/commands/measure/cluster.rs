@@ -95,6 +95,9 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Checks the options, and reads the files that they name.
     pub fn of(options: &ClusterArgs) -> Result<Cluster, Usage> {
+        if let Some(file) = options.snapshot.as_ref().filter(|it| !it.is_file()) {
+            return Err(Usage(format!("--snapshot: there is no file {}", shown(file))));
+        }
         let usual = ["a", "b", "c"].map(|zone| (zone.to_owned(), 1));
         let (mut numbers, mut zones) = (1.., Vec::<(String, Vec<String>)>::new());
         for (zone, count) in if options.zones.is_empty() { &usual[..] } else { &options.zones } {
@@ -151,6 +154,9 @@ fn distances(
         let pairs = pair.match_indices('-').map(|(at, _)| (&pair[..at], &pair[at + 1..]));
         let best = pairs.max_by_key(|(one, other)| (find(one).is_some(), find(other).is_some()));
         let (one, other) = best.expect("`distance` has seen a hyphen");
+        if one == other {
+            return Err(Usage(format!("--rtt: `{pair}` is one zone: use --local-rtt")));
+        }
         let side =
             |zone| find(zone).ok_or_else(|| Usage(format!("--rtt: there is no zone `{zone}`")));
         Ok(format!("{} | {} latency={}", side(one)?, side(other)?, show_duration(*takes / 2)))

@@ -8,7 +8,7 @@ use detsim_campaign::library::{Loaded, fill, read};
 use detsim_campaign::{Usage, time};
 
 use super::cluster::{Cluster, ClusterArgs};
-use super::value;
+use super::{value, value_size};
 
 /// A load.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,6 +33,8 @@ const NAMED: [(&str, u64, Option<u64>); 7] = [
     ("large", 10_000, Some(1_024)),
 ];
 
+const RATES: std::ops::RangeInclusive<u64> = 1..=1_000_000;
+
 fn load(text: &str) -> Result<Load, String> {
     let name = text.to_owned();
     if let Some(&(_, rate, megabytes)) = NAMED.iter().find(|it| it.0 == text) {
@@ -43,9 +45,13 @@ fn load(text: &str) -> Result<Load, String> {
             megabytes,
         });
     }
-    let rate = ValueType::Ramp.read(text).filter(|it| *it != Value::Rate(0)).ok_or_else(|| {
+    let is_usable = |rate: &Value| match *rate {
+        Value::Ramp(from, to) => RATES.contains(&from) && RATES.contains(&to),
+        _ => matches!(rate, Value::Rate(it) if RATES.contains(it)),
+    };
+    let rate = ValueType::Ramp.read(text).filter(is_usable).ok_or_else(|| {
         let (rate, names) = (ValueType::Ramp.describe(), NAMED.map(|it| it.0).join(", "));
-        format!("expected {rate}, or one of {names}; found `{text}`")
+        format!("expected {rate} (1/s to 1000000/s), or one of {names}; found `{text}`")
     })?;
     Ok(Load { name, rate, is_check_perf: false, megabytes: None })
 }
@@ -66,7 +72,7 @@ pub struct LoadArgs {
     #[arg(long, value_name = "PERCENT", value_parser = value(ValueType::Percent))]
     reads: Option<Value>,
     /// The size of a value. Default: 256, or 1KB for `check-perf-*`.
-    #[arg(long, value_name = "SIZE", value_parser = value(ValueType::Size))]
+    #[arg(long, value_name = "SIZE", value_parser = value_size)]
     value_size: Option<Value>,
     #[command(flatten)]
     cluster: ClusterArgs,
@@ -93,6 +99,8 @@ impl LoadArgs {
             if is_check_perf { (0, 1_000_000_000, 256, 1_024) } else { (5_000, 1_000, 16, 256) };
         let least =
             if let Value::Rate(rate) = rate { Some(Value::Rate(rate * 9 / 10)) } else { None };
+        let has_writes =
+            least.is_some() && !is_check_perf && self.reads != Some(Value::Percent(10_000));
         let values = [
             ("rate", vec![rate.to_string()]),
             ("reads", vec![self.reads.clone().unwrap_or(Value::Percent(reads)).to_string()]),
@@ -101,6 +109,7 @@ impl LoadArgs {
             ("size", vec![self.value_size.clone().unwrap_or(Value::Size(size)).to_string()]),
             ("time", vec![show_duration(self.time.unwrap_or(Duration::from_secs(10)))]),
             ("least", least.iter().map(Value::to_string).collect()),
+            ("writes", Vec::from_iter(has_writes.then(String::new))),
             ("strict", Vec::from_iter(is_check_perf.then(String::new))),
             ("cluster", vec![Cluster::of(&cluster)?.statements("")]),
         ];

@@ -48,6 +48,13 @@ fn value(kind: ValueType) -> impl Fn(&str) -> Result<Value, String> + Clone {
     }
 }
 
+fn value_size(text: &str) -> Result<Value, String> {
+    match value(ValueType::Size)(text)? {
+        Value::Size(bytes) if bytes > 10 << 20 => Err("a value may have at most 10MB".to_owned()),
+        size => Ok(size),
+    }
+}
+
 /// Runs in real time would disturb each other.
 fn threads<'a>(jobs: Option<usize>, mut choices: impl Iterator<Item = &'a Choice>) -> usize {
     match jobs {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use detsim::language::ast::{Action, StartAction, Statement, Target};
-use detsim::language::value::{Value, ValueType, show_duration};
+use detsim::language::value::{Value, show_duration};
 use detsim::measure::benchmark::Run;
 use detsim::run::measure::measurement;
 use detsim_campaign::campaign::run_in;
@@ -25,7 +25,7 @@ use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
 use super::cluster::{Cluster, ClusterArgs};
-use super::{ExportArgs, subject, threads, value};
+use super::{ExportArgs, subject, threads, value_size};
 
 /// For how long a run without a fault is measured.
 const FAULT_FREE: Duration = Duration::from_secs(20);
@@ -44,7 +44,7 @@ pub struct Size {
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
     /// The size of a value.
-    #[arg(long, value_name = "SIZE", default_value = "256", value_parser = value(ValueType::Size))]
+    #[arg(long, value_name = "SIZE", default_value = "256", value_parser = value_size)]
     value_size: Value,
     /// Number of clients that watch keys. An extra client writes those keys 20 times a second.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=500))]

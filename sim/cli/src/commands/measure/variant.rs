@@ -15,9 +15,27 @@ pub(super) fn of(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
     let cluster = find(&lines, "cluster")?;
     match variant.split_whitespace().next() {
         None => {}
-        Some(first) if first.contains('=') => lines[cluster] = with_flags(&lines[cluster], variant),
+        Some(first) if first.contains('=') => {
+            let has_flags = |it: &&mut String| {
+                ["member ", "start ", "restart "]
+                    .iter()
+                    .any(|word| it.trim_start().starts_with(word))
+            };
+            lines.iter_mut().filter(has_flags).for_each(|it| *it = without_flags(it, variant));
+            let flags =
+                variant.split_whitespace().map(|it| format!(" {}", it.trim_start_matches('-')));
+            lines[cluster] = without_flags(&lines[cluster], variant) + &flags.collect::<String>();
+        }
         Some("option") => lines.insert(cluster, variant.to_owned()),
-        Some(_) => lines.insert(find(&lines, "start")?, variant.to_owned()),
+        Some(word) => {
+            // A line of the same kind that precedes the load would override it.
+            let setup = &lines[..find(&lines, "workload").unwrap_or(0)];
+            let last = setup.iter().rposition(|it| it.starts_with(&format!("{word} ")));
+            lines.insert(
+                find(&lines, "start")?.max(last.map_or(0, |it| it + 1)),
+                variant.to_owned(),
+            );
+        }
     }
     if !Options::of(&scenario.script, 0).is_benchmark() {
         lines.insert(cluster, "option benchmark".to_owned());
@@ -26,14 +44,14 @@ pub(super) fn of(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
     Ok(parse(&scenario.name, &file, &(lines.join("\n") + "\n"))?.0)
 }
 
-/// A `cluster` line in which these flags replace those of the same names.
-fn with_flags(line: &str, flags: &str) -> String {
+/// A line without its comment, and without the flags that have the names of these.
+fn without_flags(line: &str, flags: &str) -> String {
     let flags = flags.split_whitespace().map(|it| it.trim_start_matches('-'));
     let name = |word: &str| word.split_once('=').map(|it| it.0.to_owned());
     let words = line.split_whitespace().take_while(|it| !it.starts_with('#'));
     let kept =
         words.filter(|word| name(word).is_none() || flags.clone().all(|it| name(it) != name(word)));
-    Vec::from_iter(kept.chain(flags.clone())).join(" ")
+    Vec::from_iter(kept).join(" ")
 }
 
 #[cfg(test)]
@@ -53,6 +71,20 @@ mod tests {
             with("disk all iops=50 usual")
                 .unwrap()
                 .ends_with(" / disk all iops=50 usual / start all / ")
+        );
+        let late = parse(
+            "y",
+            "y",
+            "cluster n1\nstart all pre-vote=true\ndisk n1 iops=9 usual\nworkload kv\n",
+        )
+        .unwrap()
+        .0;
+        assert!(!of(&late, "pre-vote=false").unwrap().text().contains("true"));
+        assert!(
+            of(&late, "disk n1 iops=5 usual")
+                .unwrap()
+                .text()
+                .ends_with("iops=5 usual\nworkload kv\n")
         );
         assert!(with("disc all").unwrap_err().0.starts_with("x with `disc all`"));
     }

@@ -100,9 +100,17 @@ fn measure(limit: Limit, history: &History, period: &Range<Time>, now: Time) -> 
         }
         Limit::Errors { of, below } => {
             let requests = requests(of)?;
-            let (share, Requests { failed, ended, .. }) = (requests.errors()?, requests);
+            let (share, Requests { failed, ended, .. }) = (requests.errors()?, requests.clone());
             let text = format!("{failed} of {ended} did not succeed, or {}", Value::Percent(share));
-            Measured::new("errors", share < below || failed == 0, text)
+            // Requests that are stuck have not failed yet.
+            match (Requests { served: ended, ..requests.clone() }).falls_short() {
+                true => Measured::new(
+                    "shortfall",
+                    false,
+                    format!("{text}; {} more had no answer yet", requests.count() - ended),
+                ),
+                false => Measured::new("errors", share < below || failed == 0, text),
+            }
         }
         Limit::Throughput { of, above } => {
             let requests = requests(of)?;

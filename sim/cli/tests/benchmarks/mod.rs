@@ -90,7 +90,7 @@ fn neither_stuck_requests_nor_quick_reads_hide_that_writes_fail() {
     let full =
         "bench --seeds 1..1 --zones a=1 --time 2s --reads 95% --flag quota-backend-bytes=1000";
     Measured::of(&workdir, full, "").says(7, "database space exceeded");
-    let locks = "cluster n1 / start all / workload lock / run 1s / expect p90 all < 1s / check all";
+    let locks = "cluster n1 / start all / put a b / workload lock / run 1s / expect p90 all < 1s / check all";
     Measured::of(&workdir, "bench it --seeds 1..1 --strict", locks).says(6, "has no rate");
 }
 

@@ -14,6 +14,8 @@ pub struct Omissions {
     awaited: Vec<(MemberIndex, String)>,
     /// Faults that may never take effect, each with the effect that shows that it did.
     pub uncertain: Vec<(MemberIndex, FaultEffect, Action)>,
+    /// The kinds of workloads whose clients pause after each answer, and keep no rate.
+    pub unpaced: Vec<String>,
     left_out: Vec<String>,
 }
 
@@ -23,6 +25,15 @@ impl Omissions {
         let remark = format!("`{given}` {why}");
         if !self.left_out.contains(&remark) {
             self.left_out.push(remark);
+        }
+    }
+
+    /// Records that percentiles are reported, which the workloads without a rate distort.
+    pub fn reports_percentiles(&mut self) {
+        let why = "has no rate, so it sends fewer requests while the cluster stalls: percentiles \
+                   are too low, and only `max` and `outage` can be trusted";
+        for kind in std::mem::take(&mut self.unpaced) {
+            self.leave_out(&format!("workload {kind}"), why);
         }
     }
 

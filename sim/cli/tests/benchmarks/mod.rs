@@ -92,6 +92,7 @@ fn neither_stuck_requests_nor_quick_reads_hide_that_writes_fail() {
     Measured::of(&workdir, full, "").says(7, "database space exceeded");
     let locks = "cluster n1 / start all / put a b / workload lock / run 1s / expect p90 all < 1s / check all";
     Measured::of(&workdir, "bench it --seeds 1..1 --strict", locks).says(6, "has no rate");
+    assert_eq!(workdir.run(&["run", "it", "--seed", "1", "--strict"]).status.code(), Some(6));
 }
 
 #[test]

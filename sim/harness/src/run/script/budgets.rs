@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use detsim_language::budget::{Budget, Limit, RequestClass};
 use detsim_language::value::{Value, show_duration};
-use detsim_measure::{NEVER, Requests};
+use detsim_measure::{NEVER, Requests, WHOLE};
 use detsim_record::words::measured as show;
 use detsim_record::{BudgetResult, History, Observed, OpId, Time};
 
@@ -145,6 +145,10 @@ pub fn expect_budget(runner: &mut Runner<'_>, budget: &Budget) -> Result<(), Sto
                    `run`, and a cluster that serves";
         Measured::new("unmeasured", false, why.to_owned())
     });
+    if matches!(budget.limit, Limit::Latency { percentile: ..WHOLE, .. } | Limit::Deviation { .. })
+    {
+        runner.omissions.reports_percentiles();
+    }
     let execution = &mut runner.execution;
     if execution.budgets.is_empty() && runner.world.releases().iter().flatten().next().is_none() {
         execution.limits.push(NOT_ETCD.to_owned());

@@ -51,10 +51,11 @@ impl Workloads {
         runner.execution.has_workloads = true;
         let scrapes =
             runner.options.is_benchmark() && runner.world.capabilities().has(Capability::Http);
-        if runner.options.is_measured() && !settings.has("rate") && named.kind != "monitor" {
-            let why = "has no rate, so it sends fewer requests while the cluster stalls: percentiles \
-                       are too low, and only `max` and `outage` can be trusted";
-            runner.omissions.leave_out(&format!("workload {}", named.kind), why);
+        if !settings.has("rate") && named.kind != "monitor" {
+            runner.omissions.unpaced.push(named.kind.clone());
+        }
+        if runner.options.is_benchmark() {
+            runner.omissions.reports_percentiles();
         }
         let streams = runner.streams.clone();
         let (traffic, mut context) = runner.traffic();

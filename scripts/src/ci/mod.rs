@@ -66,7 +66,7 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
     stages.command("format", cargo(root).args(["fmt", "--all", "--", "--check"]));
     stages.function("tidy", || tidy_stage(root));
     if scope == Scope::Full {
-        stages.command("lint features", &mut lint(root, "detsim/planted,detsim-cli/tls"));
+        stages.command("lint features", &mut lint(root, "detsim/planted"));
         stages.command("lint default", &mut lint(root, ""));
         stages.command("licences", &mut deny(root, &["licenses", "sources"]));
     }

@@ -183,6 +183,6 @@ pub fn detsim(root: &Path, scope: Scope) -> Command {
     }
     let mut detsim = cargo(root);
     detsim.args(["run", "--quiet", "--release", "--bin", "detsim"]);
-    detsim.args(["--features", "planted,tls", "--"]);
+    detsim.args(["--features", "planted", "--"]);
     detsim
 }

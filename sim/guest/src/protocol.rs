@@ -179,6 +179,8 @@ messages! {
         pub arguments: Vec<String>,
         /// Its variables, as `NAME=value`.
         pub environment: Vec<String>,
+        /// The name of its host, of at most 64 bytes.
+        pub hostname: String,
         /// The address of its host.
         pub ip: u32,
         /// Every system call takes the slow path of a signal. That must not change the run.

@@ -3,6 +3,7 @@
 //! want the crate `detsim`, which re-exports this one together with the loop world.
 
 mod cluster;
+pub mod configuration;
 mod faults;
 mod omissions;
 pub mod run;

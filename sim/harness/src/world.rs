@@ -27,6 +27,8 @@ use detsim_record::{
 };
 use thiserror::Error;
 
+use crate::configuration::{Flags, value_of};
+
 /// A world cannot do what a scenario asks.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum WorldError {
@@ -75,9 +77,10 @@ pub struct Launch {
     pub flags: Vec<(String, String)>,
     /// Wipe the disk before starting.
     pub wipe: bool,
-    /// The script expects a server to reject a flag. So one that the server lacks is passed as it
-    /// is written, and does not skip the run.
-    pub is_verbatim: bool,
+    /// The server's settings as flags, if variables, a file or etcd's defaults take part in them.
+    pub effective: Option<Flags>,
+    /// Flags get the names that the server's release has for them: `option translate-flags`.
+    pub is_translated: bool,
     /// What runs in place of a server, on an application's host. It has no flags.
     pub program: Option<Program>,
 }
@@ -88,9 +91,14 @@ impl Launch {
         self.flags.iter().filter(|(name, _)| flags::is_variable(name))
     }
 
-    /// The value of a flag.
+    /// The server's settings as flags, wherever they come from.
+    pub fn settings(&self) -> &[(String, String)] {
+        self.effective.as_ref().unwrap_or(&self.flags)
+    }
+
+    /// The value of a setting.
     pub fn flag(&self, name: &str) -> Option<&str> {
-        self.flags.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+        value_of(self.settings(), name)
     }
 }
 
@@ -128,7 +136,7 @@ pub struct Restore {
 impl Restore {
     /// The value of a flag.
     pub fn flag(&self, name: &str) -> Option<&str> {
-        self.flags.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+        value_of(&self.flags, name)
     }
 
     /// The value of `bump-revision`, or 0.
@@ -252,7 +260,7 @@ pub struct MemberStatus {
     pub identity: Option<u64>,
 }
 
-/// The address of a member's simulated host, from `10.0.0.1` on.
+/// The address of a member's simulated host unless a script gives it one: from `10.0.0.1` on.
 pub fn host_address(member: MemberIndex) -> IpAddr {
     Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + member.0 as u32).into()
 }

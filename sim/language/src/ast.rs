@@ -112,6 +112,15 @@ pub enum Statement {
         /// Its flags.
         flags: Vec<Flag>,
     },
+    /// Changes what is installed on hosts, or on the clients.
+    Configure(Targets, Configuration),
+    /// Declares a certificate authority.
+    Authority {
+        /// Its name.
+        name: String,
+        /// How long its own certificate is valid.
+        expires: Option<Duration>,
+    },
     /// A host for a user's program.
     App {
         /// Its name.
@@ -190,6 +199,32 @@ pub enum Statement {
         /// The kind of damage.
         damage: BackupDamage,
     },
+}
+
+/// What an operator installs on a host.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Configuration {
+    /// Flags and variables for the member's later starts.
+    Flags(Vec<Flag>),
+    /// The host's name and addresses.
+    Host(Settings),
+    /// The file at this path.
+    File(String, Content),
+    /// A certificate with its private key.
+    Certificate(Settings),
+    /// A file of trusted certificate authorities.
+    Trust(Settings),
+}
+
+/// What is written to a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Content {
+    /// This text replaces it.
+    Text(String),
+    /// This line is appended to it.
+    Line(String),
+    /// The text of this file, of the machine on which detsim runs, replaces it.
+    From(String),
 }
 
 /// Reseeds the run at a given time.
@@ -357,6 +392,10 @@ pub enum Action {
     Stall(Targets, Option<Stall>),
     /// Sets what a host name, in lower case, resolves to.
     Resolve(String, Address),
+    /// Makes the certificates on hosts expire now.
+    Expire(Targets, Settings),
+    /// Replaces the certificates on hosts by new ones with the same names and usages.
+    Renew(Targets, Settings),
     /// A client operation during which the script goes on.
     Ask(Box<Operation>),
 }

@@ -34,6 +34,7 @@ capabilities! {
     LinkFaults "link-faults" "break links";
     MessageClasses "message-classes" "distinguish message classes";
     HostNames "host-names" "change what a name resolves to";
+    HostSetup "host-setup" "give a host its own addresses, files and certificates";
     PowerLoss "power-loss" "cut the power";
     CrashPoints "crash-points" "kill a process at a chosen moment";
     DiskFaults "disk-faults" "make a disk faulty";

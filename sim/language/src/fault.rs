@@ -1,7 +1,7 @@
 //! Faults of links, disks, clocks, processes and saved snapshots. Scripts name them, and worlds
 //! inject them.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 pub use detsim_kernel::Side;
@@ -45,6 +45,41 @@ pub enum Fault {
     CopyDisk(MemberIndex, MemberIndex),
     /// A change of a host's clocks.
     Clock(MemberIndex, ClockFault),
+    /// Installs something on a host or on the clients. Running processes see new files at once.
+    Install(End, Installed),
+}
+
+/// What a world installs. Paths are those that a member sees, and mean nothing for the clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Installed {
+    /// The host's name, as `uname` gives it.
+    Hostname(String),
+    /// The host's addresses. Its connections come from the first.
+    Addresses(Vec<Ipv4Addr>),
+    /// A read-only file, which survives the loss of the member's disk.
+    File { path: String, text: String },
+    /// A certificate and its private key, as PEM.
+    Certificate { path: String, key_path: String, certificate: Certificate },
+    /// The certificates of trusted authorities, as PEM.
+    Trust { path: String, authorities: Vec<Certificate> },
+}
+
+/// Everything that determines an X.509 certificate (RFC 5280) and its private key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Certificate {
+    /// The common name of its subject; may be empty.
+    pub common_name: String,
+    /// Its subject alternative names: IP addresses and DNS names.
+    pub names: Vec<String>,
+    /// Its extended key usages, `server` and `client`. Without any, it is valid for both.
+    pub usages: Vec<String>,
+    /// When it becomes valid and when it expires, in seconds since the run began.
+    pub valid: (i64, i64),
+    /// The seed of its Ed25519 key.
+    pub key: [u8; 32],
+    /// Its authority; `None` if it is one itself.
+    pub issuer: Option<Box<Certificate>>,
 }
 
 /// Where, how often and for how long the threads of a real server are delayed.

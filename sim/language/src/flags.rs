@@ -1,5 +1,5 @@
-//! The etcd flags that a script may set, and the valid values of the simple ones. The parser uses
-//! this list to reject a misspelt flag before any member starts. The source is
+//! etcd's flags, and the valid values of the simple ones. A script may set any flag. The parser uses
+//! this list to reject a misspelt one before any member starts. The source is
 //! `docs/contract-cluster.md`, sections 1.2 and 1.3.
 
 use std::net::IpAddr;
@@ -22,8 +22,8 @@ pub fn short(flag: &str) -> &str {
 /// line.
 pub const SERVER: &str = "server";
 
-/// What etcd says of a flag and of a feature gate that it does not know.
-pub const REJECTIONS: [&str; 2] = ["not defined", "unrecognized feature gate"];
+/// The flag that names a configuration file. etcd then ignores all other flags and variables.
+pub const CONFIG_FILE: &str = "config-file";
 
 /// In a flag's value, the name of the member that is started.
 pub const OWN_NAME: &str = "${name}";
@@ -53,7 +53,12 @@ pub fn is_variable(name: &str) -> bool {
 /// The flag that etcd would set from an environment variable: `data-dir` for `ETCD_DATA_DIR`.
 pub fn set_by(variable: &str) -> Option<String> {
     let flag = variable.strip_prefix("ETCD_")?.to_ascii_lowercase().replace('_', "-");
-    is_flag(&flag).then_some(flag)
+    (is_flag(&flag) && flag != SERVER).then_some(flag)
+}
+
+/// The flag that a name among a member's flags is, or sets as a variable.
+pub fn setting(name: &str) -> String {
+    set_by(name).unwrap_or_else(|| name.to_owned())
 }
 
 /// The values that etcd accepts for a flag. Without this check, a typo would only show when a
@@ -134,7 +139,7 @@ impl Values {
     }
 }
 
-/// Flags of etcd 3.5 to 3.8 that scenarios may set, each with a value it takes and its meaning.
+/// The most used flags of etcd 3.5 to 3.8, each with a value it takes and its meaning.
 pub const FLAGS: [(&str, &str, &str); 82] = [
     ("advertise-client-urls", "${n1.client}", "client URLs to advertise"),
     ("auth-token", "simple", "auth token type and options"),
@@ -228,7 +233,19 @@ pub const FLAGS: [(&str, &str, &str); 82] = [
     ("watch-progress-notify-interval", "10m", "interval of watch progress notifications"),
 ];
 
-/// The flags' names.
+/// Their other flags. None has an effect on a member that is no real process.
+pub const OTHERS: &str = "client-cert-allowed-hostname client-cert-file client-crl-file \
+    client-key-file discovery-cacert discovery-cert discovery-insecure-skip-tls-verify \
+    discovery-insecure-transport discovery-keepalive-time discovery-keepalive-timeout \
+    discovery-key discovery-password discovery-proxy discovery-user distributed-tracing-address \
+    distributed-tracing-instance-id distributed-tracing-service-name enable-log-rotation enable-v2 \
+    log-rotation-config-json logger peer-cert-allowed-cn peer-cert-allowed-hostname \
+    peer-client-cert-file peer-client-key-file peer-crl-file peer-skip-client-san-verification \
+    peer-trusted-ca-file proxy proxy-dial-timeout proxy-failure-wait proxy-read-timeout \
+    proxy-refresh-interval proxy-write-timeout self-signed-cert-validity socket-reuse-address \
+    socket-reuse-port trusted-ca-file warning-unary-request-duration";
+
+/// The names of all flags.
 pub fn names() -> impl Iterator<Item = &'static str> {
-    FLAGS.iter().map(|(name, _, _)| *name)
+    FLAGS.iter().map(|(name, _, _)| *name).chain(OTHERS.split(' '))
 }

@@ -149,6 +149,8 @@ fn takes_time(statement: &Statement) -> bool {
         | Statement::Option(_)
         | Statement::Cluster { .. }
         | Statement::Member { .. }
+        | Statement::Configure(..)
+        | Statement::Authority { .. }
         | Statement::App { .. }
         | Statement::At(..)
         | Statement::Workload(_)

@@ -68,6 +68,29 @@ pub const PROMISES: &[(&str, Check)] = &[
     ),
 ];
 
+/// The flags among `PROMISES` that only a real process acts on.
+const OF_A_PROCESS: &str = "auto-tls cert-file cipher-suites client-cert-auth discovery-srv \
+    discovery-srv-name key-file listen-client-http-urls listen-metrics-urls log-format log-level \
+    log-outputs memory-mlock peer-auto-tls peer-cert-file peer-client-cert-auth peer-key-file \
+    tls-max-version tls-min-version";
+
+/// The flags that act on the bytes of a client's connection.
+const OF_THE_WIRE: &str = "cors grpc-keepalive-interval grpc-keepalive-min-time \
+    grpc-keepalive-timeout host-whitelist max-concurrent-streams";
+
+/// What those of a process need.
+pub const REAL_SERVER: &str = "a real server, as in `--world sandbox`";
+
+/// What a simulated detcd lacks to act on a flag, if anything. `has_bytes` says whether its
+/// connections carry encoded bytes.
+pub fn lacked_by_simulation(flag: &str, has_bytes: bool) -> Option<&'static str> {
+    let is_among = |flags: &str| flags.split(' ').any(|it| it == flag);
+    if is_among(OF_A_PROCESS) || is_among(crate::flags::OTHERS) {
+        return Some(REAL_SERVER);
+    }
+    (!has_bytes && is_among(OF_THE_WIRE)).then_some("`option wire=bytes`")
+}
+
 /// The check of a flag; `None` if scenarios have no such flag.
 pub fn check_of(flag: &str) -> Option<Check> {
     PROMISES

@@ -310,16 +310,20 @@ pub fn duration(text: &str) -> Option<Duration> {
         "s" => decimal(number, 9)?,
         "m" => digits(number)?.checked_mul(60_000_000_000)?,
         "h" => digits(number)?.checked_mul(3_600_000_000_000)?,
+        "d" => digits(number)?.checked_mul(DAY_NS)?,
         _ => return None,
     };
     Some(Duration::from_nanos(nanos))
 }
 
-/// The canonical form of a duration: whole hours, else seconds, milliseconds, microseconds or
-/// nanoseconds, whichever is the largest that it reaches.
+const DAY_NS: u64 = 86_400_000_000_000;
+
+/// The canonical form of a duration: whole days or hours, else seconds, milliseconds, microseconds
+/// or nanoseconds, whichever is the largest that it reaches.
 pub fn show_duration(duration: Duration) -> String {
     match duration.as_nanos() as u64 {
         0 => "0s".to_owned(),
+        nanos if nanos % DAY_NS == 0 => format!("{}d", nanos / DAY_NS),
         nanos if nanos % 3_600_000_000_000 == 0 => format!("{}h", nanos / 3_600_000_000_000),
         nanos if nanos >= 1_000_000_000 => format!("{}s", undecimal(nanos, 9)),
         nanos if nanos >= 1_000_000 => format!("{}ms", undecimal(nanos, 6)),

@@ -182,6 +182,8 @@ pub enum FaultKind {
     Connection,
     /// Connections are dropped without one end being notified.
     HalfOpen,
+    /// A TLS handshake on a link would fail, because a certificate is expired or not trusted.
+    Certificate,
     /// A process is frozen.
     Pause,
     /// Each step of a process is slow.
@@ -213,9 +215,11 @@ impl FaultKind {
     /// The group of faults that this kind is drawn with. A page has a colour for each group.
     pub const fn group(self) -> &'static str {
         match self {
-            FaultKind::Cut | FaultKind::Link | FaultKind::Connection | FaultKind::HalfOpen => {
-                "network"
-            }
+            FaultKind::Cut
+            | FaultKind::Link
+            | FaultKind::Connection
+            | FaultKind::HalfOpen
+            | FaultKind::Certificate => "network",
             FaultKind::Pause => "pause",
             FaultKind::Processor | FaultKind::Stall | FaultKind::CrashPoint => "process",
             FaultKind::Hang

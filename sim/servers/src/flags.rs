@@ -1,6 +1,8 @@
-//! Builds a member's command line. Scenarios use etcd 3.6's flag names, which are translated by
-//! probing each binary. Probing is needed because patch releases add flags and `--help` omits some.
+//! Builds a member's command line. Flags are passed as they are written, unless a scenario asks to
+//! translate them to the names of the server's release. That probes the binary, because patch
+//! releases add flags and `--help` omits some.
 
+pub use detsim_harness::configuration::Flags;
 use detsim_harness::world::Launch;
 use detsim_language::flags::{self, SERVER};
 
@@ -12,6 +14,9 @@ const FEATURE_GATES: &str = "feature-gates";
 /// What a flag's name begins with until it is stable.
 const EXPERIMENTAL: &str = "experimental-";
 
+/// What etcd says of a flag and of a feature gate that it does not know.
+const REJECTIONS: [&str; 2] = ["not defined", "unrecognized feature gate"];
+
 /// Feature gates of 3.6 that were flags of 3.5.
 const GATES: [(&str, &str); 6] = [
     ("CompactHashCheck", "experimental-compact-hash-check-enabled"),
@@ -21,9 +26,6 @@ const GATES: [(&str, &str); 6] = [
     ("StopGRPCServiceOnDefrag", "experimental-stop-grpc-service-on-defrag"),
     ("TxnModeWriteWithSharedBuffer", "experimental-txn-mode-write-with-shared-buffer"),
 ];
-
-/// Flags in order, each a name without dashes and a value.
-pub type Flags = Vec<(String, String)>;
 
 /// Where a world puts a member whose launch does not say.
 #[derive(Clone, Debug)]
@@ -76,32 +78,41 @@ pub fn check_flags(servers: &[Server], launch: &Launch) -> Result<(), ServerErro
 }
 
 impl Server {
-    /// The flags of a launch that are for the server, as it names them.
+    /// The flags of a launch that are for the server's command line.
     ///
     /// # Errors
     ///
-    /// If its release lacks one that the script does not pass on purpose.
+    /// If it is to be another version, or flags are translated and its release lacks one.
     pub fn flags(&self, launch: &Launch) -> Result<Flags, ServerError> {
-        let given = self.versioned(&launch.flags)?;
+        let mut given = self.versioned(&launch.flags)?;
+        given.retain(|(name, _)| name != SERVER && !flags::is_variable(name));
+        if !launch.is_translated {
+            return Ok(given);
+        }
         let compat = given.iter().find(|(name, _)| name == COMPAT);
         let spelling = Spelling { server: self, compat: compat.cloned() };
         let mut spelled = Flags::new();
-        for (name, value) in given.iter().filter(|(it, _)| it != SERVER && !flags::is_variable(it))
-        {
-            if launch.is_verbatim && name.starts_with(EXPERIMENTAL) {
-                spelled.push((name.clone(), value.clone()));
-                continue;
-            }
+        for (name, value) in &given {
             match spelling.of(name, value) {
                 Ok(flags) => spelled.extend(flags),
-                // A name that no release has can only be meant to fail.
-                Err(Unsupported(_)) if launch.is_verbatim || !is_known(name) => {
+                // The server judges a name that no release has.
+                Err(Unsupported(_)) if !is_known(name) => {
                     spelled.push((name.clone(), value.clone()));
                 }
                 Err(error) => return Err(error),
             }
         }
         Ok(with_one_list_of_gates(spelled))
+    }
+
+    /// Whether the server knows a flag, and for `feature-gates` the gates in its value.
+    ///
+    /// # Errors
+    ///
+    /// If the program cannot be run.
+    pub fn has_flag(&self, name: &str, value: &str) -> Result<bool, ServerError> {
+        let value = if name == FEATURE_GATES { value } else { "" };
+        Spelling { server: self, compat: None }.accepts(name, value)
     }
 
     /// The flags with the `compat-version` that detcd is to have, or without the one that etcd has.
@@ -163,7 +174,7 @@ impl Spelling<'_> {
         let mut asked = arguments(self.compat.as_slice());
         asked.extend([format!("--{name}={value}"), "--version".to_owned()]);
         let answer = ask::first_error(&self.server.program, asked)?;
-        Ok(!flags::REJECTIONS.iter().any(|rejection| answer.contains(rejection)))
+        Ok(!REJECTIONS.iter().any(|rejection| answer.contains(rejection)))
     }
 
     fn lacks(&self, what: &str) -> ServerError {

@@ -17,8 +17,8 @@ fn flags(text: &str) -> Vec<(String, String)> {
     flags.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-fn spelled(server: &Server, text: &str, is_verbatim: bool) -> String {
-    match server.flags(&Launch { flags: flags(text), is_verbatim, ..Launch::default() }) {
+fn spelled(server: &Server, text: &str, is_translated: bool) -> String {
+    match server.flags(&Launch { flags: flags(text), is_translated, ..Launch::default() }) {
         Ok(flags) => arguments(&flags).join(" "),
         Err(error) => error.to_string(),
     }
@@ -53,17 +53,20 @@ const SPELLINGS: &[(&str, &str, &str)] = &[
 fn each_release_gets_its_own_names_and_a_flag_that_it_lacks_is_named() {
     for (release, given, expected) in SPELLINGS {
         let Some(server) = etcd(release) else { continue };
-        let spelled = spelled(&server, given, false);
+        let spelled = spelled(&server, given, true);
         let is_error = spelled.starts_with("cannot") && spelled.contains(expected);
         assert!(spelled == *expected || is_error, "{release} {given}: {spelled}");
     }
 }
 
 #[test]
-fn a_flag_that_is_meant_to_be_rejected_is_passed_as_it_is() {
+fn a_flag_is_passed_as_it_is_unless_the_scenario_asks_for_translation() {
     let Some(server) = etcd("3.7") else { return };
     let given = "experimental-corrupt-check-time=1s discovery=x";
-    assert_eq!(spelled(&server, given, true), "--experimental-corrupt-check-time=1s --discovery=x");
+    assert_eq!(
+        spelled(&server, given, false),
+        "--experimental-corrupt-check-time=1s --discovery=x"
+    );
 }
 
 #[test]

@@ -22,7 +22,7 @@ pub struct EndpointArgs {
     /// Each run's keys are below a random name within this prefix. Default: /detsim.
     #[arg(long, value_name = "KEY", requires = "endpoints")]
     prefix: Option<String>,
-    /// Verify the members' certificates with this authority. TLS needs `--features tls`.
+    /// Verify the members' certificates with this authority.
     #[arg(long, value_name = "FILE", requires = "endpoints")]
     cacert: Option<PathBuf>,
     /// Present this client certificate.

@@ -211,7 +211,7 @@ pub struct WorldArgs {
     /// option for members that start with `server=2`. Default: the `detcd` beside `detsim`.
     #[arg(long, value_name = "NAME=PATH")]
     pub server: Vec<String>,
-    /// Use mutual TLS with real servers. Needs a detsim that was built with `--features tls`.
+    /// Use mutual TLS with real servers.
     #[arg(long)]
     pub tls: bool,
     /// The trace hash also covers the memory of real servers, as in a check of determinism.
@@ -444,9 +444,6 @@ impl Choice {
             (given, _) => given.iter().map(|it| Ok(named(it)?.1)).collect::<Result<_, _>>()?,
         };
         let has_tls = options.tls || then.has_tls;
-        if has_tls && Tls::get().is_none() {
-            return Err(Usage("--tls needs a detsim that was built with `--features tls`".into()));
-        }
         let unusable = |error: ServerError| Usage(format!("--server: {error}"));
         let programs: Vec<&Path> = programs.iter().map(PathBuf::as_path).collect();
         let servers = detsim_servers::identify(&programs).map_err(unusable)?;
@@ -471,7 +468,7 @@ impl Choice {
     }
 
     fn tls(&self) -> Option<&'static Tls> {
-        self.environment().filter(|it| it.has_tls).and_then(|_| Tls::get())
+        self.environment().filter(|it| it.has_tls).map(|_| Tls::get())
     }
 
     /// What records and plans say of it; nothing for the loop world.
@@ -553,7 +550,7 @@ impl Choice {
         let servers = self.servers.clone();
         let takes = Arc::new(move |flag: &Flag| {
             let flags = vec![(long(&flag.name).to_owned(), flag.choices[0].clone())];
-            let launch = Launch { flags, ..Launch::default() };
+            let launch = Launch { flags, is_translated: true, ..Launch::default() };
             servers.iter().all(|server| server.flags(&launch).is_ok())
         });
         let has_etcd = self.servers.iter().any(|server| server.release.is_some());

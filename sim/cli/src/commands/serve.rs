@@ -35,7 +35,7 @@ pub struct Serve {
     /// or else the `detcd` beside `detsim`.
     #[arg(long, value_name = "NAME=PATH")]
     server: Vec<String>,
-    /// Use mutual TLS on all connections. Needs a detsim that was built with `--features tls`.
+    /// Use mutual TLS on all connections.
     #[arg(long)]
     tls: bool,
     #[command(flatten)]

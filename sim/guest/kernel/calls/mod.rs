@@ -57,7 +57,7 @@ impl Kernel {
             GETPPID => Ok(1),
             GETUID | GETEUID | GETGID | GETEGID => Ok(USER),
             UMASK => Ok(0o22),
-            UNAME => process::uname(a),
+            UNAME => process::uname(a, &self.program.hostname),
             SYSINFO => process::sysinfo(a),
             GETRLIMIT => process::limit(a, b),
             PRLIMIT64 => process::limit(b, d),

@@ -87,8 +87,8 @@ impl Kernel {
     }
 }
 
-pub fn uname(to: u64) -> Outcome {
-    for (index, text) in (0..).zip(["Linux", "sandbox", "6.1.0", "#1", "x86_64", ""]) {
+pub fn uname(to: u64, hostname: &str) -> Outcome {
+    for (index, text) in (0..).zip(["Linux", hostname, "6.1.0", "#1", "x86_64", ""]) {
         let field = user::bytes(to + 65 * index, 65);
         field.fill(0);
         field[..text.len()].copy_from_slice(text.as_bytes());

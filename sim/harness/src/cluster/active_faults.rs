@@ -146,7 +146,10 @@ impl ActiveFaults {
     }
 
     /// The directed links that have a matching fault.
-    pub fn links(&self, predicate: fn(ActiveFault) -> bool) -> impl Iterator<Item = (End, End)> {
+    pub fn links(
+        &self,
+        predicate: impl Fn(ActiveFault) -> bool,
+    ) -> impl Iterator<Item = (End, End)> {
         self.fault_targets(predicate).filter_map(|target| match target {
             FaultTarget::Link(from, to) => Some((from, to)),
             FaultTarget::Member(_) => None,

@@ -1,6 +1,8 @@
 //! Changes the cluster and reads its members' status, without letting time pass.
 
-use detsim_language::fault::{DiskFault, FaultTarget};
+use std::collections::BTreeSet;
+
+use detsim_language::fault::{DiskFault, End, FaultTarget};
 use detsim_record::{History, MemberIndex, MemberName, NemesisEvent, PerMember};
 
 use super::Cluster;
@@ -50,6 +52,18 @@ impl Control<'_> {
     /// Ends a fault on a member.
     pub fn end_member_fault(&mut self, what: ActiveFault, member: MemberIndex) {
         self.cluster.faults.end(FaultTarget::Member(member), |it| it == what);
+    }
+
+    /// Makes a fault active on exactly these links.
+    pub fn set_link_faults(&mut self, what: ActiveFault, links: &BTreeSet<(End, End)>) {
+        let before: BTreeSet<(End, End)> = self.cluster.faults.links(|it| it == what).collect();
+        for &(from, to) in before.difference(links) {
+            self.cluster.faults.end(FaultTarget::Link(from, to), |it| it == what);
+        }
+        for &(from, to) in links.difference(&before) {
+            self.begin_fault_on(what, FaultTarget::Link(from, to));
+            self.cluster.was_disturbed = true;
+        }
     }
 
     /// Records a nemesis event, with the faults that have begun or ended since the last one.

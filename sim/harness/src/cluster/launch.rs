@@ -3,11 +3,12 @@
 use detsim_language::apps;
 use detsim_language::apps::ENDPOINTS;
 use detsim_language::ast::Flag;
-use detsim_language::flags::OWN_NAME;
+use detsim_language::flags::{OWN_NAME, setting};
 use detsim_language::value::Settings;
 use detsim_record::{MemberIndex, PerMember};
 
 use super::member::Member;
+use crate::configuration::Flags;
 use crate::world::{Launch, Program, World};
 
 /// Builds a member's launch from its defaults, then the cluster's and its own flags, then the
@@ -42,12 +43,40 @@ pub fn launch(
         own("advertise-client-urls", world.client_url(index)),
         own("initial-cluster", initial.join(",")),
     ];
-    let given = extra.iter().map(|flag| (flag.name.clone(), flag.choices.concat()));
-    for (name, value) in member.flags.iter().cloned().chain(given) {
-        let value = expand(world, members, &value.replace(OWN_NAME, &member.name));
-        set_flag(&mut flags, &name, value);
+    if member.has_exact_flags {
+        flags.clear();
     }
-    Launch { flags, wipe, ..Launch::default() }
+    let expanded =
+        |(name, value): &(String, String)| (name.clone(), expand_for(world, members, index, value));
+    overlay(&mut flags, member.flags.iter().map(expanded).collect());
+    overlay(&mut flags, expand_flags(world, members, index, extra));
+    member.completed(Launch { flags, wipe, ..Launch::default() })
+}
+
+/// Sets flags and variables. Each replaces both the flag and the variable for its setting.
+fn overlay(flags: &mut Flags, given: Flags) {
+    let is_replaced = |old: &str| {
+        given.iter().all(|(new, _)| new != old)
+            && given.iter().any(|(new, _)| setting(new) == setting(old))
+    };
+    flags.retain(|(name, _)| !is_replaced(name));
+    given.into_iter().for_each(|(name, value)| set_flag(flags, &name, value));
+}
+
+/// A statement's flags for one member.
+pub fn expand_flags(
+    world: &dyn World,
+    members: &[Member],
+    index: MemberIndex,
+    flags: &[Flag],
+) -> Flags {
+    let value = |flag: &Flag| expand_for(world, members, index, &flag.choices.concat());
+    flags.iter().map(|flag| (flag.name.clone(), value(flag))).collect()
+}
+
+/// Like [`expand`], and replaces `${name}` with a member's name.
+pub fn expand_for(world: &dyn World, members: &[Member], index: MemberIndex, text: &str) -> String {
+    expand(world, members, &text.replace(OWN_NAME, &members[index].name))
 }
 
 /// The member's previous launch, with the flags of `start` overriding it.
@@ -62,11 +91,8 @@ pub fn changed_launch(
         return launch(world, members, index, flags, wipe);
     }
     let mut again = Launch { wipe, ..members[index].relaunch() };
-    for flag in flags {
-        let value = flag.choices.concat().replace(OWN_NAME, &members[index].name);
-        set_flag(&mut again.flags, &flag.name, expand(world, members, &value));
-    }
-    again
+    overlay(&mut again.flags, expand_flags(world, members, index, flags));
+    members[index].completed(again)
 }
 
 /// Replaces a flag's value, or appends the flag.
@@ -92,15 +118,16 @@ fn program(world: &dyn World, members: &[Member], name: &str, settings: &Setting
 /// A member's part of `initial-cluster`: an entry for each of its peer URLs.
 pub fn listed(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
     let urls = advertised(world, members, member);
-    let entries = urls.split(',').map(|url| format!("{}={url}", members[member].name));
+    let own = members[member].has_exact_flags.then(|| members[member].setting("name")).flatten();
+    let name = expand_for(world, members, member, own.as_deref().unwrap_or(OWN_NAME));
+    let entries = urls.split(',').map(|url| format!("{name}={url}"));
     entries.collect::<Vec<String>>().join(",")
 }
 
 /// A member's peer URLs, unless a statement overrides them.
 pub fn advertised(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
-    let mut flags = members[member].flags.iter();
-    match flags.find(|(name, _)| name == "initial-advertise-peer-urls") {
-        Some((_, urls)) => expand(world, members, &urls.replace(OWN_NAME, &members[member].name)),
+    match members[member].setting("initial-advertise-peer-urls") {
+        Some(urls) => expand_for(world, members, member, &urls),
         None => world.peer_url(member),
     }
 }
@@ -109,6 +136,9 @@ pub fn advertised(world: &dyn World, members: &[Member], member: MemberIndex) ->
 /// parts of the latter.
 pub fn expand(world: &dyn World, members: &[Member], text: &str) -> String {
     let mut expanded = text.to_owned();
+    if !text.contains("${") {
+        return expanded;
+    }
     for (index, member) in members.indexed() {
         let (peer, client) = (world.peer_url(index), world.client_url(index));
         let address = client.rsplit('/').next().and_then(|it| it.rsplit_once(':'));

@@ -1,11 +1,16 @@
 //! The state of one host: its process, its disk, and its member's place in the cluster.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use detsim_language::fault::{CrashPoint, DiskFault, DiskModel};
+use detsim_language::flags;
 use detsim_language::value::Settings;
 use detsim_record::{ExitCause, Time};
 
+use super::launch::set_flag;
+use crate::configuration::{self, Flags};
 use crate::world::Launch;
 
 /// A host, which runs a member or an application.
@@ -16,6 +21,14 @@ pub struct Member {
     pub aliases: Vec<String>,
     /// The cluster's flags and its own, with random choices resolved.
     pub flags: Vec<(String, String)>,
+    /// The part of them that was added since its last start, with variables expanded.
+    pub new_flags: Flags,
+    /// It gets no flags but those of the script: `option exact-flags`.
+    pub has_exact_flags: bool,
+    /// The texts that the script has put on its host, by path.
+    pub files: BTreeMap<String, String>,
+    /// The first address that the script has given its host.
+    pub address: Option<IpAddr>,
     /// The settings of its `app` statement, if the host runs an application.
     pub app: Option<Settings>,
     /// Its most recent launch.
@@ -226,6 +239,7 @@ impl Member {
         (self.disk.is_initialized, self.disk.is_healed) = (true, false);
         (self.process, self.restart) = (Process::Running, Restart::ByScript);
         (self.launch, self.started) = (Some(launch), now);
+        self.new_flags.clear();
         self.starts += 1;
     }
 
@@ -278,7 +292,20 @@ impl Member {
     pub fn relaunch(&self) -> Launch {
         let mut launch = self.launch.clone().unwrap_or_default();
         launch.wipe = false;
-        launch.flags.retain(|(name, _)| name != "force-new-cluster");
-        launch
+        launch.flags.retain(|(name, _)| flags::setting(name) != "force-new-cluster");
+        self.new_flags.iter().for_each(|(name, it)| set_flag(&mut launch.flags, name, it.clone()));
+        self.completed(launch)
+    }
+
+    /// A launch with the settings that its flags amount to on this host.
+    pub fn completed(&self, launch: Launch) -> Launch {
+        let effective = configuration::effective(&launch.flags, &self.files, self.has_exact_flags);
+        Launch { effective, ..launch }
+    }
+
+    /// A setting of its own configuration, before variables such as `${name}` are expanded.
+    pub fn setting(&self, name: &str) -> Option<String> {
+        let effective = configuration::effective(&self.flags, &self.files, self.has_exact_flags);
+        configuration::value_of(effective.as_ref().unwrap_or(&self.flags), name).map(str::to_owned)
     }
 }

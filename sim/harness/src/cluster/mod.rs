@@ -2,6 +2,7 @@
 //! change to the world, the state and the history together. No time passes in this module.
 
 pub mod active_faults;
+pub mod certificates;
 mod configuration;
 mod control;
 mod generations;
@@ -21,9 +22,11 @@ use detsim_language::fault::{End, LinkQuality};
 use detsim_record::{FaultKind, MemberIndex, PerMember, Time};
 
 use self::active_faults::{ActiveFaults, Impairs};
+use self::certificates::Certificates;
 use self::generations::Generations;
 use self::member::{Join, Member};
 use crate::stop::Stop;
+use crate::world::host_address;
 
 pub use self::control::{Control, Source};
 
@@ -51,8 +54,11 @@ pub struct Cluster {
     pub recovery: Duration,
     /// Extra recovery time for members that are still joining.
     pub joining_takes: Duration,
-    /// The script expects a server to reject a flag.
-    pub expects_bad_flag: bool,
+    /// The script has `option translate-flags`.
+    pub translates_flags: bool,
+    /// The connections of simulated members carry encoded bytes.
+    pub has_bytes: bool,
+    pub certificates: Certificates,
 }
 
 impl Index<MemberIndex> for Cluster {
@@ -90,6 +96,11 @@ impl Cluster {
         self.members
             .index_where(|member| member.names().any(|it| it == name))
             .ok_or_else(|| Stop::Harness(format!("{name} is not in this run's cluster")))
+    }
+
+    /// The address of a host.
+    pub fn address_of(&self, member: MemberIndex) -> IpAddr {
+        self[member].address.unwrap_or_else(|| host_address(member))
     }
 
     /// The target that names a host.

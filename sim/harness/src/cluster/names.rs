@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_language::capability::Capability;
-use detsim_language::fault::{End, FaultTarget};
+use detsim_language::fault::End;
 use detsim_language::flags::host_name;
 use detsim_record::{FaultKind, MemberIndex};
 
 use super::Control;
 use super::active_faults::ActiveFault;
 use super::member::Member;
-use crate::world::{Launch, host_address};
+use crate::world::Launch;
 
 const WRONG_NAME: ActiveFault = ActiveFault::lasting(FaultKind::Cut, &[]);
 
@@ -26,16 +26,7 @@ impl Control<'_> {
             let others = self.cluster.servers().into_iter().filter(move |from| *from != to);
             others.map(move |from| (End::Member(from), End::Member(to)))
         });
-        let links: BTreeSet<(End, End)> = links.collect();
-        let is_name = |it: ActiveFault| it == WRONG_NAME;
-        let before: BTreeSet<(End, End)> = self.cluster.faults.links(is_name).collect();
-        for &(from, to) in before.difference(&links) {
-            self.cluster.faults.end(FaultTarget::Link(from, to), is_name);
-        }
-        for &(from, to) in links.difference(&before) {
-            self.begin_fault_on(WRONG_NAME, FaultTarget::Link(from, to));
-            self.cluster.was_disturbed = true;
-        }
+        self.set_link_faults(WRONG_NAME, &links.collect());
     }
 
     /// The names that do not resolve to their members. A name belongs to the last member that was
@@ -52,7 +43,7 @@ impl Control<'_> {
             owners.extend(names.map(|name| (name, member)));
         }
         owners.retain(|name, member| {
-            self.cluster.addresses.get(name) != Some(&host_address(*member))
+            self.cluster.addresses.get(name) != Some(&self.cluster.address_of(*member))
         });
         owners
     }

@@ -2,7 +2,9 @@
 
 use detsim_judge::check::{Exemption, exits};
 use detsim_language::ast::{Action, Flag, StartAction};
+use detsim_language::capability::Capability;
 use detsim_language::fault::{DiskFault, FaultTarget};
+use detsim_language::promises::{REAL_SERVER, lacked_by_simulation};
 use detsim_record::{Call, ExitCause, FaultEvent, MemberIndex, ProcessExit, Time};
 
 use super::active_faults::{ActiveFault, Detail};
@@ -33,8 +35,8 @@ impl Control<'_> {
             errors.extend(is_active.then(|| lasting.clone()));
         }
         self.cluster[index].disk.errors = errors;
-        let is_verbatim = self.cluster.expects_bad_flag;
-        self.world.start(index, &Launch { is_verbatim, ..launch.clone() })?;
+        let is_translated = self.cluster.translates_flags;
+        self.world.start(index, &Launch { is_translated, ..launch.clone() })?;
         self.note_flags(index, &launch);
         let Cluster { members, faults, .. } = &mut *self.cluster;
         if let Some(before) = &members[index].launch {
@@ -51,6 +53,7 @@ impl Control<'_> {
         }
         members[index].start(launch, self.world.now());
         self.note_names();
+        self.load_trust(index);
         Ok(())
     }
 
@@ -58,6 +61,9 @@ impl Control<'_> {
     fn note_flags(&mut self, index: MemberIndex, launch: &Launch) {
         if launch.program.is_none() {
             super::settings::record(self.history, self.world, index, launch);
+        }
+        if !self.world.capabilities().has(Capability::RealProcesses) {
+            self.note_ignored_flags(index, launch);
         }
         if launch.flag("force-new-cluster") == Some("true") {
             self.cluster.faults.record(FaultEvent::Forced(index));
@@ -69,6 +75,19 @@ impl Control<'_> {
                 {
                     (member.membership.role, member.membership.is_leaving) = (Role::Removed, true);
                 }
+            }
+        }
+    }
+
+    /// Remarks on the flags that a simulated detcd does not act on.
+    fn note_ignored_flags(&mut self, index: MemberIndex, launch: &Launch) {
+        for (name, value) in &launch.flags {
+            let is_elsewhere =
+                name == "listen-client-urls" && *value != self.world.client_url(index);
+            let lacked = lacked_by_simulation(name, self.cluster.has_bytes);
+            let lacked = lacked.or(is_elsewhere.then_some(REAL_SERVER));
+            if let Some(lacked) = lacked {
+                self.omissions.leave_out(name, &format!("had no effect: it needs {lacked}"));
             }
         }
     }
@@ -91,7 +110,7 @@ impl Control<'_> {
             let listen_flags = again.flags.iter_mut().filter(|(name, _)| name == LISTED);
             listen_flags.for_each(|(_, value)| listed.clone_into(value));
         }
-        again
+        self.cluster[member].completed(again)
     }
 
     /// Starts a member that a fault took down or added, unless it has permanently failed.

@@ -2,6 +2,7 @@
 //! ([`Injection`]), and how the fault is drawn, healed and shrunk ([`Kind`]). `docs/extending.md`
 //! walks through one.
 
+mod certificate;
 mod clock;
 mod connection;
 pub mod crash_point;
@@ -36,6 +37,7 @@ const ALL: &[Kind] = &[
     link::KIND,
     connection::KIND,
     resolve::KIND,
+    certificate::KIND,
     disk::KIND,
     damage::KIND,
     clock::KIND,
@@ -58,6 +60,7 @@ pub fn injection_of(action: &mut Action) -> Injection<'_> {
         Action::Cores(targets, cores) => processor::cores(targets, *cores),
         Action::Cut(sides, class) => partition::cut(sides, *class),
         Action::Disk(targets, fault) => disk::disk(targets, fault),
+        Action::Expire(targets, which) => certificate::expire(targets, which),
         Action::HalfOpen(sides) => connection::half_open(sides),
         Action::Heal(None) => heal::heal(),
         Action::Heal(Some(sides)) => partition::heal(sides),
@@ -67,6 +70,7 @@ pub fn injection_of(action: &mut Action) -> Injection<'_> {
         Action::Pause(targets) => pause::pause(targets),
         Action::PowerLoss(targets) => power_loss::power_loss(targets),
         Action::Processor(targets, step) => processor::processor(targets, *step),
+        Action::Renew(targets, how) => certificate::renew(targets, how),
         Action::Reset(sides) => connection::reset(sides),
         Action::Resolve(name, address) => resolve::resolve(name, address),
         Action::Restart(start) => restart::restart(start),

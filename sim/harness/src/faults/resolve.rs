@@ -10,7 +10,7 @@ use detsim_record::MemberIndex;
 use super::Kind;
 use super::injection::{Injection, Scope};
 use crate::cluster::Control;
-use crate::world::{WorldError, host_address};
+use crate::world::WorldError;
 
 pub const KIND: Kind = Kind { heal_network, ..Kind::DEFAULT };
 
@@ -22,7 +22,7 @@ pub fn resolve<'a>(name: &'a str, address: &'a mut Address) -> Injection<'a> {
         Address::Nobody => (Vec::new(), None),
     };
     let inject = move |control: &mut Control<'_>, hosts: Vec<MemberIndex>| {
-        set(control, name, hosts.first().copied().map(host_address).or(ip))
+        set(control, name, hosts.first().map(|it| control.cluster.address_of(*it)).or(ip))
     };
     let injection = Injection::new(Scope::Cluster(targets, Box::new(inject)));
     Injection { is_fault: false, ..injection.called("DNS change") }
@@ -39,7 +39,7 @@ fn set(control: &mut Control<'_>, name: &str, ip: Option<IpAddr>) -> Result<(), 
 /// Makes every member's names resolve to its host.
 fn heal_network(control: &mut Control<'_>) -> Result<(), WorldError> {
     for (name, member) in control.wrong_names() {
-        set(control, &name, Some(host_address(member)))?;
+        set(control, &name, Some(control.cluster.address_of(member)))?;
     }
     control.note_names();
     Ok(())

@@ -3,6 +3,7 @@
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::ast::{Action, Flag, StartAction, Targets};
 use detsim_language::fault::Fault;
+use detsim_language::flags::setting;
 use detsim_language::value::Parameter;
 use detsim_record::{FaultKind, MemberIndex};
 
@@ -125,7 +126,7 @@ pub fn start(action: &mut StartAction) -> Injection<'_> {
             false => launch(control.world, &control.cluster.members, index, flags, wipe),
         };
         let bootstraps =
-            |it: &Flag| matches!(&*it.name, "initial-cluster" | "initial-cluster-token");
+            |it: &Flag| matches!(&*setting(&it.name), "initial-cluster" | "initial-cluster-token");
         control.cluster.has_other_bootstrap |=
             member.launch.is_none() && flags.iter().any(bootstraps);
         match &mut control.cluster[index].process {

@@ -41,6 +41,7 @@ pub fn act(
     drop(injection);
     let mut control = Control { source, ..runner.control() };
     control.note_names();
+    control.note_certificates();
     finish(&mut control, &members)?;
     control.nemesis_event(members.clone(), action.to_string());
     control.cluster.was_disturbed |= is_fault;

@@ -96,8 +96,8 @@ pub fn record(
     let options = Options::of(setup.script, setup.seed);
     let mut runner = Runner::new(world, advance, setup.seed, options.clone());
     let mut interpreter = Interpreter::new(*registry, setup.script);
-    runner.cluster.expects_bad_flag = obstacles::expects_bad_flag(setup.script);
-    let (stop, executed) = match obstacles::obstacle(registry, setup.script, runner.world) {
+    let (stop, executed) = match obstacles::obstacle(registry, setup.script, &options, runner.world)
+    {
         Some(why) => (Some(Stop::Unsupported(why)), 0),
         None => execute(setup.script, &mut interpreter, &mut runner),
     };

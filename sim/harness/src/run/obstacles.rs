@@ -1,17 +1,22 @@
 //! Checks, before a run starts, that the world and its servers support every statement.
 
-use detsim_language::ast::{Action, Expect, Flag, Statement};
-use detsim_language::flags::{REJECTIONS, SERVER};
+use detsim_language::ast::{Action, Configuration, Flag, Statement};
+use detsim_language::flags::SERVER;
 use detsim_language::{Need, Script, needs};
 
-use super::Registry;
+use super::{Options, Registry};
 use crate::world::{Launch, World, WorldError};
 
 /// The first statement that needs what a world cannot do, and why.
-pub fn obstacle(registry: &Registry, script: &Script, world: &dyn World) -> Option<String> {
+pub fn obstacle(
+    registry: &Registry,
+    script: &Script,
+    options: &Options,
+    world: &dyn World,
+) -> Option<String> {
     let is_unmet = |need: &Need<'_>| !world.capabilities().has(need.capability);
     let Some(need) = needs(script, registry.vocabulary()).find(is_unmet) else {
-        return lacking_in_servers(script, world);
+        return lacking_in_servers(script, options, world);
     };
     let Need { capability, line, statement } = need;
     Some(located(statement, line, &world.unsupported(capability)))
@@ -25,19 +30,9 @@ fn located(statement: &Statement, line: u32, error: &WorldError) -> String {
     }
 }
 
-/// Whether a script waits for a server to reject a flag.
-pub fn expects_bad_flag(script: &Script) -> bool {
-    script.statements().any(|(_, statement)| match statement {
-        Statement::Expect(Expect::Exits { log: Some(text), .. } | Expect::Log { text, .. }) => {
-            REJECTIONS.iter().any(|rejection| text.contains(rejection))
-        }
-        _ => false,
-    })
-}
-
 /// The first statement with a flag or a function that none of the script's servers has.
-fn lacking_in_servers(script: &Script, world: &dyn World) -> Option<String> {
-    let servers = servers(script);
+fn lacking_in_servers(script: &Script, options: &Options, world: &dyn World) -> Option<String> {
+    let servers = servers(script, options);
     script.statements().find_map(|(line, statement)| {
         let error = match statement {
             Statement::Do(Action::Stall(_, Some(stall)))
@@ -49,8 +44,8 @@ fn lacking_in_servers(script: &Script, world: &dyn World) -> Option<String> {
 }
 
 /// A launch for each server and version that a member of the script may choose.
-fn servers(script: &Script) -> Vec<Launch> {
-    let mut all = vec![Launch { is_verbatim: expects_bad_flag(script), ..Launch::default() }];
+fn servers(script: &Script, options: &Options) -> Vec<Launch> {
+    let mut all = vec![Launch { is_translated: options.translates_flags(), ..Launch::default() }];
     let flags = script.statements().flat_map(|(_, statement)| flags_of(statement));
     for flag in flags.filter(|it| [SERVER, "compat-version"].contains(&it.name.as_str())) {
         for launch in with_flag(&all, flag) {
@@ -79,7 +74,9 @@ fn refusal(world: &dyn World, servers: &[Launch], flag: &Flag) -> Option<WorldEr
 
 fn flags_of(statement: &Statement) -> &[Flag] {
     match statement {
-        Statement::Cluster { flags, .. } | Statement::Member { flags, .. } => flags,
+        Statement::Cluster { flags, .. }
+        | Statement::Member { flags, .. }
+        | Statement::Configure(_, Configuration::Flags(flags)) => flags,
         Statement::Do(Action::Start(start) | Action::Restart(start))
         | Statement::At(_, Action::Start(start) | Action::Restart(start)) => &start.flags,
         _ => &[],

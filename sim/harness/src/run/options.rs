@@ -80,6 +80,21 @@ pub const OPTIONS: &[Parameter] = &[
                   measures",
     },
     Parameter {
+        name: "translate-flags",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "a real server gets each flag under the name that its release has for it, and the \
+                  run is skipped if it has none. Otherwise flags are passed as they are written. \
+                  `nemesis reconfigure` implies this",
+    },
+    Parameter {
+        name: "exact-flags",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "members get only the flags of the script. Otherwise detsim adds their names, data \
+                  directories, URLs and `initial-cluster`",
+    },
+    Parameter {
         name: "latency",
         kind: ValueType::Span,
         default: "100us..1ms",
@@ -314,6 +329,11 @@ impl Options {
             let implied = costs.into_iter().chain([("measure", Value::Switch)]);
             given.0.extend(implied.map(|(name, value)| (name.to_owned(), value)));
         }
+        let draws_flags =
+            |it: &Statement| matches!(it, Statement::Nemesis(it) if it.kind == "reconfigure");
+        if script.statements().any(|(_, it)| draws_flags(it)) {
+            given.0.push(("translate-flags".to_owned(), Value::Switch));
+        }
         if given.has("benchmark")
             || needs(script, VOCABULARY).any(|it| has_no_typed_form.contains(&it.capability))
         {
@@ -347,6 +367,16 @@ impl Options {
     /// Whether the run's latencies and rates are meant to be right.
     pub fn is_measured(&self) -> bool {
         self.settings.has("measure")
+    }
+
+    /// Whether `option translate-flags` is set.
+    pub fn translates_flags(&self) -> bool {
+        self.settings.has("translate-flags")
+    }
+
+    /// Whether `option exact-flags` is set.
+    pub fn has_exact_flags(&self) -> bool {
+        self.settings.has("exact-flags")
     }
 
     /// Whether `option benchmark` is set.

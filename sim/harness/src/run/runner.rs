@@ -14,7 +14,7 @@ use detsim_record::{
 use super::app_calls::{AppCalls, app_event};
 use super::detached::{PendingRequest, answered};
 use super::memory::{KEPT_MAX_GB, MEASURED_MAX_GB, MemoryUsage};
-use super::options::Options;
+use super::options::{Options, Wire};
 use super::schedule::{Schedule, do_asked, do_scheduled};
 use super::traffic::{ClientContext, Traffic};
 use super::watches::{Watches, close_due};
@@ -98,7 +98,12 @@ impl<'w> Runner<'w> {
             streams,
             ends_at: options.until().map_or(Time::NEVER, |at| Time::ZERO.after(at)),
             branches: Vec::new(),
-            cluster: Cluster { recovery: options.recovery(), ..Cluster::default() },
+            cluster: Cluster {
+                recovery: options.recovery(),
+                translates_flags: options.translates_flags(),
+                has_bytes: options.wire() == Wire::Bytes,
+                ..Cluster::default()
+            },
             schedule: Schedule::default(),
             traffic: Traffic::new(&options),
             app_calls: AppCalls::default(),
@@ -199,7 +204,8 @@ impl<'w> Runner<'w> {
             self.ends_at = Time::NEVER;
             return Err(Stop::Ended);
         }
-        let next = next.min(self.ends_at).min(self.watches.next_end());
+        let expiry = self.cluster.certificates.next_expiry();
+        let next = next.min(self.ends_at).min(self.watches.next_end()).min(expiry);
         let tool_host = self.tool.as_ref().map(|(host, _)| *host);
         match self.advance(next) {
             WorldEvent::Completed { op, outcome } => {
@@ -238,6 +244,12 @@ impl<'w> Runner<'w> {
         self.kept.requested(&self.history.operations);
         if self.kept.exceeds(KEPT_MAX_GB) && !self.traffic.is_settling() {
             self.limit_memory()?;
+        }
+        if expiry <= self.world.now() {
+            let mut control = self.control();
+            control.note_certificates();
+            control.nemesis_event(Vec::new(), "a certificate expires".to_owned());
+            control.note_healed();
         }
         self.control().restart_due_members()?;
         close_due(self);

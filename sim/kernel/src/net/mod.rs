@@ -5,7 +5,7 @@ mod link;
 mod tcp;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 pub use self::carrier::{Cargo, Parcel};
 pub use self::link::LinkQuality;
@@ -36,6 +36,8 @@ pub(crate) struct Network<M> {
     /// By `host:port`.
     bindings: BTreeMap<String, Binding>,
     names: BTreeMap<String, IpAddr>,
+    /// The addresses that hosts were given.
+    addresses: BTreeMap<usize, Vec<Ipv4Addr>>,
     /// Decides where writes are split into segments.
     splits: Stream,
     /// What waits for the carrier, if there is one.
@@ -49,6 +51,7 @@ impl<M> Network<M> {
             connections: Connections::default(),
             bindings: BTreeMap::new(),
             names: BTreeMap::new(),
+            addresses: BTreeMap::new(),
             splits: streams.stream("network/splits"),
             parcels: None,
         }
@@ -96,6 +99,20 @@ impl<M, T> Kernel<M, T> {
     /// Closes a process's listeners with this token. Their connections stay.
     pub fn stop_listening(&mut self, host: HostId, token: u32) {
         self.network.stop_listening(host, |it| it == token);
+    }
+
+    /// A host's addresses; at least one. By default host 1 has `10.0.0.1`, and so on, and host 0 has
+    /// `10.0.255.254`.
+    pub fn addresses(&self, HostId(host): HostId) -> Vec<Ipv4Addr> {
+        let number = if host == 0 { 0xfffe } else { host as u32 };
+        let default = || vec![Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 0).to_bits() + number)];
+        self.network.addresses.get(&host).cloned().unwrap_or_else(default)
+    }
+
+    /// Replaces a host's addresses.
+    pub fn set_addresses(&mut self, host: HostId, addresses: Vec<Ipv4Addr>) {
+        assert!(!addresses.is_empty(), "a host has an address");
+        self.network.addresses.insert(host.0, addresses);
     }
 
     /// The DNS table, keyed by lower-case host name. All hosts share it, without caching.

@@ -49,6 +49,8 @@ pub(crate) struct Parser {
     pub bound: Vec<String>,
     /// Names of saved snapshots.
     pub backups: Vec<String>,
+    /// Names of certificate authorities.
+    pub authorities: Vec<String>,
     /// Names of watches that stay open.
     pub watches: Vec<String>,
     pub has_cluster: bool,
@@ -72,6 +74,7 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
         apps: Vec::new(),
         app_hosts: app_hosts(text),
         bound: Vec::new(),
+        authorities: Vec::new(),
         backups: Vec::new(),
         watches: Vec::new(),
         has_cluster: false,

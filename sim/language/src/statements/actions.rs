@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::disks::{USUAL_DISK, needs_of_model};
 use super::flags::{FLAGS, needs_of};
+use super::hosts::{EXPIRE, RENEW};
 use super::names::{ONE, TARGET, TARGETS};
 use super::requests::{NOT_AWAITED, REQUEST, members_of};
 use crate::ast::{Action, Address, Direction, Sides, StartAction, Target};
@@ -107,6 +108,14 @@ syntax! {
     Action::Resolve(name, to) = ["resolve" {name: HOST_NAME} {to: Set("to", ADDRESS)}],
         needs [HostNames];
 
+    "expire n1": "makes a host's certificates expire now; `file=` selects one"
+    Action::Expire(targets, which) = ["expire" {targets: TARGETS} {which: EXPIRE}],
+        needs [HostSetup], members targets;
+
+    "renew n1 expires=90d" or "rotate": "issues a host's certificates anew; `by=` changes the CA"
+    Action::Renew(targets, how) = ["renew" {targets: TARGETS} {how: RENEW}],
+        needs [HostSetup], members targets;
+
     Action::Ask(operation) = [{operation: NOT_AWAITED}],
         needs (REQUEST.needs)(&operation.request), members members_of(operation);
 }
@@ -131,7 +140,7 @@ syntax! {
 }
 
 syntax! {
-    const END: Target;
+    pub const END: Target;
     Target::Clients = ["clients"];
     host = [{host: TARGET}];
 }

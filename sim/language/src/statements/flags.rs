@@ -15,22 +15,35 @@ use crate::value::{quoted, quoted_if_needed};
 /// Any number of flags, up to the end of the line.
 pub const FLAGS: Custom<Vec<Flag>> = custom(parse, |all| all.iter().map(Flag::to_string).collect());
 
-/// Only a world of real processes can choose among server binaries, or set their variables.
+/// Settings of statements, which are never taken for the flag of a patched server.
+const NO_FLAGS: [&str; 6] = ["size", "wipe", "via", "timeout", "within", "for"];
+
+/// Only a world of real processes can choose among server binaries, set their variables, or have
+/// them read a configuration file.
 pub fn needs_of(given: &[Flag]) -> Option<Capability> {
-    let is_for_binary = |flag: &Flag| flag.name == flags::SERVER || flags::is_variable(&flag.name);
+    let is_for_binary = |Flag { name, .. }: &Flag| {
+        [flags::SERVER, flags::CONFIG_FILE].contains(&name.as_str()) || flags::is_variable(name)
+    };
     given.iter().any(is_for_binary).then_some(Capability::RealProcesses)
+}
+
+/// All names that a script may use for etcd's own flags.
+fn spellings() -> impl Iterator<Item = &'static str> {
+    flags::names().chain(flags::SHORT.iter().map(|(short, _)| *short))
+}
+
+/// Whether a name is no flag of etcd, but so close to one that it is probably a typo.
+fn looks_misspelt(name: &str) -> bool {
+    !flags::is_flag(name) && !flags::is_variable(name) && nearest(name, spellings()).is_some()
 }
 
 fn parse(parser: &mut Parser) -> Parsed<Vec<Flag>> {
     let mut given: Vec<Flag> = Vec::new();
     while let Some(TokenKind::Setting { name, value, quoted }) = parser.peek() {
         let (column, long) = (parser.column(), flags::long(name).to_owned());
-        if !flags::is_flag(&long) && !flags::is_variable(name) {
+        // The server judges any other name, since it may have been patched.
+        if NO_FLAGS.contains(&name.as_str()) || !quoted && looks_misspelt(&long) {
             break;
-        }
-        // The runner and the checkers know a member's settings only from its flags.
-        if let Some(flag) = flags::set_by(name) {
-            return invalid(column, format!("`{name}` sets a flag: write it as `{flag}={value}`"));
         }
         if given.iter().any(|flag| flag.name == long) {
             return invalid(column, format!("`{name}` is given twice"));
@@ -52,8 +65,7 @@ fn parse(parser: &mut Parser) -> Parsed<Vec<Flag>> {
     if let Some(problem) = dashed(parser) {
         return Err(Failure::At(parser.column(), problem));
     }
-    let short = flags::SHORT.iter().map(|(short, _)| *short);
-    parser.would_take("an etcd flag with its value", flags::names().chain(short));
+    parser.would_take("an etcd flag with its value", spellings());
     Ok(given)
 }
 
@@ -86,8 +98,9 @@ fn wrong_value(name: &str, long: &str, found: &str) -> Problem {
 impl fmt::Display for Flag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = flags::short(&self.name);
+        let is_odd = |value| !flags::values(&self.name).hold(value) || looks_misspelt(&self.name);
         match self.choices.as_slice() {
-            [value] if value.contains('|') || !flags::values(&self.name).hold(value) => {
+            [value] if value.contains('|') || is_odd(value) => {
                 write!(f, " {name}={}", quoted(value))
             }
             [value] => write!(f, " {name}={}", quoted_if_needed(value)),

@@ -11,6 +11,7 @@ pub(crate) mod answers;
 mod disks;
 pub(crate) mod expectations;
 pub(crate) mod flags;
+mod hosts;
 pub(crate) mod names;
 pub(crate) mod requests;
 pub(crate) mod script;

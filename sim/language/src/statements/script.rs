@@ -3,14 +3,17 @@
 
 use detsim_kernel::seed::RandomSource;
 
-use super::actions::ACTION;
+use super::actions::{ACTION, END};
 use super::answers::{OF_STATUS, OF_TOOL};
 use super::expectations::{EXPECT, FINDING};
 use super::flags::{FLAGS, needs_of};
+use super::hosts::{CERTIFICATE, CONTENT, HOST, NEW_AUTHORITY, TRUST, has_paths};
 use super::names::*;
 use super::requests::{OPERATION, REQUEST, members_of};
 use crate::apps;
-use crate::ast::{Action, Branch, Named, Origin, Repeat, Restore, Statement};
+use crate::ast::{
+    Action, Branch, Configuration, Named, Origin, Repeat, Restore, Statement, Target,
+};
 use crate::capability::Capability::{self, *};
 use crate::error::did_you_mean;
 use crate::fault::BackupDamage;
@@ -49,6 +52,35 @@ syntax! {
     Statement::App { name, settings } =
         ["app" {name: NEW_APP} {settings: Then(&apps::PARAMETERS[..], check_app)}],
         place Declaration, needs [Apps];
+
+    "flags n1 snapshot-count=1000": "adds flags or variables to a member's later starts"
+    Statement::Configure(targets, Configuration::Flags(flags)) =
+        ["flags" {targets: TARGETS} {flags: FLAGS}],
+        if !flags.is_empty(), needs needs_of(flags), members targets;
+
+    "host n1 address=10.1.0.1 hostname=db1": "gives a host its addresses and its name"
+    Statement::Configure(targets, Configuration::Host(host)) = ["host" {targets: HOSTS} {host: HOST}],
+        place Declaration, needs [HostSetup], members targets;
+
+    "file n1 /etc/etcd.yaml from=etcd.yaml": "puts a file on a host; or write `text=` or `line=`"
+    Statement::Configure(targets, Configuration::File(path, content)) =
+        ["file" {targets: TARGETS} {path: PATH} {content: CONTENT}],
+        needs [HostSetup], members targets;
+
+    "authority ca expires=3650d": "declares a certificate authority, whose key the seed determines"
+    Statement::Authority { name, expires } =
+        ["authority" {name: NEW_AUTHORITY} {expires: Opt(Set("expires", DURATION))}],
+        place Declaration, needs [HostSetup];
+
+    "certificate n1 file=/n1.crt key=/n1.key by=ca": "issues a certificate to hosts or to `clients`"
+    Statement::Configure(targets, Configuration::Certificate(it)) =
+        ["certificate" {targets: Many(END)} {it: CERTIFICATE}],
+        if has_paths(&targets, &it, &["file", "key"]), needs [HostSetup], members targets;
+
+    "trust n1 file=/ca.crt authorities=ca": "writes a file of trusted authorities"
+    Statement::Configure(targets, Configuration::Trust(it)) =
+        ["trust" {targets: Many(END)} {it: TRUST}],
+        if has_paths(&targets, &it, &["file"]), needs [HostSetup], members targets;
 
     "let old = leader": "gives a name to the member that is the leader now"
     Statement::Let { name, target } = ["let" {name: BINDING} "=" {target: ONE}], members [target];
@@ -147,6 +179,13 @@ syntax! {
     BackupDamage::Truncate = ["truncate"];
     BackupDamage::NoHash = ["no-hash"];
 }
+
+/// One member by its name, since two hosts cannot have the same address.
+const HOSTS: Custom<Vec<Target>> =
+    custom(|parser| Ok(vec![Target::Name(MEMBER.parse(parser)?)]), |it| TARGETS.print(it));
+
+const PATH: Word<String> =
+    Word("an absolute path", |it| it.starts_with('/').then(|| it.to_owned()), free("").2);
 
 const CAPABILITY: Custom<Capability> = Custom {
     parse: |parser| Ok(Capability::ALL[parser.one_of("a capability", Capability::NAMES)?]),

@@ -137,6 +137,7 @@ fn of_fault(fault: &Fault) -> Option<Struck<'_>> {
         FaultKind::Link => ["links of # were degraded"; 2],
         FaultKind::Connection => ["connections of # were reset"; 2],
         FaultKind::HalfOpen => ["connections of # were left half-open"; 2],
+        FaultKind::Certificate => ["certificates on the links of # were invalid"; 2],
         FaultKind::Pause => ["# was paused", "# were paused"],
         FaultKind::Processor => ["# was slowed down", "# were slowed down"],
         FaultKind::Stall => ["threads of # were stalled"; 2],

@@ -39,7 +39,7 @@ pub struct ServerProcess {
     pub started: Time,
     /// Its release of etcd; `None` for our own server.
     pub release: Option<Release>,
-    /// Its flags by name, without dashes.
+    /// Its flags by name, without dashes, including those that variables or a file have set.
     pub flags: Vec<(String, String)>,
     /// The settings derived from the flags.
     #[serde(default)]
@@ -56,9 +56,11 @@ impl ServerProcess {
         }
     }
 
-    /// The value of a flag, if it was given.
+    /// The value of a flag, if it was given under this name or its `experimental-` one.
     pub fn flag(&self, name: &str) -> Option<&str> {
-        self.flags.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+        let is_it =
+            |known: &str| known == name || known.strip_prefix("experimental-") == Some(name);
+        self.flags.iter().find(|(known, _)| is_it(known)).map(|(_, value)| value.as_str())
     }
 
     /// The value of a flag, if it is a number other than 0, which stands for etcd's default.

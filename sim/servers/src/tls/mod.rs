@@ -1,18 +1,12 @@
-//! Mutual TLS between clients and members, and among members. Only a build with the `tls` feature
-//! has it, so that the usual `detsim` links no cryptography library.
+//! TLS between clients and members, and among members. `--tls` gives all of them one certificate.
+//! A scenario can issue its own instead, which `issued` creates.
 
-#[cfg(not(feature = "tls"))]
-mod absent;
-#[cfg(feature = "tls")]
-mod present;
-
-#[cfg(feature = "tls")]
+mod issued;
+mod session;
 mod trust;
 
-#[cfg(not(feature = "tls"))]
-pub use absent::{Session, Tls};
-#[cfg(feature = "tls")]
-pub use present::{Session, Tls};
+pub use issued::{Client, pem};
+pub use session::{Session, Tls};
 
 /// Why a world with TLS lacks the capability `http`.
 pub const NO_HTTP: &str = "with TLS, its clients negotiate HTTP/2";

@@ -49,7 +49,7 @@ pub fn config(files: &ClientFiles) -> Result<ClientConfig, String> {
 
 /// Accepts any certificate whose key the server has, for `--insecure-skip-tls-verify`.
 #[derive(Debug)]
-struct Anybody(WebPkiSupportedAlgorithms);
+pub(super) struct Anybody(pub WebPkiSupportedAlgorithms);
 
 impl ServerCertVerifier for Anybody {
     fn verify_server_cert(

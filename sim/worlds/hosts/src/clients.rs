@@ -1,14 +1,15 @@
 //! Connects the clients of `detsim_client`, which do no I/O, to the kernel's TCP.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use detsim_client::{
-    ClientFrame, Clients, Codec, ConnectionId, Settings, Sockets, Speech, Unreadable,
+    ClientFrame, Clients, Codec, ConnectionId, Protocol, Settings, Sockets, Speech, Unreadable,
 };
 use detsim_kernel::HostId;
 use detsim_kernel::net::SocketId;
 use detsim_record::{OpId, Time};
-use detsim_servers::tls::{Session, Tls};
+use detsim_servers::tls::{self, Session, Tls};
 
 use crate::{Event, Frame, Kernel};
 
@@ -31,7 +32,12 @@ pub enum Encoding {
 pub struct Connections {
     /// The `host:port` of each endpoint.
     pub endpoints: Vec<String>,
+    /// With `--tls`, what all connections use.
     pub tls: Option<&'static Tls>,
+    /// Otherwise, the endpoints that use TLS, each with the name that its certificate must have.
+    pub server_names: BTreeMap<usize, String>,
+    /// The certificates for those endpoints.
+    pub certificates: tls::Client,
     /// With [`Encoding::Bytes`], the operation of each unary call, by socket and HTTP/2 stream.
     /// Stream 0 is the last call of a connection of HTTP/1.1.
     pub operations: BTreeMap<(SocketId, u32), OpId>,
@@ -71,7 +77,18 @@ impl Connections {
     /// No connections or endpoints yet. Each stream has a flow-control window of `window_bytes`.
     pub fn new(host: HostId, encoding: Encoding, window_bytes: u64) -> Connections {
         let (endpoints, tls, operations, open) = Default::default();
-        Connections { endpoints, tls, operations, host, encoding, window_bytes, open }
+        let (server_names, certificates) = Default::default();
+        Connections {
+            endpoints,
+            tls,
+            server_names,
+            certificates,
+            operations,
+            host,
+            encoding,
+            window_bytes,
+            open,
+        }
     }
 
     /// Clients whose settings suit these connections.
@@ -162,11 +179,15 @@ impl KernelSockets<'_> {
         let (id, mut plain) = (self.id(socket), Vec::new());
         let Connection { endpoint, tls, codec, .. } = self.connection(id);
         let is_alive = tls.as_mut().is_none_or(|tls| tls.decrypt(bytes, &mut plain).is_ok());
+        let alert = tls.as_mut().filter(|_| !is_alive).map(Session::alert).unwrap_or_default();
         let codec = codec.as_mut().expect("a server answers typed frames with typed frames");
         let (frames, unreadable) = match codec.decode(if tls.is_some() { &plain } else { bytes }) {
             Ok(frames) => (frames, None),
             Err(error) => (Vec::new(), Some((*endpoint, error))),
         };
+        if !alert.is_empty() {
+            self.kernel.write(socket, alert.into());
+        }
         for frame in frames {
             if self.connections.open[id].is_some() {
                 clients.receive(self, id, frame);
@@ -186,14 +207,20 @@ impl Sockets for KernelSockets<'_> {
     }
 
     fn connect(&mut self, id: ConnectionId, endpoint: usize, speech: Speech) {
-        let Connections { endpoints, host, encoding, tls, open, window_bytes, .. } =
-            self.connections;
+        let Connections { host, tls, server_names, certificates, .. } = &*self.connections;
+        let tls = tls.map(Tls::session).or_else(|| {
+            let name = server_names.get(&endpoint)?;
+            let now = Duration::from_nanos(self.kernel.clocks(*host).wall.0.max(0) as u64);
+            let protocol = if matches!(speech.0, Protocol::Http) { "http/1.1" } else { "h2" };
+            Some(certificates.session(name, now, protocol))
+        });
+        let Connections { endpoints, host, encoding, open, window_bytes, .. } = self.connections;
         let socket =
             self.kernel.connect(*host, endpoints[endpoint].clone(), FIRST_TOKEN + id as u32);
         let window_bytes = u32::try_from(*window_bytes).unwrap_or(u32::MAX >> 1);
         let codec = (*encoding != Encoding::Typed).then(|| Codec::new(speech, window_bytes));
         open.resize_with(open.len().max(id + 1), || None);
-        open[id] = Some(Connection { endpoint, socket, tls: tls.map(Tls::session), codec });
+        open[id] = Some(Connection { endpoint, socket, tls, codec });
     }
 
     fn is_healthy(&mut self, id: ConnectionId) -> bool {

@@ -65,6 +65,7 @@ fn requirements(fault: &Fault) -> (Option<Capability>, Vec<MemberIndex>, HostSta
         Fault::Disk(it, _) => (Some(Capability::DiskFaults), vec![it], Any),
         Fault::CopyDisk(from, to) => (None, vec![from, to], Idle),
         Fault::Clock(it, _) => (Some(Capability::ClockFaults), vec![it], Any),
+        Fault::Install(..) => (Some(Capability::HostSetup), Vec::new(), Any),
     }
 }
 
@@ -99,7 +100,7 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
         }
         Fault::PowerLoss(members) => members.into_iter().for_each(|it| cut_power(world, it)),
         // The kernel has no part in these: `before_fault` has told the process.
-        Fault::Stop(_) | Fault::Stall(..) | Fault::Cores(..) => {}
+        Fault::Stop(_) | Fault::Stall(..) | Fault::Cores(..) | Fault::Install(..) => {}
         Fault::Pause(member) => kernel.pause(host_of(member)),
         Fault::Resume(member) => kernel.resume(host_of(member)),
         Fault::CrashPoint(member, point) => {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use detsim_harness::world::{Launch, WorldError};
 use detsim_language::capability::Capability;
+use detsim_language::flags;
 use detsim_record::{MemberIndex, PerMember};
 use detsim_servers::{Flags, add_defaults};
 
@@ -33,6 +34,9 @@ pub fn check(flags: &Flags) -> Result<(), WorldError> {
             _ if urls(flag).any(is_socket) => {
                 "a Unix socket could be outside the member's directory"
             }
+            _ if !flags::is_flag(name) && !name.ends_with("-dir") && value.contains('/') => {
+                "etcd has no such flag, and its value may be a path outside the member's directory"
+            }
             _ => continue,
         };
         let what = format!("pass on `{name}={value}`: {why}");
@@ -41,13 +45,22 @@ pub fn check(flags: &Flags) -> Result<(), WorldError> {
     Ok(())
 }
 
-/// A member's environment variables. Fails for one that might name a file or an address.
+/// A member's environment variables. Fails for one that might name a file or an address, or that
+/// sets a flag which this world must see.
 pub fn variables(launch: &Launch) -> Result<Vec<(String, String)>, WorldError> {
-    const HARMLESS: [&str; 6] =
-        ["ETCD_VERIFY", "GODEBUG", "GOFAIL_FAILPOINTS", "GOGC", "GOMAXPROCS", "GOMEMLIMIT"];
-    if let Some((name, _)) = launch.variables().find(|(it, _)| !HARMLESS.contains(&it.as_str())) {
-        let what = format!("pass on `{name}`: it only sets the variables {}", HARMLESS.join(", "));
-        return Err(WorldError::Unsupported { world: NAME, what });
+    for (name, value) in launch.variables() {
+        let is_placed = |flag: String| {
+            ["-dir", "-urls", "-file"].iter().any(|it| flag.ends_with(it))
+                || flag.starts_with("discovery")
+                || ["name", "initial-cluster", LOG_OUTPUTS].contains(&flag.as_str())
+        };
+        // Failpoints are named after Go packages.
+        let has_path = value.contains('/') && name != "GOFAIL_FAILPOINTS";
+        let is_of_system = name.starts_with("LD_") || name.ends_with("_PROXY");
+        if has_path || is_of_system || flags::set_by(name).is_some_and(is_placed) {
+            let what = format!("pass on `{name}`: it may name a file or an address");
+            return Err(WorldError::Unsupported { world: NAME, what });
+        }
     }
     Ok(launch.variables().cloned().collect())
 }

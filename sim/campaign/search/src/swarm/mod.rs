@@ -174,6 +174,8 @@ impl Swarm {
         statements.extend(self.fit(Statement::Option(options(streams, &timing, self.scale))));
         statements.extend(self.fit(Statement::Option(build)));
         statements.extend(given.options.into_iter().chain(habits));
+        let has_servers = self.capabilities.has(Capability::RealProcesses);
+        statements.extend(has_servers.then(|| option("translate-flags", Value::Switch)));
         statements.extend(self.accept.clone().map(|it| option("accept", Value::Text(it))));
         statements.extend(self.reproduce.clone().map(|it| option("reproduce", Value::Text(it))));
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();

@@ -61,7 +61,7 @@ pub struct Servers {
     /// Which set of workloads to run.
     #[arg(long, value_enum, default_value_t = Profile::Small)]
     profile: Profile,
-    /// Use mutual TLS on all connections. Needs a detsim that was built with `--features tls`.
+    /// Use mutual TLS on all connections.
     #[arg(long)]
     tls: bool,
     /// Cluster sizes.
@@ -237,9 +237,6 @@ pub(crate) fn servers(command: &Servers) -> Result<u8, Usage> {
     let identified = identified.map_err(|error| Usage(format!("--server: {error}")))?;
     servers.iter_mut().zip(&identified).for_each(|((name, _), it)| name.clone_from(&it.version));
     let parts = command.parts(&identified);
-    if command.tls && Tls::get().is_none() {
-        return Err(Usage("--tls needs a detsim that was built with `--features tls`".into()));
-    }
     for index in 1..servers.len() {
         let (before, rest) = servers.split_at_mut(index);
         let (name, _) = &mut rest[0];
@@ -267,7 +264,7 @@ fn in_turn(
     parts: &[(String, Part)],
     members: u8,
 ) -> Result<Vec<report::Load>, Usage> {
-    let tls = command.tls.then(Tls::get).flatten();
+    let tls = command.tls.then(Tls::get);
     let unmeasured = |(name, part): (String, Part)| {
         let (clients, offered) = match part {
             Part::Load(Load { clients, pace: Pace::Open(rate), .. }) => (clients, Some(rate)),

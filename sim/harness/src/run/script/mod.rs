@@ -5,6 +5,7 @@ pub mod apps;
 mod budgets;
 pub mod converge;
 mod expectations;
+mod hosts;
 mod offline;
 pub mod quiesce;
 mod restores;
@@ -72,9 +73,7 @@ impl Interpreter {
             }
             Statement::Seed(_) | Statement::Option(_) => return Ok(()),
             Statement::At(..) | Statement::Nemesis(_) => {
-                let is_at = |it: &Statement| matches!(it, Statement::At(..));
-                let place = self.scheduled.partition_point(|it| is_at(it) || !is_at(&statement));
-                self.scheduled.insert(place, statement);
+                self.schedule(statement);
                 return Ok(());
             }
             Statement::Needs(_) | Statement::Allow(_) => {}
@@ -91,6 +90,10 @@ impl Interpreter {
             Statement::Member { name, flags } => {
                 *flags = runner.draw_flags(flags, &[Target::Name(name.clone())]);
                 add_member(runner, name, flags, Role::Outside)?;
+            }
+            Statement::Configure(targets, what) => hosts::configure(runner, targets, what)?,
+            Statement::Authority { name, expires } => {
+                hosts::declare_authority(runner, name, *expires)
             }
             Statement::App { name, settings } => add_app(runner, name, settings, step.number)?,
             Statement::Let { name, target } => bind(runner, name, target)?,
@@ -130,6 +133,13 @@ impl Interpreter {
         Ok(())
     }
 
+    /// Keeps an `at` line or a nemesis for the next `run`.
+    fn schedule(&mut self, statement: Statement) {
+        let is_at = |it: &Statement| matches!(it, Statement::At(..));
+        let place = self.scheduled.partition_point(|it| is_at(it) || !is_at(&statement));
+        self.scheduled.insert(place, statement);
+    }
+
     /// Creates the initial members, and resolves the random choices in their flags.
     fn create_cluster(
         &self,
@@ -160,7 +170,8 @@ fn add_member(runner: &mut Runner<'_>, name: &str, flags: &[Flag], role: Role) -
     let flags = flags.iter().map(|flag| (flag.name.clone(), flag.choices[0].clone())).collect();
     let member = runner.world.add_member(&MemberName(name.to_owned()))?;
     let membership = Membership { role, ..Membership::default() };
-    let host = Member { name: name.to_owned(), flags, membership, ..Member::default() };
+    let (name, has_exact_flags) = (name.to_owned(), runner.options.has_exact_flags());
+    let host = Member { name, flags, has_exact_flags, membership, ..Member::default() };
     runner.control().note_host(member, host);
     Ok(())
 }

@@ -17,9 +17,6 @@ use crate::run::runner::{Runner, ToolExit};
 use crate::stop::Stop;
 use crate::world::{Exit, IMPORTED_INDEX};
 
-/// The default data directory.
-const DATA_DIR: &str = "data";
-
 /// The name of the snapshot that `preload` imports.
 const PRELOADED: &str = "preloaded";
 
@@ -144,12 +141,11 @@ pub fn idle_hosts(runner: &mut Runner<'_>, targets: &[Target]) -> Result<Vec<Mem
 }
 
 fn defragment_host(runner: &mut Runner<'_>, member: MemberIndex) -> Result<Result<(), Exit>, Stop> {
-    let flags = launch(runner.world, &runner.cluster.members, member, &[], false).flags;
-    let dir = flags.into_iter().find(|(name, _)| name == "data-dir");
-    let dir = dir.map_or_else(|| DATA_DIR.to_owned(), |(_, dir)| dir);
+    let launch = launch(runner.world, &runner.cluster.members, member, &[], false);
+    let dir = launch.flag("data-dir").expect("each member has one");
     for _ in 0..2 {
         runner.tool = Some((member, None));
-        runner.backups()?.defragment_offline(member, &dir)?;
+        runner.backups()?.defragment_offline(member, dir)?;
         match tool_ends(runner)? {
             ToolExit::Done(result) => return Ok(result),
             ToolExit::Killed(pause) => runner.pass(pause.unwrap_or(OPERATOR_DELAY))?,

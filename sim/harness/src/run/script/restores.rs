@@ -25,8 +25,14 @@ pub const OPERATOR_DELAY: Duration = Duration::from_millis(200);
 const NOT_EMPTY: [&str; 2] = ["not empty or could not be read", "exists"];
 
 /// The member flags that are also passed to a restore.
-const OF_A_START: [&str; 5] =
-    ["name", "data-dir", "initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"];
+const OF_A_START: [&str; 6] = [
+    "name",
+    "data-dir",
+    "wal-dir",
+    "initial-cluster",
+    "initial-cluster-token",
+    "initial-advertise-peer-urls",
+];
 
 /// Restores data directories from a snapshot. Returns the statement with targets resolved.
 pub fn restore(runner: &mut Runner<'_>, restore: &ast::Restore) -> Result<ast::Restore, Stop> {
@@ -82,7 +88,7 @@ fn arguments(
     let start = launch(runner.world, &runner.cluster.members, member, &[], false);
     let of_a_start = |name: &str| OF_A_START.contains(&name) || name == "compat-version";
     let mut flags: Vec<(String, String)> =
-        start.flags.into_iter().filter(|(name, _)| of_a_start(name)).collect();
+        start.settings().iter().filter(|(name, _)| of_a_start(name)).cloned().collect();
     let listed = all.iter().map(|&member| listed(runner.world, &runner.cluster.members, member));
     let listed = listed.collect::<Vec<String>>().join(",");
 

@@ -130,7 +130,7 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
     for LastingFault { fault, from, to, felt_until } in lasting_faults(&history.nemesis_events) {
         let (exemption, until) = match fault.kind {
             // The backoff goes on over cuts that overlap.
-            FaultKind::Cut => {
+            FaultKind::Cut | FaultKind::Certificate => {
                 let overlapping = cuts.iter().filter(|(_, until)| *until >= from);
                 let since = overlapping.map(|(since, _)| *since).fold(from, Time::min);
                 cuts.push((since, to));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use simple_dns::rdata::RData;
-use simple_dns::{CLASS, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
+use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 
 pub const SERVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 53), 53);
 
@@ -36,7 +36,15 @@ fn respond(query: &[u8], names: &BTreeMap<String, IpAddr>) -> Option<Vec<u8>> {
     let mut response = Packet::new_reply(query.id());
     response.set_flags(PacketFlag::RECURSION_DESIRED | PacketFlag::RECURSION_AVAILABLE);
     response.questions.push(question.clone());
-    let data = match (names.get(&question.qname.to_string().to_lowercase()), question.qtype) {
+    let asked = question.qname.to_string().to_lowercase();
+    // etcd looks a peer's address up to match it with a wildcard in its certificate.
+    let is_of = |ip: &IpAddr| {
+        let reversed: Vec<String> = ip.to_string().rsplit('.').map(str::to_owned).collect();
+        asked == reversed.join(".") + ".in-addr.arpa"
+    };
+    let owner = names.iter().find(|(_, ip)| is_of(ip)).and_then(|(name, _)| Name::new(name).ok());
+    let data = match (names.get(&asked), question.qtype) {
+        (_, QTYPE::TYPE(TYPE::PTR)) if owner.is_some() => owner.map(|it| RData::PTR(it.into())),
         (Some(IpAddr::V4(ip)), QTYPE::TYPE(TYPE::A)) => Some(RData::A((*ip).into())),
         (Some(IpAddr::V6(ip)), QTYPE::TYPE(TYPE::AAAA)) => Some(RData::AAAA((*ip).into())),
         (Some(_), _) => None,

@@ -79,12 +79,13 @@ fn content(bytes: Vec<u8>) -> Reply {
 impl Files {
     pub fn new(
         disk: Disk,
-        mut fixed: BTreeMap<String, Bytes>,
+        own: BTreeMap<String, Bytes>,
         synced_renames: Vec<&'static str>,
         patched: u32,
         inputs: Arc<Inputs>,
     ) -> Files {
-        fixed.extend(dns::FILES.map(|(path, text)| (path.to_owned(), text.into())));
+        let mut fixed = BTreeMap::from(dns::FILES.map(|(path, it)| (path.to_owned(), it.into())));
+        fixed.extend(own);
         let (open, opened, waiting, lanes) = Default::default();
         Files { disk, fixed, synced_renames, patched, inputs, open, opened, waiting, lanes }
     }
@@ -260,6 +261,11 @@ impl Process {
         reports.extend(is_sync.then_some(Report::Synced));
         self.notify(kernel, &protocol::Event::Answer { thread, reply });
         self.begin_operations(kernel);
+    }
+
+    /// Creates or replaces a read-only file. Those who have it open keep the old content.
+    pub fn put_file(&mut self, path: String, content: Bytes) {
+        self.files.fixed.insert(path, content);
     }
 
     /// How many operations wait for the disk to take them.

@@ -29,6 +29,7 @@ use rand_chacha::rand_core::RngCore;
 
 use self::files::Files;
 use self::sockets::Sockets;
+pub use self::sockets::on_loopback;
 use crate::checkpoints::{Checkpoints, Guest};
 use crate::child::{Unavailable, probe};
 use crate::inputs::{InputKind, Inputs};
@@ -45,12 +46,6 @@ const QUIT_TURNS: u64 = 20_000;
 /// Where guests find their certificates.
 pub const CERTIFICATES: &str = "etc/etcd";
 
-/// The address of a host: `10.0.0.1` is that of the first member.
-pub fn address_of(host: HostId) -> Ipv4Addr {
-    let number = if host.0 == 0 { 0xfffe } else { host.0 as u32 };
-    Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 0).to_bits() + number)
-}
-
 /// What to run.
 #[derive(Clone, Debug, Default)]
 pub struct Command {
@@ -59,6 +54,8 @@ pub struct Command {
     /// Its `argv[0]`, if that is not `guest`.
     pub name: Option<String>,
     pub arguments: Vec<String>,
+    /// The name of its host, if that is not the one in the scenario.
+    pub hostname: Option<String>,
     /// Each is `NAME=VALUE`.
     pub environment: Vec<String>,
     /// Read-only files that it sees besides its disk, by their paths from the root.
@@ -90,7 +87,7 @@ impl Command {
     }
 
     /// What the guest kernel on a host is to load.
-    fn for_guest(&self, host: HostId, patched: u32) -> Result<Program, Unavailable> {
+    fn for_guest(&self, ip: Ipv4Addr, patched: u32) -> Result<Program, Unavailable> {
         let path = self.program.display().to_string();
         let mut image = instructions::in_image(&self.program, protocol::LOAD_BIAS, patched);
         if image.is_opaque && patched & protocol::SYSCALL != 0 {
@@ -111,7 +108,8 @@ impl Command {
             linker: linker.display().to_string(),
             arguments: [&[name], &self.arguments[..]].concat(),
             environment: self.environment.clone(),
-            ip: address_of(host).to_bits(),
+            hostname: self.hostname.clone().unwrap_or_default(),
+            ip: ip.to_bits(),
             always_traps: self.always_traps,
             patched,
             sites: image.sites,
@@ -180,7 +178,9 @@ impl Process {
         seed: u64,
     ) -> Result<Process, Unavailable> {
         let patched = command.patched | probe()?.untrapped;
-        let boot = protocol::Event::Boot { program: command.for_guest(host, patched)? };
+        let boot = protocol::Event::Boot {
+            program: command.for_guest(kernel.addresses(host)[0], patched)?,
+        };
         let ready = kernel.now() + command.delay;
         let compute =
             command.processor.clone().map(|processor| protocol::Event::Compute { processor });
@@ -209,10 +209,11 @@ impl Process {
     pub fn launch(
         testbed: &mut Testbed,
         member: MemberIndex,
-        command: Command,
+        mut command: Command,
         wipes: bool,
     ) -> Result<Process, Unavailable> {
         let host = host_of(member);
+        command.hostname.get_or_insert_with(|| testbed.names[member].0.chars().take(64).collect());
         testbed.fact(("start", member, &command.arguments, wipes));
         if wipes {
             testbed.kernel.wipe_disk(host);

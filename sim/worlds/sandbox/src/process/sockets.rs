@@ -6,9 +6,10 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use bytes::Bytes;
 use detsim_guest::protocol::{self, Address, Reply};
 use detsim_hosts::{Event, Kernel};
+use detsim_kernel::HostId;
 use detsim_kernel::net::{CloseReason, SocketId};
 
-use super::{Process, Report, Traffic, address_of, dns};
+use super::{Process, Report, Traffic, dns};
 
 const EADDRINUSE: i32 = 98;
 const ECONNRESET: i32 = 104;
@@ -62,20 +63,28 @@ fn standard(address: Address) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::from_bits(address.ip), address.port)
 }
 
+/// The kernel's name for a loopback address of a host, which no other host's guest can dial.
+pub fn on_loopback(address: SocketAddrV4, HostId(host): HostId) -> String {
+    format!("{address}%{host}")
+}
+
 impl Process {
-    /// All hosts share one loopback, as members on one machine do. A wildcard stands for the host's
-    /// own address.
+    /// The kernel's name for an address that the guest uses.
     fn on_network(&self, address: SocketAddrV4) -> String {
         let (ip, port) = (address.ip(), address.port());
-        let is_own = ip.is_unspecified() || ip.is_loopback() && self.sockets.has_wildcard(port);
-        SocketAddrV4::new(if is_own { address_of(self.host) } else { *ip }, port).to_string()
+        if ip.is_unspecified() || ip.is_loopback() && self.sockets.has_wildcard(port) {
+            return on_loopback(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port), self.host);
+        }
+        if ip.is_loopback() { on_loopback(address, self.host) } else { address.to_string() }
     }
 
     pub(super) fn listen(&mut self, kernel: &mut Kernel, thread: u32, socket: u32, at: Address) {
-        let errno = match kernel.listen(self.host, &self.on_network(standard(at)), socket) {
-            Ok(()) => 0,
-            Err(_) => EADDRINUSE,
-        };
+        let mut all = vec![self.on_network(standard(at))];
+        if at.ip == 0 {
+            all.extend(kernel.addresses(self.host).iter().map(|ip| format!("{ip}:{}", at.port)));
+        }
+        let is_free = all.iter().all(|it| kernel.listen(self.host, it, socket).is_ok());
+        let errno = if is_free { 0 } else { EADDRINUSE };
         self.sockets.open.insert(socket, Socket::Listener(standard(at)));
         self.notify(
             kernel,
@@ -141,11 +150,14 @@ impl Process {
                 self.sockets.accepted += 1;
                 self.sockets.open.insert(socket, Socket::Connection(id));
                 let listener = std::mem::replace(kernel.token(id), socket);
-                protocol::Event::Accepted {
-                    listener,
-                    socket,
-                    from: address_of(kernel.peer_host(id)).to_bits(),
-                }
+                let from = match self.sockets.open.get(&listener) {
+                    Some(Socket::Listener(at)) if at.ip().is_loopback() => Ipv4Addr::LOCALHOST,
+                    _ => {
+                        let peer = kernel.peer_host(id);
+                        kernel.addresses(peer)[0]
+                    }
+                };
+                protocol::Event::Accepted { listener, socket, from: from.to_bits() }
             }
             Event::Writable(id) => {
                 let socket = *kernel.token(id);

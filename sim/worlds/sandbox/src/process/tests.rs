@@ -177,8 +177,8 @@ fn etcds_own_tools_save_and_restore_a_backup_from_a_seed() {
     let story = |seed| {
         let mut hosts = Hosts::new(seed);
         let serve = |host: HostId| {
-            let url = format!("http://{}:2379", address_of(host));
-            let peer = format!("--listen-peer-urls=http://{}:2380", address_of(host));
+            let url = format!("http://10.0.0.{}:2379", host.0);
+            let peer = format!("--listen-peer-urls=http://10.0.0.{}:2380", host.0);
             format!(
                 "--data-dir=data {peer} --listen-client-urls={url} --advertise-client-urls={url}"
             )
@@ -190,7 +190,7 @@ fn etcds_own_tools_save_and_restore_a_backup_from_a_seed() {
         };
         let [old, new, client] = [(); 3].map(|()| hosts.start_command("version", of(&etcdctl)));
         hosts.pass(SECOND);
-        let at = |host, request: &str| format!("--endpoints={}:2379 {request}", address_of(host));
+        let at = |HostId(host), request: &str| format!("--endpoints=10.0.0.{host}:2379 {request}");
         run(&mut hosts, old, &etcd, serve(old));
         run(&mut hosts, client, &etcdctl, at(old, "put secret saved"));
         run(&mut hosts, new, &etcdctl, at(old, "snapshot save backup.db"));
@@ -344,7 +344,8 @@ fn guests_find_each_other_by_name_and_a_full_window_holds_the_sender_back() {
     need_sandbox!();
     let mut hosts = Hosts::new(1);
     let server = hosts.start("server");
-    hosts.kernel.names().insert("server.test".to_owned(), address_of(server).into());
+    let address = hosts.kernel.addresses(server)[0];
+    hosts.kernel.names().insert("server.test".to_owned(), address.into());
     let clients =
         ["Server.test", "nobody.test", "10.0.0.9"].map(|it| hosts.start(&format!("client {it}")));
     assert_eq!(hosts.output(clients[0]), "13107200 bytes from 10.0.0.2, held back\n");

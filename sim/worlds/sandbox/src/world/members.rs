@@ -1,14 +1,14 @@
 //! Starts a server or a tool on a host, hands it the kernel's events, and records how it ends.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
 use detsim_guest::protocol::Processor;
-use detsim_harness::world::{
-    Hosts, Launch, MemberStatus, World, WorldError, WorldEvent, host_address,
-};
+use detsim_harness::world::{Hosts, Launch, MemberStatus, World, WorldError, WorldEvent};
 use detsim_hosts::clients::{FIRST_TOKEN, socket_of};
-use detsim_hosts::{Event, Task, address, host_of, path};
+use detsim_hosts::{Event, Task, host_of, path};
 use detsim_kernel::HostId;
 use detsim_kernel::seed::Draw;
 use detsim_language::fault::{LinkQuality, Stall};
@@ -39,6 +39,10 @@ pub struct Member {
     pub stall: Option<Stall>,
     /// Its number of cores, if the script gives one.
     pub cores: Option<u32>,
+    /// Its name, if the script gives one.
+    pub hostname: Option<String>,
+    /// The files that the script has put on it, by their paths from the root.
+    pub files: BTreeMap<String, Bytes>,
     /// The versions of the servers that it has run.
     servers: Vec<String>,
     /// The standard output of its last tool.
@@ -61,11 +65,11 @@ impl Hosts for SandboxWorld {
     }
 
     fn peer_url(&self, member: MemberIndex) -> String {
-        self.testbed.with_scheme(&format!("http://{}:2380", host_address(member)))
+        self.url(member, 2380)
     }
 
     fn client_url(&self, member: MemberIndex) -> String {
-        self.testbed.with_scheme(&format!("http://{}:2379", host_address(member)))
+        self.url(member, 2379)
     }
 
     fn releases(&self) -> Vec<Option<Release>> {
@@ -94,14 +98,17 @@ impl Hosts for SandboxWorld {
         let mut flags = server.flags(launch).map_err(|it| it.in_world(NAME))?;
         let (name, data_dir) = (self.testbed.names[member].0.clone(), "data".to_owned());
         let (peer_url, client_url) = (self.peer_url(member), self.client_url(member));
-        add_defaults(&mut flags, Place { name, data_dir, peer_url, client_url }.flags());
+        let place = Place { name, data_dir, peer_url, client_url }.flags();
         let (tls, folder) = (self.testbed.connections.tls, Path::new(CERTIFICATES));
-        flags.iter_mut().for_each(|(_, value)| *value = self.testbed.with_scheme(value));
-        add_defaults(&mut flags, tls.iter().flat_map(|_| tls::flags(folder)));
-        let files = Command::certificates(tls);
-        let flag = |name: &str| flags.iter().rfind(|it| it.0 == name).map_or("", |it| &it.1);
-        let url = flag("listen-client-urls").split(',').next().unwrap_or_default();
-        let endpoint = address(&url.replace("//0.0.0.0:", &format!("//{}:", host_address(member))));
+        let defaults = place.into_iter().chain(tls.iter().flat_map(|_| tls::flags(folder)));
+        let defaults = Vec::from_iter(defaults.filter(|(name, _)| launch.flag(name).is_none()));
+        let mut settled = Launch { flags: launch.settings().to_vec(), ..Launch::default() };
+        for flags in [&mut flags, &mut settled.flags] {
+            flags.iter_mut().for_each(|(_, value)| *value = self.testbed.with_scheme(value));
+            add_defaults(flags, defaults.clone());
+        }
+        let flag = |name: &str| settled.flag(name).unwrap_or_default();
+        let endpoint = self.endpoint(member, &settled);
         let inside = |dir: &str| path(&format!("{}/member/{dir}", flag("data-dir")));
         let wal = Some(path(flag("wal-dir"))).filter(|dir| !dir.is_empty());
         let host = &mut self.testbed.hosts[member];
@@ -112,24 +119,20 @@ impl Hosts for SandboxWorld {
         let delay = self.start_delay(member, flag("heartbeat-interval"));
         let processor = self.processor(member, &server.program);
         let (program, arguments) = (server.program.clone(), detsim_servers::arguments(&flags));
-        self.testbed.connections.endpoints[member].clone_from(&endpoint);
-        let monitor = Some(Monitor::new(host_of(member), endpoint, tls));
-        let environment = launch.variables().map(|(name, it)| format!("{name}={it}")).collect();
-        self.spawn(
-            member,
-            Command {
-                program,
-                arguments,
-                environment,
-                files,
-                delay,
-                processor,
-                ..Command::default()
-            },
-            launch.wipe,
-            monitor,
-        )?;
-        self.observer.started(member, self.testbed.kernel.incarnation(host_of(member)) - 1, &flags);
+        let connections = &mut self.testbed.connections;
+        connections.endpoints[member].clone_from(&endpoint.address);
+        connections.server_names.remove(&member.0);
+        connections.server_names.extend(endpoint.server_name.clone().map(|it| (member.0, it)));
+        let mut monitor = Monitor::new(host_of(member), endpoint, tls);
+        monitor.use_certificates(self.monitor_certificates());
+        let variable =
+            |(name, it): &(String, String)| format!("{name}={}", self.testbed.with_scheme(it));
+        let environment = launch.variables().map(variable).collect();
+        let (files, plain) = (Command::certificates(tls), Command::default());
+        let command = Command { program, arguments, environment, files, delay, processor, ..plain };
+        self.spawn(member, command, launch.wipe, Some(monitor))?;
+        let incarnation = self.testbed.kernel.incarnation(host_of(member)) - 1;
+        self.observer.started(member, incarnation, &settled.flags);
         self.apply_stall(member)
     }
 
@@ -182,6 +185,11 @@ impl Hosts for SandboxWorld {
 }
 
 impl SandboxWorld {
+    fn url(&self, member: MemberIndex, port: u16) -> String {
+        let address = self.testbed.kernel.addresses(host_of(member))[0];
+        self.testbed.with_scheme(&format!("http://{address}:{port}"))
+    }
+
     /// What a server's computing costs, if it takes time.
     fn processor(&self, member: MemberIndex, program: &Path) -> Option<Processor> {
         let (costs, symbols) = (self.cpu_costs?, symbols::Symbols::of(program));
@@ -221,8 +229,10 @@ impl SandboxWorld {
     ) -> Result<(), WorldError> {
         self.testbed.need_idle(member)?;
         let (synced_renames, inputs) = (self.synced_renames.clone(), self.inputs.clone());
-        let command =
-            Command { synced_renames, inputs, checkpoints: self.checkpoints.clone(), ..command };
+        let (checkpoints, hostname) =
+            (self.checkpoints.clone(), self.members[member].hostname.clone());
+        let mut command = Command { synced_renames, inputs, checkpoints, hostname, ..command };
+        command.files.extend(self.members[member].files.clone());
         let process = Process::launch(&mut self.testbed, member, command, wipes);
         let process = process.map_err(|unavailable| cannot(unavailable.0))?;
         let host = &mut self.members[member];

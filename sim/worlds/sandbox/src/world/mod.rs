@@ -6,6 +6,7 @@ mod log;
 mod members;
 mod monitor;
 mod observer;
+mod setup;
 mod stalls;
 
 use std::sync::Arc;
@@ -31,7 +32,7 @@ use crate::{Checkpoints, Inputs, NAME, cannot, probe};
 
 /// What the sandbox world can do, if its servers allow it.
 pub const CAPABILITIES: &[Capability] =
-    with_kernel_capabilities![Apps, Cores, ExactLatency, RealProcesses, Stalls];
+    with_kernel_capabilities![Apps, Cores, ExactLatency, HostSetup, RealProcesses, Stalls];
 
 /// TCP's receive window. Linux starts at half of this, and lets it grow.
 const WINDOW_BYTES: u64 = 256 << 10;
@@ -163,6 +164,7 @@ impl OnKernel for SandboxWorld {
                 kernel.count_on_host(host_of(member), FaultEffect::OperationHung, hung.sum());
             }
             Fault::Cores(member, cores) => members[member].cores = Some(cores),
+            Fault::Install(end, ref item) => self.install(end, item),
             Fault::CopyDisk(from, to) => members[to].identity = members[from].identity.take(),
             _ => {}
         }

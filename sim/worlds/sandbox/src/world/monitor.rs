@@ -12,7 +12,9 @@ use detsim_hosts::clients::{Connections, Encoding};
 use detsim_hosts::{Event, Kernel, Task};
 use detsim_kernel::HostId;
 use detsim_record::{Body, Call, OpId, Outcome, RaftState, Reply};
-use detsim_servers::tls::Tls;
+use detsim_servers::tls::{self, Tls};
+
+use super::setup::Endpoint;
 
 /// The time from a sync to the next Status call: etcd commits its database this often.
 const DELAY: Duration = Duration::from_millis(100);
@@ -51,9 +53,10 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    pub fn new(host: HostId, endpoint: String, tls: Option<&'static Tls>) -> Monitor {
+    pub fn new(host: HostId, endpoint: Endpoint, tls: Option<&'static Tls>) -> Monitor {
         let mut connections = Connections::new(host, Encoding::BatchedBytes, 64 << 10);
-        (connections.endpoints, connections.tls) = (vec![endpoint], tls);
+        (connections.endpoints, connections.tls) = (vec![endpoint.address], tls);
+        connections.server_names.extend(endpoint.server_name.map(|name| (0, name)));
         let client = connections.new_clients();
         let (seen, calls, is_due, awaited, has_timer, has_failed, uses_token) = Default::default();
         Monitor {
@@ -68,6 +71,11 @@ impl Monitor {
             has_failed,
             uses_token,
         }
+    }
+
+    /// Sets the certificates of its later connections.
+    pub fn use_certificates(&mut self, certificates: tls::Client) {
+        self.connections.certificates = certificates;
     }
 
     /// Whether the server may have gone on since it last answered, and will say so soon.

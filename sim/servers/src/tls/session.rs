@@ -40,6 +40,12 @@ pub struct Tls {
 #[derive(Debug)]
 pub struct Session(Box<ClientConnection>);
 
+/// Cryptography that uses no random numbers.
+pub(super) fn provider() -> Arc<CryptoProvider> {
+    let usual = rustls::crypto::aws_lc_rs::default_provider();
+    CryptoProvider { secure_random: &Fixed, kx_groups: vec![&Fixed], ..usual }.into()
+}
+
 fn subject(organization: &str) -> CertificateParams {
     let mut subject = CertificateParams::default();
     subject.distinguished_name = DistinguishedName::new();
@@ -48,8 +54,8 @@ fn subject(organization: &str) -> CertificateParams {
 }
 
 /// An Ed25519 key, whose signatures need no random numbers (RFC 8032).
-fn key(seed: u8) -> Result<KeyPair, Box<dyn std::error::Error>> {
-    Ok(Ed25519KeyPair::from_seed_unchecked(&[seed; 32])?.to_pkcs8v1()?.as_ref().try_into()?)
+pub(super) fn key(seed: &[u8; 32]) -> Result<KeyPair, Box<dyn std::error::Error>> {
+    Ok(Ed25519KeyPair::from_seed_unchecked(seed)?.to_pkcs8v1()?.as_ref().try_into()?)
 }
 
 /// Stands in for the client's random numbers and its ephemeral keys.
@@ -95,10 +101,10 @@ impl ActiveKeyExchange for Exchange {
 }
 
 impl Tls {
-    /// The authority; `None` in a build without the `tls` feature.
-    pub fn get() -> Option<&'static Tls> {
+    /// The authority.
+    pub fn get() -> &'static Tls {
         static TLS: LazyLock<Tls> = LazyLock::new(|| Tls::generate().expect("it has no input"));
-        Some(&TLS)
+        &TLS
     }
 
     fn generate() -> Result<Tls, Box<dyn std::error::Error>> {
@@ -108,7 +114,7 @@ impl Tls {
         leaf.subject_alt_names = addresses.map(SanType::IpAddress).collect();
         leaf.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let (signer, key) = (key(1)?, key(2)?);
+        let (signer, key) = (key(&[1; 32])?, key(&[2; 32])?);
         let root = authority.self_signed(&signer)?;
         let leaf = leaf.signed_by(&key, &Issuer::new(authority, signer))?;
         let files =
@@ -116,10 +122,8 @@ impl Tls {
 
         let mut roots = RootCertStore::empty();
         roots.add(root.der().clone())?;
-        let usual = rustls::crypto::aws_lc_rs::default_provider();
-        let provider = CryptoProvider { secure_random: &Fixed, kx_groups: vec![&Fixed], ..usual };
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        let mut config = ClientConfig::builder_with_provider(provider.into())
+        let mut config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_client_auth_cert(vec![leaf.der().clone()], key)?;
@@ -147,19 +151,30 @@ impl Tls {
         self.session_with(&LOOPBACK.to_string())
     }
 
-    /// The same, with a server of this name or address. No certificate has a name that is
-    /// malformed.
+    /// The same, with a server of this name or address.
     pub fn session_with(&self, host: &str) -> Session {
-        let name = ServerName::try_from(host.to_owned());
-        let name = name.unwrap_or_else(|_| IpAddr::V4(Ipv4Addr::UNSPECIFIED).into());
-        let session = ClientConnection::new(Arc::clone(&self.config), name);
-        let mut session = session.expect("the configuration is valid");
-        session.set_buffer_limit(None);
-        Session(Box::new(session))
+        Session::new(Arc::clone(&self.config), host)
     }
 }
 
 impl Session {
+    /// A session with a server. No certificate has a name that is malformed.
+    pub(super) fn new(config: Arc<ClientConfig>, host: &str) -> Session {
+        let name = ServerName::try_from(host.to_owned());
+        let name = name.unwrap_or_else(|_| IpAddr::V4(Ipv4Addr::UNSPECIFIED).into());
+        let session = ClientConnection::new(config, name);
+        let mut session = session.expect("the configuration is valid");
+        session.set_buffer_limit(None);
+        Session(Box::new(session))
+    }
+
+    /// The alert with which a failed session tells the server why.
+    pub fn alert(&mut self) -> Vec<u8> {
+        let mut records = Vec::new();
+        while self.0.wants_write() && self.0.write_tls(&mut records).is_ok() {}
+        records
+    }
+
     /// Appends the records for `plain`, and those of the handshake, to `records`.
     ///
     /// # Errors

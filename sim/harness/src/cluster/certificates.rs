@@ -1,0 +1,134 @@
+//! Tracks the certificates on hosts and clients, and the links on which they break TLS.
+//!
+//! A link counts as faulty while a new handshake on it would fail, because a certificate is expired
+//! or its authority is not trusted. etcd reads its certificates for each handshake, but its trusted
+//! authorities only when it starts. Wrong names and usages are no faults: they fail the run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use detsim_language::fault::{Certificate, End, Fault, FaultTarget, Installed};
+use detsim_record::{FaultKind, MemberIndex, Time};
+
+use super::Control;
+use super::active_faults::{ActiveFault, Detail};
+use crate::world::WorldError;
+
+const INVALID: ActiveFault = ActiveFault::lasting(FaultKind::Certificate, &[]);
+
+/// How long before it is issued a certificate is valid, as with kubeadm.
+const BACKDATED_S: i64 = 300;
+
+/// How long a certificate and an authority are valid by default, as with kubeadm.
+pub const YEAR: Duration = Duration::from_secs(365 * 86_400);
+
+/// Where a file is: on a host, or with the clients, whose files have no path.
+type Place = (End, String);
+
+/// All certificates of a run.
+#[derive(Debug, Default)]
+pub struct Certificates {
+    /// The authorities, by name.
+    pub authorities: BTreeMap<String, Certificate>,
+    /// Each certificate, with the path of its key.
+    pub issued: BTreeMap<Place, (Certificate, String)>,
+    /// The files of trusted authorities.
+    trusted: BTreeMap<Place, Vec<Certificate>>,
+    /// What those files held when their processes started.
+    loaded: BTreeMap<Place, Vec<Certificate>>,
+    /// When the links were last examined.
+    examined: Time,
+}
+
+/// The validity of a certificate that is issued at a time. A lifetime of zero makes it expired.
+pub fn validity(now: Time, lifetime: Duration) -> (i64, i64) {
+    let second = |at: Time| (at.0 / 1_000_000_000) as i64;
+    let end = if lifetime.is_zero() { second(now) - 1 } else { second(now.after(lifetime)) };
+    (second(now) - BACKDATED_S, end)
+}
+
+/// Whether a certificate is valid at so many milliseconds since the run began.
+pub fn is_current(certificate: &Certificate, at_ms: i64) -> bool {
+    (certificate.valid.0 * 1_000..certificate.valid.1 * 1_000).contains(&at_ms)
+}
+
+impl Certificates {
+    /// When the next certificate expires.
+    pub fn next_expiry(&self) -> Time {
+        let all = self.issued.values().map(|it| &it.0).chain(self.authorities.values());
+        let ends = all.map(|it| Time((it.valid.1.max(0) as u64).saturating_mul(1_000_000_000)));
+        ends.filter(|end| *end > self.examined).min().unwrap_or(Time::NEVER)
+    }
+}
+
+impl Control<'_> {
+    /// Installs something in the world, and remembers the certificates in it.
+    pub fn install(&mut self, end: End, item: Installed) -> Result<(), WorldError> {
+        let Certificates { issued, trusted, loaded, .. } = &mut self.cluster.certificates;
+        let place = |path: &String| (end, if end == End::Clients { "" } else { path }.to_owned());
+        match &item {
+            Installed::Certificate { path, key_path, certificate } => {
+                issued.insert(place(path), (certificate.clone(), key_path.clone()));
+            }
+            Installed::Trust { path, authorities } => {
+                let files = if end == End::Clients { loaded } else { trusted };
+                files.insert(place(path), authorities.clone());
+            }
+            Installed::Hostname(_) | Installed::Addresses(_) | Installed::File { .. } => {}
+        }
+        self.world.inject(Fault::Install(end, item))
+    }
+
+    /// Notes that a starting member has read its trusted authorities.
+    pub fn load_trust(&mut self, member: MemberIndex) {
+        let Certificates { trusted, loaded, .. } = &mut self.cluster.certificates;
+        let own = trusted.iter().filter(|((end, _), _)| *end == End::Member(member));
+        loaded.extend(own.map(|(place, authorities)| (place.clone(), authorities.clone())));
+        self.note_certificates();
+    }
+
+    /// Begins and ends the faults of the links on which a handshake would fail.
+    pub fn note_certificates(&mut self) {
+        self.cluster.certificates.examined = self.world.now();
+        if self.cluster.certificates.issued.is_empty() {
+            return;
+        }
+        let started = self.cluster.select(|it| it.launch.is_some() && !it.is_app());
+        let ends = || started.iter().map(|it| End::Member(*it)).chain([End::Clients]);
+        let links = ends().flat_map(|from| ends().map(move |to| (from, to)));
+        let fails = |&(from, to): &(End, End)| from != to && !self.accepts(from, to);
+        let broken: BTreeSet<(End, End)> =
+            links.filter(fails).flat_map(|(from, to)| [(from, to), (to, from)]).collect();
+        self.set_link_faults(INVALID, &broken);
+    }
+
+    /// Whether one end accepts the certificate that the other presents to it, if it checks that.
+    fn accepts(&self, verifier: End, holder: End) -> bool {
+        let is_client_port = verifier == End::Clients || holder == End::Clients;
+        let place = |end: End, flag: &str| match end {
+            End::Clients => Some((end, String::new())),
+            End::Member(member) => {
+                let launch = self.cluster[member].launch.as_ref()?;
+                let (prefix, port) =
+                    if is_client_port { ("", "client") } else { ("peer-", "peer") };
+                launch.flag(&format!("listen-{port}-urls")).filter(|it| it.contains("https:"))?;
+                Some((end, launch.flag(&format!("{prefix}{flag}"))?.to_owned()))
+            }
+        };
+        let Certificates { issued, loaded, .. } = &self.cluster.certificates;
+        let presented = place(holder, "cert-file").and_then(|it| issued.get(&it));
+        let trusted = place(verifier, "trusted-ca-file").and_then(|it| loaded.get(&it));
+        let (Some((certificate, _)), Some(trusted)) = (presented, trusted) else { return true };
+        let now_ms = self.wall_clock_ms(verifier);
+        let is_trusted = |it: &Certificate| trusted.contains(it) && is_current(it, now_ms);
+        is_current(certificate, now_ms) && certificate.issuer.as_deref().is_some_and(is_trusted)
+    }
+
+    /// What a wall clock shows, in milliseconds since the run began. Drift is too small to matter.
+    pub fn wall_clock_ms(&self, end: End) -> i64 {
+        let now = (self.world.now().0 / 1_000_000) as i64;
+        let End::Member(member) = end else { return now };
+        let faults = self.cluster.faults.of(FaultTarget::Member(member));
+        faults.fold(now, |at, it| if let Detail::Jump(by) = it.detail { at + by } else { at })
+    }
+}

@@ -1,0 +1,160 @@
+//! Works out a server's settings from its flags, its variables and its configuration file, by
+//! etcd's rules (`docs/contract-cluster.md`, section 1.1). The server itself gets all three as
+//! they were written.
+
+use std::collections::BTreeMap;
+
+use detsim_language::flags::{self, CONFIG_FILE, SERVER};
+use serde_json::Value;
+
+/// Flags or variables in order, each a name without dashes and a value.
+pub type Flags = Vec<(String, String)>;
+
+const CLIENT_SECTION: &str = "client-transport-security.";
+const PEER_SECTION: &str = "peer-transport-security.";
+
+/// The value of a flag in a list.
+pub fn value_of<'a>(flags: &'a [(String, String)], name: &str) -> Option<&'a str> {
+    flags.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+}
+
+/// The path of the configuration file that flags or variables name.
+pub fn file_of(given: &[(String, String)]) -> Option<&str> {
+    let named = [CONFIG_FILE, "ETCD_CONFIG_FILE"].map(|name| value_of(given, name));
+    named.into_iter().flatten().find(|path| !path.is_empty())
+}
+
+/// The settings of a server as flags. `files` are the texts of its host's files, by path.
+///
+/// Returns `None` if `given` says it all. Otherwise the result also has etcd's defaults for the
+/// name, the data directory and the URLs, provided that `is_exact` is set or there is a file.
+pub fn effective(
+    given: &[(String, String)],
+    files: &BTreeMap<String, String>,
+    is_exact: bool,
+) -> Option<Flags> {
+    let path = file_of(given);
+    if !is_exact && path.is_none() && given.iter().all(|it| flags::set_by(&it.0).is_none()) {
+        return None;
+    }
+    let mut settings: Flags = match path {
+        Some(path) => {
+            let text = files.get(&format!("/{}", path.trim_start_matches('/')));
+            // A server exits if its file is missing or malformed.
+            let keys = text.and_then(|text| keys_of(text).ok()).unwrap_or_default();
+            let is_kept = |name: &str| {
+                name == SERVER || flags::is_variable(name) && flags::set_by(name).is_none()
+            };
+            let kept = given.iter().filter(|it| is_kept(&it.0)).cloned();
+            keys.into_iter().map(|(key, value)| (flag_of_key(&key), value)).chain(kept).collect()
+        }
+        None => {
+            let set = given.iter().filter(|it| !flags::is_variable(&it.0) || !it.1.is_empty());
+            set.map(|(name, value)| (flags::setting(name), value.clone())).collect()
+        }
+    };
+    if is_exact || path.is_some() {
+        add_defaults(&mut settings);
+    }
+    Some(settings)
+}
+
+fn add_defaults(settings: &mut Flags) {
+    let mut or = |name: &str, default: String| {
+        settings.retain(|(known, value)| known != name || !value.is_empty());
+        value_of(settings, name).map(str::to_owned).unwrap_or_else(|| {
+            settings.push((name.to_owned(), default.clone()));
+            default
+        })
+    };
+    let name = or("name", "default".to_owned());
+    or("data-dir", format!("{name}.etcd"));
+    let [client, peer] = [2379, 2380].map(|port| format!("http://localhost:{port}"));
+    or("listen-client-urls", client.clone());
+    or("advertise-client-urls", client);
+    or("listen-peer-urls", peer.clone());
+    let peers = or("initial-advertise-peer-urls", peer);
+    let entries: Vec<String> = peers.split(',').map(|url| format!("{name}={url}")).collect();
+    or("initial-cluster", entries.join(","));
+}
+
+/// The keys of a configuration file that are not null, with their values as a flag would have them.
+/// A key in a section is named `peer-transport-security.cert-file`.
+///
+/// # Errors
+///
+/// If the text is not YAML.
+pub fn keys_of(text: &str) -> Result<Flags, Box<serde_saphyr::Error>> {
+    let mut keys = Flags::new();
+    flatten("", &serde_saphyr::from_str(text)?, &mut keys);
+    Ok(keys)
+}
+
+fn flatten(key: &str, value: &Value, keys: &mut Flags) {
+    let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let is_in_nanos = ["-interval", "-time", "-timeout", "-duration"]
+        .iter()
+        .any(|it| key.ends_with(it) && !["heartbeat-interval", "election-timeout"].contains(&key));
+    let text = match value {
+        Value::Null => return,
+        Value::Object(section) => {
+            let prefix = if key.is_empty() { String::new() } else { format!("{key}.") };
+            return section
+                .iter()
+                .for_each(|(name, it)| flatten(&(prefix.clone() + name), it, keys));
+        }
+        Value::Array(items) => items.iter().map(plain).collect::<Vec<String>>().join(","),
+        Value::Number(nanos) if is_in_nanos => format!("{nanos}ns"),
+        other => plain(other),
+    };
+    keys.push((key.to_owned(), text));
+}
+
+/// The flag that a key of a configuration file stands for.
+pub fn flag_of_key(key: &str) -> String {
+    let key = key.to_ascii_lowercase();
+    match (key.strip_prefix(CLIENT_SECTION), key.strip_prefix(PEER_SECTION)) {
+        (Some(name), _) if name.starts_with("allowed-") => format!("client-cert-{name}"),
+        (Some(name), _) => name.to_owned(),
+        (_, Some(name)) if name.starts_with("allowed-") => format!("peer-cert-{name}"),
+        (_, Some(name)) => format!("peer-{name}"),
+        // etcd ignores these outside their sections, so they must not look like its flags.
+        _ if key.ends_with("-file") || key.ends_with("-auth") || key.ends_with("auto-tls") => {
+            format!(".{key}")
+        }
+        _ => key,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(given: &str, file: &str, is_exact: bool) -> Option<String> {
+        let pairs = given.split(' ').filter_map(|it| it.split_once('='));
+        let given: Flags = pairs.map(|(name, it)| (name.to_owned(), it.to_owned())).collect();
+        let files = BTreeMap::from([("/e.yaml".to_owned(), file.to_owned())]);
+        let settings = effective(&given, &files, is_exact)?.into_iter();
+        let shown = settings.filter(|it| !it.0.ends_with("-urls")).map(|it| it.0 + "=" + &it.1);
+        Some(shown.collect::<Vec<String>>().join(" "))
+    }
+
+    #[test]
+    fn a_variable_sets_its_flag_unless_it_is_empty() {
+        assert_eq!(check("name=a GOGC=5", "", false), None);
+        assert_eq!(check("ETCD_NAME=a ETCD_WAL_DIR= GOGC=5", "", false).unwrap(), "name=a GOGC=5");
+        let defaults = "name=a data-dir=a.etcd initial-cluster=a=http://localhost:2380";
+        assert_eq!(check("ETCD_NAME=a", "", true).unwrap(), defaults);
+    }
+
+    #[test]
+    fn a_file_replaces_all_flags_and_variables() {
+        let file = "name: b\ndata-dir: /d\nwal-dir:\ninitial-cluster: c\ncorrupt-check-time: 5\n\
+                    cert-file: x\npeer-transport-security: {cert-file: p, allowed-cn: [q, r]}";
+        assert_eq!(
+            check("name=a ETCD_MAX_WALS=1 config-file=/e.yaml server=2", file, false).unwrap(),
+            ".cert-file=x corrupt-check-time=5ns data-dir=/d initial-cluster=c name=b \
+             peer-cert-allowed-cn=q,r peer-cert-file=p server=2"
+        );
+    }
+}

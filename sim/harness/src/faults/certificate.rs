@@ -1,0 +1,72 @@
+//! Certificates expire, are renewed, or move to another authority. `cluster::certificates` works
+//! out which links that breaks. `heal` renews the expired ones, and changes no authority.
+
+use std::time::Duration;
+
+use detsim_language::ast::Targets;
+use detsim_language::fault::{End, Installed};
+use detsim_language::value::Settings;
+use detsim_record::MemberIndex;
+
+use super::Kind;
+use super::injection::Injection;
+use crate::cluster::Control;
+use crate::cluster::certificates::{YEAR, is_current, validity};
+use crate::world::WorldError;
+
+pub const KIND: Kind = Kind { heal, ..Kind::DEFAULT };
+
+const NONE: &str = "these hosts have no such certificate";
+
+/// `expire TARGETS [file=PATH]`.
+pub fn expire<'a>(targets: &'a mut Targets, which: &'a Settings) -> Injection<'a> {
+    let injection = Injection::on_members(targets, |control, member| {
+        reissue(control, member, which.text("file"), None, Duration::ZERO)
+    });
+    Injection { why_missed: NONE, may_skip: true, ..injection.called("expired certificate") }
+}
+
+/// `renew TARGETS [file=PATH] [by=AUTHORITY] [expires=TIME]`.
+pub fn renew<'a>(targets: &'a mut Targets, how: &'a Settings) -> Injection<'a> {
+    let injection = Injection::on_members(targets, |control, member| {
+        let lifetime = how.duration("expires").unwrap_or(YEAR);
+        reissue(control, member, how.text("file"), how.text("by"), lifetime)
+    });
+    let injection = injection.called(how.has("by").then_some("change of CA"));
+    Injection { is_fault: false, why_missed: NONE, may_skip: true, ..injection }
+}
+
+/// Replaces the certificates of a host, or the one in a file. Returns whether it has any.
+fn reissue(
+    control: &mut Control<'_>,
+    member: MemberIndex,
+    file: Option<&str>,
+    by: Option<&str>,
+    lifetime: Duration,
+) -> Result<bool, WorldError> {
+    let (host, known) = (End::Member(member), &control.cluster.certificates);
+    let mut renewed = Vec::new();
+    for ((end, path), (certificate, key_path)) in &known.issued {
+        if *end == host && file.is_none_or(|it| it == path) {
+            let mut certificate = certificate.clone();
+            certificate.valid = validity(control.world.now(), lifetime);
+            let other = by.map(|name| Box::new(known.authorities[name].clone()));
+            certificate.issuer = other.or(certificate.issuer);
+            let (path, key_path) = (path.clone(), key_path.clone());
+            renewed.push(Installed::Certificate { path, key_path, certificate });
+        }
+    }
+    let has_any = !renewed.is_empty();
+    renewed.into_iter().try_for_each(|item| control.install(host, item))?;
+    Ok(has_any)
+}
+
+fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError> {
+    let (host, now_ms) = (End::Member(member), control.wall_clock_ms(End::Clients));
+    let issued = control.cluster.certificates.issued.iter();
+    let expired = issued.filter(|((end, _), (it, _))| *end == host && !is_current(it, now_ms));
+    for path in expired.map(|((_, path), _)| path.clone()).collect::<Vec<String>>() {
+        reissue(control, member, Some(&path), None, YEAR)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,157 @@
+//! Configures hosts and clients: their flags, addresses, files and certificates.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use detsim_kernel::seed::Draw;
+use detsim_language::ast::{Configuration, Content, Statement, Target, Targets};
+use detsim_language::fault::{Certificate, End, Installed};
+use detsim_language::value::Settings;
+use detsim_record::MemberIndex;
+
+use crate::cluster::certificates::{YEAR, validity};
+use crate::cluster::launch::{expand, expand_flags, expand_for, set_flag};
+use crate::run::runner::Runner;
+use crate::stop::Stop;
+
+/// Carries a statement out, and writes its targets, choices and file back for the plan.
+pub fn configure(
+    runner: &mut Runner<'_>,
+    targets: &mut Targets,
+    what: &mut Configuration,
+) -> Result<(), Stop> {
+    match what {
+        Configuration::Flags(flags) => *flags = runner.draw_flags(flags, targets),
+        Configuration::File(_, content) => inline(content)?,
+        _ => {}
+    }
+    let has_clients = targets.extract_if(.., |it| *it == Target::Clients).count() > 0;
+    let members = if targets.is_empty() { Vec::new() } else { runner.indices_of(targets)? };
+    *targets = runner.cluster.named(&members);
+    targets.extend(has_clients.then_some(Target::Clients));
+    for end in members.iter().copied().map(End::Member).chain(has_clients.then_some(End::Clients)) {
+        for item in apply(runner, end, what)? {
+            runner.control().install(end, item)?;
+        }
+    }
+    // Before the first start, it is only part of the setup.
+    if runner.cluster.members.iter().any(|it| it.launch.is_some()) {
+        let told = match what {
+            Configuration::File(path, _) => format!("{path} is written"),
+            what => Statement::Configure(targets.clone(), what.clone()).to_string(),
+        };
+        let mut control = runner.control();
+        control.note_certificates();
+        control.nemesis_event(members, told);
+        control.note_healed();
+    }
+    Ok(())
+}
+
+/// Replaces the name of a file of this machine by its text, so that the plan does not need it.
+fn inline(content: &mut Content) -> Result<(), Stop> {
+    if let Content::From(file) = content {
+        let text = std::fs::read_to_string(&file);
+        *content = Content::Text(text.map_err(|error| Stop::Harness(format!("{file}: {error}")))?);
+    }
+    Ok(())
+}
+
+/// Notes a change of one host or of the clients. Returns what the world must install for it.
+fn apply(runner: &mut Runner<'_>, end: End, what: &Configuration) -> Result<Vec<Installed>, Stop> {
+    let text = |settings: &Settings, name| settings.text(name).unwrap_or_default().to_owned();
+    Ok(match (what, end) {
+        (Configuration::Certificate(it), _) => {
+            let (path, key_path) = (text(it, "file"), text(it, "key"));
+            vec![Installed::Certificate { path, key_path, certificate: issue(runner, end, it) }]
+        }
+        (Configuration::Trust(it), _) => {
+            let (path, known) = (text(it, "file"), &runner.cluster.certificates.authorities);
+            let authorities =
+                text(it, "authorities").split(',').map(|it| known[it].clone()).collect();
+            vec![Installed::Trust { path, authorities }]
+        }
+        (_, End::Clients) => unreachable!("the parser allows clients only certificates"),
+        (Configuration::Host(it), End::Member(member)) => host(runner, member, it)?,
+        (Configuration::Flags(flags), End::Member(member)) => {
+            let expanded = expand_flags(runner.world, &runner.cluster.members, member, flags);
+            for (name, value) in expanded {
+                set_flag(&mut runner.cluster[member].flags, &name, value.clone());
+                set_flag(&mut runner.cluster[member].new_flags, &name, value);
+            }
+            Vec::new()
+        }
+        (Configuration::File(path, content), End::Member(member)) => {
+            let before = runner.cluster[member].files.get(path).cloned().unwrap_or_default();
+            let expanded = |text| expand_for(runner.world, &runner.cluster.members, member, text);
+            let text = match content {
+                Content::Text(text) => expanded(text),
+                Content::Line(line) => format!("{before}{}\n", expanded(line)),
+                Content::From(_) => unreachable!("it was inlined"),
+            };
+            runner.cluster[member].files.insert(path.clone(), text.clone());
+            vec![Installed::File { path: path.clone(), text }]
+        }
+    })
+}
+
+fn host(
+    runner: &mut Runner<'_>,
+    member: MemberIndex,
+    it: &Settings,
+) -> Result<Vec<Installed>, Stop> {
+    if runner.cluster[member].starts > 0 {
+        return Err(Stop::Harness("it must come before the member's first `start`".to_owned()));
+    }
+    let addresses = it.text("address").map(|all| {
+        all.split(',')
+            .map(|it| it.parse().expect("the parser has read it"))
+            .collect::<Vec<Ipv4Addr>>()
+    });
+    let host = &mut runner.cluster[member];
+    host.address = addresses.as_ref().map(|all| all[0].into()).or(host.address);
+    let name = it.text("hostname").map(|name| Installed::Hostname(name.to_owned()));
+    Ok(addresses.map(Installed::Addresses).into_iter().chain(name).collect())
+}
+
+/// `authority NAME [expires=TIME]`.
+pub fn declare_authority(runner: &mut Runner<'_>, name: &str, expires: Option<Duration>) {
+    let authority = Certificate {
+        common_name: name.to_owned(),
+        valid: validity(runner.world.now(), expires.unwrap_or(YEAR * 10)),
+        key: key(runner, name),
+        ..Certificate::default()
+    };
+    runner.cluster.certificates.authorities.insert(name.to_owned(), authority);
+}
+
+/// The certificate of a `certificate` statement. By default it is valid for its host's address.
+fn issue(runner: &Runner<'_>, end: End, it: &Settings) -> Certificate {
+    let (world, members) = (&*runner.world, &runner.cluster.members);
+    let (holder, address) = match end {
+        End::Member(member) => {
+            (&*members[member].name, runner.cluster.address_of(member).to_string())
+        }
+        End::Clients => ("clients", String::new()),
+    };
+    let expanded = |text: &str| match end {
+        End::Member(member) => expand_for(world, members, member, text),
+        End::Clients => expand(world, members, text),
+    };
+    let names = it.text("names").map_or(address, expanded);
+    let authority = it.text("by").expect("the parser requires it");
+    Certificate {
+        common_name: expanded(it.text("cn").unwrap_or_default()),
+        names: names.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect(),
+        usages: it.words("usages").to_vec(),
+        valid: validity(world.now(), it.duration("expires").unwrap_or(YEAR)),
+        key: key(runner, &format!("{holder}/{}", it.text("key").unwrap_or_default())),
+        issuer: Some(Box::new(runner.cluster.certificates.authorities[authority].clone())),
+    }
+}
+
+/// The private key that the seed gives to a name.
+fn key(runner: &Runner<'_>, name: &str) -> [u8; 32] {
+    let mut stream = runner.streams.stream(&format!("keys/{name}"));
+    std::array::from_fn(|_| stream.below(256) as u8)
+}

@@ -1,0 +1,95 @@
+//! The settings of the statements that configure hosts: their addresses, files and certificates.
+
+use std::net::Ipv4Addr;
+
+use super::names::{check_variables, name};
+use crate::ast::{Content, Target, Targets};
+use crate::error::did_you_mean;
+use crate::flags::OWN_NAME;
+use crate::syntax::*;
+use crate::value::{Parameter, Settings, ValueType, parameter};
+
+const FILE: Parameter = parameter("file", ValueType::Text, "the file's path on the host");
+const BY: Parameter = parameter("by", ValueType::Text, "the authority that signs it");
+const EXPIRES: Parameter = parameter("expires", ValueType::Duration, "how long it is valid");
+
+pub const HOST: Then<&[Parameter]> = Then(
+    &[
+        parameter("address", ValueType::Text, "its IPv4 addresses, separated by commas"),
+        parameter("hostname", ValueType::Text, "its name"),
+    ],
+    |_, settings| {
+        let is_own = |it: Ipv4Addr| !it.is_loopback() && !it.is_unspecified();
+        let mut addresses = settings.text("address").into_iter().flat_map(|it| it.split(','));
+        match addresses.find(|it| !it.parse().is_ok_and(is_own)) {
+            Some(wrong) => {
+                Err(format!("expected an IPv4 address like `10.1.0.1`, found `{wrong}`"))
+            }
+            None if settings.text("hostname").is_some_and(|it| it.len() > 64) => {
+                Err("`hostname=` takes at most 64 bytes".to_owned())
+            }
+            None if settings.0.is_empty() => Err("`host` needs `address=` or `hostname=`".into()),
+            None => Ok(()),
+        }
+    },
+);
+
+syntax! {
+    pub const CONTENT: Content;
+    Content::Text(text) = [{text: Set("text", QUOTED)}];
+    Content::Line(line) = [{line: Set("line", QUOTED)}];
+    Content::From(file) = [{file: Set("from", TEXT)}];
+}
+
+pub const NEW_AUTHORITY: Custom<String> = name(|parser| {
+    let (column, name) = (parser.column(), plain::<String>("a name like `ca`").parse(parser)?);
+    if parser.authorities.contains(&name) {
+        return invalid(column, format!("the authority `{name}` is already declared"));
+    }
+    parser.authorities.push(name.clone());
+    Ok(name)
+});
+
+pub const CERTIFICATE: Then<&[Parameter]> = Then(
+    &[
+        FILE,
+        parameter("key", ValueType::Text, "the path of its private key"),
+        BY,
+        parameter("cn", ValueType::Text, "its common name"),
+        parameter("names", ValueType::Text, "its addresses and DNS names, separated by commas"),
+        parameter("usages", ValueType::Words(&["server", "client"]), "its extended key usages"),
+        EXPIRES,
+    ],
+    |parser, settings| {
+        let names = settings.text("names").unwrap_or_default().replace(OWN_NAME, "");
+        check_variables(parser, &names)?;
+        names.is_ascii().then_some(()).ok_or("`names=` takes only ASCII")?;
+        check_authority(parser, settings.text("by").ok_or("`certificate` needs `by=`")?)
+    },
+);
+
+pub const TRUST: Then<&[Parameter]> = Then(
+    &[FILE, parameter("authorities", ValueType::Text, "their names, separated by commas")],
+    |parser, settings| {
+        let names = settings.text("authorities").ok_or("`trust` needs `authorities=`")?;
+        names.split(',').try_for_each(|name| check_authority(parser, name))
+    },
+);
+
+pub const EXPIRE: &[Parameter] = &[FILE];
+
+pub const RENEW: Then<&[Parameter]> = Then(&[FILE, BY, EXPIRES], |parser, settings| {
+    settings.text("by").map_or(Ok(()), |name| check_authority(parser, name))
+});
+
+fn check_authority(parser: &Parser, name: &str) -> Valid {
+    let known = || parser.authorities.iter().map(String::as_str);
+    known().any(|it| it == name).then_some(()).ok_or_else(|| {
+        format!("no `authority {name}` is declared above{}", did_you_mean(name, known()))
+    })
+}
+
+/// Whether settings have these paths, which only the clients do without.
+pub fn has_paths(targets: &Targets, settings: &Settings, paths: &[&str]) -> bool {
+    *targets == [Target::Clients] || paths.iter().all(|it| settings.has(it))
+}

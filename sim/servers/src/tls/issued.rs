@@ -1,0 +1,114 @@
+//! Creates the certificates that a scenario describes, and the sessions of clients that use them.
+//! Equal descriptions give equal bytes.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use detsim_language::fault::Certificate;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer,
+};
+use rustls::client::Resumption;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::time_provider::TimeProvider;
+use rustls::{ClientConfig, RootCertStore};
+use time::OffsetDateTime;
+
+use super::session::{Session, key, provider};
+use super::trust::Anybody;
+
+/// A certificate and its private key as PEM, for a run that began at this Unix time in seconds.
+///
+/// # Panics
+///
+/// If a name is not ASCII.
+pub fn pem(certificate: &Certificate, began_s: i64) -> (String, String) {
+    let encode = || -> Result<(String, String), Box<dyn Error>> {
+        let (subject, own) = (parameters(certificate, began_s)?, key(&certificate.key)?);
+        let signed = match &certificate.issuer {
+            None => subject.self_signed(&own)?,
+            Some(by) => {
+                subject.signed_by(&own, &Issuer::new(parameters(by, began_s)?, key(&by.key)?))?
+            }
+        };
+        Ok((signed.pem(), own.serialize_pem()))
+    };
+    encode().expect("the parser has checked its names")
+}
+
+fn parameters(of: &Certificate, began_s: i64) -> Result<CertificateParams, Box<dyn Error>> {
+    let mut it = CertificateParams::new(of.names.clone())?;
+    it.distinguished_name = DistinguishedName::new();
+    it.distinguished_name.push(DnType::OrganizationName, "detsim");
+    if !of.common_name.is_empty() {
+        it.distinguished_name.push(DnType::CommonName, &of.common_name);
+    }
+    it.not_before = OffsetDateTime::from_unix_timestamp(began_s + of.valid.0)?;
+    it.not_after = OffsetDateTime::from_unix_timestamp(began_s + of.valid.1)?;
+    if of.issuer.is_none() {
+        it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    }
+    it.extended_key_usages.extend(of.usages.iter().map(|usage| match usage.as_str() {
+        "server" => ExtendedKeyUsagePurpose::ServerAuth,
+        _ => ExtendedKeyUsagePurpose::ClientAuth,
+    }));
+    Ok(it)
+}
+
+/// What a scenario has given its clients, as PEM.
+#[derive(Clone, Debug, Default)]
+pub struct Client {
+    /// The certificate that they present, and its key.
+    pub identity: Option<(String, String)>,
+    /// The authorities that they trust. Without any, they accept every certificate.
+    pub trusted: String,
+}
+
+/// A wall clock that stands still, which is close enough for one handshake.
+#[derive(Debug)]
+struct At(Duration);
+
+impl TimeProvider for At {
+    fn current_time(&self) -> Option<UnixTime> {
+        Some(UnixTime::since_unix_epoch(self.0))
+    }
+}
+
+impl Client {
+    /// A session with the server of this name or address, at this Unix time. `protocol` is offered
+    /// by ALPN: `h2` or `http/1.1`.
+    ///
+    /// # Panics
+    ///
+    /// If a field was not made by [`pem`].
+    pub fn session(&self, host: &str, now: Duration, protocol: &str) -> Session {
+        let config = self.config(now, protocol).expect("these are our own certificates");
+        Session::new(Arc::new(config), host)
+    }
+
+    fn config(&self, now: Duration, protocol: &str) -> Result<ClientConfig, Box<dyn Error>> {
+        let mut roots = RootCertStore::empty();
+        for authority in CertificateDer::pem_slice_iter(self.trusted.as_bytes()) {
+            roots.add(authority?)?;
+        }
+        let builder = ClientConfig::builder_with_details(provider(), Arc::new(At(now)));
+        let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
+        let mut config = match &self.identity {
+            Some((certificate, key)) => builder.with_client_auth_cert(
+                vec![CertificateDer::from_pem_slice(certificate.as_bytes())?],
+                PrivateKeyDer::from_pem_slice(key.as_bytes())?,
+            )?,
+            None => builder.with_no_client_auth(),
+        };
+        if self.trusted.is_empty() {
+            let anybody = Anybody(provider().signature_verification_algorithms);
+            config.dangerous().set_certificate_verifier(Arc::new(anybody));
+        }
+        (config.alpn_protocols, config.resumption) =
+            (vec![protocol.into()], Resumption::disabled());
+        Ok(config)
+    }
+}

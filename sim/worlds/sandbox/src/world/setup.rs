@@ -1,0 +1,93 @@
+//! Installs what a script gives to hosts and clients: names, addresses, files and certificates.
+//! Works out where clients reach a member.
+
+use std::net::SocketAddrV4;
+
+use detsim_harness::world::Launch;
+use detsim_hosts::{CLIENTS, address, host_of, path};
+use detsim_language::fault::{Certificate, End, Installed};
+use detsim_record::MemberIndex;
+use detsim_servers::tls::{self, pem};
+
+use super::SandboxWorld;
+use crate::process::on_loopback;
+
+/// Where clients reach a member.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    /// The kernel's name for the address.
+    pub address: String,
+    /// If it uses TLS: the name that its certificate must have.
+    pub server_name: Option<String>,
+}
+
+impl SandboxWorld {
+    pub(super) fn install(&mut self, end: End, item: &Installed) {
+        let kernel = &mut self.testbed.kernel;
+        // No fault touches the clients' clock.
+        let began_s = (kernel.clocks(CLIENTS).wall.0 - kernel.now().0 as i64) / 1_000_000_000;
+        let bundle = |all: &[Certificate]| all.iter().map(|it| pem(it, began_s).0).collect();
+        let End::Member(member) = end else {
+            let own = &mut self.testbed.connections.certificates;
+            match item {
+                Installed::Certificate { certificate: it, .. } => {
+                    own.identity = Some(pem(it, began_s))
+                }
+                Installed::Trust { authorities, .. } => own.trusted = bundle(authorities),
+                other => unreachable!("clients have no {other:?}"),
+            }
+            let own = self.monitor_certificates();
+            let monitors =
+                self.members.iter_mut().filter_map(|it| it.running.as_mut()?.monitor.as_mut());
+            return monitors.for_each(|monitor| monitor.use_certificates(own.clone()));
+        };
+        match item {
+            Installed::Hostname(name) => self.members[member].hostname = Some(name.clone()),
+            Installed::Addresses(all) => kernel.set_addresses(host_of(member), all.clone()),
+            Installed::File { path, text } => self.put(member, path, text.clone()),
+            Installed::Trust { path, authorities } => self.put(member, path, bundle(authorities)),
+            Installed::Certificate { path, key_path, certificate } => {
+                let (certificate, key) = pem(certificate, began_s);
+                if path == key_path {
+                    return self.put(member, path, certificate + &key);
+                }
+                self.put(member, path, certificate);
+                self.put(member, key_path, key);
+            }
+        }
+    }
+
+    /// Monitors present the clients' certificate, and accept any from their servers.
+    pub(super) fn monitor_certificates(&self) -> tls::Client {
+        tls::Client { trusted: String::new(), ..self.testbed.connections.certificates.clone() }
+    }
+
+    fn put(&mut self, member: MemberIndex, at: &str, text: String) {
+        let host = &mut self.members[member];
+        host.files.insert(path(at), text.clone().into());
+        host.running.iter_mut().for_each(|it| it.process.put_file(path(at), text.clone().into()));
+    }
+
+    /// The first address at which a member listens for clients. It is one of its loopback only if
+    /// there is no other: clients then stand for a program on its host.
+    pub(super) fn endpoint(&self, member: MemberIndex, launch: &Launch) -> Endpoint {
+        let own = format!("//{}:", self.testbed.kernel.addresses(host_of(member))[0]);
+        let urls = |flag| {
+            let urls = launch.flag(flag).unwrap_or_default().split(',');
+            urls.map(|url| url.trim().replace("//0.0.0.0:", &own)).collect::<Vec<String>>()
+        };
+        let local =
+            |url: &str| address(url).parse().ok().filter(|it: &SocketAddrV4| it.ip().is_loopback());
+        let listening = urls("listen-client-urls");
+        let url = listening.iter().find(|it| local(it).is_none()).unwrap_or(&listening[0]);
+        let is_alike =
+            |it: &String| it.starts_with("https:") && local(it).is_some() == local(url).is_some();
+        let named = urls("advertise-client-urls").into_iter().find(is_alike).unwrap_or(url.clone());
+        let host =
+            named.split('/').nth(2).unwrap_or_default().split(':').next().unwrap_or_default();
+        Endpoint {
+            address: local(url).map_or_else(|| address(url), |it| on_loopback(it, host_of(member))),
+            server_name: url.starts_with("https:").then(|| host.to_owned()),
+        }
+    }
+}

@@ -4,12 +4,12 @@
 //! and `junit` for a CI server. A report depends only on the records: this crate contacts no
 //! cluster, reads no clock and writes no file.
 
-pub mod drill;
 pub mod junit;
 pub mod measured;
 pub mod nights;
 pub mod obligations;
 pub mod page;
+pub mod rehearsal;
 mod render;
 pub mod story;
 pub mod summary;

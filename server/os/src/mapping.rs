@@ -191,6 +191,12 @@ impl Drop for Chunk {
     }
 }
 
+/// The first `len` bytes of a file that nobody changes; `None` if it cannot be mapped.
+pub(super) fn whole(file: &fs::File, len: u64) -> Option<Bytes> {
+    let mapping = Mapping::of(file, len)?;
+    Some(MappedFile::new(Arc::clone(&mapping)).share(0..mapping.len))
+}
+
 /// The handle that creates chunks of a mapping. Dropping it releases all unreferenced pages.
 #[derive(Debug)]
 pub(super) struct MappedFile {

@@ -1,4 +1,4 @@
-//! Commands that make many runs: sweeps, nightly runs, restore drills and crash enumerations.
+//! Commands that make many runs: sweeps, nightly runs, rehearsals and crash enumerations.
 //!
 //! Each has a struct of options, which is also its command line, and a function that runs it on all
 //! cores, shows progress on standard error, and leaves a folder of reports. Only this part of the
@@ -25,7 +25,7 @@ pub mod binary;
 pub mod campaign;
 pub mod demands;
 pub mod determinism;
-pub mod drill;
+pub mod disks;
 pub mod enumerate;
 mod header;
 pub mod interrupt;
@@ -34,6 +34,7 @@ pub mod library;
 pub mod merge;
 pub mod nightly;
 pub mod pool;
+pub mod rehearse;
 mod reporting;
 pub mod seeds;
 pub mod shard;
@@ -45,7 +46,7 @@ use std::ffi::OsStr;
 use std::time::Duration;
 
 use clap::Args;
-use detsim::language::value::duration;
+use detsim::language::value::{Value, ValueType, duration};
 
 use campaign::Job;
 pub use investigate::{bisect, bundle, inside};
@@ -69,6 +70,13 @@ fn defaults<T: Args>(required: &[&OsStr]) -> T {
     let command = T::augment_args(clap::Command::new("defaults").no_binary_name(true));
     let matches = command.try_get_matches_from(required).expect("nothing else is required");
     T::from_arg_matches(&matches).expect("the defaults are valid")
+}
+
+/// The parser of an option whose value is written as in a scenario.
+pub fn value(kind: ValueType) -> impl Fn(&str) -> Result<Value, String> + Clone {
+    move |text| {
+        kind.read(text).ok_or_else(|| format!("expected {}, found `{text}`", kind.describe()))
+    }
 }
 
 /// Parses a nonzero duration, real or simulated: `10m`, `90s`, `8m30s`.

@@ -404,7 +404,7 @@ pub fn canonical(file: &str, text: &str) -> Result<String, Usage> {
     Ok(parse(file, file, text)?.0.text())
 }
 
-/// Fills in the scenario of a command such as `drill`. A line with `${NAME}` is written once for
+/// Fills in the scenario of a command such as `rehearse`. A line with `${NAME}` is written once for
 /// each value of that name, so it is left out if there is none. So are lines that begin with `##`.
 pub fn fill(outline: &str, values: &[(&str, Vec<String>)]) -> String {
     let lines = outline.split_inclusive('\n').filter(|line| !line.starts_with("##"));

@@ -6,7 +6,7 @@ use clap::{Command, CommandFactory};
 use crate::Cli;
 
 const JOBS: [(&str, &[&str]); 4] = [
-    ("Test", &["run", "sweep", "nightly", "merge", "enumerate", "drill", "serve", "check"]),
+    ("Test", &["run", "sweep", "nightly", "merge", "enumerate", "rehearse", "serve", "check"]),
     ("Investigate", &["replay", "shrink", "explain", "diff", "bisect"]),
     ("Measure", &["bench", "size"]),
     ("Other", &["list", "show", "fmt", "completions"]),

@@ -19,7 +19,7 @@ use clap::{Args, FromArgMatches, Parser, Subcommand};
 use detsim::run::Registry;
 use detsim_campaign::worlds::{self, Provider, WorldArgs};
 use detsim_campaign::{
-    USAGE, Usage, binary, bisect, drill, enumerate, interrupt, library, merge, nightly, shrink,
+    USAGE, Usage, binary, bisect, enumerate, interrupt, library, merge, nightly, rehearse, shrink,
     sweep, time,
 };
 
@@ -103,13 +103,14 @@ enum Command {
     /// each member. The member crashes right after that operation or halfway through it, and
     /// restarts a little later. Every run must pass the scenario's checks.
     Enumerate(enumerate::Enumerate),
-    /// Test whether a cluster can be restored from your backup.
+    /// Rehearse restarts, losses, restores and upgrades with your own configuration.
     ///
-    /// Simulated clusters are restored from the backup, destroyed and restored again, under load
-    /// and faults. The last lines of output say whether the backup is usable.
+    /// It reads systemd units, static pod manifests, Compose files and etcd's YAML, and runs your
+    /// release of etcd with them in the sandbox. It executes no command of these files, dials none
+    /// of their addresses, and reads no private key.
     ///
-    /// The exit code is 8 if the file is truncated, compressed, damaged, or not a backup of etcd.
-    Drill(drill::Drill),
+    /// The exit code is that of the worst step, or 8 if the backup is damaged.
+    Rehearse(Box<rehearse::Rehearse>),
     /// Write an HTML page with the timeline and findings of one run.
     Explain(Explain),
     /// Show two runs side by side, from the first event that differs.
@@ -312,7 +313,7 @@ fn execute(cli: Cli) -> ExitCode {
             (None, None) => planted::test(&command.scenarios, command.budget),
         },
         Some(Command::Explain(command)) => explain::explain(&command),
-        Some(Command::Drill(command)) => drill::drill(&command).map(|it| it.exit_code),
+        Some(Command::Rehearse(command)) => rehearse::rehearse(&command).map(|it| it.exit_code),
         Some(Command::Size(command)) => size::size(&command),
         Some(Command::Diff(command)) => diff::diff(&command),
         Some(Command::Check(command)) => check::check(&command),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use detsim_language::flags::{self, CONFIG_FILE, SERVER};
 use serde_json::Value;
+use serde_saphyr::DuplicateKeyPolicy;
 
 /// Flags or variables in order, each a name without dashes and a value.
 pub type Flags = Vec<(String, String)>;
@@ -41,7 +42,8 @@ pub fn effective(
         Some(path) => {
             let text = files.get(&format!("/{}", path.trim_start_matches('/')));
             // A server exits if its file is missing or malformed.
-            let keys = text.and_then(|text| keys_of(text).ok()).unwrap_or_default();
+            let keys =
+                text.and_then(|text| yaml(text).ok()).as_ref().map(keys_of).unwrap_or_default();
             let is_kept = |name: &str| {
                 name == SERVER || flags::is_variable(name) && flags::set_by(name).is_none()
             };
@@ -78,16 +80,25 @@ fn add_defaults(settings: &mut Flags) {
     or("initial-cluster", entries.join(","));
 }
 
-/// The keys of a configuration file that are not null, with their values as a flag would have them.
-/// A key in a section is named `peer-transport-security.cert-file`.
+/// Reads YAML as etcd does: of two equal keys, the last one counts.
 ///
 /// # Errors
 ///
-/// If the text is not YAML.
-pub fn keys_of(text: &str) -> Result<Flags, Box<serde_saphyr::Error>> {
+/// With the line, counted from 1, and the reason.
+pub fn yaml(text: &str) -> Result<Value, (usize, String)> {
+    let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
+    serde_saphyr::from_str_with_options(text, options).map_err(|error| {
+        let line = error.location().map_or(1, |it| it.line() as usize);
+        (line, error.without_snippet().to_string())
+    })
+}
+
+/// The keys of a configuration file that are not null, with their values as a flag would have them.
+/// A key in a section is named `peer-transport-security.cert-file`.
+pub fn keys_of(file: &Value) -> Flags {
     let mut keys = Flags::new();
-    flatten("", &serde_saphyr::from_str(text)?, &mut keys);
-    Ok(keys)
+    flatten("", file, &mut keys);
+    keys
 }
 
 fn flatten(key: &str, value: &Value, keys: &mut Flags) {

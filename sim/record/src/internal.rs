@@ -69,6 +69,9 @@ pub struct Imported {
     /// Authentication is enabled.
     #[serde(default)]
     pub is_guarded: bool,
+    /// The version to which a downgrade is under way, if one is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub downgrade: Option<String>,
 }
 
 /// What a configuration change asks for.

@@ -1,5 +1,5 @@
 //! The subcommands of `detsim`. `sweep`, `nightly`, `merge`, `shrink`, `bisect`, `enumerate` and
-//! `drill` are in the crate `detsim_campaign`.
+//! `rehearse` are in the crate `detsim_campaign`.
 
 mod certainty;
 pub(super) mod check;

@@ -151,13 +151,16 @@ pub enum ImportError {
 /// If it cannot be read, or no cluster can start from it.
 pub fn obtain(origin: &Origin) -> Result<(Bytes, Imported), WorldError> {
     let (name, file) = match *origin {
-        Origin::File(ref path) => (&**path, std::fs::read(path).map_err(|it| it.to_string())),
-        Origin::Generated { bytes, value_bytes } => {
-            (NAME, generate(bytes, value_bytes as usize).map_err(|it| it.to_string()))
+        Origin::File(ref path) => {
+            (&**path, detcd_os::read(path.as_ref()).map_err(|it| it.to_string()))
         }
+        Origin::Generated { bytes, value_bytes } => (
+            NAME,
+            generate(bytes, value_bytes as usize).map(Bytes::from).map_err(|it| it.to_string()),
+        ),
     };
     let fail = |what: String| WorldError::Harness(format!("{name}: {what}"));
-    let file = Bytes::from(file.map_err(fail)?);
+    let file = file.map_err(fail)?;
     let imported = import(&file).map_err(|what| fail(what.to_string()))?;
     Ok((file, imported))
 }
@@ -242,6 +245,8 @@ fn read(image: &DatabaseImage) -> Result<Imported, String> {
     let version = image.cluster_version().map_err(to_text)?;
     imported.cluster_version =
         version.map(|version| format!("{}.{}", version.major, version.minor));
+    let downgrade = image.downgrade().map_err(to_text)?;
+    imported.downgrade = downgrade.filter(|it| it.enabled).map(|it| it.target);
     for lease in image.leases() {
         let lease = lease.map_err(to_text)?;
         imported.leases.push((lease.id, lease.ttl));

@@ -14,12 +14,14 @@ use detsim::run::measure::{measurement, period};
 use detsim_campaign::Usage;
 use detsim_campaign::campaign::run_in;
 use detsim_campaign::demands::{DemandArgs, Demands};
+use detsim_campaign::disks::{read_syncs, usual_disks};
 use detsim_campaign::folder::Folder;
 use detsim_campaign::interrupt::Interrupt;
 use detsim_campaign::library::{Library, Loaded, shown};
 use detsim_campaign::output::{replay_command, with_write_error};
 use detsim_campaign::progress::{self, Goal};
 use detsim_campaign::seeds::{self, Seeds};
+use detsim_campaign::value;
 use detsim_campaign::worlds::{Choice, EndpointArgs, WorldArgs};
 use detsim_record::{Call, History, Outcome, RunRecord, Verdict};
 use detsim_reports::measured::bench::{self as report, Comparison, Report};
@@ -27,9 +29,8 @@ use detsim_reports::summary;
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
-use super::cluster::{read_syncs, usual_disks};
 use super::load::LoadArgs;
-use super::{ExportArgs, bench_process, promtool, subject, threads, value, variant};
+use super::{ExportArgs, bench_process, promtool, subject, threads, variant};
 
 /// A run with more operations gets no page of its own, because no browser would show that.
 const PAGE_OPERATIONS_MAX: u64 = 50_000;
@@ -123,7 +124,12 @@ pub(crate) fn bench(command: &Bench) -> Result<u8, Usage> {
                 sync: Some(SyncTime::Percentiles(syncs.percentiles)),
                 ..DiskModel::default()
             };
-            println!("# {} syncs, from {}\n{}", syncs.count, shown(file), usual_disks(model));
+            println!(
+                "# {} syncs, from {}\n{}",
+                syncs.count,
+                shown(file),
+                usual_disks(model).expect("it has a latency")
+            );
         }
         Some(Other::Simulator { measures, quick }) => {
             let scale = if *quick { 1 } else { 100 };

@@ -1,20 +1,13 @@
 //! The options that describe a real cluster: its zones, links, disks, processors and data.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use detsim::fault::{DiskModel, OperationTime, SyncTime};
-use detsim::language::ast::{Action, Statement, Target};
 use detsim::language::value::{Value, ValueType, show_duration};
-use detsim::measure::disk::{self, Syncs};
+use detsim_campaign::disks::{DiskArgs, usual_disks};
 use detsim_campaign::library::{fill, shown};
-use detsim_campaign::{Usage, time};
-
-use super::value;
-
-/// What a sync takes unless an option says otherwise.
-const USUAL_SYNC: Value = Value::Span(Duration::from_micros(300), Duration::from_micros(1_500));
+use detsim_campaign::{Usage, time, value};
 
 /// The command line.
 #[derive(Args, Clone, Debug, Default, PartialEq)]
@@ -30,22 +23,12 @@ pub struct ClusterArgs {
     /// The round-trip time within a zone, and between clients and members. Default: 0.4 to 2 ms.
     #[arg(long, value_name = "TIME", value_parser = time)]
     local_rtt: Option<Duration>,
-    /// Disk sync latency: `2ms`, or a range like `1ms..8ms`. Default: 0.3 to 1.5 ms.
-    #[arg(long, value_name = "TIME", value_parser = value(ValueType::Span))]
-    sync: Option<Value>,
-    /// Take the sync latency from fio's JSON, or from a saved page of etcd's `/metrics`.
-    #[arg(long, value_name = "FILE", conflicts_with = "sync")]
-    disk: Option<PathBuf>,
+    #[command(flatten)]
+    disks: DiskArgs,
     /// Add tail latency. The latency of each message or disk sync doubles with this probability,
     /// and may double again in the same way, up to one second.
     #[arg(long, value_name = "PERCENT", value_parser = value(ValueType::Percent))]
     tail: Option<Value>,
-    /// Limit each disk to so many write requests per second.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    iops: Option<u64>,
-    /// Limit each disk to so many bytes per second: `125MB`.
-    #[arg(long, value_name = "SIZE", value_parser = value(ValueType::Size))]
-    bandwidth: Option<Value>,
     /// Number of cores of each host. Needs `--server`.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
     cores: Option<u32>,
@@ -71,17 +54,6 @@ fn distance(text: &str) -> Result<(String, Duration), String> {
     let read = text.split_once('=').filter(|(zones, _)| zones.contains('-'));
     let read = read.and_then(|(zones, takes)| Some((zones.to_owned(), time(takes).ok()?)));
     read.ok_or_else(|| format!("expected `a-b=2ms`, found `{text}`"))
-}
-
-/// Reads the measurements of a real disk.
-pub(super) fn read_syncs(file: &Path) -> Result<Syncs, Usage> {
-    let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
-    text.and_then(|text| disk::read(&text)).map_err(|why| Usage(format!("{}: {why}", shown(file))))
-}
-
-/// The statement that gives all members such a disk.
-pub(super) fn usual_disks(model: DiskModel) -> String {
-    Statement::Do(Action::UsualDisk(vec![Target::All], model)).to_string()
 }
 
 /// A cluster as the command line describes it.
@@ -125,7 +97,7 @@ impl Cluster {
             ("tail-of-links", Vec::from_iter(tail.clone().filter(|_| names.len() > 1))),
             ("tail", vec![tail.unwrap_or_default()]),
             ("distance", distances(&zones, &options.rtt)?),
-            ("disk", Vec::from_iter(disk_model(options)?.map(usual_disks))),
+            ("disk", Vec::from_iter(usual_disks(options.disks.model(options.tail.as_ref())?))),
             ("cores", options.cores.iter().map(u32::to_string).collect()),
             ("preload", preload.chain(snapshot.map(|it| format!("file={it}"))).collect()),
         ];
@@ -162,22 +134,4 @@ fn distances(
         Ok(format!("{} | {} latency={}", side(one)?, side(other)?, show_duration(*takes / 2)))
     };
     rtt.iter().map(distance).collect()
-}
-
-/// `None` if the options say nothing about disks.
-fn disk_model(options: &ClusterArgs) -> Result<Option<DiskModel>, Usage> {
-    let tail_per_10k = if let Some(Value::Percent(share)) = options.tail { share } else { 0 };
-    let span = options.sync.clone().or(options.tail.as_ref().map(|_| USUAL_SYNC));
-    let sync = match (&options.disk, span) {
-        (Some(file), _) => Some(SyncTime::Percentiles(read_syncs(file)?.percentiles)),
-        (None, Some(Value::Span(low, high))) => {
-            let (min_ns, max_ns) = (low.as_nanos() as u64, high.as_nanos() as u64);
-            Some(SyncTime::Between(OperationTime { min_ns, max_ns, tail_per_10k, ns_per_kib: 0 }))
-        }
-        (None, _) => None,
-    };
-    let bandwidth =
-        if let Some(Value::Size(bytes)) = options.bandwidth { Some(bytes) } else { None };
-    Ok(Some(DiskModel { sync, bandwidth, iops: options.iops })
-        .filter(|it| *it != DiskModel::default()))
 }

@@ -8,7 +8,8 @@ use detsim_campaign::library::{Loaded, fill, read};
 use detsim_campaign::{Usage, time};
 
 use super::cluster::{Cluster, ClusterArgs};
-use super::{value, value_size};
+use super::value_size;
+use detsim_campaign::value;
 
 /// A load.
 #[derive(Clone, Debug, PartialEq)]

@@ -41,15 +41,8 @@ impl ExportArgs {
     }
 }
 
-/// Reads an option's value as a scenario would.
-fn value(kind: ValueType) -> impl Fn(&str) -> Result<Value, String> + Clone {
-    move |text| {
-        kind.read(text).ok_or_else(|| format!("expected {}, found `{text}`", kind.describe()))
-    }
-}
-
 fn value_size(text: &str) -> Result<Value, String> {
-    match value(ValueType::Size)(text)? {
+    match detsim_campaign::value(ValueType::Size)(text)? {
         Value::Size(bytes) if bytes > 10 << 20 => Err("a value may have at most 10MB".to_owned()),
         size => Ok(size),
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use detcd::backup::{HASH_BYTES, verify};
 use detsim_record::Imported;
 use detsim_record::words::{counted, cut};
-use detsim_reports::drill::Flaw;
+use detsim_reports::rehearsal::Flaw;
 
 use detsim::backup::{ImportError, import};
 use detsim::disk::{MetaPages, meta_pages};
@@ -106,7 +106,7 @@ fn wrapper(file: &[u8]) -> Option<Flaw> {
     let has = |at: usize, magic| file.get(at..).is_some_and(|rest| rest.starts_with(magic));
     let (_, _, kind, format, tool) = WRAPPERS.iter().find(|(at, magic, ..)| has(*at, magic))?;
     let advice = format!(
-        "etcdutl cannot read it either. Run `{tool}` on it, and pass the result to `detsim drill`."
+        "etcdutl cannot read it either. Run `{tool}` on it, and pass the result to --backup."
     );
     Some(Flaw { kind, what: (*format).to_owned(), advice })
 }

@@ -1,0 +1,148 @@
+//! Describes a backup: what it holds, or what is wrong with it. It shows key prefixes, but no full
+//! key and no value.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use maud::{Markup, html};
+
+use crate::cells;
+use crate::render::html::measurements;
+use crate::render::table::{Column, Table};
+use detsim_record::Imported;
+use detsim_record::words::counted;
+
+/// How many prefixes the page lists.
+const PREFIXES_MAX: usize = 20;
+
+/// What is wrong with a backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Flaw {
+    /// One word: `truncated`, `compressed`, `encrypted`, `foreign`, `damaged`.
+    pub kind: &'static str,
+    /// The evidence.
+    pub what: String,
+    /// What to do, as a sentence.
+    pub advice: String,
+}
+
+/// What a backup holds.
+#[derive(Clone, Debug)]
+pub struct Content {
+    /// The size of the file.
+    pub size_bytes: u64,
+    /// Its newest revision.
+    pub revision: i64,
+    /// Keys that exist at that revision.
+    pub live_keys: u64,
+    /// Puts and deletes since the last compaction, including the newest put of each live key.
+    pub changes: u64,
+    leases: u64,
+    version: Option<String>,
+    /// Prefixes with their live keys and the bytes of their values, the largest first.
+    prefixes: Vec<(String, (u64, u64))>,
+}
+
+impl Content {
+    /// Counts what a file of this size holds.
+    pub fn of(imported: &Imported, size_bytes: u64) -> Content {
+        let mut live: BTreeMap<&[u8], usize> = BTreeMap::new();
+        // A revision bump leaves a row without a key.
+        for change in imported.changes.iter().filter(|change| !change.kv.key.is_empty()) {
+            live.remove(&*change.kv.key.0);
+            live.extend((!change.is_delete).then(|| (&*change.kv.key.0, change.kv.value.0.len())));
+        }
+        let mut prefixes: BTreeMap<&[u8], (u64, u64)> = BTreeMap::new();
+        for (key, value_bytes) in &live {
+            let (keys, bytes) = prefixes.entry(prefix(key)).or_default();
+            (*keys, *bytes) = (*keys + 1, *bytes + *value_bytes as u64);
+        }
+        let mut prefixes = Vec::from_iter(prefixes);
+        prefixes.sort_by_key(|(_, (keys, _))| std::cmp::Reverse(*keys));
+        let largest = prefixes.into_iter().take(PREFIXES_MAX);
+        Content {
+            size_bytes,
+            revision: imported.revision,
+            live_keys: live.len() as u64,
+            changes: imported.changes.len() as u64,
+            leases: imported.leases.len() as u64,
+            version: imported.cluster_version.clone(),
+            prefixes: largest.map(|(it, sums)| (it.escape_ascii().to_string(), sums)).collect(),
+        }
+    }
+
+    pub(super) fn section(&self) -> Markup {
+        let mut table = Table::new([
+            Column::text("prefix"),
+            Column::number("live keys"),
+            Column::number("bytes of values"),
+        ]);
+        for (prefix, (keys, bytes)) in &self.prefixes {
+            table.row(cells![
+                if prefix.is_empty() { "(none)" } else { prefix.as_str() },
+                *keys,
+                *bytes
+            ]);
+        }
+        let rest = self.live_keys - self.prefixes.iter().map(|(_, (keys, _))| keys).sum::<u64>();
+        if rest > 0 {
+            table.note(format!("and {} under other prefixes", counted(rest, "keys")));
+        }
+        html! { section { h2 { "The backup" } (measurements(&self.measurements())) @if !table.is_empty() { (table) } } }
+    }
+
+    fn measurements(&self) -> Vec<(&'static str, String)> {
+        let version = self.version.clone().map(|version| ("cluster version", version));
+        let measurements = [
+            ("size", format!("{} kB", self.size_bytes.div_ceil(1_000))),
+            ("revision", self.revision.to_string()),
+            ("live keys", self.live_keys.to_string()),
+            ("stored changes", self.changes.to_string()),
+            ("leases", self.leases.to_string()),
+        ];
+        measurements.into_iter().chain(version).collect()
+    }
+}
+
+/// `size 41 kB, revision 2, live keys 100, …`.
+impl fmt::Display for Content {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let measurements =
+            self.measurements().into_iter().map(|(name, value)| format!("{name} {value}"));
+        f.write_str(&measurements.collect::<Vec<_>>().join(", "))
+    }
+}
+
+/// A key's first two directories: `/registry/pods/`.
+fn prefix(key: &[u8]) -> &[u8] {
+    let ends = (1..key.len()).filter(|at| key[*at] == b'/');
+    ends.take(2).last().map_or(&[], |end| &key[..=end])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detsim_record::{Blob, Event, KeyValue};
+
+    #[test]
+    fn deleted_and_overwritten_keys_are_not_live() {
+        let change = |(key, value): (&str, Option<&str>)| {
+            let (key, text) = (Blob::text(key), Blob::text(value.unwrap_or("")));
+            let kv = KeyValue { key, value: text, ..KeyValue::default() };
+            Event { is_delete: value.is_none(), kv, prev_kv: None }
+        };
+        let changes = [
+            ("/r/pods/a/1", Some("old")),
+            ("/r/pods/a/1", Some("newer")),
+            ("/r/pods/b", Some("1")),
+            ("/r/gone/a", Some("1")),
+            ("/r/gone/a", None),
+            ("plain", Some("12")),
+            ("", Some("")),
+        ];
+        let changes = changes.map(change).to_vec().into();
+        let content = Content::of(&Imported { changes, ..Imported::default() }, 0);
+        assert_eq!(content.live_keys, 3);
+        assert_eq!(content.prefixes, [("/r/pods/".to_owned(), (2, 6)), (String::new(), (1, 2))]);
+    }
+}

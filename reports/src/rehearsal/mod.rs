@@ -1,0 +1,222 @@
+//! Reports a rehearsal as text, as HTML and as JUnit: a row for each step, with what clients saw,
+//! for how long, what was lost, and what to change.
+
+mod backup;
+
+use std::fmt::Write;
+
+use maud::{Markup, html};
+
+pub use self::backup::{Content, Flaw};
+use crate::junit::{self, Case, CaseResult};
+use crate::render::html::{address, document, measurements};
+use detsim_record::words::seconds;
+use detsim_results::tally::Tally;
+
+const STYLE: &str = concat!(
+    include_str!("../render/page.css"),
+    include_str!("../sweep/sweep.css"),
+    include_str!("rehearsal.css")
+);
+
+/// All that a rehearsal found.
+#[derive(Clone, Debug, Default)]
+pub struct Report {
+    /// What was rehearsed: the files that the user named.
+    pub subject: String,
+    /// Facts about the rehearsal, such as its servers, each with its name.
+    pub facts: Vec<(&'static str, String)>,
+    /// The steps, in order.
+    pub rows: Vec<Row>,
+    /// How the simulated cluster differs from the user's, in sentences.
+    pub changes: Vec<String>,
+    /// All files that were read.
+    pub read: Vec<String>,
+    /// What the backup holds, if one was given and can be read.
+    pub backup: Option<Content>,
+    /// All runs.
+    pub tally: Tally,
+}
+
+/// How a step ended, from best to worst.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Outcome {
+    /// It does not apply to this cluster, or an earlier step failed.
+    #[default]
+    Skipped,
+    /// Nothing went wrong.
+    Passed,
+    /// It failed, and the user has allowed that.
+    Allowed,
+    /// Nothing went wrong, but the user should look at it.
+    Warning,
+    /// Its run could not be completed or judged.
+    Undecided,
+    /// Data was lost, or the cluster did not do what the step requires.
+    Failed,
+}
+
+impl Outcome {
+    const ALL: [Outcome; 6] = {
+        use Outcome::*;
+        [Failed, Undecided, Warning, Allowed, Passed, Skipped]
+    };
+
+    /// Its word, and its class on a page.
+    const fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Outcome::Skipped => ("skipped", "rest"),
+            Outcome::Passed => ("passed", "passed"),
+            Outcome::Allowed => ("allowed", "accepted"),
+            Outcome::Warning => ("warning", "undecided"),
+            Outcome::Undecided => ("undecided", "undecided"),
+            Outcome::Failed => ("failed", "safety"),
+        }
+    }
+}
+
+/// One step.
+#[derive(Clone, Debug, Default)]
+pub struct Row {
+    /// Its name on the command line: `power-loss`.
+    pub name: &'static str,
+    /// What is done in it, as a sentence.
+    pub story: String,
+    /// How it ended.
+    pub outcome: Outcome,
+    /// What happened and what clients saw, in sentences; or why it was skipped.
+    pub seen: Vec<String>,
+    /// The longest time in which no write succeeded, in nanoseconds, and whether that ended.
+    pub outage: Option<(u64, bool)>,
+    /// What was lost; `None` if nothing can be said.
+    pub lost: Option<String>,
+    /// What to change, in sentences.
+    pub advice: Vec<String>,
+    /// Its run, and then the run with the advised change, if there are such.
+    pub runs: Vec<Replay>,
+}
+
+/// The files of a run, relative to the report, and the command that replays it.
+#[derive(Clone, Debug)]
+#[allow(missing_docs)]
+pub struct Replay {
+    pub scenario: String,
+    pub page: String,
+    pub command: String,
+}
+
+impl Row {
+    fn outage(&self) -> Option<String> {
+        self.outage.map(|outage| match outage {
+            (nanos, false) => format!("over {} s", seconds(nanos, 0)),
+            (nanos @ ..1_000_000_000, true) => format!("{} ms", nanos / 1_000_000),
+            (nanos, true) => format!("{} s", seconds(nanos, 1)),
+        })
+    }
+
+    /// Its lines below the first one in a terminal.
+    fn details(&self) -> Vec<String> {
+        let lost = self.lost.iter().filter(|it| *it != "nothing").map(|it| format!("lost: {it}"));
+        let advice = self.advice.iter().map(|it| format!("change: {it}"));
+        let command = self
+            .runs
+            .first()
+            .filter(|_| self.outcome > Outcome::Passed)
+            .map(|it| it.command.clone());
+        self.seen.iter().cloned().chain(lost).chain(advice).chain(command).collect()
+    }
+
+    fn markup(&self) -> Markup {
+        let (word, class) = self.outcome.words();
+        html! { tr {
+            td {
+                p { strong { (self.name) } " " span.(class) { (word) } }
+                p.rest { (self.story) }
+                @for (run, label) in self.runs.iter().zip(["", "with the change: "]) { p.links {
+                    (label) a href=(address(&run.page)) { "timeline" } ", "
+                    a href=(address(&run.scenario)) title=(run.command) { "scenario" }
+                } }
+            }
+            td { @for sentence in &self.seen { p { (sentence) } } }
+            td { (self.outage().unwrap_or_default()) }
+            td { (self.lost.as_deref().unwrap_or_default()) }
+            td { @for sentence in &self.advice { p { (sentence) } } }
+        } }
+    }
+}
+
+impl Report {
+    /// The number of steps with each outcome: `1 failed, 9 passed`.
+    pub fn verdict(&self) -> String {
+        let counts = Outcome::ALL.iter().filter_map(|outcome| {
+            let count = self.rows.iter().filter(|row| row.outcome == *outcome).count();
+            let word =
+                if *outcome == Outcome::Warning { "with a warning" } else { outcome.words().0 };
+            (count > 0).then(|| format!("{count} {word}"))
+        });
+        format!("steps: {}", counts.collect::<Vec<String>>().join(", "))
+    }
+
+    /// What a terminal shows after the runs.
+    pub fn text(&self) -> String {
+        let mut text = String::new();
+        for row in &self.rows {
+            let outage = row.outage().map(|it| format!("longest outage: {it}")).unwrap_or_default();
+            let first = format!("{:<9} {:<15} {outage}", row.outcome.words().0, row.name);
+            let _ = writeln!(text, "{}", first.trim_end());
+            text.extend(row.details().iter().map(|line| format!("    {line}\n")));
+        }
+        text.push('\n');
+        text.extend(self.changes.iter().map(|change| format!("changed: {change}\n")));
+        let remarks = self.tally.remarks.iter().map(|it| format!("remark: {it}"));
+        text.extend(self.tally.server_lines().into_iter().chain(remarks).map(|line| line + "\n"));
+        text + &self.verdict() + "\n"
+    }
+
+    /// A test case for each step. A warning fails only if `is_strict`.
+    pub fn junit(&self, is_strict: bool) -> String {
+        let case = |row: &'_ Row| {
+            let (message, details) =
+                (row.details().first().cloned().unwrap_or_default(), row.details().join("\n"));
+            let state = match row.outcome {
+                Outcome::Passed => CaseResult::Passed,
+                Outcome::Warning if !is_strict => CaseResult::Passed,
+                Outcome::Skipped => CaseResult::Skipped(message),
+                Outcome::Allowed => CaseResult::Skipped(format!("allowed: {message}")),
+                _ => CaseResult::Failed { message, details },
+            };
+            Case { class: "rehearsal", name: row.name, state }
+        };
+        junit::suite(&self.subject, &self.rows.iter().map(case).collect::<Vec<_>>(), &self.tally)
+    }
+
+    /// The self-contained page.
+    pub fn page(&self) -> String {
+        let title = format!("Rehearsal of {}", self.subject);
+        let worst = self.rows.iter().map(|row| row.outcome).max().unwrap_or_default();
+        let list = |heading, lines: &[String]| {
+            html! { @if !lines.is_empty() { section { h2 { (heading) } ul { @for it in lines { li { (it) } } } } } }
+        };
+        let body = html! {
+            header {
+                h1 { (title) }
+                p.verdict.(worst.words().1) { (self.verdict()) }
+                (measurements(&self.facts))
+            }
+            main {
+                section { table.steps {
+                    tr {
+                        th { "step" } th { "what clients saw" } th { "longest outage" }
+                        th { "what was lost" } th { "what to change" }
+                    }
+                    @for row in &self.rows { (row.markup()) }
+                } }
+                (list("How the simulated cluster differs from yours", &self.changes))
+                (crate::summary::tally_section(&self.tally))
+                @if let Some(backup) = &self.backup { (backup.section()) }
+                (list("Files that were read", &self.read))
+            }
+        };
+        document(&title, STYLE, &body)
+    }
+}

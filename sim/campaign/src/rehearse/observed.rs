@@ -1,0 +1,170 @@
+//! Reads from the record of a step what an operator wants to know.
+
+use std::collections::BTreeMap;
+
+use detsim::run::measure;
+use detsim_record::diagnosis::Diagnosis;
+use detsim_record::words::{counted, cut, seconds};
+use detsim_record::{
+    Call, FaultEvent, LogEvent, LogLevel, Operation, Outcome, RunRecord, Severity, Time,
+};
+
+/// The most characters of a message from etcd that a row shows.
+const QUOTED_MAX: usize = 160;
+
+/// The findings that say that acknowledged data is gone.
+const LOSSES: [&str; 2] = ["lost", "diverge"];
+
+/// What a run showed.
+#[derive(Clone, Debug, Default)]
+pub struct Observed {
+    /// What clients saw, and which members exited, in sentences.
+    pub seen: Vec<String>,
+    /// See `Row::outage`.
+    pub outage: Option<(u64, bool)>,
+    /// See `Row::lost`.
+    pub lost: Option<String>,
+    /// A member exited without being asked to.
+    pub has_exits: bool,
+}
+
+impl Observed {
+    pub fn of(run: &RunRecord) -> Observed {
+        let exits = exits(run);
+        let mut seen = Vec::from_iter(failure(run));
+        seen.extend(exits.clone().or_else(|| complaint(run)));
+        seen.extend(errors(run).into_iter().chain(recovery(run)));
+        Observed { seen, outage: outage(run), lost: lost(run), has_exits: exits.is_some() }
+    }
+}
+
+/// Why the run did not pass, unless that is told as a loss or as an exit.
+fn failure(run: &RunRecord) -> Option<String> {
+    let Some(primary) = run.primary() else {
+        return (!run.reason.is_empty())
+            .then(|| format!("The step could not be judged: {}.", run.reason));
+    };
+    let is_told = primary.severity == Severity::Crash && exits(run).is_some();
+    match (primary.signature().as_str(), Diagnosis::of(run)) {
+        _ if is_told => None,
+        ("expect/ready", _) => Some("A member did not come to serve clients.".to_owned()),
+        (_, diagnosis) => diagnosis.map(|it| cut(&it.sentence, 2 * QUOTED_MAX)),
+    }
+}
+
+/// The longest outage while the clients were sending, and whether a write succeeded after it.
+fn outage(run: &RunRecord) -> Option<(u64, bool)> {
+    let history = Some(&run.history).filter(|_| run.execution.has_workloads)?;
+    let outage = measure::longest_outage(history, &measure::period(history, history.ended))?;
+    let ends = |it: &Operation| is_acknowledged_write(it) && it.completed > outage.from;
+    Some((outage.lasts.as_nanos() as u64, history.operations.iter().any(ends)))
+}
+
+/// The `error` fields of the warnings and errors among some lines.
+fn logged_errors<'a>(lines: impl Iterator<Item = &'a LogEvent>) -> impl Iterator<Item = &'a str> {
+    let fields = lines.filter(|it| it.level >= LogLevel::Warn).flat_map(|line| &line.fields);
+    fields.filter(|(name, _)| name == "error").map(|(_, error)| error.as_str())
+}
+
+/// The first member that exited by itself, with its reason.
+fn exits(run: &RunRecord) -> Option<String> {
+    let exit = run.history.exits.iter().find(|it| !it.requested)?;
+    // The last words of a member that its peers have refused are only that it is stopping.
+    let lines = run.evidence.logs.get(exit.member.0).into_iter().flat_map(|log| &log.lines);
+    let refusals = lines.filter(|it| it.message == "server error" && it.at <= exit.at);
+    let reason = cut(logged_errors(refusals).last().unwrap_or(&exit.reason), QUOTED_MAX);
+    let name = &run.history.members[exit.member.0].0;
+    Some(format!("{name} exited with code {}: \"{reason}\".", exit.code))
+}
+
+/// For a step that failed, the error of a connection that members logged most often.
+fn complaint(run: &RunRecord) -> Option<String> {
+    run.primary().filter(|it| it.severity != Severity::Safety)?;
+    let with = |text: &str| {
+        let errors = logged_errors(run.evidence.logs.iter().flat_map(|log| &log.lines));
+        most_frequent(errors.filter(|it| it.contains(text)))
+    };
+    // An earlier one causes the later ones.
+    let (_, error) = ["x509: ", "tls: ", "mismatch", "dial tcp"].into_iter().find_map(with)?;
+    Some(format!("Members logged \"{}\".", cut(error, QUOTED_MAX)))
+}
+
+fn most_frequent<'a>(texts: impl Iterator<Item = &'a str>) -> Option<(usize, &'a str)> {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    texts.for_each(|text| *counts.entry(text).or_default() += 1);
+    counts.into_iter().map(|(text, count)| (count, text)).max()
+}
+
+/// How many requests failed after their clients' retries, and with which error most often.
+fn errors(run: &RunRecord) -> Option<String> {
+    let history = &run.history;
+    let period = measure::period(history, history.ended);
+    let mut samples = measure::samples(history, history.ended);
+    samples.retain(|it| it.due >= period.start);
+    let errors = samples.iter().filter_map(|it| match it.operation.outcome.as_ref()? {
+        Outcome::Ok(_) => None,
+        Outcome::Fail(error) | Outcome::Unknown(error) => Some(error.as_str()),
+    });
+    let (all, failed) = (counted(samples.len(), "requests"), errors.clone().count());
+    Some(match most_frequent(errors) {
+        _ if samples.is_empty() => return None,
+        None => match samples.iter().map(|it| it.latency).max() {
+            Some(slowest @ 1_000_000_000..) => {
+                format!(
+                    "None of {all} failed, but some waited for up to {} s.",
+                    seconds(slowest, 1)
+                )
+            }
+            _ => format!("None of {all} failed."),
+        },
+        Some((_, error)) => {
+            format!("{failed} of {all} failed, most with \"{}\".", cut(error, QUOTED_MAX))
+        }
+    })
+}
+
+fn is_acknowledged_write(operation: &Operation) -> bool {
+    let may_write = matches!(operation.call, Call::Put(_) | Call::Txn(_) | Call::DeleteRange(_));
+    may_write && !operation.call.is_read() && operation.reply().is_some()
+}
+
+/// When the first restore began.
+fn restore_began(run: &RunRecord) -> Option<Time> {
+    let is_restore = |it: &FaultEvent| matches!(it, FaultEvent::Restored(_));
+    Some(run.history.nemesis_events.iter().find(|it| it.fault_events.iter().any(is_restore))?.at)
+}
+
+/// How long it took from the beginning of a restore until all members served.
+fn recovery(run: &RunRecord) -> Option<String> {
+    let (began, restored) = (restore_began(run)?, run.history.restored.first()?);
+    let ready = |member| {
+        run.internals.ready.iter().find(|it| it.member == member && it.at >= began).map(|it| it.at)
+    };
+    let served: Vec<Time> =
+        restored.entered.iter().map(|(member, _)| ready(*member)).collect::<Option<_>>()?;
+    let took = seconds(served.iter().max()?.since(began).as_nanos() as u64, 1);
+    Some(match served.len() {
+        1 => format!("The member served {took} s after its restore began."),
+        count => format!(
+            "All served {took} s after the first of {count} restores began, one after another."
+        ),
+    })
+}
+
+fn lost(run: &RunRecord) -> Option<String> {
+    let is_loss = |signature: String| LOSSES.iter().any(|it| signature.contains(it));
+    let mut findings = run.findings.iter().chain(&run.expected);
+    if findings.any(|it| it.severity == Severity::Safety && is_loss(it.signature())) {
+        return Some("acknowledged writes".to_owned());
+    }
+    let writes = || run.history.operations.iter().filter(|it| is_acknowledged_write(it));
+    if let (Some(began), Some(restored)) = (restore_began(run), run.history.restored.first()) {
+        let saved = run.history.operations[restored.saved.0 as usize].invoked;
+        let later = writes().filter(|it| (saved..began).contains(&it.completed)).count();
+        return Some(match later {
+            0 => "all writes since the backup".to_owned(),
+            later => format!("the {} since the backup", counted(later, "writes")),
+        });
+    }
+    (run.verdict.is_green() && writes().next().is_some()).then(|| "nothing".to_owned())
+}

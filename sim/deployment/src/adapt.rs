@@ -1,0 +1,168 @@
+//! Changes the settings that cannot work in the sandbox, and gives each host its addresses.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+use crate::{Deployment, Member, Unreadable, url};
+
+/// A cipher suite of TLS 1.2 that works with the Ed25519 keys of stand-in certificates.
+const SUITE: &str = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
+
+const LISTENING: [&str; 5] = [
+    "listen-peer-urls",
+    "listen-client-urls",
+    "listen-client-http-urls",
+    "listen-metrics-urls",
+    "advertise-client-urls",
+];
+
+const FOR_LOGS: &str = "detsim reads the log";
+
+/// A flag, what a value of it becomes, and why. An empty value removes the flag.
+type Rule = (&'static str, fn(&str) -> Option<String>, &'static str);
+
+const RULES: &[Rule] = &[
+    (
+        "log-outputs",
+        |it| (!["default", "stderr", "stdout"].contains(&it)).then(|| "stderr".into()),
+        FOR_LOGS,
+    ),
+    ("enable-log-rotation", |it| (it != "false").then(String::new), FOR_LOGS),
+    ("log-format", |it| (it == "console").then(|| "json".into()), FOR_LOGS),
+    (
+        "log-level",
+        |it| ["debug", "warn", "error", "panic", "fatal"].contains(&it).then(|| "info".into()),
+        FOR_LOGS,
+    ),
+    ("auth-token", |it| it.starts_with("jwt").then(|| "simple".into()), "its keys are not read"),
+    ("client-crl-file", |_| Some(String::new()), "it revokes no stand-in certificate"),
+    ("peer-crl-file", |_| Some(String::new()), "it revokes no stand-in certificate"),
+    (
+        "cipher-suites",
+        |it| (!it.contains("ECDSA")).then(|| format!("{it},{SUITE}")),
+        "stand-in certificates have no RSA keys",
+    ),
+];
+
+pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
+    let Deployment { members, changes, .. } = deployment;
+    for member in members.iter_mut() {
+        let is_discovery =
+            |flag: &str| ["discovery", "discovery-srv", "discovery-token"].contains(&flag);
+        if let Some(it) =
+            member.written().iter().find(|it| is_discovery(&it.flag()) && !it.value.is_empty())
+        {
+            return it
+                .place
+                .refuse("detsim has no discovery service: list the members in initial-cluster");
+        }
+        for (flag, rule, why) in RULES {
+            if let Some(value) = member.get(flag).and_then(|it| rule(&it)) {
+                changes.push(change(member, flag, &value, why));
+            }
+        }
+    }
+    replace_ipv6(deployment);
+    for member in &mut deployment.members {
+        for flag in LISTENING {
+            let (mut seen, given) = (BTreeSet::new(), member.list(flag));
+            let is_tcp = |url: &&String| {
+                !url.starts_with("unix") && url::host(url).parse::<Ipv6Addr>().is_err()
+            };
+            let kept: Vec<String> =
+                given.iter().filter(|url| is_tcp(url) && seen.insert(*url)).cloned().collect();
+            if kept.len() < given.len() {
+                deployment.changes.push(change(
+                    member,
+                    flag,
+                    &kept.join(","),
+                    "the sandbox has only TCP over IPv4",
+                ));
+            }
+        }
+    }
+    share_loopback(deployment);
+    assign_addresses(deployment);
+    Ok(())
+}
+
+/// Sets or removes a flag, and says so.
+fn change(member: &mut Member, flag: &str, value: &str, why: &str) -> String {
+    let written = member.written().into_iter().rfind(|it| it.flag() == flag);
+    let (place, name) = written
+        .map_or((member.place.clone(), flag.to_owned()), |it| (it.place.clone(), it.spelled()));
+    if value.is_empty() {
+        member.remove(flag);
+        return format!("{place}: {name} is left out, because {why}.");
+    }
+    member.set(flag, value);
+    format!("{place}: {name} is changed to {value}, because {why}.")
+}
+
+/// The first address of `10.0.0.0/16` that no member has.
+fn free_address(deployment: &Deployment) -> Ipv4Addr {
+    let is_taken = |address: &Ipv4Addr| {
+        deployment
+            .members
+            .iter()
+            .any(|it| it.addresses.contains(address) || it.hosts().contains(&address.to_string()))
+    };
+    let first = Ipv4Addr::new(10, 0, 0, 1).to_bits();
+    (first..).map(Ipv4Addr::from_bits).find(|it| !is_taken(it)).expect("a cluster is small")
+}
+
+fn replace_ipv6(deployment: &mut Deployment) {
+    let hosts = deployment.members.iter().flat_map(Member::hosts);
+    for host in BTreeSet::from_iter(hosts.filter(|it| it.parse::<Ipv6Addr>().is_ok())) {
+        let address = match url::is_routable(&host) {
+            true => free_address(deployment),
+            false if url::is_loopback(&host) => Ipv4Addr::LOCALHOST,
+            false => Ipv4Addr::UNSPECIFIED,
+        };
+        let pairs = [format!("[{host}]"), host.clone()].map(|old| (old, address.to_string()));
+        // A bare `::` is also a part of other addresses.
+        let pairs = &pairs[..if url::is_routable(&host) { 2 } else { 1 }];
+        deployment.members.iter_mut().for_each(|member| member.replace(pairs, true));
+        deployment
+            .changes
+            .push(format!("{host} is replaced by {address}, because the sandbox has no IPv6."));
+    }
+}
+
+/// Members whose peer URLs are different ports of one loopback run on one machine. In the sandbox
+/// each has a host of its own, so they get an address in common.
+fn share_loopback(deployment: &mut Deployment) {
+    let urls = deployment.members.iter().flat_map(|it| it.list("initial-advertise-peer-urls"));
+    let local = BTreeSet::from_iter(urls.filter(|it| url::is_loopback(url::host(it))));
+    if local.len() > 1 {
+        let address = free_address(deployment).to_string();
+        let pairs = ["127.0.0.1", "localhost"].map(|old| (old.to_owned(), address.clone()));
+        deployment.members.iter_mut().for_each(|member| member.replace(&pairs, true));
+        deployment.changes.push(format!(
+            "The loopback address is replaced by {address}. The members share it, but each has its \
+             own disk and power supply."
+        ));
+    }
+}
+
+fn assign_addresses(deployment: &mut Deployment) {
+    for index in 0..deployment.members.len() {
+        let free = free_address(deployment);
+        let member = &mut deployment.members[index];
+        let routable: Vec<String> =
+            member.hosts().into_iter().filter(|it| url::is_routable(it)).collect();
+        for address in routable.iter().filter_map(|host| host.parse().ok()) {
+            member.addresses.extend((!member.addresses.contains(&address)).then_some(address));
+        }
+        if member.addresses.is_empty() {
+            member.addresses.push(free);
+        }
+        let own = member.listed().into_iter().filter(|(name, _)| *name == member.name());
+        let names = routable.into_iter().chain(own.map(|(_, url)| url::host(&url).to_owned()));
+        let names = names.filter(|it| url::is_routable(it) && it.parse::<Ipv4Addr>().is_err());
+        // Compose resolves only the names of services, unless a name is one of a wider DNS.
+        let is_known = |name: &String| member.aliases.is_none() || name.contains('.');
+        let names = names.filter(is_known).chain(member.aliases.clone().unwrap_or_default());
+        member.aliases = Some(BTreeSet::from_iter(names).into_iter().collect());
+    }
+}

@@ -1,0 +1,380 @@
+//! Reads the names, usages, lifetimes and issuers of certificates, from which a scenario issues
+//! stand-ins. For a file that is not found, it assumes a certificate that fits.
+
+use std::net::IpAddr;
+
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::pem::Pem;
+use x509_parser::x509::X509Name;
+
+use crate::files::{Files, KEY_BEGINS};
+use crate::formats::locate;
+use crate::{Deployment, Member, Place, Unreadable, url};
+
+const DAY_S: i64 = 86_400;
+
+/// Where Go finds the system's authorities.
+const SYSTEM_TRUST: &str = "/etc/ssl/certs/ca-certificates.crt";
+
+/// The flags of a certificate and of its key, and the port for which they are.
+const PAIRS: [(&str, &str, &str); 4] = [
+    ("cert-file", "key-file", "client"),
+    ("client-cert-file", "client-key-file", "client"),
+    ("peer-cert-file", "peer-key-file", "peer"),
+    ("peer-client-cert-file", "peer-client-key-file", "peer"),
+];
+
+/// What identifies an authority: its distinguished name, and the ID of its key if that is given.
+#[derive(Clone, Debug, Default)]
+struct Identity(Vec<u8>, Option<Vec<u8>>);
+
+impl Identity {
+    fn is(&self, other: &Identity) -> bool {
+        self.0 == other.0
+            && self.1.as_ref().zip(other.1.as_ref()).is_none_or(|(one, other)| one == other)
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Authority {
+    identity: Identity,
+    /// Its name in the scenario.
+    pub name: String,
+    /// The file with its certificate, and the seconds until that expires, if it was read.
+    pub read: Option<(String, i64)>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Certificate {
+    pub path: String,
+    pub key_path: String,
+    pub common_name: String,
+    pub names: Vec<String>,
+    pub usages: Vec<&'static str>,
+    /// The file that it was read from, and the seconds until it expires; `None` if it is assumed.
+    pub read: Option<(String, i64)>,
+    /// The index of its authority.
+    pub issuer: usize,
+}
+
+/// A file of trusted authorities, with their indices.
+#[derive(Clone, Debug, Default)]
+pub struct Trusted {
+    pub path: String,
+    pub authorities: Vec<usize>,
+}
+
+impl Certificate {
+    /// Makes it another host's. A certificate that several hosts share keeps its names.
+    pub fn replace(&mut self, pairs: &[(String, String)]) {
+        let replaced: Vec<String> = self.names.iter().map(|it| url::replace(it, pairs)).collect();
+        if !replaced.iter().all(|it| self.names.contains(it)) {
+            self.names = replaced;
+        }
+        for text in [&mut self.path, &mut self.key_path, &mut self.common_name] {
+            *text = url::replace(text, pairs);
+        }
+    }
+
+    fn covers(&self, host: &str) -> bool {
+        let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
+        self.names.iter().any(|it| it.eq_ignore_ascii_case(host) || Some(it) == wildcard.as_ref())
+    }
+}
+
+/// One certificate of a file.
+struct Parsed {
+    subject: (Identity, String),
+    issuer: (Identity, String),
+    certificate: Certificate,
+}
+
+fn common_name(name: &X509Name<'_>) -> String {
+    name.iter_common_name().find_map(|it| it.as_str().ok()).unwrap_or_default().to_owned()
+}
+
+fn describe(it: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
+    let named = |name: &X509Name<'_>| (Identity(name.as_raw().to_vec(), None), common_name(name));
+    let (mut subject, mut issuer) = (named(it.subject()), named(it.issuer()));
+    let read = Some((file.to_owned(), it.validity().not_after.timestamp() - now_s));
+    let mut certificate =
+        Certificate { common_name: subject.1.clone(), read, ..Certificate::default() };
+    for extension in it.extensions() {
+        match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => subject.0.1 = Some(id.0.to_vec()),
+            ParsedExtension::AuthorityKeyIdentifier(id) => {
+                issuer.0.1 = id.key_identifier.as_ref().map(|id| id.0.to_vec());
+            }
+            ParsedExtension::ExtendedKeyUsage(usage) if !usage.any => {
+                let usages = [(usage.server_auth, "server"), (usage.client_auth, "client")];
+                certificate.usages.extend(usages.iter().filter(|it| it.0).map(|it| it.1));
+            }
+            ParsedExtension::SubjectAlternativeName(names) => {
+                certificate.names.extend(names.general_names.iter().filter_map(
+                    |name| match *name {
+                        GeneralName::DNSName(name) => name.is_ascii().then(|| name.to_owned()),
+                        GeneralName::IPAddress(bytes) => {
+                            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+                            Some(
+                                v4.or(<[u8; 16]>::try_from(bytes).map(IpAddr::from))
+                                    .ok()?
+                                    .to_string(),
+                            )
+                        }
+                        _ => None,
+                    },
+                ));
+            }
+            _ => {}
+        }
+    }
+    Parsed { subject, issuer, certificate }
+}
+
+/// The certificates in the file that a flag names; none if that is not found or holds a key.
+fn parse(
+    files: &mut Files,
+    member: &Member,
+    flag: &str,
+    now_s: i64,
+) -> Result<Vec<Parsed>, Unreadable> {
+    let keys: Vec<String> = PAIRS.iter().filter_map(|(_, key, _)| member.get(key)).collect();
+    let named = member.get(flag).filter(|path| !keys.contains(path));
+    let Some(path) = named.and_then(|it| locate(files, member, &it)) else { return Ok(Vec::new()) };
+    let mut text = files.read_public(&path)?;
+    if text.text.ends_with(KEY_BEGINS) {
+        text.text.truncate(text.text.rfind('\n').map_or(0, |at| at + 1));
+    }
+    let mut all = Vec::new();
+    for pem in Pem::iter_from_buffer(text.text.as_bytes()) {
+        let described =
+            pem.ok().and_then(|it| Some(describe(&it.parse_x509().ok()?, &text.at(0).file, now_s)));
+        let begins =
+            (1..).zip(text.text.lines()).filter(|it| it.1.starts_with("-----BEGIN")).nth(all.len());
+        let malformed =
+            || text.at(begins.map_or(0, |it| it.0)).refuse("this is no X.509 certificate");
+        all.push(described.map_or_else(malformed, Ok)?);
+    }
+    if all.is_empty() {
+        return text
+            .at(0)
+            .refuse(format!("{flag} needs a certificate in PEM, before any private key"));
+    }
+    Ok(all)
+}
+
+/// The index of an authority, which is added if it is new.
+fn authority(all: &mut Vec<Authority>, (identity, name): &(Identity, String)) -> usize {
+    all.iter().position(|it| it.identity.is(identity)).unwrap_or_else(|| {
+        let plain = name.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+        let mut name = if plain.is_empty() { "ca".to_owned() } else { plain };
+        if all.iter().any(|it| it.name == name) {
+            name += &format!("-{}", all.len() + 1);
+        }
+        all.push(Authority { identity: identity.clone(), name, read: None });
+        all.len() - 1
+    })
+}
+
+fn trust_flag(side: &str) -> &'static str {
+    if side == "peer" { "peer-trusted-ca-file" } else { "trusted-ca-file" }
+}
+
+/// Reads the certificates and trusted authorities of all members, as far as they are found.
+pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Result<(), Unreadable> {
+    let Deployment { members, authorities, .. } = deployment;
+    for member in members.iter_mut() {
+        for flag in ["client", "peer"].map(trust_flag) {
+            let mut trusted =
+                Trusted { path: member.get(flag).unwrap_or_default(), ..Trusted::default() };
+            for Parsed { subject, certificate, .. } in parse(files, member, flag, now_s)? {
+                let index = authority(authorities, &subject);
+                authorities[index].read = certificate.read;
+                trusted.authorities.push(index);
+            }
+            if !trusted.authorities.is_empty() && member.trusted(&trusted.path).is_none() {
+                member.trusted.push(trusted);
+            }
+        }
+    }
+    for member in members {
+        for (flag, key, _) in PAIRS {
+            let chain = parse(files, member, flag, now_s)?;
+            let (Some(leaf), Some(path), None) =
+                (chain.first(), member.get(flag), member.certificate(flag))
+            else {
+                continue;
+            };
+            // The stand-in is signed directly by the first trusted authority in its chain.
+            let mut ancestors = chain.iter().flat_map(|it| [&it.subject, &it.issuer]);
+            let known =
+                ancestors.find(|it| authorities.iter().any(|known| known.identity.is(&it.0)));
+            let issuer = authority(authorities, known.unwrap_or(&leaf.issuer));
+            let read = chain.iter().filter_map(|it| it.certificate.read.clone()).min();
+            let key_path = member.get(key).unwrap_or_else(|| "/unused.key".to_owned());
+            member.certificates.push(Certificate {
+                path,
+                key_path,
+                issuer,
+                read,
+                ..leaf.certificate.clone()
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Makes up the certificates and trusted authorities whose files were not read.
+pub fn assume_missing(deployment: &mut Deployment) {
+    let Deployment { members, authorities, changes, .. } = deployment;
+    let mut assumed = Vec::new();
+    for member in members.iter_mut() {
+        for (flag, key, side) in PAIRS {
+            let (Some(path), Some(key_path), None) =
+                (member.get(flag), member.get(key), member.certificate(flag))
+            else {
+                continue;
+            };
+            let trusted = member
+                .get(trust_flag(side))
+                .and_then(|it| member.trusted(&it).map(|it| it.authorities[0]));
+            let issuer = trusted.unwrap_or_else(|| {
+                authority(authorities, &(Identity::default(), "assumed-ca".into()))
+            });
+            let mut names: Vec<String> =
+                member.hosts().into_iter().filter(|it| it != "0.0.0.0").collect();
+            names.extend(member.addresses.iter().map(ToString::to_string));
+            names.extend(
+                ["peer", "client"]
+                    .iter()
+                    .flat_map(|it| member.list(&format!("{it}-cert-allowed-hostname"))),
+            );
+            names.sort_unstable();
+            names.dedup();
+            let common_name =
+                member.list("peer-cert-allowed-cn").pop().unwrap_or_else(|| member.name());
+            assumed.push(path.clone());
+            member.certificates.push(Certificate {
+                path,
+                key_path,
+                common_name,
+                names,
+                issuer,
+                ..Certificate::default()
+            });
+        }
+    }
+    let all = members.iter().flat_map(|it| &it.certificates);
+    let mut issuers: Vec<usize> = all.map(|it| it.issuer).collect();
+    issuers.sort_unstable();
+    issuers.dedup();
+    for member in members.iter_mut().filter(|_| !issuers.is_empty()) {
+        for side in ["client", "peer"] {
+            let system = (side == "peer" && member.certificate("peer-cert-file").is_some())
+                .then(|| SYSTEM_TRUST.to_owned());
+            if let Some(path) =
+                member.get(trust_flag(side)).or(system).filter(|it| member.trusted(it).is_none())
+            {
+                assumed.push(path.clone());
+                member.trusted.push(Trusted { path, authorities: issuers.clone() });
+            }
+        }
+    }
+    changes.extend(
+        assumed
+            .iter()
+            .map(|path| format!("{path} was not read, so it is assumed to fit and to be valid.")),
+    );
+}
+
+impl Member {
+    /// The certificate that a flag names.
+    pub(crate) fn certificate(&self, flag: &str) -> Option<&Certificate> {
+        let path = self.get(flag)?;
+        self.certificates.iter().find(|it| it.path == path)
+    }
+
+    pub(crate) fn trusted(&self, path: &str) -> Option<&Trusted> {
+        self.trusted.iter().find(|it| it.path == path)
+    }
+}
+
+impl Deployment {
+    /// Whether a member presents a certificate from a file.
+    pub fn has_certificates(&self) -> bool {
+        self.members.iter().any(|it| !it.in_use().is_empty())
+    }
+
+    /// Whether the file of a certificate in use was not found.
+    pub fn has_assumed_certificates(&self) -> bool {
+        self.members.iter().flat_map(Member::in_use).any(|(_, it)| it.read.is_none())
+    }
+
+    /// The file of the certificate that expires first, and the whole days until then.
+    pub fn first_expiry(&self) -> Option<(String, i64)> {
+        let used = self.members.iter().flat_map(Member::in_use).map(|(_, it)| it);
+        let all = used.flat_map(|it| [&it.read, &self.authorities[it.issuer].read]).flatten();
+        all.min_by_key(|(_, left)| *left).map(|(file, left)| (file.clone(), left.div_euclid(DAY_S)))
+    }
+
+    /// What is wrong with the certificates that were read, each with its file.
+    pub fn certificate_problems(&self) -> Vec<(Place, String)> {
+        let mut problems = Vec::new();
+        for member in &self.members {
+            for (side, certificate) in member.in_use() {
+                let Some((file, _)) = &certificate.read else { continue };
+                let place = Place { file: file.clone(), line: 0 };
+                problems.extend(
+                    self.problems(member, side, certificate)
+                        .into_iter()
+                        .map(|it| (place.clone(), it)),
+                );
+            }
+        }
+        let expired = self.first_expiry().filter(|(_, days)| *days < 0);
+        problems
+            .extend(expired.map(|(file, _)| (Place { file, line: 0 }, "has expired".to_owned())));
+        problems.sort();
+        problems.dedup();
+        problems
+    }
+
+    fn problems(&self, member: &Member, side: &str, certificate: &Certificate) -> Vec<String> {
+        let flag =
+            if side == "peer" { "initial-advertise-peer-urls" } else { "advertise-client-urls" };
+        let urls = member.list(flag).into_iter().filter(|it| it.starts_with("https:"));
+        let unnamed =
+            urls.filter(|it| url::host(it) != "0.0.0.0" && !certificate.covers(url::host(it)));
+        let mut problems: Vec<String> =
+            unnamed.map(|url| format!("has no alternative name for {url}")).collect();
+        let dials = side == "peer"
+            && self.members.len() > 1
+            && member.get("peer-client-cert-file").is_none();
+        let needed = ["server"].into_iter().chain(dials.then_some("client"));
+        let lacking =
+            needed.filter(|it| !certificate.usages.is_empty() && !certificate.usages.contains(it));
+        problems.extend(lacking.map(|usage| format!("lacks the extended key usage for a {usage}")));
+        let distrusts = |other: &&Member| {
+            let trusted =
+                other.get(trust_flag(side)).and_then(|path| other.trusted(&path).cloned());
+            dials && trusted.is_some_and(|it| !it.authorities.contains(&certificate.issuer))
+        };
+        let doubter = self.members.iter().find(distrusts);
+        problems.extend(doubter.map(|it| {
+            format!("is signed by no authority in the peer-trusted-ca-file of {}", it.name())
+        }));
+        problems
+    }
+}
+
+impl Member {
+    /// The certificates that it presents as a server, each with its port: `client` or `peer`.
+    fn in_use(&self) -> Vec<(&'static str, &Certificate)> {
+        let sides = [("client", "cert-file"), ("peer", "peer-cert-file")].into_iter();
+        sides
+            .filter(|it| self.has_tls(it.0))
+            .filter_map(|(side, flag)| Some((side, self.certificate(flag)?)))
+            .collect()
+    }
+}

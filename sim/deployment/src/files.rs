@@ -1,0 +1,121 @@
+//! Reads the user's files, and finds those that they name by their paths on a host.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Component, Path, PathBuf};
+
+use crate::{Place, Unreadable};
+
+/// No configuration or certificate is larger.
+const SIZE_MAX: u64 = 1 << 20;
+
+/// How the first line of a private key ends, in PEM (RFC 7468).
+pub const KEY_BEGINS: &str = "PRIVATE KEY-----";
+
+/// The folders at the root of a host in which its configuration lies.
+const SYSTEM: [&str; 6] =
+    ["etc", "usr/lib/systemd", "usr/local/lib/systemd", "lib/systemd", "run/systemd", "var/lib"];
+
+/// A file's text.
+#[derive(Clone, Debug, Default)]
+pub struct Text {
+    pub path: PathBuf,
+    pub text: String,
+}
+
+impl Text {
+    /// A line of it; 0 for the whole file.
+    pub fn at(&self, line: usize) -> Place {
+        Place { file: self.path.display().to_string(), line }
+    }
+
+    /// The first line from `from` on that has `needle` and is no comment, or else `from`.
+    pub fn find(&self, needle: &str, from: usize) -> Place {
+        let has = |line: &str| {
+            let is_whole = |(at, _)| {
+                let next = line[at + needle.len()..].chars().next();
+                !next.is_some_and(|it: char| it.is_alphanumeric() || "-_".contains(it))
+            };
+            !line.trim_start().starts_with('#') && line.match_indices(needle).any(is_whole)
+        };
+        let mut lines = (1..).zip(self.text.lines()).skip(from.saturating_sub(1));
+        self.at(lines.find(|(_, line)| has(line)).map_or(from, |(number, _)| number))
+    }
+}
+
+/// Remembers what was read.
+#[derive(Debug)]
+pub struct Files {
+    root: Option<PathBuf>,
+    read: Vec<PathBuf>,
+}
+
+impl Files {
+    pub fn new(root: Option<PathBuf>) -> Files {
+        Files { root, read: Vec::new() }
+    }
+
+    pub fn into_read(self) -> Vec<String> {
+        self.read.iter().map(|path| path.display().to_string()).collect()
+    }
+
+    /// Reads a regular file, which must hold no private key.
+    pub fn read(&mut self, path: &Path) -> Result<Text, Unreadable> {
+        let text = self.read_public(path)?;
+        if text.text.ends_with(KEY_BEGINS) {
+            let why = "a private key begins here, and detsim reads none: pass a copy without it";
+            return text.at(text.text.lines().count()).refuse(why);
+        }
+        Ok(text)
+    }
+
+    /// Reads a regular file, up to the end of the line that announces its first private key.
+    pub fn read_public(&mut self, path: &Path) -> Result<Text, Unreadable> {
+        let mut text = Text { path: path.to_owned(), text: String::new() };
+        let read = std::fs::metadata(path).and_then(|metadata| match metadata.len() {
+            _ if !metadata.is_file() => Err(std::io::Error::other("it is not a regular file")),
+            0..=SIZE_MAX => before_private_key(File::open(path)?),
+            _ => Err(std::io::Error::other("it is larger than 1 MB, so it is no configuration")),
+        });
+        let bytes = read.or_else(|error| text.at(0).refuse(error.to_string()))?;
+        text.text = String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned();
+        self.read.extend((!self.read.contains(&text.path)).then(|| text.path.clone()));
+        Ok(text)
+    }
+
+    /// The folder that stands for the root of the host that `owner` configures, if one is known.
+    pub fn root_of(&self, owner: &Path) -> Option<PathBuf> {
+        let above = |it: &&Path| SYSTEM.iter().any(|dir| owner.starts_with(it.join(dir)));
+        self.root.clone().or_else(|| owner.ancestors().find(above).map(Path::to_owned))
+    }
+
+    /// Finds the file that `owner` names by its path on a host. It is sought below the root, and
+    /// then by ever shorter ends of its path beside `owner`, or one folder above that.
+    pub fn find(&self, owner: &Path, named: &str) -> Option<PathBuf> {
+        let parts = Path::new(named).components().filter(|it| matches!(it, Component::Normal(_)));
+        let parts: Vec<Component<'_>> = parts.collect();
+        let end = |skipped: usize| PathBuf::from_iter(&parts[skipped..]);
+        let folder = owner.parent()?;
+        let above =
+            folder.file_name().and(folder.parent()).map_or(folder.join(".."), Path::to_owned);
+        let beside = (0..parts.len()).flat_map(|skipped| {
+            // A bare name in the folder above is too weak a hint.
+            let has_folder = skipped + 1 < parts.len();
+            [Some(folder.join(end(skipped))), has_folder.then(|| above.join(end(skipped)))]
+        });
+        let below_root = self.root_of(owner).map(|root| root.join(end(0)));
+        below_root.into_iter().chain(beside.flatten()).find(|path| path.is_file())
+    }
+}
+
+/// Reads one byte at a time, so that no byte of a key is ever fetched.
+fn before_private_key(mut file: File) -> std::io::Result<Vec<u8>> {
+    let (mut bytes, mut next) = (Vec::new(), [0]);
+    while file.read(&mut next)? == 1 {
+        bytes.push(next[0]);
+        if bytes.ends_with(KEY_BEGINS.as_bytes()) {
+            break;
+        }
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,88 @@
+//! Reads files of variables, and expands variables as systemd, Compose and Kubernetes do.
+
+use crate::files::Text;
+use crate::{Setting, Source, Unreadable};
+
+/// The value of the last variable with a name.
+pub fn lookup(variables: &[Setting], name: &str) -> Option<String> {
+    variables.iter().rfind(|it| it.name == name).map(|it| it.value.clone())
+}
+
+/// Splits `NAME=value`, if it begins with a valid name.
+pub fn assignment(word: &str) -> Option<(&str, &str)> {
+    word.split_once('=').filter(|(name, _)| {
+        name.starts_with(|it: char| !it.is_ascii_digit()) && name.chars().all(is_of_name)
+    })
+}
+
+fn is_of_name(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || letter == '_'
+}
+
+/// The variables in a file, by the rules of `EnvironmentFile=` in systemd.exec(5). Unlike in a
+/// shell, a value may have spaces and `#` without quotes, and `$` has no meaning.
+pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
+    let (mut variables, mut lines) = (Vec::new(), (1..).zip(text.text.lines()));
+    while let Some((number, line)) = lines.next() {
+        let Some((name, value)) = line.split_once('=') else { continue };
+        let (name, mut value) = (name.trim().to_owned(), value.trim().to_owned());
+        // Comments fail this too. So does `export NAME`, which systemd ignores.
+        if assignment(&format!("{name}=")).is_none() {
+            continue;
+        }
+        let is_quoted = value.starts_with(['"', '\'']);
+        while value.ends_with('\\') || is_quoted && shlex::split(&value).is_none() {
+            let Some((_, next)) = lines.next() else {
+                return text.at(number).refuse(format!("the value of {name} does not end"));
+            };
+            value = value.strip_suffix('\\').map_or(format!("{value}\n"), str::to_owned) + next;
+        }
+        if let Some(words) = shlex::split(&value).filter(|_| is_quoted) {
+            value = words.concat();
+        }
+        variables.push(Setting { place: text.at(number), source: Source::Variable, name, value });
+    }
+    Ok(variables)
+}
+
+/// Which references a text can have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Syntax {
+    /// `${NAME}`.
+    Systemd,
+    /// `$NAME`, `${NAME}`, and `${NAME:-default}` with its relatives.
+    Shell,
+    /// `$(NAME)`.
+    Kubernetes,
+}
+
+/// Replaces references by values, and `$$` by `$`. Adds the names that have no value to `unset`.
+pub fn expand(
+    text: &str,
+    syntax: Syntax,
+    variables: &[Setting],
+    unset: &mut Vec<String>,
+) -> String {
+    let (open, close) = if syntax == Syntax::Kubernetes { ('(', ')') } else { ('{', '}') };
+    let (mut expanded, mut rest) = (String::new(), text);
+    while let Some((before, after)) = rest.split_once('$') {
+        expanded += before;
+        let bare = after.split_at(after.find(|it| !is_of_name(it)).unwrap_or(after.len()));
+        let braced = after.strip_prefix(open).and_then(|it| it.split_once(close));
+        let found = braced.or(Some(bare).filter(|it| syntax == Syntax::Shell && !it.0.is_empty()));
+        let Some((reference, after)) = found else {
+            (expanded, rest) = (expanded + "$", after.strip_prefix('$').unwrap_or(after));
+            continue;
+        };
+        let (name, more) =
+            reference.split_at(reference.find(|it| !is_of_name(it)).unwrap_or(reference.len()));
+        let value = lookup(variables, name).filter(|it| !it.is_empty() || !more.starts_with(':'));
+        let default = more.trim_start_matches(':').strip_prefix('-').map(str::to_owned);
+        expanded += &value.or(default).unwrap_or_else(|| {
+            unset.push(name.to_owned());
+            if syntax == Syntax::Kubernetes { format!("$({name})") } else { String::new() }
+        });
+        rest = after;
+    }
+    expanded + rest
+}

@@ -1,0 +1,236 @@
+//! One member's configuration: its flags, its variables and its configuration file.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use detcd::config::CompatVersion;
+use detcd::config::flags::{Shape, file_keys};
+use detsim_harness::configuration::{self, Flags, flag_of_key, keys_of, value_of};
+use detsim_language::flags;
+use serde_json::{Map, Value};
+
+use crate::certificates::{Certificate, Trusted};
+use crate::files::Text;
+use crate::{Place, url};
+
+/// The settings that all members of a cluster share, whatever their names.
+const SHARED: [&str; 2] = ["initial-cluster", "initial-cluster-token"];
+
+/// How a setting is given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    /// On the command line.
+    Flag,
+    /// In the environment.
+    Variable,
+    /// In the configuration file.
+    Key,
+}
+
+/// A setting as the operator wrote it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Setting {
+    /// Where it was written.
+    pub place: Place,
+    /// How.
+    pub source: Source,
+    /// Its name, without dashes: `data-dir`, `ETCD_DATA_DIR`, `peer-transport-security.key-file`.
+    pub name: String,
+    /// Its value.
+    pub value: String,
+}
+
+impl Setting {
+    /// The flag that it stands for, if etcd knows it.
+    pub fn flag(&self) -> String {
+        match self.source {
+            Source::Flag => self.name.clone(),
+            Source::Key => flag_of_key(&self.name),
+            Source::Variable => {
+                self.name.trim_start_matches("ETCD_").to_ascii_lowercase().replace('_', "-")
+            }
+        }
+    }
+
+    /// Its name as the operator wrote it.
+    pub fn spelled(&self) -> String {
+        format!("{}{}", if self.source == Source::Flag { "--" } else { "" }, self.name)
+    }
+}
+
+/// One member.
+#[derive(Clone, Debug, Default)]
+pub struct Member {
+    /// Where it is defined.
+    pub place: Place,
+    /// The flags that a later one of the same name overrides.
+    pub overridden: Vec<Setting>,
+    /// Its flags and variables.
+    pub(crate) given: Vec<Setting>,
+    /// Its configuration file as it was read, and its keys now.
+    pub(crate) file: Option<(Text, Map<String, Value>)>,
+    pub(crate) release: Option<String>,
+    /// The folders of its container, each with the folder that is mounted there.
+    pub(crate) mounts: Vec<(String, PathBuf)>,
+    pub(crate) hostname: Option<String>,
+    pub(crate) addresses: Vec<Ipv4Addr>,
+    /// The DNS names of its host, if its file says which there are.
+    pub(crate) aliases: Option<Vec<String>>,
+    pub(crate) certificates: Vec<Certificate>,
+    pub(crate) trusted: Vec<Trusted>,
+}
+
+impl Member {
+    /// All its flags, variables and keys.
+    pub fn written(&self) -> Vec<Setting> {
+        let keys = self.file.iter().flat_map(|(text, keys)| {
+            keys_of(&Value::Object(keys.clone())).into_iter().map(|(name, value)| {
+                let find = |place: Place, part| text.find(part, place.line);
+                let place = name.split('.').fold(text.at(1), find);
+                Setting { place, source: Source::Key, name, value }
+            })
+        });
+        self.given.iter().cloned().chain(keys).collect()
+    }
+
+    pub(crate) fn flags_and_variables(&self) -> Flags {
+        self.given.iter().map(|it| (it.name.clone(), it.value.clone())).collect()
+    }
+
+    /// The absolute path of its configuration file, if it has one.
+    pub fn file_path(&self) -> Option<String> {
+        let given = self.flags_and_variables();
+        configuration::file_of(&given).map(|path| format!("/{}", path.trim_start_matches('/')))
+    }
+
+    /// Its configuration file as YAML, without comments.
+    pub(crate) fn file_text(&self) -> String {
+        self.file.iter().map(|(_, keys)| yaml(keys, "")).collect()
+    }
+
+    /// The value that etcd takes for a flag, from whichever source. Of the defaults, only those of
+    /// the name, the data directory and the URLs are known.
+    pub fn get(&self, flag: &str) -> Option<String> {
+        let files = BTreeMap::from_iter(self.file_path().map(|path| (path, self.file_text())));
+        let settings = configuration::effective(&self.flags_and_variables(), &files, true)?;
+        value_of(&settings, flag).filter(|it| !it.is_empty()).map(str::to_owned)
+    }
+
+    /// The same, split at its commas.
+    pub fn list(&self, flag: &str) -> Vec<String> {
+        self.get(flag).iter().flat_map(|it| it.split(',')).map(|it| it.trim().to_owned()).collect()
+    }
+
+    /// Whether a Boolean flag is on.
+    pub fn is_on(&self, flag: &str) -> bool {
+        self.get(flag).is_some_and(|it| ["1", "t", "true"].contains(&&*it.to_ascii_lowercase()))
+    }
+
+    /// Its name in the cluster.
+    pub fn name(&self) -> String {
+        self.get("name").unwrap_or_default()
+    }
+
+    /// Whether it joins a running cluster if it has no data.
+    pub fn joins(&self) -> bool {
+        self.get("initial-cluster-state").as_deref() == Some("existing")
+    }
+
+    /// Whether it uses TLS on its port for `client` or `peer`.
+    pub fn has_tls(&self, side: &str) -> bool {
+        self.list(&format!("listen-{side}-urls")).iter().any(|url| url.starts_with("https:"))
+    }
+
+    /// The names and peer URLs in its `initial-cluster`, with the first URL of each name.
+    pub(crate) fn listed(&self) -> Vec<(String, String)> {
+        let mut listed: Vec<(String, String)> = Vec::new();
+        for (name, url) in self.list("initial-cluster").iter().filter_map(|it| it.split_once('=')) {
+            if listed.iter().all(|(known, _)| known != name) {
+                listed.push((name.to_owned(), url.to_owned()));
+            }
+        }
+        listed
+    }
+
+    /// The hosts in the URLs that it listens on and advertises, those for peers first.
+    pub(crate) fn hosts(&self) -> Vec<String> {
+        let flags = ["initial-advertise-peer", "listen-peer", "advertise-client", "listen-client"];
+        let flags = flags.into_iter().chain(["listen-client-http", "listen-metrics"]);
+        let mut hosts: Vec<String> = Vec::new();
+        for url in flags.flat_map(|flag| self.list(&format!("{flag}-urls"))) {
+            let host = url::host(&url).to_owned();
+            hosts.extend((!hosts.contains(&host)).then_some(host));
+        }
+        hosts
+    }
+
+    /// Gives a flag a value, in the source from which etcd takes it.
+    pub fn set(&mut self, flag: &str, value: &str) {
+        if let Some((_, keys)) = &mut self.file {
+            keys.insert(flag.to_owned(), typed(flag, value));
+        } else if let Some(known) =
+            self.given.iter_mut().find(|it| flags::setting(&it.name) == flag)
+        {
+            value.clone_into(&mut known.value);
+        } else {
+            let (place, name, value) = (self.place.clone(), flag.to_owned(), value.to_owned());
+            self.given.push(Setting { place, source: Source::Flag, name, value });
+        }
+    }
+
+    /// Removes a flag from all sources.
+    pub fn remove(&mut self, flag: &str) {
+        self.given.retain(|it| flags::setting(&it.name) != flag);
+        self.file
+            .iter_mut()
+            .for_each(|(_, keys)| keys.retain(|key, _| !key.eq_ignore_ascii_case(flag)));
+    }
+
+    /// Replaces names and addresses in its settings. The shared ones stay unless `is_global`.
+    pub(crate) fn replace(&mut self, pairs: &[(String, String)], is_global: bool) {
+        let is_changed = |name: &str| is_global || !SHARED.contains(&&*flags::setting(name));
+        for setting in self.given.iter_mut().filter(|it| is_changed(&it.name)) {
+            setting.value = url::replace(&setting.value, pairs);
+        }
+        let keys = self.file.iter_mut().flat_map(|(_, keys)| keys);
+        keys.filter(|(key, _)| is_changed(key)).for_each(|(_, value)| replace_in(value, pairs));
+        self.certificates.iter_mut().for_each(|it| it.replace(pairs));
+        self.trusted.iter_mut().for_each(|it| it.path = url::replace(&it.path, pairs));
+        self.hostname = self.hostname.as_ref().map(|name| url::replace(name, pairs));
+    }
+}
+
+fn replace_in(value: &mut Value, pairs: &[(String, String)]) {
+    match value {
+        Value::String(text) => *text = url::replace(text, pairs),
+        Value::Array(items) => items.iter_mut().for_each(|it| replace_in(it, pairs)),
+        Value::Object(keys) => keys.values_mut().for_each(|it| replace_in(it, pairs)),
+        _ => {}
+    }
+}
+
+/// A flag's value with the type that its key has. etcd converts no value in a file.
+fn typed(flag: &str, value: &str) -> Value {
+    let keys = file_keys(CompatVersion::V3_6);
+    let parsed = match keys.iter().find(|key| key.path == flag).map(|key| key.shape) {
+        Some(Shape::Texts) => Some(value.split(',').collect()),
+        Some(Shape::Text) | None => None,
+        Some(_) => value.trim_end_matches("ns").parse().ok(),
+    };
+    parsed.unwrap_or_else(|| value.into())
+}
+
+fn yaml(keys: &Map<String, Value>, indent: &str) -> String {
+    let line = |(key, value): (&String, &Value)| match value {
+        Value::Object(section) if !section.is_empty() => {
+            format!("{indent}{key}:\n{}", yaml(section, &format!("{indent}  ")))
+        }
+        Value::String(text) if !text.contains(|it: char| it == '\'' || it.is_control()) => {
+            format!("{indent}{key}: '{text}'\n")
+        }
+        // YAML includes JSON.
+        other => format!("{indent}{key}: {other}\n"),
+    };
+    keys.iter().map(line).collect()
+}

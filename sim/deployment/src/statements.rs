@@ -1,0 +1,202 @@
+//! Prints a deployment as statements of the scenario language.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use detsim_language::ast::Flag;
+use detsim_language::flags::host_name;
+use detsim_language::value::{quoted, quoted_if_needed, show_duration};
+
+use crate::{Deployment, Member};
+
+/// A line of `flags` ends at about this column.
+const WIDTH: usize = 100;
+
+const STATE: &str = "initial-cluster-state";
+const LISTED: &str = "initial-cluster";
+
+/// The setting `expires=` for so many seconds, rounded down to days, or else to hours.
+fn expires(read: Option<&(String, i64)>) -> String {
+    let Some((_, left)) = read else { return String::new() };
+    // A duration holds 584 years, and some certificates are valid for longer.
+    let left = (*left).clamp(0, 200 * 365 * 86_400) as u64;
+    let unit = [86_400, 3_600].into_iter().find(|unit| left >= *unit).unwrap_or(1);
+    format!(" expires={}", show_duration(Duration::from_secs(left / unit * unit)))
+}
+
+fn flag_lines(host: &str, flags: impl IntoIterator<Item = (String, String)>) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for flag in flags.into_iter().map(|(name, value)| Flag::new(&name, &value).to_string()) {
+        match lines.last_mut().filter(|line| line.len() + flag.len() <= WIDTH) {
+            Some(line) => *line += &flag,
+            None => lines.push(format!("flags {host}{flag}")),
+        }
+    }
+    lines
+}
+
+/// The statements that change the settings of a host's member. None may have been removed.
+fn edit(host: &str, from: &Member, to: &Member) -> Vec<String> {
+    let before = from.flags_and_variables();
+    let mut lines =
+        flag_lines(host, to.flags_and_variables().into_iter().filter(|it| !before.contains(it)));
+    if let Some(path) = to.file_path().filter(|_| from.file_text() != to.file_text()) {
+        lines.push(format!(
+            "file {host} {} text={}",
+            quoted_if_needed(&path),
+            quoted(&to.file_text())
+        ));
+    }
+    lines
+}
+
+impl Deployment {
+    /// Each member with its name in the scenario.
+    fn hosts(&self) -> impl Iterator<Item = (String, &Member)> {
+        (1..).zip(&self.members).map(|(number, member)| (format!("n{number}"), member))
+    }
+
+    /// How many members create the cluster. The others are added one by one, as kubeadm does it.
+    fn founders(&self) -> usize {
+        let founders: Vec<&Member> = self.members.iter().filter(|it| !it.joins()).collect();
+        let grows =
+            !founders.is_empty() && founders.iter().all(|it| it.listed().len() == founders.len());
+        if grows { founders.len() } else { self.members.len() }
+    }
+
+    /// The statements that declare and configure the hosts and the clients. They need
+    /// `option exact-flags`.
+    pub fn configuration(&self) -> Vec<String> {
+        let names: Vec<String> = self.hosts().map(|(host, _)| host).collect();
+        let (founders, joiners) = names.split_at(self.founders());
+        let mut lines = vec![format!("cluster {}", founders.join(" "))];
+        lines.extend(joiners.iter().map(|host| format!("member {host}")));
+        let authorities = self.authorities.iter();
+        lines.extend(
+            authorities.map(|it| format!("authority {}{}", it.name, expires(it.read.as_ref()))),
+        );
+        for (host, member) in self.hosts() {
+            let name = member.name().escape_debug().to_string();
+            lines.extend([
+                String::new(),
+                format!("# {host} is the member {name}, from {}.", member.place),
+            ]);
+            lines.extend(self.host(&host, member));
+        }
+        lines.push(String::new());
+        lines.extend(self.clients());
+        lines
+    }
+
+    fn host(&self, host: &str, member: &Member) -> Vec<String> {
+        let addresses: Vec<String> = member.addresses.iter().map(ToString::to_string).collect();
+        let name: String =
+            member.hostname.clone().unwrap_or_else(|| member.name()).chars().take(64).collect();
+        let mut lines = vec![format!(
+            "host {host} address={} hostname={}",
+            addresses.join(","),
+            quoted_if_needed(&name)
+        )];
+        let names =
+            member.aliases.iter().flatten().filter_map(|it| host_name(&format!("http://{it}:0")));
+        lines.extend(names.map(|name| format!("resolve {name} to={host}")));
+        lines.extend(flag_lines(host, member.flags_and_variables()));
+        if let Some(path) = member.file_path() {
+            let line =
+                |line| format!("file {host} {} line={}", quoted_if_needed(&path), quoted(line));
+            lines.extend(member.file_text().lines().map(line));
+        }
+        for it in &member.certificates {
+            let [path, key, cn, names] =
+                [&it.path, &it.key_path, &it.common_name, &it.names.join(",")]
+                    .map(|it| quoted_if_needed(it));
+            let usages = if it.usages.is_empty() {
+                String::new()
+            } else {
+                format!(" usages={}", it.usages.join(","))
+            };
+            let (by, expires) = (&self.authorities[it.issuer].name, expires(it.read.as_ref()));
+            lines.push(format!("certificate {host} file={path} key={key} by={by} cn={cn} names={names}{usages}{expires}"));
+        }
+        for it in &member.trusted {
+            let (path, names) =
+                (quoted_if_needed(&it.path), self.named(it.authorities.iter().copied()));
+            lines.push(format!("trust {host} file={path} authorities={names}"));
+        }
+        lines
+    }
+
+    fn named(&self, authorities: impl Iterator<Item = usize>) -> String {
+        let names =
+            BTreeSet::from_iter(authorities).into_iter().map(|it| &*self.authorities[it].name);
+        names.collect::<Vec<&str>>().join(",")
+    }
+
+    /// Clients trust the issuers of the members' certificates. They present one for the user `root`.
+    fn clients(&self) -> Vec<String> {
+        let secured: Vec<&Member> = self.members.iter().filter(|it| it.has_tls("client")).collect();
+        let Some(first) = secured.first() else { return Vec::new() };
+        let mut lines = Vec::new();
+        if let Some(trusted) = first.get("trusted-ca-file").and_then(|path| first.trusted(&path)) {
+            let current =
+                |it: &&usize| self.authorities[**it].read.as_ref().is_none_or(|it| it.1 > 0);
+            let by = trusted.authorities.iter().find(current).unwrap_or(&trusted.authorities[0]);
+            let names = quoted_if_needed(&first.list("client-cert-allowed-hostname").join(","));
+            lines.push(format!(
+                "certificate clients by={} cn=root names={names}",
+                self.authorities[*by].name
+            ));
+        }
+        let issuers: Option<Vec<usize>> =
+            secured.iter().map(|it| Some(it.certificate("cert-file")?.issuer)).collect();
+        lines.extend(
+            issuers.map(|all| format!("trust clients authorities={}", self.named(all.into_iter()))),
+        );
+        lines
+    }
+
+    /// A member as it must be configured for its first start.
+    fn at_first(&self, index: usize) -> Member {
+        let (mut member, founders) = (self.members[index].clone(), self.founders());
+        let size = founders.max(index + 1);
+        if member.joins() && member.listed().len() != size {
+            member.set(LISTED, &self.initial_cluster(size));
+        }
+        if member.joins() && index < founders {
+            member.set(STATE, "new");
+        }
+        member
+    }
+
+    /// Whether `first_start` must change a setting for a while, because the files are those of a
+    /// cluster that already exists.
+    pub fn is_bootstrapped_otherwise(&self) -> bool {
+        self.members
+            .iter()
+            .enumerate()
+            .any(|(index, it)| !edit("", it, &self.at_first(index)).is_empty())
+    }
+
+    /// The statements that create the cluster, and leave each member configured as its file says.
+    /// A member has the time `within` to become ready.
+    pub fn first_start(&self, within: Duration) -> Vec<String> {
+        let (within, founders) = (show_duration(within), self.founders());
+        let (mut lines, mut undone, mut started) = (Vec::new(), Vec::new(), Vec::new());
+        for (index, (host, member)) in self.hosts().enumerate() {
+            lines.extend(edit(&host, member, &self.at_first(index)));
+            undone.extend(edit(&host, &self.at_first(index), member));
+            // etcd accepts a new member only after it has heard from all others for five seconds.
+            lines.extend((index >= founders && index > 1).then(|| "wait 6s".to_owned()));
+            lines.extend((index >= founders).then(|| format!("member-add {host} via=n1\nwait 1s")));
+            started.push(host);
+            if index + 1 >= founders {
+                let hosts = std::mem::take(&mut started).join(" ");
+                lines.extend([
+                    format!("start {hosts}"),
+                    format!("expect {hosts} ready within={within}"),
+                ]);
+            }
+        }
+        [lines, undone].concat()
+    }
+}

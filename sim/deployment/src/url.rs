@@ -1,0 +1,40 @@
+//! The parts of etcd's URLs, and the replacement of names in texts.
+
+use std::net::IpAddr;
+
+/// A URL's host, without the brackets of an IPv6 address.
+pub fn host(url: &str) -> &str {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/');
+    rest.rsplit_once(':').map_or(rest, |(host, _)| host).trim_matches(['[', ']'])
+}
+
+/// Whether a host is reachable only from itself.
+pub fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+}
+
+/// Whether a host names one machine to others.
+pub fn is_routable(host: &str) -> bool {
+    !host.is_empty()
+        && !is_loopback(host)
+        && !host.parse().is_ok_and(|it: IpAddr| it.is_unspecified())
+}
+
+/// Replaces each `old` that is not part of a longer word or number. All are replaced at once.
+pub fn replace(text: &str, pairs: &[(String, String)]) -> String {
+    let is_word = |letter: Option<char>| letter.is_some_and(char::is_alphanumeric);
+    let (mut replaced, mut rest) = (String::new(), text);
+    while let Some(next) = rest.chars().next() {
+        let is_inside = is_word(text[..text.len() - rest.len()].chars().next_back());
+        let fits = |old: &str| rest.strip_prefix(old).is_some_and(|it| !is_word(it.chars().next()));
+        let found = pairs.iter().filter(|(old, _)| !old.is_empty() && !is_inside && fits(old));
+        match found.max_by_key(|(old, _)| old.len()) {
+            Some((old, new)) => (replaced, rest) = (replaced + new, &rest[old.len()..]),
+            None => {
+                replaced.push(next);
+                rest = &rest[next.len_utf8()..];
+            }
+        }
+    }
+    replaced
+}

@@ -88,7 +88,11 @@ impl Content {
         if rest > 0 {
             table.note(format!("and {} under other prefixes", counted(rest, "keys")));
         }
-        html! { section { h2 { "The backup" } (measurements(&self.measurements())) @if !table.is_empty() { (table) } } }
+        html! { section {
+            h2 { "The backup" }
+            (measurements(&self.measurements()))
+            @if !table.is_empty() { (table) }
+        } }
     }
 
     fn measurements(&self) -> Vec<(&'static str, String)> {

@@ -121,7 +121,7 @@ impl Row {
         let command = self
             .runs
             .first()
-            .filter(|_| self.outcome > Outcome::Passed)
+            .filter(|_| self.outcome > Outcome::Warning)
             .map(|it| it.command.clone());
         self.seen.iter().cloned().chain(lost).chain(advice).chain(command).collect()
     }
@@ -195,7 +195,9 @@ impl Report {
         let title = format!("Rehearsal of {}", self.subject);
         let worst = self.rows.iter().map(|row| row.outcome).max().unwrap_or_default();
         let list = |heading, lines: &[String]| {
-            html! { @if !lines.is_empty() { section { h2 { (heading) } ul { @for it in lines { li { (it) } } } } } }
+            html! { @if !lines.is_empty() {
+                section { h2 { (heading) } ul { @for line in lines { li { (line) } } } }
+            } }
         };
         let body = html! {
             header {

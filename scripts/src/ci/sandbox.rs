@@ -11,6 +11,9 @@ use super::{Peers, Scope};
 const REPEATED: [&str; 3] =
     ["bootstrap/changed-flags", "disaster/restore-advertised", "disk/torn-tail"];
 
+/// Certificates, files, variables and addresses, which only this world can give to hosts.
+const OF_HOSTS: [&str; 2] = ["operations/certificates", "operations/configuration"];
+
 /// The groups of a full run, for every server. The others simulate hours, or heavy loads.
 const GROUPS: [&str; 5] = ["auth", "crash", "disaster", "names", "runbooks"];
 
@@ -41,10 +44,11 @@ pub fn add(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) {
         // Older releases lack what some of these scenarios are about.
         let all: &[&str] =
             if scope == Scope::Full && ["detcd", "3.7"].contains(&name) { &GROUPS } else { &[] };
+        let hosts: &[&str] = if name == "3.4" { &[] } else { &OF_HOSTS };
         let mut once = run(root, scope, &server);
         stages.command(
             &format!("sandbox {name}"),
-            once.args(["--seed", "1"]).args(REPEATED).args(all),
+            once.args(["--seed", "1"]).args(REPEATED).args(hosts).args(all),
         );
     }
     if peers == Peers::Skipped {

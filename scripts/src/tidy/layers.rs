@@ -57,7 +57,10 @@ const LAYERS: &[(&str, &[&str])] = &[
         "sim/judge/src/",
         &["model", "objects", "check", "defects", "verdict", "invariance", "import"],
     ),
-    ("sim/harness/src/", &["workload", "world", "stop", "omissions", "cluster", "faults", "run"]),
+    (
+        "sim/harness/src/",
+        &["configuration", "workload", "world", "stop", "omissions", "cluster", "faults", "run"],
+    ),
     ("sim/campaign/search/src/", &["swarm", "shrink", "certainty"]),
     // The library only re-exports the other crates.
     ("sim/src/", &[]),

@@ -25,7 +25,6 @@ pub mod binary;
 pub mod campaign;
 pub mod demands;
 pub mod determinism;
-pub mod disks;
 pub mod enumerate;
 mod header;
 pub mod interrupt;
@@ -52,6 +51,7 @@ use campaign::Job;
 pub use investigate::{bisect, bundle, inside};
 use library::{Library, Loaded};
 pub use reporting::{evidence, folder, output, progress};
+pub use worlds::disks;
 use worlds::{Choice, WorldArgs};
 
 /// The exit code for an invalid command line or an unreadable script.

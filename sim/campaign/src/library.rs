@@ -453,6 +453,10 @@ fn syntax_errors(name: &str, errors: &[SyntaxError]) -> Usage {
     if errors.len() > ERRORS_MAX {
         shown.push(format!("{name}: and {}", counted(errors.len() - ERRORS_MAX, "more errors")));
     }
+    if [".service", ".yaml", ".yml"].iter().any(|it| name.ends_with(it)) {
+        shown =
+            vec![format!("{name} is no scenario. To test a configuration, use `detsim rehearse`")];
+    }
     Usage(shown.join("\n"))
 }
 

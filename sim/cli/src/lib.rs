@@ -103,7 +103,7 @@ enum Command {
     /// each member. The member crashes right after that operation or halfway through it, and
     /// restarts a little later. Every run must pass the scenario's checks.
     Enumerate(enumerate::Enumerate),
-    /// Rehearse restarts, losses, restores and upgrades with your own configuration.
+    /// Rehearse restarts, losses and upgrades with your configuration.
     ///
     /// It reads systemd units, static pod manifests, Compose files and etcd's YAML, and runs your
     /// release of etcd with them in the sandbox. It executes no command of these files, dials none

@@ -13,8 +13,6 @@ mod demands;
 #[cfg(test)]
 mod demonstrations;
 #[cfg(test)]
-mod drills;
-#[cfg(test)]
 mod evidence;
 #[cfg(test)]
 mod guides;
@@ -24,6 +22,8 @@ mod histories;
 mod nights;
 #[cfg(test)]
 mod profiles;
+#[cfg(test)]
+mod rehearsals;
 #[cfg(test)]
 mod verdicts;
 #[cfg(test)]

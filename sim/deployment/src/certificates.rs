@@ -66,18 +66,16 @@ pub struct Trusted {
 }
 
 impl Certificate {
-    /// Makes it another host's. A certificate that several hosts share keeps its names.
+    /// Replaces names and addresses in it.
     pub fn replace(&mut self, pairs: &[(String, String)]) {
-        let replaced: Vec<String> = self.names.iter().map(|it| url::replace(it, pairs)).collect();
-        if !replaced.iter().all(|it| self.names.contains(it)) {
-            self.names = replaced;
-        }
-        for text in [&mut self.path, &mut self.key_path, &mut self.common_name] {
+        for text in
+            self.names.iter_mut().chain([&mut self.path, &mut self.key_path, &mut self.common_name])
+        {
             *text = url::replace(text, pairs);
         }
     }
 
-    fn covers(&self, host: &str) -> bool {
+    pub fn covers(&self, host: &str) -> bool {
         let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
         self.names.iter().any(|it| it.eq_ignore_ascii_case(host) || Some(it) == wildcard.as_ref())
     }

@@ -106,6 +106,10 @@ impl Deployment {
         )?;
         adapt::to_sandbox(&mut deployment)?;
         certificates::assume_missing(&mut deployment);
+        if request.files.is_empty() {
+            deployment.changes =
+                vec!["No file was given, so the members have etcd's defaults.".into()];
+        }
         deployment.read = files.into_read();
         let mut seen = std::collections::BTreeSet::new();
         deployment.changes.retain(|change| seen.insert(change.clone()));

@@ -127,6 +127,16 @@ fn derive(
     }
     let mut member = Member { addresses: Vec::new(), aliases: None, ..pattern.clone() };
     member.replace(&pairs, false);
+    // A certificate that names other members too is one file for all, and must name this one
+    // itself.
+    let others: Vec<String> =
+        pattern.listed().into_iter().map(|(_, url)| url).filter(|it| *it != own).collect();
+    for (derived, given) in member.certificates.iter_mut().zip(&pattern.certificates) {
+        if others.iter().any(|it| given.covers(url::host(it))) {
+            derived.names.clone_from(&given.names);
+            derived.common_name.clone_from(&given.common_name);
+        }
+    }
     pairs.dedup();
     let replaced: Vec<String> = pairs.iter().map(|(old, new)| format!("{new} for {old}")).collect();
     let what = format!("The member {name} is derived from it, with {}.", replaced.join(", "));

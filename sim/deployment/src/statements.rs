@@ -132,7 +132,8 @@ impl Deployment {
         names.collect::<Vec<&str>>().join(",")
     }
 
-    /// Clients trust the issuers of the members' certificates. They present one for the user `root`.
+    /// Clients trust the issuers of the members' certificates. They present one for the user
+    /// `root`.
     fn clients(&self) -> Vec<String> {
         let secured: Vec<&Member> = self.members.iter().filter(|it| it.has_tls("client")).collect();
         let Some(first) = secured.first() else { return Vec::new() };

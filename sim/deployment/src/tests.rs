@@ -1,1 +1,237 @@
+//! Reads the configurations in `tests/fixtures/deployments`, and variations of them.
 
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use detsim_harness::run::VOCABULARY;
+
+use crate::{Deployment, Request};
+
+/// 2027-01-01, a day after the certificates of the fixtures were issued.
+const NOW_S: i64 = 1_798_761_600;
+
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/deployments").join(name)
+}
+
+fn text_of(name: &str) -> String {
+    std::fs::read_to_string(fixture(name)).unwrap()
+}
+
+/// The changes and the statements, which must parse; or the error.
+fn printed(request: &Request) -> String {
+    let deployment = match Deployment::read(request) {
+        Ok(deployment) => deployment,
+        Err(error) => return error.to_string(),
+    };
+    let lines =
+        [deployment.configuration(), deployment.first_start(Duration::from_secs(9))].concat();
+    let script = lines.join("\n");
+    if let Err(errors) = detsim_language::parse("it", &script, VOCABULARY) {
+        panic!("{}\n{script}", errors[0]);
+    }
+    let problems =
+        deployment.certificate_problems().into_iter().map(|it| format!("{} {}", it.0, it.1));
+    [deployment.changes.clone(), problems.collect(), lines].concat().join("\n")
+}
+
+fn of_fixture(name: &str) -> String {
+    printed(&Request { files: vec![fixture(name)], now_s: NOW_S, ..Request::default() })
+}
+
+/// The same for files in a folder of their own, of which the first `members` are passed.
+fn of_files(members: usize, files: &[(&str, &str)]) -> String {
+    static CALLS: AtomicU32 = AtomicU32::new(0);
+    let unique = format!("{}-{}", std::process::id(), CALLS.fetch_add(1, Ordering::Relaxed));
+    let folder = std::env::temp_dir().join(format!("detsim-deployment-{unique}/host"));
+    std::fs::create_dir_all(&folder).unwrap();
+    files.iter().for_each(|(name, text)| std::fs::write(folder.join(name), text).unwrap());
+    let passed = files[..members].iter().map(|(name, _)| folder.join(name)).collect();
+    let printed = printed(&Request { files: passed, now_s: NOW_S, ..Request::default() });
+    std::fs::remove_dir_all(folder.parent().unwrap()).unwrap();
+    printed.replace(&format!("{}/", folder.display()), "")
+}
+
+fn of_unit(service: &str) -> String {
+    of_files(1, &[("e.service", &format!("[Service]\n{service}\n"))])
+}
+
+#[track_caller]
+fn assert_has(printed: &str, expected: &[&str]) {
+    for text in expected {
+        assert!(printed.contains(text), "`{text}` is not in:\n{printed}");
+    }
+}
+
+#[test]
+fn the_manifest_and_the_certificates_of_kubeadm_are_read() {
+    let request = Request {
+        files: vec![fixture("kubeadm/manifests/etcd.yaml")],
+        now_s: NOW_S,
+        ..Request::default()
+    };
+    assert_eq!(Deployment::read(&request).unwrap().release.as_deref(), Some("3.6.5"));
+    let peer = "peer.key by=etcd-ca cn=cp-1 names=cp-1,localhost,192.0.2.11,127.0.0.1,::1 \
+                usages=server,client expires=18249d";
+    assert_has(
+        &printed(&request),
+        &["cluster n1\n", "host n1 address=192.0.2.11 hostname=cp-1", peer],
+    );
+    assert_has(
+        &printed(&Request { members: Some(3), ..request.clone() }),
+        &[
+            "host n3 address=192.0.2.13",
+            "cn=cp-3 names=cp-3,localhost,192.0.2.13",
+            "cp-3=https://192.0.2.13:2380",
+        ],
+    );
+    let late = Request { now_s: NOW_S + 51 * 365 * 86_400, ..request };
+    assert_has(&printed(&late), &["server.crt has expired", "expires=0s"]);
+}
+
+#[test]
+fn members_that_joined_one_by_one_do_so_again() {
+    let first = text_of("kubeadm/manifests/etcd.yaml");
+    let list =
+        "cp-1=https://192.0.2.11:2380,cp-2=https://192.0.2.12:2380,cp-3=https://192.0.2.13:2380";
+    let third = first
+        .replace("cp-1=https://192.0.2.11:2380", "LIST")
+        .replace("cp-1", "cp-3")
+        .replace(".11", ".13");
+    let third = third.replace("LIST", &format!("{list}\n    - --initial-cluster-state=existing"));
+    let printed = of_files(2, &[("3.yaml", &third), ("1.yaml", &first)]);
+    assert_has(
+        &printed,
+        &[
+            "cluster n1\nmember n2\nmember n3",
+            "# n2 is the member cp-2, from 3.yaml",
+            "cp-2=https://192.0.2.12:2380\nmember-add n2 via=n1",
+            "peer.crt was not read, so it is assumed to fit",
+        ],
+    );
+    assert!(printed.ends_with(&format!("flags n2 initial-cluster={list}")), "{printed}");
+}
+
+#[test]
+fn one_unit_is_the_pattern_for_all_members_that_it_lists() {
+    assert_has(
+        &of_fixture("hard-way/etcd.service"),
+        &[
+            "flags n3 name=controller-2 ",
+            "flags n3 advertise-client-urls=https://10.240.0.12:2379",
+            "flags n3 token=etcd-cluster-0 state=new",
+            "flags n1 client-cert-auth=true ",
+            "trust n3 file=/etc/etcd/ca.pem authorities=Kubernetes",
+        ],
+    );
+}
+
+#[test]
+fn drop_ins_environment_files_and_specifiers_are_applied() {
+    assert_has(
+        &of_fixture("debian/lib/systemd/system/etcd.service"),
+        &[
+            "flags n2 ETCD_NAME=db2 ",
+            "ETCD_ADVERTISE_CLIENT_URLS=http://db2.example.test:2379",
+            "resolve db2.example.test to=n2",
+            "snapshot-count=5000 experimental-initial-corrupt-check=true",
+        ],
+    );
+    let kubespray = of_fixture("kubespray/etcd.service");
+    assert_has(&kubespray, &["flags n3 ETCD_INITIAL_CLUSTER_STATE=new\nstart n1 n2 n3"]);
+    assert!(!kubespray.contains("ETCDCTL"), "{kubespray}");
+    let unit =
+        "[Service]\nEnvironmentFile=/etc/e.env\nEnvironment=ETCD_NAME=a\nExecStart=/bin/etcd";
+    let variables =
+        "ETCD_NAME=b # c\nexport ETCD_X=1\n;ETCD_Y=1\nETCD_CORS=\"d,\\\ne\"\nAWS_SECRET=s3cr3t";
+    let printed = of_files(1, &[("e.service", unit), ("e.env", variables)]);
+    assert_has(
+        &printed,
+        &["flags n1 ETCD_NAME=\"b # c\" ETCD_CORS=d,e\n", "e.env:6: The variable AWS_SECRET"],
+    );
+    assert!(!printed.contains("s3cr3t"), "{printed}");
+}
+
+#[test]
+fn compose_services_and_configuration_files_are_read() {
+    let compose = of_fixture("compose/compose.yaml");
+    assert_has(
+        &compose,
+        &["cluster n1 n2 n3\n", "resolve etcd-c to=n3", "ETCD_PRE_VOTE=true name=etcd-c"],
+    );
+    let lines =
+        ["line=\"name: 'three'\"", "line=\"log-outputs: [\\\"stderr\\\"]\"", "127.0.0.1:2379'"];
+    assert_has(&of_fixture("yaml/etcd.service"), &lines);
+    assert_has(&of_fixture("yaml/etcd.conf.yml"), &lines);
+    let both = [
+        ("e.service", &*text_of("yaml/etcd.service")),
+        ("etcd.conf.yml", &text_of("yaml/etcd.conf.yml")),
+    ];
+    assert_has(&of_files(2, &both), &["cluster n1 n2 n3\n"]);
+}
+
+#[test]
+fn what_is_wrong_with_a_certificate_is_named() {
+    let unit = text_of("hard-way/etcd.service").replace("10.240.0.12", "10.240.0.99");
+    let (own, other) = (text_of("hard-way/kubernetes.pem"), text_of("kubeadm/pki/etcd/ca.crt"));
+    assert_has(
+        &of_files(1, &[("e.service", &unit), ("kubernetes.pem", &own), ("ca.pem", &other)]),
+        &["has no alternative name for https://10.240.0.99:2380", "is signed by no authority"],
+    );
+}
+
+#[test]
+fn no_private_key_is_read() {
+    let key = format!("-----BEGIN {0} KEY-----\nnot base64\n-----END {0} KEY-----\n", "PRIVATE");
+    let (unit, both) =
+        (text_of("hard-way/etcd.service"), text_of("hard-way/kubernetes.pem") + &key);
+    let files = [("e.service", &*unit), ("kubernetes.pem", &both), ("kubernetes-key.pem", &key)];
+    assert_has(&of_files(1, &files), &["by=Kubernetes cn=kubernetes"]);
+    assert_has(&of_files(1, &files[2..]), &["kubernetes-key.pem:1: a private key begins here"]);
+}
+
+#[test]
+fn what_cannot_be_read_gets_file_line_and_reason() {
+    for (service, expected) in [
+        ("Type=notify", "e.service: it has no ExecStart"),
+        ("ExecStart=/bin/etcd\nExecStart=/bin/etcd", "e.service:3: systemd refuses a second"),
+        ("EnvironmentFile=/etc/none\nExecStart=/bin/etcd", "e.service:2: /etc/none was not found"),
+        (
+            "ExecStart=/bin/etcd \\\n--pre-vote true",
+            "e.service:3: etcd would refuse the argument `true`",
+        ),
+        ("ExecStart=/bin/etcd \\\n--config-file /none", "e.service:3: /none was not found"),
+        ("ExecStart=/bin/etcd --name '", "e.service:2: a quote is not closed"),
+        ("ExecStart=/bin/etcd --name {{ name }}", "e.service:2: this is a template"),
+        ("ExecStart=/bin/docker run etcd", "e.service:2: this starts `docker`"),
+        (
+            "ExecStart=/bin/sh -c 'etcd --name $(hostname)'",
+            "e.service:2: `$(hostname)` runs another",
+        ),
+        ("ExecStart=/bin/etcd --discovery-srv a.test", "e.service:2: detsim has no discovery"),
+        ("ExecStart /bin/etcd", "e.service:2: expected `Key=value`"),
+    ] {
+        assert!(of_unit(service).starts_with(expected), "{service}: {}", of_unit(service));
+    }
+    for (text, expected) in [
+        ("name: a\ndata-dir: [\n", "e.yaml:2: this is not YAML"),
+        ("apiVersion: apps/v1\nkind: StatefulSet", "e.yaml:2: expected the manifest of a Pod"),
+        ("services:\n  web: {image: nginx}", "e.yaml:1: none of these services runs etcd"),
+        ("hello", "e.yaml: expected a systemd unit"),
+    ] {
+        let printed = of_files(1, &[("e.yaml", text)]);
+        assert!(printed.starts_with(expected), "{text}: {printed}");
+    }
+}
+
+#[test]
+fn a_shell_is_looked_through_and_not_run() {
+    let printed = of_unit(
+        "ExecStartPre=/bin/false\nExecStart=/bin/sh -c \"GOMAXPROCS=$(nproc) exec etcd --name=a\"",
+    );
+    assert_has(
+        &printed,
+        &["e.service:2: ExecStartPre is not run", "runs a command", "flags n1 name=a\n"],
+    );
+}

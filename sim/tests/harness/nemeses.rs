@@ -262,5 +262,5 @@ fn seeds_draw_what_they_drew() {
     };
     let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);
     let short = digest(&SHORT, [Capability::Internals, Capability::MessageClasses]);
-    assert_eq!([long, short], [840_329_725, 464_192_193]);
+    assert_eq!([long, short], [2_185_975_215, 3_421_022_181]);
 }

@@ -1,4 +1,5 @@
-//! Opens the user's backup, which is only ever read, and says what may surprise whoever restores it.
+//! Opens the user's backup, which is only ever read, and says what may surprise whoever restores
+//! it.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;

@@ -55,8 +55,8 @@ fn names() -> PossibleValuesParser {
 /// The command line.
 #[derive(Args, Debug)]
 pub struct Rehearse {
-    /// A systemd unit, a static pod manifest, a Compose file or etcd's YAML: one for each member, or
-    /// one as the pattern for all. Default: three members with etcd's defaults.
+    /// A systemd unit, a static pod manifest, a Compose file or etcd's YAML: one for each member,
+    /// or one as the pattern for all. Default: three members with etcd's defaults.
     #[arg(value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// The release that you run: `etcd=3.6`, `etcd=3.5.21` or `etcd=PATH`. It is built if this
@@ -83,7 +83,8 @@ pub struct Rehearse {
     #[arg(long, value_name = "STEP", value_delimiter = ',', value_parser = names())]
     pub only: Vec<String>,
     /// Let these steps fail without changing the exit code.
-    #[arg(long, value_name = "STEP", value_delimiter = ',', value_parser = names(), hide_possible_values = true)]
+    #[arg(long, value_name = "STEP", value_delimiter = ',', value_parser = names())]
+    #[arg(hide_possible_values = true)]
     pub allow: Vec<String>,
     /// Exit with code 6 if a step has a warning.
     #[arg(long)]
@@ -355,10 +356,7 @@ impl Rehearsal<'_> {
         let mut row = Row { name: step.name(), story: step.story(), ..Row::default() };
         let Some(Run { summary, observed, replay }) = self.worst(step, Variant::AsConfigured)
         else {
-            let own = self
-                .subject
-                .why_skipped(step)
-                .or((!self.is_selected(step.name())).then_some("It is not among --only."));
+            let own = self.subject.why_skipped(step);
             let lacking = if self.interrupt.is_requested() {
                 "The rehearsal was interrupted."
             } else {
@@ -425,8 +423,10 @@ impl Rehearsal<'_> {
     fn conclude(&self, before: &[Ineffective]) -> Rehearsed {
         let Subject { deployment, servers, backup, .. } = self.subject;
         let settings = self.is_selected(SETTINGS).then(|| self.settings(before));
+        let steps =
+            Step::ALL.iter().filter(|it| **it == Step::FirstStart || self.is_selected(it.name()));
         let (mut rows, mut worst) = (Vec::new(), Verdict::Passed);
-        for (mut row, verdict) in Step::ALL.iter().map(|step| self.row(*step)).chain(settings) {
+        for (mut row, verdict) in steps.map(|step| self.row(*step)).chain(settings) {
             match row.outcome {
                 Outcome::Warning | Outcome::Failed
                     if self.command.allow.iter().any(|it| it == row.name) =>
@@ -446,6 +446,10 @@ impl Rehearsal<'_> {
         facts.push(("members", members.collect::<Vec<String>>().join(", ")));
         let ran = self.runs.keys().filter(|it| it.1 == Variant::AsConfigured);
         let mut changes = deployment.changes.clone();
+        changes.extend(
+            (!self.command.only.is_empty())
+                .then(|| "--only has left out the other steps.".to_owned()),
+        );
         changes.extend(ran.filter_map(|(step, _)| self.subject.change(*step)));
         changes.extend(backup.iter().flat_map(|it| it.changes.clone()));
         changes.extend(backup.map(|_| {

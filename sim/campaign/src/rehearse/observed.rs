@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim::run::measure;
+use detsim::run::measure::{self, Sample};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::words::{counted, cut, seconds};
 use detsim_record::{
@@ -117,8 +117,14 @@ fn errors(run: &RunRecord) -> Option<String> {
             }
             _ => format!("None of {all} failed."),
         },
-        Some((_, error)) => {
-            format!("{failed} of {all} failed, most with \"{}\".", cut(error, QUOTED_MAX))
+        Some((count, error)) => {
+            let share = if count < failed { ", most often" } else { "" };
+            let has_failed =
+                |it: &&Sample<'_>| it.operation.outcome.is_some() && it.operation.reply().is_none();
+            let times = || samples.iter().filter(has_failed).map(|it| it.due);
+            let span = seconds(times().max()?.since(times().min()?).as_nanos() as u64, 1);
+            let span = if failed > 1 { format!(" within {span} s") } else { String::new() };
+            format!("{failed} of {all} failed{span}{share} with \"{}\".", cut(error, QUOTED_MAX))
         }
     })
 }
@@ -157,6 +163,9 @@ fn lost(run: &RunRecord) -> Option<String> {
     if findings.any(|it| it.severity == Severity::Safety && is_loss(it.signature())) {
         return Some("acknowledged writes".to_owned());
     }
+    if !run.verdict.is_green() {
+        return None;
+    }
     let writes = || run.history.operations.iter().filter(|it| is_acknowledged_write(it));
     if let (Some(began), Some(restored)) = (restore_began(run), run.history.restored.first()) {
         let saved = run.history.operations[restored.saved.0 as usize].invoked;
@@ -166,5 +175,5 @@ fn lost(run: &RunRecord) -> Option<String> {
             later => format!("the {} since the backup", counted(later, "writes")),
         });
     }
-    (run.verdict.is_green() && writes().next().is_some()).then(|| "nothing".to_owned())
+    writes().next().map(|_| "nothing".to_owned())
 }

@@ -1,8 +1,8 @@
 //! Finds the settings that have no effect on a release, and what replaces them.
 //!
 //! The binary itself is asked which flags it has, so a patched one is judged correctly. No release
-//! says which keys of a configuration file it knows; those are taken from detcd, whose tests compare
-//! them with each release.
+//! says which keys of a configuration file it knows; those are taken from detcd, whose tests
+//! compare them with each release.
 
 use detcd::config::CompatVersion;
 use detcd::config::flags::{Effect, TABLE, file_keys};

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use detsim::defects;
 use detsim::language::value::{quoted_if_needed, show_duration, show_size};
 use detsim::world::Restore;
-use detsim_deployment::Deployment;
+use detsim_deployment::{Deployment, Member};
 use detsim_record::words::counted;
-use detsim_servers::{Server, tool};
+use detsim_servers::{Release, Server, tool};
 
 use super::backup::Backup;
 use super::file::Integrity;
@@ -83,6 +84,15 @@ fn when(condition: bool) -> Vec<String> {
     Vec::from_iter(condition.then(String::new))
 }
 
+/// Whether a member compares its hash with those of its peers before it serves.
+fn checks_at_start(member: &Member) -> bool {
+    member.is_on("experimental-initial-corrupt-check")
+        || member
+            .list("feature-gates")
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case("InitialCorruptCheck=true"))
+}
+
 impl Step {
     pub fn name(self) -> &'static str {
         Step::NAMES[self as usize]
@@ -156,8 +166,7 @@ impl Subject<'_> {
 
     /// Whether the clients can use a cluster that is restored from the backup.
     fn can_log_in(&self) -> bool {
-        let by_certificate =
-            |it: &detsim_deployment::Member| it.has_tls("client") && it.is_on("client-cert-auth");
+        let by_certificate = |it: &Member| it.has_tls("client") && it.is_on("client-cert-auth");
         self.backup.is_none_or(|it| !it.held.is_guarded)
             || self.deployment.members.iter().all(by_certificate)
     }
@@ -202,6 +211,10 @@ impl Subject<'_> {
             Vec::from_iter((!names.is_empty()).then(|| names.join(" ")))
         };
         let old = self.minors().filter(|(old, new)| old != new).map(|(old, _)| format!("3.{old}"));
+        // Members that start together wait for each other's hash until their request timeout.
+        let waits =
+            if deployment.members.iter().any(checks_at_start) { size as u32 - 1 } else { 0 };
+        let patience = election * (10 + 2 * waits) + Duration::from_secs(5) * (3 + waits);
         let one = |text: String| vec![text];
         let mut values = vec![
             ("begin", one(include_str!("steps/begin.scenario.in").trim_end().to_owned())),
@@ -210,7 +223,7 @@ impl Subject<'_> {
             ("minority", hosts(size / 2 + 2..=size)),
             ("others", hosts(2..=size)),
             ("while", one(show_duration(election * 3 + Duration::from_secs(1)))),
-            ("patience", one(show_duration(election * 10 + Duration::from_secs(15)))),
+            ("patience", one(show_duration(patience))),
             ("old", Vec::from_iter(old)),
             ("if-alone", when(size == 1)),
             (
@@ -236,7 +249,7 @@ impl Subject<'_> {
         let mut changes: Vec<String> = changes.map(|it| it.replace(['\n', '\r'], " ")).collect();
         changes.dedup();
         // The user's own text comes last, so that nothing in it is taken for a name to fill in.
-        let first_start = deployment.first_start(election * 10 + Duration::from_secs(15));
+        let first_start = deployment.first_start(patience);
         let own = [
             ("disk", Vec::from_iter(disk)),
             ("start", first_start),
@@ -269,7 +282,7 @@ impl Subject<'_> {
             })
         };
         let listed = deployment.initial_cluster(self.size());
-        let is_unfit = |it: &detsim_deployment::Member| {
+        let is_unfit = |it: &Member| {
             !it.joins() || it.list("initial-cluster").len() != listed.split(',').count()
         };
         let forced = without("force-new-cluster", "it evicts all other members at each start");
@@ -307,8 +320,17 @@ impl Subject<'_> {
             Step::FirstStart => {
                 let problems = self.deployment.certificate_problems().into_iter();
                 warnings.extend(problems.map(|(file, what)| format!("Replace {file}: it {what}.")));
+                sentences.extend(self.patch());
             }
             Step::DiskLoss if self.size() == 1 => sentences.push(ALONE.to_owned()),
+            Step::FullRestart | Step::PowerLoss
+                if self.size() > 1 && members.iter().any(checks_at_start) =>
+            {
+                sentences.push(STAGGER.to_owned());
+            }
+            Step::SecondCluster if has_passed && observed.has_exits => {
+                sentences.push(SAFE.to_owned())
+            }
             Step::LeaderLoss if self.size() == 2 => warnings.push(PAIR.to_owned()),
             Step::DiskLoss if has_passed => {
                 sentences.push(if observed.has_exits { REPLACE } else { AMNESIA }.to_owned())
@@ -343,6 +365,18 @@ impl Subject<'_> {
         Advice { is_warning: !warnings.is_empty(), sentences: [warnings, sentences].concat() }
     }
 
+    /// Advises a newer patch, if one fixes known defects. A single seed seldom meets those.
+    fn patch(&self) -> Option<String> {
+        let release = self.servers[0].release?;
+        let fixes =
+            defects::of_releases(&[release]).into_iter().filter_map(|it| it.fixed_after(release));
+        let fixes: Vec<Release> = fixes.filter(|it| it.minor == release.minor).collect();
+        let (newest, count) = (fixes.iter().max()?, counted(fixes.len(), "known defects"));
+        Some(format!(
+            "Upgrade to etcd {newest} or later, which fixes {count} of {release}. One seed seldom meets them."
+        ))
+    }
+
     fn risks(&self, backup: &Backup) -> Vec<String> {
         let quota =
             self.deployment.members[0].get("quota-backend-bytes").and_then(|it| it.parse().ok());
@@ -354,6 +388,15 @@ impl Subject<'_> {
                 show_size(quota)
             ));
         }
+        let minor = |version: &String| version.strip_prefix("3.")?.parse::<u32>().ok();
+        let own = self.servers[0].release.map(|it| it.minor);
+        if let Some((saved, own)) = backup.held.cluster_version.as_ref().and_then(minor).zip(own)
+            && saved > own
+        {
+            risks.push(format!(
+                "Restore it with etcd 3.{saved}: the cluster that saved it had that version."
+            ));
+        }
         risks.extend((!self.can_log_in()).then(|| NO_ACCESS.to_owned()));
         risks
     }
@@ -362,6 +405,9 @@ impl Subject<'_> {
 const JOIN: &str = "Once the cluster exists, set initial-cluster-state to existing, and list all \
     members in initial-cluster. Give each new cluster a new initial-cluster-token.";
 const ALONE: &str = "Run three members. With one, only a backup survives the loss of its disk.";
+const STAGGER: &str = "Start the members a second apart if you can. With the initial corruption check, \
+    members that start together wait for each other until their requests time out.";
+const SAFE: &str = "Nothing. The new members refuse to start, so no client sees an empty database.";
 const PAIR: &str = "Run three members. Of two, neither serves without the other.";
 const REPLACE: &str =
     "Replace such a member: remove it, add it again, and start it with an empty disk.";

@@ -3,6 +3,7 @@
 //! Long because it has the table of all worlds, beside the choice among them.
 
 mod binaries;
+pub mod disks;
 mod endpoints;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -136,6 +136,7 @@ fn every_kind_of_page_is_legible_and_works() {
     let snapshot = format!("{}{snapshot}", env!("CARGO_MANIFEST_DIR"));
     std::fs::copy(snapshot, browser.workdir.0.join("snapshot.db")).unwrap();
     let quiet = "a-scenario-with-a-rather-long-name.scenario";
+    let server = super::rehearsals::detcd();
     for (name, line) in [
         ("run", &*format!("explain {quiet} --seed 1")),
         ("failure", "explain restore.scenario --seed 2"),
@@ -155,7 +156,10 @@ fn every_kind_of_page_is_legible_and_works() {
         ),
         ("bench", "bench benchmarks/leader-loss --seeds 1..2 --variant pre-vote=false"),
         ("ramp", "bench --load 100/s..900/s --time 2s --iops 100 --seeds 1..2"),
-        ("drill", "drill snapshot.db --seeds 1..1 -j 1"),
+        (
+            "rehearsal",
+            &format!("rehearse --backup snapshot.db --only backup,quota --server {server}"),
+        ),
     ] {
         let page = browser.page_of(name, line);
         browser.add(name, &page);

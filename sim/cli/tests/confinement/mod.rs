@@ -42,7 +42,7 @@ fn the_paths_of_a_member_are_on_its_own_disk() {
     for flags in [
         "data-dir=THEIRS log-outputs=stderr,THEIRS/logs/etcd.log",
         "wal-dir=../../../theirs",
-        "experimental-wal-dir=THEIRS",
+        "wal-dir=THEIRS",
         "data-dir=\"\" name=THEIRS/n initial-cluster=THEIRS/n=${n1.peer}",
     ] {
         let scenario = format!(

@@ -58,6 +58,6 @@ fn a_member_gets_its_variables_and_the_plan_keeps_them() {
     shell(&workdir, &format!("$DETSIM replay it.scenario {world} --bundle it.bundle"));
     shell(&workdir, "$DETSIM replay it.bundle --yes");
     assert_prints(&workdir, "replay it.scenario", "the loop world cannot");
-    write(&workdir, "it.scenario", &text.replace("GODEBUG", "OTHER_NAME"));
-    assert_prints(&workdir, &format!("replay it.scenario {process}"), "pass on `OTHER_NAME`");
+    write(&workdir, "it.scenario", &text.replace("GODEBUG", "ETCD_WAL_DIR"));
+    assert_prints(&workdir, &format!("replay it.scenario {process}"), "pass on `ETCD_WAL_DIR`");
 }

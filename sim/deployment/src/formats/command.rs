@@ -22,6 +22,13 @@ pub fn is_server(word: &str) -> bool {
     ["etcd", "detcd"].contains(&program(word))
 }
 
+/// Whether etcd or Go's runtime reads a variable. Others are often secrets, which must not end up
+/// in a scenario.
+fn is_for_etcd(name: &str) -> bool {
+    is_variable(name)
+        && (name.starts_with("ETCD_") || name.starts_with("GO") && !name.contains('_'))
+}
+
 impl Reader<'_> {
     /// The member that a command starts. `line` is where it begins in `text`.
     pub(super) fn member(
@@ -53,7 +60,17 @@ impl Reader<'_> {
             variables.push(Setting { place, source: Source::Variable, name, value });
         }
         let mut member = Member { place, ..Member::default() };
-        for setting in variables.into_iter().chain(flags(text, line, &words[at + 1..])?) {
+        let mut flags = flags(text, line, &words[at + 1..])?;
+        for flag in flags.iter_mut().filter(|it| !text.text.contains(&it.spelled()[1..])) {
+            let source = variables.iter().rfind(|it| it.value.contains(&flag.spelled()));
+            flag.place = source.map_or(&flag.place, |it| &it.place).clone();
+        }
+        // One that the command uses has done its work.
+        let is_used = |name: &str| {
+            ["$", "${", "$("].iter().any(|it| text.text.contains(&format!("{it}{name}")))
+        };
+        variables.retain(|it| is_for_etcd(&it.name) || !is_used(&it.name));
+        for setting in variables.into_iter().chain(flags) {
             self.add(&mut member, setting)?;
         }
         Ok(member)
@@ -98,10 +115,7 @@ impl Reader<'_> {
 
     fn add(&mut self, member: &mut Member, mut setting: Setting) -> Result<(), Unreadable> {
         let (name, place) = (setting.name.clone(), &setting.place);
-        // Other variables are often secrets, and would end up in the scenario.
-        let is_for_etcd = is_variable(&name)
-            && (name.starts_with("ETCD_") || name.starts_with("GO") && !name.contains('_'));
-        if setting.source == Source::Variable && !is_for_etcd {
+        if setting.source == Source::Variable && !is_for_etcd(&name) {
             if !name.starts_with("ETCDCTL_") {
                 self.change(place, &format!("The variable {name} is not passed on to etcd."));
             }

@@ -139,8 +139,18 @@ fn directives(text: &Text, specifiers: &SpecifierContext) -> Result<Vec<Directiv
     // systemd skips a comment within a continued line, and the library does not. Lines keep their
     // numbers.
     let (mut plain, mut continues) = (String::new(), false);
-    for line in text.text.lines().map(str::trim) {
+    for (number, line) in (1..).zip(text.text.lines().map(str::trim)) {
         let is_comment = line.starts_with(['#', ';']);
+        if !(is_comment
+            || continues
+            || line.is_empty()
+            || line.starts_with('[')
+            || line.contains('='))
+        {
+            return text
+                .at(number)
+                .refuse("expected `Key=value`. Does the line above lack its `\\`?");
+        }
         plain += if !is_comment {
             line
         } else if continues {
@@ -152,9 +162,10 @@ fn directives(text: &Text, specifiers: &SpecifierContext) -> Result<Vec<Directiv
         plain.push('\n');
     }
     let parsed = Parse::<SystemdUnit>::parse_unit(&plain);
-    if let Some(error) = parsed.positioned_errors().first() {
-        let before = plain.get(..error.range.start().into()).unwrap_or_default();
-        return text.at(before.matches('\n').count() + 1).refuse(&*error.message);
+    if let Some(reason) = parsed.errors().first() {
+        let before =
+            parsed.positioned_errors().first().and_then(|it| plain.get(..it.range.start().into()));
+        return text.at(before.map_or(0, |it| it.matches('\n').count() + 1)).refuse(reason);
     }
     let sections = parsed
         .tree()

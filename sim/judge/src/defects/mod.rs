@@ -65,7 +65,7 @@ impl Defect {
     }
 
     /// The first release without the defect after one that has it, if there is any.
-    fn fixed_after(&self, release: Release) -> Option<Release> {
+    pub fn fixed_after(&self, release: Release) -> Option<Release> {
         (release.minor..=NEWEST_MINOR).find_map(|minor| {
             let range = self.range_of(release.max(Release { minor, patch: 0 }));
             Some(Release { minor, patch: range.map_or(Some(0), |it| it.fixed)? })

@@ -1,6 +1,6 @@
 //! Sparse storage for a simulated file. A page of one repeated byte needs no buffer, which covers
 //! holes and the padding of large values. A file can also share unchanged pages with a base image,
-//! such as the user's snapshot from which a restore drill starts all members.
+//! such as the user's snapshot from which a rehearsal starts all members.
 //!
 //! Invariant: all bytes past the end of the file are zero.
 

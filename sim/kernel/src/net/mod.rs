@@ -101,8 +101,8 @@ impl<M, T> Kernel<M, T> {
         self.network.stop_listening(host, |it| it == token);
     }
 
-    /// A host's addresses; at least one. By default host 1 has `10.0.0.1`, and so on, and host 0 has
-    /// `10.0.255.254`.
+    /// A host's addresses; at least one. By default host 1 has `10.0.0.1`, and so on, and host 0
+    /// has `10.0.255.254`.
     pub fn addresses(&self, HostId(host): HostId) -> Vec<Ipv4Addr> {
         let number = if host == 0 { 0xfffe } else { host as u32 };
         let default = || vec![Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 0).to_bits() + number)];

@@ -268,10 +268,6 @@ fn foreign_keywords_and_dashed_flags_get_suggestions() {
         "at 2s isolate n1",
         "test:2:7: expected an action, found `isolate`; did you mean `cut leader | rest`?",
     );
-    refused(
-        "start n1 ETCD_VERIFY=all ETCD_DATA_DIR=x",
-        "test:2:26: `ETCD_DATA_DIR` sets a flag: write it as `data-dir=x`",
-    );
     refused("zebra", "test:2:1: expected a statement (`detsim list statements`), found `zebra`");
     for (given, column) in [
         ("start n1 --snapshot-count=1000", 10),

@@ -67,7 +67,7 @@ syntax! {
         ["file" {targets: TARGETS} {path: PATH} {content: CONTENT}],
         needs [HostSetup], members targets;
 
-    "authority ca expires=3650d": "declares a certificate authority, whose key the seed determines"
+    "authority new expires=3650d": "declares a certificate authority, whose key the seed determines"
     Statement::Authority { name, expires } =
         ["authority" {name: NEW_AUTHORITY} {expires: Opt(Set("expires", DURATION))}],
         place Declaration, needs [HostSetup];

@@ -79,7 +79,7 @@ impl TimeProvider for At {
 
 impl Client {
     /// A session with the server of this name or address, at this Unix time. `protocol` is offered
-    /// by ALPN: `h2` or `http/1.1`.
+    /// by ALPN: "h2" or "http/1.1".
     ///
     /// # Panics
     ///

@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use detsim_judge::check::{Health, is_no_space_error};
 use detsim_language::capability::Capability;
+use detsim_language::fault::End;
 use detsim_language::value::show_duration;
 use detsim_record::{
-    Blob, Body, Call, MemberIndex, Observed, Outcome, PerMember, Put, QuietPeriod, Range, Reply,
-    Time,
+    Blob, Body, Call, FaultKind, MemberIndex, Observed, Outcome, PerMember, Put, QuietPeriod,
+    Range, Reply, Time,
 };
 
 use super::quiesce::{await_service, recovery_bound, settle};
+use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::member::{Member, Restart};
 use crate::run::actions::await_stopped;
 use crate::run::runner::{Ended, Runner};
@@ -64,6 +66,7 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
             false => Some("no leader on which all running members agree".to_owned()),
         };
         if let Some(missing) = missing {
+            let survivors = unreachable_voter(runner, cluster).map_or(survivors, Err);
             return Err(not_recovered(runner, &missing, within, survivors));
         }
     }
@@ -119,6 +122,18 @@ fn needed_joiner(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<MemberI
     let running = voters().filter(|it| runner.cluster[*it].is_up()).count();
     let waits = |it: &Member| it.has_new_identity() && it.restart == Restart::ByHeal && !it.is_up();
     voters().find(|it| waits(&runner.cluster[*it])).filter(|_| running * 2 <= voters().count())
+}
+
+/// Says which voter the probes cannot reach because of a fault, if there is one.
+fn unreachable_voter(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<String> {
+    let blocks = |it: ActiveFault| matches!(it.kind, FaultKind::Cut | FaultKind::Certificate);
+    let blocked = runner.cluster.faults.links(blocks).filter_map(|link| match link {
+        (End::Clients, End::Member(it)) | (End::Member(it), End::Clients) => Some(it),
+        _ => None,
+    });
+    let voter =
+        blocked.filter(|it| cluster.contains(it) && runner.cluster[*it].is_voter()).min()?;
+    Some(format!("clients cannot reach {}", runner.cluster[voter].name))
 }
 
 /// Records a failed recovery with the members that could have recovered, if there are any.

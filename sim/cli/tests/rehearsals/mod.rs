@@ -1,0 +1,240 @@
+//! Tests of `detsim rehearse`, on files that kubeadm, etcd and etcdctl wrote, and of the statements
+//! on which it rests.
+
+use std::path::Path;
+
+use super::{Workdir, text};
+
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
+
+/// The argument of `--server` for the detcd that was built with these tests.
+pub fn detcd() -> String {
+    format!("detcd={}", Path::new(env!("CARGO_BIN_EXE_detsim")).with_file_name("detcd").display())
+}
+
+/// What a command did.
+struct Done {
+    code: Option<i32>,
+    printed: String,
+    /// The page of the last rehearsal.
+    page: String,
+}
+
+impl Done {
+    /// Runs a command line in which `@` stands for the folder of fixtures.
+    fn of(workdir: &Workdir, line: &str) -> Done {
+        let words: Vec<String> = line.split(' ').map(|it| it.replace('@', FIXTURES)).collect();
+        let output = workdir.run(&words.iter().map(String::as_str).collect::<Vec<_>>());
+        let page = std::fs::read_to_string(workdir.0.join("detsim-out/rehearse/latest/index.html"));
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        Done { code: output.status.code(), printed, page: page.unwrap_or_default() }
+    }
+
+    #[track_caller]
+    fn assert(&self, code: i32, expected: &[&str]) {
+        assert_eq!(self.code, Some(code), "{}", self.printed);
+        for text in expected {
+            assert!(self.printed.contains(text), "`{text}` is not in:\n{}", self.printed);
+        }
+    }
+}
+
+fn write(workdir: &Workdir, file: &str, text: impl AsRef<[u8]>) {
+    std::fs::write(workdir.0.join(file), text).unwrap();
+}
+
+fn fixture(name: &str) -> String {
+    std::fs::read_to_string(format!("{FIXTURES}/deployments/{name}")).unwrap()
+}
+
+#[test]
+fn a_unit_that_stays_new_loses_data_and_the_advised_change_is_tested() {
+    let workdir = Workdir::new("rehearse-unit");
+    let line = format!(
+        "rehearse @/deployments/hard-way/etcd.service --server {} --only second-cluster",
+        detcd()
+    );
+    let done = Done::of(&workdir, &format!("{line} --junit j.xml"));
+    let advice = "set initial-cluster-state to existing";
+    done.assert(1, &["failed    second-cluster", "writes were lost", advice, "the step passes"]);
+    assert!(done.page.contains(advice) && done.page.contains("second-cluster-remedied-1.html"));
+    let junit = std::fs::read_to_string(workdir.0.join("j.xml")).unwrap();
+    assert!(junit.contains("tests=\"2\" failures=\"1\""), "{junit}");
+    let replay = "replay detsim-out/rehearse/1/second-cluster.scenario --seed 1";
+    assert!(done.printed.contains(replay));
+    Done::of(&workdir, replay).assert(1, &["writes were lost"]);
+}
+
+#[test]
+fn a_failed_step_can_be_allowed_and_a_warning_can_be_made_to_fail() {
+    let workdir = Workdir::new("rehearse-gate");
+    let line = format!("rehearse @/deployments/kubeadm/manifests/etcd.yaml --server {}", detcd());
+    let done = Done::of(&workdir, &format!("{line} --allow disk-loss"));
+    done.assert(
+        0,
+        &["allowed   disk-loss", "passed    expiry", "passed    quota", "passed    restore"],
+    );
+    write(&workdir, "e.service", "[Service]\nEnvironment=ETCD_NAEM=a\nExecStart=/bin/etcd\n");
+    let line = format!("rehearse e.service --only settings --server {}", detcd());
+    Done::of(&workdir, &line)
+        .assert(0, &["warning   settings", "e.service:2: ETCD_NAEM is ignored"]);
+    Done::of(&workdir, &format!("{line} --strict")).assert(6, &[]);
+}
+
+#[test]
+fn a_certificate_without_its_members_address_fails_the_first_start() {
+    let workdir = Workdir::new("rehearse-names");
+    write(
+        &workdir,
+        "etcd.yaml",
+        fixture("kubeadm/manifests/etcd.yaml").replace("192.0.2.11", "192.0.2.50"),
+    );
+    let root = workdir.0.join("etc/kubernetes");
+    std::fs::create_dir_all(&root).unwrap();
+    std::os::unix::fs::symlink(format!("{FIXTURES}/deployments/kubeadm/pki"), root.join("pki"))
+        .unwrap();
+    let done = Done::of(&workdir, &format!("rehearse etcd.yaml --server {}", detcd()));
+    done.assert(
+        3,
+        &[
+            "failed    first-start",
+            "has no alternative name for https://192.0.2.50:2379",
+            "The first start failed.",
+        ],
+    );
+}
+
+#[test]
+fn an_upgrade_shows_the_flags_that_stop_etcd_and_the_keys_that_it_ignores() {
+    let etcd = |minor| scripts::peers::tool("a rehearsed upgrade", "etcd", minor);
+    let (Some(old), Some(new)) = (etcd("3.6"), etcd("3.7")) else { return };
+    let workdir = Workdir::new("rehearse-upgrade");
+    let servers = format!("--server etcd={} --upgrade-to etcd={}", old.display(), new.display());
+    let unit = "@/deployments/debian/lib/systemd/system/etcd.service";
+    Done::of(&workdir, &format!("rehearse {unit} {servers} --only upgrade,settings")).assert(
+        4,
+        &[
+            "flag provided but not defined: -experimental-initial-corrupt-check",
+            "by `--feature-gates=InitialCorruptCheck=true`.\n    change: With this change, the step passes",
+            "default/etcd:5: --experimental-initial-corrupt-check makes etcd 3.7",
+        ],
+    );
+    Done::of(
+        &workdir,
+        &format!("rehearse @/deployments/yaml/etcd.service {servers} --only settings"),
+    )
+    .assert(
+        7,
+        &[
+            "etcd.conf.yml:11: experimental-initial-corrupt-check is ignored by etcd 3.7",
+            "etcd.conf.yml:13: snapshot-cuont is ignored by etcd 3.6",
+            "etcd.service:2: ETCD_QUOTA_BACKEND_BYTES is ignored, as are all flags",
+        ],
+    );
+}
+
+fn restore(workdir: &Workdir, backup: &str) -> Done {
+    write(workdir, "e.service", "[Service]\nExecStart=/bin/etcd\n");
+    Done::of(
+        workdir,
+        &format!("rehearse e.service --only backup --backup {backup} --server {}", detcd()),
+    )
+}
+
+#[test]
+fn a_real_snapshot_is_restored_with_the_live_keys_that_etcdutl_counts() {
+    let workdir = Workdir::new("rehearse-backup");
+    let status = std::fs::read(format!("{FIXTURES}/database/3.6/STATUS")).unwrap();
+    let status: serde_json::Value = serde_json::from_slice(&status).unwrap();
+    restore(&workdir, "@/database/3.6/snapshot.db")
+        .assert(0, &["warning   backup", "active alarm", "served"]);
+    let scenario = std::fs::read_to_string(workdir.0.join("detsim-out/rehearse/1/backup.scenario"));
+    let count =
+        format!("rev={} via=n${{round}}; expect count={}", status["revision"], status["totalKey"]);
+    assert!(scenario.unwrap().contains(&count));
+}
+
+#[test]
+fn a_bumped_backup_is_no_alarm_a_downgrade_is_a_warning_and_no_value_is_shown() {
+    let workdir = Workdir::new("rehearse-kinds");
+    restore(&workdir, "@/deployments/backups/bumped.db").assert(0, &["passed    backup"]);
+    restore(&workdir, "@/deployments/backups/downgrading.db")
+        .assert(0, &["during a downgrade to 3.6"]);
+    let bundle = "replay detsim-out/rehearse/1/backup.scenario --seed 1 --bundle b.bundle";
+    Done::of(&workdir, bundle).assert(0, &[]);
+    let search = |path: &str| {
+        let script = format!("find {path} -type f -exec gzip -dcf {{}} + | grep -ac private-value");
+        let output =
+            std::process::Command::new("sh").args(["-c", &script]).current_dir(&workdir.0).output();
+        text(&output.unwrap().stdout)
+    };
+    assert_ne!(search(&format!("{FIXTURES}/deployments/backups")), "0\n");
+    assert_eq!(search("."), "0\n");
+}
+
+#[test]
+fn a_data_directory_is_restored_with_a_warning_and_left_as_it_is() {
+    let workdir = Workdir::new("rehearse-directory");
+    let mut database = std::fs::read(format!("{FIXTURES}/directories/3.5.16-promoted/db")).unwrap();
+    // The fixture is stored without its trailing zeros.
+    database.resize(1 << 16, 0);
+    std::fs::create_dir_all(workdir.0.join("data/member/snap")).unwrap();
+    write(&workdir, "data/member/snap/db", &database);
+    restore(&workdir, "data").assert(0, &["This is a member's database"]);
+    assert_eq!(std::fs::read(workdir.0.join("data/member/snap/db")).unwrap(), database);
+}
+
+#[test]
+fn a_bad_backup_has_its_own_exit_code_and_a_page() {
+    let workdir = Workdir::new("rehearse-bad");
+    let snapshot = std::fs::read(format!("{FIXTURES}/database/3.6/snapshot.db")).unwrap();
+    write(&workdir, "cut.db", &snapshot[..snapshot.len() / 2]);
+    for (backup, flaw) in
+        [("cut.db", "truncated"), ("@/database/foreign/db", "foreign"), (".", "foreign")]
+    {
+        let (done, verdict) = (restore(&workdir, backup), format!("not usable: {flaw}: "));
+        done.assert(8, &[&verdict]);
+        assert!(done.page.contains(&verdict));
+    }
+    restore(&workdir, "typo.db").assert(2, &["typo.db: "]);
+}
+
+#[test]
+fn the_loop_world_says_which_flags_it_does_not_act_on() {
+    let workdir = Workdir::new("rehearse-loop");
+    let run = |flags: &str| {
+        write(
+            &workdir,
+            "x.scenario",
+            format!("cluster n1 {flags}\nstart all\nput k v\ncheck all\n"),
+        );
+        Done::of(&workdir, "run x.scenario --seed 1 --strict --shrink 0s")
+    };
+    run("trusted-ca-file=ca.crt")
+        .assert(6, &["`trusted-ca-file` had no effect: it needs a real server"]);
+    run("config-file=none").assert(6, &["cannot run real processes"]);
+    run("flag-of-a-patch=1").assert(4, &["flag provided but not defined: -flag-of-a-patch"]);
+    run("snapshot-cuont=5").assert(2, &["did you mean `snapshot-count"]);
+}
+
+#[test]
+fn an_expired_certificate_excuses_a_cluster_from_recovering_and_a_wrong_name_does_not() {
+    let workdir = Workdir::new("rehearse-excuse");
+    let run = |fault: &str| {
+        let script = format!(
+            "option recovery=3s\ncluster n1 cert-file=/c key-file=/k listen-client-urls=https://10.0.0.1:2379\n\
+             authority ca\ncertificate n1 file=/c key=/k by=ca\ntrust clients authorities=ca\nstart n1\n\
+             put k v\n{fault}\nkill n1\nstart n1\nconverge\ncheck all\n"
+        );
+        write(&workdir, "x.scenario", script);
+        Done::of(
+            &workdir,
+            &format!("run x.scenario --seed 1 --shrink 0s --world sandbox --server {}", detcd()),
+        )
+    };
+    run("expire n1").assert(6, &["recovery was not required"]);
+    run("cut n1 | clients").assert(6, &["clients cannot reach n1"]);
+    run("expire n1\nheal").assert(0, &[]);
+    run("certificate n1 file=/c key=/k by=ca names=other.test")
+        .assert(3, &["no recovery within 3s"]);
+}

@@ -117,7 +117,7 @@ impl Row {
     /// Its lines below the first one in a terminal.
     fn details(&self) -> Vec<String> {
         let lost = self.lost.iter().filter(|it| *it != "nothing").map(|it| format!("lost: {it}"));
-        let advice = self.advice.iter().map(|it| format!("change: {it}"));
+        let advice = self.advice.iter().map(|it| format!("advice: {it}"));
         let command = self
             .runs
             .first()

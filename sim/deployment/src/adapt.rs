@@ -88,8 +88,8 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
 
 /// Sets or removes a flag, and says so.
 fn change(member: &mut Member, flag: &str, value: &str, why: &str) -> String {
-    let written = member.written().into_iter().rfind(|it| it.flag() == flag);
-    let (place, name) = written
+    let (place, name) = member
+        .setting(flag)
         .map_or((member.place.clone(), flag.to_owned()), |it| (it.place.clone(), it.spelled()));
     if value.is_empty() {
         member.remove(flag);

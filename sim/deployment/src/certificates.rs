@@ -5,12 +5,13 @@ use std::net::IpAddr;
 
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::oid_registry::{OID_PKCS1_RSAENCRYPTION, OID_PKCS1_SHA1WITHRSA};
 use x509_parser::pem::Pem;
 use x509_parser::x509::X509Name;
 
 use crate::files::{Files, KEY_BEGINS};
 use crate::formats::locate;
-use crate::{Deployment, Member, Place, Unreadable, url};
+use crate::{Deployment, Member, Place, Problem, Unreadable, url};
 
 const DAY_S: i64 = 86_400;
 
@@ -56,6 +57,9 @@ pub struct Certificate {
     pub read: Option<(String, i64)>,
     /// The index of its authority.
     pub issuer: usize,
+    /// What is wrong with its file that a stand-in lacks, as the rest of a sentence about it.
+    flaw: Option<&'static str>,
+    has_rsa_key: bool,
 }
 
 /// A file of trusted authorities, with their indices.
@@ -98,6 +102,11 @@ fn describe(it: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
     let read = Some((file.to_owned(), it.validity().not_after.timestamp() - now_s));
     let mut certificate =
         Certificate { common_name: subject.1.clone(), read, ..Certificate::default() };
+    certificate.has_rsa_key = it.public_key().algorithm.algorithm == OID_PKCS1_RSAENCRYPTION;
+    // A root's signature is not verified.
+    let is_weak =
+        it.signature_algorithm.algorithm == OID_PKCS1_SHA1WITHRSA && it.subject() != it.issuer();
+    certificate.flaw = is_weak.then_some("is signed with SHA-1, which Go refuses since 1.18");
     for extension in it.extensions() {
         match extension.parsed_extension() {
             ParsedExtension::SubjectKeyIdentifier(id) => subject.0.1 = Some(id.0.to_vec()),
@@ -141,7 +150,8 @@ fn parse(
     let named = member.get(flag).filter(|path| !keys.contains(path));
     let Some(path) = named.and_then(|it| locate(files, member, &it)) else { return Ok(Vec::new()) };
     let mut text = files.read_public(&path)?;
-    if text.text.ends_with(KEY_BEGINS) {
+    let has_key = text.text.ends_with(KEY_BEGINS);
+    if has_key {
         text.text.truncate(text.text.rfind('\n').map_or(0, |at| at + 1));
     }
     let mut all = Vec::new();
@@ -154,10 +164,9 @@ fn parse(
             || text.at(begins.map_or(0, |it| it.0)).refuse("this is no X.509 certificate");
         all.push(described.map_or_else(malformed, Ok)?);
     }
-    if all.is_empty() {
-        return text
-            .at(0)
-            .refuse(format!("{flag} needs a certificate in PEM, before any private key"));
+    // What follows a private key is not read.
+    if all.is_empty() && !has_key {
+        return text.at(0).refuse(format!("{flag} needs a certificate in PEM"));
     }
     Ok(all)
 }
@@ -211,7 +220,12 @@ pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Resul
             let issuer = authority(authorities, known.unwrap_or(&leaf.issuer));
             let read = chain.iter().filter_map(|it| it.certificate.read.clone()).min();
             let key_path = member.get(key).unwrap_or_else(|| "/unused.key".to_owned());
+            let is_reversed = chain[1..]
+                .iter()
+                .any(|it| it.issuer.0.is(&leaf.subject.0) && !it.subject.0.is(&leaf.subject.0));
+            let reversed = is_reversed.then_some("must come before those of its authorities");
             member.certificates.push(Certificate {
+                flaw: reversed.or(chain.iter().find_map(|it| it.certificate.flaw)),
                 path,
                 key_path,
                 issuer,
@@ -316,25 +330,28 @@ impl Deployment {
         all.min_by_key(|(_, left)| *left).map(|(file, left)| (file.clone(), left.div_euclid(DAY_S)))
     }
 
-    /// What is wrong with the certificates that were read, each with its file.
-    pub fn certificate_problems(&self) -> Vec<(Place, String)> {
+    /// What is wrong with the certificates that were read.
+    pub(crate) fn certificate_problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
+        let said = |what: &str| format!("This certificate {what}.");
         for member in &self.members {
             for (side, certificate) in member.in_use() {
                 let Some((file, _)) = &certificate.read else { continue };
                 let place = Place { file: file.clone(), line: 0 };
-                problems.extend(
-                    self.problems(member, side, certificate)
-                        .into_iter()
-                        .map(|it| (place.clone(), it)),
-                );
+                match certificate.flaw {
+                    Some(flaw) => problems.push(place.reject(said(flaw))),
+                    None => problems.extend(
+                        self.problems(member, side, certificate)
+                            .iter()
+                            .map(|it| place.doubt(said(it))),
+                    ),
+                }
             }
         }
         let expired = self.first_expiry().filter(|(_, days)| *days < 0);
         problems
-            .extend(expired.map(|(file, _)| (Place { file, line: 0 }, "has expired".to_owned())));
+            .extend(expired.map(|(file, _)| Place { file, line: 0 }.doubt(said("has expired"))));
         problems.sort();
-        problems.dedup();
         problems
     }
 
@@ -353,6 +370,16 @@ impl Deployment {
         let lacking =
             needed.filter(|it| !certificate.usages.is_empty() && !certificate.usages.contains(it));
         problems.extend(lacking.map(|usage| format!("lacks the extended key usage for a {usage}")));
+        let key = if certificate.has_rsa_key { "_RSA_" } else { "_ECDSA_" };
+        let suites =
+            member.get("cipher-suites").filter(|it| it.contains("_WITH_") && !it.contains(key));
+        problems.extend(
+            suites.map(|_| "has a key that fits none of the cipher-suites of TLS 1.2".to_owned()),
+        );
+        let allowed = member.list("peer-cert-allowed-cn");
+        if dials && !allowed.is_empty() && !allowed.contains(&certificate.common_name) {
+            problems.push("has a common name that peer-cert-allowed-cn does not list".to_owned());
+        }
         let distrusts = |other: &&Member| {
             let trusted =
                 other.get(trust_flag(side)).and_then(|path| other.trusted(&path).cloned());

@@ -38,6 +38,17 @@ impl Text {
             };
             !line.trim_start().starts_with('#') && line.match_indices(needle).any(is_whole)
         };
+        self.first(from, has)
+    }
+
+    /// The same for a line that begins with a key of YAML.
+    pub fn find_key(&self, key: &str, from: usize) -> Place {
+        self.first(from, |line| {
+            line.split(':').next().is_some_and(|it| it.trim_matches([' ', '"', '\'']) == key)
+        })
+    }
+
+    fn first(&self, from: usize, has: impl Fn(&str) -> bool) -> Place {
         let mut lines = (1..).zip(self.text.lines()).skip(from.saturating_sub(1));
         self.at(lines.find(|(_, line)| has(line)).map_or(from, |(number, _)| number))
     }

@@ -1,17 +1,20 @@
 //! Reads how an operator runs etcd, and writes it as the statements of a scenario.
 //!
 //! `formats` reads systemd units, static pod manifests, Compose files and etcd's own YAML into
-//! [`Member`]s. `pattern` derives the members that have no file, `adapt` changes what the sandbox
-//! cannot run, and `statements` prints the result. Every change is listed.
+//! [`Member`]s. `pattern` derives the members that have no file, `problems` finds what no run would
+//! show, `adapt` changes what the sandbox cannot run, and `statements` prints the result. Every
+//! change is listed.
 //!
 //! This crate only reads files. It executes no command, resolves no name, and opens no private key.
 
 mod adapt;
 mod certificates;
+mod container;
 mod files;
 mod formats;
 mod member;
 mod pattern;
+mod problems;
 mod statements;
 #[cfg(test)]
 mod tests;
@@ -23,8 +26,10 @@ use std::path::PathBuf;
 use thiserror::Error;
 
 use self::certificates::Authority;
+pub use self::container::Volatile;
 use self::files::Files;
 pub use self::member::{Member, Setting, Source};
+pub use self::problems::Problem;
 
 /// A line of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,6 +89,8 @@ pub struct Deployment {
     pub read: Vec<String>,
     /// How it differs from those files, in sentences.
     pub changes: Vec<String>,
+    /// What is wrong with those files, as far as reading them tells.
+    pub problems: Vec<Problem>,
     authorities: Vec<Authority>,
 }
 
@@ -104,6 +111,7 @@ impl Deployment {
             &mut deployment,
             request.members.or(request.files.is_empty().then_some(3)),
         )?;
+        deployment.problems = problems::find(&deployment);
         adapt::to_sandbox(&mut deployment)?;
         certificates::assume_missing(&mut deployment);
         if request.files.is_empty() {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
 
 use detcd::config::CompatVersion;
 use detcd::config::flags::{Shape, file_keys};
@@ -11,6 +10,7 @@ use detsim_language::flags;
 use serde_json::{Map, Value};
 
 use crate::certificates::{Certificate, Trusted};
+use crate::container::{Container, Volatile};
 use crate::files::Text;
 use crate::{Place, url};
 
@@ -66,13 +66,16 @@ pub struct Member {
     pub place: Place,
     /// The flags that a later one of the same name overrides.
     pub overridden: Vec<Setting>,
+    /// When it loses its data directory, if it does.
+    pub volatile: Option<Volatile>,
     /// Its flags and variables.
     pub(crate) given: Vec<Setting>,
     /// Its configuration file as it was read, and its keys now.
     pub(crate) file: Option<(Text, Map<String, Value>)>,
     pub(crate) release: Option<String>,
-    /// The folders of its container, each with the folder that is mounted there.
-    pub(crate) mounts: Vec<(String, PathBuf)>,
+    pub(crate) container: Option<Container>,
+    /// The paths that its unit removes before each start.
+    pub(crate) removed: Vec<String>,
     pub(crate) hostname: Option<String>,
     pub(crate) addresses: Vec<Ipv4Addr>,
     /// The DNS names of its host, if its file says which there are.
@@ -86,12 +89,17 @@ impl Member {
     pub fn written(&self) -> Vec<Setting> {
         let keys = self.file.iter().flat_map(|(text, keys)| {
             keys_of(&Value::Object(keys.clone())).into_iter().map(|(name, value)| {
-                let find = |place: Place, part| text.find(part, place.line);
+                let find = |place: Place, part| text.find_key(part, place.line);
                 let place = name.split('.').fold(text.at(1), find);
                 Setting { place, source: Source::Key, name, value }
             })
         });
         self.given.iter().cloned().chain(keys).collect()
+    }
+
+    /// Where a flag is set, if it is.
+    pub(crate) fn setting(&self, flag: &str) -> Option<Setting> {
+        self.written().into_iter().rfind(|it| it.flag() == flag)
     }
 
     pub(crate) fn flags_and_variables(&self) -> Flags {

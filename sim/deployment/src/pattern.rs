@@ -139,7 +139,9 @@ fn derive(
     }
     pairs.dedup();
     let replaced: Vec<String> = pairs.iter().map(|(old, new)| format!("{new} for {old}")).collect();
-    let what = format!("The member {name} is derived from it, with {}.", replaced.join(", "));
+    let names = |it: &Member| it.certificates.iter().map(|it| it.names.clone()).collect::<Vec<_>>();
+    let also = if names(&member) == names(pattern) { "" } else { ", also in its certificates" };
+    let what = format!("The member {name} is derived from it, with {}{also}.", replaced.join(", "));
     deployment.changes.push(format!("{}: {what}", pattern.place));
     deployment.members.push(member);
     Ok(())

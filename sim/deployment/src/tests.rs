@@ -31,8 +31,8 @@ fn printed(request: &Request) -> String {
     if let Err(errors) = detsim_language::parse("it", &script, VOCABULARY) {
         panic!("{}\n{script}", errors[0]);
     }
-    let problems =
-        deployment.certificate_problems().into_iter().map(|it| format!("{} {}", it.0, it.1));
+    let problems = deployment.problems.iter().map(|it| format!("{it} fatal={}", it.is_fatal));
+    let problems = problems.chain(deployment.members.iter().map(|it| format!("{:?}", it.volatile)));
     [deployment.changes.clone(), problems.collect(), lines].concat().join("\n")
 }
 
@@ -87,7 +87,7 @@ fn the_manifest_and_the_certificates_of_kubeadm_are_read() {
         ],
     );
     let late = Request { now_s: NOW_S + 51 * 365 * 86_400, ..request };
-    assert_has(&printed(&late), &["server.crt has expired", "expires=0s"]);
+    assert_has(&printed(&late), &["server.crt: This certificate has expired", "expires=0s"]);
 }
 
 #[test]
@@ -143,12 +143,14 @@ fn drop_ins_environment_files_and_specifiers_are_applied() {
     assert!(!kubespray.contains("ETCDCTL"), "{kubespray}");
     let unit =
         "[Service]\nEnvironmentFile=/etc/e.env\nEnvironment=ETCD_NAME=a\nExecStart=/bin/etcd";
-    let variables =
-        "ETCD_NAME=b # c\nexport ETCD_X=1\n;ETCD_Y=1\nETCD_CORS=\"d,\\\ne\"\nAWS_SECRET=s3cr3t";
+    let variables = "ETCD_NAME=b # c\nexport ETCD_X=1\n;ETCD_Y=1\nETCD_CORS=\"d,\\\ne\"\nAWS_SECRET=s3cr3t\nETCD_S3_KEY=s3cr3t";
     let printed = of_files(1, &[("e.service", unit), ("e.env", variables)]);
     assert_has(
         &printed,
-        &["flags n1 ETCD_NAME=\"b # c\" ETCD_CORS=d,e\n", "e.env:6: The variable AWS_SECRET"],
+        &[
+            "flags n1 ETCD_NAME=\"b # c\" ETCD_CORS=d,e ETCD_S3_KEY=replaced\n",
+            "e.env:6: The variable AWS_SECRET",
+        ],
     );
     assert!(!printed.contains("s3cr3t"), "{printed}");
 }
@@ -210,6 +212,8 @@ fn what_cannot_be_read_gets_file_line_and_reason() {
             "e.service:2: `$(hostname)` runs another",
         ),
         ("ExecStart=/bin/etcd --discovery-srv a.test", "e.service:2: detsim has no discovery"),
+        ("ExecStart=/bin/etcd \\ \n--name a", "e.service:2: remove the space"),
+        ("ExecStart=/bin/etcd\n  --name=a", "e.service:3: expected `Key=value`"),
         ("ExecStart /bin/etcd", "e.service:2: expected `Key=value`"),
     ] {
         assert!(of_unit(service).starts_with(expected), "{service}: {}", of_unit(service));
@@ -234,4 +238,55 @@ fn a_shell_is_looked_through_and_not_run() {
         &printed,
         &["e.service:2: ExecStartPre is not run", "runs a command", "flags n1 name=a\n"],
     );
+}
+
+#[test]
+fn the_usual_files_have_no_problems_and_keep_their_data() {
+    for name in [
+        "kubeadm/manifests/etcd.yaml",
+        "hard-way/etcd.service",
+        "kubespray/etcd.service",
+        "compose/compose.yaml",
+        "yaml/etcd.service",
+    ] {
+        let printed = of_fixture(name);
+        assert!(!printed.contains("fatal=") && !printed.contains("Volatile"), "{printed}");
+    }
+}
+
+#[test]
+fn what_a_container_or_a_unit_does_to_a_member_is_named() {
+    let (compose, pod) = ("compose/compose.yaml", "kubeadm/manifests/etcd.yaml");
+    let (unit, lost) = ("hard-way/etcd.service", "at_restart: true, at_power_loss: true");
+    for (name, old, new, expected) in [
+        (compose, "[b:/data]", "[a:/data]", "etcd-a has the same data directory. fatal=true"),
+        (
+            compose,
+            "[b:/data]",
+            "[b:/other]",
+            "is on no volume\", at_restart: true, at_power_loss: false",
+        ),
+        (compose, "volumes: [b:/data]", "tmpfs: /data:size=1g", lost),
+        (compose, "[b:/data]", "[b:/data]\n    networks: [x]", "in common with etcd-a. fatal=true"),
+        (
+            pod,
+            "hostNetwork: true",
+            "hostNetwork: false",
+            "listen on https://192.0.2.11:2380. fatal=true",
+        ),
+        (pod, "mountPath: /var/lib/etcd", "mountPath: /var/etcd", lost),
+        (pod, "mountPath: /etc/kubernetes", "mountPath: /k", "No volume holds /etc/kubernetes/pki"),
+        (unit, "/var/lib/etcd", "/dev/shm/etcd", "at_restart: false, at_power_loss: true"),
+        (unit, "[Service]", "[Service]\nExecStartPre=-/bin/rm -rf /var/lib/etcd/*", lost),
+        (unit, "[Service]", "[Service]\nEnvironment=ETCD_NAME=a", "Remove ETCD_NAME or --name"),
+        (
+            unit,
+            "[Service]",
+            "[Service]\nEnvironment=ETCD_LOG_OUTPUTS=default,/l",
+            "yet. fatal=true",
+        ),
+        (unit, "https://10.240.0.10:2379,", "", "cannot reach https://10.240.0.10:2379 without"),
+    ] {
+        assert_has(&of_files(1, &[("e", &text_of(name).replace(old, new))]), &[expected]);
+    }
 }

@@ -264,10 +264,15 @@ impl Rehearsal<'_> {
         self.worst(step, variant).is_some_and(|run| run.summary.verdict.is_green())
     }
 
+    /// Whether the real cluster cannot start, for a reason that the sandbox does not simulate.
+    fn is_doomed(&self) -> bool {
+        self.subject.deployment.problems.iter().any(|it| it.is_fatal)
+    }
+
     /// Runs the first start, then all other steps, and then the remedies of those that failed.
     fn run_all(&mut self) -> Result<(), Usage> {
         self.run(Variant::AsConfigured, vec![(Step::FirstStart, self.subject.deployment.clone())])?;
-        if self.has_passed(Step::FirstStart, Variant::AsConfigured) {
+        if self.has_passed(Step::FirstStart, Variant::AsConfigured) && !self.is_doomed() {
             let applies = |it: &&Step| {
                 self.is_selected(it.name()) && self.subject.why_skipped(**it).is_none()
             };
@@ -392,6 +397,15 @@ impl Rehearsal<'_> {
         }
         let advice = self.subject.advice(step, has_passed, observed);
         row.advice.extend(advice.sentences);
+        if has_passed && self.is_doomed() {
+            let seen = "The simulated cluster started, but a real one would not.".to_owned();
+            let (name, story, advice) = (row.name, row.story, row.advice);
+            let outcome = Outcome::Failed;
+            return (
+                Row { name, story, outcome, seen: vec![seen], advice, ..Row::default() },
+                Verdict::Unmet,
+            );
+        }
         row.outcome = match summary.verdict {
             _ if has_passed && advice.is_warning => Outcome::Warning,
             _ if has_passed => Outcome::Passed,

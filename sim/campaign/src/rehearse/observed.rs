@@ -10,7 +10,7 @@ use detsim_record::{
 };
 
 /// The most characters of a message from etcd that a row shows.
-const QUOTED_MAX: usize = 160;
+const QUOTED_MAX: usize = 240;
 
 /// The findings that say that acknowledged data is gone.
 const LOSSES: [&str; 2] = ["lost", "diverge"];
@@ -57,7 +57,9 @@ fn outage(run: &RunRecord) -> Option<(u64, bool)> {
     let history = Some(&run.history).filter(|_| run.execution.has_workloads)?;
     let outage = measure::longest_outage(history, &measure::period(history, history.ended))?;
     let ends = |it: &Operation| is_acknowledged_write(it) && it.completed > outage.from;
-    Some((outage.lasts.as_nanos() as u64, history.operations.iter().any(ends)))
+    // A short pause at the end of a run is only the time between two writes.
+    let has_ended = outage.lasts.as_secs() == 0 || history.operations.iter().any(ends);
+    Some((outage.lasts.as_nanos() as u64, has_ended))
 }
 
 /// The `error` fields of the warnings and errors among some lines.

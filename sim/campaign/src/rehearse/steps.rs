@@ -80,6 +80,12 @@ pub struct Advice {
     pub is_warning: bool,
 }
 
+/// The names of some hosts in one value, or no value if there are none.
+fn hosts(numbers: impl IntoIterator<Item = usize>) -> Vec<String> {
+    let names: Vec<String> = numbers.into_iter().map(|number| format!("n{number}")).collect();
+    Vec::from_iter((!names.is_empty()).then(|| names.join(" ")))
+}
+
 fn when(condition: bool) -> Vec<String> {
     Vec::from_iter(condition.then(String::new))
 }
@@ -96,6 +102,14 @@ fn checks_at_start(member: &Member) -> bool {
 impl Step {
     pub fn name(self) -> &'static str {
         Step::NAMES[self as usize]
+    }
+
+    /// Why a member loses its data directory in it, if it does.
+    fn loss_of(self, member: &Member) -> Option<&'static str> {
+        let it = member.volatile.as_ref()?;
+        let is_lost = self == Step::FullRestart && it.at_restart
+            || self == Step::PowerLoss && it.at_power_loss;
+        is_lost.then_some(it.why)
     }
 
     /// What is done in it: the first comment of its outline.
@@ -184,16 +198,18 @@ impl Subject<'_> {
     pub fn change(&self, step: Step) -> Option<String> {
         Some(match step {
             Step::FirstStart if self.deployment.is_bootstrapped_otherwise() => {
-                "The files are those of a cluster that exists. To create it, initial-cluster-state or \
-                 initial-cluster is changed for a member's first start, and then changed back."
+                "To create the cluster, initial-cluster-state or initial-cluster is changed for a \
+                 member's first start, and then changed back."
                     .to_owned()
             }
             Step::Quota => format!("In the step quota, the quota is {}.", show_size(SMALL_QUOTA)),
             Step::Backup if self.is_backup_large() => {
-                "The backup is restored on one member, since each needs its size in memory.".to_owned()
+                "The backup is restored on one member, since each needs its size in memory."
+                    .to_owned()
             }
             Step::Downgrade if !self.lost_in_upgrade.is_empty() => {
-                "In the step downgrade, the settings that the new release lacks are replaced.".to_owned()
+                "In the step downgrade, the settings that the new release lacks are replaced."
+                    .to_owned()
             }
             _ => return None,
         })
@@ -206,15 +222,13 @@ impl Subject<'_> {
             members.iter().filter_map(|it| it.get("election-timeout")?.parse::<u32>().ok());
         let election =
             Duration::from_millis(timeouts.max().unwrap_or(0).clamp(1_000, 50_000).into());
-        let hosts = |numbers: std::ops::RangeInclusive<usize>| {
-            let names: Vec<String> = numbers.map(|number| format!("n{number}")).collect();
-            Vec::from_iter((!names.is_empty()).then(|| names.join(" ")))
-        };
         let old = self.minors().filter(|(old, new)| old != new).map(|(old, _)| format!("3.{old}"));
         // Members that start together wait for each other's hash until their request timeout.
         let waits =
             if deployment.members.iter().any(checks_at_start) { size as u32 - 1 } else { 0 };
         let patience = election * (10 + 2 * waits) + Duration::from_secs(5) * (3 + waits);
+        let (emptied, kept): (Vec<usize>, Vec<usize>) =
+            (1..=size).partition(|it| step.loss_of(&members[it - 1]).is_some());
         let one = |text: String| vec![text];
         let mut values = vec![
             ("begin", one(include_str!("steps/begin.scenario.in").trim_end().to_owned())),
@@ -222,6 +236,8 @@ impl Subject<'_> {
             ("majority", hosts(1..=size / 2 + 1)),
             ("minority", hosts(size / 2 + 2..=size)),
             ("others", hosts(2..=size)),
+            ("kept", hosts(kept)),
+            ("emptied", hosts(emptied)),
             ("while", one(show_duration(election * 3 + Duration::from_secs(1)))),
             ("patience", one(show_duration(patience))),
             ("old", Vec::from_iter(old)),
@@ -272,6 +288,16 @@ impl Subject<'_> {
         ]
     }
 
+    /// The advice for a step in which a member loses its data directory.
+    fn losses(&self, step: Step) -> Option<String> {
+        let (member, why) =
+            self.deployment.members.iter().find_map(|it| Some((it, step.loss_of(it)?)))?;
+        Some(format!(
+            "Keep the data on a disk that lasts: the data directory of {} {why}.",
+            member.name()
+        ))
+    }
+
     /// A change that may mend a step that failed, with the sentences that describe it.
     pub fn remedy(&self, step: Step) -> Option<(Deployment, Vec<String>)> {
         let deployment = self.deployment;
@@ -286,7 +312,8 @@ impl Subject<'_> {
             !it.joins() || it.list("initial-cluster").len() != listed.split(',').count()
         };
         let forced = without("force-new-cluster", "it evicts all other members at each start");
-        forced.or_else(|| match step {
+        let kept = self.losses(step).map(|it| (deployment.with(|it| it.volatile = None), vec![it]));
+        kept.or(forced).or_else(|| match step {
             Step::DiskLoss | Step::Replacement | Step::SecondCluster
                 if self.size() > 1 && deployment.members.iter().any(is_unfit) =>
             {
@@ -316,10 +343,10 @@ impl Subject<'_> {
     pub fn advice(&self, step: Step, has_passed: bool, observed: &Observed) -> Advice {
         let members = &self.deployment.members;
         let (mut sentences, mut warnings) = (Vec::new(), Vec::new());
+        warnings.extend(self.losses(step).filter(|_| has_passed));
         match step {
             Step::FirstStart => {
-                let problems = self.deployment.certificate_problems().into_iter();
-                warnings.extend(problems.map(|(file, what)| format!("Replace {file}: it {what}.")));
+                warnings.extend(self.deployment.problems.iter().map(ToString::to_string));
                 sentences.extend(self.patch());
             }
             Step::DiskLoss if self.size() == 1 => sentences.push(ALONE.to_owned()),
@@ -358,7 +385,7 @@ impl Subject<'_> {
             Step::Restore if has_passed => sentences.push(BUMP.to_owned()),
             Step::Backup => warnings.extend(self.backup.into_iter().flat_map(|it| self.risks(it))),
             Step::Upgrade if self.minors().is_some_and(|(old, new)| new > old + 1) => {
-                sentences.push(ONE_MINOR.to_owned())
+                warnings.push(ONE_MINOR.to_owned())
             }
             _ => {}
         }
@@ -407,7 +434,7 @@ const JOIN: &str = "Once the cluster exists, set initial-cluster-state to existi
 const ALONE: &str = "Run three members. With one, only a backup survives the loss of its disk.";
 const STAGGER: &str = "Start the members a second apart if you can. With the initial corruption check, \
     members that start together wait for each other until their requests time out.";
-const SAFE: &str = "Nothing. The new members refuse to start, so no client sees an empty database.";
+const SAFE: &str = "The new members refuse to start, so no client sees an empty database.";
 const PAIR: &str = "Run three members. Of two, neither serves without the other.";
 const REPLACE: &str =
     "Replace such a member: remove it, add it again, and start it with an empty disk.";

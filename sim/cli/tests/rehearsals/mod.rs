@@ -105,6 +105,17 @@ fn a_certificate_without_its_members_address_fails_the_first_start() {
 }
 
 #[test]
+fn a_container_without_a_volume_loses_its_data_and_two_on_one_volume_do_not_start() {
+    let workdir = Workdir::new("rehearse-volumes");
+    let line = format!("rehearse c.yaml --only full-restart --server {}", detcd());
+    write(&workdir, "c.yaml", fixture("compose/compose.yaml").replace(":/data]", ":/other]"));
+    Done::of(&workdir, &line)
+        .assert(1, &["writes were lost", "is on no volume", "the step passes"]);
+    write(&workdir, "c.yaml", fixture("compose/compose.yaml").replace("[b:", "[a:"));
+    Done::of(&workdir, &line).assert(7, &["a real one would not", "c.yaml:15: Give this member"]);
+}
+
+#[test]
 fn an_upgrade_shows_the_flags_that_stop_etcd_and_the_keys_that_it_ignores() {
     let etcd = |minor| scripts::peers::tool("a rehearsed upgrade", "etcd", minor);
     let (Some(old), Some(new)) = (etcd("3.6"), etcd("3.7")) else { return };
@@ -115,7 +126,7 @@ fn an_upgrade_shows_the_flags_that_stop_etcd_and_the_keys_that_it_ignores() {
         4,
         &[
             "flag provided but not defined: -experimental-initial-corrupt-check",
-            "by `--feature-gates=InitialCorruptCheck=true`.\n    change: With this change, the step passes",
+            "by `--feature-gates=InitialCorruptCheck=true`.\n    advice: With this change, the step passes",
             "default/etcd:5: --experimental-initial-corrupt-check makes etcd 3.7",
         ],
     );
@@ -236,5 +247,5 @@ fn an_expired_certificate_excuses_a_cluster_from_recovering_and_a_wrong_name_doe
     run("cut n1 | clients").assert(6, &["clients cannot reach n1"]);
     run("expire n1\nheal").assert(0, &[]);
     run("certificate n1 file=/c key=/k by=ca names=other.test")
-        .assert(3, &["no recovery within 3s"]);
+        .assert(3, &["liveness converge/stuck"]);
 }

@@ -29,6 +29,18 @@ fn is_for_etcd(name: &str) -> bool {
         && (name.starts_with("ETCD_") || name.starts_with("GO") && !name.contains('_'))
 }
 
+/// Whether a value must not end up in a scenario. Variables of backup scripts and of images often
+/// begin with `ETCD_` too.
+fn is_secret(setting: &Setting) -> bool {
+    let flag = setting.flag();
+    let has = |words: &[&str]| words.iter().any(|it| flag.contains(it));
+    let is_foreign = setting.source == Source::Variable && TABLE.iter().all(|it| it.name != flag);
+    has(&["password", "secret", "discovery-user"])
+        || is_foreign
+            && (has(&["pass", "key", "token", "cred", "auth", "user"])
+                || setting.value.contains('@'))
+}
+
 impl Reader<'_> {
     /// The member that a command starts. `line` is where it begins in `text`.
     pub(super) fn member(
@@ -125,7 +137,7 @@ impl Reader<'_> {
             let why = "no variable is expanded there, so etcd would get this text as it stands";
             return place.refuse(format!("the value of {name} is `{}`: {why}", setting.value));
         }
-        if ["password", "secret"].iter().any(|it| name.to_ascii_lowercase().contains(it)) {
+        if !setting.value.is_empty() && is_secret(&setting) {
             self.change(place, &format!("The value of {name} is replaced."));
             "replaced".clone_into(&mut setting.value);
         }

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use super::command::{is_server, program};
 use super::variables::{self, Syntax, expand, lookup};
 use super::{Reader, THIS_HOST, not_found};
+use crate::container::{Container, Network, Volume};
 use crate::files::Text;
 use crate::{Member, Setting, Source, Unreadable};
 
@@ -53,6 +54,59 @@ fn with_program(mut words: Vec<String>) -> Vec<String> {
     words
 }
 
+fn of_pod(spec: &Value, container: &Value) -> Container {
+    let mounts = items(&container["volumeMounts"]).iter().filter_map(|mount| {
+        let it = items(&spec["volumes"]).iter().find(|it| it["name"] == mount["name"])?;
+        let volume = match (it["hostPath"]["path"].as_str(), it.get("emptyDir")) {
+            (Some(path), _) => Volume::Host(path.into()),
+            (_, Some(empty)) if empty["medium"] == "Memory" => Volume::Memory,
+            (_, Some(_)) => Volume::Scratch,
+            _ => Volume::Other,
+        };
+        Some((plain(&mount["mountPath"]), volume))
+    });
+    Container {
+        mounts: mounts.collect(),
+        // The kubelet creates a new container for each start.
+        root: Volume::Memory,
+        working_dir: container["workingDir"].as_str().unwrap_or("/").into(),
+        network: if spec["hostNetwork"] == true { Network::Host } else { Network::Pod },
+        has_scripts: plain(&container["image"]).contains("bitnami")
+            && container["command"].is_null(),
+    }
+}
+
+fn of_service(service: &Value) -> Container {
+    let host = |source: &str| Volume::Host(source.trim_start_matches("./").into());
+    let mount = |it: &Value| match it.as_str().map(|short| short.split(':').collect::<Vec<&str>>())
+    {
+        Some(parts) if parts.len() > 1 => (parts[1].to_owned(), host(parts[0])),
+        Some(_) => (plain(it), Volume::Scratch),
+        None if it["type"] == "tmpfs" => (plain(&it["target"]), Volume::Memory),
+        None => (plain(&it["target"]), it["source"].as_str().map_or(Volume::Scratch, host)),
+    };
+    let memory = items(&service["tmpfs"]).iter().map(plain);
+    let memory = memory.map(|it| (it.split(':').take(1).collect(), Volume::Memory));
+    let others = ["secrets", "configs"].iter().flat_map(|it| items(&service[it]));
+    let others = others
+        .map(|it| it["target"].as_str().filter(|it| it.starts_with('/')).unwrap_or("/run/secrets"));
+    let network = match &service["networks"] {
+        _ if !service["network_mode"].is_null() => Network::Host,
+        Value::Object(named) => Network::Named(named.keys().cloned().collect()),
+        Value::Null => Network::Named(vec!["default".to_owned()]),
+        list => Network::Named(items(list).iter().map(plain).collect()),
+    };
+    let mounts = items(&service["volumes"]).iter().map(mount).chain(memory);
+    Container {
+        mounts: mounts.chain(others.map(|it| (it.to_owned(), Volume::Other))).collect(),
+        root: if service["volumes_from"].is_null() { Volume::Scratch } else { Volume::Other },
+        working_dir: service["working_dir"].as_str().unwrap_or("/").into(),
+        network,
+        has_scripts: plain(&service["image"]).contains("bitnami")
+            && service["entrypoint"].is_null(),
+    }
+}
+
 impl Reader<'_> {
     pub(super) fn pod(
         &mut self,
@@ -95,12 +149,12 @@ impl Reader<'_> {
         let words = words.map(|it| expand(&plain(it), Syntax::Kubernetes, &variables, &mut unset));
         let words = with_program(words.collect());
         self.note_unset(&start, unset);
-        let mounts = items(&container["volumeMounts"]).iter().filter_map(|mount| {
-            let volume = items(&spec["volumes"]).iter().find(|it| it["name"] == mount["name"])?;
-            Some((plain(&mount["mountPath"]), volume["hostPath"]["path"].as_str()?.into()))
-        });
         let member = self.member(text, start.line, &words, variables)?;
-        Ok(Member { release: release(container), mounts: mounts.collect(), ..member })
+        Ok(Member {
+            release: release(container),
+            container: Some(of_pod(spec, container)),
+            ..member
+        })
     }
 
     pub(super) fn compose(
@@ -147,27 +201,14 @@ impl Reader<'_> {
                 ),
             }
         }
-        if plain(&service["image"]).contains("bitnami") {
-            self.change(
-                &text.find("image", line),
-                "etcd is started without the scripts of this image.",
-            );
-        }
         let variables = self.service_environment(text, line, service, known)?;
         let member = self.member(text, line, &with_program(words), variables)?;
-        let mounts = items(&service["volumes"]).iter().filter_map(|volume| {
-            let short =
-                volume.as_str().map(|it| it.split(':')).and_then(|mut it| it.next().zip(it.next()));
-            let (source, target) =
-                short.or(volume["source"].as_str().zip(volume["target"].as_str()))?;
-            Some((target.to_owned(), source.trim_start_matches("./").into()))
-        });
         let networks = || service["networks"].as_object().into_iter().flat_map(Map::values);
         let names = [&service["hostname"], &service["container_name"]].into_iter().flat_map(items);
         let names = names.chain(networks().flat_map(|it| items(&it["aliases"]))).map(plain);
         Ok(Member {
             release: release(service),
-            mounts: mounts.collect(),
+            container: Some(of_service(service)),
             hostname: service["hostname"].as_str().map(str::to_owned),
             addresses: networks()
                 .filter_map(|it| it["ipv4_address"].as_str()?.parse().ok())

@@ -11,6 +11,7 @@ use detsim_harness::configuration::yaml;
 use detsim_language::flags::{self, CONFIG_FILE};
 use serde_json::{Map, Value};
 
+use crate::container::{self, Volatile};
 use crate::files::{Files, Text};
 use crate::{Member, Place, Setting, Source, Unreadable};
 
@@ -45,6 +46,7 @@ pub fn read_all(
         let text = reader.files.read(path)?;
         for mut member in reader.members(&text)? {
             reader.read_config_file(&mut member)?;
+            member.volatile = volatile(&member);
             members.push(member);
         }
     }
@@ -57,6 +59,20 @@ pub fn read_all(
     };
     let is_own = |member: &&Member| !members.iter().any(|it| names(it, &member.place.file));
     Ok(members.iter().filter(is_own).cloned().collect())
+}
+
+/// When a member loses its data directory, because of its path or of a command that removes it.
+fn volatile(member: &Member) -> Option<Volatile> {
+    let data = member.get("data-dir")?;
+    let is_hit =
+        |path: &String| Path::new(&data).join("member").starts_with(path.trim_end_matches('*'));
+    match &member.container {
+        _ if member.removed.iter().any(is_hit) => {
+            Some(Volatile { why: "is removed by its unit", at_restart: true, at_power_loss: true })
+        }
+        Some(container) => container.volatile(&data),
+        None => container::on_host(Path::new(&data)),
+    }
 }
 
 impl Reader<'_> {
@@ -121,11 +137,7 @@ fn not_found(named: &str) -> String {
 /// The file that a member sees at a path.
 pub fn locate(files: &Files, member: &Member, named: &str) -> Option<PathBuf> {
     let owner = Path::new(&member.place.file);
-    let mounted = member.mounts.iter().filter_map(|(at, source)| {
-        let rest = Path::new(named).strip_prefix(at).ok()?;
-        Some((at.len(), source.components().chain(rest.components()).collect::<PathBuf>()))
-    });
-    match mounted.max().map(|(_, path)| path) {
+    match member.container.as_ref().and_then(|it| it.source_of(named)) {
         Some(path) if path.is_relative() => {
             Some(owner.parent()?.join(path)).filter(|it| it.is_file())
         }

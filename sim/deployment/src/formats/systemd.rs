@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use systemd_unit_edit::{Parse, SpecifierContext, SystemdUnit};
 
+use super::command::program;
 use super::variables::{self, Syntax, assignment, expand, lookup};
 use super::{Reader, THIS_HOST, not_found};
 use crate::files::Text;
@@ -37,6 +38,11 @@ impl Reader<'_> {
         let mut specifiers = SpecifierContext::with_unit_name(&name);
         specifiers.set("p", name.split(['@', '.']).next().unwrap_or_default());
         ["H", "l", "m"].iter().for_each(|it| specifiers.set(it, THIS_HOST));
+        // An instance of a template is usually named after its host.
+        ["i", "I"]
+            .iter()
+            .filter(|_| name.contains("@."))
+            .for_each(|it| specifiers.set(it, THIS_HOST));
         [("S", "/var/lib"), ("E", "/etc"), ("t", "/run")]
             .iter()
             .for_each(|it| specifiers.set(it.0, it.1));
@@ -69,8 +75,15 @@ impl Reader<'_> {
             }
         };
         let words = self.command(start, &variables)?;
-        let member = self.member(&start.text, start.line, &words, variables)?;
-        Ok(Member { place: unit.at(0), ..member })
+        let member = self.member(&start.text, start.line, &words, variables.clone())?;
+        let before = of("ExecStartPre")
+            .into_iter()
+            .map(|it| expand(&it.value, Syntax::Systemd, &variables, &mut Vec::new()));
+        Ok(Member {
+            place: unit.at(0),
+            removed: before.flat_map(|it| removed(&it)).collect(),
+            ..member
+        })
     }
 
     /// The `.conf` files of a unit, by name. Of two with the same name, one hides the other.
@@ -135,17 +148,32 @@ impl Reader<'_> {
     }
 }
 
+/// The absolute paths that a command line passes to `rm`.
+fn removed(command: &str) -> Vec<String> {
+    let of = |simple: &str| {
+        let words = simple.split([' ', '"', '\'']).skip_while(|it| program(it) != "rm").skip(1);
+        words.filter(|it| it.starts_with('/')).map(str::to_owned).collect::<Vec<String>>()
+    };
+    command.split([';', '&', '|']).flat_map(of).collect()
+}
+
 fn directives(text: &Text, specifiers: &SpecifierContext) -> Result<Vec<Directive>, Unreadable> {
     // systemd skips a comment within a continued line, and the library does not. Lines keep their
     // numbers.
     let (mut plain, mut continues) = (String::new(), false);
-    for (number, line) in (1..).zip(text.text.lines().map(str::trim)) {
+    for (number, whole) in (1..).zip(text.text.lines()) {
+        let line = whole.trim();
         let is_comment = line.starts_with(['#', ';']);
+        if !is_comment && line.ends_with('\\') && !whole.ends_with('\\') {
+            return text
+                .at(number)
+                .refuse("remove the space after `\\`: with it, systemd ends the line here");
+        }
         if !(is_comment
             || continues
             || line.is_empty()
             || line.starts_with('[')
-            || line.contains('='))
+            || line.contains('=') && !line.starts_with('-'))
         {
             return text
                 .at(number)

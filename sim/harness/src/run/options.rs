@@ -95,6 +95,13 @@ pub const OPTIONS: &[Parameter] = &[
                   directories, URLs and `initial-cluster`",
     },
     Parameter {
+        name: "all-endpoints",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "workloads also use the hosts of `member` statements. Otherwise they use those of \
+                  `cluster`",
+    },
+    Parameter {
         name: "latency",
         kind: ValueType::Span,
         default: "100us..1ms",
@@ -377,6 +384,11 @@ impl Options {
     /// Whether `option exact-flags` is set.
     pub fn has_exact_flags(&self) -> bool {
         self.settings.has("exact-flags")
+    }
+
+    /// Whether `option all-endpoints` is set.
+    pub fn has_all_endpoints(&self) -> bool {
+        self.settings.has("all-endpoints")
     }
 
     /// Whether `option benchmark` is set.

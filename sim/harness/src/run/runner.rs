@@ -126,7 +126,8 @@ impl<'w> Runner<'w> {
 
     /// Borrows the traffic together with the context that its operations need.
     pub fn traffic(&mut self) -> (&mut Traffic, ClientContext<'_>) {
-        let members = self.cluster.founders;
+        let Cluster { members, founders, .. } = &self.cluster;
+        let members = if self.options.has_all_endpoints() { members.len() } else { *founders };
         let context =
             ClientContext { world: &mut *self.world, history: &mut self.history, members };
         (&mut self.traffic, context)

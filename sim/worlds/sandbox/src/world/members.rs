@@ -43,6 +43,9 @@ pub struct Member {
     pub hostname: Option<String>,
     /// The files that the script has put on it, by their paths from the root.
     pub files: BTreeMap<String, Bytes>,
+    /// The parts of those that are in PEM: a certificate, a key, and trusted authorities. One file
+    /// may serve as all three.
+    pub pem_files: BTreeMap<String, [String; 3]>,
     /// The versions of the servers that it has run.
     servers: Vec<String>,
     /// The standard output of its last tool.

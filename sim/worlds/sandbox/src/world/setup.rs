@@ -45,14 +45,13 @@ impl SandboxWorld {
             Installed::Hostname(name) => self.members[member].hostname = Some(name.clone()),
             Installed::Addresses(all) => kernel.set_addresses(host_of(member), all.clone()),
             Installed::File { path, text } => self.put(member, path, text.clone()),
-            Installed::Trust { path, authorities } => self.put(member, path, bundle(authorities)),
+            Installed::Trust { path, authorities } => {
+                self.put_pem(member, path, 2, bundle(authorities))
+            }
             Installed::Certificate { path, key_path, certificate } => {
                 let (certificate, key) = pem(certificate, began_s);
-                if path == key_path {
-                    return self.put(member, path, certificate + &key);
-                }
-                self.put(member, path, certificate);
-                self.put(member, key_path, key);
+                self.put_pem(member, path, 0, certificate);
+                self.put_pem(member, key_path, 1, key);
             }
         }
     }
@@ -60,6 +59,14 @@ impl SandboxWorld {
     /// Monitors present the clients' certificate, and accept any from their servers.
     pub(super) fn monitor_certificates(&self) -> tls::Client {
         tls::Client { trusted: String::new(), ..self.testbed.connections.certificates.clone() }
+    }
+
+    /// Replaces one of the parts in `pem_files`.
+    fn put_pem(&mut self, member: MemberIndex, at: &str, part: usize, text: String) {
+        let parts = self.members[member].pem_files.entry(path(at)).or_default();
+        parts[part] = text;
+        let whole = parts.concat();
+        self.put(member, at, whole);
     }
 
     fn put(&mut self, member: MemberIndex, at: &str, text: String) {

@@ -1,0 +1,91 @@
+//! What a container adds to a member's configuration: its volumes and its networks.
+
+use std::path::{Path, PathBuf};
+
+/// What a volume is stored on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Volume {
+    /// A folder of the host, or a named volume of Compose.
+    Host(PathBuf),
+    /// A disk, until the container is replaced: an `emptyDir` or an anonymous volume.
+    Scratch,
+    /// A `tmpfs`.
+    Memory,
+    /// Something that lasts and that detsim cannot look into, such as a claim or a secret.
+    Other,
+}
+
+/// Which network namespace a container has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Network {
+    /// That of its host.
+    Host,
+    /// That of a pod, whose address is not known in advance.
+    Pod,
+    /// Its own, attached to these networks of Compose.
+    Named(Vec<String>),
+}
+
+#[derive(Clone, Debug)]
+pub struct Container {
+    /// Each volume with the folder at which it is mounted.
+    pub mounts: Vec<(String, Volume)>,
+    /// What becomes of the files outside all volumes.
+    pub root: Volume,
+    pub working_dir: PathBuf,
+    pub network: Network,
+    /// Its image starts etcd through scripts, as Bitnami's does.
+    pub has_scripts: bool,
+}
+
+/// When a member loses its data directory although its disk is intact.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Volatile {
+    /// Where the data directory is, or what happens to it, as the rest of a sentence about it.
+    pub why: &'static str,
+    /// When it is stopped and started. A container is then taken to be replaced.
+    pub at_restart: bool,
+    /// When its host loses power.
+    pub at_power_loss: bool,
+}
+
+impl Container {
+    /// The volume that holds a path, and the rest of that path.
+    pub fn mount_of(&self, path: &str) -> Option<(&Volume, PathBuf)> {
+        let path = self.working_dir.join(path);
+        let holding = self.mounts.iter().filter(|(at, _)| path.starts_with(at));
+        let (at, volume) = holding.max_by_key(|(at, _)| at.len())?;
+        Some((volume, path.strip_prefix(at).ok()?.to_owned()))
+    }
+
+    /// Where a path of the container is on its host.
+    pub fn source_of(&self, path: &str) -> Option<PathBuf> {
+        let (Volume::Host(source), rest) = self.mount_of(path)? else { return None };
+        Some(source.components().chain(rest.components()).collect())
+    }
+
+    /// When the files at a path are lost.
+    pub fn volatile(&self, path: &str) -> Option<Volatile> {
+        let (why, volume) = match self.mount_of(path) {
+            // The scripts choose the data directory.
+            _ if self.has_scripts => return None,
+            Some((volume, _)) => ("is on a volume that does not outlive its container", volume),
+            None => ("is on no volume", &self.root),
+        };
+        match volume {
+            Volume::Host(_) => on_host(&self.source_of(path)?),
+            Volume::Scratch | Volume::Memory => {
+                Some(Volatile { why, at_restart: true, at_power_loss: *volume == Volume::Memory })
+            }
+            Volume::Other => None,
+        }
+    }
+}
+
+/// When the files at a path of a host are lost. Source: file-hierarchy(7).
+pub fn on_host(path: &Path) -> Option<Volatile> {
+    let is_temporary =
+        ["/dev/shm", "/run", "/var/run", "/tmp"].iter().any(|it| path.starts_with(it));
+    let why = "is in a folder that is emptied at each boot";
+    is_temporary.then_some(Volatile { why, at_restart: false, at_power_loss: true })
+}

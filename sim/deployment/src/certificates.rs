@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
-use x509_parser::oid_registry::{OID_PKCS1_RSAENCRYPTION, OID_PKCS1_SHA1WITHRSA};
+use x509_parser::oid_registry::OID_PKCS1_RSAENCRYPTION;
 use x509_parser::pem::Pem;
 use x509_parser::x509::X509Name;
 
@@ -14,6 +14,9 @@ use crate::formats::locate;
 use crate::{Deployment, Member, Place, Problem, Unreadable, url};
 
 const DAY_S: i64 = 86_400;
+
+/// The signature algorithms with SHA-1, for RSA and for ECDSA. Source: RFC 3279, section 2.2.
+const WITH_SHA1: [&str; 2] = ["1.2.840.113549.1.1.5", "1.2.840.10045.4.1"];
 
 /// Where Go finds the system's authorities.
 const SYSTEM_TRUST: &str = "/etc/ssl/certs/ca-certificates.crt";
@@ -104,8 +107,8 @@ fn describe(it: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
         Certificate { common_name: subject.1.clone(), read, ..Certificate::default() };
     certificate.has_rsa_key = it.public_key().algorithm.algorithm == OID_PKCS1_RSAENCRYPTION;
     // A root's signature is not verified.
-    let is_weak =
-        it.signature_algorithm.algorithm == OID_PKCS1_SHA1WITHRSA && it.subject() != it.issuer();
+    let is_weak = WITH_SHA1.contains(&&*it.signature_algorithm.algorithm.to_id_string())
+        && it.subject() != it.issuer();
     certificate.flaw = is_weak.then_some("is signed with SHA-1, which Go refuses since 1.18");
     for extension in it.extensions() {
         match extension.parsed_extension() {

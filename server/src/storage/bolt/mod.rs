@@ -151,9 +151,13 @@ impl Bolt {
         }
         disk.remove_if_exists(&building).map_err(BoltError::io("remove", &*building))?;
         let file = disk.create(&building).map_err(BoltError::io("open", &*building))?;
-        let mut pager = Pager::over(file, &building, options.cache_bytes)?;
-        pager.format(options.page_bytes)?;
-        disk.rename(&building, path).map_err(BoltError::io("rename", &*building))?;
+        let built = Pager::over(file, &building, options.cache_bytes).and_then(|mut pager| {
+            pager.format(options.page_bytes)?;
+            disk.rename(&building, path).map_err(BoltError::io("rename", &*building))?;
+            Ok(pager)
+        });
+        // The caller does not know this name, and must get the first error.
+        let mut pager = built.inspect_err(|_| drop(disk.remove_if_exists(&building)))?;
         for dir in ancestors(path) {
             disk.sync_dir(dir).map_err(BoltError::io("fsync", dir))?;
         }

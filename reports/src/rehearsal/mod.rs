@@ -206,7 +206,7 @@ impl Report {
                 (measurements(&self.facts))
             }
             main {
-                section { table.steps {
+                section.scrolls { table.steps {
                     tr {
                         th { "step" } th { "what clients saw" } th { "longest outage" }
                         th { "what was lost" } th { "what to change" }

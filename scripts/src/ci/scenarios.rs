@@ -102,7 +102,7 @@ pub fn with_detcd(root: &Path, scope: Scope, stages: &mut Stages) {
     stages.command("detcd restore", run.arg("--strict"));
 }
 
-/// Runs a few scenarios over mutual TLS, which only the optimised `detsim` is built with.
+/// Runs a few scenarios on real processes over mutual TLS.
 pub fn with_tls(root: &Path, stages: &mut Stages) {
     let etcd = etcd(root, "3.7").map(|etcd| ("TLS etcd 3.7", format!("etcd={etcd}")));
     for (name, server) in [("TLS detcd", detcd())].into_iter().chain(etcd) {

@@ -56,7 +56,7 @@ const OLD_RELEASES: [&str; 3] = ["3.4", "3.5.0", "3.5.16"];
 pub struct Options<'a> {
     /// Skip all stages before this one.
     pub from: Option<&'a str>,
-    /// What to skip: languages of `clients.sh`, or `ADVISORIES`.
+    /// What to skip: languages of clients and programs, or `ADVISORIES`.
     pub without: &'a [&'a str],
 }
 
@@ -167,8 +167,11 @@ fn with_clients(root: &Path, peers: Peers, options: Options<'_>, stages: &mut St
         stages.command("kubernetes 3.7", Command::new(&kubernetes).args(["--etcd", "3.7"]));
         let mut libraries = Command::new(root.join("scripts/clients.sh"));
         let languages = options.without.iter().filter(|it| **it != ADVISORIES);
-        libraries.args(languages.flat_map(|it| ["--without", it]));
+        libraries.args(languages.clone().flat_map(|it| ["--without", it]));
         stages.command("clients", libraries.arg(&detcd).args(scenarios::etcd(root, "3.6")));
+        let mut programs = Command::new(root.join("tests/programs/run.sh"));
+        programs.args(languages.flat_map(|it| ["--without", it]));
+        stages.command("programs", programs.arg(scenarios::built("detsim")));
         for guide in ["applications", "from-seed-to-cause"] {
             let mut examples = test_binary(root, "command");
             examples.arg("guides::").env("DETSIM_GUIDE", guide).env("DETSIM_FULL_GUIDES", "1");

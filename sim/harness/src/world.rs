@@ -162,7 +162,7 @@ pub struct CallId(pub u64);
 /// must not have reached its member by then.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AppEvent {
-    /// It has sent a request to a member.
+    /// It has sent a request to a member, or to the application on that host.
     Invoked(CallId, MemberIndex, Call),
     /// A call is over.
     Completed(CallId, Outcome),
@@ -172,8 +172,12 @@ pub enum AppEvent {
     Unread(String),
     /// It has connected to the application on this host.
     Dialed(MemberIndex),
-    /// It has sent a request of etcd's API to the application on this host.
-    Proxied(MemberIndex),
+    /// A connection to the application on this host cannot be decoded.
+    UnreadCallee(MemberIndex),
+    /// The sandbox has refused it something that Linux would have given: `open a raw socket`.
+    Refused(String),
+    /// A process that was refused something has ended, with these words.
+    LastWords(String),
     /// It has written a claim, at this time at the earliest.
     Claimed(Time, Claim),
     /// It does what ends the run as an error: `floods its output`.

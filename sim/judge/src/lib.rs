@@ -7,6 +7,7 @@ pub mod import;
 pub mod invariance;
 pub mod model;
 pub mod objects;
+mod refusals;
 mod verdict;
 
 pub use verdict::{Check, is_allowed, judge, rules};

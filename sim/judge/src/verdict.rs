@@ -11,6 +11,7 @@ use detsim_record::{
 
 use crate::check::{self, Checker, Exemption, Selection};
 use crate::defects::{self, Data};
+use crate::refusals::Excuse;
 
 /// Checks a run's history, and its internals in worlds that show them. It adds its findings to the
 /// report, which has its name, and says there what it has checked.
@@ -51,16 +52,21 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     let mut checks = if has_begun { reports(&run, own) } else { Vec::new() };
     let data = Data::default();
     run.labels = take_accepted(&run, &data, &mut checks);
+    let excuse = Excuse::of(&run);
+    for report in &mut checks {
+        report.findings.retain(|it| !excuse.as_ref().is_some_and(|excuse| excuse.covers_exit(it)));
+    }
     run.checks = checks;
     run.checks.iter_mut().for_each(CheckReport::abridge);
     (run.checked, run.not_checked) = coverage(&run);
 
-    let observed = run.execution.deviations.iter().map(finding);
+    let counts = |it: &&Deviation| !excuse.as_ref().is_some_and(|excuse| excuse.covers(it));
+    let observed = run.execution.deviations.iter().filter(counts).map(finding);
     let found = run.checks.iter().flat_map(|report| report.findings.iter().cloned());
     (run.expected, run.findings) = observed.chain(found).partition(|it| is_meant(&run.policy, it));
-    let of_ending = findings_of_ending(&run);
+    let of_ending = findings_of_ending(&run, excuse.is_some());
     run.findings.extend(of_ending);
-    (run.verdict, run.reason) = best_verdict(&run);
+    (run.verdict, run.reason) = best_verdict(&run, excuse);
     diagnosis::rank(&mut run);
 
     let labels = run.findings.iter().flat_map(|it| defects::labels(&run, &data, it));
@@ -139,7 +145,7 @@ fn is_meant(policy: &Policy, finding: &Finding) -> bool {
 
 /// The finding that a deviation of the runner amounts to.
 fn finding(deviation: &Deviation) -> Finding {
-    let Deviation { at, event, what, operations } = deviation;
+    let Deviation { at, event, what, operations, .. } = deviation;
     let (rule, severity, members) = match event {
         Observed::Unmet(kind) => ((EXPECT, kind.as_str()), Severity::Unmet, Vec::new()),
         Observed::NoRecovery(survivors) => (STUCK, Severity::Liveness, survivors.clone()),
@@ -156,7 +162,7 @@ fn finding(deviation: &Deviation) -> Finding {
 
 /// The harness's error, or what a completed script expected of the judge in vain. No script can
 /// allow these.
-fn findings_of_ending(run: &RunRecord) -> Vec<Finding> {
+fn findings_of_ending(run: &RunRecord, is_excused: bool) -> Vec<Finding> {
     let at = run.history.ended;
     let unmet = |rule, text| Finding::without_evidence((EXPECT, rule), Severity::Unmet, text, at);
     let mut findings = Vec::new();
@@ -166,6 +172,7 @@ fn findings_of_ending(run: &RunRecord) -> Vec<Finding> {
             let rule = ("harness", "script");
             findings.push(Finding::without_evidence(rule, Severity::Harness, what.clone(), at));
         }
+        Ending::Completed if is_excused => {}
         Ending::Completed => {
             for name in &run.policy.expected {
                 if !run.expected.iter().any(|finding| finding.is_named(name)) {
@@ -189,9 +196,10 @@ fn findings_of_ending(run: &RunRecord) -> Vec<Finding> {
 }
 
 /// The verdict unless a finding makes it worse, and the reason if that is skipped or undecided.
-fn best_verdict(run: &RunRecord) -> (Verdict, String) {
+fn best_verdict(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict, String) {
     match (&run.execution.ending, run.checks.iter().find(|report| report.undecided)) {
         _ if !run.findings.is_empty() => (Verdict::Undecided, String::new()),
+        _ if let Some(excuse) = excuse => (Verdict::Undecided, excuse.reason),
         (Ending::NotBegun(why), _) => (Verdict::Skipped, why.clone()),
         (Ending::CutShort(why), _) => (Verdict::Undecided, why.clone()),
         (_, Some(report)) => {

@@ -17,10 +17,13 @@ pub const PARAMETERS: [Parameter; 3] = [
 ];
 
 /// The variables of a command, beside those of hosts. The world replaces the last.
-pub const VARIABLES: [&str; 3] = [ENDPOINTS, super::flags::OWN_NAME, CERTIFICATES];
+pub const VARIABLES: [&str; 4] = [ENDPOINTS, ADDRESSES, super::flags::OWN_NAME, CERTIFICATES];
 
 /// The client URLs of the members, separated by commas.
 pub const ENDPOINTS: &str = "${endpoints}";
+
+/// The same without schemes: `host:port,host:port`.
+pub const ADDRESSES: &str = "${addresses}";
 
 /// The folder with `ca.pem`, `certificate.pem` and `key.pem`, in a run with TLS.
 pub const CERTIFICATES: &str = "${certificates}";

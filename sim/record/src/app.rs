@@ -18,14 +18,28 @@ pub struct App {
     pub clients: BTreeSet<ClientId>,
     /// Why some of its calls are not in the history, if some are not: `it uses TLS`.
     pub unread: Option<String>,
-    /// The hosts of the other applications that it calls. Those calls are not in the history.
+    /// The hosts of the other applications that it calls, with any protocol.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub callees: BTreeSet<MemberIndex>,
-    /// The first of the `callees` to which this application sent an etcd request.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub proxy: Option<MemberIndex>,
+    /// The `callees` to which it had a connection that could not be decoded.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unread_callees: BTreeSet<MemberIndex>,
+    /// What the sandbox has refused it, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refusals: Vec<Refused>,
     /// What it has claimed, in order.
     pub claims: Vec<TimedClaim>,
+}
+
+/// Something that Linux would have given to an application's process, and the sandbox did not.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refused {
+    /// When the process first asked for it.
+    pub at: Time,
+    /// What the sandbox cannot do: `open a raw socket`.
+    pub what: String,
+    /// The line of its output that best says how the process ended, once it has.
+    pub last_words: Option<String>,
 }
 
 /// A claim, and the interval in which it was printed. In a simulation the interval is an instant.

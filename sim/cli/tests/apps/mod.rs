@@ -121,29 +121,47 @@ fn every_violated_assertion_is_named() {
     assert!(text(&night.stdout).contains("red, 7 failures"), "{night:?}");
 }
 
+/// A scenario in which `etcd`, with these arguments, serves the `etcdctl` of other applications.
+fn with_server(test: &str, arguments: &str, rest: &str) -> Option<String> {
+    let find = |name| scripts::peers::tool(test, name, &scripts::peers::minor());
+    let (etcd, etcdctl) = find("etcd").zip(find("etcdctl"))?;
+    let (etcd, address) = (etcd.display(), "${p.host}:${p.port}");
+    let arguments = arguments.replace("ADDRESS", address);
+    let etcdctl = format!("{} --endpoints=http://{address}", etcdctl.display());
+    Some(format!(
+        "cluster n1\napp p cmd=\"{etcd} {arguments}\"\napp w cmd=\"{etcdctl} watch k\" restart=1s\n\
+         app c cmd=\"{etcdctl} put k v\" restart=500ms\n\
+         start all\nexpect all ready\nstart p\nwait 1s\nstart w c\nwait 2s\n{rest}check all\n"
+    ))
+}
+
 #[test]
-fn calls_between_applications_are_reported_as_not_checked() {
-    let find = |name| scripts::peers::tool("proxied", name, &scripts::peers::minor());
-    let Some((etcd, etcdctl)) = find("etcd").zip(find("etcdctl")) else { return };
-    let (workdir, etcd, etcdctl) = (Workdir::new("proxied"), etcd.display(), etcdctl.display());
-    let scenario = |scheme: &str| {
-        let proxy = "${p.host}:${p.port}";
-        format!(
-            "cluster n1\n\
-             app p cmd=\"{etcd} grpc-proxy start --endpoints=${{endpoints}} \
-             --listen-addr={proxy}\"\n\
-             app w cmd=\"{etcdctl} --endpoints={scheme}://{proxy} watch k\" restart=1s\n\
-             start all\nexpect all ready\nstart p\nwait 1s\nstart w\nwait 1s\nput k v\ncheck all\n"
-        )
-    };
-    let unchecked = "the calls of w to p, which is not a cluster member";
-    for options in worlds("proxied") {
-        assert_prints(&workdir, &scenario("http"), &format!("{options} --json"), unchecked);
-    }
-    assert_prints(&workdir, &scenario("http"), "", "through p, whose answers are not checked");
+fn the_answers_of_a_proxy_are_checked_against_the_cluster() {
+    let proxy = "grpc-proxy start --endpoints=${addresses} --listen-addr=ADDRESS --namespace=ns/";
+    let Some(scenario) = with_server("proxied", proxy, "put ns/k 1\nput k 2\n") else { return };
+    let workdir = Workdir::new("proxied");
+    let checked = "wait 15s\nexpect checked \"events of p, against the cluster's history\"\n\
+                   expect checked \"watches on applications required\"\ncheck all";
+    let slower = scenario.replace("500ms", "3s").replace("check all", checked);
+    assert_prints(&workdir, &slower, "--strict", " 1  passed");
+
+    let unchecked = "the calls of w to p that were not decoded";
+    assert_prints(&workdir, &scenario, &format!("{} --json", worlds("proxied")[1]), unchecked);
     // A client that speaks another protocol has done nothing to remark on.
-    let Some(printed) = printed(&workdir, &scenario("https"), "--json") else { return };
+    let encrypted = scenario.replace("http:", "https:");
+    let Some(printed) = printed(&workdir, &encrypted, "--json") else { return };
     assert!(printed.contains(unchecked) && !printed.contains("at line 3"), "{printed}");
+}
+
+#[test]
+fn an_application_with_a_store_of_its_own_must_keep_its_writes() {
+    let store = "--listen-client-urls=http://ADDRESS --advertise-client-urls=http://ADDRESS";
+    let workdir = Workdir::new("own-store");
+    for (how, expected) in [("", " 1  passed"), (" wipe", "safety app/write-not-kept")] {
+        let rest = format!("kill p\nstart p{how}\nwait 5s\n");
+        let Some(scenario) = with_server("own-store", store, &rest) else { return };
+        assert_prints(&workdir, &scenario, "--strict", expected);
+    }
 }
 
 /// A scenario in which `etcdctl` writes beside a workload, and whose last expectation is wrong.

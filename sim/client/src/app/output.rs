@@ -161,7 +161,19 @@ impl Output {
         let of_go =
             lines.iter().find(|it| it.starts_with("panic: ") || it.starts_with("fatal error: "));
         let of_rust = lines.windows(2).find(|it| it[0].contains(" panicked at ")).map(|it| &it[1]);
-        of_go.or(of_rust).or(lines.last()).copied().unwrap_or_default().to_owned()
+        let of_java = lines.iter().find(|it| it.starts_with("Exception in thread \"main\""));
+        // Node prints the error, its stack, its fields, and then its own version.
+        let is_node = lines.last().is_some_and(|it| it.starts_with("Node.js v"));
+        let of_node =
+            lines.iter().rfind(|it| is_node && !it.starts_with(' ') && it.contains("Error"));
+        of_go
+            .or(of_rust)
+            .or(of_java)
+            .or(of_node)
+            .or(lines.last())
+            .copied()
+            .unwrap_or_default()
+            .to_owned()
     }
 
     /// The log for a run's record.
@@ -184,6 +196,18 @@ mod tests {
         let parts = text.as_bytes().chunks(7);
         let events: Vec<_> = parts.flat_map(|it| output.write(Stream::Out, it, NOW)).collect();
         [events, output.end_process(NOW, false)].concat()
+    }
+
+    #[test]
+    fn the_last_words_are_the_error_and_not_its_stack() {
+        for (error, rest) in [
+            ("Exception in thread \"main\" java.io.IOException: no", "\tat A.main(A.java:3)\n"),
+            ("Error: no", "    at newError (a.js:1:7) {\n  errno: -1\n}\n\nNode.js v20.20.2\n"),
+        ] {
+            let mut output = Output::default();
+            output.write(Stream::Error, format!("working\n{error}\n{rest}").as_bytes(), NOW);
+            assert_eq!(output.last_words(), error);
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Builds the command line of a member or an application, and expands variables like `${n1.peer}`.
 
 use detsim_language::apps;
-use detsim_language::apps::ENDPOINTS;
+use detsim_language::apps::{ADDRESSES, ENDPOINTS};
 use detsim_language::ast::Flag;
 use detsim_language::flags::{OWN_NAME, setting};
 use detsim_language::value::Settings;
@@ -108,6 +108,8 @@ fn program(world: &dyn World, members: &[Member], name: &str, settings: &Setting
     let inside = members.indexed().filter(|(_, member)| member.is_in_configuration());
     let endpoints: Vec<String> = inside.map(|(index, _)| world.client_url(index)).collect();
     let command = settings.text("cmd").unwrap_or_default().replace(OWN_NAME, name);
+    let addresses: Vec<&str> = endpoints.iter().filter_map(|it| it.rsplit("://").next()).collect();
+    let command = command.replace(ADDRESSES, &addresses.join(","));
     let command = expand(world, members, &command.replace(ENDPOINTS, &endpoints.join(",")));
     let (environment, mut arguments) = apps::split(&command).expect("the parser has split it");
     let files = settings.text("files").unwrap_or_default().split_terminator(',');

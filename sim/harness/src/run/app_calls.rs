@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{App, Call, ClientId, MemberIndex, OpId, Outcome, TimedClaim, Watched};
+use detsim_record::{
+    App, Call, ClientId, MemberIndex, OpId, Outcome, Refused, TimedClaim, Watched,
+};
 
 use super::runner::Runner;
 use super::script::apps::declaration;
@@ -13,6 +15,8 @@ use crate::world::{AppEvent, CallId};
 #[derive(Debug, Default)]
 pub struct AppCalls {
     open: BTreeMap<CallId, OpId>,
+    /// Those to other applications, which are in `History::between_apps`.
+    to_apps: BTreeMap<CallId, OpId>,
     /// The clients that have no operation, by their host and the number of its process. A client is
     /// sequential, and is retired after an unknown outcome.
     idle: BTreeMap<Option<(MemberIndex, u32)>, BTreeSet<ClientId>>,
@@ -47,14 +51,29 @@ pub fn app_event(
     host: Option<MemberIndex>,
     event: AppEvent,
 ) -> Result<(), Stop> {
-    if let AppEvent::Invoked(_, _, call) = &event {
+    if let AppEvent::Invoked(_, member, call) = &event
+        && !runner.cluster[*member].is_app()
+    {
         note_reconfiguring(runner, call);
     }
     let (index, now) = (app_index(runner, host), runner.world.now());
-    let (history, AppCalls { open, idle }) = (&mut runner.history, &mut runner.app_calls);
+    let (history, AppCalls { open, to_apps, idle }) = (&mut runner.history, &mut runner.app_calls);
     let process = host.map(|host| (host, runner.cluster[host].starts));
     let (app, idle) = (&mut history.apps[index], idle.entry(process).or_default());
+    let between_apps = &mut history.between_apps;
     match event {
+        AppEvent::Invoked(name, callee, call) if runner.cluster[callee].is_app() => {
+            let calls = between_apps.get_or_insert_default();
+            to_apps.insert(name, calls.invoke(ClientId(index as u32), callee, call, now));
+        }
+        AppEvent::Completed(name, outcome) if let Some(op) = to_apps.remove(&name) => {
+            runner.kept.answered(&outcome);
+            between_apps.get_or_insert_default().complete(op, outcome, now);
+        }
+        AppEvent::Watched(name, message) if let Some(&op) = to_apps.get(&name) => {
+            runner.kept.watched(&message);
+            between_apps.get_or_insert_default().watched.push(Watched { op, at: now, message });
+        }
         AppEvent::Invoked(name, member, call) => {
             let client = idle.pop_first().unwrap_or_else(|| runner.traffic.new_client());
             app.clients.insert(client);
@@ -74,7 +93,13 @@ pub fn app_event(
         }
         AppEvent::Unread(why) => _ = app.unread.get_or_insert(why),
         AppEvent::Dialed(callee) => _ = app.callees.insert(callee),
-        AppEvent::Proxied(proxy) => _ = app.proxy.get_or_insert(proxy),
+        AppEvent::UnreadCallee(callee) => _ = app.unread_callees.insert(callee),
+        AppEvent::Refused(what) => app.refusals.push(Refused { at: now, what, last_words: None }),
+        AppEvent::LastWords(words) => {
+            for refusal in &mut app.refusals {
+                refusal.last_words.get_or_insert_with(|| words.clone());
+            }
+        }
         AppEvent::Claimed(earliest, claim) => {
             app.claims.push(TimedClaim { earliest, latest: now, claim });
         }

@@ -132,7 +132,7 @@ fn of_each_cluster(
     let of_all = |checker: Checker| {
         let mut report = match checker {
             Checker::Restores => restores::check(history, internals, &generations),
-            Checker::App => apps::check(history),
+            Checker::App => apps::check(history, clusters[0].timeline()),
             Checker::Monitoring => {
                 monitoring::check(history, internals.filter(|it| !it.is_inferred))
             }

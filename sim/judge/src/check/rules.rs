@@ -169,7 +169,16 @@ impl Checker {
             ],
             Checker::Monitoring => MONITORING,
             Checker::Process => &[&["panic", "unexpected-exit"]],
-            Checker::App => &[&["always", "unreachable", "two-holders", "exit"]],
+            Checker::App => &[
+                &["always", "unreachable", "two-holders", "exit"],
+                &[
+                    "write-not-kept",
+                    "stale-answer",
+                    "wrong-answer",
+                    "wrong-events",
+                    "events-withheld",
+                ],
+            ],
         }
     }
 }

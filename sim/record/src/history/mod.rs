@@ -314,6 +314,11 @@ pub struct History {
     /// The applications.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<App>,
+    /// The calls of etcd's API that applications made to each other, as to a proxy. They are kept
+    /// apart, or a forwarded write would count twice. Only `operations` and `watched` are set. An
+    /// operation's member is the callee's host, and its client is the caller's index in `apps`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub between_apps: Option<Box<History>>,
     /// Operations by number.
     pub operations: Vec<Operation>,
     /// Watch messages in the order received.

@@ -102,6 +102,9 @@ pub struct Deviation {
     pub what: String,
     /// The operations that show it.
     pub operations: Vec<OpId>,
+    /// The hosts of the applications that did not do what was expected of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub apps: Vec<MemberIndex>,
 }
 
 /// The kinds of deviations.

@@ -177,6 +177,7 @@ impl<S: Simulator> Test<S> {
                     event,
                     what,
                     operations: Vec::new(),
+                    apps: Vec::new(),
                 });
                 record = detsim::judge(record, &[]);
             }

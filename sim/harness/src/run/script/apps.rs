@@ -93,14 +93,12 @@ pub fn note_idle_apps(runner: &mut Runner<'_>) {
     for host in runner.cluster.apps() {
         let app = runner.history.app_on(host).expect("it was declared");
         let member = &runner.cluster[host];
+        let is_called = runner.history.apps.iter().any(|it| it.callees.contains(&host));
         let why = match runner.history.own_exits().rfind(|exit| exit.member == host) {
             _ if let Some(why) = &app.unread => {
                 format!("made calls that detsim cannot decode, so many checks were skipped: {why}")
             }
-            _ if let Some(proxy) = app.proxy => {
-                let proxy = &runner.cluster[proxy].name;
-                format!("calls etcd through {proxy}, whose answers are not checked")
-            }
+            _ if member.launch.is_some() && is_called => continue,
             _ if !app.callees.is_empty() && member.launch.is_some() => continue,
             _ if !app.clients.is_empty() || !app.claims.is_empty() => continue,
             // The scenario has asked what became of it.

@@ -30,14 +30,15 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
     match &mut concrete {
         Expect::Exits { targets, code, log, within } => {
             for member in name_targets(runner, targets)? {
-                expect_exit(runner, member, *code, log.as_deref(), within.unwrap_or(WITHIN))?;
+                expect_exit(runner, member, *code, log.as_deref(), within.unwrap_or(WITHIN))
+                    .inspect_err(|stop| note_apps(runner, stop, &[member], |_, _| false))?;
             }
         }
         Expect::Running { targets, lasts } => {
             let members = name_targets(runner, targets)?;
-            lasting(runner, lasts.unwrap_or(LASTS), "running", &what, |runner| {
-                members.iter().all(|member| runner.cluster[*member].is_up())
-            })?;
+            let holds = |runner: &mut Runner<'_>, it: MemberIndex| runner.cluster[it].is_up();
+            lasting(runner, lasts.unwrap_or(LASTS), "running", &what, for_all(&members, holds))
+                .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
         }
         Expect::Ready { targets, within } => {
             let members = name_targets(runner, targets)?;
@@ -48,16 +49,16 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
         Expect::Log { targets, text, within } => {
             let members = name_targets(runner, targets)?;
             let text = expand(runner.world, &runner.cluster.members, text);
-            becoming(runner, within.unwrap_or(WITHIN), "log", &what, |runner| {
-                members.iter().all(|member| runner.world.log_contains(*member, &text))
-            })?;
+            let holds = |runner: &mut Runner<'_>, it| runner.world.log_contains(it, &text);
+            becoming(runner, within.unwrap_or(WITHIN), "log", &what, for_all(&members, holds))
+                .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
         }
         Expect::NoLog { targets, text, lasts } => {
             let members = name_targets(runner, targets)?;
             let text = expand(runner.world, &runner.cluster.members, text);
-            lasting(runner, lasts.unwrap_or(LASTS), "no-log", &what, |runner| {
-                !members.iter().any(|member| runner.world.log_contains(*member, &text))
-            })?;
+            let holds = |runner: &mut Runner<'_>, it| !runner.world.log_contains(it, &text);
+            lasting(runner, lasts.unwrap_or(LASTS), "no-log", &what, for_all(&members, holds))
+                .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
         }
         Expect::Leader { among, within } => {
             let members = name_targets(runner, among)?;
@@ -145,6 +146,28 @@ fn name_targets(
     let members = runner.indices_of(targets)?;
     *targets = runner.cluster.named(&members);
     Ok(members)
+}
+
+/// The condition that something holds for each of the hosts.
+fn for_all(
+    hosts: &[MemberIndex],
+    holds: impl Fn(&mut Runner<'_>, MemberIndex) -> bool,
+) -> impl FnMut(&mut Runner<'_>) -> bool {
+    move |runner| hosts.iter().all(|host| holds(runner, *host))
+}
+
+/// Adds to the record of an unmet expectation the applications for which it does not hold.
+fn note_apps(
+    runner: &mut Runner<'_>,
+    stop: &Stop,
+    hosts: &[MemberIndex],
+    holds: impl Fn(&mut Runner<'_>, MemberIndex) -> bool,
+) {
+    let mut apps = runner.cluster.apps();
+    apps.retain(|host| hosts.contains(host) && !holds(runner, *host));
+    if let (Stop::Failed, Some(last)) = (stop, runner.execution.deviations.last_mut()) {
+        last.apps = apps;
+    }
 }
 
 /// Waits until the condition holds.

@@ -48,8 +48,8 @@ pub struct WithApps<W> {
     apps: BTreeMap<MemberIndex, AppHost>,
     /// By the application's host, and the guest's number for the socket.
     taps: Taps<(MemberIndex, u32)>,
-    /// The connections between applications, each until it shows a call of etcd's API.
-    between_apps: Taps<(MemberIndex, u32)>,
+    /// The connections between applications, each with the callee's host.
+    between_apps: BTreeMap<(MemberIndex, u32), MemberIndex>,
     /// Events that `advance` has not returned yet. They precede those of the inner world.
     happened: VecDeque<WorldEvent>,
     /// The processor time of the processes that have ended.
@@ -62,6 +62,8 @@ struct AppHost {
     output: Output,
     /// Its process has exited with code 0, and is not reaped yet.
     has_succeeded: bool,
+    /// The sandbox has refused its process something.
+    was_refused: bool,
 }
 
 impl<W: OnKernel> WithApps<W> {
@@ -147,6 +149,10 @@ impl<W: OnKernel> WithApps<W> {
                 self.app(host).output.write(stream, &bytes, (now, now))
             }
             Report::Traffic(socket, traffic) => self.overhear((host, socket), traffic),
+            Report::Refused(what) => {
+                self.app(host).was_refused = true;
+                vec![AppEvent::Refused(what)]
+            }
             Report::Synced | Report::Stalled(..) => return,
             Report::Exited(status) => {
                 self.testbed_mut().kernel.kill(host_of(host));
@@ -168,30 +174,32 @@ impl<W: OnKernel> WithApps<W> {
     }
 
     fn overhear(&mut self, name: (MemberIndex, u32), traffic: Traffic) -> Vec<AppEvent> {
-        match traffic {
+        let mut events = match traffic {
             Traffic::Connected(HostId(peer)) => {
                 let member = MemberIndex(peer - 1);
                 if !self.apps.contains_key(&member) {
                     self.taps.open(name, member);
                 } else if member != name.0 {
-                    self.between_apps.open(name, member);
+                    self.taps.open(name, member);
+                    self.between_apps.insert(name, member);
                     return vec![AppEvent::Dialed(member)];
                 }
                 Vec::new()
             }
-            Traffic::Sent(bytes) => match self.between_apps.sent(&name, &bytes).first() {
-                Some(AppEvent::Invoked(_, proxy, _)) => {
-                    self.between_apps.close(&name);
-                    vec![AppEvent::Proxied(*proxy)]
-                }
-                _ => self.taps.sent(&name, &bytes),
-            },
+            Traffic::Sent(bytes) => self.taps.sent(&name, &bytes),
             Traffic::Received(bytes) => self.taps.received(&name, &bytes),
             Traffic::Closed => {
-                self.between_apps.close(&name);
+                self.between_apps.remove(&name);
                 self.taps.close(&name)
             }
+        };
+        // Applications may use any protocol with each other, which hides no write to the cluster.
+        if let Some(last @ AppEvent::Unread(_)) = events.last_mut()
+            && let Some(callee) = self.between_apps.get(&name)
+        {
+            *last = AppEvent::UnreadCallee(*callee);
         }
+        events
     }
 
     fn tell(&mut self, host: MemberIndex, events: Vec<AppEvent>) {
@@ -208,9 +216,12 @@ impl<W: OnKernel> WithApps<W> {
         self.cpu_time += process.cpu_time();
         let now = self.inner.now();
         let mut events = self.taps.close_all(|(owner, _)| *owner == host);
-        self.between_apps.close_all(|(owner, _)| *owner == host);
+        self.between_apps.retain(|(owner, _), _| *owner != host);
         let app = self.app(host);
         events.extend(app.output.end_process((now, now), std::mem::take(&mut app.has_succeeded)));
+        if std::mem::take(&mut app.was_refused) {
+            events.push(AppEvent::LastWords(app.output.last_words()));
+        }
         self.tell(host, events);
     }
 }

@@ -148,6 +148,8 @@ pub enum Report {
     Stalled(u32, Duration, Vec<u64>),
     /// It has ended: with this code, or else by this signal.
     Exited(Result<i32, u32>),
+    /// It was refused something that Linux would have given.
+    Refused(String),
     /// It needs something that the sandbox lacks, here.
     Unsupported(String, Vec<u64>),
 }

@@ -89,7 +89,7 @@ impl Hosts {
                 match report {
                     Report::Printed(_, bytes) => guest.printed += str::from_utf8(&bytes).unwrap(),
                     Report::Stalled(..) => guest.stalls += 1,
-                    Report::Synced | Report::Traffic(..) => {}
+                    Report::Synced | Report::Traffic(..) | Report::Refused(_) => {}
                     Report::Exited(_) | Report::Unsupported(..) => {
                         self.kernel.kill(host);
                         guest.end = Some(report);

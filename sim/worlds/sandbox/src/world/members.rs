@@ -281,7 +281,7 @@ impl SandboxWorld {
                 monitor.changed(&mut self.testbed.kernel);
                 self.read_wal(member);
             }
-            (Report::Synced, None) | (Report::Traffic(..), _) => {}
+            (Report::Synced, None) | (Report::Traffic(..) | Report::Refused(_), _) => {}
             (Report::Stalled(thread, span, stack), _) => self.stalled(member, thread, span, &stack),
             (Report::Exited(status), _) => self.exited(member, status),
             (Report::Unsupported(mut what, stack), _) => {

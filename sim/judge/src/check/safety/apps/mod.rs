@@ -4,6 +4,7 @@
 //! An application holds a resource from its "acquire" line until its "release" line or its exit. If
 //! the times of these lines are inexact, only a definite overlap is a violation.
 
+mod served;
 #[cfg(test)]
 mod tests;
 
@@ -11,13 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{App, AssertionKind, CheckReport, History, Severity, Tenure, Time};
 
+use super::linearizability::Timeline;
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 
-/// Checks every application.
-pub(in crate::check) fn check(history: &History) -> CheckReport {
+/// Checks every application. `timeline` is that of the cluster, if it is known.
+pub(in crate::check) fn check(history: &History, timeline: Option<&Timeline>) -> CheckReport {
     let mut report = Report::new(Checker::App);
-    unread_calls(history, &mut report);
+    not_checked(history, &mut report);
+    served::check(history, timeline, &mut report);
     assertions(history, &mut report);
     holders(history, &mut report);
     for exit in history.own_exits() {
@@ -38,12 +41,19 @@ fn evidence(apps: &[&App], at: Time) -> Evidence {
     Evidence::internal(apps.iter().filter_map(|app| app.host).collect(), at)
 }
 
-fn unread_calls(history: &History, report: &mut Report) {
-    for app in &history.apps {
+fn not_checked(history: &History, report: &mut Report) {
+    let calls = history.between_apps.iter().flat_map(|it| &it.operations);
+    let decoded: BTreeSet<_> = calls.map(|it| (it.client.0 as usize, it.member)).collect();
+    for (index, app) in history.apps.iter().enumerate() {
+        let name = history.app_name(app);
         for callee in &app.callees {
-            let (from, to) = (history.app_name(app), &history.members[callee.0].0);
-            report
-                .not_checked(format!("the calls of {from} to {to}, which is not a cluster member"));
+            if app.unread_callees.contains(callee) || !decoded.contains(&(index, *callee)) {
+                let to = &history.members[callee.0].0;
+                report.not_checked(format!("the calls of {name} to {to} that were not decoded"));
+            }
+        }
+        for what in app.refusals.iter().map(|it| &it.what).collect::<BTreeSet<_>>() {
+            report.not_checked(format!("what {name} does on Linux: the sandbox cannot {what}"));
         }
     }
 }

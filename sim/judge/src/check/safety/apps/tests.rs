@@ -16,7 +16,7 @@ fn found(claims: [Vec<(u64, u64, Claim)>; 2]) -> Vec<String> {
     let apps = MemberIndex::enumerate(claims).map(app).collect();
     let members = ["a1", "a2"].map(|name| MemberName(name.to_owned())).to_vec();
     let history = History { members, apps, ended: ms(100), ..History::default() };
-    check(&history).findings.into_iter().map(|it| it.explanation).collect()
+    check(&history, None).findings.into_iter().map(|it| it.explanation).collect()
 }
 
 fn held(name: &str, (acquired, released): ((u64, u64), (u64, u64))) -> Vec<(u64, u64, Claim)> {

@@ -1,0 +1,149 @@
+//! Checks the applications that serve etcd's API to other applications: proxies, and stores such as
+//! kine.
+//!
+//! Their calls cannot be replayed on the model, because such a server has writers that its clients
+//! do not see, itself included. But every answer names its revision. So the checker collects which
+//! key changed at which revision, and requires each answer and each watch to agree with that, and
+//! with the order in real time. For a proxy, the cluster's timeline has all changes. For a store,
+//! only those are known that it has shown to some client.
+
+mod answers;
+mod changes;
+mod proxy;
+#[cfg(test)]
+mod tests;
+mod watches;
+
+use std::collections::BTreeMap;
+
+use detsim_record::{Call, History, MemberIndex, Operation, Sequence, Severity, Time, words};
+
+use self::changes::Changes;
+use self::proxy::Upstream;
+use crate::check::health::Health;
+use crate::check::report::{Evidence, Report};
+use crate::check::safety::linearizability::{Basis, Timeline};
+use crate::check::support::completion::is_linearizable;
+use crate::check::support::describe;
+use crate::check::support::real_time::HighestRevisions;
+use crate::check::support::steps::DeletableKeys;
+
+/// A violated rule, and what is wrong with the call.
+type Wrong = (&'static str, String);
+
+/// What is known of one application that serves the API.
+struct Server<'a> {
+    history: &'a History,
+    health: &'a Health<'a>,
+    changes: Changes<'a>,
+    /// The revisions that it has acknowledged, and those of the cluster if it is a proxy.
+    acknowledged: [HighestRevisions<'a>; 2],
+    /// The keys that may be gone without a known change; `None` if any may be.
+    deletable: Option<DeletableKeys<'a>>,
+}
+
+pub(super) fn check(history: &History, timeline: Option<&Timeline>, report: &mut Report) {
+    let Some(all) = history.between_apps.as_deref() else { return };
+    let mut by_host: BTreeMap<MemberIndex, Vec<&Operation>> = BTreeMap::new();
+    all.operations.iter().for_each(|it| by_host.entry(it.member).or_default().push(it));
+    let health = Health::of(history, None, &[]);
+    for (host, calls) in by_host {
+        let (name, is_proxy) = (&history.members[host.0].0, proxy::is_proxy(history, &calls));
+        let has_lost_data = history.has_lost_quorum_data(calls[0].invoked, Time::NEVER);
+        if is_proxy && (has_lost_data || !history.restored.is_empty()) {
+            report.not_checked(format!("the answers of {name}: its cluster's data was replaced"));
+            continue;
+        }
+        let timeline = timeline.filter(|it| is_proxy && it.basis != Basis::Log);
+        let upstream = timeline.map(|it| Upstream::of(history, it, &calls));
+        let basis = if upstream.is_some() { "the cluster's history" } else { "each other" };
+        if is_proxy && upstream.is_none() {
+            report.not_checked(format!(
+                "whether {name} agrees with the cluster: no linearization is known"
+            ));
+        }
+        let is_unread = history.apps.iter().any(|it| it.unread_callees.contains(&host));
+        let of_cluster = history.operations.iter().filter(|_| is_proxy);
+        let mut server = Server {
+            history,
+            health: &health,
+            changes: Changes::new(upstream),
+            acknowledged: [highest(calls.iter().copied()), highest(of_cluster)],
+            deletable: (!is_proxy && !is_unread).then(|| DeletableKeys::of(all)),
+        };
+        let (answers, events) = server.check(all, &calls, report);
+        let rules = ["write-not-kept", "stale-answer", "wrong-answer"];
+        report.checked(&rules, answers, &format!("answers of {name}, against {basis}"));
+        report.checked(&["wrong-events"], events, &format!("events of {name}, against {basis}"));
+        report.not_checked(format!(
+            "what {name} answered other than keys, values and revisions, such as leases and errors"
+        ));
+    }
+    report.summarize(watches::WITHHELD, "watches on applications required to deliver every event");
+}
+
+fn highest<'a>(operations: impl Iterator<Item = &'a Operation>) -> HighestRevisions<'a> {
+    let linearizable = operations.filter(|it| is_linearizable(&it.call));
+    let revisions = linearizable.filter_map(|it| Some((it.reply()?.header.revision, it)));
+    HighestRevisions::of(revisions.collect())
+}
+
+impl<'a> Server<'a> {
+    /// Checks its calls, and returns the numbers of answers and of events.
+    fn check(
+        &mut self,
+        all: &'a History,
+        calls: &[&'a Operation],
+        report: &mut Report,
+    ) -> (usize, usize) {
+        let is_of_keys = |it: &Call| {
+            matches!(it, Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_))
+        };
+        let of_keys = calls.iter().filter(|it| is_of_keys(&it.call));
+        let answered: Vec<_> = of_keys.filter_map(|it| Some((*it, it.reply()?))).collect();
+        let watches = watches::of(all, calls);
+        // All changes are collected first: one may be shown long after the answer that missed it.
+        let mut found = BTreeMap::new();
+        for &(call, reply) in &answered {
+            if let Err(wrong) = answers::learn(&mut self.changes, call, reply) {
+                found.insert(call.id, (call.completed, wrong));
+            }
+        }
+        for watch in &watches {
+            found.extend(watch.learn(&mut self.changes).err().map(|it| (watch.call.id, it)));
+        }
+        for &(call, reply) in &answered {
+            if let Err(wrong) = answers::check(self, call, reply) {
+                found.entry(call.id).or_insert((call.completed, wrong));
+            }
+        }
+        for watch in &watches {
+            if let Err(wrong) = watch.check(self, report) {
+                found.entry(watch.call.id).or_insert(wrong);
+            }
+        }
+        for (op, (at, wrong)) in found {
+            self.report(&all.operations[op.0 as usize], at, wrong, report);
+        }
+        (answered.len(), watches.iter().map(|it| it.events().count()).sum())
+    }
+
+    /// The highest revision that was acknowledged before a call began.
+    fn floor(&self, call: &Operation) -> i64 {
+        // Sequence numbers do not compare between two histories.
+        let by_time = Operation { sequence: Sequence::default(), ..call.clone() };
+        let before = self.acknowledged.iter().zip([call, &by_time]);
+        before.filter_map(|(all, call)| Some(all.before(call)?.0)).max().unwrap_or(0)
+    }
+
+    fn report(&self, call: &Operation, at: Time, (rule, fact): Wrong, report: &mut Report) {
+        let caller = &self.history.apps[call.client.0 as usize];
+        let (from, to) = (self.history.app_name(caller), &self.history.members[call.member.0].0);
+        let request = describe::call(&call.call);
+        let text = format!("the call of {from} to {to} ({}) {fact}", words::cut(&request, 70));
+        let hosts = std::iter::once(call.member).chain(caller.host).collect();
+        let severity =
+            if rule == watches::WITHHELD { Severity::Liveness } else { Severity::Safety };
+        report.find(severity, rule, Evidence::internal(hosts, at), text);
+    }
+}

@@ -1,0 +1,74 @@
+//! Recognizes a proxy, and translates between its keys and the cluster's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
+
+use detsim_record::{App, Blob, Body, Call, Compare, History, Operation, Txn};
+
+use crate::check::safety::linearizability::Timeline;
+use crate::check::support::steps::attempts;
+
+/// Whether a server claims to answer for the cluster, by giving its ID.
+pub(super) fn is_proxy(history: &History, calls: &[&Operation]) -> bool {
+    let id = |it: &Operation| Some(it.reply()?.header.cluster_id).filter(|id| *id != 0);
+    let given: BTreeSet<u64> = calls.iter().copied().filter_map(id).collect();
+    history.operations.iter().filter_map(id).any(|it| given.contains(&it))
+}
+
+/// The cluster behind a proxy.
+pub(super) struct Upstream<'a> {
+    pub timeline: &'a Timeline,
+    /// What the proxy puts before each key, as with `etcd grpc-proxy --namespace`.
+    pub namespace: &'a [u8],
+}
+
+impl<'a> Upstream<'a> {
+    /// The namespace is the prefix with which most of the proxy's first calls reached the cluster.
+    pub fn of(history: &'a History, timeline: &'a Timeline, calls: &[&Operation]) -> Upstream<'a> {
+        const CALLS_MAX: usize = 100;
+        // In a chain of proxies, only the last one calls the members.
+        let next = |app: &&App| history.app_on(*app.callees.first()?);
+        let chain = std::iter::successors(history.app_on(calls[0].member), next);
+        let last = chain.take(history.apps.len()).find(|app| !app.clients.is_empty());
+        let mut votes: BTreeMap<&[u8], usize> = BTreeMap::new();
+        for (call, own) in calls.iter().filter_map(|it| Some((it, key(it)?))).take(CALLS_MAX) {
+            let mut forwarded = history.operations.iter().filter(|it| {
+                (call.invoked..=call.completed).contains(&it.invoked)
+                    && discriminant(&it.call) == discriminant(&call.call)
+                    && last.is_some_and(|app| app.clients.contains(&it.client))
+            });
+            if let Some(prefix) = forwarded.find_map(|it| key(it)?.strip_suffix(own)) {
+                *votes.entry(prefix).or_default() += 1;
+            }
+        }
+        let most = votes.into_iter().rev().max_by_key(|(_, count)| *count);
+        Upstream { timeline, namespace: most.map_or(&[], |(prefix, _)| prefix) }
+    }
+
+    /// Whether comparisons of single keys held at a revision, if that is known.
+    pub fn holds(&self, compare: &[Compare], revision: i64) -> Option<bool> {
+        let translate = |it: &Compare| {
+            let key = Blob([self.namespace, &it.key.0].concat().into());
+            it.range_end.is_empty().then(|| Compare { key, ..it.clone() })
+        };
+        let compare = compare.iter().map(translate).collect::<Option<_>>()?;
+        let txn = Call::Txn(Box::new(Txn { compare, ..Txn::default() }));
+        self.timeline.earliest_time(revision).filter(|_| self.timeline.is_certain_at(revision))?;
+        match self.timeline.model.read_at(&txn, revision).body {
+            Body::Txn(reply) => Some(reply.succeeded),
+            _ => None,
+        }
+    }
+}
+
+/// The first key of a request.
+fn key(operation: &Operation) -> Option<&[u8]> {
+    let key = match &operation.call {
+        Call::Range(it) => &it.key,
+        Call::DeleteRange(it) => &it.key,
+        Call::Watch(it) => &it.key,
+        Call::Txn(txn) if let Some(it) = txn.compare.first() => &it.key,
+        call => &attempts(call).first()?.put.key,
+    };
+    Some(&key.0)
+}

@@ -1,0 +1,133 @@
+//! Tests with a correct server, and with each way in which one can go wrong.
+
+use detsim_record::{
+    App, Blob, Body, ClientId, Compare, Event, MemberName, Operator, Outcome, Target, Txn,
+    TxnReply, Watch, WatchMessage,
+};
+
+use super::*;
+use crate::check::script::{Script, found_one, kv, put, us};
+use crate::check::{Selection, all};
+
+const SERVER: MemberIndex = MemberIndex(3);
+
+/// The violated rules of a server that has set `k` to 1, 2 and 3 at the revisions 2 to 4, and then
+/// gives more answers. A proxy has forwarded these writes into a namespace, and somebody else has
+/// then written `other` at revision 5.
+fn found(is_proxy: bool, more: impl Fn(&mut Script)) -> Vec<String> {
+    let (mut cluster, mut served) = (Script::new(), Script::new());
+    for it in 1..=3 {
+        served.put(10 * it, 10 * it + 5, "k", &it.to_string(), it as i64 + 1);
+        cluster.put(10 * it + 1, 10 * it + 4, "ns/k", &it.to_string(), it as i64 + 1);
+    }
+    cluster.put(40, 45, "ns/other", "1", 5);
+    more(&mut served);
+    for it in &mut served.history.operations {
+        (it.member, it.client) = (SERVER, ClientId(1));
+        if let Some(Outcome::Ok(reply)) = &mut it.outcome {
+            reply.header.cluster_id = u64::from(is_proxy);
+        }
+    }
+    let mut history = cluster.history;
+    history.members.extend(["server", "client"].map(|it| MemberName(it.to_owned())));
+    history.apps = [3, 4].map(|it| App { host: Some(MemberIndex(it)), ..App::default() }).into();
+    history.apps[0].clients = (0..3).map(ClientId).collect();
+    (history.healed, history.survivors) = (Some(Time::ZERO), vec![MemberIndex(0)]);
+    history.ended = served.history.ended;
+    history.between_apps = Some(Box::new(served.history));
+    let reports = all(&history, None, &Selection::named(["linearizability", "app"]).unwrap());
+    reports.into_iter().flat_map(|it| it.findings).map(|it| it.rule).collect()
+}
+
+/// The rules that a store and a proxy violate.
+fn of_both(more: impl Fn(&mut Script)) -> [String; 2] {
+    [false, true].map(|is_proxy| found(is_proxy, &more).join(" "))
+}
+
+fn read(key: &str, pair: Option<(&str, i64)>, revision: i64) -> [String; 2] {
+    of_both(|it| _ = it.get(50, 55, key, pair.map(|it| kv(key, it.0, 2, it.1, 0)), revision))
+}
+
+#[test]
+fn a_read_shows_the_latest_acknowledged_change() {
+    assert_eq!(read("k", Some(("3", 4)), 5), ["", ""]);
+    assert_eq!(read("k", Some(("3", 4)), 4), ["", ""]);
+    assert_eq!(read("k", Some(("2", 3)), 3), ["stale-answer"; 2]);
+    assert_eq!(read("k", None, 5), ["stale-answer"; 2]);
+    assert_eq!(read("k", Some(("9", 4)), 5), ["wrong-answer"; 2]);
+}
+
+#[test]
+fn a_concurrent_or_serializable_read_may_be_older() {
+    let old = || Some(kv("k", "2", 2, 3, 2));
+    assert_eq!(of_both(|it| _ = it.get(33, 55, "k", old(), 3)), ["", ""]);
+    let range =
+        detsim_record::Range { key: Blob::text("k"), serializable: true, ..Default::default() };
+    let at = |revision| {
+        of_both(|it| _ = it.ok(50, 55, Call::Range(range.clone()), revision, found_one(old())))
+    };
+    assert_eq!(at(3), ["", ""]);
+    assert_eq!(at(4), ["stale-answer"; 2]);
+}
+
+#[test]
+fn only_a_proxy_must_agree_with_the_cluster() {
+    assert_eq!(read("other", None, 4), ["", "stale-answer"]);
+    assert_eq!(read("own", Some(("1", 5)), 5), ["", "wrong-answer"]);
+    assert_eq!(of_both(|it| _ = it.put(50, 55, "k", "4", 6)), ["", "write-not-kept"]);
+}
+
+#[test]
+fn a_write_needs_a_new_revision() {
+    assert_eq!(of_both(|it| _ = it.put(50, 55, "k", "3", 4)), ["write-not-kept"; 2]);
+}
+
+#[test]
+fn a_write_of_unknown_outcome_may_show_or_not() {
+    for (value, revision) in [("3", 4), ("4", 5)] {
+        let rules = found(false, |it| {
+            it.invoke(46, put("k", "4"));
+            it.get(50, 55, "k", Some(kv("k", value, 2, revision, 0)), revision);
+        });
+        assert_eq!(rules, [""; 0]);
+    }
+}
+
+#[test]
+fn a_transaction_takes_the_right_branch() {
+    let compared = |revision, succeeded| {
+        of_both(|it| {
+            let (key, range_end, target) =
+                (Blob::text("k"), Blob::default(), Target::Mod(revision));
+            let compare = vec![Compare { key, range_end, operator: Operator::Equal, target }];
+            let failure = vec![detsim_record::TxnOp::Put(Default::default())];
+            let call = Call::Txn(Box::new(Txn { compare, failure, ..Txn::default() }));
+            it.ok(50, 55, call, 5, Body::Txn(TxnReply { succeeded, responses: Vec::new() }));
+        })
+    };
+    assert_eq!(compared(4, true), ["", ""]);
+    assert_eq!(compared(3, true), ["stale-answer"; 2]);
+    assert_eq!(compared(4, false), ["", "wrong-answer"]);
+}
+
+#[test]
+fn a_watch_delivers_each_change_once_in_order_and_in_the_end() {
+    let watched = |revisions: &[i64], seconds: u64| {
+        of_both(|it| {
+            let op = it.invoke(1, Call::Watch(Watch { key: Blob::text("k"), ..Watch::default() }));
+            it.watched(op, 2, WatchMessage { revision: 1, created: true, ..Default::default() });
+            for &revision in revisions {
+                let kv = kv("k", &(revision - 1).to_string(), 2, revision, 0);
+                let events = vec![Event { is_delete: false, kv, prev_kv: None }];
+                it.watched(op, 50, WatchMessage { revision, events, ..Default::default() });
+            }
+            it.history.ended = us(seconds * 1_000_000);
+        })
+    };
+    assert_eq!(watched(&[2, 3, 4], 60), ["", ""]);
+    assert_eq!(watched(&[2, 3], 1), ["", ""]);
+    assert_eq!(watched(&[2, 3], 60), ["events-withheld"; 2]);
+    for wrong in [&[3, 4][..], &[2, 4], &[2, 4, 3], &[2, 3, 3, 4]] {
+        assert_eq!(watched(wrong, 1), ["wrong-events"; 2], "{wrong:?}");
+    }
+}

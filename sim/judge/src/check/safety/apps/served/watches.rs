@@ -1,0 +1,113 @@
+//! Checks that a server's watches deliver every known change once, in order, and in the end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use detsim_record::{Blob, Call, Event, History, Operation, ServerProcess, Time, Watch, Watched};
+
+use super::changes::{Change, Changes};
+use super::{Server, Wrong};
+use crate::check::report::Report;
+use crate::check::safety::watch::delivered_up_to;
+use crate::model::Span;
+
+const WRONG: &str = "wrong-events";
+pub(super) const WITHHELD: &str = "events-withheld";
+
+/// A watch with its messages.
+pub(super) struct Received<'a> {
+    pub call: &'a Operation,
+    watch: &'a Watch,
+    messages: Vec<&'a Watched>,
+}
+
+/// The watches among some calls.
+pub(super) fn of<'a>(all: &'a History, calls: &[&'a Operation]) -> Vec<Received<'a>> {
+    let mut messages: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    all.watched.iter().for_each(|it| messages.entry(it.op).or_default().push(it));
+    let watches = calls.iter().filter_map(|call| match &call.call {
+        Call::Watch(watch) => Some(Received { call, watch, messages: messages.remove(&call.id)? }),
+        _ => None,
+    });
+    watches.collect()
+}
+
+impl<'a> Received<'a> {
+    pub fn events(&self) -> impl Iterator<Item = (Time, &'a Event)> {
+        self.messages.iter().flat_map(|it| it.message.events.iter().map(|event| (it.at, event)))
+    }
+
+    /// Adds the changes that its events show.
+    pub fn learn(&self, changes: &mut Changes<'a>) -> Result<(), (Time, Wrong)> {
+        self.events().try_for_each(|(at, Event { is_delete, kv, .. })| {
+            let learned =
+                changes.learn(&kv.key, kv.mod_revision, Change::of(*is_delete, &kv.value));
+            learned.map_err(|text| (at, (WRONG, text)))
+        })
+    }
+
+    pub fn check(&self, server: &Server<'_>, report: &mut Report) -> Result<(), (Time, Wrong)> {
+        let mut owed = self.owed(&server.changes);
+        for Watched { at, message, .. } in &self.messages {
+            let wrong = |text| Err((*at, (WRONG, text)));
+            let missed = |owed: &BTreeSet<(i64, &Blob)>, up_to| match owed.first() {
+                Some((revision, key)) if *revision <= up_to => {
+                    wrong(format!("skips the change of {key:?} at revision {revision}"))
+                }
+                _ => Ok(()),
+            };
+            for Event { kv, .. } in &message.events {
+                missed(&owed, kv.mod_revision - 1)?;
+                if !owed.remove(&(kv.mod_revision, &kv.key)) {
+                    return wrong(format!(
+                        "delivers the change of {:?} at revision {} twice, or unasked",
+                        kv.key, kv.mod_revision
+                    ));
+                }
+            }
+            // Such a notification may be meant for the older watches of the stream.
+            if !message.progress || message.revision > self.messages[0].message.revision {
+                missed(&owed, delivered_up_to(message).unwrap_or(0))?;
+            }
+        }
+        let Some((until, due)) = self.due(server) else { return Ok(()) };
+        report.count(&[WITHHELD], 1);
+        owed.first().filter(|(revision, _)| *revision <= due).map_or(Ok(()), |(revision, key)| {
+            let text = format!("never delivers the change of {key:?} at revision {revision}");
+            Err((until, (WITHHELD, text)))
+        })
+    }
+
+    /// The known changes that it must deliver.
+    fn owed<'c>(&self, changes: &'c Changes<'_>) -> BTreeSet<(i64, &'c Blob)> {
+        let Watch { key, range_end, start_revision, no_put, no_delete, .. } = self.watch;
+        let first_event = self.events().next().map_or(i64::MAX, |(_, it)| it.kv.mod_revision);
+        let first = match (*start_revision, self.messages[0].message.revision) {
+            // A proxy that joins it to another watch need not say where it begins.
+            (0, 0) => first_event,
+            (0, created) => first_event.min(created.saturating_add(1)),
+            (start, _) => start,
+        };
+        let is_wanted = |it: &Change<'_>| !if *it == Change::Delete { no_delete } else { no_put };
+        let all = changes.within(Span::new(key, range_end)).flat_map(|(key, of_key)| {
+            of_key.range(first..).filter(|it| is_wanted(it.1)).map(move |(at, _)| (*at, key))
+        });
+        all.collect()
+    }
+
+    /// If it stayed open long after the last fault: until when, and the revision that was due then.
+    fn due(&self, server: &Server<'_>) -> Option<(Time, i64)> {
+        let until = server.history.ended.min(self.call.completed);
+        let (healed, _) = server.health.stable_since(until).ok()?;
+        let since = until.before(Duration::from_millis(server.history.settings.recovery_within_ms));
+        // A proxy that backs off exponentially may wait as long again as the faults have lasted.
+        let reconnected = healed.after(healed.since(Time::ZERO));
+        // And it may know only a member that is gone.
+        let survives = |it: &ServerProcess| server.health.quiet_period(it.member, until).is_some();
+        if server.history.healed.is_some() && !server.history.processes.iter().all(survives) {
+            return None;
+        }
+        let is_due = reconnected.max(self.messages[0].at) <= since;
+        is_due.then(|| (until, server.floor(&Operation { invoked: since, ..self.call.clone() })))
+    }
+}

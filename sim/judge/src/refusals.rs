@@ -1,0 +1,122 @@
+//! Keeps the sandbox's gaps from being blamed on an application. If a process fails after it was
+//! refused something that Linux would have given, nobody knows what it would have done on Linux.
+//!
+//! The run is then undecided, even if the scenario tolerates or expects the exit. What may follow
+//! from that failure is no finding either. Violated guarantees and assertions remain findings.
+
+use detsim_record::{
+    Deviation, FaultEvent, Finding, History, MemberIndex, Observed, Refused, RunRecord, Time, words,
+};
+
+/// The first failure of a run that a refusal may have caused.
+pub(crate) struct Excuse {
+    since: Time,
+    /// Why the run is undecided.
+    pub reason: String,
+}
+
+impl Excuse {
+    pub fn of(run: &RunRecord) -> Option<Excuse> {
+        let history = &run.history;
+        let exits = history.own_exits().filter(|it| it.code != 0).filter_map(|exit| {
+            let name = history.app_name(history.app_on(exit.member)?);
+            Some((exit.at, exit.member, format!("{name} exited with code {}", exit.code)))
+        });
+        let unmet = run.execution.deviations.iter().flat_map(|deviation| {
+            deviation.apps.iter().map(|host| (deviation.at, *host, deviation.what.clone()))
+        });
+        let excuses = exits.chain(unmet).filter_map(|(since, host, failure)| {
+            // A client also fails if its server cannot do its work.
+            let mut suspects = std::iter::once(&host).chain(&history.app_on(host)?.callees);
+            let reason = suspects.find_map(|it| reason(history, *it, since, &failure))?;
+            Some(Excuse { since, reason })
+        });
+        excuses.min_by_key(|it| it.since)
+    }
+
+    /// Whether a finding is an application's exit that may follow from the failure.
+    pub fn covers_exit(&self, finding: &Finding) -> bool {
+        finding.is_named("app/exit") && self.since <= finding.at
+    }
+
+    /// Whether an unmet expectation may follow from the failure: it is about an application, or
+    /// about data that one may have had to write.
+    pub fn covers(&self, deviation: &Deviation) -> bool {
+        let Observed::Unmet(kind) = &deviation.event else { return false };
+        self.since <= deviation.at && (!deviation.apps.is_empty() || kind == "answer")
+    }
+}
+
+/// Describes a failure by what the latest process of a host had been refused until then, if any.
+fn reason(history: &History, host: MemberIndex, at: Time, failure: &str) -> Option<String> {
+    let app = history.app_on(host).filter(|it| !it.refusals.is_empty())?;
+    let mut earlier = history.nemesis_events.iter().filter(|it| it.at < at);
+    let start = earlier.rfind(|it| it.fault_events.contains(&FaultEvent::Started(host)));
+    let life = start.map_or(Time::ZERO, |it| it.at)..=at;
+    let refusals: Vec<&Refused> = app.refusals.iter().filter(|it| life.contains(&it.at)).collect();
+    let (name, line) = (history.app_name(app), app.line);
+    let last_words = match refusals.last()?.last_words.as_deref() {
+        None | Some("") => String::new(),
+        Some(words) => format!(". The last words of {name}: {words}"),
+    };
+    let what = words::and(refusals.iter().map(|it| format!("cannot {}", it.what)).collect());
+    Some(format!("the sandbox {what} for {name} (line {line}), and then {failure}{last_words}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::{App, MemberName, ProcessExit, Verdict};
+
+    use super::*;
+    use crate::check::script::{Script, us};
+    use crate::judge;
+
+    const APP: MemberIndex = MemberIndex(3);
+
+    /// A run whose application is refused something at 10 µs, and exits at 20 µs.
+    fn judged(code: i32, change: fn(&mut Script)) -> RunRecord {
+        let mut script = Script::new();
+        let (what, last_words) = ("fly".to_owned(), Some("no wings".to_owned()));
+        let refusals = vec![Refused { at: us(10), what, last_words }];
+        let history = &mut script.history;
+        history.members.push(MemberName("a".to_owned()));
+        history.apps.push(App { host: Some(APP), line: 2, refusals, ..App::default() });
+        history.exits.push(ProcessExit { at: us(20), member: APP, code, ..Default::default() });
+        change(&mut script);
+        let mut run = RunRecord { history: script.history, ..RunRecord::of("it", 1) };
+        run.policy.checkers.push("linearizability".to_owned());
+        judge(run, &[])
+    }
+
+    #[test]
+    fn a_failure_after_a_refusal_is_undecided_even_if_it_is_expected() {
+        let reason = "the sandbox cannot fly for a (line 2), and then a exited with code 1. The \
+                      last words of a: no wings";
+        for run in [judged(1, |_| {}), judged(1, |it| it.history.exits[0].expected = true)] {
+            assert_eq!((run.verdict, &*run.reason), (Verdict::Undecided, reason));
+        }
+    }
+
+    #[test]
+    fn a_program_that_does_without_passes() {
+        let run = judged(0, |_| {});
+        assert_eq!(run.verdict, Verdict::Passed);
+        assert!(run.not_checked.iter().any(|it| it.ends_with("the sandbox cannot fly")));
+    }
+
+    #[test]
+    fn a_refusal_excuses_no_other_process() {
+        assert_eq!(judged(1, |it| it.history.exits[0].at = us(5)).signature, "app/exit");
+        let later = judged(1, |it| it.nemesis_event(15, APP.0, &[FaultEvent::Started(APP)]));
+        assert_eq!(later.signature, "app/exit");
+    }
+
+    #[test]
+    fn a_violated_guarantee_outranks_a_refusal() {
+        let run = judged(1, |it| {
+            it.put(30, 31, "k", "1", 2);
+            it.put(32, 33, "k", "2", 2);
+        });
+        assert_eq!(run.signature, "linearizability/lost-write");
+    }
+}

@@ -8,11 +8,22 @@ use detsim_record::{App, Blob, Body, Call, Compare, History, Operation, Txn};
 use crate::check::safety::linearizability::Timeline;
 use crate::check::support::steps::attempts;
 
-/// Whether a server claims to answer for the cluster, by giving its ID.
+/// Whether a server answers for the cluster: it gives the cluster's ID, or else it gives none
+/// and calls the members.
 pub(super) fn is_proxy(history: &History, calls: &[&Operation]) -> bool {
     let id = |it: &Operation| Some(it.reply()?.header.cluster_id).filter(|id| *id != 0);
     let given: BTreeSet<u64> = calls.iter().copied().filter_map(id).collect();
+    if given.is_empty() {
+        return forwarder(history, calls).is_some();
+    }
     history.operations.iter().filter_map(id).any(|it| given.contains(&it))
+}
+
+/// The application that calls the members for a server: itself, or the last in a chain of proxies.
+fn forwarder<'a>(history: &'a History, calls: &[&Operation]) -> Option<&'a App> {
+    let next = |app: &&App| history.app_on(*app.callees.first()?);
+    let chain = std::iter::successors(history.app_on(calls[0].member), next);
+    chain.take(history.apps.len()).find(|app| !app.clients.is_empty())
 }
 
 /// The cluster behind a proxy.
@@ -26,10 +37,7 @@ impl<'a> Upstream<'a> {
     /// The namespace is the prefix with which most of the proxy's first calls reached the cluster.
     pub fn of(history: &'a History, timeline: &'a Timeline, calls: &[&Operation]) -> Upstream<'a> {
         const CALLS_MAX: usize = 100;
-        // In a chain of proxies, only the last one calls the members.
-        let next = |app: &&App| history.app_on(*app.callees.first()?);
-        let chain = std::iter::successors(history.app_on(calls[0].member), next);
-        let last = chain.take(history.apps.len()).find(|app| !app.clients.is_empty());
+        let last = forwarder(history, calls);
         let mut votes: BTreeMap<&[u8], usize> = BTreeMap::new();
         for (call, own) in calls.iter().filter_map(|it| Some((it, key(it)?))).take(CALLS_MAX) {
             let mut forwarded = history.operations.iter().filter(|it| {

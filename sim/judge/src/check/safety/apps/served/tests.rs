@@ -25,7 +25,7 @@ fn found(is_proxy: bool, more: impl Fn(&mut Script)) -> Vec<String> {
     for it in &mut served.history.operations {
         (it.member, it.client) = (SERVER, ClientId(1));
         if let Some(Outcome::Ok(reply)) = &mut it.outcome {
-            reply.header.cluster_id = u64::from(is_proxy);
+            reply.header.cluster_id = if is_proxy { 1 } else { 2 };
         }
     }
     let mut history = cluster.history;

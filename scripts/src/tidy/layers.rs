@@ -55,7 +55,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "sim/judge/src/",
-        &["model", "objects", "check", "defects", "verdict", "invariance", "import"],
+        &["model", "objects", "check", "defects", "refusals", "verdict", "invariance", "import"],
     ),
     (
         "sim/harness/src/",

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Blob, Body, Call, Operation, Range, RangeReply, Reply};
+use detsim_record::{Blob, Body, Call, Operation, Range, RangeReply, Reply, TxnOp};
 
 use super::changes::{Change, Changes};
 use super::{Server, Wrong};
@@ -44,7 +44,7 @@ pub(super) fn learn<'a>(
 pub(super) fn check(server: &Server<'_>, call: &Operation, reply: &Reply) -> Result<(), Wrong> {
     let (taken, revision) = (taken(&call.call, reply), reply.header.revision);
     let floor = if is_linearizable(&call.call) { server.floor(call) } else { 0 };
-    let has_written = taken.steps.iter().any(Step::is_change);
+    let has_written = taken.steps.iter().any(Step::is_change) || has_put(&call.call, reply);
     if has_written && revision <= floor {
         let text = format!("wrote revision {revision}, after revision {floor} was acknowledged");
         return Err(("write-not-kept", text));
@@ -77,6 +77,13 @@ pub(super) fn check(server: &Server<'_>, call: &Operation, reply: &Reply) -> Res
     Ok(())
 }
 
+/// Whether a transaction took a branch with a put. kine leaves out the responses of some.
+fn has_put(call: &Call, reply: &Reply) -> bool {
+    let (Call::Txn(txn), Body::Txn(reply)) = (call, &reply.body) else { return false };
+    let branch = if reply.succeeded { &txn.success } else { &txn.failure };
+    branch.iter().any(|it| matches!(it, TxnOp::Put(_)))
+}
+
 /// The revisions before and after an operation. Its parts may see either.
 struct View<'a> {
     server: &'a Server<'a>,
@@ -90,7 +97,8 @@ impl View<'_> {
         if let Some(kv) = reply.kvs.iter().find(|kv| !span.holds(&kv.key)) {
             return Err(("wrong-answer", format!("shows {:?}, which it did not ask for", kv.key)));
         }
-        reply.kvs.iter().try_for_each(|kv| self.shows(&kv.key, kv.mod_revision))?;
+        let mut dated = reply.kvs.iter().filter(|kv| kv.mod_revision != 0);
+        dated.try_for_each(|kv| self.shows(&kv.key, kv.mod_revision))?;
         if !is_whole(&Range { revision: 0, ..range.clone() }, reply) {
             return Ok(());
         }

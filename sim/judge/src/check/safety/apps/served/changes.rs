@@ -67,6 +67,8 @@ impl<'a> Changes<'a> {
         let of_key = self.by_key.entry(key.clone()).or_default();
         let instead = match (of_key.get(&revision), change) {
             (None, _) if is_known => "the cluster has no such change".to_owned(),
+            // kine gives no revision for the key in which Kubernetes notes its compactions.
+            (None, _) if revision == 0 => return Ok(()),
             (None, _) | (Some(Change::Put(None)), Change::Put(_)) => {
                 of_key.insert(revision, change);
                 return Ok(());

@@ -1,8 +1,8 @@
 //! Tests with a correct server, and with each way in which one can go wrong.
 
 use detsim_record::{
-    App, Blob, Body, ClientId, Compare, Event, MemberName, Operator, Outcome, Target, Txn,
-    TxnReply, Watch, WatchMessage,
+    App, Blob, Body, ClientId, Compare, Event, MemberName, Operator, Outcome, Put, Range, Target,
+    Txn, TxnOp, TxnReply, Watch, WatchMessage,
 };
 
 use super::*;
@@ -61,8 +61,7 @@ fn a_read_shows_the_latest_acknowledged_change() {
 fn a_concurrent_or_serializable_read_may_be_older() {
     let old = || Some(kv("k", "2", 2, 3, 2));
     assert_eq!(of_both(|it| _ = it.get(33, 55, "k", old(), 3)), ["", ""]);
-    let range =
-        detsim_record::Range { key: Blob::text("k"), serializable: true, ..Default::default() };
+    let range = Range { key: Blob::text("k"), serializable: true, ..Default::default() };
     let at = |revision| {
         of_both(|it| _ = it.ok(50, 55, Call::Range(range.clone()), revision, found_one(old())))
     };
@@ -100,14 +99,26 @@ fn a_transaction_takes_the_right_branch() {
             let (key, range_end, target) =
                 (Blob::text("k"), Blob::default(), Target::Mod(revision));
             let compare = vec![Compare { key, range_end, operator: Operator::Equal, target }];
-            let failure = vec![detsim_record::TxnOp::Put(Default::default())];
-            let call = Call::Txn(Box::new(Txn { compare, failure, ..Txn::default() }));
+            let call = Call::Txn(Box::new(Txn { compare, ..Txn::default() }));
             it.ok(50, 55, call, 5, Body::Txn(TxnReply { succeeded, responses: Vec::new() }));
         })
     };
     assert_eq!(compared(4, true), ["", ""]);
     assert_eq!(compared(3, true), ["stale-answer"; 2]);
     assert_eq!(compared(4, false), ["", "wrong-answer"]);
+}
+
+#[test]
+fn a_store_may_leave_out_the_response_of_a_put() {
+    let rules = found(false, |it| {
+        let (key, range_end, target) = (Blob::text("k"), Blob::default(), Target::Mod(4));
+        let success = vec![TxnOp::Put(Put { key: key.clone(), ..Put::default() })];
+        let compare = vec![Compare { key, range_end, operator: Operator::Equal, target }];
+        let call = Call::Txn(Box::new(Txn { compare, success, ..Txn::default() }));
+        it.ok(50, 55, call, 5, Body::Txn(TxnReply { succeeded: true, responses: Vec::new() }));
+        it.get(60, 65, "k", Some(kv("k", "", 2, 5, 0)), 5);
+    });
+    assert_eq!(rules, [""; 0]);
 }
 
 #[test]

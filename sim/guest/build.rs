@@ -21,7 +21,7 @@ const OPTIONS: [&str; 11] = [
 
 fn main() {
     println!("cargo::rerun-if-changed=kernel");
-    println!("cargo::rerun-if-changed=src/protocol.rs");
+    println!("cargo::rerun-if-changed=src");
     let variable = |name: &str| env::var(name).unwrap_or_default();
     let image = PathBuf::from(variable("OUT_DIR")).join("detsim-guest");
     if variable("CARGO_CFG_TARGET_ARCH") != "x86_64" || variable("CARGO_CFG_TARGET_OS") != "linux" {

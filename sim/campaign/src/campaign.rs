@@ -245,7 +245,16 @@ fn execute<T: Default>(
     record.binary = binary::digest().to_owned();
     choice.kind().name.clone_into(&mut record.world);
     record.environment = choice.environment().cloned();
-    record.plan = header::write(&record.plan, choice.environment());
+    let files = record.evidence.files.as_deref();
+    record.plan = header::with_files(&record.plan, choice.environment(), files);
+    if let Some((then, now)) =
+        header::files(&job.scenario.story).zip(files).filter(|it| it.0 != it.1)
+    {
+        record.remarks.push(format!(
+            "the applications have read other files ({now}) than when the plan was recorded \
+             ({then}); a bundle can carry the files"
+        ));
+    }
     (record, seen)
 }
 

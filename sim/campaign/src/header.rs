@@ -1,9 +1,11 @@
 //! Reads and writes the header comments in which a plan (a replayable run) names its world and
-//! server binaries. Plans of the default `loop` world have no such header.
+//! server binaries. Plans of the default `loop` world name neither. A run with sandboxed
+//! applications also sums up the files that they have read.
 //!
 //! ```text
 //! # World: sandbox cpu=fixed-1
 //! # Server: etcd 3.5.0 sha256=9f86d081884c7d65 origin=official path=/opt/etcd 3.5/etcd
+//! # Files read: 12 sha256=9f86d081884c7d65
 //! ```
 
 use detsim::language::Script;
@@ -11,18 +13,30 @@ use detsim_record::{Environment, ServerBinary};
 
 const WORLD: &str = "World: ";
 const SERVER: &str = "Server: ";
+const FILES: &str = "Files read: ";
 
 /// Whether the text of a comment is one of these.
 pub fn is_own(comment: &str) -> bool {
-    comment.starts_with(WORLD) || comment.starts_with(SERVER)
+    [WORLD, SERVER, FILES].iter().any(|it| comment.starts_with(it))
 }
 
 /// A script's text with the comments of this environment, and of no other, at the end of its story.
 pub fn write(script: &str, environment: Option<&Environment>) -> String {
+    with_files(script, environment, None)
+}
+
+/// What a story says of the files that its run has read, as in `Evidence::files`.
+pub fn files(story: &[String]) -> Option<&str> {
+    story.iter().find_map(|line| line.strip_prefix(FILES))
+}
+
+/// Like `write`, for the plan of a run that has read these files.
+pub fn with_files(script: &str, environment: Option<&Environment>, files: Option<&str>) -> String {
     let mut lines = script.split_inclusive('\n').peekable();
     let story = std::iter::from_fn(|| lines.next_if(|line| line.starts_with('#')));
     let mut text: String = story.filter(|line| !is_own(line[1..].trim_start())).collect();
     text.extend(environment.into_iter().flat_map(comments).map(|it| format!("# {it}\n")));
+    text.extend(files.map(|it| format!("# {FILES}{it}\n")));
     text.extend(lines);
     text
 }

@@ -46,7 +46,9 @@ impl Cores {
 
 impl Kernel {
     pub fn set_processor(&mut self, mut costs: Processor) {
-        core::mem::take(&mut costs.functions).into_iter().for_each(|at| self.patches.count(at));
+        core::mem::take(&mut costs.functions)
+            .into_iter()
+            .for_each(|at| self.space.patches.count(at));
         self.cores = Cores { free_at: alloc::vec![0; costs.cores as usize], costs };
         GATE.calls_left.store(CALLS_MAX, Relaxed);
     }

@@ -7,6 +7,8 @@ SECTIONS {
   .rodata : { *(.rodata .rodata.*) }
   . = ALIGN(4096);
   .got : { *(.got) }
+  /* A segment that has only zeros would wipe the page that it shared with another. */
+  . = ALIGN(4096);
   .data : { *(.data .data.*) }
   .bss : { *(.bss .bss.*) }
   /DISCARD/ : { *(.eh_frame .eh_frame_hdr .gcc_except_table .gcc_except_table.* .note .note.*) }

@@ -7,10 +7,11 @@ use alloc::vec::Vec;
 
 use crate::Kernel;
 use crate::abi::{MAP_ANONYMOUS, MAP_FIXED, MAP_PRIVATE, PROT_EXEC, PROT_RW, PROT_RWX, sys};
-use crate::calls::{Memory, STACK_BYTES, USER};
+use crate::calls::{Memory, STACK_BYTES};
 use crate::layout::{INTERPRETER, PAGE, PROGRAM, STUBS};
-use crate::machine::entry::{Frame, register, trap};
+use crate::machine::entry::{DEFAULT_CONTROL, Frame, register};
 use crate::machine::{host, patch, user};
+use crate::protocol::Executable;
 use crate::world::give_up;
 
 const HEADER_BYTES: u64 = 56;
@@ -28,9 +29,11 @@ struct Image {
 }
 
 /// Maps an ELF file; at `base`, if it is position-independent.
-fn map(memory: &mut Memory, path: &str, base: u64) -> Result<Image, String> {
-    let file =
-        host::File::open(path).map_err(|errno| format!("errno {} at its opening", errno.0))?;
+fn map(memory: &mut Memory, path: &str, content: &[u8], base: u64) -> Result<Image, String> {
+    let file = match path {
+        "" => host::File::holding(content),
+        _ => host::File::open(path).map_err(|errno| format!("errno {} at its opening", errno.0))?,
+    };
     let field = |offset: u64, length: usize| {
         let mut bytes = [0; 8];
         file.read_at(offset, &mut bytes[..length]);
@@ -112,36 +115,45 @@ fn write_vdso(clock_gettime: u64) {
 }
 
 impl Kernel {
-    /// Loads the program, and makes its first thread.
-    pub fn load(&mut self) {
-        let mut load = |path: &str, base| {
-            map(&mut self.memory, path, base)
+    /// Loads a program into the current address space, which is empty, for the current process.
+    /// Returns the registers of its first thread.
+    pub fn load(&mut self, executable: Executable) -> Frame {
+        let Executable { path, real_path, content, linker, prefix, .. } = executable;
+        let mut load = |real_path: &str, base| {
+            map(&mut self.space.memory, real_path, &content, base)
                 .unwrap_or_else(|why| give_up(format!("run {path}: {why}"), Vec::new()))
         };
-        let program = load(&self.program.path, PROGRAM);
-        let linker = program.is_dynamic.then(|| load(&self.program.linker, INTERPRETER));
-        self.program.sites.iter().for_each(|at| patch::instruction(*at, PROT_RWX));
-        assert!(trap(!self.program.patched) == 0, "the host traps what it did when it was probed");
-        write_vdso(self.patches.clock_function());
-        let mut frame = Frame::default();
+        let program = load(&real_path, PROGRAM);
+        let linker = program.is_dynamic.then(|| load(&linker, INTERPRETER));
+        executable.sites.iter().for_each(|at| patch::instruction(*at, PROT_RWX));
+        write_vdso(self.space.patches.clock_function());
+        executable.hooks.iter().for_each(|at| _ = self.space.patches.function(*at));
+        (self.process.executable, self.space.is_go) = (path, executable.is_go);
+        let replaced = self.process.arguments.len().min(prefix.len()).min(1);
+        self.process.arguments.splice(..replaced, prefix.into_iter().map(String::into_bytes));
+        let mut frame = Frame { control: DEFAULT_CONTROL, ..Frame::default() };
         frame.general[register::RIP] = linker.as_ref().unwrap_or(&program).entry;
         frame.general[register::RSP] = self.build_stack(&program, linker.map_or(0, |it| it.bias));
         frame.general[register::FLAGS] = 0x202;
-        self.threads.spawn(frame, 0);
+        frame
     }
 
     /// Returns the stack pointer.
     fn build_stack(&mut self, program: &Image, linker_base: u64) -> u64 {
-        let mut top = self.memory.map_stack() + STACK_BYTES;
+        let mut top = self.space.memory.map_stack() + STACK_BYTES;
         let mut push = |bytes: &[u8]| {
             top -= bytes.len() as u64 + 1;
             user::bytes(top, bytes.len() as u64).copy_from_slice(bytes);
             top
         };
-        let mut words = alloc::vec![self.program.arguments.len() as u64];
-        for strings in [&self.program.arguments, &self.program.environment] {
-            words.extend(strings.iter().map(|it| push(it.as_bytes())).chain([0]));
+        // The strings ascend without gaps, as programs that set their title expect.
+        let mut words = Vec::new();
+        for strings in [&self.process.environment, &self.process.arguments] {
+            words.extend([0].into_iter().chain(strings.iter().rev().map(|it| push(it))));
         }
+        words.push(self.process.arguments.len() as u64);
+        words.reverse();
+        let [user, group] = self.process.credentials.map(u64::from);
         let mut random = [0; 16];
         self.random.entropy.fill(&mut random);
         // By their numbers in `<elf.h>`.
@@ -152,17 +164,19 @@ impl Kernel {
             [6, PAGE],
             [7, linker_base],
             [9, program.entry],
-            [11, USER],
-            [12, USER],
-            [13, USER],
-            [14, USER],
+            [11, user],
+            [12, user],
+            [13, group],
+            [14, group],
             [17, 100],
+            [23, 0],
+            [31, words[1]],
             [25, push(&random)],
             [33, STUBS.start],
             [0, 0],
         ];
-        self.memory.auxiliary = auxiliary.concat();
-        words.extend(&self.memory.auxiliary);
+        self.space.auxiliary = auxiliary.concat();
+        words.extend(&self.space.auxiliary);
         let pointer = (top - 8 * words.len() as u64) / 16 * 16;
         (0..).zip(words).for_each(|(at, word)| user::write(pointer + 8 * at, word));
         pointer

@@ -1,5 +1,5 @@
-//! The guest kernel, which serves a program's system calls deterministically. It runs all the
-//! program's threads on one real thread, and switches between them only when they enter the kernel.
+//! The guest kernel, which serves a program's system calls deterministically. It runs one thread
+//! of one process at a time, and switches between threads only when they enter the kernel.
 //!
 //! `machine` has all assembly and all `unsafe`. The rest is a state machine: a call that must wait
 //! returns `Stop::Blocked`, and is tried again when its thread is woken.
@@ -12,6 +12,8 @@
 
 extern crate alloc;
 
+#[allow(dead_code, reason = "the table of calls is complete")]
+#[path = "../src/abi.rs"]
 mod abi;
 mod calls;
 mod clock;
@@ -25,20 +27,25 @@ mod machine;
 mod protocol;
 mod random;
 mod scheduler;
+mod slots;
+mod space;
 mod stall;
 mod world;
 
+use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use self::abi::Errno;
-use self::calls::{Descriptors, Files, Memory, Signals, Sockets};
+use self::calls::{Description, Files, Pipe, Process, Sockets, Timer};
 use self::clock::Clock;
 use self::compute::Cores;
 use self::machine::cpu::Cpu;
-use self::machine::patch::Patches;
 use self::protocol::{Batch, Program, Stalls};
 use self::random::Randomness;
 use self::scheduler::Threads;
+use self::slots::{Selected, Slots};
+use self::space::Space;
 
 /// Why a call has no result.
 enum Stop {
@@ -60,17 +67,26 @@ type Outcome<T = u64> = Result<T, Stop>;
 struct Kernel {
     program: Program,
     cpu: Cpu,
-    patches: Patches,
     clock: Clock,
     cores: Cores,
     random: Randomness,
     threads: Threads,
-    signals: Signals,
-    memory: Memory,
-    descriptors: Descriptors,
+    /// The process of the current thread, among all processes.
+    process: Selected<Process>,
+    /// The address space of this real process, among all address spaces.
+    space: Selected<Space>,
+    /// Some process is about to end.
+    has_dying: bool,
+    /// Some address space may have lost its last process.
+    has_idle_spaces: bool,
+    timers: Vec<Timer>,
+    descriptions: Slots<Description>,
+    pipes: Slots<Pipe>,
     files: Files,
     sockets: Sockets,
     stalls: Stalls,
+    /// The refusals that the world has been told of.
+    refused: BTreeSet<String>,
     /// The calls of this turn.
     outbox: Batch,
     inbox: Vec<u8>,

@@ -5,12 +5,13 @@
 //! random runnable thread runs next. When no thread is runnable, virtual time jumps ahead.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::abi::{EINTR, ETIMEDOUT, SIGSEGV, sys};
-use crate::calls::{DescriptionId, PROCESS, ThreadSignals};
+use crate::calls::{DescriptionId, ERESTART, Futex, PROCESS, ThreadSignals};
 use crate::machine::entry::register::{R8, R9, R10, R11, RAX, RBX, RCX, RDI, RDX, RIP, RSI, RSP};
-use crate::machine::entry::{Cause, Frame};
+use crate::machine::entry::{Cause, Frame, Next};
 use crate::machine::{cpu, patch, user};
 use crate::protocol::{NEVER, Reply};
 use crate::random::mix;
@@ -40,14 +41,18 @@ pub enum Channel {
     None,
     /// Only a signal.
     Sleep,
-    Futex(u64),
+    Futex(Futex),
     /// A change of an open file.
     Description(DescriptionId),
     /// A change of any.
     Poll,
     /// The release of a file's lock.
     Lock,
-    /// The world's answer.
+    /// A change of some child process.
+    Child,
+    /// The child of a `vfork` gives the address space back. No signal interrupts this.
+    Vfork,
+    /// The world's answer. No signal interrupts this either.
     Answer,
 }
 
@@ -56,18 +61,38 @@ pub enum Channel {
 pub struct Pending {
     pub number: u64,
     pub arguments: [u64; 6],
-    /// It came by the vDSO, where no signal handler may run.
+    /// It came by the vDSO, where no signal handler of Go may run.
     is_clock: bool,
     /// The monotonic time at which it times out, once it has waited.
     deadline: Option<u64>,
     /// Its channel has woken it.
     pub is_woken: bool,
-    pub reply: Option<Reply>,
+    pub reply: Option<Box<Reply>>,
+    /// How far it has come: mostly the bytes that it has moved.
+    pub progress: u64,
+    /// The description that it works on, which stays open even if its descriptor is closed.
+    pub held: Option<DescriptionId>,
+    /// Where symbolic links have led its path.
+    pub path: Option<String>,
+}
+
+impl Pending {
+    /// The call with this number, and the arguments in these registers.
+    pub fn new(number: u64, registers: &[u64; 18]) -> Pending {
+        let arguments = [RDI, RSI, RDX, R10, R8, R9].map(|it| registers[it]);
+        Pending { number, arguments, ..Pending::default() }
+    }
 }
 
 #[derive(Default)]
 pub struct Thread {
     pub id: u32,
+    /// The index of its process.
+    pub process: usize,
+    /// A signal has stopped its process.
+    pub is_stopped: bool,
+    /// What `PR_SET_NAME` has set.
+    pub name: Option<[u8; 16]>,
     /// Boxed, because `machine::entry` keeps the address.
     pub frame: Box<Frame>,
     pub thread_pointer: u64,
@@ -103,11 +128,12 @@ impl Threads {
         self.current().call.as_mut().expect("the thread is in a call")
     }
 
-    pub fn spawn(&mut self, frame: Frame, ready: u64) -> &mut Thread {
+    pub fn spawn(&mut self, process: usize, frame: Frame, ready: u64) -> &mut Thread {
         let id = PROCESS + self.spawned;
         self.spawned += 1;
         self.all.push_mut(Thread {
             id,
+            process,
             frame: Box::new(frame),
             ready,
             deadline: NEVER,
@@ -115,8 +141,8 @@ impl Threads {
         })
     }
 
-    pub fn remove_current(&mut self) {
-        self.all.remove(self.current);
+    /// Has the scheduler choose again before any thread goes on.
+    pub fn preempt(&mut self) {
         self.slice = 0;
     }
 
@@ -133,9 +159,15 @@ impl Threads {
 }
 
 impl Kernel {
-    /// Takes an entry of the current thread. Returns the registers of the thread that goes on.
-    pub fn entered(&mut self, mut cause: Cause) -> &mut Frame {
+    /// Takes an entry of the current thread.
+    pub fn entered(&mut self, mut cause: Cause) -> Next {
         const SI_KERNEL: u64 = 0x80;
+        if let Cause::Fault { signal: SIGSEGV, address, .. } = cause
+            && let at = self.threads.current().frame.general[RIP]
+            && self.is_watch_fault(at, address)
+        {
+            return Next::Thread(&mut *self.threads.current().frame);
+        }
         let thread = self.threads.current();
         let registers = &mut thread.frame.general;
         let is_privileged = matches!(cause, Cause::Fault { signal: SIGSEGV, code: SI_KERNEL, .. });
@@ -144,23 +176,21 @@ impl Kernel {
             registers[RIP] += 2;
             cause = Cause::TrappedCall;
         }
-        let arguments = [RDI, RSI, RDX, R10, R8, R9].map(|it| registers[it]);
-        let call =
-            |number, is_clock| Some(Pending { number, arguments, is_clock, ..Pending::default() });
         self.clock.now += ENTRY_NS;
         match cause {
             Cause::Call | Cause::TrappedCall => {
                 if matches!(cause, Cause::TrappedCall) && !self.program.always_traps {
-                    registers[RIP] = self.patches.system_call(registers[RIP], registers[RAX]);
+                    registers[RIP] = self.space.patches.system_call(registers[RIP], registers[RAX]);
                 }
                 // `syscall` clobbers them, and a patch must not show.
                 (registers[RCX], registers[R11]) = (0, 0);
-                thread.call = call(registers[RAX], false);
+                thread.call = Some(Pending::new(registers[RAX], registers));
                 self.clock.now += CALL_NS - ENTRY_NS;
                 self.stall_at_call();
             }
             Cause::Clock => {
-                thread.call = call(sys::CLOCK_GETTIME, true);
+                thread.call =
+                    Some(Pending { is_clock: true, ..Pending::new(sys::CLOCK_GETTIME, registers) });
                 self.stall_at_call();
             }
             Cause::Hook => self.stall_at_function(),
@@ -186,7 +216,8 @@ impl Kernel {
             [0x0f | patch::HLT, 0x31, ..] => (2, &[low, high]),
             [0x0f | patch::HLT, 0x01, 0xf9, ..] => (3, &[low, high, 0]),
             [0x0f | patch::HLT, 0xa2, ..] => {
-                let [a, b, c, d] = cpu::cpuid(registers[RAX] as u32, self.cpu.features);
+                let [a, b, c, d] =
+                    cpu::cpuid(registers[RAX] as u32, self.cpu.features, !self.program.is_minimal);
                 (2, &[a, d, c, b].map(u64::from))
             }
             _ => return false,
@@ -196,64 +227,99 @@ impl Kernel {
         true
     }
 
-    /// Serves threads until one can go back to the program, and returns its registers.
-    pub fn run(&mut self) -> &mut Frame {
+    /// Serves threads until one can go back to its program, or is in another address space.
+    pub fn run(&mut self) -> Next {
         loop {
             if self.clock.now >= self.clock.horizon {
                 self.end_turn(self.clock.now, NEVER);
             }
-            if self.threads.slice == 0 {
-                self.choose();
+            self.fire_timers();
+            while core::mem::take(&mut self.has_dying) {
+                self.end_dying_processes();
             }
-            let Some(call) = &self.threads.current().call else { break };
-            let (number, arguments, is_clock) = (call.number, call.arguments, call.is_clock);
-            let outcome = match is_clock {
-                true => self.clock_gettime(arguments[0], arguments[1]),
-                false => self.system_call(number, arguments),
-            };
-            let result = match outcome {
-                Ok(value) => value,
-                Err(Stop::Errno(errno)) => i64::from(-errno.0) as u64,
-                Err(Stop::Blocked) => continue,
-            };
-            let thread = self.threads.current();
-            (thread.call, thread.frame.general[RAX]) = (None, result);
-            thread.owed += self.cores.cost_of_result(number, result);
-            let who = number << 32 | u64::from(thread.id);
-            self.hash =
-                mix(mix(self.hash, who ^ result), self.clock.now ^ thread.frame.general[RSP]);
-            if !is_clock {
-                self.deliver_signal();
+            if self.threads.slice == 0 && !self.choose() {
+                continue;
+            } else if self.space.index != self.process.space {
+                self.space.index = self.process.space;
+                return Next::Space(self.space.host);
+            } else if core::mem::take(&mut self.has_idle_spaces) {
+                self.free_idle_spaces();
             }
-            break;
+            if self.serve() && self.threads.slice > 0 {
+                let thread = self.threads.current();
+                self.cpu.set_thread_pointer(thread.thread_pointer);
+                return Next::Thread(&mut *thread.frame);
+            }
         }
-        let thread = self.threads.current();
-        self.cpu.set_thread_pointer(thread.thread_pointer);
-        &mut thread.frame
     }
 
-    /// Makes a random runnable thread the current one, after waiting for one if need be.
-    fn choose(&mut self) {
-        loop {
-            let (now, monotonic) = (self.clock.now, self.clock.monotonic());
-            let all = &self.threads.all;
-            let runnable = || {
-                (0..all.len()).filter(|at| all[*at].ready <= now || all[*at].deadline <= monotonic)
-            };
-            if let count @ 1.. = runnable().count() {
-                let chosen = runnable().nth(self.random.scheduler.below(count as u64) as usize);
-                self.threads.current = chosen.expect("it was counted");
-                self.threads.slice = 1 + self.random.scheduler.below(SLICE_MAX);
-                let thread = self.threads.current();
-                return (thread.channel, thread.ready, thread.deadline) = (Channel::None, 0, NEVER);
-            }
-            let earliest = |time: fn(&Thread) -> u64| all.iter().map(time).min().unwrap_or(NEVER);
-            let (ready, deadline) = (earliest(|it| it.ready), earliest(|it| it.deadline));
-            match ready.min(self.clock.when(deadline)) {
-                next if next < self.clock.horizon => self.clock.now = next,
-                _ => self.end_turn(ready, deadline.saturating_add(TICK_NS)),
-            }
+    /// Tries the current thread's call, if it is in one. Returns whether it has returned.
+    fn serve(&mut self) -> bool {
+        let Some(call) = &self.threads.current().call else { return true };
+        let (number, arguments, is_clock) = (call.number, call.arguments, call.is_clock);
+        let outcome = match is_clock {
+            true => self.clock_gettime(arguments[0], arguments[1]),
+            false => self.system_call(number, arguments),
+        };
+        let (result, restart) = match outcome {
+            Ok(value) => (value, None),
+            Err(Stop::Errno(ERESTART)) => (i64::from(-EINTR.0) as u64, Some(number)),
+            Err(Stop::Errno(errno)) => (i64::from(-errno.0) as u64, None),
+            Err(Stop::Blocked) => return false,
+        };
+        self.end_call(self.threads.current);
+        let thread = self.threads.current();
+        thread.frame.general[RAX] = result;
+        thread.owed += self.cores.cost_of_result(number, result);
+        let who = number << 32 | u64::from(thread.id);
+        self.hash = mix(mix(self.hash, who ^ result), self.clock.now ^ thread.frame.general[RSP]);
+        if !(is_clock && self.space.is_go) {
+            self.deliver_signals(restart);
         }
+        true
+    }
+
+    fn end_call(&mut self, index: usize) {
+        let thread = &mut self.threads.all[index];
+        let (id, held) = (thread.id, thread.call.as_ref().and_then(|it| it.held));
+        (thread.call, thread.channel) = (None, Channel::None);
+        if let Some(held) = held {
+            self.unlock_offset(held, id);
+            self.release(held);
+        }
+    }
+
+    /// Removes some threads, whatever they are doing. Afterwards there is no current thread.
+    pub fn remove_threads(&mut self, is_meant: impl Fn(&Thread) -> bool) {
+        while let Some(index) = self.threads.all.iter().position(&is_meant) {
+            self.end_call(index);
+            self.threads.all.remove(index);
+        }
+        self.threads.preempt();
+    }
+
+    /// Makes a random runnable thread the current one. If there is none, waits and returns false.
+    fn choose(&mut self) -> bool {
+        let (now, monotonic) = (self.clock.now, self.clock.monotonic());
+        let all = || self.threads.all.iter().enumerate().filter(|(_, it)| !it.is_stopped);
+        let runnable = || all().filter(|(_, it)| it.ready <= now || it.deadline <= monotonic);
+        if let count @ 1.. = runnable().count() {
+            let chosen = runnable().nth(self.random.scheduler.below(count as u64) as usize);
+            self.threads.current = chosen.expect("it was counted").0;
+            self.threads.slice = 1 + self.random.scheduler.below(SLICE_MAX);
+            let thread = self.threads.current();
+            (thread.channel, thread.ready, thread.deadline) = (Channel::None, 0, NEVER);
+            self.process.index = thread.process;
+            return true;
+        }
+        let ready = all().map(|(_, it)| it.ready).fold(NEVER, u64::min);
+        let of_timers = self.timers.iter().map(|it| it.deadline);
+        let deadline = all().map(|(_, it)| it.deadline).chain(of_timers).fold(NEVER, u64::min);
+        match ready.min(self.clock.when(deadline)) {
+            next if next < self.clock.horizon => self.clock.now = next,
+            _ => self.end_turn(ready, deadline.saturating_add(TICK_NS)),
+        }
+        false
     }
 
     /// Lets the current thread wait on a channel, whatever happens.
@@ -277,6 +343,14 @@ impl Kernel {
         }
         self.threads.current().deadline = deadline;
         self.block(channel)
+    }
+
+    /// The same for a call that `SA_RESTART` restarts unless it has a timeout (signal(7)).
+    pub fn wait_restartably<T>(&mut self, channel: Channel, timeout: Option<u64>) -> Outcome<T> {
+        match self.wait(channel, timeout) {
+            Err(Stop::Errno(EINTR)) if timeout.is_none() => Err(ERESTART.into()),
+            outcome => outcome,
+        }
     }
 
     /// How long the current call, which has waited, would have gone on waiting.

@@ -26,8 +26,11 @@ pub fn stack(registers: &[u64]) -> impl Iterator<Item = u64> + use<> {
 
 impl Kernel {
     pub fn set_stalls(&mut self, mut stalls: Stalls) {
+        if self.space.index != 0 || self.process.all[0].has_executed {
+            crate::world::give_up("stall a server that starts other programs".into(), Vec::new());
+        }
         let first = stalls.functions.first().map(|function| function + 1);
-        stalls.functions.retain(|function| self.patches.function(*function));
+        stalls.functions.retain(|function| self.space.patches.function(*function));
         stalls.functions.sort_unstable();
         if let Some(first) = first.filter(|_| stalls.functions.is_empty()) {
             let what = "stall in a function that calls no other";

@@ -1,25 +1,37 @@
 //! The guest kernel's side of the protocol with the simulator, over standard input and output.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::abi::Errno;
-use crate::machine::{entry, host};
-use crate::protocol::{self, Batch, Call, Event, Field, NEVER, Reply};
+use crate::machine::{baton, entry, host};
+use crate::protocol::{self, Aside, Batch, Call, ELSEWHERE, Event, Field, NEVER, Reply};
 use crate::random::Randomness;
 use crate::scheduler::Channel;
-use crate::{Kernel, Outcome};
+use crate::{Kernel, Outcome, Stop};
 
 /// Ends the guest, because the sandbox "cannot `what`". It needs none of the kernel's state.
 pub fn give_up(what: String, stack: Vec<u64>) -> ! {
-    let mut batch = Batch::default();
-    batch.push(&0_u64);
-    batch.push(&Call::Unsupported { what, stack });
-    batch.send(|bytes| host::write_all(1, bytes));
+    send_alone(&Call::Unsupported { what, stack });
     host::exit(1)
 }
 
+fn send_alone(call: &Call) {
+    let mut batch = Batch::default();
+    batch.push(&0_u64);
+    batch.push(call);
+    batch.send(|bytes| host::write_all(1, bytes));
+}
+
 impl Kernel {
+    /// Asks the world something at once, in the middle of a turn.
+    pub fn aside(&mut self, request: Aside) -> Vec<u64> {
+        send_alone(&Call::Aside { request });
+        let answer = protocol::receive(&mut self.inbox, |to| host::read(0, to));
+        answer.and_then(|mut it| Field::take(&mut it)).unwrap_or_else(|| host::exit(0))
+    }
+
     /// Makes a call at the current time.
     pub fn tell(&mut self, call: &Call) {
         self.outbox.push(&self.clock.now);
@@ -28,7 +40,11 @@ impl Kernel {
 
     /// Makes a call for the current thread, which waits. When it tries again, returns the answer.
     pub fn ask(&mut self, call: impl FnOnce(u32) -> Call) -> Outcome<Reply> {
-        match self.threads.call().reply.take() {
+        match self.threads.call().reply.take().map(|it| *it) {
+            Some(Reply { errno: ELSEWHERE, path, .. }) => {
+                self.threads.call().path = Some(path);
+                Err(Stop::Blocked)
+            }
             Some(Reply { errno: errno @ 1.., .. }) => Err(Errno(errno).into()),
             Some(reply) => Ok(reply),
             None => {
@@ -70,8 +86,12 @@ impl Kernel {
                 Some(Event::Run { clocks }) => break self.clock.begin_turn(clocks),
                 Some(Event::HashMemory {}) => {
                     let is_emulated = self.program.patched & protocol::SYSCALL != 0;
-                    let hash = self.memory.hash(is_emulated);
+                    let hash = self.space.memory.hash(is_emulated);
                     self.tell(&Call::Yield { ready: NEVER, deadline: NEVER, hash });
+                    self.outbox.send(|bytes| host::write_all(1, bytes));
+                }
+                Some(Event::Collect {}) => {
+                    self.write_back_all();
                     self.outbox.send(|bytes| host::write_all(1, bytes));
                 }
                 Some(Event::Fork { input, output }) => {
@@ -90,7 +110,8 @@ impl Kernel {
     /// Copies the process. Returns the copy's ID, 0 if that is impossible, and in the copy `None`.
     fn fork(&mut self, input: &str, output: &str) -> Option<u32> {
         let pipes = (host::File::open(input), host::File::open_for_writing(output));
-        let ((Ok(input), Ok(output)), Some(mapped)) = (pipes, self.memory.shared_inodes()) else {
+        let mapped = self.inodes_to_copy().filter(|_| !baton::is_shared());
+        let ((Ok(input), Ok(output)), Some(mapped)) = (pipes, mapped) else {
             return Some(0);
         };
         // Linux would let both processes share the page cache.
@@ -103,7 +124,7 @@ impl Kernel {
         output.become_descriptor(1);
         entry::watch_for_spinning();
         for (inode, cache) in mapped.into_iter().zip(caches) {
-            self.memory.map_again(inode, &cache);
+            self.space.memory.map_again(inode, &cache);
             self.files.replace_page_cache(inode, cache);
         }
         None
@@ -114,8 +135,9 @@ impl Kernel {
             Event::Seed { seed } => self.random = Randomness::new(seed),
             Event::Boot { program } => {
                 self.program = program;
-                self.load();
-                self.open_standard_streams();
+                self.start_first_process();
+                let refused = entry::trap(!self.program.patched);
+                assert!(refused == 0, "the host traps what it did when it was probed");
             }
             Event::Accepted { listener, socket, from } => self.accepted(listener, socket, from),
             Event::Writable { socket } => self.on_socket(socket, |it| it.open_window()),
@@ -125,13 +147,19 @@ impl Kernel {
             }
             Event::Closed { socket, errno } => self.on_socket(socket, |it| it.end(errno)),
             Event::Answer { thread, reply } => {
-                let index = self.threads.all.iter().position(|it| it.id == thread);
-                self.resume(index.expect("a thread that waits does not exit")).reply = Some(reply);
+                match self.threads.all.iter().position(|it| it.id == thread) {
+                    Some(index) if self.threads.all[index].channel == Channel::Answer => {
+                        self.resume(index).reply = Some(Box::new(reply));
+                    }
+                    // The thread was killed meanwhile.
+                    _ => self.tell(&Call::Release { handle: reply.handle }),
+                }
             }
-            Event::Signal { number } => self.raise(None, number.into()),
+            Event::Datagram { from, to, bytes } => _ = self.deliver_datagram(from, to, bytes),
+            Event::Signal { number } => self.signal_all(number.into()),
             Event::Stall { stalls } => self.set_stalls(stalls),
             Event::Compute { processor } => self.set_processor(processor),
-            Event::Run { .. } | Event::HashMemory {} | Event::Fork { .. } => {
+            Event::Run { .. } | Event::HashMemory {} | Event::Fork { .. } | Event::Collect {} => {
                 unreachable!("it ends a batch")
             }
         }

@@ -7,6 +7,7 @@
 
 extern crate alloc;
 
+pub mod abi;
 pub mod protocol;
 
 /// The executable. Empty unless the target is Linux on x86-64.

@@ -8,6 +8,8 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::abi::{S_IFDIR, S_IFMT, X_OK};
+
 /// How far a guest may run ahead of its world. Events that come meanwhile wait, as they do for a
 /// coalesced interrupt. Longer turns are cheaper, and blur the order of events.
 pub const QUANTUM_NS: u64 = 250_000;
@@ -36,11 +38,18 @@ pub const RDTSC: u32 = 4;
 /// The most that one answer brings of a file that is mapped. Both sides copy it several times.
 pub const LOADED_MAX: u64 = 64 << 20;
 
+/// Where the world answers DNS queries, on each host: 127.0.0.53.
+pub const NAME_SERVER: Address = Address { ip: 0x7f00_0035, port: 53 };
+
 /// A time that never comes.
 pub const NEVER: u64 = u64::MAX;
 
 /// As the offset of a write: wherever the file ends when the disk takes it.
 pub const AT_END: u64 = u64::MAX;
+
+/// As an error number: symbolic links have led to `Reply::path`, which is in `/dev` or `/proc`.
+/// The guest kernel serves those itself.
+pub const ELSEWHERE: i32 = 1000;
 
 /// A value in a message.
 pub trait Field: Sized {
@@ -79,7 +88,17 @@ macro_rules! lists {
         }
     )*};
 }
-lists!(u64 String);
+lists!(u64 String Entry);
+
+impl<T: Field> Field for Option<T> {
+    fn put(&self, to: &mut Vec<u8>) {
+        self.is_some().put(to);
+        self.iter().for_each(|it| it.put(to));
+    }
+    fn take(from: &mut &[u8]) -> Option<Option<T>> {
+        if bool::take(from)? { T::take(from).map(Some) } else { Some(None) }
+    }
+}
 
 impl Field for bool {
     fn put(&self, to: &mut Vec<u8>) {
@@ -169,12 +188,37 @@ messages! {
         pub port: u16,
     }
 
-    /// The program that a guest runs.
-    pub struct Program {
-        /// Its path on the real machine.
+    /// An ELF file that is ready to be loaded.
+    pub struct Executable {
+        /// Its path as the guest sees it, without symbolic links.
         pub path: String,
-        /// The same for its dynamic linker, if it has one.
+        /// Its path on the real machine. Empty if it is on the simulated disk.
+        pub real_path: String,
+        /// Its bytes, if it has no real path.
+        pub content: Vec<u8>,
+        /// The real path of its dynamic linker, if it has one.
         pub linker: String,
+        /// What replaces `argv[0]`, if anything: for a script, its interpreter and its path.
+        pub prefix: Vec<String>,
+        /// The addresses of the instructions to patch, in the file and its dynamic linker.
+        pub sites: Vec<u64>,
+        /// It is written in Go.
+        pub is_go: bool,
+        /// The addresses of Go functions at which threads may be switched.
+        pub hooks: Vec<u64>,
+    }
+
+    /// The first process of a guest, and its host.
+    pub struct Program {
+        /// What it executes.
+        pub executable: Executable,
+        /// The host is that of a server. It has no `/proc`, IPv6, netlink or TCP keep-alives, and
+        /// all its connections go through the world.
+        pub is_minimal: bool,
+        /// The ID of its user and its group.
+        pub user: u32,
+        /// Its working directory.
+        pub directory: String,
         /// Its `argv`.
         pub arguments: Vec<String>,
         /// Its variables, as `NAME=value`.
@@ -188,8 +232,6 @@ messages! {
         /// The instructions that are patched, so that the host need not trap them. That must not
         /// change the run.
         pub patched: u32,
-        /// The addresses to patch, in the program and its dynamic linker.
-        pub sites: Vec<u64>,
     }
 
     /// A host's clocks during a turn.
@@ -235,24 +277,85 @@ messages! {
         pub per_kilobyte: u64,
     }
 
+    /// What `stat` tells of a file.
+    #[derive(Copy)]
+    pub struct Status {
+        /// The number of its inode.
+        pub inode: u64,
+        /// Its type and its permissions, as in `st_mode`.
+        pub mode: u64,
+        /// How many names it has.
+        pub links: u32,
+        /// Its user's ID.
+        pub owner: u32,
+        /// Its group's ID.
+        pub group: u32,
+        /// Its length in bytes.
+        pub length: u64,
+        /// Its time of access, in nanoseconds since 1970.
+        pub accessed: i64,
+        /// Its time of modification.
+        pub modified: i64,
+        /// It is not on the simulated disk, and cannot be changed.
+        pub is_read_only: bool,
+    }
+
+    /// New values for some fields of a `Status`.
+    #[derive(Copy)]
+    pub struct Change {
+        pub permissions: Option<u64>,
+        pub owner: Option<u32>,
+        pub group: Option<u32>,
+        pub accessed: Option<i64>,
+        pub modified: Option<i64>,
+    }
+
+    /// An entry of a directory.
+    pub struct Entry {
+        pub name: String,
+        pub inode: u64,
+        pub mode: u64,
+    }
+
     /// The answer to a call for which a thread waits.
     pub struct Reply {
         /// Linux's error number, or 0.
         pub errno: i32,
-        /// Of `Open`: the name of the open file.
+        /// Of `Open`: the name of the open file, or 0 if the world holds nothing open.
         pub handle: u32,
-        /// Of `Open` and `Stat`: the inode's number.
-        pub inode: u64,
-        /// Of `Open` and `Stat`: it is a directory.
-        pub is_directory: bool,
-        /// Of `Open` and `Stat`: the file's length. Of `Write`: the offset after its bytes.
-        pub length: u64,
+        /// Of `Open`, `Stat`, `StatOpen` and `Make`.
+        pub status: Option<Status>,
+        /// Of `Open`, `Stat` and `Rename`: the path, without symbolic links.
+        pub path: String,
+        /// Of `Stat`: the target of a symbolic link. Of `Rename`: the new path. Of `Open`: the path
+        /// on the real machine, if the guest is to read the file there.
+        pub target: String,
+        /// Of `Write`: the offset after its bytes.
+        pub end: u64,
         /// Of `Read` and `Load`.
         pub bytes: Vec<u8>,
-        /// Of `Load`: the offsets at which instructions are patched, if they are mapped as code.
+        /// Of `Load` and `Open`: the offsets at which instructions are patched in mapped code.
         pub sites: Vec<u64>,
-        /// Of `List`: the names in order. That of a directory ends with a slash.
-        pub names: Vec<String>,
+        /// Of `List`.
+        pub entries: Vec<Entry>,
+        /// Of `Execute`.
+        pub executable: Option<Executable>,
+    }
+}
+
+impl Status {
+    /// Its type, such as `S_IFDIR`.
+    pub const fn kind(&self) -> u64 {
+        self.mode & S_IFMT
+    }
+
+    /// Whether a user has all of the permissions `R_OK`, `W_OK` and `X_OK` that are `wanted`.
+    pub const fn permits(&self, user: u32, wanted: u64) -> bool {
+        match user {
+            0 => wanted & X_OK == 0 || self.mode & 0o111 != 0 || self.kind() == S_IFDIR,
+            _ if user == self.owner => self.mode >> 6 & wanted == wanted,
+            _ => self.mode & wanted == wanted,
+        }
     }
 }
 
@@ -277,7 +380,7 @@ messages! {
         Closed { socket: u32, errno: i32 } = 7,
         /// Wakes a thread that has asked something.
         Answer { thread: u32, reply: Reply } = 8,
-        /// Sends the process a signal.
+        /// Sends all processes a signal.
         Signal { number: u32 } = 9,
         /// Replaces the stalls.
         Stall { stalls: Stalls } = 10,
@@ -289,14 +392,18 @@ messages! {
         Fork { input: String, output: String } = 12,
         /// Makes computing take time. If it comes at all, it comes third.
         Compute { processor: Processor } = 13,
+        /// A UDP datagram has arrived.
+        Datagram { from: Address, to: Address, bytes: Vec<u8> } = 14,
+        /// Asks at once, outside of any turn, for a `WriteBack` of each page that has changed.
+        Collect {} = 15,
     }
 
     /// What a guest tells its world.
     pub enum Call {
         /// Writes to standard output (1) or standard error (2).
         Print { stream: u32, bytes: Vec<u8> } = 0,
-        /// Accepts connections at an address. The thread waits for an answer.
-        Listen { thread: u32, socket: u32, address: Address } = 1,
+        /// Accepts connections or datagrams at an address.
+        Listen { socket: u32, address: Address, is_udp: bool } = 1,
         /// Dials an address. Guests give their sockets even numbers.
         Connect { socket: u32, address: Address } = 2,
         /// Sends bytes.
@@ -322,28 +429,71 @@ messages! {
         Unsupported { what: String, stack: Vec<u64> } = 12,
         /// Answers `Fork` with the copy's process ID, or with 0 if there is no copy.
         Forked { process: u32 } = 13,
+        /// Asks whether a TCP address is free. The thread waits for an answer.
+        Bind { thread: u32, address: Address } = 14,
+        /// Sends a UDP datagram.
+        Datagram { from: Address, to: Address, bytes: Vec<u8> } = 15,
+        /// Probes a connection every so many seconds.
+        KeepAlive { socket: u32, seconds: u32 } = 16,
+        /// The program has stored these bytes through a shared mapping. The first call for a file
+        /// has none, and announces the mapping.
+        WriteBack { inode: u64, offset: u64, bytes: Vec<u8> } = 17,
+        /// A call has failed that would have succeeded on Linux. `what` follows "cannot".
+        Refused { what: String } = 18,
+        /// Comes alone, in the middle of a turn. The answer is a batch with one list of numbers.
+        Aside { request: Aside } = 19,
     }
 
-    /// An operation on the disk. Paths are relative to the root, and have no `.` or `..`.
+    /// A request that concerns the real machine, and so is no part of a run.
+    pub enum Aside {
+        /// The guest has one more real process, which is a child of the world.
+        Adopt { process: u32 } = 0,
+        /// That process is to be ended.
+        Reap { process: u32 } = 1,
+        /// Asks for the offsets of `CPUID` in generated code, which begins with a function.
+        Inspect { code: Vec<u8> } = 2,
+    }
+
+    /// An operation on the file system. Paths are absolute. `follows` says whether a symbolic link
+    /// at the end of one is followed.
     pub enum FileOperation {
-        /// Opens a file, or finds a directory.
-        Open { path: String, creates: bool, is_exclusive: bool, truncates: bool } = 0,
-        Stat { path: String } = 1,
+        /// Opens a regular file, or finds any other. Flags and mode are those of `open`.
+        Open { path: String, flags: u64, mode: u64 } = 0,
+        Stat { path: String, follows: bool } = 1,
         List { path: String } = 2,
-        MakeDirectory { path: String } = 3,
+        /// Creates a file of the type in `mode`. Only a symbolic link has a target.
+        Make { path: String, mode: u64, target: String } = 3,
         Remove { path: String, is_directory: bool } = 4,
-        Rename { from: String, to: String } = 5,
+        Rename { from: String, to: String, replaces: bool } = 5,
         SyncDirectory { path: String } = 6,
         Read { handle: u32, offset: u64, count: u64 } = 7,
         /// Reads a file to map it, except for the zeros at its end, and at most `LOADED_MAX` bytes.
         Load { handle: u32 } = 8,
-        Write { handle: u32, offset: u64, bytes: Vec<u8> } = 9,
+        Write { handle: u32, offset: u64, bytes: Vec<u8>, syncs: bool } = 9,
         SetLength { handle: u32, length: u64 } = 10,
         Sync { handle: u32 } = 11,
         /// Continues a `Load` that has read `LOADED_MAX` bytes.
         LoadFrom { handle: u32, offset: u64 } = 12,
+        StatOpen { handle: u32 } = 13,
+        Change { path: String, follows: bool, change: Change } = 14,
+        ChangeOpen { handle: u32, change: Change } = 15,
+        Link { from: String, to: String, follows: bool } = 16,
+        Truncate { path: String, length: u64 } = 17,
+        SyncAll {} = 18,
+        /// Prepares `execve`. A script's interpreter gets it under this name.
+        Execute { path: String, name: String } = 19,
     }
 }
+
+/// The request in a guest's batch, if that is an aside.
+pub fn aside(mut batch: &[u8]) -> Option<Aside> {
+    // Its time is 0, so hardly any other batch is decoded twice.
+    u64::take(&mut batch).filter(|time| *time == 0)?;
+    if let Call::Aside { request } = Call::take(&mut batch)? { Some(request) } else { None }
+}
+
+/// The size of the length before a batch.
+pub const HEAD: usize = size_of::<u32>();
 
 /// Messages that are being gathered.
 #[derive(Debug)]
@@ -351,7 +501,7 @@ pub struct Batch(Vec<u8>);
 
 impl Default for Batch {
     fn default() -> Batch {
-        Batch(alloc::vec![0; size_of::<u32>()])
+        Batch(alloc::vec![0; HEAD])
     }
 }
 
@@ -363,10 +513,10 @@ impl Batch {
 
     /// Hands the batch with its length to `write`, and begins the next.
     pub fn send<T>(&mut self, write: impl FnOnce(&[u8]) -> T) -> T {
-        let (length, messages) = self.0.split_at_mut(size_of::<u32>());
+        let (length, messages) = self.0.split_at_mut(HEAD);
         length.copy_from_slice(&(messages.len() as u32).to_le_bytes());
         let written = write(&self.0);
-        self.0.truncate(size_of::<u32>());
+        self.0.truncate(HEAD);
         written
     }
 }
@@ -374,7 +524,6 @@ impl Batch {
 /// Reads one batch into `buffer`, and returns its messages; `None` once `read` returns no bytes.
 /// Nothing may follow the batch before it is answered.
 pub fn receive(buffer: &mut Vec<u8>, mut read: impl FnMut(&mut [u8]) -> usize) -> Option<&[u8]> {
-    const HEAD: usize = size_of::<u32>();
     let (mut filled, mut wanted) = (0, HEAD);
     while filled < wanted {
         buffer.resize(buffer.len().max(wanted).max(64 << 10), 0);
@@ -390,7 +539,8 @@ mod tests {
 
     #[test]
     fn a_batch_is_read_back_in_pieces_of_any_size_and_not_if_it_is_cut_off() {
-        let operation = FileOperation::Write { handle: 3, offset: 9, bytes: vec![7; 70_000] };
+        let operation =
+            FileOperation::Write { handle: 3, offset: 9, bytes: vec![7; 70_000], syncs: true };
         let calls = [Call::File { thread: 1, operation }, Call::Exit { code: -1, signal: 0 }];
         let mut batch = Batch::default();
         calls.iter().for_each(|call| batch.push(call));

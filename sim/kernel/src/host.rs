@@ -133,6 +133,11 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
+    /// Whether a host has power.
+    pub fn is_powered(&self, id: HostId) -> bool {
+        self.hosts[id.0].is_powered
+    }
+
     /// How many processes were started on a host.
     pub fn incarnation(&self, id: HostId) -> u32 {
         self.hosts[id.0].incarnation

@@ -29,6 +29,10 @@ pub struct Evidence {
     /// violation of liveness. They are ordered by host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub goroutines: Vec<Goroutines>,
+    /// How many files of the real machine sandboxed applications have read, and a hash of their
+    /// contents: `12 sha256=9f86d081884c7d65`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<String>,
     /// The real servers' whole logs and data directories, and the snapshots that were saved.
     #[serde(skip)]
     pub directory: Option<Directory>,

@@ -53,7 +53,7 @@ fn a_night_writes_a_bundle_and_a_bad_one_is_refused() {
         ("echo text", "the bundle is damaged"),
         ("printf 'either wait 1s\\nor wait 2s' >>run.plan; tar -cz .", "its plan has choices"),
         ("rm run.plan; tar -cz *", "it has no run.plan"),
-        ("echo '{\"format\":2}' >manifest.json; tar -cz *", "format 2, and needs a newer detsim"),
+        ("echo '{\"format\":3}' >manifest.json; tar -cz *", "format 3, and needs a newer detsim"),
         ("touch ../x; tar -czP * ../x", "its entry \"../x\" is not named by its SHA-256"),
         ("ln -s run.plan link; tar -cz *", "its entry \"link\" is not a plain file"),
     ] {

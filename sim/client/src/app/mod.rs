@@ -25,9 +25,8 @@ pub fn locate(program: &Program) -> Result<PathBuf, WorldError> {
     use std::os::unix::fs::PermissionsExt;
     let (name, here) = (&program.name, std::env::current_dir().unwrap_or_default());
     let missing = |what: String| WorldError::Harness(format!("there is no {what}"));
-    if let Some(file) = program.files.iter().find(|it| !Path::new(it).is_file()) {
-        let hint = if Path::new(file).is_dir() { "; it is a folder: name its files" } else { "" };
-        return Err(missing(format!("file {file} in {}{hint}", here.display())));
+    if let Some(file) = program.files.iter().find(|it| !Path::new(it).exists()) {
+        return Err(missing(format!("file {file} in {}", here.display())));
     }
     let (folders, place) = match name.contains('/') {
         true => (vec![here.clone()], here.display().to_string()),

@@ -1,13 +1,14 @@
 //! `mmap` and related calls. The real kernel maps the memory, at deterministic addresses set here.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::rc::Rc;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use crate::abi::{
-    EINVAL, ENOMEM, Errno, MAP_ANONYMOUS, MAP_DENYWRITE, MAP_FIXED, MAP_FIXED_NOREPLACE,
-    MAP_POPULATE, MAP_PRIVATE, MAP_SHARED, PROT_EXEC, PROT_RW, sys,
-};
+use super::descriptors::{Device, Object};
+use crate::abi::*;
 use crate::layout::{LIBRARIES, MAPPINGS, PAGE};
 use crate::machine::{host, patch, user};
 use crate::random::mix;
@@ -17,82 +18,120 @@ use crate::{Kernel, Outcome};
 pub const STACK_BYTES: u64 = 8 << 20;
 
 const HUGE_PAGE: u64 = 2 << 20;
+const MAP_32BIT: u64 = 0x40;
+const MAP_LOCKED: u64 = 0x2000;
+const MAP_HUGETLB: u64 = 0x4_0000;
 const MADV_DONTNEED: u64 = 4;
 const MADV_FREE: u64 = 8;
 const MADV_HUGEPAGE: u64 = 14;
 const MADV_POPULATE_READ: u64 = 22;
 const MADV_POPULATE_WRITE: u64 = 23;
 
-struct FileMapping {
-    range: Range<u64>,
-    inode: u64,
-    offset: u64,
+/// Pages that were mapped together, and have the same protection.
+#[derive(Clone, Default)]
+pub struct Region {
+    end: u64,
     protection: u64,
-    is_shared: bool,
+    pub is_shared: bool,
+    /// The number of the inode that it shows, which it keeps in use.
+    pub inode: Option<Rc<u64>>,
+    /// The offset of its first page there.
+    offset: u64,
 }
 
+#[derive(Clone)]
 pub struct Memory {
     /// The addresses that were not handed out yet. None is used twice.
     libraries: Range<u64>,
     mappings: Range<u64>,
-    of_files: Vec<FileMapping>,
-    /// The program has made an anonymous mapping that a fork would share.
-    has_shared_pages: bool,
-    /// The pages that are writable and not executable. An emulator's `/proc/self/maps` is inexact.
-    data: Vec<Range<u64>>,
-    /// The program's auxiliary vector.
-    pub auxiliary: Vec<u64>,
+    /// By their first addresses.
+    pub regions: BTreeMap<u64, Region>,
 }
 
 impl Default for Memory {
     fn default() -> Memory {
-        let (of_files, has_shared_pages, data, auxiliary) = Default::default();
-        Memory {
-            libraries: LIBRARIES,
-            mappings: MAPPINGS,
-            of_files,
-            has_shared_pages,
-            data,
-            auxiliary,
-        }
+        Memory { libraries: LIBRARIES, mappings: MAPPINGS, regions: BTreeMap::new() }
     }
 }
 
 impl Memory {
     /// Returns where it starts.
     pub fn map_stack(&mut self) -> u64 {
-        let mapped = self.map([0, STACK_BYTES, PROT_RW, MAP_PRIVATE | MAP_ANONYMOUS, 0, 0]);
+        let mapped = self.map([0, STACK_BYTES, PROT_RW, MAP_PRIVATE | MAP_ANONYMOUS, 0, 0], None);
         mapped.expect("there is room for a stack")
     }
 
-    fn map(&mut self, arguments: [u64; 6]) -> Result<u64, Errno> {
-        self.place(arguments).inspect(|at| self.note(*at, arguments[1], arguments[2]))
+    fn map(&mut self, arguments: [u64; 6], inode: Option<Rc<u64>>) -> Result<u64, Errno> {
+        let ([_, length, protection, flags, _, offset], start) =
+            (arguments, self.place(arguments)?);
+        let region = self.note(start, length, protection);
+        (region.is_shared, region.inode, region.offset) = (flags & MAP_SHARED != 0, inode, offset);
+        Ok(start)
     }
 
-    /// Records the protection that a range of pages has been given; 0 if it was unmapped.
-    pub fn note(&mut self, start: u64, length: u64, protection: u64) {
+    /// Records that pages were mapped.
+    pub fn note(&mut self, start: u64, length: u64, protection: u64) -> &mut Region {
+        self.take(start, length);
         let end = (start + length).next_multiple_of(PAGE);
-        let outside = |it: &Range<u64>| [it.start..it.end.min(start), it.start.max(end)..it.end];
-        self.data = self.data.iter().flat_map(outside).filter(|it| !it.is_empty()).collect();
-        self.data.extend((protection == PROT_RW).then_some(start..end));
+        self.regions.entry(start).or_insert(Region { end, protection, ..Region::default() })
     }
 
-    pub fn protect(&mut self, start: u64, length: u64, protection: u64) -> Outcome {
-        host::change_memory(sys::MPROTECT, [start, length, protection])?;
-        self.note(start, length, protection);
-        Ok(0)
+    /// Removes a range of pages from the regions, and returns what was there.
+    fn take(&mut self, start: u64, length: u64) -> Vec<(u64, Region)> {
+        let end = (start + length).next_multiple_of(PAGE);
+        for at in [start, end] {
+            if let Some((first, region)) = self.regions.range_mut(..at).next_back()
+                && region.end > at
+            {
+                let rest = Region { offset: region.offset + (at - first), ..region.clone() };
+                region.end = at;
+                self.regions.insert(at, rest);
+            }
+        }
+        self.regions.extract_if(start..end, |_, _| true).collect()
+    }
+
+    fn region(&self, address: u64) -> Option<(&u64, &Region)> {
+        self.regions.range(..=address).next_back().filter(|(_, it)| address < it.end)
+    }
+
+    pub fn is_writable(&self, address: u64) -> bool {
+        self.region(address).is_some_and(|(_, it)| it.protection & PROT_WRITE != 0)
+    }
+
+    /// The inode and the offset of an address in a shared mapping.
+    pub fn shared_place(&self, address: u64) -> Option<(u64, u64)> {
+        let (start, region) = self.region(address).filter(|(_, it)| it.is_shared)?;
+        Some((**region.inode.as_ref()?, region.offset + (address - start)))
+    }
+
+    pub fn unmap_all(&self) {
+        for (start, region) in &self.regions {
+            host::change_memory(sys::MUNMAP, [*start, region.end - start]).expect("it is mapped");
+        }
+    }
+
+    /// The text of `/proc/self/maps`, without the names of files.
+    pub fn listing(&self) -> String {
+        let line = |(start, it): (&u64, &Region)| {
+            let protection = ["---", "r--", "-w-", "rw-", "--x", "r-x", "-wx", "rwx"]
+                [it.protection as usize & 7];
+            let sharing = if it.is_shared { 's' } else { 'p' };
+            let name = if it.end == MAPPINGS.start + STACK_BYTES { "[stack]" } else { "" };
+            format!("{start:08x}-{:08x} {protection}{sharing} 00000000 00:00 0 {name}\n", it.end)
+        };
+        self.regions.iter().map(line).collect()
     }
 
     /// A hash of the words that are not zero in the program's writable memory, with their
     /// addresses. Code is left out, because patches change it.
-    pub fn hash(&mut self, is_emulated: bool) -> u64 {
+    pub fn hash(&self, is_emulated: bool) -> u64 {
         // Allocators reserve gigabytes. Anonymous pages that are neither present nor swapped are
         // zero. An emulator's page map is that of its own addresses.
         let pagemap = host::File::open("/proc/self/pagemap").ok().filter(|_| !is_emulated);
-        self.data.sort_unstable_by_key(|it| it.start);
-        let pages = |&Range { start, end }: &Range<u64>| {
-            let is_anonymous = start >= LIBRARIES.end
-                && self.of_files.iter().all(|it| it.range.end <= start || end <= it.range.start);
+        let pages = |(&start, region): (&u64, &Region)| {
+            let (end, is_anonymous) =
+                (region.end, start >= LIBRARIES.end && region.inode.is_none());
             let mut entries = alloc::vec![0xff; ((end - start) / PAGE * 8) as usize];
             if let Some(pagemap) = pagemap.as_ref().filter(|_| is_anonymous) {
                 pagemap.read_at(start / PAGE * 8, &mut entries);
@@ -101,7 +140,8 @@ impl Memory {
                 move |page: &u64| entries[((page - start) / PAGE * 8) as usize + 7] >> 6 != 0;
             (start..end).step_by(PAGE as usize).filter(is_touched)
         };
-        let addresses = self.data.iter().flat_map(pages).flat_map(|it| (it..it + PAGE).step_by(8));
+        let data = self.regions.iter().filter(|(_, it)| it.protection == PROT_RW);
+        let addresses = data.flat_map(pages).flat_map(|it| (it..it + PAGE).step_by(8));
         addresses.fold(0, |hash, address| match user::load_or_zero(address) {
             0 => hash,
             word => mix(hash, word ^ address),
@@ -113,7 +153,7 @@ impl Memory {
         [hint, length, protection, flags, file, offset]: [u64; 6],
     ) -> Result<u64, Errno> {
         let at = |address: u64, placement: u64| {
-            let flags = flags & !MAP_POPULATE | placement;
+            let flags = flags & !(MAP_POPULATE | MAP_LOCKED) | placement;
             host::change_memory(sys::MMAP, [address, length, protection, flags, file, offset])
         };
         if flags & (MAP_FIXED | MAP_FIXED_NOREPLACE) != 0 {
@@ -123,9 +163,12 @@ impl Memory {
         if is_free && let Ok(address) = at(hint / PAGE * PAGE, MAP_FIXED_NOREPLACE) {
             return Ok(address);
         }
-        // Only the dynamic linker still passes this flag.
-        let free =
-            if flags & MAP_DENYWRITE != 0 { &mut self.libraries } else { &mut self.mappings };
+        // Only the dynamic linker still passes the first flag.
+        let free = if flags & (MAP_DENYWRITE | MAP_32BIT) != 0 {
+            &mut self.libraries
+        } else {
+            &mut self.mappings
+        };
         if length > free.end - free.start {
             return Err(ENOMEM);
         }
@@ -134,23 +177,11 @@ impl Memory {
         Ok(address)
     }
 
-    pub fn maps(&self, inode: u64) -> bool {
-        self.of_files.iter().any(|it| it.inode == inode)
-    }
-
-    /// The files whose page cache a fork must copy and map again. Libraries never change. `None` if
-    /// there is memory that cannot be copied like this.
-    pub fn shared_inodes(&self) -> Option<BTreeSet<u64>> {
-        let others = self.of_files.iter().filter(|it| !LIBRARIES.contains(&it.range.start));
-        let inodes = others.map(|it| it.is_shared.then_some(it.inode));
-        inodes.collect::<Option<_>>().filter(|_| !self.has_shared_pages)
-    }
-
-    /// Makes the mappings of one of those files show another page cache.
+    /// Makes the shared mappings of a file show another page cache.
     pub fn map_again(&self, inode: u64, cache: &host::File) {
-        for it in self.of_files.iter().filter(|it| it.inode == inode) {
-            let (Range { start, end }, flags) = (it.range.clone(), MAP_SHARED | MAP_FIXED);
-            let arguments = [start, end - start, it.protection, flags, cache.0, it.offset];
+        for (start, it) in self.regions.iter().filter(|it| it.1.inode.as_deref() == Some(&inode)) {
+            let flags = MAP_SHARED | MAP_FIXED;
+            let arguments = [*start, it.end - start, it.protection, flags, cache.0, it.offset];
             host::change_memory(sys::MMAP, arguments).expect("it replaces a mapping like itself");
         }
     }
@@ -158,10 +189,23 @@ impl Memory {
 
 impl Kernel {
     pub fn mmap(&mut self, mut arguments: [u64; 6]) -> Outcome {
-        let [_, length, protection, flags, descriptor, offset] = arguments;
-        if flags & MAP_ANONYMOUS != 0 {
-            let address = self.memory.map(arguments)?;
-            self.memory.has_shared_pages |= flags & MAP_SHARED != 0;
+        let [hint, length, protection, flags, descriptor, offset] = arguments;
+        let is_shared = flags & MAP_SHARED != 0;
+        if flags & MAP_HUGETLB != 0 {
+            // The host has no huge pages in reserve.
+            return Err(ENOMEM.into());
+        } else if flags & MAP_FIXED != 0 {
+            self.unwatch_generated_code(hint, length);
+        }
+        if flags & MAP_ANONYMOUS != 0
+            || matches!(self.object(descriptor)?, Object::Device(Device::Zero))
+        {
+            arguments[3] |= MAP_ANONYMOUS;
+            let inode = is_shared.then(|| Rc::new(self.files.new_number()));
+            let address = self.space.memory.map(arguments, inode)?;
+            if protection == PROT_RWX && flags & MAP_FIXED != 0 {
+                self.watch_generated_code(address..address + length);
+            }
             // Go's heap grows in such steps. Huge pages save a tenth of the time.
             if protection != 0
                 && (2 * HUGE_PAGE..=32 * HUGE_PAGE).contains(&length)
@@ -170,16 +214,13 @@ impl Kernel {
                 let _ = host::change_memory(sys::MADVISE, [address, length, MADV_HUGEPAGE]);
             }
             return Ok(address);
-        } else if flags & MAP_SHARED != 0 && protection & PROT_RW == PROT_RW {
-            self.unsupported("write to a file through a shared mapping".into());
         }
         let inode;
-        (inode, arguments[4]) = self.page_cache(descriptor)?;
-        let address = self.memory.map(arguments)?;
-        let (range, is_shared) = (address..address + length, flags & MAP_SHARED != 0);
-        self.memory.of_files.push(FileMapping { range, inode, offset, protection, is_shared });
+        (inode, arguments[4]) =
+            self.page_cache(descriptor, is_shared && protection & PROT_WRITE != 0)?;
+        let address = self.space.memory.map(arguments, Some(inode.clone()))?;
         if protection & PROT_EXEC != 0 && !is_shared {
-            let sites = self.files.sites(inode).iter();
+            let sites = self.files.sites(*inode).iter();
             for at in sites.filter_map(|it| it.checked_sub(offset)).filter(|at| at + 1 < length) {
                 patch::instruction(address + at, protection);
             }
@@ -187,22 +228,65 @@ impl Kernel {
         Ok(address)
     }
 
-    /// Only moves a mapping to a given address. `realloc` copies if it cannot resize one.
+    pub fn mprotect(&mut self, start: u64, length: u64, protection: u64) -> Outcome {
+        // The first stack has its whole size from the start.
+        const PROT_GROWSDOWN: u64 = 0x100_0000;
+        let protection = protection & !PROT_GROWSDOWN;
+        self.unwatch_generated_code(start, length);
+        host::change_memory(sys::MPROTECT, [start, length, protection])?;
+        for (start, region) in self.space.memory.take(start, length) {
+            let stores = region.is_shared && protection & PROT_WRITE != 0;
+            if stores && region.inode.as_ref().is_some_and(|it| self.files.misses_stores(**it)) {
+                self.unsupported("make a shared mapping of a file writable with `mprotect`".into());
+            }
+            self.space.memory.regions.insert(start, Region { protection, ..region });
+        }
+        Ok(0)
+    }
+
+    /// A mapping that grows always moves.
     pub fn mremap(&mut self, [from, length, new_length, flags, to, _]: [u64; 6]) -> Outcome {
-        const MREMAP_FIXED: u64 = 2;
-        if flags & MREMAP_FIXED == 0 || length != new_length {
-            return Err(ENOMEM.into());
-        }
-        host::move_memory(from, to, length)?;
-        self.forget_mappings(to, length);
-        if self.memory.data.iter().any(|it| it.contains(&from)) {
-            self.memory.note(from, length, 0);
-            self.memory.note(to, length, PROT_RW);
-        }
-        for mapping in self.memory.of_files.iter_mut().filter(|it| it.range.start == from) {
-            mapping.range = to..to + length;
-        }
+        let [length, new_length] =
+            [length, new_length].map(|it| it.min(1 << 47).next_multiple_of(PAGE));
+        self.space.memory.region(from).filter(|_| length > 0).ok_or(EFAULT)?;
+        self.unwatch_generated_code(from, length);
+        // The flags are MREMAP_MAYMOVE and MREMAP_FIXED.
+        let to = match flags as u32 {
+            0 | 1 if new_length == length => return Ok(from),
+            0 | 1 if new_length < length => {
+                return self.munmap(from + new_length, length - new_length).and(Ok(from));
+            }
+            0 => return Err(ENOMEM.into()),
+            1 => self
+                .space
+                .memory
+                .map([0, new_length, 0, MAP_PRIVATE | MAP_ANONYMOUS, 0, 0], None)?,
+            3 => to,
+            _ => return Err(EINVAL.into()),
+        };
+        host::move_memory((from, length), (to, new_length))?;
+        let (_, moved) = self.space.memory.take(from, length).swap_remove(0);
+        *self.space.memory.note(to, new_length, 0) = Region { end: to + new_length, ..moved };
+        self.forget_unused_inodes();
         Ok(to)
+    }
+
+    pub fn msync(&mut self, start: u64, flags: u64) -> Outcome {
+        const MS_SYNC: u64 = 4;
+        self.space.memory.region(start).ok_or(ENOMEM)?;
+        match self.space.memory.shared_place(start) {
+            Some((inode, _)) if flags & MS_SYNC != 0 => self.sync_mapped(inode),
+            _ => Ok(0),
+        }
+    }
+
+    /// Every page counts as resident.
+    pub fn mincore(&mut self, start: u64, length: u64, to: u64) -> Outcome {
+        for index in 0..length.div_ceil(PAGE) {
+            self.space.memory.region(start + index * PAGE).ok_or(ENOMEM)?;
+            user::write(to + index, 1_u8);
+        }
+        Ok(0)
     }
 
     pub fn madvise(&mut self, start: u64, length: u64, advice: u64) -> Outcome {
@@ -211,23 +295,20 @@ impl Kernel {
             MADV_DONTNEED | MADV_FREE => MADV_DONTNEED,
             // The second copies the pages of a private mapping, so that they miss later writes.
             advice @ (MADV_POPULATE_READ | MADV_POPULATE_WRITE) => advice,
-            // Patterns of access, forks, merging, huge pages, dumps and reclaim cannot be seen.
-            0..=3 | 10..=21 | 25 => return Ok(0),
+            // Patterns of access, merging, huge pages, dumps and reclaim cannot be seen. A child
+            // that keeps pages in spite of MADV_DONTFORK does not touch them.
+            0..=3 | 10..=17 | 20 | 21 | 25 => return Ok(0),
+            // Older kernels lack the others, such as MADV_WIPEONFORK.
             _ => return Err(EINVAL.into()),
         };
         Ok(host::change_memory(sys::MADVISE, [start, length, advice])?)
     }
 
     pub fn munmap(&mut self, start: u64, length: u64) -> Outcome {
+        self.unwatch_generated_code(start, length);
         host::change_memory(sys::MUNMAP, [start, length])?;
-        self.forget_mappings(start, length);
-        Ok(0)
-    }
-
-    fn forget_mappings(&mut self, start: u64, length: u64) {
-        let end = (start + length).next_multiple_of(PAGE);
-        self.memory.of_files.retain(|it| it.range.start < start || it.range.end > end);
-        self.memory.note(start, length, 0);
+        self.space.memory.take(start, length);
         self.forget_unused_inodes();
+        Ok(0)
     }
 }

@@ -1,14 +1,14 @@
-//! Readiness: `epoll` and `poll`.
+//! Readiness: `epoll`, `poll` and `select`.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::descriptors::{DescriptionId, Object};
-use super::time::zero_at_timeout;
-use crate::abi::{EEXIST, EINVAL, ENOENT, EPERM, POLLERR, POLLHUP, POLLIN, POLLNVAL, POLLOUT};
+use super::descriptors::{DescriptionId, Device, Object};
+use super::time::{SECOND, zero_at_timeout};
+use crate::abi::*;
 use crate::machine::user;
 use crate::scheduler::Channel;
-use crate::{Kernel, Outcome};
+use crate::{Kernel, Outcome, Stop};
 
 const EPOLLONESHOT: u64 = 1 << 30;
 const EPOLLET: u64 = 1 << 31;
@@ -25,24 +25,34 @@ pub struct Interest {
     is_queued: bool,
 }
 
-fn readiness(object: &Object) -> u64 {
-    match object {
-        Object::Stream(stream) => stream.readiness(),
-        Object::Counter(0) => POLLOUT,
-        Object::Epoll(queue) => {
-            if queue.is_empty() {
-                0
-            } else {
-                POLLIN
-            }
-        }
-        _ => POLLIN | POLLOUT,
-    }
+/// The union of the events whose conditions hold.
+pub fn events_if<const N: usize>(cases: [(u64, bool); N]) -> u64 {
+    cases.into_iter().fold(0, |all, (events, holds)| if holds { all | events } else { all })
 }
 
 impl Kernel {
+    fn readiness(&self, id: DescriptionId) -> u64 {
+        let input_if = |holds| events_if([(POLLIN, holds)]);
+        let events = match &self.descriptions[id].object {
+            Object::Socket(socket) => self.socket_readiness(socket),
+            Object::Pipe(pipe) => self.pipe_readiness(id, *pipe),
+            Object::Counter { count, .. } => POLLOUT | input_if(*count > 0),
+            Object::Timer(count) => input_if(*count > 0),
+            Object::Signals { process, set } => input_if(self.pending_signals(*process) & set != 0),
+            Object::Watches(_) => 0,
+            Object::Epoll(queue) => input_if(queue.iter().any(|(member, _)| {
+                let mut interests = self.descriptions[*member].interests.iter();
+                interests.any(|it| it.epoll == id && it.events & self.readiness(*member) != 0)
+            })),
+            Object::Device(Device::Output(_)) => POLLOUT,
+            Object::Device(_) | Object::File(_) | Object::Node(_) => POLLIN | POLLOUT,
+        };
+        // POLLRDNORM and POLLWRNORM.
+        events | (events & (POLLIN | POLLOUT)) << 6
+    }
+
     fn queue(&mut self, epoll: DescriptionId) -> Outcome<&mut VecDeque<(DescriptionId, u32)>> {
-        let Object::Epoll(queue) = &mut self.descriptors.get(epoll).object else {
+        let Object::Epoll(queue) = &mut self.descriptions[epoll].object else {
             return Err(EINVAL.into());
         };
         Ok(queue)
@@ -52,10 +62,10 @@ impl Kernel {
     pub fn changed(&mut self, id: DescriptionId) {
         self.wake(Channel::Description(id), u64::MAX);
         self.wake(Channel::Poll, u64::MAX);
-        for index in 0..self.descriptors.get(id).interests.len() {
-            let description = self.descriptors.get(id);
+        for index in 0..self.descriptions[id].interests.len() {
+            let (ready, description) = (self.readiness(id), &mut self.descriptions[id]);
             let interest = &mut description.interests[index];
-            if !interest.is_queued && readiness(&description.object) & interest.events != 0 {
+            if !interest.is_queued && ready & interest.events != 0 {
                 interest.is_queued = true;
                 let (epoll, descriptor) = (interest.epoll, interest.descriptor);
                 self.queue(epoll).into_iter().for_each(|it| it.push_back((id, descriptor)));
@@ -66,17 +76,17 @@ impl Kernel {
 
     /// Removes a description from all epoll instances, and all from it if it is one.
     pub fn forget_interests(&mut self, id: DescriptionId) {
-        for interest in core::mem::take(&mut self.descriptors.get(id).interests) {
+        for interest in core::mem::take(&mut self.descriptions[id].interests) {
             self.queue(interest.epoll).into_iter().for_each(|it| it.retain(|it| it.0 != id));
         }
         if self.queue(id).is_ok() {
-            let all = self.descriptors.descriptions.iter_mut().flatten();
+            let all = self.descriptions.values_mut();
             all.for_each(|other| other.interests.retain(|it| it.epoll != id));
         }
     }
 
-    pub fn epoll_create(&mut self) -> Outcome {
-        self.descriptors.open(Object::Epoll(VecDeque::new()), 2)
+    pub fn epoll_create(&mut self, flags: u64) -> Outcome {
+        self.open_object(Object::Epoll(VecDeque::new()), flags | O_RDWR)
     }
 
     pub fn epoll_ctl(
@@ -87,12 +97,15 @@ impl Kernel {
         event: u64,
     ) -> Outcome {
         let (add, delete) = (1, 2);
-        let (epoll, id) = (self.descriptors.find(epoll)?, self.descriptors.find(descriptor)?);
+        let (epoll, id) = (self.find(epoll)?, self.find(descriptor)?);
         let (descriptor, operation) = (descriptor as u32, operation as u32);
         self.queue(epoll)?;
-        let target = self.descriptors.get(id);
-        if !matches!(target.object, Object::Stream(_) | Object::Counter(_) | Object::Epoll(_)) {
-            return Err(EPERM.into());
+        let target = &mut self.descriptions[id];
+        match target.object {
+            _ if id == epoll => return Err(EINVAL.into()),
+            Object::Device(Device::Output(_)) if !self.program.is_minimal => {}
+            Object::Device(_) | Object::File(_) | Object::Node(_) => return Err(EPERM.into()),
+            _ => {}
         }
         let is_this = |it: &Interest| it.epoll == epoll && it.descriptor == descriptor;
         match target.interests.iter().position(is_this) {
@@ -112,15 +125,15 @@ impl Kernel {
     }
 
     pub fn epoll_wait(&mut self, epoll: u64, to: u64, room: u64, timeout: Option<u64>) -> Outcome {
-        let epoll = self.descriptors.find(epoll)?;
+        let epoll = self.hold(epoll)?;
         let (mut count, mut level_triggered) = (0, Vec::new());
         while count < u64::from(room as u32)
             && let Some((id, descriptor)) = self.queue(epoll)?.pop_front()
         {
-            let description = self.descriptors.get(id);
+            let (ready, description) = (self.readiness(id), &mut self.descriptions[id]);
             let is_this = |it: &&mut Interest| it.epoll == epoll && it.descriptor == descriptor;
             let interest = description.interests.iter_mut().find(is_this).expect("it is queued");
-            let events = readiness(&description.object) & interest.events;
+            let events = ready & interest.events;
             interest.is_queued = events != 0 && interest.events & (EPOLLET | EPOLLONESHOT) == 0;
             level_triggered.extend(interest.is_queued.then_some((id, descriptor)));
             if events != 0 {
@@ -144,8 +157,8 @@ impl Kernel {
         let mut count = 0;
         for entry in (0..length).map(|index| array + 8 * index) {
             let (descriptor, wanted) = (user::read::<u32>(entry), user::read::<u16>(entry + 4));
-            let events = match self.descriptors.object(descriptor.into()) {
-                Ok(object) => readiness(object) & (u64::from(wanted) | POLLERR | POLLHUP),
+            let events = match self.find(descriptor.into()) {
+                Ok(id) => self.readiness(id) & (u64::from(wanted) | POLLERR | POLLHUP),
                 Err(_) if (descriptor as i32) < 0 => 0,
                 Err(_) => POLLNVAL,
             };
@@ -153,5 +166,44 @@ impl Kernel {
             count += u64::from(events != 0);
         }
         if count > 0 { Ok(count) } else { zero_at_timeout(self.wait(Channel::Poll, timeout)) }
+    }
+
+    /// The second field of the timeout counts in `unit` nanoseconds.
+    pub fn select(
+        &mut self,
+        [limit, input, output, urgent, timeout, _]: [u64; 6],
+        unit: u64,
+    ) -> Outcome {
+        let limit = u64::from(limit as u32);
+        let sets = [(input, POLLIN | POLLHUP | POLLERR), (output, POLLOUT | POLLERR), (urgent, 0)];
+        let (sets, mut ready) = (sets.into_iter().filter(|(set, _)| *set != 0), Vec::new());
+        for (set, events) in sets.clone() {
+            for descriptor in 0..limit {
+                let (at, bit) = (set + descriptor / 8, 1_u8 << (descriptor % 8));
+                if user::read::<u8>(at) & bit != 0
+                    && self.readiness(self.find(descriptor)?) & events != 0
+                {
+                    ready.push((at, bit));
+                }
+            }
+        }
+        let span = (timeout != 0).then(|| user::read::<[u64; 2]>(timeout));
+        let span =
+            span.map(|[seconds, part]| seconds.saturating_mul(SECOND).saturating_add(part * unit));
+        let outcome = match ready.len() {
+            0 => zero_at_timeout(self.wait(Channel::Poll, span)),
+            count => Ok(count as u64),
+        };
+        if !matches!(outcome, Err(Stop::Blocked))
+            && (ready.is_empty() || self.threads.call().is_woken)
+        {
+            let left = self.time_left();
+            user::write_optional(timeout, [left / SECOND, left % SECOND / unit]);
+        }
+        if outcome.is_ok() {
+            sets.for_each(|(set, _)| user::bytes(set, limit.div_ceil(8)).fill(0));
+            ready.into_iter().for_each(|(at, bit)| user::write(at, user::read::<u8>(at) | bit));
+        }
+        outcome
     }
 }

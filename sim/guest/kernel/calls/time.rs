@@ -1,20 +1,23 @@
 //! Reading clocks, sleeping, and futexes.
 
-use alloc::format;
-
-use crate::abi::{EAGAIN, EINTR, ETIMEDOUT};
+use crate::abi::{EAGAIN, EINTR, EINVAL, ENOSYS, ETIMEDOUT};
 use crate::machine::user;
 use crate::scheduler::Channel;
 use crate::{Kernel, Outcome, Stop};
 
-const SECOND: u64 = 1_000_000_000;
+pub const SECOND: u64 = 1_000_000_000;
 
 /// How long a host has been up when a run begins. Some programs take a reading of 0 for none.
 const UPTIME_NS: u64 = 1_000 * SECOND;
 
 const CLOCK_REALTIME: u64 = 0;
-const CLOCK_MONOTONIC: u64 = 1;
+pub const CLOCK_MONOTONIC: u64 = 1;
 const CLOCK_REALTIME_COARSE: u64 = 5;
+const CLOCK_REALTIME_ALARM: u64 = 8;
+const CLOCK_TAI: u64 = 11;
+
+/// What identifies a futex: an address space or a shared file, and a place in it.
+pub type Futex = (u64, u64);
 
 /// The nanoseconds of a `timespec`, unless the pointer is null.
 pub fn timespec(address: u64) -> Option<u64> {
@@ -34,9 +37,11 @@ pub fn zero_at_timeout(outcome: Outcome) -> Outcome {
 
 impl Kernel {
     /// Clocks of processor time run like the monotonic one.
-    fn reading(&self, clock: u64) -> u64 {
+    pub fn reading(&self, clock: u64) -> u64 {
         match u64::from(clock as u32) {
-            CLOCK_REALTIME | CLOCK_REALTIME_COARSE => self.clock.wall().max(0) as u64,
+            CLOCK_REALTIME | CLOCK_REALTIME_COARSE | CLOCK_REALTIME_ALARM | CLOCK_TAI => {
+                self.clock.wall().max(0) as u64
+            }
             _ => UPTIME_NS + self.clock.monotonic(),
         }
     }
@@ -47,6 +52,9 @@ impl Kernel {
     }
 
     pub fn clock_gettime(&mut self, clock: u64, to: u64) -> Outcome {
+        if clock as i32 > CLOCK_TAI as i32 {
+            return Err(EINVAL.into());
+        }
         let time = self.reading(clock);
         user::write(to, [time / SECOND, time % SECOND]);
         Ok(0)
@@ -94,26 +102,42 @@ impl Kernel {
         Err(Stop::Blocked)
     }
 
-    /// Bit sets are taken to be full, which at worst wakes a thread needlessly.
-    pub fn futex(&mut self, address: u64, operation: u64, value: u32, timeout: u64) -> Outcome {
-        let (wait, wake, wait_bitset, wake_bitset, realtime) = (0, 1, 9, 10, 256);
+    pub fn futex_at(&self, address: u64, is_private: bool) -> Channel {
+        let shared = if is_private { None } else { self.space.memory.shared_place(address) };
+        Channel::Futex(shared.unwrap_or((!(self.space.index as u64), address)))
+    }
+
+    /// Bit sets are taken to be full, and requeued threads are woken instead. At worst that wakes a
+    /// thread needlessly, which futex(2) allows.
+    pub fn futex(&mut self, [address, operation, value, timeout, _, last]: [u64; 6]) -> Outcome {
+        const WAIT: u64 = 0;
+        const WAKE: u64 = 1;
+        const REQUEUE: u64 = 3;
+        const CMP_REQUEUE: u64 = 4;
+        const WAIT_BITSET: u64 = 9;
+        const WAKE_BITSET: u64 = 10;
+        let (is_private, is_realtime) = (operation & 128 != 0, operation & 256 != 0);
+        let (channel, value) = (self.futex_at(address, is_private), value as u32);
         let timeout = match operation & 127 {
-            it if it == wake || it == wake_bitset => {
-                return Ok(self.wake(Channel::Futex(address), value.into()));
-            }
-            it if it == wait => timespec(timeout),
-            it if it == wait_bitset && operation & realtime != 0 => {
-                self.until(CLOCK_REALTIME, timeout)
-            }
-            it if it == wait_bitset => self.until(CLOCK_MONOTONIC, timeout),
-            other => self.unsupported(format!("serve futex operation {other}")),
+            WAKE => return Ok(self.wake(channel, value.into())),
+            WAKE_BITSET if last as u32 == u32::MAX => return Ok(self.wake(channel, value.into())),
+            CMP_REQUEUE if user::read::<u32>(address) != last as u32 => return Err(EAGAIN.into()),
+            WAKE_BITSET | REQUEUE | CMP_REQUEUE => return Ok(self.wake(channel, u64::MAX)),
+            WAIT => timespec(timeout),
+            WAIT_BITSET if is_realtime => self.until(CLOCK_REALTIME, timeout),
+            WAIT_BITSET => self.until(CLOCK_MONOTONIC, timeout),
+            5 => self.unsupported("serve FUTEX_WAKE_OP".into()),
+            _ => return self.refuse("use futexes with priority inheritance", ENOSYS),
         };
         if self.threads.call().is_woken {
             Ok(0)
         } else if user::read::<u32>(address) != value {
             Err(EAGAIN.into())
+        } else if operation & 127 == WAIT && self.space.is_go {
+            // Go's runtime repeats the call by itself.
+            self.wait(channel, timeout)
         } else {
-            self.wait(Channel::Futex(address), timeout)
+            self.wait_restartably(channel, timeout)
         }
     }
 }

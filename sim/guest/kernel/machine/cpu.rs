@@ -5,6 +5,8 @@ use alloc::format;
 use alloc::string::String;
 use core::arch::asm;
 use core::arch::x86_64::__cpuid_count;
+use core::sync::atomic::AtomicU64;
+use core::sync::atomic::Ordering::Relaxed;
 
 use super::host;
 use crate::abi::sys;
@@ -15,20 +17,24 @@ pub const ARCH_SET_FS: u64 = 0x1002;
 /// here or in `cpuid` changes what seeds mean, and so needs a new `Cpu::name`.
 const FEATURES_ECX: u32 = 0x0298_2203;
 const FEATURES_EDX: u32 = 0x0780_a111;
+/// Applications also see this bit of `edx`. It selects no code, but HotSpot insists on it.
+const CLFLUSH: u32 = 1 << 19;
 
 #[derive(Default)]
 pub struct Cpu {
     /// Those of `FEATURES_ECX` that the host has.
     pub features: u32,
     has_wrfsbase: bool,
-    thread_pointer: u64,
 }
+
+/// What `fs` holds in this real process.
+static THREAD_POINTER: AtomicU64 = AtomicU64::new(0);
 
 impl Cpu {
     /// Asks the host. This must come before `entry::trap`.
     pub fn detect() -> Cpu {
         let features = __cpuid_count(1, 0).ecx & FEATURES_ECX;
-        Cpu { features, has_wrfsbase: has_wrfsbase(), thread_pointer: 0 }
+        Cpu { features, has_wrfsbase: has_wrfsbase() }
     }
 
     /// Names the features that the program sees.
@@ -40,9 +46,12 @@ impl Cpu {
     }
 
     /// Switches to a thread's local storage. The kernel has none of its own.
-    pub fn set_thread_pointer(&mut self, pointer: u64) {
-        if core::mem::replace(&mut self.thread_pointer, pointer) == pointer {
-        } else if self.has_wrfsbase {
+    pub fn set_thread_pointer(&self, pointer: u64) {
+        if THREAD_POINTER.load(Relaxed) == pointer {
+            return;
+        }
+        THREAD_POINTER.store(pointer, Relaxed);
+        if self.has_wrfsbase {
             // SAFETY: the host has enabled the instruction, and the kernel does not use `fs`.
             unsafe { asm!("wrfsbase {}", in(reg) pointer, options(nostack, nomem)) };
         } else {
@@ -61,11 +70,11 @@ fn has_wrfsbase() -> bool {
 
 /// The fixed processor's answer: `eax`, `ebx`, `ecx` and `edx`. It says that it is AMD's, because
 /// glibc reads the features only of vendors that it knows, and AMD's caches take only two leaves.
-pub fn cpuid(leaf: u32, features: u32) -> [u32; 4] {
+pub fn cpuid(leaf: u32, features: u32, has_clflush: bool) -> [u32; 4] {
     let [b, d, c] = [*b"Auth", *b"enti", *b"cAMD"].map(u32::from_le_bytes);
     match leaf {
         0 => [1, b, c, d],
-        1 => [0x0010_0f00, 0x0800, features, FEATURES_EDX],
+        1 => [0x0010_0f00, 0x0800, features, FEATURES_EDX | if has_clflush { CLFLUSH } else { 0 }],
         0x8000_0000 => [0x8000_0006, b, c, d],
         // LAHF; SYSCALL, NX and long mode.
         0x8000_0001 => [0, 0, 1, 0x2010_0800],

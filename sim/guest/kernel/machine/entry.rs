@@ -4,14 +4,14 @@
 //! `enter` saves the registers in the thread's `Frame`, not on its stack, which may be a
 //! goroutine's. Patched code and the vDSO jump here. All other entries arrive as Linux signals.
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 use core::arch::global_asm;
-use core::mem::MaybeUninit;
 use core::sync::atomic::Ordering::Relaxed;
-use core::sync::atomic::{AtomicI64, AtomicU64};
+use core::sync::atomic::{AtomicI64, AtomicPtr, AtomicU64};
 
-use super::{host, user};
+use super::{baton, host, runtime, user};
 use crate::Kernel;
 use crate::abi::{
     SA_NODEFER, SA_ONSTACK, SA_RESTORER, SA_SIGINFO, SIGBUS, SIGFPE, SIGILL, SIGKILL, SIGSEGV,
@@ -30,8 +30,21 @@ const STACK_BYTES: usize = 256 << 10;
 #[derive(Clone, Default)]
 #[repr(C, align(16))]
 pub struct Frame {
+    /// MXCSR and the x87 control word, which hold the rounding modes.
+    pub control: [u64; 2],
     pub xmm: [u64; 32],
     pub general: [u64; 18],
+}
+
+/// `Frame::control` at the start of a program or of a signal handler.
+pub const DEFAULT_CONTROL: [u64; 2] = [0x1f80, 0x37f];
+
+/// What runs when the kernel is done.
+pub enum Next {
+    /// The thread with these registers.
+    Thread(*mut Frame),
+    /// The kernel again, in the real process with this ID.
+    Space(u64),
 }
 
 /// Indices into `Frame::general`.
@@ -104,13 +117,15 @@ struct Stack(#[expect(dead_code, reason = "only its address is used")] [u8; STAC
 
 static mut STACK: Stack = Stack([0; STACK_BYTES]);
 static mut SIGNAL_STACK: Stack = Stack([0; STACK_BYTES]);
-static mut STATE: MaybeUninit<Kernel> = MaybeUninit::uninit();
+/// It is on the heap, which the real processes of all address spaces share.
+static STATE: AtomicPtr<Kernel> = AtomicPtr::new(core::ptr::null_mut());
 
-// `on_start` and `on_entry` return the frame of the thread that is to run. The upper halves of
+// The three Rust functions return the frame of the thread that is to run. The upper halves of
 // vector registers are not saved: no compiler keeps values there across a call.
 global_asm!(
-    ".globl _start, enter, return_from_signal",
+    ".globl _start, forked, enter, return_from_signal",
     "_start: mov rdi, [rsp]; lea rsp, [rip + {stack} + {size}]; call {on_start}; jmp 2f",
+    "forked: lea rsp, [rip + {stack} + {size}]; call {on_fork}; jmp 2f",
     "enter: mov [rip + {gate} + 16], rsp; mov rsp, [rip + {gate} + 24]",
     "  pushfq; push qword ptr [rip + {gate}]; push qword ptr [rip + {gate} + 16]",
     "  .irp name, rcx, rax, rdx, rbx, rbp, rsi, rdi, r15, r14, r13, r12, r11, r10, r9, r8",
@@ -119,10 +134,11 @@ global_asm!(
     "  .irp n, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15",
     "  movaps [rsp - 256 + 16 * \\n], xmm\\n",
     "  .endr",
+    "  stmxcsr [rsp - 272]; fnstcw [rsp - 264]",
     "  lea rsp, [rip + {stack} + {size}]; cld; call {on_entry}",
-    "2: lea rsp, [rax + 256]",
+    "2: lea rsp, [rax + 272]; ldmxcsr [rax]; fldcw [rax + 8]",
     "  .irp n, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15",
-    "  movaps xmm\\n, [rax + 16 * \\n]",
+    "  movaps xmm\\n, [rax + 16 + 16 * \\n]",
     "  .endr",
     "  .irp name, r8, r9, r10, r11, r12, r13, r14, r15, rdi, rsi, rbp, rbx, rdx, rax, rcx",
     "  pop \\name",
@@ -134,6 +150,7 @@ global_asm!(
     size = const STACK_BYTES,
     gate = sym GATE,
     on_start = sym on_start,
+    on_fork = sym on_fork,
     on_entry = sym on_entry,
 );
 
@@ -143,9 +160,33 @@ unsafe extern "C" {
 }
 
 extern "C" fn on_start(argument_count: u64) -> *mut Frame {
-    let state = &raw mut STATE;
-    // SAFETY: this runs once, before anything else refers to the state.
-    unsafe { (*state).write(crate::boot(argument_count)) }.run()
+    runtime::create_heap();
+    STATE.store(Box::into_raw(Box::new(crate::boot(argument_count))), Relaxed);
+    resume(Kernel::run)
+}
+
+extern "C" fn on_fork() -> *mut Frame {
+    // Nothing may use the heap before the baton is here.
+    baton::wait();
+    end_with_parent();
+    watch_for_spinning();
+    resume(Kernel::run)
+}
+
+/// Runs the kernel until a thread of this address space can go on.
+fn resume(first: impl FnOnce(&mut Kernel) -> Next) -> *mut Frame {
+    // SAFETY: `on_start` has made it. Each reference ends before the program or another process
+    // runs, so no other is alive.
+    let kernel = || unsafe { &mut *STATE.load(Relaxed) };
+    let mut next = first(kernel());
+    loop {
+        match next {
+            Next::Thread(frame) => return frame,
+            Next::Space(process) => baton::pass(process),
+        }
+        QUIET_SECONDS.store(0, Relaxed);
+        next = kernel().run();
+    }
 }
 
 extern "C" fn on_entry() -> *mut Frame {
@@ -159,9 +200,7 @@ extern "C" fn on_entry() -> *mut Frame {
         signal if u64::from(signal) == SIGSYS => Cause::TrappedCall,
         signal => Cause::Fault { signal: signal.into(), code, address },
     };
-    let state = &raw mut STATE;
-    // SAFETY: `on_start` has written it. Only the program enters, so no other reference is alive.
-    unsafe { (*state).assume_init_mut() }.entered(cause)
+    resume(|kernel| kernel.entered(cause))
 }
 
 /// The host's handler of all signals. It only changes where the interrupted code goes on.
@@ -181,8 +220,8 @@ extern "C" fn on_signal(signal: u32, info: &[u64; 3], context: &mut [u64; 23]) {
         let frame = GATE.frame.load(Relaxed);
         let caller: [u64; 18] = if frame == 0 { [0; 18] } else { user::read(frame - 18 * 8) };
         let what = format!(
-            "serve system call {} with the bad pointer {:#x}",
-            caller[register::RAX],
+            "serve the system call `{}` with the bad pointer {:#x}",
+            sys::name(caller[register::RAX]),
             info[2]
         );
         give_up(what, crate::stall::stack(&caller).collect());
@@ -249,10 +288,15 @@ pub fn watch_for_spinning() {
     must("watch for spinning", sys::SETITIMER, [1, [1_u64, 0, 1, 0].as_ptr() as u64]);
 }
 
+fn end_with_parent() {
+    must("tie a guest to its parent", sys::PRCTL, [1, SIGKILL]);
+}
+
 /// Makes all traps and faults of other code enter the kernel, and the process end with the thread
 /// that has started it. Gives up if the host forbids any of this.
 pub fn take_control() {
-    must("tie a guest to its parent", sys::PRCTL, [1, SIGKILL]);
+    end_with_parent();
+    host::raise_file_limit();
     must("name a process", sys::PRCTL, [15, c"detsim-guest".as_ptr() as u64]);
     let stack = [&raw mut SIGNAL_STACK as u64, 0, STACK_BYTES as u64];
     must("handle signals", sys::SIGALTSTACK, [stack.as_ptr() as u64]);
@@ -263,7 +307,7 @@ pub fn take_control() {
     for signal in [SIGSYS, SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGVTALRM] {
         must("handle signals", sys::RT_SIGACTION, [signal, action.as_ptr() as u64, 0, 8]);
     }
-    must("handle signals", sys::RT_SIGPROCMASK, [2, [0_u64].as_ptr() as u64, 0, 8]);
+    must("handle signals", sys::RT_SIGPROCMASK, [2, [baton::WAKE_UP].as_ptr() as u64, 0, 8]);
     watch_for_spinning();
     // Lets a debugger attach that the parent has started. It fails where Yama does not forbid that.
     const PR_SET_PTRACER: u64 = 0x5961_6d61;

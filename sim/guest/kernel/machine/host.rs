@@ -29,6 +29,21 @@ pub fn exit(code: u64) -> ! {
     }
 }
 
+pub fn process_id() -> u64 {
+    // SAFETY: it touches no memory.
+    unsafe { call(sys::GETPID, []) }.expect("it cannot fail")
+}
+
+/// Allows as many open files as possible: each library and each mapped file takes one.
+pub fn raise_file_limit() {
+    let (files, mut limit) = (7, [0_u64; 2]);
+    // SAFETY: the first call writes the limit, and the second reads one.
+    let _ = unsafe {
+        call(sys::GETRLIMIT, [files, limit.as_mut_ptr() as u64])
+            .and_then(|_| call(sys::SETRLIMIT, [files, [limit[1]; 2].as_ptr() as u64]))
+    };
+}
+
 /// Copies the process. Returns the copy's ID, and 0 in the copy. The copy has the same parent,
 /// which can so wait for it.
 pub fn fork() -> Result<u64, Errno> {
@@ -46,8 +61,7 @@ impl File {
     }
 
     pub fn open_for_writing(path: &str) -> Result<File, Errno> {
-        const O_WRONLY: u64 = 1;
-        File::open_with(path, O_WRONLY)
+        File::open_with(path, crate::abi::O_WRONLY)
     }
 
     fn open_with(path: &str, flags: u64) -> Result<File, Errno> {
@@ -67,6 +81,13 @@ impl File {
         // SAFETY: the name is terminated, and only read.
         let made = unsafe { call(sys::MEMFD_CREATE, [c"page-cache".as_ptr() as u64]) };
         File(made.expect("a file in memory can be made"))
+    }
+
+    /// A file in memory with this content.
+    pub fn holding(content: &[u8]) -> File {
+        let file = File::anonymous();
+        file.write_at(0, content);
+        file
     }
 
     pub fn read_at(&self, offset: u64, buffer: &mut [u8]) -> usize {
@@ -138,11 +159,11 @@ pub fn change_memory<const N: usize>(number: u64, arguments: [u64; N]) -> Result
 }
 
 /// Moves a mapping of the program, in place of whatever is at `to`.
-pub fn move_memory(from: u64, to: u64, length: u64) -> Result<u64, Errno> {
+pub fn move_memory((from, length): (u64, u64), (to, new_length): (u64, u64)) -> Result<u64, Errno> {
     const MAYMOVE_AND_FIXED: u64 = 3;
-    if !is_for_program(from, length) || !is_for_program(to, length) {
+    if !is_for_program(from, length) || !is_for_program(to, new_length) {
         return Err(crate::abi::ENOMEM);
     }
     // SAFETY: neither range is the kernel's, and no slice of them outlives a call.
-    unsafe { call(sys::MREMAP, [from, length, length, MAYMOVE_AND_FIXED, to]) }
+    unsafe { call(sys::MREMAP, [from, length, new_length, MAYMOVE_AND_FIXED, to]) }
 }

@@ -16,6 +16,7 @@ pub const HLT: u8 = 0xf4;
 /// The length of `Patches::emit_entry`'s code.
 const ENTRY_BYTES: u64 = 28;
 
+#[derive(Clone)]
 pub struct Patches {
     /// Where the next stub goes. The first page is the vDSO's.
     next: u64,

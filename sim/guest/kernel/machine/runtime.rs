@@ -8,22 +8,69 @@ use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
 
 use super::host;
-use crate::abi::{MAP_ANONYMOUS, MAP_FIXED_NOREPLACE, MAP_NORESERVE, MAP_PRIVATE, PROT_RW, sys};
+use crate::abi::{
+    MAP_ANONYMOUS, MAP_FIXED_NOREPLACE, MAP_NORESERVE, MAP_PRIVATE, MAP_SHARED, PROT_RW, sys,
+};
 use crate::layout::{HEAP, PAGE};
 
+/// The heap grows in steps of this size.
+const STEP_BYTES: u64 = 16 << 20;
+/// The size of a heap that real processes share. It cannot grow.
+const SHARED_BYTES: u64 = 4 << 30;
+
 /// Blocks whose sizes are powers of two. Those that are freed wait in a list for their size.
-struct Heap {
+struct Heap;
+
+#[global_allocator]
+static ALLOCATOR: Heap = Heap;
+
+/// The heap's first page, so that processes share it along with the heap.
+pub struct Header {
     free: [AtomicU64; 64],
     used: AtomicU64,
     mapped: AtomicU64,
+    /// The ID of the real process that may run. It is 0 until the heap is shared.
+    pub baton: AtomicU64,
 }
 
-#[global_allocator]
-static ALLOCATOR: Heap = Heap {
-    free: [const { AtomicU64::new(0) }; 64],
-    used: AtomicU64::new(HEAP.start),
-    mapped: AtomicU64::new(HEAP.start),
-};
+pub fn header() -> &'static Header {
+    // SAFETY: `create_heap` maps the page before anything else runs, and zeros are a `Header`.
+    unsafe { &*(HEAP.start as *const Header) }
+}
+
+fn map(start: u64, length: u64, sharing: u64) -> bool {
+    let flags = sharing | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE;
+    // SAFETY: it replaces no mapping.
+    unsafe { host::call(sys::MMAP, [start, length, PROT_RW, flags]) }.is_ok()
+}
+
+pub fn create_heap() {
+    if !map(HEAP.start, STEP_BYTES, MAP_PRIVATE) {
+        host::exit(1);
+    }
+    header().used.store(HEAP.start + PAGE, Relaxed);
+    header().mapped.store(HEAP.start + STEP_BYTES, Relaxed);
+}
+
+/// Moves the heap into memory that forks share. Returns whether the machine allows that.
+pub fn share_heap() -> bool {
+    const MAYMOVE_AND_FIXED: u64 = 3;
+    let (copy, used) = (HEAP.end - SHARED_BYTES, header().used.load(Relaxed) - HEAP.start);
+    if used > SHARED_BYTES || !map(copy, SHARED_BYTES, MAP_SHARED) {
+        return false;
+    }
+    header().mapped.store(HEAP.start + SHARED_BYTES, Relaxed);
+    let result: u64;
+    // SAFETY: every byte of the heap has the same value afterwards. The copy and the move are one
+    // block, so that the compiler cannot put a store between them.
+    unsafe {
+        core::arch::asm!("rep movsb; mov rdi, r9; mov rsi, rdx; syscall",
+            inout("rax") sys::MREMAP => result, inout("rdi") copy => _,
+            inout("rsi") HEAP.start => _, inout("rcx") used => _, in("rdx") SHARED_BYTES,
+            in("r10") MAYMOVE_AND_FIXED, in("r8") HEAP.start, in("r9") copy, out("r11") _);
+    }
+    result == HEAP.start
+}
 
 fn block_size(layout: Layout) -> u64 {
     layout.size().max(layout.align()).max(16).next_power_of_two() as u64
@@ -34,28 +81,27 @@ fn block_size(layout: Layout) -> u64 {
 unsafe impl GlobalAlloc for Heap {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let size = block_size(layout);
-        let free = &self.free[size.ilog2() as usize];
+        let free = &header().free[size.ilog2() as usize];
         if let block @ 1.. = free.load(Relaxed) {
             // SAFETY: `dealloc` has put the next free block's address there.
             free.store(unsafe { *(block as *const u64) }, Relaxed);
             return block as *mut u8;
         }
-        let block = self.used.load(Relaxed).next_multiple_of(size.min(PAGE));
-        let (mapped, end) = (self.mapped.load(Relaxed), (block + size).next_multiple_of(16 << 20));
+        let block = header().used.load(Relaxed).next_multiple_of(size.min(PAGE));
+        let (mapped, end) =
+            (header().mapped.load(Relaxed), (block + size).next_multiple_of(STEP_BYTES));
         if end > mapped {
-            let flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE;
-            // SAFETY: it replaces no mapping.
-            if unsafe { host::call(sys::MMAP, [mapped, end - mapped, PROT_RW, flags]) }.is_err() {
+            if header().baton.load(Relaxed) != 0 || !map(mapped, end - mapped, MAP_PRIVATE) {
                 return core::ptr::null_mut();
             }
-            self.mapped.store(end, Relaxed);
+            header().mapped.store(end, Relaxed);
         }
-        self.used.store(block + size, Relaxed);
+        header().used.store(block + size, Relaxed);
         block as *mut u8
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        let free = &self.free[block_size(layout).ilog2() as usize];
+        let free = &header().free[block_size(layout).ilog2() as usize];
         // SAFETY: the block is ours again, aligned, and has room for an address.
         unsafe { *block.cast::<u64>() = free.load(Relaxed) };
         free.store(block as u64, Relaxed);

@@ -3,7 +3,6 @@
 //! Accessing an unmapped address raises a signal, which ends the guest (`entry`). A reference into
 //! this memory must not outlive the system call.
 
-use alloc::string::String;
 use core::arch::global_asm;
 use core::ffi::CStr;
 
@@ -42,10 +41,17 @@ pub fn bytes<'a>(address: u64, length: u64) -> &'a mut [u8] {
     unsafe { core::slice::from_raw_parts_mut(address as *mut u8, length as usize) }
 }
 
+/// Writes as much of `content` as there is room for, and returns how much that was.
+pub fn write_bytes(address: u64, room: u64, content: &[u8]) -> u64 {
+    let count = room.min(content.len() as u64);
+    bytes(address, count).copy_from_slice(&content[..count as usize]);
+    count
+}
+
 /// A string that ends with a zero.
-pub fn string(address: u64) -> String {
+pub fn string<'a>(address: u64) -> &'a [u8] {
     // SAFETY: as for `bytes`.
-    unsafe { CStr::from_ptr(address as *const _) }.to_string_lossy().into_owned()
+    unsafe { CStr::from_ptr(address as *const _) }.to_bytes()
 }
 
 global_asm!(".globl load_or_zero", "load_or_zero: mov rax, [rdi]; ret");

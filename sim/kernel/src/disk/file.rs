@@ -70,6 +70,11 @@ impl File {
         self.run(|state| Ok(state.file(self.node).len()))
     }
 
+    /// The number of its inode.
+    pub fn inode(&self) -> u64 {
+        self.node as u64
+    }
+
     /// The length without the zeros at the end. Not a disk operation.
     pub fn used(&self) -> u64 {
         lock(&self.state).file(self.node).used()

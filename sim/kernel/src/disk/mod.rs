@@ -10,6 +10,7 @@
 //! Invariants: the same calls with the same seed give the same content and `trace_hash`; a
 //! completed sync survives every power loss, unless an injected fault breaks this guarantee.
 
+mod attributes;
 mod file;
 mod inode;
 mod model;
@@ -27,6 +28,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub use attributes::Attributes;
 pub use file::File;
 pub use inode::SECTOR;
 pub use model::{DiskModel, SyncTime, WHOLE};

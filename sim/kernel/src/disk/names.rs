@@ -84,6 +84,17 @@ impl Names {
         self.dirs.insert(node, BTreeMap::new());
     }
 
+    /// A new, empty directory whose name no power loss undoes.
+    pub(super) fn provide_dir(&mut self, dir: InodeNumber, name: &str, node: InodeNumber) {
+        self.add_dir(node);
+        self.dirs.entry(dir).or_default().insert(name.to_owned(), node);
+    }
+
+    /// How many names a node has.
+    pub(super) fn links(&self, node: InodeNumber) -> usize {
+        self.dirs.values().flat_map(BTreeMap::values).filter(|it| **it == node).count()
+    }
+
     /// Links a name to a node, or unlinks it.
     pub(super) fn set(
         &mut self,

@@ -6,13 +6,13 @@ use std::io::{self, ErrorKind};
 
 use bytes::Bytes;
 
-use super::Lines;
 use super::inode::{Delivery, Inode, SECTOR};
 use super::model::Writeback;
 use super::names::{InodeNumber, Names, ROOT};
 use super::pages::LENGTH_MAX;
 use super::power::Survival;
 use super::timing::{DiskTimes, Kind, Queue, Shift, Slot};
+use super::{Attributes, Lines};
 use crate::seed::{Draw, Stream, Streams};
 
 /// The factor by which operations in flight speed up when a slow device recovers.
@@ -68,7 +68,8 @@ pub(super) struct State {
     /// The content with which new files share their pages.
     pub(super) base: Bytes,
     /// The files that have a name or a handle, or may regain a name.
-    files: BTreeMap<InodeNumber, Inode>,
+    pub(super) files: BTreeMap<InodeNumber, Inode>,
+    pub(super) attributes: BTreeMap<InodeNumber, Attributes>,
     /// The newest file or directory. Numbers are never reused.
     last_node: InodeNumber,
     fault_rng: Stream,
@@ -151,6 +152,7 @@ impl State {
             metered_ns: None,
             base: Bytes::new(),
             files: BTreeMap::new(),
+            attributes: BTreeMap::new(),
             last_node: ROOT,
             fault_rng,
             handles: 0,
@@ -305,6 +307,44 @@ impl State {
                     self.names.set(dir, name, Some(node), end);
                 }
             }
+        }
+        Ok(())
+    }
+
+    pub(super) fn provide_dir(&mut self, path: &str) {
+        let mut dir = ROOT;
+        for name in path.split('/') {
+            dir = match self.names.get(dir, name) {
+                Some(node) if self.names.is_dir(node) => node,
+                Some(_) => return,
+                None => {
+                    let node = self.new_node();
+                    self.names.provide_dir(dir, name, node);
+                    node
+                }
+            };
+        }
+    }
+
+    pub(super) fn link(&mut self, from: &str, to: &str) -> io::Result<()> {
+        let (node, (dir, name)) = (self.find_file(from)?, self.names.find_parent(to)?);
+        if self.names.get(dir, name).is_some() {
+            return Err(ErrorKind::AlreadyExists.into());
+        }
+        self.require_space()?;
+        let end = self.name_operation(2, to);
+        self.names.set(dir, name, Some(node), end);
+        Ok(())
+    }
+
+    pub(super) fn sync_all(&mut self) -> io::Result<()> {
+        let dirty = self.files.iter().filter(|(_, it)| it.volatile_ends().next().is_some());
+        Vec::from_iter(dirty.map(|(node, _)| *node))
+            .into_iter()
+            .try_for_each(|it| self.sync(it))?;
+        self.sync_dir("")?;
+        if !self.faults.names_lie {
+            self.names.commit(self.queue.free_at());
         }
         Ok(())
     }
@@ -625,6 +665,7 @@ impl State {
     pub(super) fn take_content(&mut self, other: &State) {
         self.names = other.names.clone();
         self.files.clone_from(&other.files);
+        self.attributes.clone_from(&other.attributes);
         self.last_node = other.last_node;
         for file in self.files.values_mut() {
             file.handles = 0;

@@ -122,6 +122,15 @@ impl Link {
         Some(at)
     }
 
+    /// After what delays a datagram arrives: never if it is lost, and twice if it is duplicated.
+    pub fn datagram(&mut self) -> Vec<u64> {
+        if self.is_cut || self.happens(self.quality.loss_per_10k, FaultEffect::MessageRepeated) {
+            return Vec::new();
+        }
+        let delay = self.latency() + self.detour().unwrap_or(0);
+        [delay].into_iter().chain(self.duplicate().map(|it| delay + it)).collect()
+    }
+
     /// Draws whether a message is reordered, and if so returns its extra delay.
     pub fn detour(&mut self) -> Option<u64> {
         let is_overtaken =

@@ -96,6 +96,17 @@ impl<M, T> Kernel<M, T> {
         Ok(())
     }
 
+    /// Sends a datagram to the process that listens at `address`, which gets it as a task. A link
+    /// that is cut or lossy drops it.
+    pub fn send_datagram(&mut self, from: HostId, address: &str, task: impl Fn() -> T) {
+        let Some(Binding { host, listener: Some(_) }) = self.network.resolve(address) else {
+            return;
+        };
+        for delay in self.network.links.get_mut(from, host).datagram() {
+            self.schedule(host, std::time::Duration::from_nanos(delay), task());
+        }
+    }
+
     /// Closes a process's listeners with this token. Their connections stay.
     pub fn stop_listening(&mut self, host: HostId, token: u32) {
         self.network.stop_listening(host, |it| it == token);

@@ -12,6 +12,8 @@ pub mod faults;
 mod testbed;
 mod world;
 
+use std::net::SocketAddrV4;
+
 use detcd::member::io::Input;
 use detcd::message::RaftMessage;
 use detsim_client::{ClientFrame, ServerFrame};
@@ -49,6 +51,8 @@ pub enum Task {
     Step,
     /// A real server is asked for its status, or its answer is overdue.
     Probe,
+    /// A real program gets a UDP datagram: its source, its destination and its bytes.
+    Datagram(Box<(SocketAddrV4, SocketAddrV4, Vec<u8>)>),
 }
 
 /// The host of all clients.

@@ -10,7 +10,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use detsim_guest::protocol::{self, Batch, Call, Event, Field};
+use detsim_guest::protocol::{self, Aside, Batch, Call, Event, Field, HEAD};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use thiserror::Error;
 
@@ -106,7 +106,7 @@ pub fn probe() -> Result<Cpu, Unavailable> {
     PROBED.clone()
 }
 
-/// A guest kernel that runs. Dropping it ends its process.
+/// A guest kernel that runs. Dropping it ends its processes.
 #[derive(Debug)]
 pub struct Child {
     id: Pid,
@@ -115,6 +115,10 @@ pub struct Child {
     buffer: Vec<u8>,
     /// How it has ended, once it has been reaped.
     status: Option<ExitStatus>,
+    /// The processes of its other address spaces.
+    others: Vec<Pid>,
+    /// The processor time of those that have ended.
+    spent: Duration,
 }
 
 impl Child {
@@ -128,7 +132,15 @@ impl Child {
     }
 
     fn new(id: Pid, input: PipeWriter, output: PipeReader) -> Child {
-        Child { id, input, output, buffer: Vec::new(), status: None }
+        Child {
+            id,
+            input,
+            output,
+            buffer: Vec::new(),
+            status: None,
+            others: Vec::new(),
+            spent: Duration::ZERO,
+        }
     }
 
     /// Sends a batch of events, and waits for the calls with which the guest answers.
@@ -137,6 +149,30 @@ impl Child {
     ///
     /// If its process is gone.
     pub fn exchange(&mut self, batch: &[u8]) -> Result<&[u8], Unavailable> {
+        let mut length = self.round_trip(batch)?.len();
+        while let Some(request) = protocol::aside(&self.buffer[HEAD..][..length]) {
+            let mut answer = Batch::default();
+            answer.push(&self.serve(request));
+            length = answer.send(|batch| self.round_trip(batch).map(<[u8]>::len))?;
+        }
+        Ok(&self.buffer[HEAD..][..length])
+    }
+
+    fn serve(&mut self, request: Aside) -> Vec<u64> {
+        match request {
+            Aside::Inspect { code } => return crate::instructions::in_generated(&code),
+            Aside::Adopt { process } => self.others.extend(Pid::from_raw(process as i32)),
+            Aside::Reap { process } => {
+                for id in self.others.extract_if(.., |it| it.as_raw_pid() == process as i32) {
+                    self.spent += cpu_time(id);
+                    end(id);
+                }
+            }
+        }
+        Vec::new()
+    }
+
+    fn round_trip(&mut self, batch: &[u8]) -> Result<&[u8], Unavailable> {
         // A guest that has given up has still said why.
         let _ = self.input.write_all(batch);
         let Child { id, output, buffer, status, .. } = self;
@@ -173,10 +209,15 @@ impl Child {
 
     /// The processor time that it has used.
     pub fn cpu_time(&self) -> Duration {
-        let counters = std::fs::read_to_string(format!("/proc/{}/schedstat", self.id()));
-        let nanos = counters.ok().and_then(|it| it.split(' ').next()?.parse().ok());
-        Duration::from_nanos(nanos.unwrap_or(0))
+        self.spent + self.others.iter().copied().chain([self.id]).map(cpu_time).sum::<Duration>()
     }
+}
+
+fn cpu_time(id: Pid) -> Duration {
+    let counters = std::fs::read_to_string(format!("/proc/{}/schedstat", id.as_raw_pid()));
+    Duration::from_nanos(
+        counters.ok().and_then(|it| it.split(' ').next()?.parse().ok()).unwrap_or(0),
+    )
 }
 
 /// Ends a process that has not been reaped, and reaps it.
@@ -189,6 +230,7 @@ fn end(id: Pid) -> ExitStatus {
 
 impl Drop for Child {
     fn drop(&mut self) {
+        self.others.iter().for_each(|id| _ = end(*id));
         self.status.get_or_insert_with(|| end(self.id));
     }
 }

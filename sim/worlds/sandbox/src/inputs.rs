@@ -1,44 +1,53 @@
-//! The files of the real machine that guests read. Besides its servers, they are all that a run
-//! depends on. So a bundle can carry them, and replace them on another machine.
+//! What guests learn of the real machine's files. Besides its servers, that is all that a run
+//! depends on. So a bundle can carry it, and stand for the machine elsewhere.
+//!
+//! An input is named by its path, which may be relative to the current directory. A name that
+//! begins with `$` is a link to a program, such as `$PATH/jq`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use detsim_client::app;
+use detsim_guest::abi::{S_IFDIR, S_IFLNK, S_IFMT, S_IFREG};
 use detsim_harness::world::{Program, WorldError};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
-/// The variable that names a folder in which guests find their libraries, instead of `/`.
+/// The variable that names a folder in which guests find the system's folders, instead of `/`.
 const SYSROOT: &str = "DETSIM_SYSROOT";
+const IN_SYSROOT: [&str; 6] = ["/bin", "/etc", "/lib", "/lib64", "/sbin", "/usr"];
 
-/// What a file is to a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum InputKind {
-    /// An application's program, named as in its `cmd=`.
-    Program,
-    /// A file that the scenario names.
-    File,
-    /// A shared library, a dynamic linker, or a directory that the linker has searched. Its name is
-    /// its absolute path.
-    Library,
+/// What a guest sees of a file, a directory or a symbolic link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Input {
+    /// Its `st_mode`.
+    pub mode: u64,
+    /// A file's length in bytes.
+    pub length: u64,
+    /// Its time of modification in seconds, if that is shown. Python compares it with its caches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub modified: Option<i64>,
+    /// A link's target.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub target: String,
+    /// The SHA-256 of a file that was opened, in hexadecimal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sha256: Option<String>,
 }
-
-/// A file, by the name under which a run asks for it.
-pub type Input = (InputKind, String);
 
 /// Finds inputs, and remembers which were found. The default finds them on this machine.
 #[derive(Debug, Default)]
 pub struct Inputs {
-    only: Option<BTreeMap<Input, PathBuf>>,
-    used: Mutex<BTreeMap<Input, PathBuf>>,
+    only: Option<(BTreeMap<String, Input>, PathBuf)>,
+    used: Mutex<BTreeMap<String, Input>>,
 }
 
 impl Inputs {
-    /// Finds these inputs at these paths, and no others.
-    pub fn only(paths: BTreeMap<Input, PathBuf>) -> Inputs {
-        Inputs { only: Some(paths), ..Inputs::default() }
+    /// Finds these inputs and no others. Their contents are in `folder`, named by their SHA-256.
+    pub fn only(inputs: BTreeMap<String, Input>, folder: PathBuf) -> Inputs {
+        Inputs { only: Some((inputs, folder)), ..Inputs::default() }
     }
 
     /// Finds the same inputs, and has not found any yet.
@@ -47,48 +56,101 @@ impl Inputs {
         Inputs { only: self.only.clone(), ..Inputs::default() }
     }
 
-    /// The inputs that were found so far, with their paths.
-    pub fn used(&self) -> BTreeMap<Input, PathBuf> {
-        self.used.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// The inputs that were found so far.
+    pub fn used(&self) -> BTreeMap<String, Input> {
+        self.lock().clone()
     }
 
-    /// The path of an input, if it exists.
-    pub fn find(&self, kind: InputKind, name: &str) -> Option<PathBuf> {
-        let input = (kind, name.to_owned());
-        let path = match &self.only {
-            Some(paths) => paths.get(&input)?.clone(),
-            None => on_this_machine(kind, name)?,
-        };
-        self.used.lock().unwrap_or_else(PoisonError::into_inner).insert(input, path.clone());
-        Some(path)
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Input>> {
+        self.used.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The paths of an application's program and of its files.
-    pub(crate) fn of_app(&self, program: &Program) -> Result<(PathBuf, Vec<PathBuf>), WorldError> {
-        if self.only.is_none() {
-            // Its errors say where a file was sought.
-            app::locate(program)?;
+    fn find(&self, name: &str, on_machine: impl FnOnce() -> Option<Input>) -> Option<Input> {
+        if let Some(known) = self.lock().get(name) {
+            return Some(known.clone());
         }
-        let find = |kind, name: &str| {
-            let missing = || WorldError::Harness(format!("the bundle does not contain {name}"));
-            self.find(kind, name).ok_or_else(missing)
+        let input =
+            self.only.as_ref().map_or_else(on_machine, |(all, _)| all.get(name).cloned())?;
+        Some(self.lock().entry(name.to_owned()).or_insert(input).clone())
+    }
+
+    /// An input, if it exists. A symbolic link is not followed.
+    pub(crate) fn look_up(&self, name: &str) -> Option<Input> {
+        self.find(name, || describe(&real(name)))
+    }
+
+    /// A link to the program that a command stands for: to `given`, or else to that in `PATH`.
+    pub(crate) fn command(&self, name: &str, given: Option<&PathBuf>) -> Option<Input> {
+        let in_path = || app::locate(&Program { name: name.to_owned(), ..Program::default() }).ok();
+        self.find(&format!("${}/{name}", if given.is_some() { "TOOLS" } else { "PATH" }), || {
+            let path = std::path::absolute(given.cloned().or_else(in_path)?).ok()?;
+            Some(Input {
+                mode: S_IFLNK | 0o777,
+                target: path.to_str()?.to_owned(),
+                ..Input::default()
+            })
+        })
+    }
+
+    /// The names in a directory.
+    pub(crate) fn list(&self, name: &str) -> Vec<String> {
+        let Some((all, _)) = &self.only else {
+            let entries = std::fs::read_dir(real(name)).into_iter().flatten().flatten();
+            return entries.filter_map(|it| it.file_name().into_string().ok()).collect();
         };
-        let files = program.files.iter().map(|it| find(InputKind::File, it));
-        Ok((find(InputKind::Program, &program.name)?, files.collect::<Result<_, _>>()?))
+        let prefix = format!("{name}/");
+        let below = all.range(prefix.clone()..).map_while(|(it, _)| it.strip_prefix(&prefix));
+        below.filter(|it| !it.contains('/') && *it != "..").map(str::to_owned).collect()
+    }
+
+    /// Where a file's content is, and its SHA-256. `None` if it cannot be read.
+    pub fn open(&self, name: &str) -> Option<(PathBuf, String)> {
+        let known = self.look_up(name)?.sha256;
+        if let Some((_, folder)) = &self.only {
+            return known.map(|sum| (folder.join(&sum), sum));
+        }
+        let sum = known.or_else(|| {
+            let mut hasher = Sha256::new();
+            std::io::copy(&mut std::fs::File::open(real(name)).ok()?, &mut hasher).ok()?;
+            Some(format!("{:x}", hasher.finalize()))
+        })?;
+        Some((real(name), self.lock().get_mut(name)?.sha256.insert(sum).clone()))
+    }
+
+    /// Fails if an application's program or one of its files is missing on this machine.
+    pub(crate) fn check(&self, program: &Program) -> Result<(), WorldError> {
+        if self.only.is_some() { Ok(()) } else { app::locate(program).map(drop) }
     }
 }
 
-fn on_this_machine(kind: InputKind, name: &str) -> Option<PathBuf> {
-    match kind {
-        InputKind::Program => {
-            app::locate(&Program { name: name.to_owned(), ..Program::default() }).ok()
+/// Sums up the contents with these checksums, wherever they were: `12 sha256=9f86d081884c7d65`.
+pub(crate) fn summary(sums: &BTreeSet<String>) -> String {
+    let all = sums.iter().fold(Sha256::new(), Digest::chain_update).finalize();
+    format!("{} sha256={all:.16x}", sums.len())
+}
+
+fn real(name: &str) -> PathBuf {
+    match std::env::var_os(SYSROOT) {
+        Some(root) if IN_SYSROOT.iter().any(|it| Path::new(name).starts_with(it)) => {
+            Path::new(&root).join(&name[1..])
         }
-        InputKind::File => Some(PathBuf::from(name)).filter(|it| it.is_file()),
-        InputKind::Library => {
-            let root = std::env::var_os(SYSROOT).unwrap_or_else(|| "/".into());
-            let path = Path::new(&root).join(name.trim_start_matches('/'));
-            let is_library = path.file_name()?.to_str()?.contains(".so") && path.is_file();
-            (is_library || path.is_dir()).then_some(path)
-        }
+        _ => name.into(),
     }
+}
+
+/// Leaves out what differs between two installations of the same files.
+fn describe(path: &Path) -> Option<Input> {
+    let found = path.symlink_metadata().ok()?;
+    let (mode, plain) = (u64::from(found.mode()), Input::default());
+    Some(match mode & S_IFMT {
+        S_IFDIR => Input { mode: S_IFDIR | 0o755, ..plain },
+        S_IFLNK => Input { mode, target: path.read_link().ok()?.to_str()?.to_owned(), ..plain },
+        S_IFREG => {
+            let is_cached = path.extension().is_some_and(|it| it == "py")
+                && path.with_file_name("__pycache__").exists();
+            let modified = is_cached.then(|| found.mtime());
+            Input { mode: mode & (S_IFMT | 0o755), length: found.len(), modified, ..plain }
+        }
+        _ => return None,
+    })
 }

@@ -6,6 +6,7 @@
 //! function. The entries come from unwind tables, symbols or Go's function table.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -24,6 +25,10 @@ use crate::symbols;
 /// entry before its system call.
 const OVERHANG_BYTES: usize = 64;
 
+/// The functions of Go's runtime in which a goroutine polls a channel. Programs do that in loops
+/// that only another goroutine ends, as client-go does while an event broadcaster shuts down.
+const POLLS: [&str; 2] = ["runtime.selectgo", "runtime.chanrecv"];
+
 /// Where an instruction is.
 struct Site {
     address: u64,
@@ -39,29 +44,67 @@ pub struct Image {
     pub linker: Option<String>,
     /// It lists none of its functions, so its instructions cannot be found.
     pub is_opaque: bool,
+    pub is_go: bool,
+    /// The addresses of its `POLLS`.
+    pub polls: Vec<u64>,
 }
 
-/// Reads a file once, which is loaded at `base` if it is position-independent. The image is empty
-/// if the file cannot be read, which the guest will report.
-pub fn in_image(path: &Path, base: u64, patched: u32) -> Image {
+/// Remembers what was found, for all runs of this process.
+fn cached<K: Ord, V: Clone>(known: &Mutex<BTreeMap<K, V>>, key: K, find: impl FnOnce() -> V) -> V {
+    known.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_insert_with(find).clone()
+}
+
+/// `in_image` for a file of the real machine, which is read once.
+pub fn in_file(path: &Path, base: u64, patched: u32) -> Image {
     static KNOWN: Mutex<BTreeMap<(PathBuf, u64, u32), Image>> = Mutex::new(BTreeMap::new());
+    let read = || in_image(&std::fs::read(path).unwrap_or_default(), base, patched);
+    cached(&KNOWN, (path.to_owned(), base, patched), read)
+}
+
+/// Examines a program, which is loaded at `base` if it is position-independent. The image is empty
+/// if it is no valid ELF file, which the guest will report.
+pub fn in_image(bytes: &[u8], base: u64, patched: u32) -> Image {
     let read = || {
-        let bytes = std::fs::read(path).ok()?;
-        let file = File::parse(&*bytes).ok()?;
+        let file = File::parse(bytes).ok()?;
         let File::Elf64(elf) = &file else { return None };
         let mut headers = elf.elf_program_headers().iter();
-        let linker = headers.find_map(|it| it.interpreter(elf.endian(), &*bytes).ok()?);
+        let linker = headers.find_map(|it| it.interpreter(elf.endian(), bytes).ok()?);
         let bias = if file.kind() == ObjectKind::Dynamic { base } else { 0 };
-        let found = sites(&file, patched);
+        let (found, of_go) = (sites(&file, patched), symbols::of_go(&file));
+        let polls = of_go.iter().flatten().filter(|(_, name)| POLLS.contains(&name.as_str()));
         Some(Image {
             sites: found.iter().flatten().map(|site| site.address + bias).collect(),
             linker: linker.map(|it| String::from_utf8_lossy(it).into_owned()),
             is_opaque: found.is_none(),
+            is_go: of_go.is_some(),
+            polls: polls.map(|(address, _)| address + bias).collect(),
         })
     };
-    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-    let key = (path.to_owned(), base, patched);
-    known.entry(key).or_insert_with(|| read().unwrap_or_default()).clone()
+    read().unwrap_or_default()
+}
+
+/// `in_library` for a file of the real machine, which is read at most once.
+pub fn in_library_file(path: &Path, patched: u32) -> Vec<u64> {
+    static KNOWN: Mutex<BTreeMap<(PathBuf, u32), Vec<u64>>> = Mutex::new(BTreeMap::new());
+    let read = || {
+        let mut magic = [0; 4];
+        std::fs::File::open(path).and_then(|mut it| it.read_exact(&mut magic)).ok()?;
+        (patched != 0 && magic == *b"\x7fELF").then_some(())?;
+        Some(in_library(&std::fs::read(path).ok()?, patched))
+    };
+    cached(&KNOWN, (path.to_owned(), patched), || read().unwrap_or_default())
+}
+
+/// The offsets of `CPUID` in code that a program has generated, and is about to enter. If the first
+/// function has one, the functions that follow count too: HotSpot makes all three at once.
+pub fn in_generated(code: &[u8]) -> Vec<u64> {
+    let is_cpuid =
+        |at: &u64| code.get(*at as usize..).is_some_and(|it| it.starts_with(b"\x0f\xa2"));
+    if !reached(code, 0).any(|at| is_cpuid(&at)) {
+        return Vec::new();
+    }
+    let all = Decoder::new(64, code, DecoderOptions::NONE).into_iter();
+    all.take_while(|it| !it.is_invalid()).map(|it| it.ip()).filter(is_cpuid).collect()
 }
 
 /// The instructions to patch in a library, as offsets in its file. Any other file has none.
@@ -69,8 +112,7 @@ pub fn in_library(bytes: &[u8], patched: u32) -> Vec<u64> {
     static KNOWN: Mutex<BTreeMap<(u64, u32), Vec<u64>>> = Mutex::new(BTreeMap::new());
     let Some(file) = File::parse(bytes).ok().filter(|_| patched != 0) else { return Vec::new() };
     let find = || sites(&file, patched).iter().flatten().map(|site| site.offset).collect();
-    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-    known.entry((digest(bytes), patched)).or_insert_with(find).clone()
+    cached(&KNOWN, (digest(bytes), patched), find)
 }
 
 /// Returns `None` if something is to be patched, and the file lists no function.

@@ -20,7 +20,7 @@ use detsim_harness::world::WorldError;
 pub use self::apps::WithApps;
 pub use self::checkpoints::Checkpoints;
 pub use self::child::{Cpu, Unavailable, probe};
-pub use self::inputs::{Input, InputKind, Inputs};
+pub use self::inputs::{Input, Inputs};
 pub use self::world::{CAPABILITIES, SandboxWorld};
 
 /// The world's name in records and messages.

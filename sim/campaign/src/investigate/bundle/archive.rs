@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use detsim_sandbox::InputKind;
+use detsim_sandbox::Input;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 /// The version of the format.
-pub const FORMAT: u64 = 1;
+pub const FORMAT: u64 = 2;
 const MANIFEST: &str = "manifest.json";
 pub const PLAN: &str = "run.plan";
 pub const RECORD: &str = "run.json";
@@ -38,10 +38,9 @@ pub struct Manifest {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Entry {
-    pub kind: InputKind,
     pub name: String,
-    /// `None` for a directory.
-    pub sha256: Option<String>,
+    #[serde(flatten)]
+    pub input: Input,
 }
 
 #[derive(Debug, Default)]
@@ -89,6 +88,8 @@ impl Archive {
             serde_json::from_str(&text(MANIFEST)?).map_err(invalid)?;
         if let Some(newer) = manifest["format"].as_u64().filter(|it| *it > FORMAT) {
             return Err(format!("the bundle has format {newer}, and needs a newer detsim"));
+        } else if manifest["format"] == 1 && manifest["inputs"].get(0).is_some() {
+            return Err("the bundle lists files in format 1, and needs an older detsim".to_owned());
         }
         let manifest: Manifest = serde_json::from_value(manifest).map_err(invalid)?;
         let (plan, record, mut files) = (text(PLAN)?, text(RECORD)?, BTreeMap::new());
@@ -99,7 +100,7 @@ impl Archive {
             }
             files.insert(sum, bytes);
         }
-        let inputs = manifest.inputs.iter().flat_map(|it| &it.sha256);
+        let inputs = manifest.inputs.iter().flat_map(|it| &it.input.sha256);
         let mut needed = manifest.servers.iter().chain(&manifest.utility).chain(inputs);
         if let Some(sum) = needed.find(|it| manifest.carries_files && !files.contains_key(*it)) {
             return Err(damaged(format!("it lacks the file {sum:?}")));

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use detsim::capability::Capability;
 use detsim::language::ast::{Origin, Statement};
 use detsim_record::{RunRecord, ServerBinary};
-use detsim_sandbox::{InputKind, Inputs};
+use detsim_sandbox::Inputs;
 
 use self::archive::{Archive, Entry, FORMAT, Manifest, PLAN, RECORD, sha256};
 use crate::campaign::run_in;
@@ -51,7 +51,7 @@ pub fn save(
     }
     for name in imports(&mut plan) {
         let missing = || Usage(format!("the snapshot {name} cannot be put into a bundle"));
-        choice.inputs.find(InputKind::File, name).ok_or_else(missing)?;
+        choice.inputs.open(name).ok_or_else(missing)?;
     }
     let mut files = BTreeMap::new();
     let mut add = |path: &Path| {
@@ -66,9 +66,10 @@ pub fn save(
     }
     let restores = plan.needs().contains(&Capability::Backups);
     manifest.utility = utility(&choice).filter(|_| restores).map(|it| add(&it)).transpose()?;
-    for ((kind, name), path) in choice.inputs.used() {
-        let sha256 = path.is_file().then(|| add(&path)).transpose()?;
-        manifest.inputs.push(Entry { kind, name, sha256 });
+    for (name, mut input) in choice.inputs.used() {
+        let opened = input.sha256.and_then(|_| choice.inputs.open(&name));
+        input.sha256 = opened.map(|(path, _)| add(&path)).transpose()?;
+        manifest.inputs.push(Entry { name, input });
     }
     let archive = Archive { manifest, plan: run.plan.clone(), record: record.to_json(), files };
     archive.to_bytes().and_then(|it| folder::write(file, it)).map_err(|error| failed(file, error))
@@ -138,10 +139,11 @@ fn programs(plan: &Loaded, servers: &[ServerBinary], manifest: &Manifest) -> Vec
         format!("{} and its tools, {source}{path}", it.release())
     };
     let apps = plan.script.statements().filter(|(_, it)| matches!(it, Statement::App { .. }));
-    let libraries = manifest.inputs.iter().filter(|it| {
-        manifest.carries_files && it.kind == InputKind::Library && it.sha256.is_some()
-    });
-    let others = apps.map(|(_, it)| it.to_string()).chain(libraries.map(|it| it.name.clone()));
+    let count = manifest.inputs.iter().filter(|it| it.input.sha256.is_some()).count();
+    let runs = !servers.is_empty() || plan.needs().contains(&Capability::Apps);
+    let files =
+        (runs && count > 0).then(|| format!("the programs and libraries among {count} files"));
+    let others = apps.map(|(_, it)| it.to_string()).chain(files);
     servers.iter().map(server).chain(others.map(|it| format!("{it}, {source}"))).collect()
 }
 
@@ -192,16 +194,13 @@ fn with_carried_files(
     if let Some((path, sum)) = utility(&choice).zip(manifest.utility.as_ref()) {
         put(&home(0).join(path.file_name().unwrap_or_default()), sum)?;
     }
-    let mut paths = BTreeMap::new();
-    for Entry { kind, name, sha256 } in &manifest.inputs {
-        // A guest only learns that a directory exists, so any directory can stand for it.
-        let file =
-            sha256.as_ref().map(|sum| put(&Path::new("files").join(sum), sum)).transpose()?;
-        paths.insert((*kind, name.clone()), file.unwrap_or_else(|| folder.path().to_owned()));
+    for sum in manifest.inputs.iter().flat_map(|it| &it.input.sha256) {
+        put(&Path::new("files").join(sum), sum)?;
     }
-    choice.inputs = Arc::new(Inputs::only(paths));
+    let inputs = manifest.inputs.iter().map(|it| (it.name.clone(), it.input.clone())).collect();
+    choice.inputs = Arc::new(Inputs::only(inputs, folder.path().join("files")));
     for name in imports(plan) {
-        let path = choice.inputs.find(InputKind::File, name);
+        let path = choice.inputs.open(name).map(|(path, _)| path);
         *name = shown(&path.ok_or_else(|| Usage(format!("the bundle does not contain {name}")))?);
     }
     Ok(choice)
@@ -217,7 +216,8 @@ fn with_local_files(
     let inputs = manifest
         .inputs
         .iter()
-        .map(|it| (&*it.name, choice.inputs.find(it.kind, &it.name), &it.sha256));
+        .filter(|it| it.input.sha256.is_some())
+        .map(|it| (&*it.name, choice.inputs.open(&it.name).map(|it| it.0), &it.input.sha256));
     let tool =
         manifest.utility.iter().map(|_| ("the server's tool", utility(&choice), &manifest.utility));
     let differences: Vec<String> = inputs
@@ -230,7 +230,8 @@ fn with_local_files(
             (now != *then).then(|| format!("{name} has another SHA-256"))
         })
         .collect();
-    for it in &differences {
+    // Another Python has hundreds of other files.
+    for it in differences.iter().take(10) {
         eprintln!("this run will differ from the one recorded in {}: {it}", plan.name);
     }
     choice.difference = choice.difference.or(differences.into_iter().next());

@@ -2,14 +2,12 @@
 
 mod world;
 
-use std::collections::{BTreeMap, VecDeque};
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use detsim_client::app::{self, Output, Stream};
 use detsim_client::tap::Taps;
-use detsim_guest::protocol::{self, Stalls};
 use detsim_harness::world::{AppEvent, Program, WorldError, WorldEvent};
 use detsim_hosts::{Event, OnKernel, host_of};
 use detsim_kernel::HostId;
@@ -18,24 +16,12 @@ use detsim_record::MemberIndex;
 use detsim_servers::tls::Tls;
 
 use crate::affinity::Pinned;
-use crate::process::{CERTIFICATES, Command, Process, Report, Traffic};
-use crate::symbols::{self, Symbols};
+use crate::process::{CERTIFICATES, Command, Process, Report, Traffic, Userland};
+use crate::symbols;
 use crate::{Inputs, probe};
 
 /// The device to which a guest's SDK writes, and the number of its stream.
 const SDK_DEVICE: (&str, u32) = ("/dev/claims", 3);
-
-/// The functions of Go's runtime in which a goroutine polls a channel. Programs do that in loops
-/// that only another goroutine ends, as client-go does while an event broadcaster shuts down.
-const POLLS: [&str; 2] = ["runtime.selectgo", "runtime.chanrecv"];
-
-/// Makes `POLLS` scheduling points: places of a stall that practically never strikes.
-fn preemption_points(program: &Path) -> Stalls {
-    let symbols = Symbols::of(program);
-    let polls = symbols.functions.iter().filter(|(_, name)| POLLS.contains(&name.as_str()));
-    let functions = polls.map(|(address, _)| *address).collect();
-    Stalls { functions, one_in: u32::MAX, longest: 1, ..Stalls::default() }
-}
 
 /// A world that also runs applications. It must stay on the thread that has made it.
 #[derive(Debug)]
@@ -54,6 +40,8 @@ pub struct WithApps<W> {
     happened: VecDeque<WorldEvent>,
     /// The processor time of the processes that have ended.
     cpu_time: Duration,
+    /// The checksums of the machine's files that they have read.
+    read: BTreeSet<String>,
 }
 
 #[derive(Debug, Default)]
@@ -74,9 +62,9 @@ impl<W: OnKernel> WithApps<W> {
             Ok(_) => capabilities.grant(Capability::Apps),
             Err(unavailable) => capabilities.deny(Capability::Apps, unavailable.to_string()),
         }
-        let (apps, taps, between_apps, happened, cpu_time) = Default::default();
+        let (apps, taps, between_apps, happened, cpu_time, read) = Default::default();
         let _pinned = Pinned::current_thread();
-        WithApps { _pinned, inner, tls, inputs, apps, taps, between_apps, happened, cpu_time }
+        WithApps { _pinned, inner, tls, inputs, apps, taps, between_apps, happened, cpu_time, read }
     }
 
     fn app(&mut self, host: MemberIndex) -> &mut AppHost {
@@ -90,21 +78,16 @@ impl<W: OnKernel> WithApps<W> {
     }
 
     fn command(&self, program: &Program) -> Result<Command, WorldError> {
-        let (path, paths) = self.inputs.of_app(program)?;
-        let read = |(name, path): (&String, _)| match std::fs::read(path) {
-            Ok(content) => Ok((detsim_hosts::path(name), content.into())),
-            Err(error) => Err(WorldError::Harness(format!("{name}: {error}"))),
-        };
-        let mut files: BTreeMap<_, _> =
-            program.files.iter().zip(paths).map(read).collect::<Result<_, _>>()?;
-        files.extend(Command::certificates(self.tls));
-        let Program { arguments, environment, .. } = program.with_certificates(CERTIFICATES);
+        self.inputs.check(program)?;
+        let files = Command::certificates(self.tls);
+        let Program { arguments, environment, .. } =
+            program.with_certificates(&format!("/{CERTIFICATES}"));
         let own = (app::SDK_OUTPUT.to_owned(), SDK_DEVICE.0.to_owned());
         let environment = environment.into_iter().chain([own]);
         Ok(Command {
-            program: path,
+            program: program.name.clone().into(),
             inputs: self.inputs.clone(),
-            name: program.name.rsplit('/').next().map(str::to_owned),
+            userland: Some(Userland { named: program.files.clone(), ..Userland::default() }),
             arguments,
             environment: environment.map(|(name, value)| format!("{name}={value}")).collect(),
             files,
@@ -122,8 +105,7 @@ impl<W: OnKernel> WithApps<W> {
         assert!(self.app(host).process.is_none(), "the runner starts one process at a time");
         let command = self.command(program)?;
         let process = Process::launch(self.testbed_mut(), host, command, wipes);
-        let mut process = process.map_err(|unavailable| self.cannot(&unavailable.0, host))?;
-        process.post(&protocol::Event::Stall { stalls: preemption_points(&process.program) });
+        let process = process.map_err(|unavailable| self.cannot(&unavailable.0, host))?;
         self.testbed_mut().hosts[host].exit = None;
         let app = self.app(host);
         app.process = Some(process);
@@ -213,6 +195,8 @@ impl<W: OnKernel> WithApps<W> {
         if self.testbed().hashes_memory {
             self.testbed_mut().fact(("memory", host, process.memory_hash()));
         }
+        process.write_back(&self.testbed().kernel);
+        self.read.extend(process.files_read().iter().cloned());
         self.cpu_time += process.cpu_time();
         let now = self.inner.now();
         let mut events = self.taps.close_all(|(owner, _)| *owner == host);

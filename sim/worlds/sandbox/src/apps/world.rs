@@ -127,7 +127,7 @@ impl<W: OnKernel> Hosts for WithApps<W> {
 
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
         let of_member = || self.inner.check_flags(launch);
-        launch.program.as_ref().map_or_else(of_member, |it| self.inputs.of_app(it).map(drop))
+        launch.program.as_ref().map_or_else(of_member, |it| self.inputs.check(it))
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
@@ -169,6 +169,7 @@ impl<W: OnKernel> Hosts for WithApps<W> {
     fn evidence(&mut self) -> Evidence {
         self.free_members();
         let mut evidence = self.inner.evidence();
+        evidence.files = (!self.read.is_empty()).then(|| crate::inputs::summary(&self.read));
         for (host, app) in std::mem::take(&mut self.apps) {
             evidence.logs[host] = app.output.into_record();
         }

@@ -1,13 +1,11 @@
 //! The DNS server of each simulated host. It answers at once from the kernel's table of names. It
-//! speaks TCP (RFC 7766), which both Go's resolver and glibc's can be told to use.
+//! speaks TCP (RFC 7766), which both Go's resolver and glibc's can be told to use, and UDP.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::net::IpAddr;
 
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
-
-pub const SERVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 53), 53);
 
 /// The files that lead resolvers to it.
 pub const FILES: [(&str, &str); 3] = [
@@ -30,7 +28,7 @@ pub fn answer(received: &mut Vec<u8>, names: &BTreeMap<String, IpAddr>) -> Vec<u
     responses
 }
 
-fn respond(query: &[u8], names: &BTreeMap<String, IpAddr>) -> Option<Vec<u8>> {
+pub fn respond(query: &[u8], names: &BTreeMap<String, IpAddr>) -> Option<Vec<u8>> {
     let query = Packet::parse(query).ok()?;
     let question = query.questions.first()?;
     let mut response = Packet::new_reply(query.id());

@@ -11,14 +11,14 @@ mod sockets;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hash;
-use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use detsim_guest::abi::ENOENT;
 use detsim_guest::protocol::{self, Call, Clocks, NEVER, Program, QUANTUM_NS};
 use detsim_harness::world::{Exit, GuestProcess};
 use detsim_hosts::{Event, Kernel, Task, Testbed, host_of};
@@ -27,13 +27,13 @@ use detsim_record::MemberIndex;
 use detsim_servers::tls::Tls;
 use rand_chacha::rand_core::RngCore;
 
-use self::files::Files;
+pub use self::files::layout::Userland;
+use self::files::{Failure, Files, Tree, layout};
 use self::sockets::Sockets;
 pub use self::sockets::on_loopback;
 use crate::checkpoints::{Checkpoints, Guest};
 use crate::child::{Unavailable, probe};
-use crate::inputs::{InputKind, Inputs};
-use crate::instructions;
+use crate::inputs::Inputs;
 use crate::symbols::Symbols;
 
 /// The signal that asks a process to stop.
@@ -49,10 +49,10 @@ pub const CERTIFICATES: &str = "etc/etcd";
 /// What to run.
 #[derive(Clone, Debug, Default)]
 pub struct Command {
-    /// The program on the real machine. The guest sees only its file name.
+    /// A server's path on the real machine, or an application's name as a shell would take it.
     pub program: PathBuf,
-    /// Its `argv[0]`, if that is not `guest`.
-    pub name: Option<String>,
+    /// What an application sees of the machine. A server has none.
+    pub userland: Option<Userland>,
     pub arguments: Vec<String>,
     /// The name of its host, if that is not the one in the scenario.
     pub hostname: Option<String>,
@@ -86,34 +86,54 @@ impl Command {
         tls.iter().flat_map(|tls| tls.files()).map(file).collect()
     }
 
-    /// What the guest kernel on a host is to load.
-    fn for_guest(&self, ip: Ipv4Addr, patched: u32) -> Result<Program, Unavailable> {
-        let path = self.program.display().to_string();
-        let mut image = instructions::in_image(&self.program, protocol::LOAD_BIAS, patched);
-        if image.is_opaque && patched & protocol::SYSCALL != 0 {
-            let why = "this machine has no seccomp, and the program has no table of its functions";
-            return Err(Unavailable(format!("intercept the system calls of {path}: {why}")));
+    /// The file system of its guest on a host, and what the guest kernel is to load.
+    fn for_guest(&self, kernel: &Kernel, host: HostId) -> Result<(Files, Program), Unavailable> {
+        let (ip, hostname) = (kernel.addresses(host)[0], self.hostname.clone().unwrap_or_default());
+        let mut tree =
+            Tree::new(kernel.disk(host).mount(), self.userland.clone(), self.inputs.clone());
+        let of_host = self.userland.iter().flat_map(|_| layout::files(&hostname, ip));
+        for (path, text) in dns::FILES.map(|it| (it.0, it.1.to_owned())).into_iter().chain(of_host)
+        {
+            tree.put(path.to_owned(), text.into());
         }
-        let mut linker = PathBuf::new();
-        if let Some(name) = &image.linker {
-            let missing = || Unavailable(format!("run {path}: there is no dynamic linker {name}"));
-            linker = self.inputs.find(InputKind::Library, name).ok_or_else(missing)?;
-            let of_linker = instructions::in_image(&linker, protocol::INTERPRETER_BIAS, patched);
-            image.sites.extend(of_linker.sites);
-        }
-        // So that a run does not depend on where the binary is.
-        let name = self.name.clone().unwrap_or_else(|| "guest".to_owned());
-        Ok(Program {
-            path,
-            linker: linker.display().to_string(),
-            arguments: [&[name], &self.arguments[..]].concat(),
-            environment: self.environment.clone(),
-            hostname: self.hostname.clone().unwrap_or_default(),
+        self.files.iter().for_each(|(path, content)| tree.put(path.clone(), content.clone()));
+        let (patched, path) =
+            (self.patched | probe()?.untrapped, self.program.display().to_string());
+        let mut files = Files::new(tree, self.synced_renames.clone(), patched);
+        let (executable, name, directory) = match self.userland {
+            // So that a run does not depend on where the binary is.
+            None => (files.server(&self.program), "guest", ""),
+            Some(_) => (files.application(&path, &self.arguments), &*path, layout::WORK),
+        };
+        let executable = executable.map_err(|failure| {
+            Unavailable(match failure {
+                Failure::Unsupported(what) => what,
+                Failure::Errno(ENOENT) => {
+                    format!("run {path}: it is missing, or the interpreter in its `#!` line is")
+                }
+                _ => format!(
+                    "run {path}: it is neither an ELF executable nor a script that begins with `#!`"
+                ),
+            })
+        })?;
+        let is_set = |default: &String| {
+            self.environment.iter().any(|it| it.split('=').next() == default.split('=').next())
+        };
+        let defaults =
+            self.userland.iter().flat_map(Userland::environment).filter(|it| !is_set(it));
+        let program = Program {
+            executable,
+            is_minimal: self.userland.is_none(),
+            user: files.tree.user(),
+            directory: format!("/{directory}"),
+            arguments: [&[name.to_owned()], &self.arguments[..]].concat(),
+            environment: defaults.chain(self.environment.clone()).collect(),
+            hostname,
             ip: ip.to_bits(),
             always_traps: self.always_traps,
             patched,
-            sites: image.sites,
-        })
+        };
+        Ok((files, program))
     }
 
     /// The exit for the status in `Report::Exited`, with the program's own reason if it has exited.
@@ -169,6 +189,12 @@ pub struct Process {
     step_at: Time,
     sockets: Sockets,
     files: Files,
+    /// The refusals that were reported.
+    refused: BTreeSet<String>,
+    /// Its stacks may be those of another program.
+    has_executed: bool,
+    /// It has a writable shared mapping of a file.
+    stores: bool,
 }
 
 impl Process {
@@ -179,15 +205,13 @@ impl Process {
         command: Command,
         seed: u64,
     ) -> Result<Process, Unavailable> {
-        let patched = command.patched | probe()?.untrapped;
-        let boot = protocol::Event::Boot {
-            program: command.for_guest(kernel.addresses(host)[0], patched)?,
-        };
+        let (files, booted) = command.for_guest(kernel, host)?;
+        let program = PathBuf::from(&booted.executable.real_path);
+        let boot = protocol::Event::Boot { program: booted };
         let ready = kernel.now() + command.delay;
         let compute =
             command.processor.clone().map(|processor| protocol::Event::Compute { processor });
-        let Command { program, files, synced_renames, inputs, checkpoints, is_tapped, .. } =
-            command;
+        let Command { checkpoints, is_tapped, .. } = command;
         let mut guest = Guest::start(checkpoints)?;
         guest.post(&protocol::Event::Seed { seed });
         [Some(boot), compute].iter().flatten().for_each(|event| guest.post(event));
@@ -201,7 +225,10 @@ impl Process {
             has_news: false,
             step_at: Time::NEVER,
             sockets: Sockets::new(is_tapped),
-            files: Files::new(kernel.disk(host).mount(), files, synced_renames, patched, inputs),
+            files,
+            refused: BTreeSet::new(),
+            has_executed: false,
+            stores: false,
         };
         process.arm(kernel);
         Ok(process)
@@ -245,6 +272,24 @@ impl Process {
     /// Tells the guest something in its next turn.
     pub fn post(&mut self, event: &protocol::Event) {
         self.guest.post(event);
+    }
+
+    /// The checksums of the machine's files that it has read.
+    pub fn files_read(&self) -> &BTreeSet<String> {
+        &self.files.tree.read
+    }
+
+    /// Call this when it has ended. What it has stored through shared mappings is still in the page
+    /// cache then, unless the host has lost power.
+    pub fn write_back(&mut self, kernel: &Kernel) {
+        if self.stores && kernel.is_powered(self.host) {
+            let collected = self.guest.exchange(&protocol::Event::Collect {});
+            for (_, call) in self.calls.drain(..).chain(collected) {
+                if let Call::WriteBack { inode, offset, bytes } = call {
+                    kernel.disk(self.host).store(inode, offset, &bytes);
+                }
+            }
+        }
     }
 
     pub fn cpu_time(&self) -> Duration {
@@ -299,13 +344,16 @@ impl Process {
     /// Handles an event of the kernel. After `Exited` or `Unsupported` it must get no more.
     pub fn handle(&mut self, kernel: &mut Kernel, event: Event, reports: &mut Vec<Report>) {
         match event {
-            Event::Task(_) => self.step(kernel, reports),
+            Event::Task(Task::Step) => self.step(kernel, reports),
             Event::Deadline => self.ready = kernel.now(),
             Event::DiskDone(lane) => self.disk_done(kernel, lane, reports),
             Event::DiskRecovered => self.begin_operations(kernel),
             Event::Crashed => unreachable!("the owner ends the process"),
             of_socket => self.on_socket(kernel, of_socket, reports),
         }
+        // They precede the end of the program.
+        let new = self.files.tree.refusals.drain(..).filter(|it| self.refused.insert(it.clone()));
+        reports.splice(..0, new.map(Report::Refused));
         self.arm(kernel);
     }
 
@@ -363,11 +411,29 @@ impl Process {
             }
             Call::Exit { code, signal: 0 } => reports.push(Report::Exited(Ok(code))),
             Call::Exit { signal, .. } => reports.push(Report::Exited(Err(signal))),
-            Call::Unsupported { what, stack } => reports.push(Report::Unsupported(what, stack)),
+            Call::Unsupported { what, stack } => {
+                // A guest that has given up answers no more.
+                self.stores = false;
+                reports.push(Report::Unsupported(
+                    what,
+                    if self.has_executed { Vec::new() } else { stack },
+                ));
+            }
+            Call::Refused { what } => self.files.tree.refusals.push(what),
+            Call::WriteBack { inode, offset, bytes } => {
+                self.stores = true;
+                kernel.disk(self.host).store(inode, offset, &bytes);
+            }
             Call::File { thread, operation } => self.request(kernel, thread, operation),
             Call::Release { handle } => self.files.release(handle),
-            Call::Listen { thread, socket, address } => {
-                self.listen(kernel, thread, socket, address)
+            Call::Bind { thread, address } => self.bind(kernel, thread, address),
+            Call::Listen { socket, address, is_udp } => {
+                self.listen(kernel, socket, address, is_udp)
+            }
+            Call::Datagram { from, to, bytes } => self.send_datagram(kernel, from, to, &bytes),
+            Call::KeepAlive { socket, seconds } => {
+                let interval = Duration::from_secs(seconds.into());
+                self.sockets.on_connection(socket, |it| kernel.keep_alive(it, interval));
             }
             Call::Connect { socket, address } => self.connect(kernel, socket, address),
             Call::Send { socket, bytes } => self.send(kernel, socket, bytes, reports),
@@ -378,7 +444,7 @@ impl Process {
                 self.sockets.on_connection(socket, |it| kernel.shutdown(it))
             }
             Call::Close { socket } => self.close(kernel, socket, reports),
-            Call::Forked { .. } => unreachable!("it is no part of a turn"),
+            Call::Forked { .. } | Call::Aside { .. } => unreachable!("it is no part of a turn"),
         }
     }
 }
@@ -394,6 +460,7 @@ fn describe(HostId(host): HostId, call: &Call) -> String {
         Call::File { thread, operation: protocol::FileOperation::Write { handle, .. } } => {
             format!("{member} thread {thread} writes to {handle}")
         }
+        Call::WriteBack { inode, offset, .. } => format!("{member} stores to {inode} at {offset}"),
         other => format!("{member} {other:?}"),
     }
 }

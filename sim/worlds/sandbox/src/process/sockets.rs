@@ -4,20 +4,21 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use bytes::Bytes;
-use detsim_guest::protocol::{self, Address, Reply};
-use detsim_hosts::{Event, Kernel};
+use detsim_guest::abi::{EADDRINUSE, ECONNREFUSED, ECONNRESET};
+use detsim_guest::protocol::{self, Address, NAME_SERVER, Reply};
+use detsim_hosts::{Event, Kernel, Task};
 use detsim_kernel::HostId;
 use detsim_kernel::net::{CloseReason, SocketId};
 
 use super::{Process, Report, Traffic, dns};
 
-const EADDRINUSE: i32 = 98;
-const ECONNRESET: i32 = 104;
-const ECONNREFUSED: i32 = 111;
+/// What precedes the kernel's name for an address of UDP.
+const UDP: &str = "udp/";
 
 #[derive(Debug)]
 enum Socket {
     Listener(SocketAddrV4),
+    Udp,
     Connection(SocketId),
     /// A connection to the name server, with the part of a query that has come.
     Resolver(Vec<u8>),
@@ -78,22 +79,48 @@ impl Process {
         if ip.is_loopback() { on_loopback(address, self.host) } else { address.to_string() }
     }
 
-    pub(super) fn listen(&mut self, kernel: &mut Kernel, thread: u32, socket: u32, at: Address) {
+    /// Returns whether the address was free. UDP has ports of its own.
+    fn claim(&self, kernel: &mut Kernel, socket: u32, at: Address, prefix: &str) -> bool {
         let mut all = vec![self.on_network(standard(at))];
         if at.ip == 0 {
             all.extend(kernel.addresses(self.host).iter().map(|ip| format!("{ip}:{}", at.port)));
         }
-        let is_free = all.iter().all(|it| kernel.listen(self.host, it, socket).is_ok());
-        let errno = if is_free { 0 } else { EADDRINUSE };
-        self.sockets.open.insert(socket, Socket::Listener(standard(at)));
-        self.notify(
-            kernel,
-            &protocol::Event::Answer { thread, reply: Reply { errno, ..Reply::default() } },
-        );
+        all.iter().all(|it| kernel.listen(self.host, &format!("{prefix}{it}"), socket).is_ok())
+    }
+
+    pub(super) fn bind(&mut self, kernel: &mut Kernel, thread: u32, at: Address) {
+        // No socket has the number 0. The guest knows best which of its own sockets conflict.
+        let is_own = |it: &Socket| matches!(it, Socket::Listener(it) if it.port() == at.port);
+        let is_free = self.sockets.open.values().any(is_own) || self.claim(kernel, 0, at, "");
+        kernel.stop_listening(self.host, 0);
+        let reply = Reply { errno: if is_free { 0 } else { EADDRINUSE.0 }, ..Reply::default() };
+        self.notify(kernel, &protocol::Event::Answer { thread, reply });
+    }
+
+    pub(super) fn listen(&mut self, kernel: &mut Kernel, socket: u32, at: Address, is_udp: bool) {
+        self.claim(kernel, socket, at, if is_udp { UDP } else { "" });
+        self.sockets
+            .open
+            .insert(socket, if is_udp { Socket::Udp } else { Socket::Listener(standard(at)) });
+    }
+
+    pub(super) fn send_datagram(
+        &mut self,
+        kernel: &mut Kernel,
+        from: Address,
+        to: Address,
+        bytes: &[u8],
+    ) {
+        if to != NAME_SERVER {
+            let task = || Task::Datagram(Box::new((standard(from), standard(to), bytes.to_vec())));
+            kernel.send_datagram(self.host, &format!("{UDP}{}", standard(to)), task);
+        } else if let Some(bytes) = dns::respond(bytes, kernel.names()) {
+            self.notify(kernel, &protocol::Event::Datagram { from: to, to: from, bytes });
+        }
     }
 
     pub(super) fn connect(&mut self, kernel: &mut Kernel, socket: u32, to: Address) {
-        let opened = if standard(to) == dns::SERVER {
+        let opened = if to == NAME_SERVER {
             self.notify(kernel, &protocol::Event::Writable { socket });
             Socket::Resolver(Vec::new())
         } else {
@@ -124,7 +151,7 @@ impl Process {
                 let bytes = dns::answer(received, kernel.names());
                 self.notify(kernel, &protocol::Event::Received { socket, bytes });
             }
-            Socket::Listener(_) => unreachable!("a guest sends on connections"),
+            Socket::Listener(_) | Socket::Udp => unreachable!("a guest sends on connections"),
         }
     }
 
@@ -132,7 +159,7 @@ impl Process {
         reports.extend(self.sockets.tap(socket, || Traffic::Closed));
         self.sockets.dialed.iter_mut().for_each(|dialed| _ = dialed.remove(&socket));
         match self.sockets.open.remove(&socket).expect("a guest closes a socket once") {
-            Socket::Listener(_) => kernel.stop_listening(self.host, socket),
+            Socket::Listener(_) | Socket::Udp => kernel.stop_listening(self.host, socket),
             Socket::Connection(id) => kernel.close(id),
             Socket::Resolver(_) => {}
         }
@@ -173,12 +200,17 @@ impl Process {
             Event::Closed(id, reason) => {
                 let errno = match reason {
                     CloseReason::Eof => 0,
-                    CloseReason::Reset => ECONNRESET,
-                    CloseReason::Refused => ECONNREFUSED,
+                    CloseReason::Reset => ECONNRESET.0,
+                    CloseReason::Refused => ECONNREFUSED.0,
                 };
                 let socket = *kernel.token(id);
                 reports.extend(self.sockets.tap(socket, || Traffic::Closed));
                 protocol::Event::Closed { socket, errno }
+            }
+            Event::Task(Task::Datagram(datagram)) => {
+                let [from, to] = [datagram.0, datagram.1]
+                    .map(|it| Address { ip: it.ip().to_bits(), port: it.port() });
+                protocol::Event::Datagram { from, to, bytes: datagram.2 }
             }
             other => unreachable!("{other:?} is not of a socket"),
         };

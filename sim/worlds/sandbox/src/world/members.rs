@@ -343,7 +343,8 @@ impl SandboxWorld {
         self.read_wal(member);
         self.observer.ended(member);
         let now = self.now();
-        let running = self.members[member].running.take();
+        let mut running = self.members[member].running.take();
+        running.iter_mut().for_each(|it| it.process.write_back(&self.testbed.kernel));
         self.members[member].log.end_process(now);
         self.cpu_time += running.as_ref().map_or(Duration::ZERO, |it| it.process.cpu_time());
         running.is_some_and(|it| it.monitor.is_none())

@@ -1,0 +1,144 @@
+//! A host's two network interfaces, as rtnetlink(7) and netdevice(7) show them.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::addresses::{AF_INET, AF_INET6, LOOPBACK, Name};
+use crate::abi::{EINVAL, ENODEV, EOPNOTSUPP};
+use crate::calls::{done, names};
+use crate::machine::user;
+use crate::protocol::Address;
+use crate::{Kernel, Outcome};
+
+struct Interface {
+    index: u32,
+    name: &'static [u8],
+    ip: u32,
+    prefix: u8,
+    flags: u32,
+    mtu: u32,
+    /// Its type of hardware, and its address there.
+    hardware: (u16, [u8; 6]),
+}
+
+fn words<const N: usize>(words: [u32; N]) -> Vec<u8> {
+    words.map(u32::to_le_bytes).concat()
+}
+
+fn attribute(kind: u32, value: &[u8]) -> Vec<u8> {
+    let mut bytes = [&words([(4 + value.len() as u32) | kind << 16]), value].concat();
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
+    bytes
+}
+
+impl Interface {
+    /// An `ifinfomsg` with IFLA_ADDRESS, IFLA_IFNAME and IFLA_MTU.
+    fn link(&self) -> Vec<u8> {
+        let head = words([u32::from(self.hardware.0) << 16, self.index, self.flags, 0]);
+        [
+            head,
+            attribute(1, &self.hardware.1),
+            attribute(3, self.name),
+            attribute(4, &words([self.mtu])),
+        ]
+        .concat()
+    }
+
+    /// An `ifaddrmsg` with IFA_ADDRESS, IFA_LOCAL and IFA_LABEL.
+    fn address(&self) -> Vec<u8> {
+        let (head, ip) = (u32::from(AF_INET) | u32::from(self.prefix) << 8, self.ip.to_be_bytes());
+        [words([head, self.index]), attribute(1, &ip), attribute(2, &ip), attribute(3, self.name)]
+            .concat()
+    }
+}
+
+impl Kernel {
+    fn interfaces(&self) -> [Interface; 2] {
+        let (ip, [a, b, c, d]) = (self.program.ip, self.program.ip.to_be_bytes());
+        let hardware = (1, [2, 0, a, b, c, d]);
+        [
+            Interface {
+                index: 1,
+                name: b"lo\0",
+                ip: LOOPBACK,
+                prefix: 8,
+                flags: 0x49,
+                mtu: 65_536,
+                hardware: (772, [0; 6]),
+            },
+            Interface {
+                index: 2,
+                name: b"eth0\0",
+                ip,
+                prefix: 16,
+                flags: 0x43,
+                mtu: 1_500,
+                hardware,
+            },
+        ]
+    }
+
+    pub(super) fn answer_netlink(&mut self, request: &[u8]) -> Outcome<Vec<u8>> {
+        const RTM_GETLINK: u8 = 18;
+        const RTM_GETADDR: u8 = 22;
+        let (nlmsg_done, nlm_f_multi) = (3, 2);
+        let (kind, family) = (*request.get(4).ok_or(EINVAL)?, *request.get(16).ok_or(EINVAL)?);
+        let bodies = match kind {
+            RTM_GETLINK => self.interfaces().map(|it| it.link()).to_vec(),
+            RTM_GETADDR if u16::from(family) == AF_INET6 => Vec::new(),
+            RTM_GETADDR => self.interfaces().map(|it| it.address()).to_vec(),
+            _ => return self.refuse("show or change routes with netlink", EOPNOTSUPP),
+        };
+        let messages = bodies
+            .into_iter()
+            .map(|it| (u32::from(kind) - 2, it))
+            .chain([(nlmsg_done, words([0]))]);
+        let with_head = |(kind, body): (u32, Vec<u8>)| {
+            [
+                &words([16 + body.len() as u32, kind | nlm_f_multi << 16]),
+                &request[8..12],
+                &[0; 4],
+                &body,
+            ]
+            .concat()
+        };
+        Ok(messages.flat_map(with_head).collect())
+    }
+
+    pub fn interface_ioctl(&mut self, request: u32, at: u64) -> Outcome {
+        use names::ioctl::*;
+        const IFREQ_BYTES: u64 = 40;
+        let encoded = |ip| Name::Ip(Address { ip, port: 0 }).encode(AF_INET);
+        let answer = |at: u64, interface: &Interface, value: &[u8]| {
+            user::bytes(at, IFREQ_BYTES).fill(0);
+            user::write_bytes(at, 16, interface.name);
+            user::write_bytes(at + 16, 24, value);
+        };
+        let all = self.interfaces();
+        if request == SIOCGIFCONF {
+            let (room, array) =
+                (u64::from(user::read::<u32>(at)) / IFREQ_BYTES, user::read::<u64>(at + 8));
+            let count = if array == 0 { all.len() as u64 } else { room.min(all.len() as u64) };
+            for (index, it) in (0..count).zip(&all).filter(|_| array != 0) {
+                answer(array + index * IFREQ_BYTES, it, &encoded(it.ip));
+            }
+            return done(user::write(at, (count * IFREQ_BYTES) as u32));
+        }
+        let is_meant = |it: &&Interface| match request {
+            SIOCGIFNAME => it.index == user::read::<u32>(at + 16),
+            _ => user::bytes(at, 16).starts_with(it.name),
+        };
+        let it = all.iter().find(is_meant).ok_or(ENODEV)?;
+        let value = match request {
+            SIOCGIFNAME | SIOCGIFINDEX => words([it.index]),
+            SIOCGIFFLAGS => words([it.flags]),
+            SIOCGIFMTU => words([it.mtu]),
+            SIOCGIFADDR => encoded(it.ip),
+            SIOCGIFNETMASK => encoded(!(u32::MAX >> it.prefix)),
+            SIOCGIFBRDADDR => encoded(it.ip | u32::MAX >> it.prefix),
+            SIOCGIFHWADDR => [&it.hardware.0.to_le_bytes()[..], &it.hardware.1].concat(),
+            _ => return self.refuse(format!("serve `ioctl` with {}", name(request)), EINVAL),
+        };
+        done(answer(at, it, &value))
+    }
+}

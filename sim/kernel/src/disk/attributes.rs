@@ -1,0 +1,70 @@
+//! What a Linux file system has beyond names and content: modes, owners, times and links. The disk
+//! only stores attributes. They are durable at once, and changing them takes no time.
+
+use std::io;
+
+use super::inode::Delivery;
+use super::names::InodeNumber;
+use super::{Disk, lock};
+
+/// The attributes of a file or a directory. A symbolic link, a FIFO or a socket is an empty file.
+#[derive(Clone, Debug, Default)]
+pub struct Attributes {
+    /// Its `st_mode`, if one was set.
+    pub mode: Option<u64>,
+    /// The IDs of its user and its group, if they were set.
+    pub owner: Option<(u32, u32)>,
+    /// Its time of access, in nanoseconds since 1970.
+    pub accessed: i64,
+    /// Its time of modification.
+    pub modified: i64,
+    /// The target of a symbolic link.
+    pub target: String,
+}
+
+impl Disk {
+    /// Reads or changes the attributes of an inode. Not a disk operation.
+    pub fn with_attributes<T>(&self, inode: u64, act: impl FnOnce(&mut Attributes) -> T) -> T {
+        act(lock(&self.state).attributes.entry(inode as InodeNumber).or_default())
+    }
+
+    /// How many names an inode has. Not a disk operation.
+    pub fn links(&self, inode: u64) -> usize {
+        lock(&self.state).names.links(inode as InodeNumber)
+    }
+
+    /// Gives a file another name.
+    ///
+    /// # Errors
+    ///
+    /// If `from` is no file, `to` exists or its parent does not, or the disk is full or read-only.
+    pub fn link(&self, from: &str, to: &str) -> io::Result<()> {
+        self.run(|state| state.link(from, to))
+    }
+
+    /// Makes all files and names durable, as `sync` does.
+    ///
+    /// # Errors
+    ///
+    /// If the disk is read-only, or a fault is injected.
+    pub fn sync_all(&self) -> io::Result<()> {
+        self.run(|state| state.sync_all())
+    }
+
+    /// Creates a directory and its parents as if they had always been there. Not a disk operation.
+    pub fn provide_dir(&self, path: &str) {
+        lock(&self.state).provide_dir(path);
+    }
+
+    /// Changes a file in the page cache, as a store through a shared mapping does. Bytes past its
+    /// end are dropped. Not a disk operation.
+    pub fn store(&self, inode: u64, offset: u64, bytes: &[u8]) {
+        let mut state = lock(&self.state);
+        let (now, end) = (state.queue.now(), state.queue.free_at());
+        if let Some(file) = state.files.get_mut(&(inode as InodeNumber))
+            && let count @ 1.. = bytes.len().min(file.len().saturating_sub(offset) as usize)
+        {
+            file.write(offset, &bytes[..count], Delivery::Faithful, now, end);
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! The world's half of `execve`: finds a program, its interpreter and its dynamic linker.
+
+use std::io::Read;
+use std::path::Path;
+
+use detsim_guest::abi::{EACCES, ELOOP, ENOEXEC, S_IFREG, X_OK};
+use detsim_guest::protocol::{self, Executable};
+
+use super::layout::{COMMANDS, WORK};
+use super::tree::{Source, lexical, split};
+use super::{Failure, Files};
+use crate::instructions::{self, Image};
+
+/// How much of a script's first line counts, and how many interpreters may follow each other.
+const LINE_BYTES: usize = 256;
+const DEPTH_MAX: usize = 5;
+
+impl Files {
+    /// Prepares a server or a tool, which is a file of the machine that its guest does not see.
+    pub fn server(&mut self, program: &Path) -> Result<Executable, Failure> {
+        let path = program.display().to_string();
+        let image = instructions::in_file(program, protocol::LOAD_BIAS, self.patched);
+        let executable = Executable { real_path: path.clone(), path, ..Executable::default() };
+        self.link(executable, Image { polls: Vec::new(), ..image })
+    }
+
+    /// Shows an application its own files, and prepares its program as a shell would find that.
+    pub fn application(&mut self, name: &str, arguments: &[String]) -> Result<Executable, Failure> {
+        let named = self.tree.userland.as_ref().map(|it| it.named.clone()).unwrap_or_default();
+        let own = Some(name).filter(|it| it.contains('/'));
+        named.iter().map(String::as_str).chain(own).for_each(|it| self.tree.show(it));
+        // A class path has colons.
+        arguments.iter().flat_map(|it| it.split(':')).for_each(|it| self.tree.show_script(it));
+        let path = format!("/{}", lexical(if own.is_some() { WORK } else { COMMANDS }, name));
+        self.executable(&path, own.unwrap_or(&path), 0)
+    }
+
+    pub(super) fn executable(
+        &mut self,
+        path: &str,
+        name: &str,
+        depth: usize,
+    ) -> Result<Executable, Failure> {
+        let (canonical, node) = self.tree.find(path, true)?;
+        self.tree
+            .require(Some(&node.status).filter(|it| it.kind() == S_IFREG).ok_or(EACCES)?, X_OK)?;
+        let mut executable = Executable { path: format!("/{canonical}"), ..Executable::default() };
+        let mut head = Vec::new();
+        match &node.source {
+            Source::Machine(input) => {
+                let real = self.tree.open_input(input)?;
+                std::fs::File::open(&real)?.take(LINE_BYTES as u64).read_to_end(&mut head)?;
+                executable.real_path = real.display().to_string();
+            }
+            Source::Fixed(bytes) => executable.content = bytes.to_vec(),
+            _ => executable.content = self.tree.disk.read_file(&canonical)?,
+        }
+        head.extend(executable.content.iter().take(LINE_BYTES));
+        // Scripts and virtual environments find their files by the path under which they start.
+        let (link, command) = self.tree.find(path, false)?;
+        let installed =
+            Some(command.target).filter(|it| split(&link).0 == COMMANDS && !it.is_empty());
+        if let Some(line) = head.strip_prefix(b"#!") {
+            let mut interpreter = self.interpreter(line, &node.source, depth)?;
+            interpreter.prefix.push(installed.unwrap_or_else(|| name.to_owned()));
+            return Ok(interpreter);
+        } else if !head.starts_with(b"\x7fELF") {
+            return Err(ENOEXEC.into());
+        }
+        executable.prefix.extend(
+            installed.filter(|it| self.tree.node(&lexical(it, "../../pyvenv.cfg")).is_some()),
+        );
+        let image = match &*executable.real_path {
+            "" => instructions::in_image(&executable.content, protocol::LOAD_BIAS, self.patched),
+            real => instructions::in_file(Path::new(real), protocol::LOAD_BIAS, self.patched),
+        };
+        self.link(executable, image)
+    }
+
+    /// What runs a script that goes on like this after its `#!`.
+    fn interpreter(
+        &mut self,
+        head: &[u8],
+        source: &Source,
+        depth: usize,
+    ) -> Result<Executable, Failure> {
+        let head = String::from_utf8_lossy(head);
+        let line = head.split('\n').next().unwrap_or_default().trim_matches([' ', '\t']);
+        let (name, argument) = line.split_once([' ', '\t']).unwrap_or((line, ""));
+        if name.is_empty() || depth == DEPTH_MAX {
+            return Err(if name.is_empty() { ENOEXEC } else { ELOOP }.into());
+        } else if let Source::Machine(_) = source {
+            self.tree.show(name);
+        }
+        let mut executable =
+            self.executable(&format!("/{}", lexical(WORK, name)), name, depth + 1)?;
+        if executable.prefix.is_empty() {
+            executable.prefix.push(name.to_owned());
+        }
+        executable.prefix.extend((!argument.is_empty()).then(|| argument.trim_start().to_owned()));
+        Ok(executable)
+    }
+
+    /// Adds the dynamic linker, and what must be patched.
+    fn link(
+        &mut self,
+        mut executable: Executable,
+        mut image: Image,
+    ) -> Result<Executable, Failure> {
+        let path = &executable.path;
+        if image.is_opaque && self.patched & protocol::SYSCALL != 0 {
+            let why = "this machine has no seccomp, and the program has no table of its functions";
+            return Err(Failure::Unsupported(format!(
+                "intercept the system calls of {path}: {why}"
+            )));
+        }
+        if let Some(name) = &image.linker {
+            self.tree.show(name);
+            let Ok(Source::Machine(input)) = self.tree.find(name, true).map(|it| it.1.source)
+            else {
+                return Err(Failure::Unsupported(format!(
+                    "run {path}: there is no dynamic linker {name}"
+                )));
+            };
+            let linker = self.tree.open_input(&input)?;
+            image.sites.extend(
+                instructions::in_file(&linker, protocol::INTERPRETER_BIAS, self.patched).sites,
+            );
+            executable.linker = linker.display().to_string();
+        }
+        Ok(Executable { sites: image.sites, is_go: image.is_go, hooks: image.polls, ..executable })
+    }
+}

@@ -1,0 +1,126 @@
+//! What a host's file system holds besides its disk. Paths are relative to the root.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+pub const HOME: &str = "home/detsim";
+/// An application's working directory, which stands for that of `detsim`.
+pub const WORK: &str = "home/detsim/work";
+/// Has a symbolic link to each program in the user's `PATH`, so that a run does not depend on the
+/// folders of which that consists.
+pub const COMMANDS: &str = "opt/detsim/bin";
+
+/// The ID of the user and of the group, unless they are root.
+pub const USER: u32 = 1000;
+
+/// All that a server sees of the machine.
+pub const LIBRARIES: &[&str] = &["lib", "lib64", "usr/lib", "usr/lib64"];
+
+/// What applications see too. The rest of `/etc` describes the machine, and holds its secrets.
+pub const SYSTEM: &[&str] = &[
+    "bin",
+    "sbin",
+    "usr",
+    "nix/store",
+    "etc/alternatives",
+    "etc/crypto-policies",
+    "etc/ld.so.cache",
+    "etc/mime.types",
+    "etc/os-release",
+    "etc/pki/tls/certs",
+    "etc/protocols",
+    "etc/services",
+    "etc/ssl/certs",
+    "etc/ssl/openssl.cnf",
+];
+
+/// The directories that an application finds on an empty disk.
+pub const SKELETON: &[&str] = &[
+    WORK,
+    COMMANDS,
+    "dev/shm",
+    "mnt",
+    "proc",
+    "root",
+    "run/lock",
+    "srv",
+    "tmp",
+    "var/backups",
+    "var/cache",
+    "var/lib",
+    "var/lock",
+    "var/log",
+    "var/run",
+    "var/tmp",
+];
+
+/// What belongs to a program in a folder `bin`, beside that folder.
+pub const INSTALLATION: &[&str] =
+    &["bin", "conf", "lib", "lib64", "libexec", "pyvenv.cfg", "release", "share", "ssl"];
+
+/// The endings of arguments that are programs themselves.
+pub const SCRIPTS: &[&str] = &["bash", "cjs", "jar", "java", "js", "mjs", "pl", "py", "rb", "sh"];
+
+/// The beginnings of paths that runtimes look for as a matter of routine, and do without.
+pub const OPTIONAL: &[&str] = &[
+    "etc/bash",
+    "etc/gai.conf",
+    "etc/host.conf",
+    "etc/ld.so.",
+    "etc/locale",
+    "etc/localtime",
+    "etc/machine-id",
+    "etc/perl",
+    "etc/profile",
+    "etc/selinux",
+    "etc/timezone",
+    "run/systemd",
+    "sys/class/dmi",
+    "sys/devices/system",
+    "sys/fs",
+    "sys/kernel",
+    "tmp/hsperfdata",
+    "var/run/nscd",
+];
+
+/// Makes a host that of an application, with the machine's programs and libraries.
+#[derive(Clone, Debug, Default)]
+pub struct Userland {
+    /// Further files and folders of the machine that it sees.
+    pub named: Vec<String>,
+    /// Commands that come before those in the user's `PATH`, with their paths on the machine.
+    pub tools: BTreeMap<String, PathBuf>,
+    /// Its processes run as root.
+    pub is_root: bool,
+}
+
+impl Userland {
+    /// The variables that a program has unless its command sets them.
+    pub fn environment(&self) -> [String; 4] {
+        [
+            format!("PATH=/{COMMANDS}:/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin"),
+            format!("HOME=/{HOME}"),
+            format!("USER={}", if self.is_root { "root" } else { "detsim" }),
+            // Otherwise Python's lines would reach the log late, or never if it is killed.
+            "PYTHONUNBUFFERED=1".to_owned(),
+        ]
+    }
+}
+
+/// The files that describe an application's host.
+pub fn files(hostname: &str, ip: Ipv4Addr) -> [(&'static str, String); 7] {
+    let accounts = [("root", 0), ("etcd", 999), ("detsim", USER), ("nobody", 65_534)];
+    [
+        ("etc/group", accounts.map(|(name, id)| format!("{name}:x:{id}:\n")).concat()),
+        (
+            "etc/passwd",
+            accounts.map(|(name, id)| format!("{name}:x:{id}:{id}::/{HOME}:/bin/sh\n")).concat(),
+        ),
+        ("etc/hostname", format!("{hostname}\n")),
+        ("etc/hosts", format!("127.0.0.1 localhost\n{ip} {hostname}\n")),
+        ("etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files dns\n".to_owned()),
+        ("sys/devices/system/cpu/online", "0-1\n".to_owned()),
+        ("sys/devices/system/cpu/possible", "0-1\n".to_owned()),
+    ]
+}

@@ -1,0 +1,334 @@
+//! Performs a guest's operations on its tree and its open files.
+
+use detsim_guest::abi::*;
+use detsim_guest::protocol::{self, Change, FileOperation, Reply, Status};
+use detsim_kernel::disk::{Attributes, File, Metadata};
+
+use super::tree::{Node, Place, Source, split};
+use super::{Failure, Files, Open};
+use crate::instructions;
+
+fn found(path: &str, Node { status, target, .. }: Node) -> Reply {
+    Reply { status: Some(status), path: format!("/{path}"), target, ..Reply::default() }
+}
+
+impl Files {
+    /// Whether an operation concerns no file on the disk, and so takes no time.
+    pub(super) fn is_immediate(&mut self, operation: &FileOperation) -> bool {
+        use FileOperation as It;
+        match operation {
+            It::Open { path, .. } | It::Stat { path, .. } | It::List { path } => {
+                self.tree.find(path, true).is_ok_and(|(_, node)| node.status.is_read_only)
+            }
+            It::Read { handle, .. }
+            | It::Load { handle }
+            | It::LoadFrom { handle, .. }
+            | It::Sync { handle } => {
+                matches!(self.open.get(handle), Some(Open::Fixed(_)))
+            }
+            other => matches!(other, It::Execute { .. } | It::StatOpen { .. }),
+        }
+    }
+
+    pub(super) fn perform(&mut self, operation: &FileOperation) -> Result<Reply, Failure> {
+        use FileOperation as It;
+        let mut reply = Reply::default();
+        match *operation {
+            It::Open { ref path, flags, mode } => return self.open(path, flags, mode),
+            It::Stat { ref path, follows } => {
+                return self.tree.find(path, follows).map(|(path, node)| found(&path, node));
+            }
+            It::StatOpen { handle } => reply.status = Some(self.status(handle)?),
+            It::List { ref path } => {
+                let (path, node) = self.tree.find(path, true)?;
+                if let Source::Disk = node.source {
+                    self.tree.disk.list(&path)?;
+                }
+                reply.entries = self.tree.list(&path);
+            }
+            It::Make { ref path, mode, ref target } => {
+                let path = self.vacancy(path, mode & S_IFMT == S_IFDIR)?;
+                self.make(&path, mode, target)?;
+                reply.status = self.tree.node(&path).map(|it| it.status);
+            }
+            It::Link { ref from, ref to, follows } => self.hard_link(from, to, follows)?,
+            It::Remove { ref path, is_directory } => self.remove(path, is_directory)?,
+            It::Rename { ref from, ref to, replaces } => return self.rename(from, to, replaces),
+            It::Change { ref path, follows, change } => {
+                let (path, node) = self.tree.find(path, follows)?;
+                let inode = self.changeable(&path, &node)?;
+                self.change(Status { inode, ..node.status }, change)?;
+            }
+            It::ChangeOpen { handle, change } => {
+                self.status(handle).and_then(|it| self.change(it, change))?
+            }
+            It::Truncate { ref path, length } => {
+                reply = self.open(path, O_WRONLY, 0)?;
+                let result = self.perform(&It::SetLength { handle: reply.handle, length });
+                self.release(reply.handle);
+                result?;
+            }
+            It::SyncDirectory { ref path } => match self.tree.find(path, true)? {
+                (path, _) if self.tree.disk.metadata(&path).is_ok() => {
+                    self.tree.disk.sync_dir(&path)?
+                }
+                _ => {}
+            },
+            It::SyncAll {} => self.tree.disk.sync_all()?,
+            It::Execute { ref path, ref name } => {
+                reply.executable = Some(self.executable(path, name, 0)?)
+            }
+            It::Read { handle, offset, count } => {
+                reply.bytes = self.read(handle, offset, Some(count))?
+            }
+            It::Load { handle } => {
+                reply.bytes = self.read(handle, 0, None)?;
+                reply.sites = instructions::in_library(&reply.bytes, self.patched);
+            }
+            It::LoadFrom { handle, offset } => reply.bytes = self.read(handle, offset, None)?,
+            It::Write { handle, offset, ref bytes, syncs } => {
+                reply.end = self.write(handle, offset, bytes, syncs)?
+            }
+            It::SetLength { handle, length } => self.modify(handle)?.set_len(length)?,
+            It::Sync { .. } if self.is_immediate(operation) => {}
+            It::Sync { handle } => self.file(handle)?.sync_data()?,
+        }
+        Ok(reply)
+    }
+
+    fn file(&mut self, handle: u32) -> Result<&mut File, Errno> {
+        match self.open.get_mut(&handle).ok_or(EINVAL)? {
+            Open::OnDisk(file) => Ok(file),
+            Open::Fixed(_) => Err(EROFS),
+        }
+    }
+
+    /// A file whose content is about to change.
+    fn modify(&mut self, handle: u32) -> Result<&mut File, Errno> {
+        let inode = self.file(handle)?.inode();
+        self.tree.disk.with_attributes(inode, |it| it.modified = self.wall);
+        self.file(handle)
+    }
+
+    fn status(&mut self, handle: u32) -> Result<Status, Failure> {
+        let file = self.file(handle)?;
+        let metadata = Metadata { inode: file.inode(), len: Some(file.len()?) };
+        Ok(self.tree.node_on_disk(metadata).status)
+    }
+
+    /// Without a count, it reads for a mapping.
+    fn read(&mut self, handle: u32, offset: u64, count: Option<u64>) -> Result<Vec<u8>, Failure> {
+        let up_to = |end: u64| {
+            end.saturating_sub(offset).min(count.unwrap_or(protocol::LOADED_MAX)) as usize
+        };
+        if let Some(Open::Fixed(bytes)) = self.open.get(&handle) {
+            return Ok(bytes.get(offset as usize..).unwrap_or_default()
+                [..up_to(bytes.len() as u64)]
+                .to_vec());
+        }
+        let file = self.file(handle)?;
+        let mut bytes = vec![0; up_to(if count.is_some() { file.len()? } else { file.used() })];
+        file.read_at(offset, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    fn write(
+        &mut self,
+        handle: u32,
+        offset: u64,
+        bytes: &[u8],
+        syncs: bool,
+    ) -> Result<u64, Failure> {
+        let file = self.modify(handle)?;
+        let offset = if offset == protocol::AT_END { file.len()? } else { offset };
+        file.write_at(offset, bytes)?;
+        if syncs {
+            file.sync_data()?;
+        }
+        Ok(offset + bytes.len() as u64)
+    }
+
+    fn hold(&mut self, file: Open) -> u32 {
+        self.opened += 1;
+        self.open.insert(self.opened, file);
+        self.opened
+    }
+
+    fn open(&mut self, given: &str, flags: u64, mode: u64) -> Result<Reply, Failure> {
+        let has = |flag: u64| flags & flag == flag;
+        let Place { path, node } =
+            self.tree.resolve(given, !has(O_NOFOLLOW) && !has(O_CREAT | O_EXCL))?;
+        let file = match node {
+            None if !has(O_CREAT) => return Err(ENOENT.into()),
+            None if given.ends_with('/') => return Err(EISDIR.into()),
+            None => self.make(&path, S_IFREG | mode, "")?.expect("it is no directory"),
+            Some(_) if has(O_CREAT | O_EXCL) => return Err(EEXIST.into()),
+            Some(node) => {
+                let (kind, writes) = (node.status.kind(), flags & (O_ACCMODE | O_TRUNC) != 0);
+                if has(O_DIRECTORY) && kind != S_IFDIR {
+                    return Err(ENOTDIR.into());
+                } else if has(O_PATH) {
+                    return Ok(found(&path, node));
+                } else if kind == S_IFDIR && (writes || has(O_CREAT)) {
+                    return Err(EISDIR.into());
+                } else if writes {
+                    self.changeable(&path, &node)?;
+                }
+                let wanted = if has(O_WRONLY) { 0 } else { R_OK } | if writes { W_OK } else { 0 };
+                self.tree.require(&node.status, wanted)?;
+                match node.source.clone() {
+                    _ if kind != S_IFREG => return Ok(found(&path, node)),
+                    Source::Fixed(bytes) => {
+                        return Ok(Reply {
+                            handle: self.hold(Open::Fixed(bytes)),
+                            ..found(&path, node)
+                        });
+                    }
+                    Source::Machine(input) => {
+                        let real = self.tree.open_input(&input)?;
+                        let sites = instructions::in_library_file(&real, self.patched);
+                        return Ok(Reply {
+                            target: real.display().to_string(),
+                            sites,
+                            ..found(&path, node)
+                        });
+                    }
+                    _ => self.tree.disk.open(&path)?,
+                }
+            }
+        };
+        let handle = self.hold(Open::OnDisk(file));
+        if has(O_TRUNC) && self.modify(handle)?.len()? > 0 {
+            self.file(handle)?.set_len(0)?;
+        }
+        Ok(Reply { handle, ..found(&path, self.tree.node(&path).expect("it was opened")) })
+    }
+
+    /// The inode that a node has on the disk.
+    fn changeable(&mut self, path: &str, node: &Node) -> Result<u64, Failure> {
+        if node.status.is_read_only {
+            return Err(self.read_only(path));
+        } else if let Source::Implied = node.source {
+            self.tree.disk.provide_dir(path);
+        }
+        Ok(self.tree.disk.metadata(path)?.inode)
+    }
+
+    fn read_only(&mut self, path: &str) -> Failure {
+        // Python does without its caches.
+        if !path.contains("__pycache__") {
+            self.tree.refusals.push(format!("change /{path}, which is not on the simulated disk"));
+        }
+        EROFS.into()
+    }
+
+    /// Prepares the directory of a canonical path for a change of that entry.
+    fn prepare_entry(&mut self, path: &str) -> Result<(), Failure> {
+        let parent = split(path).0;
+        let directory = self.tree.node(parent).expect("the path was resolved");
+        if directory.status.is_read_only
+            || self.tree.node(path).is_some_and(|it| !matches!(it.source, Source::Disk))
+        {
+            return Err(self.read_only(path));
+        }
+        self.tree.require(&directory.status, W_OK)?;
+        let inode = self.changeable(parent, &directory)?;
+        self.tree.disk.with_attributes(inode, |it| it.modified = self.wall);
+        Ok(())
+    }
+
+    /// The canonical path of something that is to be created.
+    fn vacancy(&mut self, path: &str, is_directory: bool) -> Result<String, Failure> {
+        match self.tree.resolve(path.trim_end_matches('/'), false)? {
+            Place { node: Some(_), .. } => Err(EEXIST.into()),
+            _ if path.ends_with('/') && !is_directory => Err(ENOENT.into()),
+            place => Ok(place.path),
+        }
+    }
+
+    /// Resolves a path that is to be removed or renamed.
+    fn entry(&mut self, path: &str) -> Result<Place, Failure> {
+        let place = self.tree.resolve(path.trim_end_matches('/'), false)?;
+        match (split(path.trim_end_matches('/')).1, &place.node) {
+            ("" | "." | "..", _) => Err(EINVAL.into()),
+            (_, Some(node)) if path.ends_with('/') && node.status.kind() != S_IFDIR => {
+                Err(ENOTDIR.into())
+            }
+            _ => Ok(place),
+        }
+    }
+
+    fn make(&mut self, path: &str, mode: u64, target: &str) -> Result<Option<File>, Failure> {
+        self.prepare_entry(path)?;
+        let (disk, user, now) = (&self.tree.disk, self.tree.user(), self.wall);
+        let file = match mode & S_IFMT {
+            S_IFDIR => disk.create_dir_all(path).and(Ok(None))?,
+            _ => Some(disk.create(path)?),
+        };
+        let (mode, owner, target) = (Some(mode), Some((user, user)), target.to_owned());
+        let attributes = Attributes { mode, owner, accessed: now, modified: now, target };
+        disk.with_attributes(disk.metadata(path)?.inode, |it| *it = attributes);
+        Ok(file)
+    }
+
+    fn hard_link(&mut self, from: &str, to: &str, follows: bool) -> Result<(), Failure> {
+        let ((from, node), to) = (self.tree.find(from, follows)?, self.vacancy(to, false)?);
+        if node.status.is_read_only {
+            return Err(EXDEV.into());
+        } else if node.status.kind() == S_IFDIR {
+            return Err(EPERM.into());
+        }
+        self.prepare_entry(&to)?;
+        Ok(self.tree.disk.link(&from, &to)?)
+    }
+
+    fn remove(&mut self, path: &str, is_directory: bool) -> Result<(), Failure> {
+        let Place { path, node } = self.entry(path)?;
+        node.ok_or(ENOENT)?;
+        self.prepare_entry(&path)?;
+        match is_directory {
+            false => Ok(self.tree.disk.remove(&path)?),
+            true if self.tree.disk.names(&path).is_empty() => {
+                Ok(self.tree.disk.remove_dir_all(&path)?)
+            }
+            true => Err(ENOTEMPTY.into()),
+        }
+    }
+
+    fn rename(&mut self, from: &str, given: &str, replaces: bool) -> Result<Reply, Failure> {
+        let (from, to) = (self.entry(from)?, self.entry(given)?);
+        let moved = from.node.ok_or(ENOENT)?.status;
+        match to.node {
+            Some(_) if !replaces => return Err(EEXIST.into()),
+            Some(it) if it.status.inode == moved.inode => return Ok(Reply::default()),
+            _ if given.ends_with('/') && moved.kind() != S_IFDIR => return Err(ENOTDIR.into()),
+            _ => [&from.path, &to.path].into_iter().try_for_each(|it| self.prepare_entry(it))?,
+        }
+        self.tree.disk.rename(&from.path, &to.path)?;
+        if self.synced_renames.iter().any(|ending| from.path.ends_with(ending)) {
+            self.tree.disk.sync_dir(split(&to.path).0)?;
+        }
+        Ok(Reply {
+            path: format!("/{}", from.path),
+            target: format!("/{}", to.path),
+            ..Reply::default()
+        })
+    }
+
+    fn change(&mut self, status: Status, change: Change) -> Result<(), Failure> {
+        let owner = (change.owner.unwrap_or(status.owner), change.group.unwrap_or(status.group));
+        if owner != (status.owner, status.group) && self.tree.user() != 0 {
+            self.tree.refusals.push("serve `chown` with the privileges of root".to_owned());
+            return Err(EPERM.into());
+        } else if change.permissions.is_some() && status.kind() == S_IFLNK {
+            return Err(EOPNOTSUPP.into());
+        }
+        self.tree.disk.with_attributes(status.inode, |it| {
+            it.mode = Some(change.permissions.map_or(status.mode, |it| status.kind() | it));
+            it.owner = Some(owner);
+            it.accessed = change.accessed.unwrap_or(it.accessed);
+            it.modified = change.modified.unwrap_or(it.modified);
+        });
+        Ok(())
+    }
+}

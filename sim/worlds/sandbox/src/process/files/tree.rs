@@ -1,0 +1,338 @@
+//! Resolves paths, as path_resolution(7) describes it. A guest's tree is its host's simulated disk,
+//! with read-only files in front: those that a scenario gives, and some of the real machine.
+//!
+//! A **canonical** path is relative to the root, and has no `.`, `..` or symbolic links.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use detsim_guest::abi::*;
+use detsim_guest::protocol::{Entry, Status};
+use detsim_kernel::disk::{Disk, Metadata, digest};
+
+use super::Failure;
+use super::layout::{self, COMMANDS, Userland, WORK};
+use crate::inputs::{Input, Inputs};
+
+const LINKS_MAX: u32 = 40;
+const NAME_MAX: usize = 255;
+/// The time of files that are not on the disk, in seconds: 2020-01-01.
+const INSTALLED: i64 = 1_577_836_800;
+
+#[derive(Clone, Debug)]
+pub enum Source {
+    Disk,
+    /// A directory that the disk gets when something is created in it.
+    Implied,
+    Fixed(Bytes),
+    /// The input with this name.
+    Machine(String),
+}
+
+#[derive(Clone, Debug)]
+pub struct Node {
+    pub source: Source,
+    pub status: Status,
+    /// Of a symbolic link.
+    pub target: String,
+}
+
+/// A canonical path in a directory that exists, and what is there.
+pub struct Place {
+    pub path: String,
+    pub node: Option<Node>,
+}
+
+#[derive(Debug)]
+pub struct Tree {
+    pub disk: Disk,
+    pub userland: Option<Userland>,
+    inputs: Arc<Inputs>,
+    fixed: BTreeMap<String, Bytes>,
+    /// Where inputs appear, with their names.
+    mounts: BTreeMap<String, String>,
+    /// The skeleton, and the directories that lead to fixed files and mounts.
+    implied: BTreeSet<String>,
+    /// The checksums of the inputs that were opened.
+    pub read: BTreeSet<String>,
+    /// What the sandbox could not do, until it is reported.
+    pub refusals: Vec<String>,
+}
+
+pub fn split(path: &str) -> (&str, &str) {
+    path.rsplit_once('/').unwrap_or(("", path))
+}
+
+fn join(directory: &str, name: &str) -> String {
+    if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") }
+}
+
+/// What a name means in a directory, without regard to symbolic links.
+pub fn lexical(directory: &str, name: &str) -> String {
+    detsim_hosts::path(&join(if name.starts_with('/') { "" } else { directory }, name))
+}
+
+/// The input that a path means in the directory of another.
+fn beside(input: &str, path: &str) -> String {
+    Path::new(input).parent().unwrap_or(Path::new("")).join(path).display().to_string()
+}
+
+/// A path and its directories, except the root.
+fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(Some(path), |it| Some(split(it).0)).take_while(|it| !it.is_empty())
+}
+
+/// Deciding what is visible.
+impl Tree {
+    pub fn new(disk: Disk, userland: Option<Userland>, inputs: Arc<Inputs>) -> Tree {
+        let (fixed, mounts, implied, read, refusals) = Default::default();
+        let mut tree = Tree { disk, userland, inputs, fixed, mounts, implied, read, refusals };
+        let (system, skeleton) = match tree.userland {
+            Some(_) => (layout::SYSTEM, layout::SKELETON),
+            None => Default::default(),
+        };
+        skeleton.iter().for_each(|path| tree.imply(path));
+        system.iter().chain(layout::LIBRARIES).for_each(|it| tree.mount(it, &format!("/{it}")));
+        tree
+    }
+
+    pub fn user(&self) -> u32 {
+        if self.userland.as_ref().is_some_and(|it| it.is_root) { 0 } else { layout::USER }
+    }
+
+    pub fn put(&mut self, path: String, content: Bytes) {
+        self.imply(split(&path).0);
+        self.fixed.insert(path, content);
+    }
+
+    fn imply(&mut self, directory: &str) {
+        self.implied.extend(ancestors(directory).map(str::to_owned));
+    }
+
+    /// The input that would be at a path, if that is in a mount.
+    fn input_at(&self, path: &str) -> Option<String> {
+        ancestors(path)
+            .find_map(|it| Some(format!("{}{}", self.mounts.get(it)?, &path[it.len()..])))
+    }
+
+    /// Whether a directory must stay on the disk.
+    fn is_skeleton(path: &str) -> bool {
+        path == "etc" || layout::SKELETON.iter().any(|it| Path::new(it).starts_with(path))
+    }
+
+    fn mount(&mut self, path: &str, input: &str) {
+        let is_taken = Tree::is_skeleton(path) || self.input_at(path).is_some();
+        let is_live = ["dev", "proc", "sys"].iter().any(|it| Path::new(path).starts_with(it));
+        if !is_taken && !is_live && self.inputs.look_up(input).is_some() {
+            self.imply(split(path).0);
+            self.mounts.insert(path.to_owned(), input.to_owned());
+        }
+    }
+
+    /// Mounts an input. If it is an installed program, also mounts what was installed with it.
+    fn mount_with_installation(&mut self, path: &str, input: &str) {
+        let (prefix, folder) = split(split(path).0);
+        let parts = match folder {
+            _ if self.userland.is_none() || self.input_at(path).is_some() => &[],
+            "bin" | "sbin" => layout::INSTALLATION,
+            // The scripts of pyenv and its like, which choose among the versions beside them.
+            "shims" => &["."],
+            _ => &[],
+        };
+        let of_folder = Path::new(input).parent().filter(|it| it.ends_with(folder));
+        for part in parts {
+            let input = match of_folder.and_then(Path::to_str) {
+                Some(folder) => beside(folder, part),
+                None => beside(input, &format!("../{part}")),
+            };
+            self.mount(&lexical(prefix, part), &input);
+        }
+        self.mount(path, input);
+    }
+
+    /// Shows a file or a folder under the name by which the user knows it.
+    pub fn show(&mut self, name: &str) {
+        let (path, name) = (lexical(WORK, name), name.trim_end_matches('/'));
+        if !Tree::is_skeleton(&path) {
+            return self.mount_with_installation(&path, name);
+        }
+        // The results of earlier runs must not change later ones.
+        let entries = self.inputs.list(name).into_iter().filter(|it| it != "detsim-out");
+        entries.for_each(|entry| self.show(&format!("{name}/{entry}")));
+    }
+
+    /// Shows an argument if it is a script, along with the packages that Node would find for it.
+    pub fn show_script(&mut self, argument: &str) {
+        let ending = argument.rsplit_once('.').map_or("", |it| it.1);
+        if layout::SCRIPTS.contains(&ending) {
+            self.show(argument);
+            for path in ancestors(argument).filter(|_| ending.ends_with("js")) {
+                ["node_modules", "package.json"].iter().for_each(|it| self.show(&beside(path, it)));
+            }
+        }
+    }
+
+    /// Notes a refusal if the machine has a file that the guest has not found.
+    pub fn miss(&mut self, path: &str) {
+        let path = lexical("", path);
+        let is_optional =
+            layout::OPTIONAL.iter().any(|it| path.starts_with(it)) || path.contains("__pycache__");
+        if self.userland.is_none() || is_optional || self.input_at(&path).is_some() {
+            return;
+        }
+        let relative = path.strip_prefix(WORK).and_then(|it| it.strip_prefix('/'));
+        let name = relative.map_or_else(|| format!("/{path}"), str::to_owned);
+        if self.inputs.look_up(&name).is_some() {
+            self.refusals.push(match name.starts_with("/sys/") {
+                true => format!("provide {name}"),
+                false => format!("show {name} unless `files=` names it"),
+            });
+        }
+    }
+}
+
+/// Finding files.
+impl Tree {
+    pub fn node_on_disk(&self, Metadata { inode, len }: Metadata) -> Node {
+        let it = self.disk.with_attributes(inode, |it| it.clone());
+        // etcd warns about a data directory that others may read.
+        let mode = it.mode.unwrap_or(if len.is_some() { S_IFREG | 0o600 } else { S_IFDIR | 0o700 });
+        let (owner, group) = it.owner.unwrap_or((layout::USER, layout::USER));
+        let links = len.map_or(1, |_| self.disk.links(inode) as u32);
+        let (length, accessed, modified) =
+            (len.unwrap_or(0) + it.target.len() as u64, it.accessed, it.modified);
+        let status = Status {
+            inode,
+            mode,
+            links,
+            owner,
+            group,
+            length,
+            accessed,
+            modified,
+            is_read_only: false,
+        };
+        Node { source: Source::Disk, status, target: it.target }
+    }
+
+    fn node_beside_disk(&self, path: &str, source: Source, input: Input) -> Node {
+        let Input { mode, length, modified, target, .. } = input;
+        let time = modified.unwrap_or(INSTALLED).saturating_mul(1_000_000_000);
+        let status = Status {
+            // The dynamic linker tells libraries apart by their inodes.
+            inode: 1 << 48 | digest(path.as_bytes()) >> 16,
+            mode,
+            links: 1,
+            owner: self.user(),
+            group: self.user(),
+            length: length + target.len() as u64,
+            accessed: time,
+            modified: time,
+            is_read_only: !matches!(source, Source::Implied),
+        };
+        Node { source, status, target }
+    }
+
+    /// What is at a canonical path.
+    pub fn node(&self, path: &str) -> Option<Node> {
+        let beside_disk = |source, input| Some(self.node_beside_disk(path, source, input));
+        if let Some(bytes) = self.fixed.get(path) {
+            let mode = S_IFREG | if bytes.starts_with(b"#!") { 0o700 } else { 0o600 };
+            let input = Input { mode, length: bytes.len() as u64, ..Input::default() };
+            return beside_disk(Source::Fixed(bytes.clone()), input);
+        } else if let ((COMMANDS, name), Some(userland)) = (split(path), &self.userland) {
+            let link = self.inputs.command(name, userland.tools.get(name))?;
+            return beside_disk(Source::Machine(link.target.clone()), link);
+        } else if let Some(name) = self.input_at(path)
+            && let Some(input) = self.inputs.look_up(&name)
+        {
+            return beside_disk(Source::Machine(name), input);
+        }
+        let on_disk = self.disk.metadata(path).ok().map(|it| self.node_on_disk(it));
+        if !self.implied.contains(path) {
+            return on_disk;
+        }
+        // It keeps its inode when it gets onto the disk.
+        let mut node =
+            beside_disk(Source::Implied, Input { mode: S_IFDIR | 0o700, ..Input::default() })?;
+        node.status =
+            on_disk.map_or(node.status, |it| Status { inode: node.status.inode, ..it.status });
+        Some(node)
+    }
+
+    /// Fails unless the user has these permissions. A server is taken to have all.
+    pub fn require(&self, status: &Status, wanted: u64) -> Result<(), Errno> {
+        if self.userland.is_none() || status.permits(self.user(), wanted) {
+            Ok(())
+        } else {
+            Err(EACCES)
+        }
+    }
+
+    /// Resolves an absolute path, of which only the last part may be missing.
+    pub fn resolve(&mut self, path: &str, follows: bool) -> Result<Place, Failure> {
+        let parts = |path: &str| Vec::from_iter(path.rsplit('/').map(str::to_owned));
+        let (mut rest, mut links) = (parts(path), 0);
+        let mut place = Place { path: String::new(), node: self.node("") };
+        while let Some(name) = rest.pop() {
+            match &place.node {
+                Some(it) if it.status.kind() != S_IFDIR => return Err(ENOTDIR.into()),
+                _ if name.is_empty() => continue,
+                _ if name.len() > NAME_MAX => return Err(ENAMETOOLONG.into()),
+                directory => self.require(&directory.as_ref().ok_or(ENOENT)?.status, X_OK)?,
+            }
+            let path = lexical(&place.path, &name);
+            match self.node(&path) {
+                Some(link) if link.status.kind() == S_IFLNK && (follows || !rest.is_empty()) => {
+                    links += 1;
+                    if links > LINKS_MAX {
+                        return Err(ELOOP.into());
+                    } else if let Source::Machine(input) = &link.source {
+                        let target = lexical(&place.path, &link.target);
+                        self.mount_with_installation(&target, &beside(input, &link.target));
+                    }
+                    if link.target.starts_with('/') {
+                        place = Place { path: String::new(), node: self.node("") };
+                    }
+                    rest.extend(parts(&link.target));
+                }
+                None if links > 0 && matches!(&*place.path, "dev" | "proc") => {
+                    let whole = rest.iter().rfold(path, |path, it| join(&path, it));
+                    return Err(Failure::Elsewhere(format!("/{whole}")));
+                }
+                node => place = Place { path, node },
+            }
+        }
+        Ok(place)
+    }
+
+    /// Resolves the path of something that must exist.
+    pub fn find(&mut self, path: &str, follows: bool) -> Result<(String, Node), Failure> {
+        let place = self.resolve(path, follows)?;
+        Ok((place.path, place.node.ok_or(ENOENT)?))
+    }
+
+    /// The entries of a directory, in the order of their names.
+    pub fn list(&self, path: &str) -> Vec<Entry> {
+        let mut names = BTreeSet::from_iter(self.disk.names(path));
+        names.extend(self.input_at(path).iter().flat_map(|it| self.inputs.list(it)));
+        let known =
+            self.fixed.keys().chain(self.mounts.keys()).chain(&self.implied).map(|it| split(it));
+        names.extend(known.filter(|it| it.0 == path).map(|it| it.1.to_owned()));
+        names.extend(self.userland.iter().flat_map(|_| [".", ".."]).map(str::to_owned));
+        let entry = |name: String| {
+            let Status { inode, mode, .. } = self.node(&lexical(path, &name))?.status;
+            Some(Entry { name, inode, mode })
+        };
+        names.into_iter().filter_map(entry).collect()
+    }
+
+    /// Where the guest can read an input.
+    pub fn open_input(&mut self, name: &str) -> Result<PathBuf, Errno> {
+        let (path, sum) = self.inputs.open(name).ok_or(EACCES)?;
+        self.read.insert(sum);
+        Ok(path)
+    }
+}

@@ -60,7 +60,7 @@ fn reason(history: &History, host: MemberIndex, at: Time, failure: &str) -> Opti
         Some(words) => format!(". The last words of {name}: {words}"),
     };
     let what = words::and(refusals.iter().map(|it| format!("cannot {}", it.what)).collect());
-    Some(format!("the sandbox {what} for {name} (line {line}), and then {failure}{last_words}"))
+    Some(format!("for {name} (line {line}), the sandbox {what}. Then {failure}{last_words}"))
 }
 
 #[cfg(test)]
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn a_failure_after_a_refusal_is_undecided_even_if_it_is_expected() {
-        let reason = "the sandbox cannot fly for a (line 2), and then a exited with code 1. The \
+        let reason = "for a (line 2), the sandbox cannot fly. Then a exited with code 1. The \
                       last words of a: no wings";
         for run in [judged(1, |_| {}), judged(1, |it| it.history.exits[0].expected = true)] {
             assert_eq!((run.verdict, &*run.reason), (Verdict::Undecided, reason));

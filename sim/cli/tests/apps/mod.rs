@@ -51,6 +51,26 @@ fn a_command_that_tests_nothing_is_named_with_its_line() {
 }
 
 #[test]
+fn a_gap_of_the_sandbox_is_neither_blamed_on_the_program_nor_green() {
+    let workdir = Workdir::new("refused-apps");
+    std::fs::write(workdir.0.join("hidden"), "").unwrap();
+    let again = "expect a exits code=0\nstart a\nwait 1s";
+    for (script, then, verdict, named) in [
+        ("cat hidden", "wait 1s", "undecided", "The last words of a: cat: hidden"),
+        ("cat hidden; sleep 100", "expect a log=done", "undecided", "cannot show hidden"),
+        ("cat hidden; true", "expect a exits code=0", "passed", ""),
+        ("cat hidden; sleep 100", "expect n1 log=nonsense", "unmet", "expect/log"),
+        ("test -e f && exit 3; cat hidden; touch f", again, "crash", "exits with code 3"),
+        ("echo done; ulimit -f 1", "expect a log=done", "undecided", "RLIMIT_FSIZE"),
+    ] {
+        let scenario = format!("cluster n1\napp a cmd=\"sh -c '{script}'\"\nstart all a\n{then}\n");
+        let Some(printed) = printed(&workdir, &scenario, "") else { return };
+        let is_right = printed.contains(&format!(" 1  {verdict}")) && printed.contains(named);
+        assert!(is_right, "{scenario}{printed}");
+    }
+}
+
+#[test]
 fn an_application_has_the_faults_of_a_member() {
     let scenario = "cluster n1\napp a1 cmd=\"sleep 2\"\napp a2 cmd=\"date -u +%Y-%j\"\nstart all\n\
                     start a1\nwait 1s\npause a1\nexpect a1 running for=5s\nresume a1\n\

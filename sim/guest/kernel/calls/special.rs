@@ -17,9 +17,10 @@ const RESIDENT_KB: u64 = 64 << 10;
 
 /// The last parts of paths that runtimes look for as a matter of routine, and that some real
 /// machines lack too.
-const OPTIONAL: [&str; 11] = [
+const OPTIONAL: [&str; 12] = [
     "cgroups",
     "coredump_filter",
+    "cpuset",
     "crypto",
     "if_inet6",
     "ipv6_route",

@@ -50,6 +50,20 @@ impl Interface {
         [words([head, self.index]), attribute(1, &ip), attribute(2, &ip), attribute(3, self.name)]
             .concat()
     }
+
+    /// An `rtmsg` for its subnet, with RTA_DST, RTA_OIF and RTA_PREFSRC. There is no default route.
+    fn route(&self) -> Vec<u8> {
+        let (main_table, by_kernel, link_scope, unicast) = (254, 2, 253, 1);
+        let kind = u32::from_le_bytes([main_table, by_kernel, link_scope, unicast]);
+        let subnet = self.ip & !(u32::MAX >> self.prefix);
+        [
+            words([u32::from(AF_INET) | u32::from(self.prefix) << 8, kind, 0]),
+            attribute(1, &subnet.to_be_bytes()),
+            attribute(4, &words([self.index])),
+            attribute(7, &self.ip.to_be_bytes()),
+        ]
+        .concat()
+    }
 }
 
 impl Kernel {
@@ -81,13 +95,16 @@ impl Kernel {
     pub(super) fn answer_netlink(&mut self, request: &[u8]) -> Outcome<Vec<u8>> {
         const RTM_GETLINK: u8 = 18;
         const RTM_GETADDR: u8 = 22;
+        const RTM_GETROUTE: u8 = 26;
         let (nlmsg_done, nlm_f_multi) = (3, 2);
         let (kind, family) = (*request.get(4).ok_or(EINVAL)?, *request.get(16).ok_or(EINVAL)?);
+        let is_dump = request[7] & 3 != 0;
         let bodies = match kind {
             RTM_GETLINK => self.interfaces().map(|it| it.link()).to_vec(),
-            RTM_GETADDR if u16::from(family) == AF_INET6 => Vec::new(),
+            RTM_GETADDR | RTM_GETROUTE if u16::from(family) == AF_INET6 => Vec::new(),
             RTM_GETADDR => self.interfaces().map(|it| it.address()).to_vec(),
-            _ => return self.refuse("show or change routes with netlink", EOPNOTSUPP),
+            RTM_GETROUTE if is_dump => [self.interfaces()[1].route()].into(),
+            _ => return self.refuse("look up or change routes with netlink", EOPNOTSUPP),
         };
         let messages = bodies
             .into_iter()

@@ -119,6 +119,8 @@ impl Kernel {
             (AF_UNIX, (SOL_IP | SOL_TCP | SOL_IPV6, _), _) => return Err(EOPNOTSUPP.into()),
             (AF_INET, (SOL_IPV6, _), _) => return Err(ENOPROTOOPT.into()),
             (_, _, Some((size, _))) => return Ok(size),
+            // gRPC for Go reads it from every socket, for its statistics, and ignores errors.
+            (_, (SOL_TCP, TCP_INFO), _) => return Err(ENOPROTOOPT.into()),
             // Runtimes ask for these only to learn whether the kernel is new enough.
             (
                 _,

@@ -169,13 +169,13 @@ impl Kernel {
             [13, group],
             [14, group],
             [17, 100],
-            [23, 0],
-            [31, words[1]],
             [25, push(&random)],
             [33, STUBS.start],
             [0, 0],
         ];
-        self.space.auxiliary = auxiliary.concat();
+        // AT_SECURE and AT_EXECFN. They would move a server's stack, and so change saved plans.
+        let more: &[_] = if self.program.is_minimal { &[] } else { &[[23, 0], [31, words[1]]] };
+        self.space.auxiliary = [more, &auxiliary].concat().concat();
         words.extend(&self.space.auxiliary);
         let pointer = (top - 8 * words.len() as u64) / 16 * 16;
         (0..).zip(words).for_each(|(at, word)| user::write(pointer + 8 * at, word));

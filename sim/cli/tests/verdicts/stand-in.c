@@ -3,7 +3,7 @@
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/resource.h>
+#include <sys/msg.h>
 #include <unistd.h>
 
 static void fail(int signal) { write(2, "panic: cannot save state\n", 25); _exit(2); }
@@ -13,7 +13,7 @@ int main(int argc, char **argv) {
     signal(SIGTERM, fail);
     sleep(1);
 #ifdef UNSUPPORTED
-    getpriority(PRIO_PROCESS, 0);
+    msgget(1, 0);
 #endif
     for (;;) sleep(1);
 }

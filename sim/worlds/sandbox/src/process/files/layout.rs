@@ -25,7 +25,7 @@ pub const SYSTEM: &[&str] = &[
     "nix/store",
     "etc/alternatives",
     "etc/crypto-policies",
-    "etc/ld.so.cache",
+    "etc/gnutls/config","etc/ld.so.cache",
     "etc/mime.types",
     "etc/os-release",
     "etc/pki/tls/certs",

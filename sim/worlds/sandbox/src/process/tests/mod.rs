@@ -25,10 +25,16 @@ macro_rules! need_sandbox {
     };
 }
 
+mod applications;
+
 /// Compiles the programs, beside the test's own binary.
 fn compile(name: &str, options: &[&str]) -> Option<PathBuf> {
+ compile_file("guest.c", name, options)
+}
+
+fn compile_file(file: &str, name: &str, options: &[&str]) -> Option<PathBuf> {
     let program = std::env::current_exe().unwrap().with_extension(name);
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/process/guest.c");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/process/tests").join(file);
     let mut cc = std::process::Command::new("cc");
     cc.args(["-w", "-O1", "-fno-omit-frame-pointer", "-pthread", "-o"]).arg(&program).arg(source);
     cc.args(options).arg("-ldl").output().unwrap().status.success().then_some(program)
@@ -41,6 +47,7 @@ struct Guest {
     process: Option<Process>,
     printed: String,
     stalls: usize,
+ refused: Vec<String>,
     end: Option<Report>,
 }
 
@@ -89,7 +96,8 @@ impl Hosts {
                 match report {
                     Report::Printed(_, bytes) => guest.printed += str::from_utf8(&bytes).unwrap(),
                     Report::Stalled(..) => guest.stalls += 1,
-                    Report::Synced | Report::Traffic(..) | Report::Refused(_) => {}
+                    Report::Refused(what) => guest.refused.push(what),
+Report::Synced | Report::Traffic(..) => {}
                     Report::Exited(_) | Report::Unsupported(..) => {
                         self.kernel.kill(host);
                         guest.end = Some(report);
@@ -282,8 +290,7 @@ fn signals_reach_their_handlers_or_end_the_program() {
 #[test]
 fn concurrent_appends_do_not_overwrite_each_other() {
     need_sandbox!();
-    let appended = output("append");
-    assert_eq!(['a', 'b', 'c'].map(|name| appended.matches(name).count()), [200; 3]);
+    assert_eq!(output("append"), "200 200 200\n");
 }
 
 #[test]
@@ -331,8 +338,7 @@ fn disk_faults_are_errors_of_calls() {
 #[test]
 fn the_real_machine_is_out_of_sight() {
     need_sandbox!();
-    let expected = "No such file or directory\nNo such file or directory\nProtocol not supported\n\
-                    Address family not supported by protocol\n";
+    let expected = "No such file or directory\nNo such file or directory\n";
     assert_eq!(output("outside"), expected);
     if crate::probe().unwrap().to_string() == "fixed-1" {
         assert_eq!(output("features"), "2982203\n");
@@ -381,10 +387,9 @@ fn refusal(program: &Path, arguments: &str) -> (String, Option<String>) {
 #[test]
 fn a_call_that_the_sandbox_lacks_is_named() {
     need_sandbox!();
-    assert_eq!(refusal(&DYNAMIC, "unknown").0, "serve system call 425 of x86-64 Linux");
-    assert_eq!(refusal(&DYNAMIC, "fork").0, "start a child process");
+    assert_eq!(refusal(&DYNAMIC, "unknown").0, "serve the system call `msgget`");
     assert!(
-        refusal(&DYNAMIC, "pointer").0.starts_with("serve system call 63 with the bad pointer")
+        refusal(&DYNAMIC, "pointer").0.starts_with("serve the system call `uname` with the bad pointer")
     );
 }
 

@@ -16,7 +16,9 @@
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/file.h>
+#include <sys/ioctl.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/random.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -70,7 +72,7 @@ static void signals(void) {
 
 static void files(void) {
     mkdir("dir", 0700);
-    int file = open("dir/../dir/a", O_RDWR | O_CREAT, 0600), again = open("/dir/a", O_RDWR);
+    int file = open("dir/../dir/a", O_RDWR | O_CREAT, 0600), again = open("./dir/a", O_RDWR);
     write(file, "one", 3);
     char *mapped = mmap(0, 1 << 30, PROT_READ, MAP_SHARED, file, 0);
     pwrite(again, "two", 3, 8192);
@@ -82,8 +84,8 @@ static void files(void) {
     puts(outcome(open("dir/a", O_CREAT | O_EXCL, 0600)));
     puts(outcome(rmdir("dir")));
     rename("dir/a", "b");
-    DIR *root = opendir("/");
-    for (struct dirent *entry; (entry = readdir(root));) printf("%s %d\n", entry->d_name, entry->d_type == DT_DIR);
+    struct dirent **entries;
+    for (int count = scandir(".", &entries, 0, alphasort); count--; entries++) printf("%s %d\n", entries[0]->d_name, entries[0]->d_type == DT_DIR);
 }
 
 static void *appender(void *name) {
@@ -101,8 +103,9 @@ static void append(void) {
     pthread_t threads[3];
     for (int i = 0; i < 3; i++) pthread_create(&threads[i], 0, appender, &"abc"[i]);
     for (int i = 0; i < 3; i++) pthread_join(threads[i], 0);
-    char bytes[1000];
-    write(1, bytes, read(file, bytes, sizeof bytes));
+    int counts[256] = {0};
+    for (unsigned char byte; read(file, &byte, 1) == 1;) counts[byte]++;
+    printf("%d %d %d\n", counts['a'], counts['b'], counts['c']);
 }
 
 // A private mapping follows its file until a page is copied, or the mapping replaced.
@@ -111,7 +114,7 @@ static void private(void) {
     for (int page = 0; page < 3; page++) pwrite(file, "old", 4, 4096 * page);
     char *mapped = mmap(0, 3 * 4096, PROT_READ | PROT_WRITE, MAP_PRIVATE, file, 0);
     char *fresh = mmap(0, 4096, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-    madvise(mapped + 4096, 4096, 23 /* MADV_POPULATE_WRITE */);
+    if (madvise(mapped + 4096, 4096, 23 /* MADV_POPULATE_WRITE */)) mapped[4096] = 'o';
     mremap(strcpy(fresh, "own"), 4096, 4096, MREMAP_MAYMOVE | MREMAP_FIXED, mapped + 8192);
     for (int page = 0; page < 3; page++) pwrite(file, "new", 4, 4096 * page);
     printf("%s %s %s\n", mapped, mapped + 4096, mapped + 8192);
@@ -136,8 +139,34 @@ static void logger(int syncs) {
 static void outside(void) {
     puts(outcome(open("/etc/passwd", O_RDONLY)));
     puts(outcome(open("/lib/../proc/self/maps", O_RDONLY)));
-    puts(outcome(socket(AF_INET, SOCK_DGRAM, 0)));
-    puts(outcome(socket(AF_UNIX, SOCK_STREAM, 0)));
+}
+
+static void stores(void) {
+    int file = open("mapped", O_RDWR | O_CREAT, 0600);
+    ftruncate(file, 2), fsync(open("/", O_RDONLY));
+    char *mapped = mmap(0, 2, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    mapped[0] = 'a', msync(mapped, 2, MS_SYNC), mapped[1] = 'b', pause();
+}
+
+// The second host sends the first a letter each second.
+static void datagrams(int sends) {
+    struct sockaddr_in address = {AF_INET, htons(53), {inet_addr("10.0.0.1")}};
+    int end = socket(AF_INET, SOCK_DGRAM, 0);
+    (sends ? connect : bind)(end, (void *)&address, sizeof address);
+    for (char letter = 'a'; letter <= 'c'; letter++) sends ? sleep(1), write(end, &letter, 1) : write(1, &letter, read(end, &letter, 1));
+}
+
+static void refused(void) {
+    long value = 1;
+    fcntl(1, F_GETLEASE), ioctl(1, FIOQSIZE, &value), prctl(PR_GET_TSC, &value);
+    setsockopt(socket(AF_INET, SOCK_DGRAM, 0), SOL_SOCKET, SO_TIMESTAMP, &value, 4);
+}
+
+// Writes `push rbx; mov eax, edi; cpuid; pop rbx; ret` into memory that it has committed as HotSpot does.
+static void generated(void) {
+    void *code = mmap(0, 4096, 0, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    mmap(code, 4096, PROT_READ | PROT_WRITE | PROT_EXEC, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED, -1, 0);
+    printf("%x\n", ((int (*)(int))strcpy(code, "\x53\x89\xf8\x0f\xa2\x5b\xc3"))(1));
 }
 
 // Begins to read only after a second, and then counts the bytes of one connection.
@@ -208,8 +237,12 @@ int main(int count, char **arguments) {
     CASE("core", core());
     CASE("library", ((void (*)(void))dlsym(dlopen("/guest.so", RTLD_NOW), "core"))());
     CASE("spin", spin_for_ever());
-    CASE("unknown", syscall(SYS_io_uring_setup, 0, 0));
-    CASE("fork", fork());
+    CASE("unknown", syscall(SYS_msgget, 0, 0));
+    CASE("stores", stores());
+    CASE("receiver", datagrams(0));
+    CASE("sender", datagrams(1));
+    CASE("refused", refused());
+    CASE("generated", generated());
     CASE("pointer", syscall(SYS_uname, 8));
     return 0;
 }

@@ -172,6 +172,8 @@ fn with_clients(root: &Path, peers: Peers, options: Options<'_>, stages: &mut St
         let mut programs = Command::new(root.join("tests/programs/run.sh"));
         programs.args(languages.flat_map(|it| ["--without", it]));
         stages.command("programs", programs.arg(scenarios::built("detsim")));
+        let mut suite = Command::new(root.join("tests/linux/go.sh"));
+        stages.command("linux", suite.arg(scenarios::built("detsim")));
         for guide in ["applications", "from-seed-to-cause"] {
             let mut examples = test_binary(root, "command");
             examples.arg("guides::").env("DETSIM_GUIDE", guide).env("DETSIM_FULL_GUIDES", "1");

@@ -68,11 +68,11 @@ const LAYERS: &[(&str, &[&str])] = &[
         "sim/worlds/sandbox/src/",
         &[
             "affinity",
+            "symbols",
+            "instructions",
             "child",
             "checkpoints",
-            "symbols",
             "inputs",
-            "instructions",
             "process",
             "world",
             "apps",

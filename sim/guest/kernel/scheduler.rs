@@ -72,6 +72,8 @@ pub struct Pending {
     pub progress: u64,
     /// The description that it works on, which stays open even if its descriptor is closed.
     pub held: Option<DescriptionId>,
+    /// Of `sendfile`: the address of its buffer, and how many bytes it has read into that.
+    pub staged: (u64, u64),
     /// Where symbolic links have led its path.
     pub path: Option<String>,
 }

@@ -17,7 +17,7 @@ use super::descriptors::{Buffers, DescriptionId, Device, Object};
 use super::locks::Lock;
 use crate::abi::*;
 use crate::layout::{LIBRARIES, PAGE};
-use crate::machine::host;
+use crate::machine::{host, user};
 use crate::protocol::{AT_END, Call, FileOperation, LOADED_MAX, Reply, Status};
 use crate::random::mix;
 use crate::scheduler::Channel;
@@ -267,6 +267,34 @@ impl Kernel {
             self.file(id)?.offset = end;
         }
         Ok(count)
+    }
+
+    /// Reads into a temporary mapping, and writes from there.
+    pub fn sendfile(&mut self, to: u64, from: u64, place: u64, count: u64) -> Outcome {
+        const BYTES_MAX: u64 = 64 << 10;
+        let source = self.find(from)?;
+        let own = self.file(source)?.offset;
+        let offset = if place == 0 { own } else { user::read(place) };
+        if self.threads.call().staged.0 == 0 {
+            self.threads.call().staged.0 =
+                self.mmap([0, BYTES_MAX, PROT_RW, MAP_PRIVATE | MAP_ANONYMOUS, 0, 0])?;
+        }
+        let (buffer, staged) = self.threads.call().staged;
+        let outcome = match staged {
+            0 => self.read_file(source, Buffers::One(buffer, count.min(BYTES_MAX)), Some(offset)),
+            _ => Ok(staged),
+        };
+        let outcome = outcome.and_then(|count| {
+            self.threads.call().staged.1 = count;
+            self.write(to, Buffers::One(buffer, count), None)
+        });
+        match outcome {
+            Err(crate::Stop::Blocked) => return outcome,
+            Ok(sent) if place == 0 => self.file(source)?.offset = offset + sent,
+            Ok(sent) => user::write(place, offset + sent),
+            Err(_) => {}
+        }
+        self.munmap(buffer, BYTES_MAX).and(outcome)
     }
 
     pub fn lseek(&mut self, descriptor: u64, distance: i64, whence: u32) -> Outcome {

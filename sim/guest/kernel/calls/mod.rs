@@ -130,6 +130,7 @@ impl Kernel {
             }
             PREADV | PREADV2 => self.read(a, Buffers::Many(b, c), offset),
             PWRITEV | PWRITEV2 => self.write(a, Buffers::Many(b, c), offset),
+            SENDFILE => self.sendfile(a, b, c, d),
             RECVFROM => self.recvfrom(arguments),
             SENDTO => self.sendto(arguments),
             RECVMSG => self.recvmsg(a, b, c),
@@ -323,7 +324,7 @@ impl Kernel {
             | LISTMOUNT
             | SETXATTRAT..=REMOVEXATTRAT => Err(ENOSYS.into()),
             // So do some file systems.
-            SENDFILE | SPLICE => Err(EINVAL.into()),
+            SPLICE => Err(EINVAL.into()),
             SETXATTR..=FREMOVEXATTR => Err(EOPNOTSUPP.into()),
             // Linux itself no longer has these, or never had them.
             USELIB

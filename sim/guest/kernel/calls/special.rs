@@ -17,11 +17,13 @@ const RESIDENT_KB: u64 = 64 << 10;
 
 /// The last parts of paths that runtimes look for as a matter of routine, and that some real
 /// machines lack too.
-const OPTIONAL: [&str; 12] = [
+const OPTIONAL: &[&str] = &[
+    "attr",
     "cgroups",
     "coredump_filter",
     "cpuset",
     "crypto",
+    "ctty",
     "if_inet6",
     "ipv6_route",
     "log",
@@ -29,7 +31,6 @@ const OPTIONAL: [&str; 12] = [
     "netstat",
     "sysgenid",
     "version_signature",
-    "attr",
 ];
 
 pub enum Special {
@@ -169,7 +170,9 @@ impl Kernel {
             ))
         };
         Some(match name {
-            "" => directory("kernel net vm"),
+            "" => directory("fs kernel net vm"),
+            "fs" => directory("nr_open pipe-max-size"),
+            "fs/nr_open" | "fs/pipe-max-size" => text("1048576"),
             "kernel" => directory("cap_last_cap hostname ngroups_max osrelease pid_max random"),
             "kernel/cap_last_cap" => text("40"),
             "kernel/hostname" => text(&self.program.hostname),

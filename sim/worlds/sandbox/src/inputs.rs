@@ -93,7 +93,7 @@ impl Inputs {
     }
 
     /// The names in a directory.
-    pub(crate) fn list(&self, name: &str) -> Vec<String> {
+    pub(crate) fn list(&self, name: &str) -> BTreeSet<String> {
         let Some((all, _)) = &self.only else {
             let entries = std::fs::read_dir(real(name)).into_iter().flatten().flatten();
             return entries.filter_map(|it| it.file_name().into_string().ok()).collect();

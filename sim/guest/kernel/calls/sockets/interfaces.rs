@@ -31,6 +31,11 @@ fn attribute(kind: u32, value: &[u8]) -> Vec<u8> {
     bytes
 }
 
+/// An `ifaddrmsg` for `::1`.
+fn loopback_6() -> Vec<u8> {
+    [words([u32::from(AF_INET6) | 128 << 8, 1]), attribute(1, &1_u128.to_be_bytes())].concat()
+}
+
 impl Interface {
     /// An `ifinfomsg` with IFLA_ADDRESS, IFLA_IFNAME and IFLA_MTU.
     fn link(&self) -> Vec<u8> {
@@ -101,8 +106,12 @@ impl Kernel {
         let is_dump = request[7] & 3 != 0;
         let bodies = match kind {
             RTM_GETLINK => self.interfaces().map(|it| it.link()).to_vec(),
-            RTM_GETADDR | RTM_GETROUTE if u16::from(family) == AF_INET6 => Vec::new(),
-            RTM_GETADDR => self.interfaces().map(|it| it.address()).to_vec(),
+            RTM_GETADDR if u16::from(family) == AF_INET6 => [loopback_6()].into(),
+            RTM_GETROUTE if u16::from(family) == AF_INET6 => Vec::new(),
+            RTM_GETADDR => {
+                let of_ipv4 = self.interfaces().map(|it| it.address());
+                of_ipv4.into_iter().chain((family == 0).then(loopback_6)).collect()
+            }
             RTM_GETROUTE if is_dump => [self.interfaces()[1].route()].into(),
             _ => return self.refuse("look up or change routes with netlink", EOPNOTSUPP),
         };

@@ -45,6 +45,7 @@ impl Files {
         self.tree
             .require(Some(&node.status).filter(|it| it.kind() == S_IFREG).ok_or(EACCES)?, X_OK)?;
         let mut executable = Executable { path: format!("/{canonical}"), ..Executable::default() };
+        self.tree.runs_python |= split(&canonical).1.starts_with("python");
         let mut head = Vec::new();
         match &node.source {
             Source::Machine(input) => {

@@ -25,7 +25,8 @@ pub const SYSTEM: &[&str] = &[
     "nix/store",
     "etc/alternatives",
     "etc/crypto-policies",
-    "etc/gnutls/config","etc/ld.so.cache",
+    "etc/gnutls/config",
+    "etc/ld.so.cache",
     "etc/mime.types",
     "etc/os-release",
     "etc/pki/tls/certs",
@@ -59,8 +60,9 @@ pub const SKELETON: &[&str] = &[
 pub const INSTALLATION: &[&str] =
     &["bin", "conf", "lib", "lib64", "libexec", "pyvenv.cfg", "release", "share", "ssl"];
 
-/// The endings of arguments that are programs themselves.
-pub const SCRIPTS: &[&str] = &["bash", "cjs", "jar", "java", "js", "mjs", "pl", "py", "rb", "sh"];
+/// The endings of files that hold code, which is shown without being named.
+pub const CODE: &[&str] =
+    &["bash", "cjs", "class", "jar", "java", "js", "mjs", "pl", "py", "rb", "sh", "so"];
 
 /// The beginnings of paths that runtimes look for as a matter of routine, and do without.
 pub const OPTIONAL: &[&str] = &[

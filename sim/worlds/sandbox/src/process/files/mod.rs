@@ -97,7 +97,9 @@ impl Files {
                 Err(Failure::Errno(ENOENT)),
                 Open { path, .. } | Stat { path, .. } | Execute { path, .. },
             ) => {
-                self.tree.miss(path);
+                if self.tree.miss(path, matches!(operation, Execute { .. })) {
+                    return self.answer(operation);
+                }
                 ENOENT
             }
             (Err(Failure::Errno(errno)), _) => errno,

@@ -43,6 +43,8 @@ impl Files {
                 let (path, node) = self.tree.find(path, true)?;
                 if let Source::Disk = node.source {
                     self.tree.disk.list(&path)?;
+                } else if let Source::Implied = node.source {
+                    self.tree.before_listing(&path);
                 }
                 reply.entries = self.tree.list(&path);
             }
@@ -156,11 +158,11 @@ impl Files {
 
     fn open(&mut self, given: &str, flags: u64, mode: u64) -> Result<Reply, Failure> {
         let has = |flag: u64| flags & flag == flag;
-        let Place { path, node } =
+        let Place { path, node, has_slash } =
             self.tree.resolve(given, !has(O_NOFOLLOW) && !has(O_CREAT | O_EXCL))?;
         let file = match node {
             None if !has(O_CREAT) => return Err(ENOENT.into()),
-            None if given.ends_with('/') => return Err(EISDIR.into()),
+            None if has_slash => return Err(EISDIR.into()),
             None => self.make(&path, S_IFREG | mode, "")?.expect("it is no directory"),
             Some(_) if has(O_CREAT | O_EXCL) => return Err(EEXIST.into()),
             Some(node) => {
@@ -283,7 +285,7 @@ impl Files {
     }
 
     fn remove(&mut self, path: &str, is_directory: bool) -> Result<(), Failure> {
-        let Place { path, node } = self.entry(path)?;
+        let Place { path, node, .. } = self.entry(path)?;
         node.ok_or(ENOENT)?;
         self.prepare_entry(&path)?;
         match is_directory {

@@ -43,6 +43,8 @@ pub struct Node {
 pub struct Place {
     pub path: String,
     pub node: Option<Node>,
+    /// Only a directory may be created there.
+    pub has_slash: bool,
 }
 
 #[derive(Debug)]
@@ -55,6 +57,8 @@ pub struct Tree {
     mounts: BTreeMap<String, String>,
     /// The skeleton, and the directories that lead to fixed files and mounts.
     implied: BTreeSet<String>,
+    /// Some process has executed Python.
+    pub runs_python: bool,
     /// The checksums of the inputs that were opened.
     pub read: BTreeSet<String>,
     /// What the sandbox could not do, until it is reported.
@@ -79,6 +83,18 @@ fn beside(input: &str, path: &str) -> String {
     Path::new(input).parent().unwrap_or(Path::new("")).join(path).display().to_string()
 }
 
+fn is_code(path: &str) -> bool {
+    path.rsplit_once('.').is_some_and(|(_, ending)| layout::CODE.contains(&ending))
+}
+
+/// The input for which a canonical path would stand, outside of all mounts.
+fn hidden_input(path: &str) -> String {
+    match Path::new(path).strip_prefix(WORK) {
+        Ok(relative) => Path::new(".").join(relative).components().as_path().display().to_string(),
+        Err(_) => format!("/{path}"),
+    }
+}
+
 /// A path and its directories, except the root.
 fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |it| Some(split(it).0)).take_while(|it| !it.is_empty())
@@ -87,8 +103,9 @@ fn ancestors(path: &str) -> impl Iterator<Item = &str> {
 /// Deciding what is visible.
 impl Tree {
     pub fn new(disk: Disk, userland: Option<Userland>, inputs: Arc<Inputs>) -> Tree {
-        let (fixed, mounts, implied, read, refusals) = Default::default();
-        let mut tree = Tree { disk, userland, inputs, fixed, mounts, implied, read, refusals };
+        let (fixed, mounts, implied, runs_python, read, refusals) = Default::default();
+        let mut tree =
+            Tree { disk, userland, inputs, fixed, mounts, implied, runs_python, read, refusals };
         let (system, skeleton) = match tree.userland {
             Some(_) => (layout::SYSTEM, layout::SKELETON),
             None => Default::default(),
@@ -165,30 +182,56 @@ impl Tree {
 
     /// Shows an argument if it is a script, along with the packages that Node would find for it.
     pub fn show_script(&mut self, argument: &str) {
-        let ending = argument.rsplit_once('.').map_or("", |it| it.1);
-        if layout::SCRIPTS.contains(&ending) {
+        if is_code(argument) {
             self.show(argument);
-            for path in ancestors(argument).filter(|_| ending.ends_with("js")) {
+            for path in ancestors(argument).filter(|_| argument.ends_with("js")) {
                 ["node_modules", "package.json"].iter().for_each(|it| self.show(&beside(path, it)));
             }
         }
     }
 
-    /// Notes a refusal if the machine has a file that the guest has not found.
-    pub fn miss(&mut self, path: &str) {
+    /// The guest has not found a file. If the machine has it, that is a refusal, unless the file
+    /// holds code and is shown now. Returns whether it is.
+    pub fn miss(&mut self, path: &str, is_executed: bool) -> bool {
         let path = lexical("", path);
         let is_optional =
             layout::OPTIONAL.iter().any(|it| path.starts_with(it)) || path.contains("__pycache__");
         if self.userland.is_none() || is_optional || self.input_at(&path).is_some() {
+            return false;
+        }
+        let name = hidden_input(&path);
+        if self.inputs.look_up(&name).is_none() {
+            return false;
+        } else if is_executed || is_code(&name) && name.starts_with('.') {
+            self.show_script(&name);
+            self.show(&name);
+            return self.input_at(&path).is_some();
+        }
+        self.refusals.push(match name.starts_with("/sys/") {
+            true => format!("provide {name}"),
+            false => format!("show {} unless `files=` names it", name.trim_start_matches("./")),
+        });
+        false
+    }
+
+    /// The guest lists a directory of which it may see only a part. Python finds its modules like
+    /// that, so they are shown. For other programs, what stays hidden is a refusal.
+    pub fn before_listing(&mut self, path: &str) {
+        let name = hidden_input(path);
+        if self.userland.is_none() || !name.starts_with('.') && Tree::is_skeleton(path) {
             return;
         }
-        let relative = path.strip_prefix(WORK).and_then(|it| it.strip_prefix('/'));
-        let name = relative.map_or_else(|| format!("/{path}"), str::to_owned);
-        if self.inputs.look_up(&name).is_some() {
-            self.refusals.push(match name.starts_with("/sys/") {
-                true => format!("provide {name}"),
-                false => format!("show {name} unless `files=` names it"),
-            });
+        for entry in self.inputs.list(&name).into_iter().filter(|it| it != "detsim-out") {
+            let input = format!("{name}/{entry}");
+            let is_module = |it: &str| it.ends_with(".py") && self.inputs.look_up(it).is_some();
+            let inside = || self.inputs.list(&input).into_iter().map(|it| format!("{input}/{it}"));
+            if self.node(&join(path, &entry)).is_some() {
+                continue;
+            } else if !self.runs_python && self.inputs.look_up(&input).is_some() {
+                return self.refusals.push(format!("list all of {name}/ unless `files=` names it"));
+            } else if is_module(&input) || inside().any(|it| is_module(&it)) {
+                self.show(&input);
+            }
         }
     }
 }
@@ -275,7 +318,7 @@ impl Tree {
     pub fn resolve(&mut self, path: &str, follows: bool) -> Result<Place, Failure> {
         let parts = |path: &str| Vec::from_iter(path.rsplit('/').map(str::to_owned));
         let (mut rest, mut links) = (parts(path), 0);
-        let mut place = Place { path: String::new(), node: self.node("") };
+        let mut place = Place { path: String::new(), node: self.node(""), has_slash: false };
         while let Some(name) = rest.pop() {
             match &place.node {
                 Some(it) if it.status.kind() != S_IFDIR => return Err(ENOTDIR.into()),
@@ -294,7 +337,8 @@ impl Tree {
                         self.mount_with_installation(&target, &beside(input, &link.target));
                     }
                     if link.target.starts_with('/') {
-                        place = Place { path: String::new(), node: self.node("") };
+                        place =
+                            Place { path: String::new(), node: self.node(""), has_slash: false };
                     }
                     rest.extend(parts(&link.target));
                 }
@@ -302,7 +346,7 @@ impl Tree {
                     let whole = rest.iter().rfold(path, |path, it| join(&path, it));
                     return Err(Failure::Elsewhere(format!("/{whole}")));
                 }
-                node => place = Place { path, node },
+                node => place = Place { path, node, has_slash: !rest.is_empty() },
             }
         }
         Ok(place)

@@ -3,7 +3,11 @@
 use super::*;
 
 fn application(program: &Path) -> Command {
-    Command { program: program.to_owned(), userland: Some(Userland::default()), ..Command::default() }
+    Command {
+        program: program.to_owned(),
+        userland: Some(Userland::default()),
+        ..Command::default()
+    }
 }
 
 /// A command that runs a shell script.
@@ -35,7 +39,8 @@ fn programs_print_what_they_print_on_linux() {
             let mut hosts = Hosts::new(seed);
             let host = hosts.start_command(case, application(program));
             assert_eq!(hosts.output(host), expected, "{case} with seed {seed}");
-            assert_eq!(hosts.guests[host.0].refused, [""; 0], "{case}");
+            let refused = &hosts.guests[host.0].refused;
+            assert!(refused.iter().all(|it| it.starts_with("list all")), "{case}: {refused:?}");
         }
     }
 }
@@ -72,7 +77,8 @@ fn a_pause_and_a_kill_reach_the_whole_tree() {
 #[test]
 fn stores_through_a_mapping_survive_a_kill_and_once_synced_a_power_loss() {
     need_sandbox!();
-    for (end, expected) in [(Kernel::kill as fn(&mut Kernel, _), "ab"), (Kernel::power_off, "a\0")] {
+    for (end, expected) in [(Kernel::kill as fn(&mut Kernel, _), "ab"), (Kernel::power_off, "a\0")]
+    {
         let mut hosts = Hosts::new(1);
         let host = hosts.start("stores");
         hosts.pass(SECOND);
@@ -115,6 +121,7 @@ fn only_named_files_are_visible_and_each_refusal_is_named() {
     assert_eq!(
         [host, other].map(|it| hosts.guests[it.0].refused.clone()).concat(),
         [
+            "list all of ./ unless `files=` names it",
             "show Cargo.toml unless `files=` names it",
             "provide /proc/kcore",
             "change /home/detsim/work/src/new, which is not on the simulated disk",

@@ -29,7 +29,7 @@ mod applications;
 
 /// Compiles the programs, beside the test's own binary.
 fn compile(name: &str, options: &[&str]) -> Option<PathBuf> {
- compile_file("guest.c", name, options)
+    compile_file("guest.c", name, options)
 }
 
 fn compile_file(file: &str, name: &str, options: &[&str]) -> Option<PathBuf> {
@@ -47,7 +47,7 @@ struct Guest {
     process: Option<Process>,
     printed: String,
     stalls: usize,
- refused: Vec<String>,
+    refused: Vec<String>,
     end: Option<Report>,
 }
 
@@ -97,7 +97,7 @@ impl Hosts {
                     Report::Printed(_, bytes) => guest.printed += str::from_utf8(&bytes).unwrap(),
                     Report::Stalled(..) => guest.stalls += 1,
                     Report::Refused(what) => guest.refused.push(what),
-Report::Synced | Report::Traffic(..) => {}
+                    Report::Synced | Report::Traffic(..) => {}
                     Report::Exited(_) | Report::Unsupported(..) => {
                         self.kernel.kill(host);
                         guest.end = Some(report);
@@ -389,7 +389,9 @@ fn a_call_that_the_sandbox_lacks_is_named() {
     need_sandbox!();
     assert_eq!(refusal(&DYNAMIC, "unknown").0, "serve the system call `msgget`");
     assert!(
-        refusal(&DYNAMIC, "pointer").0.starts_with("serve the system call `uname` with the bad pointer")
+        refusal(&DYNAMIC, "pointer")
+            .0
+            .starts_with("serve the system call `uname` with the bad pointer")
     );
 }
 

@@ -4,23 +4,28 @@ use alloc::vec::Vec;
 use core::ops::{Deref, DerefMut, Index, IndexMut};
 
 #[derive(Clone)]
-pub struct Slots<T>(Vec<Option<T>>);
+pub struct Slots<T> {
+    slots: Vec<Option<T>>,
+    /// No slot below this is free.
+    first_free: usize,
+}
 
 impl<T> Default for Slots<T> {
     fn default() -> Slots<T> {
-        Slots(Vec::new())
+        Slots { slots: Vec::new(), first_free: 0 }
     }
 }
 
 impl<T> Slots<T> {
     /// The first free index from `least` on.
     pub fn free(&self, least: usize) -> usize {
-        (least..).find(|at| self.get(*at).is_none()).expect("the slots end")
+        (least.max(self.first_free)..).find(|at| self.get(*at).is_none()).expect("the slots end")
     }
 
     pub fn insert(&mut self, index: usize, value: T) {
-        self.0.resize_with(self.0.len().max(index + 1), || None);
-        assert!(self.0[index].replace(value).is_none(), "the slot was free");
+        self.slots.resize_with(self.slots.len().max(index + 1), || None);
+        assert!(self.slots[index].replace(value).is_none(), "the slot was free");
+        self.first_free = self.free(0);
     }
 
     pub fn add(&mut self, value: T) -> usize {
@@ -30,19 +35,20 @@ impl<T> Slots<T> {
     }
 
     pub fn remove(&mut self, index: usize) -> T {
-        self.0[index].take().expect("the slot is in use")
+        self.first_free = self.first_free.min(index);
+        self.slots[index].take().expect("the slot is in use")
     }
 
     pub fn get(&self, index: usize) -> Option<&T> {
-        self.0.get(index)?.as_ref()
+        self.slots.get(index)?.as_ref()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
-        self.0.iter().enumerate().filter_map(|(index, it)| Some((index, it.as_ref()?)))
+        self.slots.iter().enumerate().filter_map(|(index, it)| Some((index, it.as_ref()?)))
     }
 
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.0.iter_mut().flatten()
+        self.slots.iter_mut().flatten()
     }
 
     pub fn position(&self, is_meant: impl Fn(&T) -> bool) -> Option<usize> {
@@ -64,7 +70,7 @@ impl<T> Index<usize> for Slots<T> {
 
 impl<T> IndexMut<usize> for Slots<T> {
     fn index_mut(&mut self, index: usize) -> &mut T {
-        self.0[index].as_mut().expect("the slot is in use")
+        self.slots[index].as_mut().expect("the slot is in use")
     }
 }
 

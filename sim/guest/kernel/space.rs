@@ -7,13 +7,13 @@ use core::ops::Range;
 use crate::Kernel;
 use crate::abi::{PROT_RW, PROT_RWX, PROT_WRITE, sys};
 use crate::calls::Memory;
-use crate::layout::PAGE;
 use crate::machine::patch::{HLT, Patches};
 use crate::machine::{baton, host, user};
 use crate::protocol::{Aside, CPUID};
 
-/// How many times a program's first generated code is inspected.
+/// How many times a program's first generated code is inspected, and how much of it.
 const INSPECTIONS: u32 = 8;
+const INSPECTED_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, Default)]
 pub struct Space {
@@ -93,8 +93,11 @@ impl Kernel {
             return true;
         }
         self.protect_generated_code(PROT_RW);
-        let code = user::bytes(at, PAGE.min(watched.end - at)).to_vec();
-        self.aside(Aside::Inspect { code }).into_iter().for_each(|it| user::write(at + it, HLT));
+        let code =
+            user::bytes(watched.start, INSPECTED_BYTES.min(watched.end - watched.start)).to_vec();
+        self.aside(Aside::Inspect { code })
+            .into_iter()
+            .for_each(|it| user::write(watched.start + it, HLT));
         self.protect_generated_code(PROT_RWX & !PROT_WRITE);
         self.space.inspections += 1;
         if self.space.inspections == INSPECTIONS {

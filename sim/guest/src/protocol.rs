@@ -450,7 +450,7 @@ messages! {
         Adopt { process: u32 } = 0,
         /// That process is to be ended.
         Reap { process: u32 } = 1,
-        /// Asks for the offsets of `CPUID` in generated code, which begins with a function.
+        /// Asks for the offsets of `CPUID` in generated code.
         Inspect { code: Vec<u8> } = 2,
     }
 

@@ -151,8 +151,9 @@ impl Inode {
         if before != length {
             self.page_cache.iter().for_each(|it| it.set_length(length));
         }
-        if length < before {
-            self.forget_hashes(length, before);
+        if let Some(stores) = self.stores.as_mut().filter(|_| length < before) {
+            stores.hashes.retain(|offset, _| *offset < length);
+            self.forget_hashes(length, length);
         }
     }
 
@@ -178,7 +179,8 @@ impl Inode {
                 Call::WriteBack { inode: *self.number, offset, bytes: page[..count].to_vec() }
             })
         };
-        (0..self.status.length).step_by(PAGE as usize).filter_map(changed).collect()
+        let pages = core::iter::successors(cache.next_data(0), |it| cache.next_data(it + PAGE));
+        pages.take_while(|it| *it < self.status.length).filter_map(changed).collect()
     }
 }
 

@@ -279,6 +279,7 @@ impl Kernel {
             TIMES => done(user::write_optional(a, [0_u64; 4]))
                 .and(Ok(self.reading(CLOCK_MONOTONIC) / (SECOND / 100))),
             SCHED_GETAFFINITY => self.affinity(b, c),
+            SCHED_RR_GET_INTERVAL => done(user::write(b, [0_u64; 2])),
             SCHED_GETPARAM => done(user::write(b, 0_u32)),
             // No further groups, the default policies, and the default execution domain.
             GETGROUPS | SCHED_GETSCHEDULER | IOPRIO_GET => Ok(0),
@@ -324,7 +325,8 @@ impl Kernel {
             | LISTMOUNT
             | SETXATTRAT..=REMOVEXATTRAT => Err(ENOSYS.into()),
             // So do some file systems.
-            SPLICE => Err(EINVAL.into()),
+            SPLICE if self.space.is_go => Err(EINVAL.into()),
+            SPLICE => self.refuse("serve the system call `splice`", EINVAL),
             SETXATTR..=FREMOVEXATTR => Err(EOPNOTSUPP.into()),
             // Linux itself no longer has these, or never had them.
             USELIB

@@ -96,6 +96,16 @@ impl File {
         unsafe { call(sys::PREAD64, arguments) }.unwrap_or(0) as usize
     }
 
+    /// The first offset from this one on that is in no hole.
+    pub fn next_data(&self, offset: u64) -> Option<u64> {
+        const SEEK_DATA: u64 = 3;
+        // SAFETY: it touches no memory.
+        match unsafe { call(sys::LSEEK, [self.0, offset, SEEK_DATA]) } {
+            Err(crate::abi::ENXIO) => None,
+            found => Some(found.unwrap_or(offset)),
+        }
+    }
+
     pub fn write_at(&self, offset: u64, bytes: &[u8]) {
         let arguments = [self.0, bytes.as_ptr() as u64, bytes.len() as u64, offset];
         // SAFETY: only the program maps these files.

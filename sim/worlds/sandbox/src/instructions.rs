@@ -95,16 +95,12 @@ pub fn in_library_file(path: &Path, patched: u32) -> Vec<u64> {
     cached(&KNOWN, (path.to_owned(), patched), || read().unwrap_or_default())
 }
 
-/// The offsets of `CPUID` in code that a program has generated, and is about to enter. If the first
-/// function has one, the functions that follow count too: HotSpot makes all three at once.
+/// The offsets of `CPUID` in code that a program has generated. Its functions are taken to begin as
+/// HotSpot's do: with `push rbp`, which is aligned or follows a `ret`.
 pub fn in_generated(code: &[u8]) -> Vec<u64> {
-    let is_cpuid =
-        |at: &u64| code.get(*at as usize..).is_some_and(|it| it.starts_with(b"\x0f\xa2"));
-    if !reached(code, 0).any(|at| is_cpuid(&at)) {
-        return Vec::new();
-    }
-    let all = Decoder::new(64, code, DecoderOptions::NONE).into_iter();
-    all.take_while(|it| !it.is_invalid()).map(|it| it.ip()).filter(is_cpuid).collect()
+    let entries = memchr::memchr_iter(0x55, code).filter(|at| at % 16 == 0 || code[at - 1] == 0xc3);
+    let all = entries.flat_map(|entry| reached(&code[entry..], 0).map(move |at| entry as u64 + at));
+    all.filter(|at| code[*at as usize..].starts_with(b"\x0f\xa2")).collect()
 }
 
 /// The instructions to patch in a library, as offsets in its file. Any other file has none.

@@ -162,11 +162,13 @@ static void refused(void) {
     setsockopt(socket(AF_INET, SOCK_DGRAM, 0), SOL_SOCKET, SO_TIMESTAMP, &value, 4);
 }
 
-// Writes `push rbx; mov eax, edi; cpuid; pop rbx; ret` into memory that it has committed as HotSpot does.
+// As HotSpot does, commits memory, writes two functions there, and first calls the one without CPUID.
 static void generated(void) {
     void *code = mmap(0, 4096, 0, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     mmap(code, 4096, PROT_READ | PROT_WRITE | PROT_EXEC, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED, -1, 0);
-    printf("%x\n", ((int (*)(int))strcpy(code, "\x53\x89\xf8\x0f\xa2\x5b\xc3"))(1));
+    // ret; then push rbp; push rbx; mov eax, edi; cpuid; pop rbx; pop rbp; ret
+    ((void (*)(void))strcpy(code, "\xc3\x55\x53\x89\xf8\x0f\xa2\x5b\x5d\xc3"))();
+    printf("%x\n", ((int (*)(int))(code + 1))(1));
 }
 
 // Begins to read only after a second, and then counts the bytes of one connection.

@@ -22,6 +22,7 @@
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
+#include <sys/sendfile.h>
 #include <sys/signalfd.h>
 #include <sys/stat.h>
 #include <sys/time.h>
@@ -103,7 +104,7 @@ static void *write_much(void *_) { static char all[sizeof buffer]; handled = wri
 static void whole_transfers(void) {
     pair(SOCK_STREAM), spawn(write_much);
     SHOW(recv(ends[0], buffer, sizeof buffer, MSG_WAITALL)), join(), SHOW(handled);
-    write(ends[1], "abc", 3), close(ends[1]);
+    SHOW(sendfile(ends[1], create("a", "abcd", 0600), &(off_t){1}, 9)), close(ends[1]);
     SHOW(recv(ends[0], buffer, 2, MSG_PEEK)), SHOW(recv(ends[0], buffer, 9, MSG_WAITALL));
     SHOW(send(ends[0], "x", 1, MSG_NOSIGNAL)), SHOW(reap(CHILD(write(ends[0], "x", 1)), 0));
 }

@@ -24,8 +24,8 @@ pub struct Space {
     /// The program's auxiliary vector.
     pub auxiliary: Vec<u64>,
     pub is_go: bool,
-    /// The first mapping for generated code, while it is watched.
-    generated: Range<u64>,
+    /// The first mappings for generated code, while they are watched.
+    generated: Vec<Range<u64>>,
     inspections: u32,
 }
 
@@ -60,49 +60,38 @@ impl Kernel {
     }
 
     /// HotSpot generates the code that executes `CPUID`. If the machine cannot trap that, the first
-    /// mapping for such code is for a while either writable or executable, but not both.
+    /// mappings for such code are for a while either writable or executable, but not both.
     pub fn watch_generated_code(&mut self, range: Range<u64>) {
-        let is_first = self.space.generated.is_empty() && self.space.inspections == 0;
-        if is_first && self.program.patched & CPUID != 0 {
-            self.space.generated = range;
-            self.protect_generated_code(PROT_RW);
+        if self.space.inspections < INSPECTIONS && self.program.patched & CPUID != 0 {
+            protect(self.space.generated.push_mut(range), PROT_RW);
         }
     }
 
-    /// Ends the watch, if the program is about to change the mapping.
+    /// Ends the watch of the mappings that the program is about to change.
     pub fn unwatch_generated_code(&mut self, start: u64, length: u64) {
-        let watched = &self.space.generated;
-        if start < watched.end && watched.start < start.saturating_add(length) {
-            self.protect_generated_code(PROT_RWX);
-            self.space.generated = 0..0;
-        }
-    }
-
-    fn protect_generated_code(&self, protection: u64) {
-        let Range { start, end } = self.space.generated;
-        host::change_memory(sys::MPROTECT, [start, end - start, protection]).expect("it is mapped");
+        let overlaps =
+            |it: &mut Range<u64>| start < it.end && it.start < start.saturating_add(length);
+        self.space.generated.extract_if(.., overlaps).for_each(|it| protect(&it, PROT_RWX));
     }
 
     /// Mends a page fault of the instruction `at`, if the watch has caused it.
     pub fn is_watch_fault(&mut self, at: u64, address: u64) -> bool {
-        let watched = self.space.generated.clone();
-        if !watched.contains(&address) {
-            return false;
-        } else if !watched.contains(&at) {
-            self.protect_generated_code(PROT_RW);
-            return true;
+        let watched = self.space.generated.iter().find(|it| it.contains(&address)).cloned();
+        let Some(watched @ Range { start, end }) = watched else { return false };
+        protect(&watched, PROT_RW);
+        if watched.contains(&at) {
+            let code = user::bytes(start, INSPECTED_BYTES.min(end - start)).to_vec();
+            self.aside(Aside::Inspect { code }).iter().for_each(|it| user::write(start + it, HLT));
+            protect(&watched, PROT_RWX & !PROT_WRITE);
+            self.space.inspections += 1;
         }
-        self.protect_generated_code(PROT_RW);
-        let code =
-            user::bytes(watched.start, INSPECTED_BYTES.min(watched.end - watched.start)).to_vec();
-        self.aside(Aside::Inspect { code })
-            .into_iter()
-            .for_each(|it| user::write(watched.start + it, HLT));
-        self.protect_generated_code(PROT_RWX & !PROT_WRITE);
-        self.space.inspections += 1;
         if self.space.inspections == INSPECTIONS {
-            self.unwatch_generated_code(at, 1);
+            self.unwatch_generated_code(0, u64::MAX);
         }
         true
     }
+}
+
+fn protect(&Range { start, end }: &Range<u64>, protection: u64) {
+    host::change_memory(sys::MPROTECT, [start, end - start, protection]).expect("it is mapped");
 }

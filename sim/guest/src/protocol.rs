@@ -442,6 +442,8 @@ messages! {
         Refused { what: String } = 18,
         /// Comes alone, in the middle of a turn. The answer is a batch with one list of numbers.
         Aside { request: Aside } = 19,
+        /// A server has locked a file exclusively. That counts until it closes the file.
+        Locked { handle: u32 } = 20,
     }
 
     /// A request that concerns the real machine, and so is no part of a run.
@@ -482,6 +484,8 @@ messages! {
         SyncAll {} = 18,
         /// Prepares `execve`. A script's interpreter gets it under this name.
         Execute { path: String, name: String } = 19,
+        /// Fails with EAGAIN if a server on the same disk has locked the file.
+        TestLock { handle: u32 } = 20,
     }
 }
 

@@ -6,8 +6,9 @@ use core::ops::Range;
 use super::descriptors::{DescriptionId, Object};
 use crate::abi::{EAGAIN, EINVAL};
 use crate::machine::user;
+use crate::protocol::{Call, FileOperation};
 use crate::scheduler::Channel;
-use crate::{Kernel, Outcome};
+use crate::{Kernel, Outcome, Stop};
 
 const F_RDLCK: u16 = 0;
 const F_WRLCK: u16 = 1;
@@ -50,7 +51,7 @@ impl Kernel {
         };
         let id = self.hold(descriptor)?;
         let (inode, owner) = (self.known_status(id).inode, Owner::Flock(id));
-        self.lock(Lock { inode, owner, range: 0..u64::MAX, kind }, operation & LOCK_NB == 0)
+        self.lock(id, Lock { inode, owner, range: 0..u64::MAX, kind }, operation & LOCK_NB == 0)
     }
 
     /// Reads a `struct flock`.
@@ -86,16 +87,26 @@ impl Kernel {
     }
 
     pub fn set_lock(&mut self, id: DescriptionId, owner: Owner, from: u64, waits: bool) -> Outcome {
-        self.lock(self.wanted_lock(id, owner, from)?, waits)
+        self.lock(id, self.wanted_lock(id, owner, from)?, waits)
     }
 
-    fn lock(&mut self, wanted: Lock, waits: bool) -> Outcome {
+    fn lock(&mut self, id: DescriptionId, wanted: Lock, waits: bool) -> Outcome {
+        let handle =
+            if let Object::File(it) = &self.descriptions[id].object { it.handle } else { 0 };
+        // etcd and bbolt take no locks that belong to a process.
+        let is_shared = handle != 0 && !matches!(wanted.owner, Owner::Process(_));
+        if is_shared && wanted.kind != F_UNLCK && !self.program.is_minimal {
+            self.await_server(handle, waits)?;
+        }
         if self.files.locks.iter().any(|it| wanted.is_blocked_by(it)) {
             return if waits {
                 self.wait_restartably(Channel::Lock, None)
             } else {
                 Err(EAGAIN.into())
             };
+        }
+        if is_shared && wanted.kind == F_WRLCK && self.program.is_minimal {
+            self.tell(&Call::Locked { handle });
         }
         let (locks, Range { start, end }) = (&mut self.files.locks, wanted.range.clone());
         let is_own = |it: &mut Lock| it.inode == wanted.inode && it.owner == wanted.owner;
@@ -111,6 +122,19 @@ impl Kernel {
         locks.extend(Some(wanted).filter(|it| it.kind != F_UNLCK));
         self.wake(Channel::Lock, u64::MAX);
         Ok(0)
+    }
+
+    /// Waits until no server on this host holds a file's lock.
+    fn await_server(&mut self, handle: u32, waits: bool) -> Outcome {
+        const POLL_NS: u64 = 10_000_000;
+        match self.on_disk(|| FileOperation::TestLock { handle }) {
+            Err(Stop::Errno(EAGAIN)) if waits && self.has_signal() => Err(super::ERESTART.into()),
+            Err(Stop::Errno(EAGAIN)) if waits => {
+                self.threads.delay(self.clock.now + POLL_NS);
+                Err(Stop::Blocked)
+            }
+            outcome => outcome.and(Ok(0)),
+        }
     }
 
     /// Releases all locks of an owner on the file of a description.

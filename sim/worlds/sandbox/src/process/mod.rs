@@ -425,6 +425,7 @@ impl Process {
                 kernel.disk(self.host).store(inode, offset, &bytes);
             }
             Call::File { thread, operation } => self.request(kernel, thread, operation),
+            Call::Locked { handle } => self.files.lock(handle),
             Call::Release { handle } => self.files.release(handle),
             Call::Bind { thread, address } => self.bind(kernel, thread, address),
             Call::Listen { socket, address, is_udp } => {

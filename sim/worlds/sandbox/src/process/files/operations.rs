@@ -26,7 +26,9 @@ impl Files {
             | It::Sync { handle } => {
                 matches!(self.open.get(handle), Some(Open::Fixed(_)))
             }
-            other => matches!(other, It::Execute { .. } | It::StatOpen { .. }),
+            other => {
+                matches!(other, It::Execute { .. } | It::StatOpen { .. } | It::TestLock { .. })
+            }
         }
     }
 
@@ -76,6 +78,7 @@ impl Files {
                 }
                 _ => {}
             },
+            It::TestLock { handle } => self.test_lock(handle)?,
             It::SyncAll {} => self.tree.disk.sync_all()?,
             It::Execute { ref path, ref name } => {
                 reply.executable = Some(self.executable(path, name, 0)?)
@@ -103,6 +106,16 @@ impl Files {
             Open::OnDisk(file) => Ok(file),
             Open::Fixed(_) => Err(EROFS),
         }
+    }
+
+    pub fn lock(&mut self, handle: u32) {
+        // The guest has granted the lock already.
+        _ = self.file(handle).map(File::try_lock);
+    }
+
+    fn test_lock(&mut self, handle: u32) -> Result<(), Failure> {
+        let Ok(file) = self.file(handle) else { return Ok(()) };
+        file.duplicate()?.try_lock().or(Err(EAGAIN.into()))
     }
 
     /// A file whose content is about to change.

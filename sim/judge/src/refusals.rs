@@ -26,10 +26,7 @@ impl Excuse {
             deviation.apps.iter().map(|host| (deviation.at, *host, deviation.what.clone()))
         });
         let excuses = exits.chain(unmet).filter_map(|(since, host, failure)| {
-            // A client also fails if its server cannot do its work.
-            let mut suspects = std::iter::once(&host).chain(&history.app_on(host)?.callees);
-            let reason = suspects.find_map(|it| reason(history, *it, since, &failure))?;
-            Some(Excuse { since, reason })
+            Some(Excuse { since, reason: reason(history, host, since, &failure)? })
         });
         excuses.min_by_key(|it| it.since)
     }

@@ -157,7 +157,8 @@ fn with_server(test: &str, arguments: &str, rest: &str) -> Option<String> {
 
 #[test]
 fn the_answers_of_a_proxy_are_checked_against_the_cluster() {
-    let proxy = "grpc-proxy start --endpoints=${addresses} --listen-addr=ADDRESS --namespace=ns/";
+    let proxy = "grpc-proxy start --endpoints=${addresses} --listen-addr=ADDRESS --namespace=ns/ \
+                 --advertise-client-url=ADDRESS";
     let Some(scenario) = with_server("proxied", proxy, "put ns/k 1\nput k 2\n") else { return };
     let workdir = Workdir::new("proxied");
     let checked = "wait 15s\nexpect checked \"events of p, against the cluster's history\"\n\

@@ -20,7 +20,6 @@ use detsim_record::{Call, History, MemberIndex, Operation, Sequence, Severity, T
 
 use self::changes::Changes;
 use self::proxy::Upstream;
-use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::support::completion::is_linearizable;
@@ -34,7 +33,6 @@ type Wrong = (&'static str, String);
 /// What is known of one application that serves the API.
 struct Server<'a> {
     history: &'a History,
-    health: &'a Health<'a>,
     changes: Changes<'a>,
     /// The revisions that it has acknowledged, and those of the cluster if it is a proxy.
     acknowledged: [HighestRevisions<'a>; 2],
@@ -46,7 +44,6 @@ pub(super) fn check(history: &History, timeline: Option<&Timeline>, report: &mut
     let Some(all) = history.between_apps.as_deref() else { return };
     let mut by_host: BTreeMap<MemberIndex, Vec<&Operation>> = BTreeMap::new();
     all.operations.iter().for_each(|it| by_host.entry(it.member).or_default().push(it));
-    let health = Health::of(history, None, &[]);
     for (host, calls) in by_host {
         let (name, is_proxy) = (&history.members[host.0].0, proxy::is_proxy(history, &calls));
         let has_lost_data = history.has_lost_quorum_data(calls[0].invoked, Time::NEVER);
@@ -66,7 +63,6 @@ pub(super) fn check(history: &History, timeline: Option<&Timeline>, report: &mut
         let of_cluster = history.operations.iter().filter(|_| is_proxy);
         let mut server = Server {
             history,
-            health: &health,
             changes: Changes::new(upstream),
             acknowledged: [highest(calls.iter().copied()), highest(of_cluster)],
             deletable: (!is_proxy && !is_unread).then(|| DeletableKeys::of(all)),

@@ -32,7 +32,6 @@ fn found(is_proxy: bool, more: impl Fn(&mut Script)) -> Vec<String> {
     history.members.extend(["server", "client"].map(|it| MemberName(it.to_owned())));
     history.apps = [3, 4].map(|it| App { host: Some(MemberIndex(it)), ..App::default() }).into();
     history.apps[0].clients = (0..3).map(ClientId).collect();
-    (history.healed, history.survivors) = (Some(Time::ZERO), vec![MemberIndex(0)]);
     history.ended = served.history.ended;
     history.between_apps = Some(Box::new(served.history));
     let reports = all(&history, None, &Selection::named(["linearizability", "app"]).unwrap());

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use detsim_record::{Blob, Call, Event, History, Operation, ServerProcess, Time, Watch, Watched};
+use detsim_record::{
+    Blob, Call, Event, FaultEvent, History, MemberIndex, Operation, Time, Watch, Watched,
+};
 
 use super::changes::{Change, Changes};
 use super::{Server, Wrong};
@@ -98,16 +100,38 @@ impl<'a> Received<'a> {
     /// If it stayed open long after the last fault: until when, and the revision that was due then.
     fn due(&self, server: &Server<'_>) -> Option<(Time, i64)> {
         let until = server.history.ended.min(self.call.completed);
-        let (healed, _) = server.health.stable_since(until).ok()?;
+        let healed = undisturbed_since(server.history, self.call.member, until)?;
         let since = until.before(Duration::from_millis(server.history.settings.recovery_within_ms));
         // A proxy that backs off exponentially may wait as long again as the faults have lasted.
         let reconnected = healed.after(healed.since(Time::ZERO));
-        // And it may know only a member that is gone.
-        let survives = |it: &ServerProcess| server.health.quiet_period(it.member, until).is_some();
-        if server.history.healed.is_some() && !server.history.processes.iter().all(survives) {
-            return None;
-        }
         let is_due = reconnected.max(self.messages[0].at) <= since;
         is_due.then(|| (until, server.floor(&Operation { invoked: since, ..self.call.clone() })))
     }
+}
+
+/// Since when there has been no fault, and all that a server may depend on has run: every member,
+/// since a proxy may know only one, and its callees. Unlike for `Health`, clients may come and go.
+fn undisturbed_since(history: &History, server: MemberIndex, until: Time) -> Option<Time> {
+    let callees = &history.app_on(server)?.callees;
+    let is_needed = |host: &MemberIndex| history.app_on(*host).is_none() || callees.contains(host);
+    let (mut since, mut faults, mut down) = (Time::ZERO, BTreeSet::new(), BTreeSet::new());
+    for event in history.nemesis_events.iter().take_while(|it| it.at < until) {
+        for it in &event.fault_events {
+            match it {
+                FaultEvent::Started(host) | FaultEvent::Ended(host) if !is_needed(host) => continue,
+                FaultEvent::Started(host) => _ = down.remove(host),
+                FaultEvent::Ended(host) => _ = down.insert(*host),
+                FaultEvent::Begins(fault) => _ = faults.insert(fault.id),
+                FaultEvent::Ends { fault, felt_until, .. } => {
+                    faults.remove(fault);
+                    since = since.max(felt_until.unwrap_or_default());
+                }
+                // A watch may never learn that its connection is gone.
+                FaultEvent::PowerLost(_) | FaultEvent::Happens { .. } => return None,
+                _ => {}
+            }
+            since = since.max(event.at);
+        }
+    }
+    (faults.is_empty() && down.is_empty()).then_some(since)
 }

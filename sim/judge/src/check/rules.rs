@@ -97,6 +97,10 @@ const MONITORING: &[Rules] = &[
     &["leader-gauge", "wrong-gauge", "healthy-without-leader"],
 ];
 
+/// The rules for an application that serves etcd's API.
+const SERVED: Rules =
+    &["write-not-kept", "stale-answer", "wrong-answer", "wrong-events", "events-withheld"];
+
 impl Checker {
     /// The rules that its findings can name.
     pub fn rules(self) -> impl Iterator<Item = &'static str> {
@@ -169,16 +173,7 @@ impl Checker {
             ],
             Checker::Monitoring => MONITORING,
             Checker::Process => &[&["panic", "unexpected-exit"]],
-            Checker::App => &[
-                &["always", "unreachable", "two-holders", "exit"],
-                &[
-                    "write-not-kept",
-                    "stale-answer",
-                    "wrong-answer",
-                    "wrong-events",
-                    "events-withheld",
-                ],
-            ],
+            Checker::App => &[&["always", "unreachable", "two-holders", "exit"], SERVED],
         }
     }
 }

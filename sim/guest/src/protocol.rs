@@ -212,7 +212,7 @@ messages! {
     pub struct Program {
         /// What it executes.
         pub executable: Executable,
-        /// The host is that of a server. It has no `/proc`, IPv6, netlink or TCP keep-alives, and
+        /// The host is that of a server. It has only IPv4, no `/proc` and no TCP keep-alives, and
         /// all its connections go through the world.
         pub is_minimal: bool,
         /// The ID of its user and its group.

@@ -169,9 +169,6 @@ impl Kernel {
     fn add_socket(&mut self, family: u64, flags: u64, protocol: u64) -> Outcome<DescriptionId> {
         let (family, kind) = (family as u16, flags as u32 & 0xf);
         let kind = match (family, kind, protocol as u32) {
-            (AF_INET6 | AF_NETLINK, ..) if self.program.is_minimal => {
-                return Err(EAFNOSUPPORT.into());
-            }
             (AF_INET | AF_INET6, SOCK_STREAM, 0 | 6) | (AF_INET | AF_INET6, SOCK_DGRAM, 0 | 17) => {
                 kind
             }
@@ -192,6 +189,9 @@ impl Kernel {
     }
 
     pub fn open_socket(&mut self, family: u64, flags: u64, protocol: u64) -> Outcome {
+        if self.program.is_minimal && family as u16 != AF_INET {
+            return Err(EAFNOSUPPORT.into());
+        }
         let id = self.add_socket(family, flags, protocol)?;
         self.install(id, 0, flags)
     }

@@ -49,7 +49,8 @@ pub struct Enumerate {
     pub world: WorldArgs,
     #[command(flatten)]
     pub demands: DemandArgs,
-    /// Members to crash. Default: all.
+    /// Members or applications to crash, each at its own disk operations. A member brings the
+    /// applications on its host. Default: all.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub members: Vec<String>,
     /// How a member crashes.
@@ -315,7 +316,16 @@ fn operations(
         return Err(Usage(format!("--members: there is no member `{unknown}`{meant}")));
     }
     let counted = names.into_iter().zip(counts);
-    let is_selected = |name: &String| command.members.is_empty() || command.members.contains(name);
+    let is_named = |name: &str| command.members.iter().any(|it| it == name);
+    // The number of `--at` is that of one process's operation.
+    let is_brought = |app: &String| {
+        command.at.is_none()
+            && scenario.script.statements().any(|(_, it)| {
+                matches!(it, Statement::App { name, settings }
+                if name == app && settings.text("on").is_some_and(is_named))
+            })
+    };
+    let is_selected = |it: &String| command.members.is_empty() || is_named(it) || is_brought(it);
     Ok(counted.filter(|(name, _)| is_selected(name)).collect())
 }
 
@@ -342,7 +352,14 @@ fn points<'a>(
 fn with_end(scenario: &Loaded, member: &str, at: u32, ending: CrashKind, back: Duration) -> Loaded {
     let crash_point =
         Action::KillAt(vec![Target::Name(member.to_owned())], Some(ending.crash_point(at, back)));
-    let script = scenario.script.with(Statement::Do(crash_point), |line| !is_before_all(line));
+    let mut script = scenario.script.clone();
+    let declares = |line: &Line| {
+        matches!(&line.statement, Some(Statement::App { name, .. } | Statement::Member { name, .. })
+            if name == member)
+    };
+    let declared = script.lines.iter().position(declares).unwrap_or(0);
+    let rest = Script { lines: script.lines.split_off(declared) };
+    script.lines.extend(rest.with(Statement::Do(crash_point), |line| !is_before_all(line)).lines);
     let base = scenario.name.trim_end_matches(".scenario").trim_end_matches(".plan");
     let name = format!("{base}@{member}-{at}-{}", ending.name());
     Loaded { name, script, ..scenario.clone() }

@@ -25,6 +25,8 @@ mod profiles;
 #[cfg(test)]
 mod rehearsals;
 #[cfg(test)]
+mod runbooks;
+#[cfg(test)]
 mod verdicts;
 #[cfg(test)]
 mod wording;

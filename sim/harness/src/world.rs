@@ -28,6 +28,7 @@ use detsim_record::{
 use thiserror::Error;
 
 use crate::configuration::{Flags, value_of};
+use crate::sidecars::{Database, Sidecars};
 
 /// A world cannot do what a scenario asks.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -182,6 +183,10 @@ pub enum AppEvent {
     Claimed(Time, Claim),
     /// It does what ends the run as an error: `floods its output`.
     Misbehaved(String),
+    /// It runs this command line, such as `systemctl stop etcd`, and waits for `Sidecars::answer`.
+    Commanded(CallId, String),
+    /// A database has appeared at this path of its disk.
+    Stored(String, Box<Database>),
 }
 
 /// An event returned by [`World::advance`].
@@ -356,6 +361,10 @@ pub trait Hosts {
     /// As `add_member`, and without [`Capability::Apps`].
     fn add_app(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
         Err(WorldError::Harness(format!("this world has no host for the application {}", name.0)))
+    }
+    /// Its part for applications on members' hosts, if it has [`Capability::Sidecars`].
+    fn sidecars(&mut self) -> Option<&mut dyn Sidecars> {
+        None
     }
     /// Starts a member's process. One that refuses its flags starts, and exits.
     ///

@@ -23,6 +23,8 @@ pub struct HostId(pub usize);
 #[derive(Debug)]
 pub(crate) struct Host<M, T> {
     pub name: String,
+    /// The host whose power, clocks and links count: itself, unless it is a sidecar.
+    pub machine: HostId,
     pub is_powered: bool,
     /// How many processes were started here.
     pub incarnation: u32,
@@ -51,9 +53,10 @@ struct Process<M, T> {
 }
 
 impl<M, T> Host<M, T> {
-    pub fn new(name: &str, disk: Disk, stream: Stream) -> Host<M, T> {
+    pub fn new(id: HostId, name: &str, disk: Disk, stream: Stream) -> Host<M, T> {
         Host {
             name: name.to_owned(),
+            machine: id,
             is_powered: true,
             incarnation: 0,
             process: None,
@@ -71,6 +74,26 @@ impl<M, T> Host<M, T> {
 
 /// Starting and ending processes, and injecting faults into them.
 impl<M, T> Kernel<M, T> {
+    /// Makes a new host a *sidecar* of `machine`: a place for one more process there, which shares
+    /// its disk, addresses, links, clocks and power. Faults of those must name the machine. Kills,
+    /// pauses and crash points still concern one process.
+    pub fn make_sidecar(&mut self, id: HostId, machine: HostId) {
+        assert!(self.incarnation(id) == 0 && self.machine(machine) == machine, "sidecars are flat");
+        self.hosts[id.0].storage.disk = self.disk(machine).share();
+        self.hosts[id.0].machine = machine;
+    }
+
+    /// The host of which this is a sidecar, or else this host.
+    pub fn machine(&self, id: HostId) -> HostId {
+        self.hosts[id.0].machine
+    }
+
+    /// The processes that run on a host's machine.
+    pub fn processes_with(&self, id: HostId) -> Vec<HostId> {
+        let all = (0..self.hosts.len()).map(HostId);
+        all.filter(|it| self.machine(*it) == self.machine(id) && self.has_process(*it)).collect()
+    }
+
     /// Starts a process on a host that has none, and powers the host on.
     pub fn spawn(&mut self, id: HostId) {
         let host = &mut self.hosts[id.0];
@@ -85,27 +108,36 @@ impl<M, T> Kernel<M, T> {
             deadline: None,
             armed_at: u64::MAX,
         });
-        if !std::mem::replace(&mut host.is_powered, true) {
-            self.retransmit(|_, to| to == id);
+        let machine = host.machine;
+        if !std::mem::replace(&mut self.hosts[machine.0].is_powered, true) {
+            self.retransmit(|_, to| to == machine);
         }
     }
 
     /// Ends a process. Its sockets are closed, and its completed writes stay in the page cache.
+    /// If another process uses the disk, its operations in flight complete too, because that one may
+    /// have seen them, and its files stay open until they are dropped.
     pub fn kill(&mut self, id: HostId) {
         let host = &mut self.hosts[id.0];
         assert!(host.process.take().is_some(), "{} runs a process", host.name);
-        host.storage.disk.kill(Time(self.now));
         host.storage.forget_process();
+        if self.processes_with(id).is_empty() {
+            self.disk(id).kill(self.now());
+        }
         self.close_all(id);
     }
 
-    /// Cuts power until the next `spawn`. Peers are not notified, and unsynced writes may be lost.
+    /// Cuts a machine's power until the next `spawn`, which ends all its processes. Peers are not
+    /// notified, and unsynced writes may be lost.
     pub fn power_off(&mut self, id: HostId) {
-        let host = &mut self.hosts[id.0];
-        (host.process, host.is_powered) = (None, false);
-        host.storage.disk.power_loss(Time(self.now));
-        host.storage.forget_process();
-        self.network.forget(id);
+        let machine = self.machine(id);
+        self.hosts[machine.0].is_powered = false;
+        self.disk(machine).power_loss(self.now());
+        for (id, host) in (0..).zip(&mut self.hosts).filter(|(_, it)| it.machine == machine) {
+            host.process = None;
+            host.storage.forget_process();
+            self.network.forget(HostId(id));
+        }
     }
 
     /// Stops a process, as `SIGSTOP` does. Its host still accepts connections and data.
@@ -124,13 +156,10 @@ impl<M, T> Kernel<M, T> {
         self.hosts[id.0].step_ns = time.as_nanos() as u64;
     }
 
-    /// Changes a host's clocks. Its process's deadline follows them.
+    /// Changes a host's clocks. The deadlines of its processes follow them.
     pub fn skew_clocks(&mut self, id: HostId, fault: ClockFault) {
-        let host = &mut self.hosts[id.0];
-        host.clocks.apply(self.now, fault);
-        if host.process.is_some() {
-            self.arm(id);
-        }
+        self.hosts[id.0].clocks.apply(self.now, fault);
+        self.processes_with(id).into_iter().for_each(|it| self.arm(it));
     }
 
     /// Whether a host has power.
@@ -161,12 +190,12 @@ impl<M, T> Kernel<M, T> {
 impl<M, T> Kernel<M, T> {
     /// Reads a host's clocks.
     pub fn clocks(&self, id: HostId) -> Reading {
-        self.hosts[id.0].clocks.at(self.now)
+        self.hosts[self.machine(id).0].clocks.at(self.now)
     }
 
     /// What a host's clocks will read after a delay, unless a fault changes them.
     pub fn clocks_after(&self, id: HostId, delay: Duration) -> Reading {
-        self.hosts[id.0].clocks.at((self.now() + delay).0)
+        self.hosts[self.machine(id).0].clocks.at((self.now() + delay).0)
     }
 
     /// Charges the process one step of CPU time. Its later sends, writes and events are delayed
@@ -273,11 +302,9 @@ impl<M, T> Kernel<M, T> {
 
     /// A deadline that moves away leaves its entry in the queue, which then arms the next.
     fn arm(&mut self, id: HostId) {
-        let Host { process: Some(process), clocks, .. } = &mut self.hosts[id.0] else {
-            unreachable!("only processes have deadlines")
-        };
-        let Some(Monotonic(deadline)) = process.deadline else { return };
-        let Time(at) = clocks.when(deadline, self.now);
+        let Some(Monotonic(deadline)) = self.hosts[id.0].process().deadline else { return };
+        let Time(at) = self.hosts[self.machine(id).0].clocks.when(deadline, self.now);
+        let process = self.hosts[id.0].process();
         if at < process.armed_at {
             process.armed_at = at;
             self.queue.push(at, Scheduled::Deadline(id));
@@ -285,14 +312,13 @@ impl<M, T> Kernel<M, T> {
     }
 
     pub(crate) fn deadline(&mut self, id: HostId) -> Option<Event<M, T>> {
-        let Host { process, clocks, .. } = &mut self.hosts[id.0];
-        let process = process.as_mut().filter(|it| it.armed_at == self.now)?;
+        let process = self.hosts[id.0].process.as_mut().filter(|it| it.armed_at == self.now)?;
         process.armed_at = u64::MAX;
-        if clocks.at(self.now).monotonic < process.deadline? {
+        if process.deadline? > self.clocks(id).monotonic {
             self.arm(id);
             return None;
         }
-        process.deadline = None;
+        self.hosts[id.0].process().deadline = None;
         Some(Event::Deadline)
     }
 }

@@ -125,8 +125,9 @@ enum Scheduled<M, T> {
 /// Hosts and the network between them, on one virtual clock. Sockets carry bytes, or messages of
 /// the type `M`, which cost no encoding. Processes schedule tasks of the type `T` for themselves.
 ///
-/// Each host runs at most one process, so a `HostId` also identifies the process. Methods panic on
-/// a host of another kernel. Methods that act for a process panic if the host has none.
+/// Each host runs at most one process, so a `HostId` also identifies the process. For more
+/// processes on one machine, see [`Kernel::make_sidecar`]. Methods panic on a host of another kernel.
+/// Methods that act for a process panic if the host has none.
 #[derive(Debug)]
 pub struct Kernel<M, T> {
     /// The trace of all events. Simulated programs add their own entries.
@@ -163,7 +164,7 @@ impl<M, T> Kernel<M, T> {
         assert!(self.hosts.iter().all(|host| host.name != name), "two hosts are named {name}");
         let mut stream = self.streams.stream(&format!("disk/{name}"));
         let disk = Disk::new(self.settings.disk, stream.split());
-        self.hosts.push(Host::new(name, disk, stream));
+        self.hosts.push(Host::new(HostId(self.hosts.len()), name, disk, stream));
         let names: Vec<&str> = self.hosts.iter().map(|host| &*host.name).collect();
         self.network.links.add_host(&self.streams, &names, links);
         HostId(self.hosts.len() - 1)

@@ -29,7 +29,7 @@ pub struct CrashPoint {
     pub count: u32,
     /// Before, within or after it.
     pub side: Side,
-    /// The host also loses power.
+    /// The machine also loses power. Its other processes end without an event.
     pub cuts_power: bool,
 }
 
@@ -171,21 +171,23 @@ impl<M, T> Kernel<M, T> {
 
     /// Ends a disk's lasting faults.
     pub fn recover_disk(&mut self, id: HostId) {
-        let Storage { disk, due, .. } = &self.hosts[id.0].storage;
-        let (was_hung, busy) = (disk.is_hung(), due.map(|it| it.is_some()));
-        disk.recover(self.now());
-        for lane in (0..LANES).filter(|lane| busy[*lane]) {
-            self.count_on_host(id, FaultEffect::OperationHung, usize::from(was_hung));
-            self.await_lane(id, lane);
-        }
-        if was_hung && self.has_process(id) {
-            self.post(id, Event::DiskRecovered);
+        let was_hung = self.disk(id).is_hung();
+        self.disk(id).recover(self.now());
+        for process in self.processes_with(id) {
+            let busy = self.hosts[process.0].storage.due.map(|it| it.is_some());
+            for lane in (0..LANES).filter(|lane| busy[*lane]) {
+                self.count_on_host(id, FaultEffect::OperationHung, usize::from(was_hung));
+                self.await_lane(process, lane);
+            }
+            if was_hung {
+                self.post(process, Event::DiskRecovered);
+            }
         }
     }
 
     /// Replaces the disk of a host without a process by an empty one.
     pub fn wipe_disk(&mut self, id: HostId) {
-        assert!(!self.has_process(id), "no process has the disk open");
+        assert!(self.processes_with(id).is_empty(), "no process has the disk open");
         let storage = &mut self.hosts[id.0].storage;
         storage.disk.wipe(storage.stream.split());
     }
@@ -198,7 +200,7 @@ impl<M, T> Kernel<M, T> {
 
     /// Restores the remembered content, if there is any, on a host without a process.
     pub fn roll_back_disk(&mut self, id: HostId) {
-        assert!(!self.has_process(id), "no process has the disk open");
+        assert!(self.processes_with(id).is_empty(), "no process has the disk open");
         let host = &mut self.hosts[id.0];
         if let Some(old) = host.storage.remembered.take() {
             host.storage.disk.take_content(&old);

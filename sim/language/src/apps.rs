@@ -6,7 +6,7 @@ use super::statements::actions::ACTION;
 use super::value::{Parameter, ValueType, parameter};
 
 /// The parameters of `app`.
-pub const PARAMETERS: [Parameter; 3] = [
+pub const PARAMETERS: [Parameter; 5] = [
     parameter(
         "cmd",
         ValueType::Text,
@@ -14,6 +14,12 @@ pub const PARAMETERS: [Parameter; 3] = [
     ),
     parameter("files", ValueType::Text, "the files that the program reads, separated by commas"),
     parameter("restart", ValueType::Duration, "restarts the program this long after it exits"),
+    parameter("on", ValueType::Text, "the member on whose host it runs, as root"),
+    parameter(
+        "retry",
+        ValueType::Duration,
+        "with `on=`: runs it again this long after a crash point or a power loss has ended it",
+    ),
 ];
 
 /// The variables of a command, beside those of hosts. The world replaces the last.
@@ -48,4 +54,21 @@ pub fn split(command: &str) -> Option<Words> {
 /// The targets of an action that must be members, and cannot be applications.
 pub fn members_of(action: &Action) -> Vec<&Target> {
     (ACTION.members)(action)
+}
+
+/// The targets of an action on links, clocks or power. An application that runs on a member's host
+/// has none of its own.
+pub fn hosts_of(action: &Action) -> Vec<&Target> {
+    match action {
+        Action::Clock(targets, _) | Action::PowerLoss(targets) => targets.iter().collect(),
+        Action::Start(start) | Action::Restart(start) if start.wipe => {
+            start.targets.iter().collect()
+        }
+        Action::Cut(sides, _)
+        | Action::HalfOpen(sides)
+        | Action::Heal(Some(sides))
+        | Action::Link(sides, _)
+        | Action::Reset(sides) => sides.from.iter().chain(&sides.to).collect(),
+        _ => Vec::new(),
+    }
 }

@@ -199,6 +199,24 @@ pub enum Statement {
         /// The kind of damage.
         damage: BackupDamage,
     },
+    /// Copies a file or a folder to the disks of hosts.
+    Copy {
+        /// Its path, which is the same on all hosts.
+        path: String,
+        /// Where it comes from.
+        from: CopySource,
+        /// The hosts.
+        to: Targets,
+    },
+}
+
+/// What `copy` reads.
+#[derive(Clone, Debug, PartialEq)]
+pub enum CopySource {
+    /// The disk of a host.
+    Host(Target),
+    /// The saved snapshot with this name.
+    Snapshot(String),
 }
 
 /// What an operator installs on a host.

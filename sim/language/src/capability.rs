@@ -46,6 +46,7 @@ capabilities! {
     Cores "cores" "give a host a number of cores";
     Stalls "stalls" "stall single threads";
     Apps "apps" "run applications";
+    Sidecars "sidecars" "run an application on a member's host";
     Backups "backups" "save, restore or defragment database files";
     Imports "imports" "import a snapshot";
     RangeStream "range-stream" "stream ranges";

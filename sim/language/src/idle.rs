@@ -167,6 +167,7 @@ fn takes_time(statement: &Statement) -> bool {
         | Statement::Converge { .. }
         | Statement::Operation(_)
         | Statement::Restore(_)
+        | Statement::Copy { .. }
         | Statement::DefragmentOffline { .. } => true,
     }
 }

@@ -7,6 +7,7 @@
 mod backup;
 mod file;
 mod observed;
+mod runbook;
 mod settings;
 mod steps;
 
@@ -28,6 +29,7 @@ use detsim_results::tally::Tally;
 
 use self::backup::Backup;
 use self::observed::Observed;
+use self::runbook::Runbook;
 use self::settings::{Ineffective, ineffective};
 use self::steps::{Step, Subject};
 use crate::accept::AcceptArgs;
@@ -69,6 +71,8 @@ pub struct Rehearse {
     /// Also restore this snapshot, copy of `member/snap/db`, or data directory. It is only read.
     #[arg(long, value_name = "FILE")]
     pub backup: Option<PathBuf>,
+    #[command(flatten)]
+    pub runbook: Runbook,
     /// The size of the cluster, if it is larger than the files say.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
     pub members: Option<u8>,
@@ -132,6 +136,7 @@ pub fn rehearse(command: &Rehearse) -> Result<Rehearsed, Usage> {
         deployment: &deployment,
         servers: &[],
         backup: None,
+        runbook: &command.runbook,
         disk,
         backup_disk,
         lost_in_upgrade: Vec::new(),
@@ -397,6 +402,13 @@ impl Rehearsal<'_> {
         }
         let advice = self.subject.advice(step, has_passed, observed);
         row.advice.extend(advice.sentences);
+        if step == Step::Runbook && has_passed && self.command.runbook.backup_script.is_some() {
+            let scenario = shown(&self.folder.path().join(&replay.scenario));
+            let words =
+                [&*output::program(), "enumerate", &scenario, "--members", "backup-again-n1"];
+            let line = command::line(words);
+            row.advice.push(format!("To interrupt a backup at each disk operation, run `{line}`."));
+        }
         if has_passed && self.is_doomed() {
             let seen = "The simulated cluster started, but a real one would not.".to_owned();
             let (name, story, advice) = (row.name, row.story, row.advice);

@@ -6,7 +6,8 @@ use detsim::run::measure::{self, Sample};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::words::{counted, cut, seconds};
 use detsim_record::{
-    Call, FaultEvent, LogEvent, LogLevel, Operation, Outcome, RunRecord, Severity, Time,
+    Call, FaultEvent, LogEvent, LogLevel, Operation, Outcome, ProcessExit, RunRecord, Severity,
+    Time,
 };
 
 /// The most characters of a message from etcd that a row shows.
@@ -26,6 +27,8 @@ pub struct Observed {
     pub lost: Option<String>,
     /// A member exited without being asked to.
     pub has_exits: bool,
+    /// A restore has raised the revision.
+    pub is_bumped: bool,
 }
 
 impl Observed {
@@ -34,7 +37,14 @@ impl Observed {
         let mut seen = Vec::from_iter(failure(run));
         seen.extend(exits.clone().or_else(|| complaint(run)));
         seen.extend(errors(run).into_iter().chain(recovery(run)));
-        Observed { seen, outage: outage(run), lost: lost(run), has_exits: exits.is_some() }
+        let is_bumped = run.history.restored.iter().any(|it| it.bumped > 0);
+        Observed {
+            is_bumped,
+            seen,
+            outage: outage(run),
+            lost: lost(run),
+            has_exits: exits.is_some(),
+        }
     }
 }
 
@@ -68,9 +78,10 @@ fn logged_errors<'a>(lines: impl Iterator<Item = &'a LogEvent>) -> impl Iterator
     fields.filter(|(name, _)| name == "error").map(|(_, error)| error.as_str())
 }
 
-/// The first member that exited by itself, with its reason.
+/// The first member that exited by itself, or script that failed, with its reason.
 fn exits(run: &RunRecord) -> Option<String> {
-    let exit = run.history.exits.iter().find(|it| !it.requested)?;
+    let is_done = |it: &ProcessExit| it.code == 0 && run.history.app_on(it.member).is_some();
+    let exit = run.history.exits.iter().find(|it| !it.requested && !is_done(it))?;
     // The last words of a member that its peers have refused are only that it is stopping.
     let lines = run.evidence.logs.get(exit.member.0).into_iter().flat_map(|log| &log.lines);
     let refusals = lines.filter(|it| it.message == "server error" && it.at <= exit.at);
@@ -144,7 +155,9 @@ fn restore_began(run: &RunRecord) -> Option<Time> {
 
 /// How long it took from the beginning of a restore until all members served.
 fn recovery(run: &RunRecord) -> Option<String> {
-    let (began, restored) = (restore_began(run)?, run.history.restored.first()?);
+    // A script's restore shows only when its member starts.
+    let began = restore_began(run).filter(|_| run.history.apps.is_empty());
+    let (began, restored) = (began?, run.history.restored.first()?);
     let ready = |member| {
         run.internals.ready.iter().find(|it| it.member == member && it.at >= began).map(|it| it.at)
     };

@@ -13,6 +13,7 @@ use detsim_servers::{Release, Server, tool};
 use super::backup::Backup;
 use super::file::Integrity;
 use super::observed::Observed;
+use super::runbook::Runbook;
 use super::settings::{self, Ineffective};
 use crate::library::fill;
 
@@ -55,6 +56,7 @@ steps! {
     Expiry "expiry",
     Restore "restore",
     Backup "backup",
+    Runbook "runbook",
     Upgrade "upgrade",
     Downgrade "downgrade",
 }
@@ -65,6 +67,7 @@ pub struct Subject<'a> {
     /// The release that runs, and the one to upgrade to. There is none if nothing is run.
     pub servers: &'a [Server],
     pub backup: Option<&'a Backup>,
+    pub runbook: &'a Runbook,
     /// The statement that describes the disks, if the user has.
     pub disk: Option<String>,
     /// The same for the step `backup`, whose disks always have a bandwidth.
@@ -144,6 +147,9 @@ impl Subject<'_> {
                 "No member has a certificate file in use."
             }
             Step::Backup if self.backup.is_none() => "Use --backup to restore a backup of yours.",
+            Step::Runbook if self.runbook.restore_script.is_none() => {
+                "Use --restore-script and --backup-script to run your own scripts."
+            }
             Step::Upgrade | Step::Downgrade if self.servers.len() < 2 => {
                 "Use --upgrade-to to name a release."
             }
@@ -255,6 +261,9 @@ impl Subject<'_> {
                 .into_iter()
                 .flat_map(|it| self.of_backup(it)),
         );
+        if step == Step::Runbook {
+            values.extend(self.runbook.values(deployment));
+        }
         let disk =
             if step == Step::Backup { Some(self.backup_disk.clone()) } else { self.disk.clone() };
         let changes = deployment
@@ -383,6 +392,9 @@ impl Subject<'_> {
             }
             Step::Restore if !self.can_bump() => warnings.push(NO_BUMP.to_owned()),
             Step::Restore if has_passed => sentences.push(BUMP.to_owned()),
+            Step::Runbook if has_passed && !observed.is_bumped => {
+                warnings.push(if self.can_bump() { ADD_BUMP } else { NO_BUMP }.to_owned())
+            }
             Step::Backup => warnings.extend(self.backup.into_iter().flat_map(|it| self.risks(it))),
             Step::Upgrade if self.minors().is_some_and(|(old, new)| new > old + 1) => {
                 warnings.push(ONE_MINOR.to_owned())
@@ -447,6 +459,8 @@ const UNREAD: &str = "Some certificates were not found, so their names and dates
     them beside the configuration, or below the folder of --root.";
 const BUMP: &str = "Restore with --bump-revision and --mark-compacted, as this step does. Otherwise \
     clients see the revision go back.";
+const ADD_BUMP: &str = "Add --bump-revision and --mark-compacted to your restore. Otherwise clients \
+    see the revision go back.";
 const NO_BUMP: &str = "Upgrade to a release whose etcdutl has --bump-revision. Until then, restart \
     all clients after a restore, because they see the revision go back.";
 const NO_ACCESS: &str = "The backup has authentication enabled, and members take no client \

@@ -147,7 +147,7 @@ static EXTERNAL: WorldKind = WorldKind {
 
 /// A world on the kernel, with hosts for applications if the scenario has any.
 fn with_apps(world: impl OnKernel + 'static, of: &Loaded, choice: &Choice) -> Box<dyn World> {
-    match of.needs().contains(&Capability::Apps) {
+    match of.needs().iter().any(|it| matches!(it, Capability::Apps | Capability::Sidecars)) {
         true => Box::new(WithApps::new(world, choice.tls(), choice.inputs.clone())),
         false => Box::new(world),
     }

@@ -1,8 +1,10 @@
 //! Tracks which cluster each member belongs to. A run begins with one cluster, generation 0, and
 //! each restore from a snapshot creates another.
 
+use std::collections::BTreeMap;
+
 use detsim_language::fault::FaultTarget;
-use detsim_record::{MemberIndex, OpId, PerMember, Restored, Time};
+use detsim_record::{FaultEvent, MemberIndex, OpId, PerMember, Restored, Time};
 
 use super::active_faults::ActiveFault;
 use super::member::{Data, Join, Membership, Restart, Role};
@@ -16,18 +18,42 @@ pub struct Generations {
     origins: Vec<Origin>,
     /// The previous cluster of each voter whose disk was overwritten by a restore.
     taken: Vec<usize>,
+    /// The snapshots that applications have, by digest: who saved each, and its revision.
+    pub snapshots: BTreeMap<u64, (OpId, i64)>,
 }
 
 /// Identifies a restored cluster: restores with equal origins belong to the same one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Origin {
+pub(super) struct Origin {
     saved: OpId,
     bumped: i64,
     token: Option<String>,
     initial_cluster: String,
+    /// The cluster's ID, which stands for the token and the members if a sidecar has restored it.
+    cluster: Option<u64>,
+}
+
+impl Origin {
+    /// The origin that a restored data directory shows.
+    pub fn read(saved: OpId, bumped: i64, cluster: u64) -> Origin {
+        Origin {
+            saved,
+            bumped,
+            token: None,
+            initial_cluster: String::new(),
+            cluster: Some(cluster),
+        }
+    }
 }
 
 impl Cluster {
+    /// Whether a member's cluster has this origin, and some of its members run.
+    pub(super) fn runs_from(&self, origin: &Origin, member: MemberIndex) -> bool {
+        let generation = self[member].membership.generation;
+        generation.checked_sub(1).is_some_and(|at| self.generations.origins[at] == *origin)
+            && self.members.iter().any(|it| it.is_up() && it.membership.generation == generation)
+    }
+
     /// The clusters that must recover. There is only one unless snapshots were restored. A cluster
     /// that lost its quorum to a restore is excluded.
     pub fn clusters(&self) -> Vec<Vec<MemberIndex>> {
@@ -50,14 +76,12 @@ impl Cluster {
         if clusters.is_empty() { vec![all().collect()] } else { clusters }
     }
 
-    /// Marks stopped members of earlier clusters as outside, unless `initial_cluster` lists them.
-    fn mark_outside(&mut self, initial_cluster: &str, generation: usize) {
-        let named = |name: &str| {
-            let mut listed = initial_cluster.split(',').filter_map(|it| it.split_once('='));
-            listed.any(|(known, _)| known == name)
-        };
-        for member in &mut self.members {
-            if !member.is_up() && member.membership.generation < generation && !named(&member.name)
+    /// Marks stopped members of earlier clusters as outside, unless they are among the founders.
+    fn mark_outside(&mut self, founders: &[String], generation: usize) {
+        for member in self.members.iter_mut().filter(|it| it.on.is_none()) {
+            if !member.is_up()
+                && member.membership.generation < generation
+                && !founders.contains(&member.name)
             {
                 (member.membership.role, member.restart) = (Role::Outside, Restart::ByScript);
             }
@@ -70,10 +94,18 @@ impl Control<'_> {
     pub fn enter_restored(&mut self, index: MemberIndex, saved: OpId, arguments: &Restore) {
         assert!(!self.cluster[index].is_app(), "only members are restored");
         let initial_cluster = arguments.flag("initial-cluster").unwrap_or_default().to_owned();
-        let founders = initial_cluster.split(',').count() as u64;
+        let name = |entry: &str| entry.split_once('=').unwrap_or_default().0.to_owned();
+        let founders: Vec<String> = initial_cluster.split(',').map(name).collect();
         let bumped = i64::try_from(arguments.bumped()).unwrap_or(0);
         let token = arguments.flag("initial-cluster-token").map(str::to_owned);
-        let origin = Origin { saved, bumped, token, initial_cluster: initial_cluster.clone() };
+        let origin = Origin { saved, bumped, token, initial_cluster, cluster: None };
+        self.enter_founded(index, origin, &founders);
+        self.remember_data_directory(index, true);
+    }
+
+    /// Moves a member to the restored cluster with this origin and these first members.
+    pub(super) fn enter_founded(&mut self, index: MemberIndex, origin: Origin, names: &[String]) {
+        let (Origin { saved, bumped, .. }, founders) = (origin.clone(), names.len() as u64);
         let is_new_there =
             |entered: &[(MemberIndex, Time)]| entered.iter().all(|(member, _)| *member != index);
         let known = self.cluster.generations.origins.iter().rposition(|known| *known == origin);
@@ -98,7 +130,16 @@ impl Control<'_> {
         member.membership = Membership { role, join, is_leaving: false, ..member.membership };
         // Its next start uses the flags of a first start.
         member.launch = None;
-        self.cluster.mark_outside(&initial_cluster, at + 1);
+        self.cluster.mark_outside(names, at + 1);
+    }
+
+    /// Moves a member back to a cluster whose data directory it has kept.
+    pub(super) fn return_to(&mut self, member: MemberIndex, generation: usize) {
+        let left = self.cluster[member].membership.generation;
+        let mut taken = self.cluster.generations.taken.iter_mut();
+        taken.find(|it| **it == generation).into_iter().for_each(|it| *it = left);
+        self.cluster.faults.record(FaultEvent::Elsewhere(member));
+        self.enter(member, generation);
     }
 
     /// Moves a member to another of the run's clusters.
@@ -124,8 +165,13 @@ impl Control<'_> {
             true => self.joined_generation(member, listed),
             false => {
                 let token = launch.flag("initial-cluster-token");
-                let predicate =
-                    |it: &Origin| it.initial_cluster == listed && it.token.as_deref() == token;
+                // A sidecar may have restored a cluster under the ID that these flags give.
+                let mut directories = self.cluster[member].disk.directories.iter();
+                let first = directories.find(|(_, it)| **it == 0).map(|((_, cluster), _)| *cluster);
+                let predicate = |it: &Origin| match it.cluster {
+                    Some(_) => it.cluster == first,
+                    None => it.initial_cluster == listed && it.token.as_deref() == token,
+                };
                 self.cluster.generations.origins.iter().rposition(predicate).map_or(0, |at| at + 1)
             }
         };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use detsim_language::fault::{CrashPoint, DiskFault, DiskModel};
 use detsim_language::flags;
 use detsim_language::value::Settings;
-use detsim_record::{ExitCause, Time};
+use detsim_record::{ExitCause, MemberIndex, Time};
 
 use super::launch::set_flag;
 use crate::configuration::{self, Flags};
@@ -31,6 +31,10 @@ pub struct Member {
     pub address: Option<IpAddr>,
     /// The settings of its `app` statement, if the host runs an application.
     pub app: Option<Settings>,
+    /// If the application is a sidecar, the member on whose host it runs.
+    pub on: Option<MemberIndex>,
+    /// It has sidecars, and is without power.
+    pub is_off: bool,
     /// Its most recent launch.
     pub launch: Option<Launch>,
     /// When its process was last started.
@@ -59,6 +63,8 @@ pub enum Process {
     Exited(usize),
     /// It is an application that was stopped together with the workloads.
     Settled,
+    /// It is a sidecar that a crash point or a power loss has ended.
+    Interrupted,
 }
 
 /// Who starts a host's process when it is down.
@@ -69,6 +75,8 @@ pub enum Restart {
     ByScript,
     /// Also `heal`, because a scheduled fault stopped the process or added the member.
     ByHeal,
+    /// Also the next boot of its host, because `systemctl stop` leaves a service enabled.
+    ByBoot,
 }
 
 /// The state of a host's disk.
@@ -87,6 +95,8 @@ pub struct Disk {
     pub is_healed: bool,
     /// What it is like without faults.
     pub usual: DiskModel,
+    /// The cluster of each data directory that sidecars may have moved, by inode and cluster ID.
+    pub directories: BTreeMap<(u64, u64), usize>,
 }
 
 /// Whether a disk has the data that was synced to it.
@@ -225,9 +235,9 @@ impl Member {
         self.membership.join = if self.is_joining() { Join::Readded } else { Join::Added };
     }
 
-    /// Notes that its process was started.
-    pub fn start(&mut self, launch: Launch, now: Time) {
-        if launch.wipe {
+    /// Notes that its process was started, perhaps without the data directory that it had.
+    pub fn start(&mut self, launch: Launch, is_wiped: bool, now: Time) {
+        if is_wiped {
             // A wipe loses acknowledged data, unless the member starts with a new identity.
             let is_new = self.has_new_identity() || self.launch.is_none();
             self.disk.data = if is_new { Data::Intact } else { Data::Lost };

@@ -5,12 +5,14 @@ pub mod active_faults;
 pub mod certificates;
 mod configuration;
 mod control;
+mod directories;
 mod generations;
 pub mod launch;
 pub mod member;
 mod names;
 mod processes;
 mod settings;
+mod sidecars;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

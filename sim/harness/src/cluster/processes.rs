@@ -24,7 +24,8 @@ impl Control<'_> {
     /// Starts a host's process.
     pub fn start_process(&mut self, index: MemberIndex, launch: Launch) -> Result<(), WorldError> {
         assert!(!self.cluster[index].is_up(), "a host runs one process at a time");
-        if launch.program.is_none() && (launch.wipe || !self.cluster[index].disk.is_initialized) {
+        let is_wiped = self.follow_data_directory(index, &launch) || launch.wipe;
+        if launch.program.is_none() && (is_wiped || !self.cluster[index].disk.is_initialized) {
             self.begin_in_generation(index, &launch);
         }
         // A process that has failed leaves the errors that are still to come to the next one.
@@ -43,15 +44,16 @@ impl Control<'_> {
             if before.flag("data-dir") != launch.flag("data-dir") {
                 faults.record(FaultEvent::Elsewhere(index));
             }
-            if launch.wipe {
+            if is_wiped {
                 faults.record(FaultEvent::Wiped(index));
             }
         }
         faults.record(FaultEvent::Started(index));
-        if launch.wipe {
+        if is_wiped {
             faults.end(FaultTarget::Member(index), ActiveFault::is_damage);
         }
-        members[index].start(launch, self.world.now());
+        members[index].start(launch, is_wiped, self.world.now());
+        self.power_on(index);
         self.note_names();
         self.load_trust(index);
         Ok(())
@@ -116,7 +118,8 @@ impl Control<'_> {
     /// Starts a member that a fault took down or added, unless it has permanently failed.
     pub fn restart_after_fault(&mut self, index: MemberIndex) -> Result<(), WorldError> {
         let member = &self.cluster[index];
-        if member.restart != Restart::ByHeal || member.is_up() {
+        let is_off = member.on.is_some_and(|host| self.cluster[host].is_off);
+        if member.restart != Restart::ByHeal || member.is_up() || is_off {
             return Ok(());
         }
         let is_new = member.has_new_identity();
@@ -142,7 +145,10 @@ impl Control<'_> {
         for member in due {
             let was_down = !self.cluster[member].is_up();
             self.restart_after_fault(member)?;
-            if was_down && !self.cluster[member].is_app() {
+            if !self.cluster[member].is_app() {
+                self.power_on(member);
+            }
+            if was_down && (!self.cluster[member].is_app() || self.cluster[member].on.is_some()) {
                 self.note_healed();
             }
         }
@@ -156,6 +162,7 @@ impl Control<'_> {
             member.process = Process::Down;
         }
         member.restart = match self.source {
+            Source::Sidecar => Restart::ByBoot,
             Source::Statement => Restart::ByScript,
             Source::Schedule => Restart::ByHeal,
         };

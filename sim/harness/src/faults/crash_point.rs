@@ -99,7 +99,7 @@ pub fn kill_at(targets: &mut Targets, point: Option<CrashPoint>) -> Injection<'_
     let mut injection = Injection::on_members(targets, move |control, member| {
         match (point, control.source) {
             (Some(_), Source::Statement) => control.omissions.awaits(member, &given),
-            (Some(_), Source::Schedule) => {}
+            (Some(_), Source::Schedule | Source::Sidecar) => {}
             (None, _) => control.omissions.stop_awaiting(member),
         }
         arm(control, member, point)
@@ -133,18 +133,25 @@ fn arm(
     Ok(is_possible)
 }
 
-/// Handles a crash point that has hit a member's process.
-pub fn crashed(mut control: Control<'_>, member: MemberIndex) {
+/// Handles a crash point that has hit the process of a member or an application.
+pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
     control.source = Source::Schedule;
-    control.went_down(member);
-    let (point, what) = fired(&mut control, member);
-    if point.is_some_and(|it| it.power) {
+    let has_lost_power = control.cluster[process].crash_point.is_some_and(|it| it.power);
+    let member = if has_lost_power { control.cluster.host_of(process) } else { process };
+    let is_sidecar = control.cluster[member].on.is_some();
+    if is_sidecar {
+        control.interrupted(member);
+    } else if member == process || control.cluster[member].is_up() {
+        control.went_down(member);
+    }
+    let (point, what) = fired(&mut control, process);
+    if has_lost_power {
         note_lost_power(&mut control, member);
     }
     control.nemesis_event(vec![member], what);
     control.cluster.was_disturbed = true;
     control.note_healed();
-    if let Some(back) = point.and_then(|it| it.back) {
+    if let Some(back) = point.and_then(|it| it.back).filter(|_| !is_sidecar) {
         control.cluster.returning.push((control.world.now().after(back), member));
     }
 }
@@ -152,6 +159,9 @@ pub fn crashed(mut control: Control<'_>, member: MemberIndex) {
 /// Handles a crash point that has hit an offline tool. Returns the delay before the retry.
 pub fn tool_crashed(mut control: Control<'_>, member: MemberIndex) -> Option<Duration> {
     let (point, what) = fired(&mut control, member);
+    if point.is_some_and(|it| it.power) {
+        control.power_off(member);
+    }
     control.cluster.faults.record(FaultEvent::ToolKilled(member));
     control.nemesis_event(vec![member], format!("{what}, where a tool was running"));
     point?.back
@@ -162,6 +172,9 @@ fn fired(control: &mut Control<'_>, member: MemberIndex) -> (Option<CrashPoint>,
     let point = control.cluster[member].crash_point.take();
     control.omissions.stop_awaiting(member);
     control.end_member_fault(ARMED, member);
-    let keyword = if point.is_some_and(|it| it.power) { "power-loss" } else { "kill" };
-    (point, format!("{keyword} {}", control.cluster[member].name))
+    let (keyword, hit) = match point.is_some_and(|it| it.power) {
+        true => ("power-loss", control.cluster.host_of(member)),
+        false => ("kill", member),
+    };
+    (point, format!("{keyword} {}", control.cluster[hit].name))
 }

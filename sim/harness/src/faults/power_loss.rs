@@ -40,10 +40,13 @@ const POWER_LOSS: Nemesis =
             ],
         });
 
-/// `power-loss TARGETS`. On a host without a process, it only ends a read-only mount.
+/// `power-loss TARGETS`. On a host without a process or sidecars, it only ends a read-only mount.
 pub fn power_loss(targets: &mut Targets) -> Injection<'_> {
     let injection = Injection::on_members(targets, |control, member| {
-        Ok(control.cluster[member].is_up() || control.cluster.faults.has(member, READ_ONLY))
+        let has_sidecars = !control.cluster.sidecars_of(member).is_empty();
+        Ok(has_sidecars
+            || control.cluster[member].is_up()
+            || control.cluster.faults.has(member, READ_ONLY))
     });
     Injection { finish, why_missed: NONE_RAN, ..injection.called("power loss") }
 }
@@ -62,6 +65,7 @@ fn finish(control: &mut Control<'_>, members: &[MemberIndex]) -> Result<(), Worl
 
 /// Records a power loss, which loses any synced data that a disk fault left volatile.
 pub fn note_lost_power(control: &mut Control<'_>, member: MemberIndex) {
+    control.power_off(member);
     control.end_member_fault(LOSES_WRITE, member);
     control.cluster.faults.record(FaultEvent::PowerLost(member));
     let disk = &mut control.cluster[member].disk;

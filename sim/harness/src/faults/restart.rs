@@ -117,11 +117,14 @@ pub fn start(action: &mut StartAction) -> Injection<'_> {
     let injection = Injection::on_members(&mut action.targets, move |control, index| {
         let member = &control.cluster[index];
         let stays_up = matches!(member.process, Process::Running | Process::Stopping(Some(_)));
-        if stays_up || control.source == Source::Schedule && !member.may_start(wipe) {
+        let is_off = member.on.is_some_and(|host| control.cluster[host].is_off);
+        if stays_up || control.source == Source::Schedule && (is_off || !member.may_start(wipe)) {
             return Ok(false);
         }
-        // A member that a fault took down restarts with its previous flags.
-        let launch = match member.restart == Restart::ByHeal && flags.is_empty() && !wipe {
+        // A member that a fault took down, or that systemd starts, has its previous flags.
+        let is_service = control.source == Source::Sidecar && member.launch.is_some();
+        let keeps_flags = member.restart == Restart::ByHeal || is_service;
+        let launch = match keeps_flags && flags.is_empty() && !wipe {
             true => control.launch_again(index),
             false => launch(control.world, &control.cluster.members, index, flags, wipe),
         };
@@ -173,7 +176,9 @@ fn terminate(control: &mut Control<'_>, index: MemberIndex) -> Result<bool, Worl
     match member.process {
         Process::Running => member.process = Process::Stopping(None),
         Process::Stopping(_) => {}
-        Process::Down | Process::Exited(_) | Process::Settled => return Ok(false),
+        Process::Down | Process::Exited(_) | Process::Settled | Process::Interrupted => {
+            return Ok(false);
+        }
     }
     if control.source == Source::Schedule {
         member.restart = Restart::ByHeal;

@@ -8,6 +8,7 @@ use detsim_record::{
 
 use super::runner::Runner;
 use super::script::apps::declaration;
+use super::systemctl;
 use crate::stop::Stop;
 use crate::world::{AppEvent, CallId};
 
@@ -102,6 +103,18 @@ pub fn app_event(
         }
         AppEvent::Claimed(earliest, claim) => {
             app.claims.push(TimedClaim { earliest, latest: now, claim });
+        }
+        AppEvent::Commanded(id, line) => {
+            // Who restores a cluster knows that its revision goes back, so the clients are new.
+            idle.clear();
+            systemctl::run(runner, host.expect("it is a sidecar"), id, &line)?;
+        }
+        AppEvent::Stored(path, database) => {
+            if !runner.cluster.generations.snapshots.contains_key(&database.digest) {
+                let (host, client) = (host.expect("it has a disk"), runner.traffic.new_client());
+                app.clients.insert(client);
+                runner.control().note_snapshot(host, client, path, &database);
+            }
         }
         AppEvent::Misbehaved(how) => {
             let (statement, line) = declaration(runner, host.expect("its output is read"));

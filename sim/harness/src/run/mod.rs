@@ -21,6 +21,7 @@ mod registry;
 mod runner;
 mod schedule;
 mod script;
+mod systemctl;
 mod targets;
 mod traffic;
 mod watches;

@@ -16,12 +16,14 @@ use super::detached::{PendingRequest, answered};
 use super::memory::{KEPT_MAX_GB, MEASURED_MAX_GB, MemoryUsage};
 use super::options::{Options, Wire};
 use super::schedule::{Schedule, do_asked, do_scheduled};
+use super::systemctl::{self, Jobs};
 use super::traffic::{ClientContext, Traffic};
 use super::watches::{Watches, close_due};
 use crate::cluster::{Cluster, Control, Source};
 use crate::faults::crash_point::{crashed, tool_crashed};
 use crate::faults::damage::serves_damaged_log;
 use crate::omissions::Omissions;
+use crate::sidecars::Sidecars;
 use crate::stop::Stop;
 use crate::world::{Backups, Detail, Exit, World, WorldError, WorldEvent};
 
@@ -67,6 +69,7 @@ pub struct Runner<'w> {
     pub schedule: Schedule,
     pub traffic: Traffic,
     pub app_calls: AppCalls,
+    pub jobs: Jobs,
     /// The requests of `at` lines and nemeses that are in flight.
     pub requested: BTreeMap<OpId, PendingRequest>,
     pub watches: Watches,
@@ -107,6 +110,7 @@ impl<'w> Runner<'w> {
             schedule: Schedule::default(),
             traffic: Traffic::new(&options),
             app_calls: AppCalls::default(),
+            jobs: Jobs::default(),
             requested: BTreeMap::new(),
             watches: Watches::default(),
             tool: None,
@@ -137,6 +141,12 @@ impl<'w> Runner<'w> {
     pub fn backups(&mut self) -> Result<&mut dyn Backups, WorldError> {
         let lacking = self.world.unsupported(Capability::Backups);
         self.world.backups().ok_or(lacking)
+    }
+
+    /// The world's part for applications on members' hosts.
+    pub fn sidecars(&mut self) -> Result<&mut dyn Sidecars, WorldError> {
+        let lacking = self.world.unsupported(Capability::Sidecars);
+        self.world.sidecars().ok_or(lacking)
     }
 
     /// Chooses a value for each flag with several. Each draw has its own stream, named after the
@@ -207,6 +217,7 @@ impl<'w> Runner<'w> {
         }
         let expiry = self.cluster.certificates.next_expiry();
         let next = next.min(self.ends_at).min(self.watches.next_end()).min(expiry);
+        let next = next.min(self.jobs.next_at());
         let tool_host = self.tool.as_ref().map(|(host, _)| *host);
         match self.advance(next) {
             WorldEvent::Completed { op, outcome } => {
@@ -253,6 +264,7 @@ impl<'w> Runner<'w> {
             control.note_healed();
         }
         self.control().restart_due_members()?;
+        systemctl::poll(self)?;
         close_due(self);
         do_scheduled(self)?;
         let (traffic, mut context) = self.traffic();

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream};
-use detsim_language::apps::members_of;
+use detsim_language::apps::{hosts_of, members_of};
 use detsim_language::ast::{Action, Named, Statement};
 use detsim_language::capability::Capability;
 use detsim_language::fault::End;
@@ -205,7 +205,11 @@ fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize) {
     let mut parts = draw_fault(nemesis.name, nemesis.own, &settings, &view, &mut nemesis.stream);
     // Not every fault is one that an application can have.
     let apps = view.named(&view.apps);
-    if parts.iter().flat_map(|(_, action)| members_of(action)).any(|it| apps.contains(it)) {
+    let sidecars = view.named(&runner.cluster.select(|it| it.on.is_some()));
+    let actions = || parts.iter().map(|(_, action)| action);
+    if actions().flat_map(members_of).any(|it| apps.contains(it))
+        || actions().flat_map(hosts_of).any(|it| sidecars.contains(it))
+    {
         parts.clear();
     }
     let mut last = at;

@@ -148,7 +148,9 @@ impl Runner<'_> {
             ends.extend(rest.map(End::Member));
         }
         if side.contains(&Target::Clients) {
-            let is_free = |app: &MemberIndex| !named.contains(app) && !other.contains(app);
+            let is_free = |app: &MemberIndex| {
+                !named.contains(app) && !other.contains(app) && self.cluster[*app].on.is_none()
+            };
             ends.extend(self.cluster.apps().into_iter().filter(is_free).map(End::Member));
             ends.push(End::Clients);
         }

@@ -203,6 +203,14 @@ impl Inode {
         }
     }
 
+    /// Makes the changes that had ended by `at` durable.
+    pub(super) fn write_back(&mut self, at: u64) {
+        let expired = self.journal.iter().take_while(|change| change.end <= at).count();
+        if self.syncs.iter().all(|(_, covered)| *covered < expired) {
+            self.syncs.push((at, expired));
+        }
+    }
+
     /// Simulates a failed sync: the changes count as durable, but some of their sectors are not.
     pub(super) fn fail_sync(&mut self, now: u64, end: u64, rng: &mut Stream) {
         self.prune(now);

@@ -106,12 +106,14 @@ fn lock<T>(cell: &Mutex<T>) -> MutexGuard<'_, T> {
 pub struct Disk {
     state: Arc<Mutex<State>>,
     epoch: u64,
+    /// Whose lanes it issues operations in: see `share`.
+    user: usize,
 }
 
 impl Disk {
     /// An empty disk.
     pub fn new(times: DiskTimes, rng: Stream) -> Disk {
-        Disk { state: Arc::new(Mutex::new(State::new(times, rng))), epoch: 0 }
+        Disk { state: Arc::new(Mutex::new(State::new(times, rng))), epoch: 0, user: 0 }
     }
 
     /// Files created from now on take no memory for the pages that they have in common with `base`,
@@ -131,7 +133,20 @@ impl Disk {
     /// A handle for a new process.
     #[must_use]
     pub fn mount(&self) -> Disk {
-        Disk { state: Arc::clone(&self.state), epoch: lock(&self.state).epoch }
+        Disk { epoch: lock(&self.state).epoch, ..self.clone() }
+    }
+
+    /// A handle for another user of the disk. It has lanes of its own, and `changes` and
+    /// `await_operation` count only its own operations.
+    #[must_use]
+    pub fn share(&self) -> Disk {
+        let user = lock(&self.state).add_user();
+        Disk { user, ..self.mount() }
+    }
+
+    /// From now on, a write is durable after 35 seconds even without a sync, as on Linux.
+    pub fn write_back(&self) {
+        lock(&self.state).writes_back = true;
     }
 
     /// An independent copy of the disk, whose faults are drawn from `seed`. Existing handles still
@@ -140,7 +155,7 @@ impl Disk {
     pub fn fork(&self, seed: u64) -> Disk {
         let mut state = lock(&self.state).clone();
         state.reseed(seed);
-        Disk { state: Arc::new(Mutex::new(state)), epoch: self.epoch }
+        Disk { state: Arc::new(Mutex::new(state)), ..*self }
     }
 
     /// Sets the time at which the following operations are issued. Time must not go backwards.
@@ -148,9 +163,9 @@ impl Disk {
         self.begin_in(0, now);
     }
 
-    /// Like `begin`, for one lane. A lane is one thread's I/O queue; two lanes share the device.
+    /// Like `begin`, for one lane. A lane is one thread's I/O queue; all lanes share the device.
     pub fn begin_in(&self, lane: usize, now: Time) {
-        lock(&self.state).queue.begin(lane, now.0);
+        lock(&self.state).queue.begin(self.user * LANES + lane, now.0);
     }
 
     /// The time of the last `begin`.
@@ -165,7 +180,7 @@ impl Disk {
 
     /// Like `completion`, for one lane. Operations of the other lane may still delay it.
     pub fn completion_in(&self, lane: usize) -> Time {
-        Time(lock(&self.state).queue.last_end(lane))
+        Time(lock(&self.state).queue.last_end(self.user * LANES + lane))
     }
 
     /// Runs `work`, and returns how long its calls of `File::read_beside` wait for the device.
@@ -182,7 +197,7 @@ impl Disk {
 
     /// The number of operations other than file reads.
     pub fn changes(&self) -> u64 {
-        lock(&self.state).changes()
+        lock(&self.state).users[self.user].changes
     }
 
     /// Whether the next read, the next write and the next sync will get an injected error.
@@ -277,14 +292,14 @@ impl Disk {
 
     /// Watches for the nth operation of these kinds from now on; `None` stops watching.
     pub fn await_operation(&self, awaited: Option<(&'static [OperationKind], u32)>) {
-        let mut state = lock(&self.state);
-        state.awaited = awaited.filter(|(_, count)| *count > 0);
-        state.seen = None;
+        let user = &mut lock(&self.state).users[self.user];
+        user.awaited = awaited.filter(|(_, count)| *count > 0);
+        user.seen = None;
     }
 
     /// The start and end times of the awaited operation, once issued. It may still be delayed.
     pub fn awaited(&self) -> Option<(Time, Time)> {
-        lock(&self.state).seen.map(|(begins, ends)| (Time(begins), Time(ends)))
+        lock(&self.state).users[self.user].seen.map(|(begins, ends)| (Time(begins), Time(ends)))
     }
 
     /// Copies the content of `other`, including unsynced changes. Invalidates all handles.

@@ -21,6 +21,20 @@ const MENDED_TIMES: u64 = 100;
 /// A journal is committed at least this often: the default of ext4.
 const COMMIT_INTERVAL_NS: u64 = 5_000_000_000;
 
+/// Linux writes a dirty page back within this time: it expires after 30 seconds, and the flusher
+/// runs every five.
+const WRITEBACK_NS: u64 = 35_000_000_000;
+
+/// One of those who use a disk at the same time, such as the successive processes of a host.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct User {
+    /// Watch for its nth operation of these kinds from now; `seen` gets the start and end times.
+    pub(super) awaited: Option<(&'static [Kind], u32)>,
+    pub(super) seen: Option<(u64, u64)>,
+    /// The number of its operations other than file reads.
+    pub(super) changes: u64,
+}
+
 /// Faults that wait for the next operation, or last until recovery.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Faults {
@@ -58,9 +72,8 @@ pub(super) struct State {
     pub(super) queue: Queue,
     pub(super) faults: Faults,
     pub(super) fault_counts: FaultCounts,
-    /// Watch for the nth operation of these kinds from now; `seen` gets its start and end times.
-    pub(super) awaited: Option<(&'static [Kind], u32)>,
-    pub(super) seen: Option<(u64, u64)>,
+    pub(super) users: Vec<User>,
+    pub(super) writes_back: bool,
     pub(super) names: Names,
     pub(super) has_journal: bool,
     /// How long reads beside the lanes have taken, while they are metered.
@@ -75,8 +88,6 @@ pub(super) struct State {
     fault_rng: Stream,
     handles: u64,
     operations: u64,
-    /// The number of operations other than file reads.
-    changes: u64,
     syncs: u64,
     trace: u64,
     /// The member index and the sink for the human-readable trace.
@@ -145,8 +156,8 @@ impl State {
             queue: Queue::new(times, rng),
             faults: Faults::default(),
             fault_counts: FaultCounts::default(),
-            awaited: None,
-            seen: None,
+            users: vec![User::default()],
+            writes_back: false,
             names: Names::new(),
             has_journal: false,
             metered_ns: None,
@@ -157,7 +168,6 @@ impl State {
             fault_rng,
             handles: 0,
             operations: 0,
-            changes: 0,
             syncs: 0,
             trace: 0,
             trace_sink: None,
@@ -171,11 +181,14 @@ impl State {
             epoch: self.epoch + 1,
             fault_counts: self.fault_counts,
             has_journal: self.has_journal,
+            writes_back: self.writes_back,
+            users: [&[User::default()], &self.users[1..]].concat(),
             trace: self.trace.rotate_left(1),
             trace_sink: self.trace_sink.take(),
             ..State::new(self.queue.times, rng)
         };
         self.queue.model = model;
+        self.queue.serve(self.users.len());
     }
 
     pub(super) fn reseed(&mut self, seed: u64) {
@@ -190,8 +203,10 @@ impl State {
         self.operations
     }
 
-    pub(super) fn changes(&self) -> u64 {
-        self.changes
+    pub(super) fn add_user(&mut self) -> usize {
+        self.users.push(User::default());
+        self.queue.serve(self.users.len());
+        self.users.len() - 1
     }
 
     pub(super) fn syncs(&self) -> u64 {
@@ -210,20 +225,21 @@ impl State {
     /// The same for one that a limit holds up for so many nanoseconds.
     fn operation_after(&mut self, waits: u64, kind: Kind, what: &[u64], content: &[u8]) -> u64 {
         self.operations += 1;
-        self.changes += u64::from(kind != Kind::Read);
         self.syncs += u64::from(kind == Kind::Sync);
         self.fault_counts.slowed += u64::from(self.queue.is_slowed(kind));
         let Slot { begun, end, delays } = self.queue.add(kind, content.len(), waits);
         if let Some(shift) = delays {
             self.shift(shift);
         }
-        if let Some((awaited, left)) = &mut self.awaited
+        let user = &mut self.users[self.queue.user()];
+        user.changes += u64::from(kind != Kind::Read);
+        if let Some((awaited, left)) = &mut user.awaited
             && awaited.contains(&kind)
         {
             *left -= 1;
             if *left == 0 {
-                self.awaited = None;
-                self.seen = Some((begun, end));
+                user.awaited = None;
+                user.seen = Some((begun, end));
             }
         }
         let trace = what.iter().fold(self.trace, |trace, &word| mix(trace, word));
@@ -595,11 +611,16 @@ impl State {
         if self.has_journal && !self.faults.names_lie {
             self.names.commit(done.saturating_sub(COMMIT_INTERVAL_NS));
         }
+        if self.writes_back && !self.faults.syncs_lie {
+            let expired = done.saturating_sub(WRITEBACK_NS);
+            self.files.values_mut().for_each(|file| file.write_back(expired));
+        }
         let mut ends: Vec<u64> = self.names.volatile_ends().collect();
         ends.extend(self.files.values().flat_map(Inode::volatile_ends));
         // Each crash point has its own random stream, so that enumerating crash points covers every
         // kind of loss.
-        let mut rng = self.fault_rng.beside(self.changes + 1);
+        let changes: u64 = self.users.iter().map(|user| user.changes).sum();
+        let mut rng = self.fault_rng.beside(changes + 1);
         let survival = Survival::draw(&ends, &mut rng);
         self.names.lose_power(done, survival, &mut rng);
         for file in self.files.values_mut() {
@@ -638,7 +659,7 @@ impl State {
     fn shift(&mut self, shift: Shift) {
         self.names.shift(shift);
         self.files.values_mut().for_each(|file| file.shift(shift));
-        if let Some((begins, ends)) = &mut self.seen {
+        for (begins, ends) in self.users.iter_mut().flat_map(|user| &mut user.seen) {
             // Also shift an operation that begins exactly at `since`.
             *begins += 1;
             shift.apply(begins);

@@ -81,7 +81,7 @@ pub enum Kind {
     Metadata,
 }
 
-/// The number of threads that issue operations concurrently.
+/// The number of threads of one process that issue operations concurrently.
 pub const LANES: usize = 2;
 
 /// A thread that issues operations sequentially.
@@ -109,7 +109,8 @@ pub(super) struct Queue {
     throttle: Throttle,
     rng: Stream,
     now: u64,
-    lanes: [Lane; LANES],
+    /// `LANES` for each user of the disk.
+    lanes: Vec<Lane>,
     /// The lane that is issuing operations.
     lane: usize,
 }
@@ -156,13 +157,23 @@ impl Queue {
             throttle: Throttle::default(),
             rng,
             now: 0,
-            lanes: Default::default(),
+            lanes: vec![Lane::default(); LANES],
             lane: 0,
         }
     }
 
     pub(super) fn now(&self) -> u64 {
         self.now
+    }
+
+    /// The user that is issuing operations.
+    pub(super) fn user(&self) -> usize {
+        self.lane / LANES
+    }
+
+    /// Makes lanes for so many users.
+    pub(super) fn serve(&mut self, users: usize) {
+        self.lanes.resize(users * LANES, Lane::default());
     }
 
     /// When the device completes all queued operations.
@@ -215,7 +226,7 @@ impl Queue {
         self.throttle.admit(issued, writeback(), &limits) - issued
     }
 
-    /// Queues an operation after the one that the other lane has in flight when it is issued. It
+    /// Queues an operation after the one that each other lane has in flight when it is issued. It
     /// takes `waits_ns` longer than it would.
     pub(super) fn add(&mut self, kind: Kind, bytes: usize, waits_ns: u64) -> Slot {
         let time = match kind {
@@ -238,11 +249,13 @@ impl Queue {
         let requested = self.lanes[self.lane].busy_until;
         let is_faulty = self.sync_fault.is_some() || self.bandwidth_fault.is_some();
         let overlaps = (self.model.is_some() || self.iops_fault.is_some()) && !is_faulty;
-        let other = if overlaps { &[][..] } else { &self.lanes[1 - self.lane].ends };
-        let under_way = other.partition_point(|end| *end <= requested);
-        let begun = other.get(under_way).copied().unwrap_or(requested);
-        let delays =
-            (under_way + 1 < other.len()).then_some(Shift::Later { since: begun, by: takes });
+        let (mut begun, mut overtakes) = (requested, false);
+        for (_, other) in (0..).zip(&self.lanes).filter(|(at, _)| !overlaps && *at != self.lane) {
+            let pending = &other.ends[other.ends.partition_point(|end| *end <= requested)..];
+            begun = pending.first().map_or(begun, |end| begun.max(*end));
+            overtakes |= pending.len() > 1;
+        }
+        let delays = overtakes.then_some(Shift::Later { since: begun, by: takes });
         if let Some(shift) = delays {
             self.shift(shift);
         }
@@ -264,7 +277,7 @@ impl Queue {
     pub(super) fn clear(&mut self, now: u64) {
         self.now = self.now.max(now);
         let now = self.now;
-        self.lanes = std::array::from_fn(|_| Lane { busy_until: now, last_end: now, ends: vec![] });
+        self.lanes.fill(Lane { busy_until: now, last_end: now, ends: vec![] });
         (self.lane, self.throttle) = (0, Throttle::default());
     }
 

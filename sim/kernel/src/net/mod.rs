@@ -114,7 +114,8 @@ impl<M, T> Kernel<M, T> {
 
     /// A host's addresses; at least one. By default host 1 has `10.0.0.1`, and so on, and host 0
     /// has `10.0.255.254`.
-    pub fn addresses(&self, HostId(host): HostId) -> Vec<Ipv4Addr> {
+    pub fn addresses(&self, id: HostId) -> Vec<Ipv4Addr> {
+        let HostId(host) = self.machine(id);
         let number = if host == 0 { 0xfffe } else { host as u32 };
         let default = || vec![Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 0).to_bits() + number)];
         self.network.addresses.get(&host).cloned().unwrap_or_else(default)

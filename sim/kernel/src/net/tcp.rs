@@ -82,7 +82,10 @@ enum TcpState {
 
 #[derive(Debug)]
 struct Socket<M> {
+    /// The machine whose links it uses.
     host: HostId,
+    /// Who gets its events: the machine's own process, or a sidecar.
+    process: HostId,
     generation: u32,
     state: TcpState,
     token: u32,
@@ -107,6 +110,7 @@ impl<M> Socket<M> {
     fn new(host: HostId, generation: u32, state: TcpState) -> Socket<M> {
         Socket {
             host,
+            process: host,
             generation,
             state,
             token: 0,
@@ -197,12 +201,12 @@ impl<M> Connections<M> {
     }
 
     fn of(&self, host: HostId) -> Vec<SocketId> {
-        self.select(|socket, _| socket.host == host && socket.state != TcpState::Closed)
+        self.select(|socket, _| socket.process == host && socket.state != TcpState::Closed)
     }
 
     pub fn forget(&mut self, host: HostId) {
         self.of(host).into_iter().for_each(|id| self.close(id));
-        self.sockets.iter_mut().filter(|it| it.host == host).for_each(|it| it.held.clear());
+        self.sockets.iter_mut().filter(|it| it.process == host).for_each(|it| it.held.clear());
     }
 
     /// The link over which segments reach a socket.
@@ -233,9 +237,9 @@ impl<M, T> Kernel<M, T> {
     /// unless nobody answers: the process has to time out.
     pub fn connect(&mut self, host: HostId, address: String, token: u32) -> SocketId {
         assert!(self.has_process(host), "only processes connect");
-        let id = self.network.connections.open(host);
+        let id = self.network.connections.open(self.machine(host));
         let [socket, _] = self.network.connections.owned(id);
-        (socket.address, socket.token) = (address, token);
+        (socket.process, socket.address, socket.token) = (host, address, token);
         let since = self.departure(host);
         self.queue.push(since, Scheduled::Syn(id, since));
         id
@@ -343,7 +347,7 @@ impl<M, T> Kernel<M, T> {
 
     /// The host at the other end of an accepted connection.
     pub fn peer_host(&mut self, id: SocketId) -> HostId {
-        self.network.connections.owned(id)[1].host
+        self.network.connections.owned(id)[1].process
     }
 
     /// Closes a socket. Data already sent still arrives. The socket's pending events are dropped.
@@ -381,7 +385,7 @@ impl<M, T> Kernel<M, T> {
     fn abort(&mut self, id: SocketId) {
         let Some([socket, _]) = self.network.connections.pair(id) else { return };
         if socket.state == TcpState::Established {
-            let host = socket.host;
+            let host = socket.process;
             if let Some(event) = self.network.connections.reset(id) {
                 self.post(host, event);
             }
@@ -416,7 +420,7 @@ impl<M, T> Kernel<M, T> {
 
     /// Sends a segment from a socket, in order.
     fn transmit(&mut self, id: SocketId, segment: Segment<M>) {
-        let leaves = self.departure(self.network.connections.sockets[id.index as usize].host);
+        let leaves = self.departure(self.network.connections.sockets[id.index as usize].process);
         let [socket, peer] = self.network.connections.pair(id).expect("one end is open");
         let link = self.network.links.get_mut(socket.host, peer.host);
         if link.is_cut || !socket.held.is_empty() {
@@ -481,9 +485,9 @@ impl<M, T> Kernel<M, T> {
         let network = &mut self.network;
         let [socket, _] =
             network.connections.pair(id).filter(|it| it[0].state != TcpState::Closed)?;
-        let here = socket.host;
+        let (here, dialer) = (socket.host, socket.process);
         let binding = network.resolve(&network.connections.sockets[id.index as usize].address);
-        let there = binding.map_or(here, |it| it.host);
+        let there = binding.map_or(here, |it| self.hosts[it.host.0].machine);
         let [socket, peer] = network.connections.owned(id);
         let mut is_dropped = !self.hosts[there.0].is_powered;
         for (from, to) in [(here, there), (there, here)] {
@@ -498,18 +502,18 @@ impl<M, T> Kernel<M, T> {
         }
         let mut latency = |from, to| network.links.get_mut(from, to).latency();
         let answered = self.now + latency(here, there) + latency(there, here);
-        let Some(token) = binding.and_then(|it| it.listener) else {
+        let Some((listener, token)) = binding.and_then(|it| Some((it.host, it.listener?))) else {
             // It is doomed, so `is_healthy` must not vouch for it.
             socket.state = TcpState::SynRepeated;
             self.queue.push(answered, Scheduled::Segment(id, Segment::Rst));
             return None;
         };
-        (peer.host, peer.token) = (there, token);
+        (peer.host, peer.process, peer.token) = (there, listener, token);
         for end in [socket, peer] {
             (end.state, end.last_arrival) = (TcpState::Established, answered);
         }
         self.queue.push(answered, Scheduled::Segment(id.peer(), Segment::Ack));
-        Some((here, Event::Writable(id)))
+        Some((dialer, Event::Writable(id)))
     }
 
     /// Handles a segment at the host of the socket `id`.
@@ -526,14 +530,14 @@ impl<M, T> Kernel<M, T> {
             }
             (TcpState::Established, Segment::Bytes(bytes)) => Event::Bytes(id, bytes),
             (TcpState::Established, Segment::Message(message, bytes)) => {
-                let host = socket.host;
+                let host = socket.process;
                 self.consume(id, bytes.into());
                 return Some((host, Event::Message(id, message)));
             }
             (TcpState::Established, Segment::WindowUpdate) => Event::Writable(id),
             (TcpState::Established, Segment::Fin) => Event::Closed(id, CloseReason::Eof),
             (TcpState::Established, Segment::Rst) => {
-                return Some((socket.host, self.network.connections.reset(id)?));
+                return Some((socket.process, self.network.connections.reset(id)?));
             }
             (TcpState::SynRepeated, Segment::Rst) => {
                 socket.state = TcpState::Reset;
@@ -551,7 +555,7 @@ impl<M, T> Kernel<M, T> {
             }
             _ => return None,
         };
-        Some((socket.host, event))
+        Some((socket.process, event))
     }
 
     /// Returns an event, unless it is for a socket that the process has closed meanwhile.

@@ -58,6 +58,8 @@ pub(crate) struct Parser {
     repeats: Vec<OpenRepeat>,
     /// How many lines have had a statement, valid or not.
     statements: usize,
+    /// The applications that run on a member's host, each with that member.
+    sidecars: Vec<(Target, String)>,
 }
 
 /// Parses a script. `file` is only used in errors.
@@ -80,6 +82,7 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
         has_cluster: false,
         repeats: Vec::new(),
         statements: 0,
+        sidecars: Vec::new(),
     };
     let mut script = Script::default();
     let mut errors = Vec::new();
@@ -161,6 +164,17 @@ impl Parser {
         let is_app = |it: &&Target| matches!(it, Target::Name(name) if self.apps.contains(name));
         if let Some(app) = (STATEMENT.members)(&statement).into_iter().find(is_app) {
             let what = format!("{app} is an application, but this statement needs an etcd member");
+            return invalid(column, what);
+        }
+        if let Statement::App { name, settings } = &statement {
+            let app = Target::Name(name.clone());
+            self.sidecars.extend(settings.text("on").map(|host| (app, host.to_owned())));
+        } else if let Statement::Do(action) | Statement::At(_, action) = &statement
+            && let Some((app, host)) =
+                self.sidecars.iter().find(|it| crate::apps::hosts_of(action).contains(&&it.0))
+        {
+            let what =
+                format!("{app} has the disk, links, clocks and power of {host}: name {host}");
             return invalid(column, what);
         }
         self.end().map(|()| statement)

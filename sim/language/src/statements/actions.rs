@@ -34,10 +34,10 @@ syntax! {
     "kill-at n1 after=sync count=3": "kills a process after its third disk sync from now"
     Action::KillAt(targets, Some(point)) = ["kill-at" {targets: TARGETS} {point: CRASH_POINT}],
         needs [match point.occasion { CrashTrigger::Send(_) => MessageClasses, _ => CrashPoints }],
-        members targets;
+        members targets.iter().filter(|_| matches!(point.occasion, CrashTrigger::Send(_)));
 
     "kill-at n1 never": "cancels a pending `kill-at`"
-    Action::KillAt(targets, None) = ["kill-at" {targets: TARGETS} "never"], members targets;
+    Action::KillAt(targets, None) = ["kill-at" {targets: TARGETS} "never"];
 
     "power-loss n1" or "poweroff" "power-off": "cuts a host's power; unsynced writes may be lost"
     Action::PowerLoss(targets) = ["power-loss" {targets: TARGETS}], needs [PowerLoss];

@@ -12,7 +12,7 @@ use super::names::*;
 use super::requests::{OPERATION, REQUEST, members_of};
 use crate::apps;
 use crate::ast::{
-    Action, Branch, Configuration, Named, Origin, Repeat, Restore, Statement, Target,
+    Action, Branch, Configuration, CopySource, Named, Origin, Repeat, Restore, Statement, Target,
 };
 use crate::capability::Capability::{self, *};
 use crate::error::did_you_mean;
@@ -51,7 +51,7 @@ syntax! {
     "app a1 cmd=\"./app ${endpoints}\"": "declares a host for your program; `start a1` runs it"
     Statement::App { name, settings } =
         ["app" {name: NEW_APP} {settings: Then(&apps::PARAMETERS[..], check_app)}],
-        place Declaration, needs [Apps];
+        place Declaration, needs [Apps].into_iter().chain(settings.text("on").map(|_| Sidecars));
 
     "flags n1 snapshot-count=1000": "adds flags or variables to a member's later starts"
     Statement::Configure(targets, Configuration::Flags(flags)) =
@@ -142,6 +142,16 @@ syntax! {
     "backup mine file=backup.db": "imports a snapshot file that etcdctl saved, under a name"
     Statement::Import { backup, file } = ["backup" {backup: IMPORTED} {file: Set("file", TEXT)}],
         needs [Imports];
+
+    "copy /var/backups from=n1 to n2 n3" or "scp": "copies a file or folder to other hosts' disks"
+    Statement::Copy { path, from: CopySource::Host(host), to } =
+        ["copy" {path: PATH} {host: Set("from", ONE)} "to" {to: TARGETS}],
+        needs [Sidecars];
+
+    "copy /var/backups/a.db snapshot=monday to all": "writes a saved snapshot to hosts' disks"
+    Statement::Copy { path, from: CopySource::Snapshot(name), to } =
+        ["copy" {path: PATH} {name: Set("snapshot", SAVED)} "to" {to: TARGETS}],
+        needs [Sidecars];
 
     Statement::Expect(expect) = ["expect" {expect: EXPECT}];
     Statement::Do(action) = [{action: ACTION}],
@@ -302,6 +312,16 @@ fn check_app(parser: &mut Parser, settings: &Settings) -> Valid {
     apps::split(command).ok_or("`cmd=` names no program, or has a quote that is not closed")?;
     if settings.duration("restart").is_some_and(|it| it.is_zero()) {
         return Err("`restart=` must be more than zero".to_owned());
+    }
+    match settings.text("on") {
+        Some(host) if !parser.members.iter().any(|it| it == host) => {
+            let members = parser.members.join(", ");
+            return Err(format!("`on=` must name a member ({members}), not `{host}`"));
+        }
+        None if settings.duration("retry").is_some() => {
+            return Err("`retry=` is only for an application with `on=`".to_owned());
+        }
+        _ => {}
     }
     let known = apps::VARIABLES.into_iter().chain(parser.app_hosts.iter().map(String::as_str));
     let rest = known.fold(command.to_owned(), |text, it| text.replace(it, ""));

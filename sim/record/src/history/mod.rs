@@ -441,6 +441,7 @@ impl History {
                 }
             }
         }
+        started.retain(|host| self.app_on(*host).is_none());
         2 * lost.intersection(&started).count() > started.len()
     }
 

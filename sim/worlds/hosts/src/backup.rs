@@ -14,6 +14,7 @@ use detcd::storage::disk::Disk;
 use detcd::storage::memory::MemoryDisk;
 use detcd::storage::schema::{self, DatabaseImage, SchemaError, bucket};
 use detsim_client::convert::{alarms as alarms_of, key_value};
+use detsim_harness::sidecars::Database;
 use detsim_harness::world::WorldError;
 use detsim_kernel::seed::Streams;
 use detsim_language::ast::Origin;
@@ -21,7 +22,7 @@ use detsim_language::fault::BackupDamage;
 use detsim_record::{Body, Event, Header, Imported, KeyValue, Outcome, Reply};
 use prost::Message;
 
-use crate::disk::{DiskTimes, VirtualDisk};
+use crate::disk::{DiskTimes, VirtualDisk, digest};
 
 /// What errors call an imported file.
 const NAME: &str = "the database";
@@ -102,6 +103,32 @@ fn content(file: Vec<u8>) -> Result<Content, BackupError> {
     let newest = newest.and_then(|(key, _)| Revision::from_bucket_key(key));
     let (revision, _) = revisions(&image, newest.map(|(revision, _)| revision.main))?;
     Ok(Content { revision, index: image.consistent_index()?.unwrap_or(0) })
+}
+
+/// What is in a file, if it is an intact database of etcd.
+pub fn identify(file: &Bytes) -> Option<Database> {
+    use bucket::{ALARM, AUTH_ROLES, AUTH_USERS, KEY, LEASE};
+    let disk = disk_with(NAME, file);
+    bolt::check(&*disk, NAME).ok().filter(Vec::is_empty)?;
+    let database = Bolt::open_mapped(disk, NAME, BoltOptions::ETCD).ok()?;
+    let image = DatabaseImage::read(&database.read()).ok()?;
+    let compacted = image.finished_compact_revision().ok()?.unwrap_or(0);
+    let mut hash = (compacted as u64) << 1 | u64::from(image.auth_enabled().ok()?);
+    for name in [KEY, LEASE, AUTH_USERS, AUTH_ROLES, ALARM] {
+        // A restore that bumps the revision adds an empty row.
+        for (key, row) in image.rows(name).filter(|(_, row)| name != KEY || !row.is_empty()) {
+            hash = digest([hash, digest(key), digest(row)].map(u64::to_le_bytes).as_flattened());
+        }
+    }
+    let newest = image.rows(KEY).next_back().and_then(|(key, _)| Revision::from_bucket_key(key));
+    let members = image.members().map(|it| it.ok().map(|it| (it.id.0, it.peer_urls)));
+    Some(Database {
+        digest: hash,
+        revision: revisions(&image, newest.map(|(revision, _)| revision.main)).ok()?.0,
+        index: image.consistent_index().ok()??,
+        size_bytes: file.len() as u64,
+        members: members.collect::<Option<_>>()?,
+    })
 }
 
 /// The newest revision, given that of the last row, and the compact revision, which is -1 if there

@@ -87,7 +87,7 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
                 let is_app = testbed.hosts[member].is_app;
                 return if is_app { Ok(()) } else { Err(testbed.error(member, "is not running")) };
             }
-            HostState::Idle => testbed.need_idle(member)?,
+            HostState::Idle => testbed.need_unmounted(member)?,
             HostState::Running | HostState::Any => {}
         }
     }
@@ -129,10 +129,10 @@ pub fn refusal(world: &impl World, fault: &Fault) -> WorldError {
 
 fn cut_power(world: &mut impl OnKernel, member: MemberIndex) {
     let kernel = &mut world.testbed_mut().kernel;
-    let was_running = kernel.has_process(host_of(member));
+    let running = kernel.processes_with(host_of(member));
     kernel.power_off(host_of(member));
-    if was_running {
-        world.killed(member, killed("power loss"));
+    for HostId(number) in running {
+        world.killed(MemberIndex(number - 1), killed("power loss"));
     }
 }
 

@@ -23,7 +23,7 @@ use detsim_language::fault::End;
 use detsim_record::MemberIndex;
 
 pub use self::testbed::{Host, Testbed};
-pub use self::world::OnKernel;
+pub use self::world::{Installation, OnKernel};
 
 /// The kernel of these worlds.
 pub type Kernel = detsim_kernel::Kernel<Frame, Task>;

@@ -141,6 +141,16 @@ impl Testbed {
         if is_running { Err(self.error(member, "is running: stop it first")) } else { Ok(()) }
     }
 
+    /// Like `need_idle`, and also fails if a sidecar runs there.
+    pub fn need_unmounted(&self, member: MemberIndex) -> Result<(), WorldError> {
+        self.need_idle(member)?;
+        let Some(HostId(number)) = self.kernel.processes_with(host_of(member)).pop() else {
+            return Ok(());
+        };
+        let app = &self.names[MemberIndex(number - 1)].0;
+        Err(self.error(member, &format!("runs {app}, which has its disk open: stop it first")))
+    }
+
     /// The effects that faults have had so far.
     pub fn effect_counts(&self, target: FaultTarget) -> EffectCounts {
         match target {
@@ -159,8 +169,11 @@ impl Testbed {
         DiskState { changes: disk.changes(), pending_errors, busy_until: Time(disk.busy_until().0) }
     }
 
-    /// See `Simulation::files`.
+    /// See `Simulation::files`. Those of a sidecar are listed with its member.
     pub fn files(&self, host: MemberIndex) -> Vec<DiskFile> {
+        if self.kernel.machine(host_of(host)) != host_of(host) {
+            return Vec::new();
+        }
         let disk = self.kernel.disk(host_of(host));
         let (mut files, mut paths) = (Vec::new(), disk.names(""));
         while let Some(path) = paths.pop() {

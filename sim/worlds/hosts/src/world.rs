@@ -2,14 +2,27 @@
 //! hosts, network and disks of `detsim_kernel`. Such a world implements only `Hosts`, `Backups` and
 //! [`OnKernel`].
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use bytes::Bytes;
 use detsim_harness::world::{Backups, Exit, GuestProcess, World, WorldError, WorldEvent};
 use detsim_kernel::HostId;
 use detsim_language::fault::{Fault, Stall};
 use detsim_record::{Internals, MemberIndex};
 
 use crate::{Event, Testbed};
+
+/// What is installed on a member's host, besides its disk.
+#[derive(Debug, Default)]
+pub struct Installation {
+    pub hostname: String,
+    /// The files and certificates that the script has put there, by their paths from the root.
+    pub files: BTreeMap<String, Bytes>,
+    /// The tools of its server on the real machine, by the names under which scripts call them.
+    pub tools: BTreeMap<String, PathBuf>,
+}
 
 /// The part of a world on the kernel that depends on which programs its hosts run.
 pub trait OnKernel: World {
@@ -36,6 +49,10 @@ pub trait OnKernel: World {
     fn enter_generation(&mut self, member: MemberIndex, generation: usize);
     /// See `Simulation::internals`.
     fn take_internals(&mut self) -> Internals;
+    /// What a sidecar finds on a member's host.
+    fn installation(&self, _member: MemberIndex) -> Installation {
+        Installation::default()
+    }
     /// See `Simulation::process`.
     fn guest(&self, _host: MemberIndex) -> Option<GuestProcess> {
         None

@@ -25,8 +25,14 @@ pub fn add_app(
     line: u32,
 ) -> Result<(), Stop> {
     let host = runner.world.add_app(&MemberName(name.to_owned()))?;
+    let on = settings.text("on").map(|member| runner.cluster.index_of(member)).transpose()?;
+    if let Some(member) = on {
+        runner.sidecars()?.place(host, member);
+    }
     let app = Some(settings.clone());
-    runner.control().note_host(host, Member { name: name.to_owned(), app, ..Member::default() });
+    runner
+        .control()
+        .note_host(host, Member { name: name.to_owned(), app, on, ..Member::default() });
     let index = app_index(runner, Some(host));
     runner.history.apps[index].line = line;
     if runner.world.simulation().is_none() {
@@ -61,6 +67,11 @@ pub fn stop_apps(runner: &mut Runner<'_>) -> Result<(), Stop> {
     for &host in &apps {
         let is_awake = runner.cluster.is_awake(host);
         let app = &mut runner.cluster[host];
+        let is_unfinished = app.is_up() || app.restart == Restart::ByHeal;
+        if app.on.is_some() && app.restart_delay().is_none() && is_unfinished {
+            let why = format!("was ended before it had finished: add `expect {} exits`", app.name);
+            runner.omissions.leave_out(&app.name, &why);
+        }
         app.restart = Restart::ByScript;
         if app.is_up() {
             app.process = if is_awake { Process::Stopping(None) } else { Process::Running };
@@ -100,6 +111,8 @@ pub fn note_idle_apps(runner: &mut Runner<'_>) {
             }
             _ if member.launch.is_some() && is_called => continue,
             _ if !app.callees.is_empty() && member.launch.is_some() => continue,
+            // It may work on files alone.
+            _ if member.on.is_some() && member.launch.is_some() => continue,
             _ if !app.clients.is_empty() || !app.claims.is_empty() => continue,
             // The scenario has asked what became of it.
             Some(exit) if exit.expected && member.restart_delay().is_none() => continue,

@@ -213,7 +213,14 @@ fn expect_exit(
 ) -> Result<(), Stop> {
     let name = runner.cluster[member].name.clone();
     let until = runner.world.now().after(runner.time_limit(within));
-    runner.pass_until(until, &mut |runner| runner.cluster[member].exit().is_some())?;
+    runner.pass_until(until, &mut |runner| {
+        runner.cluster[member].exit().is_some() || runner.cluster.is_abandoned(member)
+    })?;
+    if runner.cluster.is_abandoned(member) {
+        let why = "was waived: a fault ended the program, which has no `retry=`";
+        runner.omissions.leave_out(&format!("expect {name} exits"), why);
+        return Ok(());
+    }
     let Some(index) = runner.cluster[member].exit() else {
         let within = show_duration(within);
         let what = format!("{name} does not exit within {within}: {}", runner.control().state());

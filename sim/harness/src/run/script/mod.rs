@@ -26,7 +26,7 @@ use self::converge::converge;
 use self::expectations::{expect, note_vacuous};
 use self::offline::{defragment_offline, import, inspect, preload};
 use self::quiesce::settle;
-use self::restores::restore;
+use self::restores::{copy, restore};
 use self::scripted::perform_scripted;
 use self::workloads::Workloads;
 use super::actions::act;
@@ -127,6 +127,7 @@ impl Interpreter {
             Statement::CorruptBackup { backup, damage } => {
                 runner.backups()?.corrupt_backup(backup, *damage)?;
             }
+            Statement::Copy { path, from, to } => copy(runner, path, from, to)?,
             Statement::Operation(operation) => *operation = perform_scripted(runner, operation)?,
         }
         self.plan.push(statement);

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use detsim_language::ast;
+use detsim_language::ast::{self, CopySource, Targets};
 use detsim_language::value::Value;
 use detsim_record::{Call, FaultEvent, MemberIndex, Observed, OpId, Outcome};
 
@@ -65,6 +65,38 @@ pub fn restore(runner: &mut Runner<'_>, restore: &ast::Restore) -> Result<ast::R
     runner.cluster.was_disturbed = true;
     runner.control().note_healed();
     Ok(concrete)
+}
+
+/// Copies a file, a folder or a snapshot to the disks of hosts, and resolves the targets.
+pub fn copy(
+    runner: &mut Runner<'_>,
+    path: &str,
+    from: &mut CopySource,
+    to: &mut Targets,
+) -> Result<(), Stop> {
+    let hosts = runner.indices_of(to)?;
+    *to = runner.cluster.named(&hosts);
+    for host in hosts {
+        let durable = match from {
+            CopySource::Host(target) => {
+                let source = runner.one(target)?;
+                *target = runner.cluster.name_of(source);
+                runner.sidecars()?.copy(path, source, host)
+            }
+            CopySource::Snapshot(name) => {
+                let saved = saved(runner, name)?;
+                if let Some(it) = runner.sidecars()?.saved_database(name) {
+                    let known = &mut runner.cluster.generations.snapshots;
+                    known.entry(it.digest).or_insert((saved, it.revision));
+                }
+                runner.sidecars()?.copy_snapshot(path, name, host)
+            }
+        };
+        let durable =
+            durable.map_err(|why| Stop::Impossible(format!("it cannot be done: {why}")))?;
+        runner.pass(durable.since(runner.world.now()))?;
+    }
+    Ok(())
 }
 
 /// The last successful operation that saved a snapshot under this name.

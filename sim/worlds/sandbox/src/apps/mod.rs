@@ -1,5 +1,7 @@
 //! Runs users' applications in the sandbox, beside the members of the loop or the sandbox world.
 
+mod disks;
+mod sidecars;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,6 +17,8 @@ use detsim_language::capability::Capability;
 use detsim_record::MemberIndex;
 use detsim_servers::tls::Tls;
 
+use self::disks::Databases;
+use self::sidecars::Commands;
 use crate::affinity::Pinned;
 use crate::process::{CERTIFICATES, Command, Process, Report, Traffic, Userland};
 use crate::symbols;
@@ -42,6 +46,7 @@ pub struct WithApps<W> {
     cpu_time: Duration,
     /// The checksums of the machine's files that they have read.
     read: BTreeSet<String>,
+    commands: Commands,
 }
 
 #[derive(Debug, Default)]
@@ -52,6 +57,9 @@ struct AppHost {
     has_succeeded: bool,
     /// The sandbox has refused its process something.
     was_refused: bool,
+    /// If it is a sidecar, the member on whose host it runs.
+    on: Option<MemberIndex>,
+    databases: Databases,
 }
 
 impl<W: OnKernel> WithApps<W> {
@@ -62,9 +70,9 @@ impl<W: OnKernel> WithApps<W> {
             Ok(_) => capabilities.grant(Capability::Apps),
             Err(unavailable) => capabilities.deny(Capability::Apps, unavailable.to_string()),
         }
-        let (apps, taps, between_apps, happened, cpu_time, read) = Default::default();
-        let _pinned = Pinned::current_thread();
-        WithApps { _pinned, inner, tls, inputs, apps, taps, between_apps, happened, cpu_time, read }
+        let (apps, taps, between_apps, happened, cpu_time, read, commands) = Default::default();
+        let _pinned = Pinned::current_thread, commands();
+        WithApps { _pinned, inner, tls, inputs, apps, taps, between_apps, happened, cpu_time, read, commands }
     }
 
     fn app(&mut self, host: MemberIndex) -> &mut AppHost {
@@ -103,17 +111,24 @@ impl<W: OnKernel> WithApps<W> {
         wipes: bool,
     ) -> Result<(), WorldError> {
         assert!(self.app(host).process.is_none(), "the runner starts one process at a time");
-        let command = self.command(program)?;
+        let mut command = self.command(program)?;
+        self.equip_sidecar(host, &mut command);
         let process = Process::launch(self.testbed_mut(), host, command, wipes);
         let process = process.map_err(|unavailable| self.cannot(&unavailable.0, host))?;
         self.testbed_mut().hosts[host].exit = None;
         let app = self.app(host);
         app.process = Some(process);
         app.output.begin_process();
+        self.listen_for_commands(host);
         Ok(())
     }
 
     fn handle(&mut self, host: MemberIndex, event: Event) {
+        if let Event::Crashed = event {
+            let exit = self.testbed_mut().crashed(host);
+            return self.killed(host, exit);
+        }
+        let Some(event) = self.receive_command(host, event) else { return };
         let process = self.apps.get_mut(&host).and_then(|app| app.process.as_mut());
         let mut reports = Vec::new();
         let kernel = &mut self.inner.testbed_mut().kernel;
@@ -135,7 +150,8 @@ impl<W: OnKernel> WithApps<W> {
                 self.app(host).was_refused = true;
                 vec![AppEvent::Refused(what)]
             }
-            Report::Synced | Report::Stalled(..) => return,
+            Report::Synced => return self.find_databases(host),
+            Report::Stalled(..) => return,
             Report::Exited(status) => {
                 self.testbed_mut().kernel.kill(host_of(host));
                 self.app(host).has_succeeded = status == Ok(0);
@@ -197,6 +213,8 @@ impl<W: OnKernel> WithApps<W> {
         }
         process.write_back(&self.testbed().kernel);
         self.read.extend(process.files_read().iter().cloned());
+        self.commands.forget(host);
+        self.find_databases(host);
         self.cpu_time += process.cpu_time();
         let now = self.inner.now();
         let mut events = self.taps.close_all(|(owner, _)| *owner == host);

@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
+use detsim_harness::sidecars::Sidecars;
 use detsim_harness::world::{
     Backups, Exit, GuestProcess, Hosts, Launch, MemberStatus, WorldError, WorldEvent,
 };
 use detsim_hosts::{Event, OnKernel, Testbed, killed};
 use detsim_kernel::HostId;
-use detsim_language::fault::{Fault, Stall};
+use detsim_language::capability::Capability;
+use detsim_language::fault::{End, Fault, Stall};
 use detsim_record::{Evidence, Internals, MemberIndex, MemberName, Release};
 
 use super::WithApps;
@@ -32,9 +34,13 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
     }
 
     fn dispatch(&mut self, id: HostId, event: Event) {
+        let has_crashed = matches!(event, Event::Crashed);
         match id.0.checked_sub(1).map(MemberIndex).filter(|it| self.apps.contains_key(it)) {
             Some(host) => self.handle(host, event),
             None => self.inner.dispatch(id, event),
+        }
+        if has_crashed {
+            self.reap_powerless(MemberIndex(id.0 - 1));
         }
     }
 
@@ -58,7 +64,11 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
             let apps = self.hosts().into_iter().filter(|host| hosts.contains(host));
             apps.for_each(|host| self.killed(host, killed("power loss")));
         }
-        self.inner.before_fault(fault)
+        self.inner.before_fault(fault)?;
+        if let Fault::Install(End::Member(member), _) = fault {
+            self.update_files(*member);
+        }
+        Ok(())
     }
 
     fn killed(&mut self, host: MemberIndex, exit: Exit) {
@@ -139,6 +149,10 @@ impl<W: OnKernel> Hosts for WithApps<W> {
         self.apps.entry(host).or_default();
         self.testbed_mut().hosts[host].is_app = true;
         Ok(host)
+    }
+
+    fn sidecars(&mut self) -> Option<&mut dyn Sidecars> {
+        self.testbed().capabilities.has(Capability::Sidecars).then_some(self)
     }
 
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {

@@ -178,6 +178,8 @@ pub enum Report {
 pub struct Process {
     pub program: PathBuf,
     host: HostId,
+    /// The host whose loopback it uses.
+    machine: HostId,
     guest: Guest,
     /// The calls of its last turn that are not due yet.
     calls: VecDeque<(u64, Call)>,
@@ -219,6 +221,7 @@ impl Process {
         let mut process = Process {
             program,
             host,
+            machine: kernel.machine(host),
             guest,
             calls: VecDeque::new(),
             ready,

@@ -74,9 +74,9 @@ impl Process {
     fn on_network(&self, address: SocketAddrV4) -> String {
         let (ip, port) = (address.ip(), address.port());
         if ip.is_unspecified() || ip.is_loopback() && self.sockets.has_wildcard(port) {
-            return on_loopback(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port), self.host);
+            return on_loopback(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port), self.machine);
         }
-        if ip.is_loopback() { on_loopback(address, self.host) } else { address.to_string() }
+        if ip.is_loopback() { on_loopback(address, self.machine) } else { address.to_string() }
     }
 
     /// Returns whether the address was free. UDP has ports of its own.

@@ -47,7 +47,7 @@ pub struct Member {
     /// may serve as all three.
     pub pem_files: BTreeMap<String, [String; 3]>,
     /// The versions of the servers that it has run.
-    servers: Vec<String>,
+    pub servers: Vec<String>,
     /// The standard output of its last tool.
     pub output: Vec<u8>,
 }
@@ -231,6 +231,9 @@ impl SandboxWorld {
         monitor: Option<Monitor>,
     ) -> Result<(), WorldError> {
         self.testbed.need_idle(member)?;
+        if wipes {
+            self.testbed.need_unmounted(member)?;
+        }
         let (synced_renames, inputs) = (self.synced_renames.clone(), self.inputs.clone());
         let (checkpoints, hostname) =
             (self.checkpoints.clone(), self.members[member].hostname.clone());

@@ -15,7 +15,9 @@ use std::time::Duration;
 use detsim_harness::run::{CpuCosts, Options};
 use detsim_harness::world::{Backups, Exit, GuestProcess, Hosts, World, WorldError, WorldEvent};
 use detsim_hosts::clients::{Connections, Encoding};
-use detsim_hosts::{CLIENTS, Event, OnKernel, Testbed, host_of, with_kernel_capabilities};
+use detsim_hosts::{
+    CLIENTS, Event, Installation, OnKernel, Testbed, host_of, with_kernel_capabilities,
+};
 use detsim_judge::defects::Workaround;
 use detsim_kernel::{HostId, Settings};
 use detsim_language::Script;
@@ -27,12 +29,20 @@ use detsim_servers::tls::{NO_HTTP, Tls};
 
 use self::members::Member;
 use self::observer::Observer;
+pub(crate) use self::observer::WalReader;
 use crate::affinity::Pinned;
 use crate::{Checkpoints, Inputs, NAME, cannot, probe};
 
 /// What the sandbox world can do, if its servers allow it.
-pub const CAPABILITIES: &[Capability] =
-    with_kernel_capabilities![Apps, Cores, ExactLatency, HostSetup, RealProcesses, Stalls];
+pub const CAPABILITIES: &[Capability] = with_kernel_capabilities![
+    Apps,
+    Cores,
+    ExactLatency,
+    HostSetup,
+    RealProcesses,
+    Sidecars,
+    Stalls
+];
 
 /// TCP's receive window. Linux starts at half of this, and lets it grow.
 const WINDOW_BYTES: u64 = 256 << 10;
@@ -200,6 +210,26 @@ impl OnKernel for SandboxWorld {
         }
         let identities = self.members.iter().map(|it| it.identity.unwrap_or(0)).collect();
         std::mem::take(&mut self.observer).into_internals(&self.roles, identities)
+    }
+
+    fn installation(&self, member: MemberIndex) -> Installation {
+        let Member { hostname, files, servers, .. } = &self.members[member];
+        let newest = self.servers.iter().find(|it| servers.last() == Some(&it.version));
+        let server = newest.unwrap_or(&self.servers[0]);
+        let tools = [
+            ("etcd", server.program.clone()),
+            ("etcdctl", server.program.with_file_name("etcdctl")),
+            ("etcdutl", server.utility()),
+        ];
+        Installation {
+            hostname: hostname.clone().unwrap_or_else(|| self.testbed.names[member].0.clone()),
+            files: files.clone(),
+            tools: tools
+                .into_iter()
+                .filter(|it| it.1.is_file())
+                .map(|it| (it.0.into(), it.1))
+                .collect(),
+        }
     }
 
     fn guest(&self, member: MemberIndex) -> Option<GuestProcess> {

@@ -40,7 +40,12 @@ pub(in crate::check) fn check(
     }
     let owners = Owners::of(history, internals);
     for (save, revision) in saves {
-        stale(history, &owners, save, revision, &mut report);
+        if history.app_of(save.client).is_none() {
+            stale(history, &owners, save, revision, &mut report);
+        } else {
+            let what = describe::operation(save);
+            report.not_checked(format!("whether {what} is stale: only its file was seen"));
+        }
     }
     for restored in &history.restored {
         held(history, restored.saved, origin(history, restored, &owners), generations, &mut report);

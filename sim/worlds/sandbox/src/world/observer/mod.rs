@@ -12,7 +12,7 @@ use detsim_kernel::disk::Disk;
 use detsim_record::{Internals, MemberIndex, RaftRole, RaftState, Ready, StatusSample, Time};
 
 use self::raft_log::RaftLog;
-use self::wal::WalReader;
+pub use self::wal::WalReader;
 
 /// With these flags a WAL is no witness: the first rewrites it, the second never syncs it.
 const WITHOUT_WITNESS: [&str; 2] = ["force-new-cluster", "unsafe-no-fsync"];

@@ -26,6 +26,8 @@ pub struct Appended {
 pub struct WalReader {
     /// The ID of the cluster, once a segment has told it.
     pub cluster: u64,
+    /// The index of the last snapshot that it has recorded.
+    pub snapshot: u64,
     /// The name of the segment that it reads, and where the next record begins.
     segment: String,
     offset: u64,
@@ -82,6 +84,7 @@ impl WalReader {
             METADATA => self.cluster = v2pb::Metadata::decode(record.data()).ok()?.cluster_id(),
             SNAPSHOT => {
                 let snapshot = walpb::Snapshot::decode(record.data()).ok()?;
+                self.snapshot = snapshot.index();
                 self.terms.insert(snapshot.index(), snapshot.term());
             }
             ENTRY => {

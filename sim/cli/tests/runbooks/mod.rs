@@ -1,0 +1,196 @@
+//! Tests of scripts that run on the hosts of members.
+
+use std::os::unix::fs::PermissionsExt;
+
+use super::rehearsals::detcd;
+use super::{Workdir, skip, text};
+
+/// Restores `/s.db` on a host of `CLUSTER`, with further arguments for `etcdutl`.
+const RESTORE: &str = "systemctl stop etcd; mv /data /old
+    etcdutl snapshot restore /s.db --data-dir /data --name $HOSTNAME \"$@\" \
+        --initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380 \
+        --initial-advertise-peer-urls http://10.0.0.${HOSTNAME#n}:2380
+    systemctl start etcd";
+const CLUSTER: &str = "option linger=1s\ncluster n1 n2\n";
+const BUMP: &str = "--bump-revision 1000 --mark-compacted";
+
+/// A folder with the script `it.sh`.
+struct Runbook(Workdir);
+
+impl Runbook {
+    fn new(name: &str, script: &str) -> Runbook {
+        let runbook = Runbook(Workdir::new(name));
+        runbook.script("it.sh", script);
+        runbook
+    }
+
+    fn script(&self, name: &str, script: &str) {
+        let path = self.0.0.join(name);
+        std::fs::write(&path, format!("#!/bin/bash\nset -eu\n{script}\n")).unwrap();
+        std::fs::set_permissions(path, PermissionsExt::from_mode(0o755)).unwrap();
+    }
+
+    /// Runs a command line, and requires its exit code and a part of its output, which it returns.
+    #[track_caller]
+    fn detsim(&self, line: &str, code: i32, expected: &str) -> String {
+        let output = self.0.run(&line.split_whitespace().collect::<Vec<_>>());
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        if printed.contains("cannot run applications") {
+            skip(printed.trim());
+            return String::new();
+        }
+        assert!(printed.contains(expected), "`{expected}` is not in:\n{printed}");
+        assert_eq!(output.status.code(), Some(code), "{printed}");
+        printed
+    }
+
+    /// The same for a command that takes a scenario, with detcd in the sandbox.
+    #[track_caller]
+    fn on(&self, command: &str, scenario: &str, code: i32, expected: &str) -> String {
+        std::fs::write(self.0.0.join("it.scenario"), scenario).unwrap();
+        let line = format!("{command} it.scenario --seed 1 --world sandbox --server {}", detcd());
+        self.detsim(&line, code, expected)
+    }
+}
+
+/// The statements that run `it.sh` on both hosts of `CLUSTER`, between two others.
+fn on_both(arguments: &str, before: &str, after: &str) -> String {
+    format!(
+        "{CLUSTER}app a1 on=n1 cmd=\"./it.sh {arguments}\"\napp a2 on=n2 cmd=\"./it.sh {arguments}\"\n\
+         start all\nput k 1\n{before}\nstart a1 a2\nexpect a1 a2 exits code=0 within=1m\n{after}\n\
+         check all\n"
+    )
+}
+
+#[test]
+fn a_script_shares_its_members_host_and_controls_its_service() {
+    let script = r#"[ "$HOSTNAME $UID $(cat /etc/note) $(date -u +%j)" = "db1 0 hello 003" ]
+        exec 5>/kept 6<>/dev/tcp/127.0.0.1/2379
+        systemctl is-active --quiet etcd
+        sudo -u root systemctl stop etcd.service
+        [ "$(systemctl is-active etcd; echo $?)" = $'inactive\n3' ]
+        echo still open >&5
+        mv /data /away; touch /data
+        if systemctl start etcd; then exit 9; fi
+        [ "$(systemctl is-active etcd)" = failed ]
+        rm /data; mv /away /data
+        systemctl daemon-reload; systemctl start etcd; systemctl restart etcd
+        systemctl status etcd; cat /kept"#;
+    let scenario = "cluster n1 listen-client-urls=http://0.0.0.0:2379\nhost n1 hostname=db1\n\
+        file n1 /etc/note text=hello\napp a on=n1 cmd=./it.sh\nclock n1 jump=+48h\nstart all\n\
+        put k 1\nstart a\nexpect n1 exits\nexpect a exits code=0 log=\"still open\"\n\
+        get k; expect value=1\ncheck all\n";
+    Runbook::new("service", script).on("replay", scenario, 0, "passed");
+}
+
+#[test]
+fn a_start_waits_for_a_quorum_and_a_stop_kills_a_paused_member() {
+    let script = "systemctl stop etcd; [ $SECONDS = 90 ]
+        systemctl start --no-block etcd; [ $(systemctl is-active etcd) = activating ]
+        systemctl start etcd";
+    let scenario = "cluster n1 n2\napp a on=n1 cmd=./it.sh\nstart all\nput k 1\nkill n2\npause n1\n\
+        start a\nexpect a running for=179s\nexpect a exits code=1 log=\"timeout was exceeded\"\n";
+    Runbook::new("timeouts", script).on("replay", scenario, 0, "passed");
+}
+
+#[test]
+fn what_is_not_supported_is_named() {
+    let runbook = Runbook::new("unsupported-commands", "\"$@\" || true");
+    for command in ["systemctl mask etcd", "systemctl stop kubelet", "ssh n2 true"] {
+        runbook.on("replay", &on_both(command, "", ""), 6, &format!("cannot run `{command}`"));
+    }
+    runbook.detsim("run it.scenario --seed 1", 6, "cannot run an application on a member's host");
+    runbook.on("replay", &on_both("", "cut a1 | n2", ""), 2, "clocks and power of n1: name n1");
+    runbook.on("replay", "cluster n1\napp a on=n2 cmd=true\n", 2, "must name a member (n1)");
+    runbook.on("replay", &on_both("", "copy /x from=n1 to n2", ""), 7, "n1 has no /x");
+}
+
+#[test]
+fn a_power_loss_ends_both_and_the_boot_starts_a_service_that_was_stopped() {
+    let runbook =
+        Runbook::new("boots", "systemctl stop etcd; echo >/a; sleep 5; systemctl start etcd");
+    let scenario = |retry: &str, fault: &str| {
+        format!(
+            "cluster n1\napp a on=n1 cmd=./it.sh {retry}\nstart all\nput k 1\nstart a\n{fault}\n\
+             expect a exits code=0 within=20s\nget k; expect value=1\ncheck all\n"
+        )
+    };
+    for fault in [
+        "kill-at a after=write power back=1s",
+        "kill-at n1 before=disk power back=1s",
+        "wait 2s\npower-loss n1\nwait 9s\nstart n1",
+    ] {
+        runbook.on("replay", &scenario("", fault), 0, "`expect a exits` was waived");
+        assert!(
+            !runbook.on("replay", &scenario("retry=1s", fault), 0, "passed").contains("waived")
+        );
+    }
+}
+
+#[test]
+fn a_correct_restore_passes_and_wrong_ones_are_findings() {
+    let runbook = Runbook::new("scripted-restores", RESTORE);
+    let saved = "workload register clients=2 rate=20/s\nwait 1s\nsave s via=n1\nwait 2s\n\
+        copy /s.db snapshot=s to all\nput k 2";
+    let after = "get k; expect value=1\nconverge\nexpect checked \"restored snapshots checked\"";
+    runbook.on("replay", &on_both(BUMP, saved, after), 0, "passed");
+    runbook.on("replay", &on_both("", saved, after), 1, "restores/revision-decreased");
+    let apart = format!("{saved}\nsave t via=n2\ncopy /s.db snapshot=t to n2");
+    runbook.on("replay", &on_both(BUMP, &apart, "wait 2s"), 1, "restores/shared-cluster");
+    runbook.script("it.sh", "systemctl stop etcd; sleep 9; rm -r /data; systemctl start etcd");
+    runbook.on("replay", &on_both("", "", "get k"), 1, "after the disks of n1 and n2 were wiped");
+}
+
+#[test]
+fn members_return_to_their_cluster_with_their_old_directories() {
+    let back =
+        "sleep 3; systemctl stop etcd; sleep 9; rm -r /data; mv /old /data; systemctl start etcd";
+    let runbook = Runbook::new("undone-restore", &format!("{RESTORE}\n{back}"));
+    let saved = "save s via=n1\ncopy /s.db snapshot=s to all\nput k 2";
+    runbook.on("replay", &on_both("", saved, "get k; expect value=2\nconverge"), 0, "passed");
+}
+
+#[test]
+fn a_plan_replays_what_a_script_has_ordered() {
+    let runbook = Runbook::new("scripted-plan", "systemctl restart etcd");
+    let scenario = "cluster n1 n2 n3\napp a on=n1 cmd=./it.sh restart=1s\nstart all\nstart a\n\
+        nemesis power-loss every=1s..2s for=1s\nnemesis partition every=1s..2s for=1s\nrun 12s\n\
+        heal\nconverge\ncheck all\n";
+    let json = runbook.on("replay --json", scenario, 0, "restart n1");
+    let first = |json: &str| serde_json::Deserializer::from_str(json).into_iter().next();
+    let Some(record) = first(&json) else { return };
+    let record: detsim_record::RunRecord = record.unwrap();
+    assert!(record.plan.contains("power-loss") && !record.plan.contains("restart n1"));
+    let again = first(&runbook.on("replay --json", &record.plan, 0, "")).unwrap().unwrap();
+    assert_eq!(again.trace_hash, record.trace_hash);
+}
+
+#[test]
+fn enumeration_finds_a_file_that_is_replaced_in_place() {
+    let scenario = "cluster n1\nstart all\napp old on=n1 cmd=./it.sh\napp new on=n1 cmd=./it.sh\n\
+        app read on=n1 cmd=\"grep good /backup\"\nstart old\nwait 40s\nstart new\n\
+        expect new exits code=0\nstart read\nexpect read exits code=0\n";
+    let runbook = Runbook::new("enumerated-script", "echo good >/backup");
+    runbook.on("enumerate --members new", scenario, 3, "read (line 5) exits with code 1");
+    runbook.script("it.sh", "echo good >/new; sync /new; mv /new /backup");
+    runbook.on("enumerate --members new", scenario, 0, "0 failed");
+}
+
+#[test]
+fn a_rehearsal_runs_the_users_scripts() {
+    let Some(tool) = scripts::peers::tool("rehearsed-scripts", "etcdutl", "3.6") else { return };
+    let restore = "rm -r $ETCD_DATA_DIR
+        etcdutl snapshot restore /var/backups/etcd/snapshot.db --data-dir $ETCD_DATA_DIR \
+            --name $ETCD_NAME --initial-cluster $ETCD_INITIAL_CLUSTER \
+            --initial-advertise-peer-urls $ETCD_INITIAL_ADVERTISE_PEER_URLS
+        systemctl start etcd";
+    let runbook = Runbook::new("rehearsed-scripts", restore);
+    let save = "snapshot save /var/backups/etcd/snapshot.db";
+    runbook.script("save.sh", &format!("etcdctl --endpoints $ETCD_ADVERTISE_CLIENT_URLS {save}"));
+    let etcd = tool.with_file_name("etcd");
+    let line =
+        format!("rehearse --only runbook --server etcd={} --restore-script it.sh", etcd.display());
+    runbook.detsim(&format!("{line} --backup-script save.sh"), 0, "Add --bump-revision");
+    runbook.script("it.sh", "systemctl start etcd");
+    runbook.detsim(&line, 7, "failed    runbook");
+}

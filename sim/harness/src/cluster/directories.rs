@@ -1,0 +1,126 @@
+//! Follows what sidecars do to snapshots and data directories, so that the history says the same as
+//! if `save`, `restore` and `wipe` had done it.
+//!
+//! Neither commands nor traffic are read, since a script may use any tool, and TLS. A snapshot is
+//! known by its content, wherever it is copied, packed and restored. A data directory counts when a
+//! member starts from it.
+
+use detsim_record::{Body, Call, ClientId, FaultEvent, Header, MemberIndex, OpId, Outcome, Reply};
+
+use super::Control;
+use super::active_faults::ActiveFault;
+use super::generations::Origin;
+use super::launch::changed_launch;
+use crate::sidecars::{DataDirectory, Database};
+use crate::world::Launch;
+
+const FOREIGN: &str = "it is not of a cluster of this run";
+
+impl Control<'_> {
+    /// Records a database that has appeared on an application's disk as a snapshot that this client
+    /// has just saved.
+    pub fn note_snapshot(&mut self, app: MemberIndex, by: ClientId, into: String, it: &Database) {
+        let Database { size_bytes, revision, index, .. } = *it;
+        let host = self.cluster.host_of(app);
+        let is_listed = |member: &MemberIndex| {
+            let identity = self.world.status(*member).identity;
+            it.members.iter().any(|(id, _)| Some(*id) == identity)
+        };
+        let source = [host].into_iter().chain(self.cluster.servers()).find(is_listed);
+        // A restore replaces the members, and sets the index to their number.
+        let source = source.filter(|_| index > it.members.len() as u64);
+        let body = Body::Snapshot { size_bytes, version: String::new(), revision, index };
+        let outcome = match source {
+            Some(_) => Outcome::Ok(Reply { header: Header::default(), body }),
+            None => Outcome::Fail(FOREIGN.to_owned()),
+        };
+        let now = self.world.now();
+        let op = self.history.invoke(by, source.unwrap_or_default(), Call::Snapshot { into }, now);
+        self.history.complete(op, outcome, now);
+        self.cluster.generations.snapshots.insert(it.digest, (op, revision));
+    }
+
+    fn data_directory(&mut self, member: MemberIndex, launch: &Launch) -> Option<DataDirectory> {
+        self.world.sidecars()?.data_directory(member, launch)
+    }
+
+    /// Remembers a member's data directory, before a sidecar moves it. One that was just restored
+    /// belongs to the member's cluster only if the runner has restored it.
+    pub fn remember_data_directory(&mut self, member: MemberIndex, has_restored: bool) {
+        let launch = changed_launch(self.world, &self.cluster.members, member, &[], false);
+        let Some(it) = self.data_directory(member, &launch) else { return };
+        let generation = self.cluster[member].membership.generation;
+        let known = &mut self.cluster[member].disk.directories;
+        if has_restored {
+            known.insert((it.inode, it.cluster), generation);
+        } else if it.restored.is_none() {
+            known.entry((it.inode, it.cluster)).or_insert(generation);
+        }
+    }
+
+    /// Moves a member that is about to start to the cluster of its data directory. Returns whether
+    /// sidecars have taken its log away.
+    pub(super) fn follow_data_directory(&mut self, member: MemberIndex, launch: &Launch) -> bool {
+        if let Some(host) = self.cluster[member].on {
+            self.remember_data_directory(host, false);
+        }
+        if launch.wipe {
+            self.cluster[member].disk.directories.clear();
+        }
+        if launch.wipe || self.cluster.sidecars_of(member).is_empty() {
+            return false;
+        }
+        let Some(found) = self.data_directory(member, launch) else {
+            return !self.cluster[member].disk.directories.is_empty();
+        };
+        let (key, own) = ((found.inode, found.cluster), self.cluster[member].membership.generation);
+        let mut is_wiped = false;
+        match (self.cluster[member].disk.directories.get(&key).copied(), &found.restored) {
+            (Some(generation), _) if generation != own => self.return_to(member, generation),
+            (None, Some(database)) => is_wiped = self.note_restore(member, found.cluster, database),
+            _ => {}
+        }
+        let host = &mut self.cluster[member];
+        host.disk.directories.insert(key, host.membership.generation);
+        is_wiped
+    }
+
+    /// Records a sidecar's restore. Returns whether it only resets one member of a running cluster.
+    fn note_restore(&mut self, member: MemberIndex, cluster: u64, database: &Database) -> bool {
+        let Some(&(saved, revision)) = self.cluster.generations.snapshots.get(&database.digest)
+        else {
+            return false;
+        };
+        let origin = Origin::read(saved, database.revision - revision, cluster);
+        if self.cluster.runs_from(&origin, member) {
+            return true;
+        }
+        let name_of = |(_, urls): &(u64, Vec<String>)| {
+            let address = |url: &String| url.rsplit('/').next().map(str::to_owned);
+            let has_url = |it: &MemberIndex| {
+                let own = self.cluster.urls(self.world, *it, None);
+                own.iter().any(|own| urls.iter().any(|url| address(url) == address(own)))
+            };
+            let host = self.cluster.servers().into_iter().find(has_url);
+            host.map(|it| self.cluster[it].name.clone()).unwrap_or_default()
+        };
+        let founders: Vec<String> = database.members.iter().map(name_of).collect();
+        self.enter_founded(member, origin, &founders);
+        self.separately(|control| control.record_restore(member, saved, revision));
+        false
+    }
+
+    fn record_restore(&mut self, member: MemberIndex, saved: OpId, revision: i64) {
+        let name = self.cluster[member].name.clone();
+        if self.history.operations[saved.0 as usize].reply().is_none() {
+            let why = "was restored from a snapshot that no member of this run has saved, so many \
+                       checks were skipped";
+            self.omissions.leave_out(&name, why);
+        }
+        self.begin_member_fault(ActiveFault::OPERATION, member);
+        self.cluster.faults.record(FaultEvent::Restored(member));
+        self.cluster.was_disturbed = true;
+        let what = format!("{name} was restored from a snapshot of revision {revision}");
+        self.nemesis_event(vec![member], what);
+    }
+}

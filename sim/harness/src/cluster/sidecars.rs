@@ -1,0 +1,73 @@
+//! Ends and restarts sidecars with the power of their host.
+
+use std::time::Duration;
+
+use detsim_record::MemberIndex;
+
+use super::member::{Member, Process, Restart};
+use super::{Cluster, Control, Source};
+
+impl Member {
+    /// How long after an interruption a sidecar runs again, if it does.
+    fn retry_delay(&self) -> Option<Duration> {
+        self.app.as_ref()?.duration("retry").or(self.restart_delay())
+    }
+}
+
+impl Cluster {
+    /// The applications on a member's host.
+    pub fn sidecars_of(&self, member: MemberIndex) -> Vec<MemberIndex> {
+        self.select(|it| it.on == Some(member))
+    }
+
+    /// The member on whose host a sidecar runs; for any other index, that index.
+    pub fn host_of(&self, index: MemberIndex) -> MemberIndex {
+        self[index].on.unwrap_or(index)
+    }
+
+    /// Whether a sidecar was interrupted and will not run again, and its host is not booting.
+    pub fn is_abandoned(&self, app: MemberIndex) -> bool {
+        (&self[app].process, self[app].restart) == (&Process::Interrupted, Restart::ByScript)
+            && self.returning.iter().all(|(_, it)| *it != self.host_of(app))
+    }
+}
+
+impl Control<'_> {
+    /// Notes that a crash point or a power loss has ended a sidecar.
+    pub fn interrupted(&mut self, app: MemberIndex) {
+        self.cluster.faults.ended(app);
+        let sidecar = &mut self.cluster[app];
+        let is_retried = sidecar.retry_delay().is_some() && !sidecar.is_stopping();
+        sidecar.process = Process::Interrupted;
+        sidecar.restart = if is_retried { Restart::ByHeal } else { Restart::ByScript };
+        self.schedule_retry(app);
+    }
+
+    fn schedule_retry(&mut self, app: MemberIndex) {
+        let (sidecar, now) = (&self.cluster[app], self.world.now());
+        if sidecar.restart == Restart::ByHeal && !self.cluster[self.cluster.host_of(app)].is_off {
+            self.cluster.returning.extend(sidecar.retry_delay().map(|it| (now.after(it), app)));
+        }
+    }
+
+    /// Notes what the power loss of a member's host does to its sidecars.
+    pub fn power_off(&mut self, member: MemberIndex) {
+        for app in self.cluster.sidecars_of(member) {
+            self.cluster[member].is_off = true;
+            if self.cluster[app].is_up() {
+                self.interrupted(app);
+            }
+        }
+        if self.cluster[member].restart == Restart::ByBoot && self.source == Source::Schedule {
+            self.cluster[member].restart = Restart::ByHeal;
+        }
+    }
+
+    /// Notes that the host of a member or a sidecar has power.
+    pub fn power_on(&mut self, index: MemberIndex) {
+        let member = self.cluster.host_of(index);
+        if std::mem::take(&mut self.cluster[member].is_off) {
+            self.cluster.sidecars_of(member).into_iter().for_each(|app| self.schedule_retry(app));
+        }
+    }
+}

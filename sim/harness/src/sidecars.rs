@@ -1,0 +1,50 @@
+//! What a world offers for *sidecars*: applications that run on a member's host, such as an
+//! operator's scripts. They save and restore snapshots without the runner, which must read from the
+//! disks what they have done.
+
+use detsim_record::{MemberIndex, Time};
+
+use crate::world::{CallId, Launch};
+
+/// What is in a database file of etcd, such as a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Database {
+    /// A hash of its keys, leases, users and alarms. A restore does not change it.
+    pub digest: u64,
+    /// Its newest revision.
+    pub revision: i64,
+    /// The last log entry that was applied to it.
+    pub index: u64,
+    /// The size of the file.
+    pub size_bytes: u64,
+    /// The ID and the peer URLs of each member of its cluster.
+    pub members: Vec<(u64, Vec<String>)>,
+}
+
+/// A data directory that has a write-ahead log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DataDirectory {
+    /// The inode of the log's directory, which a rename does not change.
+    pub inode: u64,
+    /// The ID of its cluster.
+    pub cluster: u64,
+    /// Its database, if a restore has made it and no entry was added since.
+    pub restored: Option<Database>,
+}
+
+/// The part of a world that has `Capability::Sidecars`.
+pub trait Sidecars {
+    /// Moves a new application to a member's host.
+    fn place(&mut self, app: MemberIndex, member: MemberIndex);
+    /// Ends the command of an `AppEvent::Commanded` with an exit code and a line of output, unless
+    /// its process is gone.
+    fn answer(&mut self, command: CallId, code: u8, line: &str);
+    /// The data directory that a member would find with this launch.
+    fn data_directory(&self, member: MemberIndex, launch: &Launch) -> Option<DataDirectory>;
+    /// What is in a saved snapshot, unless it is damaged or was imported.
+    fn saved_database(&self, snapshot: &str) -> Option<Database>;
+    /// Begins to copy a file or a folder between disks. Returns when it is durable, or why it fails.
+    fn copy(&mut self, path: &str, from: MemberIndex, to: MemberIndex) -> Result<Time, String>;
+    /// The same for a saved snapshot.
+    fn copy_snapshot(&mut self, path: &str, name: &str, to: MemberIndex) -> Result<Time, String>;
+}

@@ -1,0 +1,97 @@
+//! Finds etcd's databases and data directories on the disks of applications, and copies files
+//! between disks. Looking is no disk operation, so it changes no run.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::io;
+
+use detsim_harness::sidecars::{DataDirectory, Database};
+use detsim_harness::world::Launch;
+use detsim_hosts::backup::{identify, put_file};
+use detsim_hosts::disk::{PageCache, VirtualDisk};
+use detsim_hosts::path;
+use detsim_kernel::disk::{Disk, digest};
+
+use crate::world::WalReader;
+
+/// How many symbolic links Linux follows.
+const LINKS_MAX: usize = 40;
+/// bbolt's magic number, which follows the header of the first page.
+const MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
+
+/// The bbolt files that were read already, by their length and a hash of their meta pages.
+#[derive(Debug, Default)]
+pub struct Databases(BTreeSet<(u64, u64)>);
+
+impl Databases {
+    /// The databases that are new on a disk, with their paths, except in the directory `in_use`.
+    /// A snapshot precedes what was restored from it.
+    pub fn find_new(&mut self, disk: &Disk, in_use: Option<&str>) -> Vec<(String, Database)> {
+        let (mut found, mut paths) = (Vec::new(), disk.names(""));
+let in_use = in_use.map(|it| resolve(disk, it));
+        while let Some(path) = paths.pop() {
+            let mut meta = [0; 8192];
+            disk.peek(&path, 0, &mut meta);
+            if meta[16..20] == MAGIC
+                && let Some((length, _)) = disk.extent(&path)
+                && self.0.insert((length, digest(&meta)))
+            {
+                found.extend(database(disk, &path).map(|it| (path, it)));
+            } else if in_use.as_ref() != Some(&path) {
+                paths.extend(disk.names(&path).iter().map(|name| format!("{path}/{name}")));
+            }
+        }
+        found.sort_by_key(|(_, it)| Reverse(it.index));
+        found
+    }
+}
+
+fn database(disk: &Disk, path: &str) -> Option<Database> {
+    identify(&disk.read_file(path).ok()?.into())
+}
+
+/// A path without symbolic links: a script may switch between data directories with one.
+fn resolve(disk: &Disk, name: &str) -> String {
+    let follow = |name: &String| {
+        name.match_indices('/').map(|(at, _)| at).chain([name.len()]).find_map(|end| {
+            let (link, rest) = name.split_at(end);
+            let to = disk.with_attributes(disk.metadata(link).ok()?.inode, |it| it.target.clone());
+            let from = if to.starts_with('/') { "" } else { link };
+            (!to.is_empty()).then(|| path(&format!("{from}/../{to}{rest}")))
+        })
+    };
+    std::iter::successors(Some(path(name)), follow).take(LINKS_MAX).last().unwrap_or_default()
+}
+
+/// The data directory that a server with this launch would find.
+pub fn data_directory(disk: &Disk, launch: &Launch) -> Option<DataDirectory> {
+    let data_dir = launch.flag("data-dir").unwrap_or("data");
+    let inside = |name: &str| resolve(disk, &format!("{data_dir}/member/{name}"));
+    let dir = launch.flag("wal-dir").filter(|it| !it.is_empty()).map_or(inside("wal"), |it| resolve(disk, it));
+    disk.names(&dir).iter().find(|name| name.ends_with(".wal"))?;
+    let mut wal = WalReader::default();
+    let last = wal.read(disk, &dir).pop().map(|it| (it.entry.term(), it.entry.index()));
+    // No leader has term 1: its entries add the first members, and only a restore snapshots them.
+    let restored = (last == Some((1, wal.snapshot))).then(|| database(disk, &inside("snap/db")));
+    let inode = disk.metadata(&dir).ok()?.inode;
+    Some(DataDirectory { inode, cluster: wal.cluster, restored: restored.flatten() })
+}
+
+/// Creates or replaces a file. The disk has a journal, so its sync makes the names durable too.
+pub fn put(disk: &Disk, path: &str, content: &[u8]) -> io::Result<()> {
+    put_file(&VirtualDisk::over(disk.clone(), PageCache::default()), path, content)
+}
+
+/// Copies a file or a directory to the same path of another disk, as `cp -a` does.
+pub fn copy(from: &Disk, to: &Disk, at: &str) -> io::Result<()> {
+    if let Ok(content) = from.read_file(at) {
+        put(to, at, &content)?;
+    } else {
+    to.create_dir_all(at)?;
+    from.names(at).iter().try_for_each(|name| copy(from, to, &path(&format!("{at}/{name}"))))?;
+    to.sync_dir(at)?;
+    }
+    let attributes = from.with_attributes(from.metadata(at)?.inode, |it| it.clone());
+    to.with_attributes(to.metadata(at)?.inode, |it| *it = attributes);
+    Ok(())
+}

@@ -1,0 +1,200 @@
+//! Runs applications on the hosts of members, and gives them what an operator's script expects
+//! there: the server's tools, `sudo` and `systemctl`.
+//!
+//! `systemctl` is a small script, which sends its command line over the host's loopback. The
+//! listener belongs to the sidecar's own process in the kernel, so it ends with it.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use detsim_harness::sidecars::{DataDirectory, Database, Sidecars};
+use detsim_harness::world::{AppEvent, CallId, Launch};
+use detsim_hosts::backup::identify;
+use detsim_hosts::clients::socket_of;
+use detsim_hosts::{Event, Installation, OnKernel, host_of, killed, path};
+use detsim_kernel::disk::Disk;
+use detsim_kernel::net::SocketId;
+use detsim_record::{MemberIndex, Time};
+
+use super::{WithApps, disks};
+use crate::process::{Command, on_loopback};
+
+/// The commands that the runner performs, or names as unsupported.
+const FORWARDED: [&str; 4] = ["systemctl", "service", "ssh", "scp"];
+/// The token of the sockets on which they arrive. No guest has so many sockets.
+const TOKEN: u32 = u32::MAX;
+
+/// The commands that have no answer yet.
+#[derive(Debug, Default)]
+pub struct Commands {
+    open: BTreeMap<SocketId, Open>,
+    count: u64,
+}
+
+#[derive(Debug)]
+struct Open {
+    id: CallId,
+    app: MemberIndex,
+    received: Vec<u8>,
+}
+
+impl Commands {
+    /// Forgets those of a process that has ended.
+    pub fn forget(&mut self, app: MemberIndex) {
+        self.open.retain(|_, it| it.app != app);
+    }
+}
+
+/// Where a sidecar sends its commands.
+fn address(app: MemberIndex) -> SocketAddrV4 {
+    SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 54), 700 + app.0 as u16)
+}
+
+impl<W: OnKernel> WithApps<W> {
+    /// Completes the command of an application, if that is a sidecar.
+    pub(super) fn equip_sidecar(&self, app: MemberIndex, command: &mut Command) {
+        let Some(member) = self.apps[&app].on else { return };
+        let Installation { hostname, files, tools } = self.inner.installation(member);
+        let address = address(app).to_string().replace(':', "/");
+        let forward = include_str!("systemctl.sh").replace("ADDRESS", &address);
+        let sudo = ("sudo", include_str!("sudo.sh").to_owned());
+        for (name, script) in FORWARDED.map(|it| (it, forward.clone())).into_iter().chain([sudo]) {
+            command.files.insert(format!("opt/detsim/bin/{name}"), script.into());
+        }
+        command.files.extend(files);
+        command.hostname = Some(hostname);
+        let userland = command.userland.get_or_insert_default();
+(userland.tools, userland.is_root) = (tools, true);
+    }
+
+    pub(super) fn listen_for_commands(&mut self, app: MemberIndex) {
+        if let Some(member) = self.apps[&app].on {
+            let at = on_loopback(address(app), host_of(member));
+            // If the user's program has taken the address, `systemctl` fails.
+            _ = self.testbed_mut().kernel.listen(host_of(app), &at, TOKEN);
+        }
+    }
+
+    /// Handles an event if it is part of a command, and otherwise returns it.
+    pub(super) fn receive_command(&mut self, app: MemberIndex, event: Event) -> Option<Event> {
+        let (kernel, commands) = (&mut self.inner.testbed_mut().kernel, &mut self.commands);
+        let socket = if let Event::Accepted(it) = event { Some(it) } else { socket_of(&event) };
+        let Some(socket) = socket.filter(|it| *kernel.token(*it) == TOKEN) else {
+            return Some(event);
+        };
+        match event {
+            Event::Accepted(_) => {
+                commands.count += 1;
+                let open = Open { id: CallId(commands.count), app, received: Vec::new() };
+                commands.open.insert(socket, open);
+            }
+            Event::Bytes(_, bytes) => {
+                kernel.consume(socket, bytes.len() as u64);
+                let Open { id, received, .. } = commands.open.get_mut(&socket)?;
+                received.extend(bytes);
+                let line = String::from_utf8_lossy(received.strip_suffix(b"\n")?);
+                let event = AppEvent::Commanded(*id, line.trim_end().to_owned());
+                self.find_databases(app);
+                self.tell(app, vec![event]);
+            }
+            _ => {}
+        }
+        None
+    }
+
+    /// Tells the runner of the databases that an application has written, if a sidecar could
+    /// restore them.
+    pub(super) fn find_databases(&mut self, app: MemberIndex) {
+        if self.apps.values().all(|it| it.on.is_none()) {
+            return;
+        }
+        let (testbed, member) = (self.inner.testbed(), self.apps[&app].on);
+        let running = member.filter(|it| testbed.kernel.has_process(host_of(*it)));
+        let in_use = running.map(|it| testbed.hosts[it].dirs.1.clone());
+        let disk = testbed.kernel.disk(host_of(app)).clone();
+        let found = self.app(app).databases.find_new(&disk, in_use.as_deref());
+        let stored = |(path, it)| AppEvent::Stored(format!("/{path}"), Box::new(it));
+        self.tell(app, found.into_iter().map(stored).collect());
+    }
+
+    /// Drops the other processes of a host, if the crash point of one has cut its power.
+    pub(super) fn reap_powerless(&mut self, crashed: MemberIndex) {
+        let member = self.apps.get(&crashed).and_then(|it| it.on).unwrap_or(crashed);
+        let sidecars = self.apps.iter().filter(|(_, it)| it.on == Some(member));
+        let mut ended: Vec<_> =
+            sidecars.filter(|it| it.1.process.is_some()).map(|it| *it.0).collect();
+        if member != crashed
+            && (self.inner.status(member).running || self.inner.guest(member).is_some())
+        {
+            ended.push(member);
+        }
+        ended.retain(|it| !self.testbed().kernel.has_process(host_of(*it)));
+        ended.into_iter().for_each(|it| self.killed(it, killed("power loss")));
+    }
+
+    /// Shows the running sidecars of a member its files as they are now.
+    pub(super) fn update_files(&mut self, member: MemberIndex) {
+        let sidecars = self.apps.values_mut().filter(|it| it.on == Some(member));
+        for process in sidecars.filter_map(|it| it.process.as_mut()) {
+            let files = self.inner.installation(member).files;
+            files.into_iter().for_each(|(path, content)| process.put_file(path, content));
+        }
+    }
+
+    /// Writes to a host's disk, beside its processes. Returns when that is complete.
+    fn write(
+        &mut self,
+        host: MemberIndex,
+        write: impl FnOnce(&Disk) -> std::io::Result<()>,
+    ) -> Result<Time, String> {
+        let (kernel, name) = (&self.testbed().kernel, &self.testbed().names[host].0);
+        let disk = kernel.disk(host_of(host)).share();
+        if disk.is_hung() {
+            return Err(format!("the disk of {name} hangs"));
+        }
+        disk.begin(kernel.now().max(disk.issue_time()));
+        write(&disk).map_err(|error| format!("writing to the disk of {name} fails: {error}"))?;
+        Ok(Time(disk.completion().0))
+    }
+}
+
+impl<W: OnKernel> Sidecars for WithApps<W> {
+    fn place(&mut self, app: MemberIndex, member: MemberIndex) {
+        self.app(app).on = Some(member);
+        let kernel = &mut self.testbed_mut().kernel;
+        kernel.make_sidecar(host_of(app), host_of(member));
+        // Scripts seldom sync, and yesterday's backup is safe all the same.
+        kernel.disk(host_of(member)).write_back();
+    }
+
+    fn answer(&mut self, command: CallId, code: u8, line: &str) {
+        let kernel = &mut self.inner.testbed_mut().kernel;
+        for (socket, _) in self.commands.open.extract_if(.., |_, it| it.id == command) {
+            kernel.write(socket, format!("{code}:{line}\n").into());
+            kernel.close(socket);
+        }
+    }
+
+    fn data_directory(&self, member: MemberIndex, launch: &Launch) -> Option<DataDirectory> {
+        disks::data_directory(self.testbed().kernel.disk(host_of(member)), launch)
+    }
+
+    fn saved_database(&self, snapshot: &str) -> Option<Database> {
+        identify(&self.testbed().snapshots.get(snapshot).ok().filter(|it| !it.is_imported)?.file)
+    }
+
+    fn copy(&mut self, at: &str, from: MemberIndex, to: MemberIndex) -> Result<Time, String> {
+        let (kernel, name) = (&self.testbed().kernel, &self.testbed().names[from].0);
+        let source = kernel.disk(host_of(from)).clone();
+        source.metadata(&path(at)).map_err(|_| format!("the disk of {name} has no {at}"))?;
+        if kernel.machine(host_of(from)) == kernel.machine(host_of(to)) {
+            return Ok(self.testbed().now());
+        }
+        self.write(to, |disk| disks::copy(&source, disk, &path(at)))
+    }
+
+    fn copy_snapshot(&mut self, at: &str, name: &str, to: MemberIndex) -> Result<Time, String> {
+        let file = self.testbed().snapshots.get(name).map_err(|it| it.to_string())?.file;
+        self.write(to, |disk| disks::put(disk, &path(at), &file))
+    }
+}

@@ -57,6 +57,8 @@ pub struct Program {
     pub environment: Vec<(String, String)>,
     /// The files of this machine that it reads.
     pub files: Vec<String>,
+    /// The member on whose host it runs, if it is a sidecar.
+    pub on: Option<MemberIndex>,
 }
 
 impl Program {

@@ -164,7 +164,7 @@ impl<M, T> Kernel<M, T> {
 
     /// Whether a host has power.
     pub fn is_powered(&self, id: HostId) -> bool {
-        self.hosts[id.0].is_powered
+        self.hosts[self.machine(id).0].is_powered
     }
 
     /// How many processes were started on a host.

@@ -22,7 +22,8 @@ pub fn launch(
 ) -> Launch {
     let member = &members[index];
     if let Some(settings) = &member.app {
-        let program = Some(program(world, members, &member.name, settings));
+        let program =
+            Some(Program { on: member.on, ..program(world, members, &member.name, settings) });
         return Launch { program, wipe, ..Launch::default() };
     }
     let initial: Vec<String> = members
@@ -114,7 +115,7 @@ fn program(world: &dyn World, members: &[Member], name: &str, settings: &Setting
     let (environment, mut arguments) = apps::split(&command).expect("the parser has split it");
     let files = settings.text("files").unwrap_or_default().split_terminator(',');
     let files = files.map(str::to_owned).collect();
-    Program { name: arguments.remove(0), arguments, environment, files }
+    Program { name: arguments.remove(0), arguments, environment, files, on: None }
 }
 
 /// A member's part of `initial-cluster`: an entry for each of its peer URLs.

@@ -102,7 +102,8 @@ impl<M, T> Kernel<M, T> {
         let Some(Binding { host, listener: Some(_) }) = self.network.resolve(address) else {
             return;
         };
-        for delay in self.network.links.get_mut(from, host).datagram() {
+        let (from, to) = (self.machine(from), self.machine(host));
+        for delay in self.network.links.get_mut(from, to).datagram() {
             self.schedule(host, std::time::Duration::from_nanos(delay), task());
         }
     }

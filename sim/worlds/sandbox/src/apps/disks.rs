@@ -28,7 +28,7 @@ impl Databases {
     /// A snapshot precedes what was restored from it.
     pub fn find_new(&mut self, disk: &Disk, in_use: Option<&str>) -> Vec<(String, Database)> {
         let (mut found, mut paths) = (Vec::new(), disk.names(""));
-let in_use = in_use.map(|it| resolve(disk, it));
+        let in_use = in_use.map(|it| resolve(disk, it));
         while let Some(path) = paths.pop() {
             let mut meta = [0; 8192];
             disk.peek(&path, 0, &mut meta);
@@ -67,7 +67,10 @@ fn resolve(disk: &Disk, name: &str) -> String {
 pub fn data_directory(disk: &Disk, launch: &Launch) -> Option<DataDirectory> {
     let data_dir = launch.flag("data-dir").unwrap_or("data");
     let inside = |name: &str| resolve(disk, &format!("{data_dir}/member/{name}"));
-    let dir = launch.flag("wal-dir").filter(|it| !it.is_empty()).map_or(inside("wal"), |it| resolve(disk, it));
+    let dir = launch
+        .flag("wal-dir")
+        .filter(|it| !it.is_empty())
+        .map_or(inside("wal"), |it| resolve(disk, it));
     disk.names(&dir).iter().find(|name| name.ends_with(".wal"))?;
     let mut wal = WalReader::default();
     let last = wal.read(disk, &dir).pop().map(|it| (it.entry.term(), it.entry.index()));
@@ -87,9 +90,11 @@ pub fn copy(from: &Disk, to: &Disk, at: &str) -> io::Result<()> {
     if let Ok(content) = from.read_file(at) {
         put(to, at, &content)?;
     } else {
-    to.create_dir_all(at)?;
-    from.names(at).iter().try_for_each(|name| copy(from, to, &path(&format!("{at}/{name}"))))?;
-    to.sync_dir(at)?;
+        to.create_dir_all(at)?;
+        from.names(at)
+            .iter()
+            .try_for_each(|name| copy(from, to, &path(&format!("{at}/{name}"))))?;
+        to.sync_dir(at)?;
     }
     let attributes = from.with_attributes(from.metadata(at)?.inode, |it| it.clone());
     to.with_attributes(to.metadata(at)?.inode, |it| *it = attributes);

@@ -71,8 +71,20 @@ impl<W: OnKernel> WithApps<W> {
             Err(unavailable) => capabilities.deny(Capability::Apps, unavailable.to_string()),
         }
         let (apps, taps, between_apps, happened, cpu_time, read, commands) = Default::default();
-        let _pinned = Pinned::current_thread, commands();
-        WithApps { _pinned, inner, tls, inputs, apps, taps, between_apps, happened, cpu_time, read, commands }
+        let _pinned = Pinned::current_thread();
+        WithApps {
+            _pinned,
+            inner,
+            tls,
+            inputs,
+            apps,
+            taps,
+            between_apps,
+            happened,
+            cpu_time,
+            read,
+            commands,
+        }
     }
 
     fn app(&mut self, host: MemberIndex) -> &mut AppHost {
@@ -86,7 +98,7 @@ impl<W: OnKernel> WithApps<W> {
     }
 
     fn command(&self, program: &Program) -> Result<Command, WorldError> {
-        self.inputs.check(program)?;
+        self.check_program(program)?;
         let files = Command::certificates(self.tls);
         let Program { arguments, environment, .. } =
             program.with_certificates(&format!("/{CERTIFICATES}"));

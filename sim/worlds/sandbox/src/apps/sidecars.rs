@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use detsim_harness::sidecars::{DataDirectory, Database, Sidecars};
-use detsim_harness::world::{AppEvent, CallId, Launch};
+use detsim_harness::world::{AppEvent, CallId, Launch, Program, WorldError};
 use detsim_hosts::backup::identify;
 use detsim_hosts::clients::socket_of;
 use detsim_hosts::{Event, Installation, OnKernel, host_of, killed, path};
@@ -51,6 +51,17 @@ fn address(app: MemberIndex) -> SocketAddrV4 {
 }
 
 impl<W: OnKernel> WithApps<W> {
+    /// Checks that a program and its files exist. This machine need not have what a sidecar is given.
+    pub(super) fn check_program(&self, program: &Program) -> Result<(), WorldError> {
+        let name = program.name.as_str();
+        let is_given = program.on.is_some_and(|member| {
+            let tools = self.inner.installation(member).tools;
+            name == "sudo" || FORWARDED.contains(&name) || tools.contains_key(name)
+        });
+        let name = if is_given { "bash" } else { name }.to_owned();
+        self.inputs.check(&Program { name, ..program.clone() })
+    }
+
     /// Completes the command of an application, if that is a sidecar.
     pub(super) fn equip_sidecar(&self, app: MemberIndex, command: &mut Command) {
         let Some(member) = self.apps[&app].on else { return };
@@ -64,7 +75,7 @@ impl<W: OnKernel> WithApps<W> {
         command.files.extend(files);
         command.hostname = Some(hostname);
         let userland = command.userland.get_or_insert_default();
-(userland.tools, userland.is_root) = (tools, true);
+        (userland.tools, userland.is_root) = (tools, true);
     }
 
     pub(super) fn listen_for_commands(&mut self, app: MemberIndex) {

@@ -137,7 +137,7 @@ impl<W: OnKernel> Hosts for WithApps<W> {
 
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
         let of_member = || self.inner.check_flags(launch);
-        launch.program.as_ref().map_or_else(of_member, |it| self.inputs.check(it))
+        launch.program.as_ref().map_or_else(of_member, |it| self.check_program(it))
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {

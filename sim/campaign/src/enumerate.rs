@@ -101,24 +101,35 @@ pub enum CrashKind {
     Power,
     /// The host loses power halfway through the operation.
     Torn,
+    /// Only for applications: like `power`, but all names survive, and no unsynced data.
+    Names,
 }
 
 impl CrashKind {
-    const ALL: [CrashKind; 3] = [CrashKind::Kill, CrashKind::Power, CrashKind::Torn];
+    const ALL: [CrashKind; 4] =
+        [CrashKind::Kill, CrashKind::Power, CrashKind::Torn, CrashKind::Names];
 
     fn name(self) -> &'static str {
         match self {
             CrashKind::Kill => "kill",
             CrashKind::Power => "power",
             CrashKind::Torn => "torn",
+            CrashKind::Names => "names",
         }
     }
 
     /// The crash point that crashes a member at disk operation `count`, counted from 1.
     fn crash_point(self, count: u32, back: Duration) -> CrashPoint {
         let side = if self == CrashKind::Torn { Side::Within } else { Side::After };
-        let power = self != CrashKind::Kill;
-        CrashPoint { side, occasion: CrashTrigger::Disk, count, power, back: Some(back) }
+        let (power, names_only) = (self != CrashKind::Kill, self == CrashKind::Names);
+        CrashPoint {
+            side,
+            occasion: CrashTrigger::Disk,
+            count,
+            power,
+            names_only,
+            back: Some(back),
+        }
     }
 }
 
@@ -337,9 +348,15 @@ fn points<'a>(
 ) -> Vec<Point<'a>> {
     let mut points = Vec::new();
     for (member, count) in operations {
+        // A script renames a file once, so a random loss would often miss that. A server does it
+        // again and again.
+        let mut statements = scenario.script.statements();
+        let is_app =
+            statements.any(|it| matches!(it.1, Statement::App { name, .. } if name == member));
+        let endings = command.ending.iter().filter(|it| is_app || **it != CrashKind::Names);
         let all = (1..=*count as u32).step_by(command.every as usize);
         for at in all.filter(|at| command.at.is_none_or(|only| only == *at)) {
-            points.extend(command.ending.iter().map(|&ending| {
+            points.extend(endings.clone().map(|&ending| {
                 let scenario = with_end(scenario, member, at, ending, command.back);
                 Point { member, at, ending, scenario }
             }));

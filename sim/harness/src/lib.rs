@@ -7,7 +7,6 @@ pub mod configuration;
 mod faults;
 mod omissions;
 pub mod run;
-pub mod sidecars;
 mod stop;
 pub mod workload;
 pub mod world;

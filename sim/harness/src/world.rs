@@ -6,6 +6,8 @@
 //! [`Simulation`]. A script that needs more than its world's capabilities is skipped before it
 //! starts.
 
+pub mod sidecars;
+
 use std::borrow::Cow;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -27,8 +29,8 @@ use detsim_record::{
 };
 use thiserror::Error;
 
+use self::sidecars::{Database, Sidecars};
 use crate::configuration::{Flags, value_of};
-use crate::sidecars::{Database, Sidecars};
 
 /// A world cannot do what a scenario asks.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]

@@ -115,7 +115,7 @@ impl<M, T> Kernel<M, T> {
     }
 
     /// Ends a process. Its sockets are closed, and its completed writes stay in the page cache.
-    /// If another process uses the disk, its operations in flight complete too, because that one may
+    /// If another process uses the disk, its operations in flight complete too, since that one may
     /// have seen them, and its files stay open until they are dropped.
     pub fn kill(&mut self, id: HostId) {
         let host = &mut self.hosts[id.0];

@@ -126,8 +126,8 @@ enum Scheduled<M, T> {
 /// the type `M`, which cost no encoding. Processes schedule tasks of the type `T` for themselves.
 ///
 /// Each host runs at most one process, so a `HostId` also identifies the process. For more
-/// processes on one machine, see [`Kernel::make_sidecar`]. Methods panic on a host of another kernel.
-/// Methods that act for a process panic if the host has none.
+/// processes on one machine, see [`Kernel::make_sidecar`]. Methods panic on a host of another
+/// kernel. Methods that act for a process panic if the host has none.
 #[derive(Debug)]
 pub struct Kernel<M, T> {
     /// The trace of all events. Simulated programs add their own entries.

@@ -6,7 +6,7 @@
 
 use rand_chacha::rand_core::RngCore;
 
-use crate::disk::{Disk, LANES, OperationKind};
+use crate::disk::{Disk, Fault, LANES, OperationKind};
 use crate::effects::{EffectCounts, FaultEffect};
 use crate::seed::Stream;
 use crate::{Event, HostId, Kernel, Scheduled, Time};
@@ -31,6 +31,8 @@ pub struct CrashPoint {
     pub side: Side,
     /// The machine also loses power. Its other processes end without an event.
     pub cuts_power: bool,
+    /// That power loss is as after `Fault::NamesOnly`.
+    pub names_only: bool,
 }
 
 #[derive(Debug)]
@@ -147,6 +149,9 @@ impl<M, T> Kernel<M, T> {
             return None;
         }
         if point.cuts_power {
+            if point.names_only {
+                storage.disk.inject(Fault::NamesOnly);
+            }
             self.power_off(id);
         } else {
             self.kill(id);

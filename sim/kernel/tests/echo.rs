@@ -336,9 +336,10 @@ fn crash_points_find_a_missing_sync_and_nothing_else() {
         (1..=8).flat_map(|count| sides.map(|side| (count, side))).any(|(count, side)| {
             let mut world = World::new(count.into());
             world.skips_sync = skips_sync;
-            world
-                .kernel
-                .set_crash_point(SERVER, Some(CrashPoint { kinds, count, side, cuts_power }));
+            world.kernel.set_crash_point(
+                SERVER,
+                Some(CrashPoint { kinds, count, side, cuts_power, names_only: false }),
+            );
             while world.diary.is_empty() {
                 world.say("x", 10);
             }

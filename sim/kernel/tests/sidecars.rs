@@ -52,7 +52,10 @@ fn a_crash_point_counts_its_own_operations_and_a_power_loss_ends_both() {
     for (cuts_power, left) in [(false, vec![SERVER]), (true, Vec::new())] {
         let mut kernel = kernel(1);
         let (kinds, side) = (&[OperationKind::Write], Side::Within);
-        kernel.set_crash_point(SIDECAR, Some(CrashPoint { kinds, count: 1, side, cuts_power }));
+        kernel.set_crash_point(
+            SIDECAR,
+            Some(CrashPoint { kinds, count: 1, side, cuts_power, names_only: false }),
+        );
         let file = write(&mut kernel, SERVER, "a");
         assert_eq!(events(&mut kernel, 1), [(SERVER, Event::DiskDone(0))]);
         write(&mut kernel, SIDECAR, "b");

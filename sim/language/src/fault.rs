@@ -339,6 +339,8 @@ pub struct CrashPoint {
     pub count: u32,
     /// Whether the host also loses power.
     pub power: bool,
+    /// Whether that power loss keeps all names and no unsynced data, instead of a random part.
+    pub names_only: bool,
     /// Delay after which the member is restarted with the same flags.
     pub back: Option<Duration>,
 }

@@ -13,7 +13,7 @@ pub struct Runbook {
     /// host, and must start etcd with `systemctl`.
     #[arg(long, value_name = "COMMAND", value_parser = script)]
     pub restore_script: Option<String>,
-    /// The script that makes its backup, on the first member's host. Default: a snapshot is saved as
+    /// The script that makes its backup, on the first member's host. Default: a new snapshot, as
     /// `snapshot.db` in the folder of --backup-dir.
     #[arg(long, value_name = "COMMAND", value_parser = script, requires = "restore_script")]
     pub backup_script: Option<String>,

@@ -3,18 +3,18 @@
 use std::os::unix::fs::PermissionsExt;
 
 use super::rehearsals::detcd;
-use super::{Workdir, skip, text};
+use super::{Workdir, text};
 
 /// Restores `/s.db` on a host of `CLUSTER`, with further arguments for `etcdutl`.
 const RESTORE: &str = "systemctl stop etcd; mv /data /old
     etcdutl snapshot restore /s.db --data-dir /data --name $HOSTNAME \"$@\" \
         --initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380 \
-        --initial-advertise-peer-urls http://10.0.0.${HOSTNAME#n}:2380
+        --initial-cluster-token new --initial-advertise-peer-urls http://10.0.0.${HOSTNAME#n}:2380
     systemctl start etcd";
 const CLUSTER: &str = "option linger=1s\ncluster n1 n2\n";
 const BUMP: &str = "--bump-revision 1000 --mark-compacted";
 
-/// A folder with the script `it.sh`.
+/// A folder with a script.
 struct Runbook(Workdir);
 
 impl Runbook {
@@ -35,10 +35,6 @@ impl Runbook {
     fn detsim(&self, line: &str, code: i32, expected: &str) -> String {
         let output = self.0.run(&line.split_whitespace().collect::<Vec<_>>());
         let printed = text(&output.stdout) + &text(&output.stderr);
-        if printed.contains("cannot run applications") {
-            skip(printed.trim());
-            return String::new();
-        }
         assert!(printed.contains(expected), "`{expected}` is not in:\n{printed}");
         assert_eq!(output.status.code(), Some(code), "{printed}");
         printed
@@ -53,7 +49,7 @@ impl Runbook {
     }
 }
 
-/// The statements that run `it.sh` on both hosts of `CLUSTER`, between two others.
+/// The statements that run the script on both hosts of `CLUSTER`, between two others.
 fn on_both(arguments: &str, before: &str, after: &str) -> String {
     format!(
         "{CLUSTER}app a1 on=n1 cmd=\"./it.sh {arguments}\"\napp a2 on=n2 cmd=\"./it.sh {arguments}\"\n\
@@ -135,6 +131,11 @@ fn a_correct_restore_passes_and_wrong_ones_are_findings() {
     let after = "get k; expect value=1\nconverge\nexpect checked \"restored snapshots checked\"";
     runbook.on("replay", &on_both(BUMP, saved, after), 0, "passed");
     runbook.on("replay", &on_both("", saved, after), 1, "restores/revision-decreased");
+    runbook.script("it.sh", &format!("rm -r /data/member; sleep 1; {RESTORE}"));
+    runbook.on("replay", &on_both(BUMP, saved, after), 0, "passed");
+    runbook
+        .script("it.sh", &RESTORE.replace("mv /data /old", "rm -r /data; mkdir /b; ln -s b /data"));
+    runbook.on("replay", &on_both(BUMP, saved, after), 0, "passed");
     let apart = format!("{saved}\nsave t via=n2\ncopy /s.db snapshot=t to n2");
     runbook.on("replay", &on_both(BUMP, &apart, "wait 2s"), 1, "restores/shared-cluster");
     runbook.script("it.sh", "systemctl stop etcd; sleep 9; rm -r /data; systemctl start etcd");
@@ -155,23 +156,32 @@ fn a_plan_replays_what_a_script_has_ordered() {
     let runbook = Runbook::new("scripted-plan", "systemctl restart etcd");
     let scenario = "cluster n1 n2 n3\napp a on=n1 cmd=./it.sh restart=1s\nstart all\nstart a\n\
         nemesis power-loss every=1s..2s for=1s\nnemesis partition every=1s..2s for=1s\nrun 12s\n\
-        heal\nconverge\ncheck all\n";
-    let json = runbook.on("replay --json", scenario, 0, "restart n1");
-    let first = |json: &str| serde_json::Deserializer::from_str(json).into_iter().next();
-    let Some(record) = first(&json) else { return };
-    let record: detsim_record::RunRecord = record.unwrap();
+        heal\nconverge\nget k; expect value=1\ncheck all\n";
+    // Only a run that fails leaves its record.
+    let record_of = |scenario: &str| {
+        runbook.on("replay", scenario, 7, "expect/answer");
+        let json = std::fs::read_to_string(runbook.0.0.join("detsim-out/replay/latest/it-1.json"));
+        detsim_record::RunRecord::from_json(&json.unwrap()).unwrap()
+    };
+    let record = record_of(scenario);
+    assert!(record.history.nemesis_events.iter().any(|it| it.what == "restart n1"));
     assert!(record.plan.contains("power-loss") && !record.plan.contains("restart n1"));
-    let again = first(&runbook.on("replay --json", &record.plan, 0, "")).unwrap().unwrap();
+    let again = record_of(&record.plan);
     assert_eq!(again.trace_hash, record.trace_hash);
 }
 
 #[test]
-fn enumeration_finds_a_file_that_is_replaced_in_place() {
-    let scenario = "cluster n1\nstart all\napp old on=n1 cmd=./it.sh\napp new on=n1 cmd=./it.sh\n\
+fn enumeration_finds_a_file_that_is_renamed_before_it_is_synced() {
+    let scenario = "cluster n1\nstart all\napp old on=n1 cmd=./it.sh retry=1s\napp new on=n1 cmd=./it.sh\n\
         app read on=n1 cmd=\"grep good /backup\"\nstart old\nwait 40s\nstart new\n\
         expect new exits code=0\nstart read\nexpect read exits code=0\n";
-    let runbook = Runbook::new("enumerated-script", "echo good >/backup");
-    runbook.on("enumerate --members new", scenario, 3, "read (line 5) exits with code 1");
+    let runbook = Runbook::new("enumerated-script", "echo good >/new; mv /new /backup");
+    runbook.on(
+        "enumerate --members n1 --ending names",
+        scenario,
+        4,
+        "read (line 5) exits with code 1",
+    );
     runbook.script("it.sh", "echo good >/new; sync /new; mv /new /backup");
     runbook.on("enumerate --members new", scenario, 0, "0 failed");
 }

@@ -39,7 +39,8 @@ impl Cluster {
         }
         let is_listed =
             self.urls(world, index, None).iter().any(|url| entry.peer_urls.contains(url));
-        is_listed || entry.name == self[index].name
+        // A sidecar has the address of its member.
+        !self[index].is_app() && (is_listed || entry.name == self[index].name)
     }
 
     /// Records that a member's removal was requested: it may exit before the response arrives.

@@ -11,8 +11,8 @@ use super::Control;
 use super::active_faults::ActiveFault;
 use super::generations::Origin;
 use super::launch::changed_launch;
-use crate::sidecars::{DataDirectory, Database};
 use crate::world::Launch;
+use crate::world::sidecars::{DataDirectory, Database};
 
 const FOREIGN: &str = "it is not of a cluster of this run";
 

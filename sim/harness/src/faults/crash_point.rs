@@ -89,7 +89,7 @@ fn draw(it: &mut Strike<'_>) -> Action {
     let side = *it.stream.pick(&[Side::Before, Side::After]);
     let most = it.number("count").clamp(1, u64::from(u32::MAX));
     let count = it.stream.within(1..=most) as u32;
-    let point = CrashPoint { side, occasion, count, power: false, back: None };
+    let point = CrashPoint { side, occasion, count, power: false, names_only: false, back: None };
     Action::KillAt(it.targets(), Some(point))
 }
 

@@ -23,8 +23,8 @@ use crate::cluster::{Cluster, Control, Source};
 use crate::faults::crash_point::{crashed, tool_crashed};
 use crate::faults::damage::serves_damaged_log;
 use crate::omissions::Omissions;
-use crate::sidecars::Sidecars;
 use crate::stop::Stop;
+use crate::world::sidecars::Sidecars;
 use crate::world::{Backups, Detail, Exit, World, WorldError, WorldEvent};
 
 /// The polling interval for conditions.

@@ -146,7 +146,11 @@ fn begin(
     };
     act(runner, &action, Source::Sidecar)?;
     let now = runner.world.now();
-    let (deadline, next_at) = (now.after(TIMEOUT), now.after(POLL));
+    // systemd merges it with the same job, if that is under way.
+    let same =
+        runner.jobs.0.iter().find(|it| (it.member, it.stops, it.starts) == (member, stops, starts));
+    let (deadline, next_at) =
+        same.map_or((now.after(TIMEOUT), now.after(POLL)), |it| (it.deadline, it.next_at));
     runner.jobs.0.push(Job { member, command, stops, starts, deadline, next_at });
     Ok(())
 }
@@ -195,6 +199,7 @@ fn advance(
             Some(Err(TIMED_OUT))
         }
         "activating" if is_awaited => None,
+        _ if is_late => Some(Err(TIMED_OUT)),
         "failed" => Some(Err(FAILED)),
         _ => Some(Err(CANCELED)),
     })

@@ -68,6 +68,8 @@ pub enum Fault {
     SyncsLie,
     /// Like `SyncsLie`, for directory syncs.
     NamesLie,
+    /// The next power loss keeps all names and no unsynced data, as delayed allocation may.
+    NamesOnly,
 }
 
 /// What `stat` tells of a file or a directory.
@@ -269,6 +271,7 @@ impl Disk {
             Fault::LostWrite => state.faults.lost_write = true,
             Fault::MisdirectedWrite => state.faults.misdirected_write = true,
             Fault::SyncsLie => state.faults.syncs_lie = true,
+            Fault::NamesOnly => state.faults.names_only = true,
             Fault::NamesLie => state.faults.names_lie = true,
         }
     }
@@ -346,6 +349,15 @@ impl Disk {
     pub fn peek(&self, path: &str, offset: u64, buffer: &mut [u8]) -> usize {
         let state = lock(&self.state);
         state.find_file(path).map_or(0, |node| state.file(node).read(offset, buffer))
+    }
+
+    /// Reads exactly so many bytes of an inode, which need not have a name. Not a disk operation.
+    pub fn peek_inode(&self, inode: u64, offset: u64, length: u64) -> Option<Vec<u8>> {
+        let state = lock(&self.state);
+        let file = state.files.get(&(inode as InodeNumber))?;
+        let mut bytes = (offset + length <= file.len()).then(|| vec![0; length as usize])?;
+        file.read(offset, &mut bytes);
+        Some(bytes)
     }
 
     /// Damages a file, if it exists: these bytes replace its own, in the cache and on the medium.

@@ -47,6 +47,7 @@ pub(super) struct Faults {
     pub(super) misdirected_write: bool,
     pub(super) syncs_lie: bool,
     pub(super) names_lie: bool,
+    pub(super) names_only: bool,
     pub(super) hung_since: Option<u64>,
 }
 
@@ -621,10 +622,13 @@ impl State {
         // kind of loss.
         let changes: u64 = self.users.iter().map(|user| user.changes).sum();
         let mut rng = self.fault_rng.beside(changes + 1);
-        let survival = Survival::draw(&ends, &mut rng);
-        self.names.lose_power(done, survival, &mut rng);
+        let [names, data] = match std::mem::take(&mut self.faults.names_only) {
+            true => [Survival::Everything, Survival::Nothing],
+            false => [Survival::draw(&ends, &mut rng); 2],
+        };
+        self.names.lose_power(done, names, &mut rng);
         for file in self.files.values_mut() {
-            file.lose_power(done, survival, &mut rng);
+            file.lose_power(done, data, &mut rng);
         }
     }
 

@@ -254,14 +254,20 @@ const COUNT: Or<Set<Word<u32>>> = Or(Set("count", POSITIVE), 1);
 const POWER: Switch = Switch("power");
 const BACK: Opt<Set<Word<Duration>>> = Opt(Set("back", DURATION));
 
+const CRASH_POINT: Check<Table<CrashPoint>> =
+    Check(ANY_CRASH_POINT, |it| it.power || !it.names_only, "`names-only` needs `power`");
+
 syntax! {
-    const CRASH_POINT: CrashPoint;
-    CrashPoint { side: Side::Before, occasion, count, power, back } =
-        [{occasion: Set("before", TRIGGER)} {count: COUNT} {power: POWER} {back: BACK}];
-    CrashPoint { side: Side::Within, occasion, count, power, back } =
-        [{occasion: Set("within", DISK_TRIGGER)} {count: COUNT} {power: POWER} {back: BACK}];
-    CrashPoint { side: Side::After, occasion, count, power, back } =
-        [{occasion: Set("after", TRIGGER)} {count: COUNT} {power: POWER} {back: BACK}];
+    const ANY_CRASH_POINT: CrashPoint;
+    CrashPoint { side: Side::Before, occasion, count, power, names_only, back } =
+        [{occasion: Set("before", TRIGGER)} {count: COUNT} {power: POWER}
+        {names_only: Switch("names-only")} {back: BACK}];
+    CrashPoint { side: Side::Within, occasion, count, power, names_only, back } =
+        [{occasion: Set("within", DISK_TRIGGER)} {count: COUNT} {power: POWER}
+        {names_only: Switch("names-only")} {back: BACK}];
+    CrashPoint { side: Side::After, occasion, count, power, names_only, back } =
+        [{occasion: Set("after", TRIGGER)} {count: COUNT} {power: POWER}
+        {names_only: Switch("names-only")} {back: BACK}];
 }
 
 syntax! {

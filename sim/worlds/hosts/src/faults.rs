@@ -207,7 +207,7 @@ fn inject_disk(testbed: &mut Testbed, member: MemberIndex, fault: &DiskFault) {
 /// The kernel's crash point, unless the trigger is a message.
 fn on_disk(point: CrashPoint) -> Option<detsim_kernel::CrashPoint> {
     use OperationKind::{Metadata, Sync, Write};
-    let CrashPoint { side, occasion, count, power, .. } = point;
+    let CrashPoint { side, occasion, count, power, names_only, .. } = point;
     let kinds: &[OperationKind] = match occasion {
         CrashTrigger::Write => &[Write],
         CrashTrigger::Sync => &[Sync],
@@ -215,5 +215,5 @@ fn on_disk(point: CrashPoint) -> Option<detsim_kernel::CrashPoint> {
         CrashTrigger::Disk => &[Write, Sync, Metadata],
         CrashTrigger::Send(_) => return None,
     };
-    Some(detsim_kernel::CrashPoint { kinds, count, side, cuts_power: power })
+    Some(detsim_kernel::CrashPoint { kinds, count, side, cuts_power: power, names_only })
 }

@@ -19,6 +19,7 @@ use detcd::message::RaftMessage;
 use detsim_client::{ClientFrame, ServerFrame};
 use detsim_harness::world::{Exit, host_address};
 use detsim_kernel::HostId;
+use detsim_kernel::disk::Disk;
 use detsim_language::fault::End;
 use detsim_record::MemberIndex;
 
@@ -81,6 +82,21 @@ pub fn path(dir: &str) -> String {
         }
     }
     parts.join("/")
+}
+
+/// Like [`path`], and follows symbolic links, with which a script may switch data directories.
+pub fn resolve(disk: &Disk, name: &str) -> String {
+    /// How many symbolic links Linux follows.
+    const LINKS_MAX: usize = 40;
+    let follow = |name: &String| {
+        name.match_indices('/').map(|(at, _)| at).chain([name.len()]).find_map(|end| {
+            let (link, rest) = name.split_at(end);
+            let to = disk.with_attributes(disk.metadata(link).ok()?.inode, |it| it.target.clone());
+            let from = if to.starts_with('/') { "" } else { link };
+            (!to.is_empty()).then(|| path(&format!("{from}/../{to}{rest}")))
+        })
+    };
+    std::iter::successors(Some(path(name)), follow).take(LINKS_MAX).last().unwrap_or_default()
 }
 
 /// The exit status of a process that was killed, as a shell reports `SIGKILL`.

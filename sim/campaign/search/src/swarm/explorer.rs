@@ -69,6 +69,7 @@ impl Origin {
     fn branch(&self, number: u64) -> Trial {
         let mut stream = Streams::new(self.seed).stream(&format!("branch/{number}"));
         let crash_point = CrashPoint {
+            names_only: false,
             side: *stream.pick(&[Side::Before, Side::Within, Side::After]),
             occasion: CrashTrigger::Disk,
             count: stream.within(1..=self.transition.operations) as u32,

@@ -77,7 +77,8 @@ fn a_process_is_killed_before_or_after_a_message_of_a_class() {
             let leader = leader(world);
             let occasion = CrashTrigger::Send(MessageClass::Appends);
             let count = if side == Side::After { 2 } else { 1 };
-            let crash_point = CrashPoint { side, occasion, count, power: false, back: None };
+            let crash_point =
+                CrashPoint { side, occasion, count, power: false, names_only: false, back: None };
             world.inject(Fault::CrashPoint(leader, Some(crash_point))).expect("it runs");
             assert!(matches!(ask(world, 1, leader, &put("k", "v")), Outcome::Unknown(_)));
             assert_eq!(world.status(leader).exit.map(|exit| exit.code), Some(137));

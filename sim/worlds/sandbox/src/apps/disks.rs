@@ -5,17 +5,15 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io;
 
-use detsim_harness::sidecars::{DataDirectory, Database};
 use detsim_harness::world::Launch;
+use detsim_harness::world::sidecars::{DataDirectory, Database};
 use detsim_hosts::backup::{identify, put_file};
 use detsim_hosts::disk::{PageCache, VirtualDisk};
-use detsim_hosts::path;
+use detsim_hosts::{path, resolve};
 use detsim_kernel::disk::{Disk, digest};
 
 use crate::world::WalReader;
 
-/// How many symbolic links Linux follows.
-const LINKS_MAX: usize = 40;
 /// bbolt's magic number, which follows the header of the first page.
 const MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
 
@@ -28,7 +26,6 @@ impl Databases {
     /// A snapshot precedes what was restored from it.
     pub fn find_new(&mut self, disk: &Disk, in_use: Option<&str>) -> Vec<(String, Database)> {
         let (mut found, mut paths) = (Vec::new(), disk.names(""));
-        let in_use = in_use.map(|it| resolve(disk, it));
         while let Some(path) = paths.pop() {
             let mut meta = [0; 8192];
             disk.peek(&path, 0, &mut meta);
@@ -37,7 +34,7 @@ impl Databases {
                 && self.0.insert((length, digest(&meta)))
             {
                 found.extend(database(disk, &path).map(|it| (path, it)));
-            } else if in_use.as_ref() != Some(&path) {
+            } else if in_use != Some(&path) {
                 paths.extend(disk.names(&path).iter().map(|name| format!("{path}/{name}")));
             }
         }
@@ -48,19 +45,6 @@ impl Databases {
 
 fn database(disk: &Disk, path: &str) -> Option<Database> {
     identify(&disk.read_file(path).ok()?.into())
-}
-
-/// A path without symbolic links: a script may switch between data directories with one.
-fn resolve(disk: &Disk, name: &str) -> String {
-    let follow = |name: &String| {
-        name.match_indices('/').map(|(at, _)| at).chain([name.len()]).find_map(|end| {
-            let (link, rest) = name.split_at(end);
-            let to = disk.with_attributes(disk.metadata(link).ok()?.inode, |it| it.target.clone());
-            let from = if to.starts_with('/') { "" } else { link };
-            (!to.is_empty()).then(|| path(&format!("{from}/../{to}{rest}")))
-        })
-    };
-    std::iter::successors(Some(path(name)), follow).take(LINKS_MAX).last().unwrap_or_default()
 }
 
 /// The data directory that a server with this launch would find.

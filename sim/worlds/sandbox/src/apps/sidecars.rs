@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use detsim_harness::sidecars::{DataDirectory, Database, Sidecars};
+use detsim_harness::world::sidecars::{DataDirectory, Database, Sidecars};
 use detsim_harness::world::{AppEvent, CallId, Launch, Program, WorldError};
 use detsim_hosts::backup::identify;
 use detsim_hosts::clients::socket_of;
@@ -51,7 +51,7 @@ fn address(app: MemberIndex) -> SocketAddrV4 {
 }
 
 impl<W: OnKernel> WithApps<W> {
-    /// Checks that a program and its files exist. This machine need not have what a sidecar is given.
+    /// Checks that a program and its files exist. A sidecar's commands need not be installed.
     pub(super) fn check_program(&self, program: &Program) -> Result<(), WorldError> {
         let name = program.name.as_str();
         let is_given = program.on.is_some_and(|member| {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use detsim_harness::sidecars::Sidecars;
+use detsim_harness::world::sidecars::Sidecars;
 use detsim_harness::world::{
     Backups, Exit, GuestProcess, Hosts, Launch, MemberStatus, WorldError, WorldEvent,
 };

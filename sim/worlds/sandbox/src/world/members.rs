@@ -8,7 +8,7 @@ use bytes::Bytes;
 use detsim_guest::protocol::Processor;
 use detsim_harness::world::{Hosts, Launch, MemberStatus, World, WorldError, WorldEvent};
 use detsim_hosts::clients::{FIRST_TOKEN, socket_of};
-use detsim_hosts::{Event, Task, host_of, path};
+use detsim_hosts::{Event, Task, host_of, resolve};
 use detsim_kernel::HostId;
 use detsim_kernel::seed::Draw;
 use detsim_language::fault::{LinkQuality, Stall};
@@ -112,10 +112,12 @@ impl Hosts for SandboxWorld {
         }
         let flag = |name: &str| settled.flag(name).unwrap_or_default();
         let endpoint = self.endpoint(member, &settled);
+        let path = |name: &str| resolve(self.testbed.kernel.disk(host_of(member)), name);
         let inside = |dir: &str| path(&format!("{}/member/{dir}", flag("data-dir")));
         let wal = Some(path(flag("wal-dir"))).filter(|dir| !dir.is_empty());
+        let dirs = (wal.unwrap_or_else(|| inside("wal")), inside("snap"));
         let host = &mut self.testbed.hosts[member];
-        (host.dirs, host.exit) = ((wal.unwrap_or_else(|| inside("wal")), inside("snap")), None);
+        (host.dirs, host.exit) = (dirs, None);
         if !self.members[member].servers.contains(&server.version) {
             self.members[member].servers.push(server.version.clone());
         }

@@ -31,6 +31,8 @@ pub struct WalReader {
     /// The name of the segment that it reads, and where the next record begins.
     segment: String,
     offset: u64,
+    /// The inodes of that segment and of its directory.
+    inodes: Option<(u64, u64)>,
     /// The checksum of the last record.
     chain: u32,
     /// The terms of the member's entries, by index.
@@ -41,34 +43,40 @@ impl WalReader {
     /// The entries that the segments in `dir` have gained since the last call.
     pub fn read(&mut self, disk: &Disk, dir: &str) -> Vec<Appended> {
         let mut appended = Vec::new();
+        let directory = disk.metadata(dir).map_or(0, |it| it.inode);
+        if let Some((segment, _)) = self.inodes.filter(|(_, it)| *it != directory) {
+            // A script has moved or removed the directory, and the server writes on.
+            self.read_segment(disk, segment, &mut appended);
+            return appended;
+        }
         let mut names = disk.names(dir);
         names.retain(|name| name.ends_with(".wal") && *name >= self.segment);
         names.sort();
         // A segment is complete before the next one gets its name.
         for name in names {
-            let path = format!("{dir}/{name}");
+            let Ok(segment) = disk.metadata(&format!("{dir}/{name}")) else { continue };
             if name != self.segment {
                 (self.segment, self.offset) = (name, 0);
             }
-            while let Some(record) = self.next_record(disk, &path) {
-                appended.extend(self.note(&record));
-            }
+            self.inodes = Some((segment.inode, directory));
+            self.read_segment(disk, segment.inode, &mut appended);
         }
         appended
     }
 
+    fn read_segment(&mut self, disk: &Disk, inode: u64, appended: &mut Vec<Appended>) {
+        while let Some(record) = self.next_record(disk, inode) {
+            appended.extend(self.note(&record));
+        }
+    }
+
     /// The next record, unless it is missing, damaged, or only partly written so far.
-    fn next_record(&mut self, disk: &Disk, path: &str) -> Option<walpb::Record> {
-        let mut frame = [0; 8];
-        disk.peek(path, self.offset, &mut frame);
+    fn next_record(&mut self, disk: &Disk, inode: u64) -> Option<walpb::Record> {
+        let frame = disk.peek_inode(inode, self.offset, 8)?.try_into().ok()?;
         // The top byte tells the padding, which follows from the length too.
         let length = u64::from_le_bytes(frame) & u64::MAX >> 8;
         let begins = self.offset + 8;
-        if length == 0 || begins + length > disk.metadata(path).ok()?.len? {
-            return None;
-        }
-        let mut bytes = vec![0; length as usize];
-        disk.peek(path, begins, &mut bytes);
+        let bytes = disk.peek_inode(inode, begins, length).filter(|it| !it.is_empty())?;
         let record = walpb::Record::decode(&*bytes).ok()?;
         if record.r#type() != CRC
             && record.crc() != crc32c::crc32c_append(self.chain, record.data())

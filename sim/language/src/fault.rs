@@ -329,7 +329,7 @@ pub enum CrashTrigger {
 }
 
 /// A pending kill, triggered by an event in the process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct CrashPoint {
     /// Before, within or after the event.
     pub side: Side,
@@ -343,6 +343,20 @@ pub struct CrashPoint {
     pub names_only: bool,
     /// Delay after which the member is restarted with the same flags.
     pub back: Option<Duration>,
+}
+
+/// Trace hashes cover this text. It has `names_only` only if that is set, so that the plans of
+/// earlier builds keep their hashes.
+impl std::fmt::Debug for CrashPoint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut fields = f.debug_struct("CrashPoint");
+        fields.field("side", &self.side).field("occasion", &self.occasion);
+        fields.field("count", &self.count).field("power", &self.power);
+        if self.names_only {
+            fields.field("names_only", &true);
+        }
+        fields.field("back", &self.back).finish()
+    }
 }
 
 /// How a saved snapshot is damaged.

@@ -63,7 +63,9 @@ fn a_script_shares_its_members_host_and_controls_its_service() {
     let script = r#"[ "$HOSTNAME $UID $(cat /etc/note) $(date -u +%j)" = "db1 0 hello 003" ]
         exec 5>/kept 6<>/dev/tcp/127.0.0.1/2379
         systemctl is-active --quiet etcd
+        if flock -n /data/member/snap/db true; then exit 8; fi
         sudo -u root systemctl stop etcd.service
+        flock -n /data/member/snap/db true
         [ "$(systemctl is-active etcd; echo $?)" = $'inactive\n3' ]
         echo still open >&5
         mv /data /away; touch /data

@@ -76,7 +76,7 @@ pub enum Restart {
     /// Also `heal`, because a scheduled fault stopped the process or added the member.
     ByHeal,
     /// Also the next boot of its host, because `systemctl stop` leaves a service enabled.
-    ByBoot,
+    AtBoot,
 }
 
 /// The state of a host's disk.

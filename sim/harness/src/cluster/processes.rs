@@ -162,7 +162,7 @@ impl Control<'_> {
             member.process = Process::Down;
         }
         member.restart = match self.source {
-            Source::Sidecar => Restart::ByBoot,
+            Source::Sidecar => Restart::AtBoot,
             Source::Statement => Restart::ByScript,
             Source::Schedule => Restart::ByHeal,
         };

@@ -58,7 +58,7 @@ impl Control<'_> {
                 self.interrupted(app);
             }
         }
-        if self.cluster[member].restart == Restart::ByBoot && self.source == Source::Schedule {
+        if self.cluster[member].restart == Restart::AtBoot && self.source == Source::Schedule {
             self.cluster[member].restart = Restart::ByHeal;
         }
     }

@@ -138,7 +138,7 @@ fn begin(
     if let (Verb::Stop, Process::Stopping(next)) = (verb, &mut host.process) {
         *next = None;
     }
-    host.restart = Restart::ByBoot;
+    host.restart = Restart::AtBoot;
     let action = match verb {
         Verb::Stop => Action::Stop(targets),
         Verb::Restart => Action::Restart(StartAction::plain(targets)),

@@ -59,6 +59,7 @@ impl Interpreter {
     }
 
     /// Executes a statement. If it fails, the plan gets it later, with the rest of the script.
+    #[allow(clippy::too_many_lines, reason = "one arm for each kind of statement")]
     pub fn execute(&mut self, runner: &mut Runner<'_>, step: &Step<'_>) -> Result<(), Stop> {
         self.plan.reach(step);
         let mut statement = step.statement.clone();

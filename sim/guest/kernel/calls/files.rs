@@ -388,7 +388,7 @@ impl Kernel {
         }
     }
 
-    /// Prepares a file to be mapped. Returns its inode, and the host's descriptor of its page cache.
+    /// Prepares a mapping of a file. Returns its inode and the host's descriptor of its page cache.
     pub fn page_cache(&mut self, descriptor: u64, stores: bool) -> Outcome<(Rc<u64>, u64)> {
         let id = self.hold(descriptor)?;
         let (handle, number) = self.names(id).map_err(|_| ENODEV)?;

@@ -124,7 +124,7 @@ fn only_named_files_are_visible_and_each_refusal_is_named() {
             "list all of ./ unless `files=` names it",
             "show Cargo.toml unless `files=` names it",
             "provide /proc/kcore",
-            "change /home/detsim/work/src/new, which is not on the simulated disk",
+            &format!("change /{}/src/new, which is not on the simulated disk", layout::WORK),
             "serve `fcntl` with F_GETLEASE",
             "serve `ioctl` with FIOQSIZE",
             "serve `prctl` with PR_GET_TSC",

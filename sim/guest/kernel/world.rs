@@ -14,6 +14,8 @@ use crate::{Kernel, Outcome, Stop};
 /// Ends the guest, because the sandbox "cannot `what`". It needs none of the kernel's state.
 pub fn give_up(what: String, stack: Vec<u64>) -> ! {
     send_alone(&Call::Unsupported { what, stack });
+    // A last question must not earn the world a SIGPIPE.
+    protocol::receive(&mut Vec::new(), |to| host::read(0, to));
     host::exit(1)
 }
 
@@ -86,7 +88,12 @@ impl Kernel {
                 Some(Event::Run { clocks }) => break self.clock.begin_turn(clocks),
                 Some(Event::HashMemory {}) => {
                     let is_emulated = self.program.patched & protocol::SYSCALL != 0;
-                    let hash = self.space.memory.hash(is_emulated);
+                    // There is no address space before the first turn.
+                    let hash = self
+                        .space
+                        .all
+                        .get(self.space.index)
+                        .map_or(0, |it| it.memory.hash(is_emulated));
                     self.tell(&Call::Yield { ready: NEVER, deadline: NEVER, hash });
                     self.outbox.send(|bytes| host::write_all(1, bytes));
                 }

@@ -343,6 +343,13 @@ messages! {
     }
 }
 
+impl Program {
+    /// Whether it shares its host with a server. Only such programs run as root.
+    pub const fn is_sidecar(&self) -> bool {
+        self.user == 0
+    }
+}
+
 impl Status {
     /// Its type, such as `S_IFDIR`.
     pub const fn kind(&self) -> u64 {
@@ -484,8 +491,9 @@ messages! {
         SyncAll {} = 18,
         /// Prepares `execve`. A script's interpreter gets it under this name.
         Execute { path: String, name: String } = 19,
-        /// Fails with EAGAIN if a server on the same disk has locked the file.
-        TestLock { handle: u32 } = 20,
+        /// Takes a lock, or with `None` releases it. Fails with EAGAIN if another open file on the
+        /// disk has an exclusive one.
+        Lock { handle: u32, is_exclusive: Option<bool> } = 20,
     }
 }
 

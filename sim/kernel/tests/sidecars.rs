@@ -28,8 +28,8 @@ fn events(kernel: &mut Kernel, seconds: u64) -> Vec<(HostId, Event<(), ()>)> {
 /// Begins to write a new file, without a sync.
 fn write(kernel: &mut Kernel, host: HostId, path: &str) -> File {
     assert!(kernel.begin_io(host, 0));
-    let mut file = kernel.disk(host).mount().create(path).unwrap();
-    file.write_at(0, b"data").unwrap();
+    let mut file = kernel.disk(host).mount().create(path).expect("the disk works");
+    file.write_at(0, b"data").expect("the disk works");
     kernel.end_io(host, 0);
     file
 }

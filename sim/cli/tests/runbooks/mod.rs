@@ -64,7 +64,7 @@ fn a_script_shares_its_members_host_and_controls_its_service() {
         exec 5>/kept 6<>/dev/tcp/127.0.0.1/2379
         systemctl is-active --quiet etcd
         if flock -n /data/member/snap/db true; then exit 8; fi
-        sudo -u root systemctl stop etcd.service
+        PATH=/usr/bin:/bin sudo -iu root systemctl stop etcd.service
         flock -n /data/member/snap/db true
         [ "$(systemctl is-active etcd; echo $?)" = $'inactive\n3' ]
         echo still open >&5
@@ -89,6 +89,14 @@ fn a_start_waits_for_a_quorum_and_a_stop_kills_a_paused_member() {
     let scenario = "cluster n1 n2\napp a on=n1 cmd=./it.sh\nstart all\nput k 1\nkill n2\npause n1\n\
         start a\nexpect a running for=179s\nexpect a exits code=1 log=\"timeout was exceeded\"\n";
     Runbook::new("timeouts", script).on("replay", scenario, 0, "passed");
+}
+
+#[test]
+fn scripts_on_one_host_wait_for_each_others_locks() {
+    let script = "exec 5>/lock; flock 5; mkdir /busy; sleep 1; rmdir /busy; flock -u 5; sleep 5";
+    let scenario = "cluster n1\napp a on=n1 cmd=./it.sh\napp b on=n1 cmd=./it.sh\nstart a b\n\
+        wait 8s\nexpect a b exits code=0 within=1ms\n";
+    Runbook::new("locks", script).on("replay", scenario, 0, "passed");
 }
 
 #[test]
@@ -203,6 +211,8 @@ fn a_rehearsal_runs_the_users_scripts() {
     let line =
         format!("rehearse --only runbook --server etcd={} --restore-script it.sh", etcd.display());
     runbook.detsim(&format!("{line} --backup-script save.sh"), 0, "Add --bump-revision");
+    runbook.script("it.sh", &format!("{restore}; rm -r $ETCD_DATA_DIR"));
+    runbook.detsim(&line, 1, "failed    runbook");
     runbook.script("it.sh", "systemctl start etcd");
     runbook.detsim(&line, 7, "failed    runbook");
 }

@@ -37,6 +37,8 @@ impl Kernel {
             }
             F_GETPIPE_SZ => self.pipe_capacity(id, None),
             F_SETPIPE_SZ => self.pipe_capacity(id, Some(argument as u32 as usize)),
+            // nginx insists on this and on FIOASYNC, but does without the signal.
+            F_SETOWN => done(self.note_refusal("send SIGIO")),
             F_GETOWN | F_GETSIG => Ok(0),
             _ => self.refuse(format!("serve `fcntl` with {}", name(command)), EINVAL),
         }
@@ -57,6 +59,7 @@ impl Kernel {
                 done(description.flags &= !O_NONBLOCK)
             }
             (FIONBIO, _) => done(description.flags |= O_NONBLOCK),
+            (FIOASYNC, _) => done(self.note_refusal("send SIGIO")),
             (FIOCLEX | FIONCLEX, _) => done(*self.closes_on_exec(descriptor) = request == FIOCLEX),
             (SIOCOUTQ | SIOCATMARK, Object::Socket(_)) => answer(0),
             (SIOCGIFNAME..=SIOCGIFINDEX, Object::Socket(_)) => {
@@ -67,9 +70,7 @@ impl Kernel {
                 Err(EOPNOTSUPP.into())
             }
             // Nothing here is a terminal or a tape.
-            _ if request != FIOASYNC && b"Tm".contains(&((request >> 8) as u8)) => {
-                Err(ENOTTY.into())
-            }
+            _ if b"Tm".contains(&((request >> 8) as u8)) => Err(ENOTTY.into()),
             _ => self.refuse(format!("serve `ioctl` with {}", name(request)), ENOTTY),
         }
     }

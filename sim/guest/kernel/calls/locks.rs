@@ -95,8 +95,8 @@ impl Kernel {
             if let Object::File(it) = &self.descriptions[id].object { it.handle } else { 0 };
         // etcd and bbolt take no locks that belong to a process.
         let is_shared = handle != 0 && !matches!(wanted.owner, Owner::Process(_));
-        if is_shared && wanted.kind != F_UNLCK && !self.program.is_minimal {
-            self.await_server(handle, waits)?;
+        if is_shared && self.program.is_sidecar() {
+            self.lock_on_host(handle, wanted.kind, waits)?;
         }
         if self.files.locks.iter().any(|it| wanted.is_blocked_by(it)) {
             return if waits {
@@ -124,10 +124,11 @@ impl Kernel {
         Ok(0)
     }
 
-    /// Waits until no server on this host holds a file's lock.
-    fn await_server(&mut self, handle: u32, waits: bool) -> Outcome {
+    /// Takes or releases a lock that the other guests of this host see.
+    fn lock_on_host(&mut self, handle: u32, kind: u16, waits: bool) -> Outcome {
         const POLL_NS: u64 = 10_000_000;
-        match self.on_disk(|| FileOperation::TestLock { handle }) {
+        let is_exclusive = (kind != F_UNLCK).then_some(kind == F_WRLCK);
+        match self.on_disk(|| FileOperation::Lock { handle, is_exclusive }) {
             Err(Stop::Errno(EAGAIN)) if waits && self.has_signal() => Err(super::ERESTART.into()),
             Err(Stop::Errno(EAGAIN)) if waits => {
                 self.threads.delay(self.clock.now + POLL_NS);

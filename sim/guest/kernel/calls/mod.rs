@@ -53,11 +53,16 @@ impl Kernel {
 
     /// Fails a call that Linux would have served, and tells the world that it "cannot `what`".
     pub fn refuse<T>(&mut self, what: impl Into<String>, errno: Errno) -> Outcome<T> {
+        self.note_refusal(what);
+        Err(errno.into())
+    }
+
+    /// Only tells the world, for a call that does a part of its work.
+    pub fn note_refusal(&mut self, what: impl Into<String>) {
         let what = what.into();
         if self.refused.insert(what.clone()) {
             self.tell(&Call::Refused { what });
         }
-        Err(errno.into())
     }
 
     /// Fails a call that Linux serves only for root.

@@ -294,6 +294,9 @@ impl Kernel {
         let id = self.hold(descriptor)?;
         if let Node { path, position: 0, .. } = self.node(id)? {
             let path = path.clone();
+            if path == "/proc" && self.program.is_sidecar() {
+                self.note_refusal("show the member's process in /proc");
+            }
             self.node(id)?.entries = match self.find_special(path, true)? {
                 (_, Some(Special::Directory(names))) => {
                     names.into_iter().map(|name| Entry { name, inode: 1, mode: 0 }).collect()

@@ -201,6 +201,7 @@ impl Kernel {
             "cpuinfo" => lines(&mut cores.map(|core| {
                 format!("processor\t: {core}\nmodel name\t: Simulated processor\ncpu MHz\t\t: 1000.000\n")
             })),
+"cmdline" => "root=/dev/root".into(),
             "filesystems" => "\text4\nnodev\tproc".into(),
             "loadavg" => format!("0.00 0.00 0.00 1/{} {}", self.threads.all.len(), self.process.id),
             "meminfo" => {

@@ -174,7 +174,9 @@ impl Child {
 
     fn round_trip(&mut self, batch: &[u8]) -> Result<&[u8], Unavailable> {
         // A guest that has given up has still said why.
-        let _ = self.input.write_all(batch);
+        if self.status.is_none() {
+            let _ = self.input.write_all(batch);
+        }
         let Child { id, output, buffer, status, .. } = self;
         let read = |to: &mut [u8]| loop {
             match output.read(to) {

@@ -3,7 +3,7 @@
 while [[ $1 == -* ]]; do
     case $1 in
         --) shift; break ;;
-        -u | -g | -p | --user | --group | -[EHn]u) shift ;;
+        --user | --group | -[ugp] | -[!-]*[ug]) shift ;;
     esac
     shift
 done

@@ -43,6 +43,9 @@ const SIGQUIT: u32 = 3;
 /// How many turns it gets for that: five seconds.
 const QUIT_TURNS: u64 = 20_000;
 
+/// The port at which a sidecar would take the place of its member.
+const CLIENT_PORT: u16 = 2379;
+
 /// Where guests find their certificates.
 pub const CERTIFICATES: &str = "etc/etcd";
 
@@ -428,8 +431,15 @@ impl Process {
                 kernel.disk(self.host).store(inode, offset, &bytes);
             }
             Call::File { thread, operation } => self.request(kernel, thread, operation),
-            Call::Locked { handle } => self.files.lock(handle),
+            Call::Locked { handle } => _ = self.files.lock(handle, Some(true)),
             Call::Release { handle } => self.files.release(handle),
+            Call::Bind { address, .. }
+                if address.port == CLIENT_PORT && self.files.tree.user() == 0 =>
+            {
+                self.calls.clear();
+                let what = "check an etcd that a script starts without `systemctl`";
+                reports.push(Report::Unsupported(what.to_owned(), Vec::new()));
+            }
             Call::Bind { thread, address } => self.bind(kernel, thread, address),
             Call::Listen { socket, address, is_udp } => {
                 self.listen(kernel, socket, address, is_udp)

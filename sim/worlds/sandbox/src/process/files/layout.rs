@@ -11,6 +11,9 @@ pub const WORK: &str = "home/detsim/work";
 /// folders of which that consists.
 pub const COMMANDS: &str = "opt/detsim/bin";
 
+/// The commands that detsim provides are in these too, because scripts often set their own `PATH`.
+pub const SYSTEM_COMMANDS: &[&str] = &["bin", "sbin", "usr/bin", "usr/local/bin", "usr/sbin"];
+
 /// The ID of the user and of the group, unless they are root.
 pub const USER: u32 = 1000;
 
@@ -68,7 +71,9 @@ pub const CODE: &[&str] =
 pub const OPTIONAL: &[&str] = &[
     "etc/bash",
     "etc/gai.conf",
+    "etc/gitconfig",
     "etc/host.conf",
+    "etc/inputrc",
     "etc/ld.so.",
     "etc/locale",
     "etc/localtime",
@@ -76,14 +81,18 @@ pub const OPTIONAL: &[&str] = &[
     "etc/perl",
     "etc/profile",
     "etc/selinux",
+    "etc/terminfo",
     "etc/timezone",
+    "etc/wgetrc",
     "run/systemd",
     "sys/class/dmi",
     "sys/devices/system",
     "sys/fs",
     "sys/kernel",
     "tmp/hsperfdata",
+    "var/run/log",
     "var/run/nscd",
+    "var/run/syslog",
 ];
 
 /// Makes a host that of an application, with the machine's programs and libraries.

@@ -102,6 +102,10 @@ impl Files {
                 }
                 ENOENT
             }
+            (Err(Failure::Errno(EFBIG)), _) => {
+                self.tree.refusals.push("store so large a file".to_owned());
+                EFBIG
+            }
             (Err(Failure::Errno(errno)), _) => errno,
             (Err(Failure::Elsewhere(path)), Open { .. } | Stat { .. }) => {
                 return Reply { errno: ELSEWHERE, path, ..Reply::default() };

@@ -27,7 +27,7 @@ impl Files {
                 matches!(self.open.get(handle), Some(Open::Fixed(_)))
             }
             other => {
-                matches!(other, It::Execute { .. } | It::StatOpen { .. } | It::TestLock { .. })
+                matches!(other, It::Execute { .. } | It::StatOpen { .. } | It::Lock { .. })
             }
         }
     }
@@ -78,7 +78,7 @@ impl Files {
                 }
                 _ => {}
             },
-            It::TestLock { handle } => self.test_lock(handle)?,
+            It::Lock { handle, is_exclusive } => self.lock(handle, is_exclusive)?,
             It::SyncAll {} => self.tree.disk.sync_all()?,
             It::Execute { ref path, ref name } => {
                 reply.executable = Some(self.executable(path, name, 0)?)
@@ -108,14 +108,16 @@ impl Files {
         }
     }
 
-    pub fn lock(&mut self, handle: u32) {
-        // The guest has granted the lock already.
-        _ = self.file(handle).map(File::try_lock);
-    }
-
-    fn test_lock(&mut self, handle: u32) -> Result<(), Failure> {
+    /// The disk knows only exclusive locks.
+    pub fn lock(&mut self, handle: u32, is_exclusive: Option<bool>) -> Result<(), Failure> {
         let Ok(file) = self.file(handle) else { return Ok(()) };
-        file.duplicate()?.try_lock().or(Err(EAGAIN.into()))
+        if is_exclusive.is_some() {
+            file.try_lock().or(Err(EAGAIN))?;
+        }
+        if is_exclusive != Some(true) {
+            *file = file.duplicate()?;
+        }
+        Ok(())
     }
 
     /// A file whose content is about to change.
@@ -176,7 +178,12 @@ impl Files {
         let file = match node {
             None if !has(O_CREAT) => return Err(ENOENT.into()),
             None if has_slash => return Err(EISDIR.into()),
-            None => self.make(&path, S_IFREG | mode, "")?.expect("it is no directory"),
+            None => {
+                if flags & (O_TRUNC | O_EXCL) == 0 {
+                    self.tree.miss(&path, false);
+                }
+                self.make(&path, S_IFREG | mode, "")?.expect("it is no directory")
+            }
             Some(_) if has(O_CREAT | O_EXCL) => return Err(EEXIST.into()),
             Some(node) => {
                 let (kind, writes) = (node.status.kind(), flags & (O_ACCMODE | O_TRUNC) != 0);
@@ -186,7 +193,8 @@ impl Files {
                     return Ok(found(&path, node));
                 } else if kind == S_IFDIR && (writes || has(O_CREAT)) {
                     return Err(EISDIR.into());
-                } else if writes {
+                } else if writes && self.tree.userland.is_some() {
+                    // etcd's tools open a snapshot for writing, and only read it.
                     self.changeable(&path, &node)?;
                 }
                 let wanted = if has(O_WRONLY) { 0 } else { R_OK } | if writes { W_OK } else { 0 };

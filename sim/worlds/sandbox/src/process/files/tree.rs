@@ -16,6 +16,8 @@ use super::Failure;
 use super::layout::{self, COMMANDS, Userland, WORK};
 use crate::inputs::{Input, Inputs};
 
+/// What Node looks for in each directory above a script.
+const NODE: [&str; 2] = ["node_modules", "package.json"];
 const LINKS_MAX: u32 = 40;
 const NAME_MAX: usize = 255;
 /// The time of files that are not on the disk, in seconds: 2020-01-01.
@@ -84,15 +86,10 @@ fn beside(input: &str, path: &str) -> String {
 }
 
 fn is_code(path: &str) -> bool {
-    path.rsplit_once('.').is_some_and(|(_, ending)| layout::CODE.contains(&ending))
-}
-
-/// The input for which a canonical path would stand, outside of all mounts.
-fn hidden_input(path: &str) -> String {
-    match Path::new(path).strip_prefix(WORK) {
-        Ok(relative) => Path::new(".").join(relative).components().as_path().display().to_string(),
-        Err(_) => format!("/{path}"),
-    }
+    let (directory, name) = split(path);
+    name.rsplit_once('.').is_some_and(|(_, ending)| layout::CODE.contains(&ending))
+        || split(directory).1 == "bin"
+        || NODE.contains(&name)
 }
 
 /// A path and its directories, except the root.
@@ -185,9 +182,34 @@ impl Tree {
         if is_code(argument) {
             self.show(argument);
             for path in ancestors(argument).filter(|_| argument.ends_with("js")) {
-                ["node_modules", "package.json"].iter().for_each(|it| self.show(&beside(path, it)));
+                NODE.iter().for_each(|it| self.show(&beside(path, it)));
             }
         }
+    }
+
+    /// The input for which a canonical path would stand, if the machine has one. The directories
+    /// above the working directory stand for those above the real one, except for dotfiles.
+    fn hidden_input(&self, path: &str) -> Option<String> {
+        let relative = ancestors(WORK).zip([".", "..", "../.."]).find_map(|(directory, name)| {
+            let rest =
+                path.strip_prefix(directory).filter(|_| Path::new(path).starts_with(directory))?;
+            Some(format!("{name}{rest}")).filter(|_| name == "." || !rest.starts_with("/."))
+        });
+        relative
+            .into_iter()
+            .chain([format!("/{path}")])
+            .find(|it| self.inputs.look_up(it).is_some())
+    }
+
+    /// Whether an input is a Python module, or has one at most so many levels below it.
+    fn has_module(&self, input: &str, depth: u32) -> bool {
+        let below = |it: &String| self.has_module(&format!("{input}/{it}"), depth - 1);
+        let is_package = || {
+            depth > 0
+                && !split(input).1.contains(['.', '-'])
+                && self.inputs.list(input).iter().any(below)
+        };
+        (input.ends_with(".py") || is_package()) && self.inputs.look_up(input).is_some()
     }
 
     /// The guest has not found a file. If the machine has it, that is a refusal, unless the file
@@ -199,10 +221,9 @@ impl Tree {
         if self.userland.is_none() || is_optional || self.input_at(&path).is_some() {
             return false;
         }
-        let name = hidden_input(&path);
-        if self.inputs.look_up(&name).is_none() {
-            return false;
-        } else if is_executed || is_code(&name) && name.starts_with('.') {
+        let Some(name) = self.hidden_input(&path) else { return false };
+        // What lies in the machine's `/tmp` is left over, and not the program's code.
+        if is_executed || is_code(&name) && split(&path).0 != "tmp" {
             self.show_script(&name);
             self.show(&name);
             return self.input_at(&path).is_some();
@@ -217,19 +238,15 @@ impl Tree {
     /// The guest lists a directory of which it may see only a part. Python finds its modules like
     /// that, so they are shown. For other programs, what stays hidden is a refusal.
     pub fn before_listing(&mut self, path: &str) {
-        let name = hidden_input(path);
-        if self.userland.is_none() || !name.starts_with('.') && Tree::is_skeleton(path) {
-            return;
-        }
+        let is_partial = self.userland.is_some() && (path == WORK || !Tree::is_skeleton(path));
+        let Some(name) = is_partial.then(|| self.hidden_input(path)).flatten() else { return };
         for entry in self.inputs.list(&name).into_iter().filter(|it| it != "detsim-out") {
             let input = format!("{name}/{entry}");
-            let is_module = |it: &str| it.ends_with(".py") && self.inputs.look_up(it).is_some();
-            let inside = || self.inputs.list(&input).into_iter().map(|it| format!("{input}/{it}"));
             if self.node(&join(path, &entry)).is_some() {
                 continue;
             } else if !self.runs_python && self.inputs.look_up(&input).is_some() {
                 return self.refusals.push(format!("list all of {name}/ unless `files=` names it"));
-            } else if is_module(&input) || inside().any(|it| is_module(&it)) {
+            } else if self.has_module(&input, 4) {
                 self.show(&input);
             }
         }
@@ -288,6 +305,15 @@ impl Tree {
         } else if let ((COMMANDS, name), Some(userland)) = (split(path), &self.userland) {
             let link = self.inputs.command(name, userland.tools.get(name))?;
             return beside_disk(Source::Machine(link.target.clone()), link);
+        } else if let ((directory, name), Some(userland)) = (split(path), &self.userland)
+            && layout::SYSTEM_COMMANDS.contains(&directory)
+            && userland
+                .tools
+                .get(name)
+                .is_none_or(|it| !it.starts_with("/usr") && !it.starts_with("/bin"))
+            && (userland.tools.contains_key(name) || self.fixed.contains_key(&join(COMMANDS, name)))
+        {
+            return self.node(&join(COMMANDS, name));
         } else if let Some(name) = self.input_at(path)
             && let Some(input) = self.inputs.look_up(&name)
         {

@@ -89,6 +89,14 @@ fn stores_through_a_mapping_survive_a_kill_and_once_synced_a_power_loss() {
 }
 
 #[test]
+fn a_guest_has_a_memory_hash_before_its_first_turn() {
+    need_sandbox!();
+    let mut hosts = Hosts::new(1);
+    let host = hosts.start("sleep");
+    assert_eq!(hosts.guests[host.0].process.as_mut().unwrap().memory_hash(), Some(0));
+}
+
+#[test]
 fn a_cut_link_drops_datagrams() {
     need_sandbox!();
     let mut hosts = Hosts::new(1);
@@ -111,7 +119,7 @@ fn generated_code_sees_the_fixed_processor() {
 fn only_named_files_are_visible_and_each_refusal_is_named() {
     need_sandbox!();
     // Tests run in the crate's folder.
-    let text = "exec 2>/dev/null; ls; head -c 3 src/lib.rs; cat Cargo.toml none /proc/kcore\n\
+    let text = "exec 2>/dev/null; ls; head -c 3 src/lib.rs; cat Cargo.toml none ../loop /proc/kcore\n\
                 touch src/new; echo >new";
     let userland = Some(Userland { named: vec!["src".to_owned()], ..Userland::default() });
     let mut hosts = Hosts::new(1);
@@ -123,6 +131,7 @@ fn only_named_files_are_visible_and_each_refusal_is_named() {
         [
             "list all of ./ unless `files=` names it",
             "show Cargo.toml unless `files=` names it",
+            "show ../loop unless `files=` names it",
             "provide /proc/kcore",
             &format!("change /{}/src/new, which is not on the simulated disk", layout::WORK),
             "serve `fcntl` with F_GETLEASE",

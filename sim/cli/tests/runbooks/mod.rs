@@ -212,7 +212,7 @@ fn a_rehearsal_runs_the_users_scripts() {
         format!("rehearse --only runbook --server etcd={} --restore-script it.sh", etcd.display());
     runbook.detsim(&format!("{line} --backup-script save.sh"), 0, "Add --bump-revision");
     runbook.script("it.sh", &format!("{restore}; rm -r $ETCD_DATA_DIR"));
-    runbook.detsim(&line, 1, "failed    runbook");
+    runbook.detsim(&line, 4, "failed    runbook");
     runbook.script("it.sh", "systemctl start etcd");
     runbook.detsim(&line, 7, "failed    runbook");
 }

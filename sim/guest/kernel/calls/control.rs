@@ -70,7 +70,9 @@ impl Kernel {
                 Err(EOPNOTSUPP.into())
             }
             // Nothing here is a terminal or a tape.
-            _ if b"Tm".contains(&((request >> 8) as u8)) => Err(ENOTTY.into()),
+            _ if request != FIOQSIZE && b"Tm".contains(&((request >> 8) as u8)) => {
+                Err(ENOTTY.into())
+            }
             _ => self.refuse(format!("serve `ioctl` with {}", name(request)), ENOTTY),
         }
     }

@@ -34,18 +34,14 @@ pub struct OpenFile {
     mover: Option<u32>,
 }
 
-/// What is needed to write back the stores through shared mappings.
-struct Stores {
-    /// It stays open for `msync`.
-    handle: u32,
-    /// The hash of each page as the disk has it, by its offset. That of zeros is 0, and left out.
-    hashes: BTreeMap<u64, u64>,
-}
-
 #[derive(Default)]
 struct Inode {
-    /// Each open file and each mapping holds a clone.
+    /// Each open file holds a clone.
     number: Rc<u64>,
+    /// The same number, of which each mapping holds a clone.
+    mapped: Rc<u64>,
+    /// The descriptions that stay open, with their locks, as long as it is mapped.
+    mappers: BTreeSet<DescriptionId>,
     status: Status,
     is_local: bool,
     page_cache: Option<host::File>,
@@ -54,7 +50,9 @@ struct Inode {
     loading: Option<(host::File, u64)>,
     /// Unless there are stores, the page cache has only zeros from this offset on.
     written: u64,
-    stores: Option<Stores>,
+    /// If programs store through mappings: the hash of each page as the disk has it, by its offset.
+    /// That of zeros is 0, and left out.
+    stores: Option<BTreeMap<u64, u64>>,
     sites: Vec<u64>,
 }
 
@@ -84,6 +82,7 @@ impl Files {
         // The length of a file that is open already may have changed since the reply was made.
         let inode = self.inodes.entry(status.inode).or_insert_with(|| Inode {
             number: Rc::new(status.inode),
+            mapped: Rc::new(status.inode),
             status,
             is_local: handle == 0,
             page_cache: (!target.is_empty()).then(real),
@@ -152,14 +151,14 @@ impl Inode {
             self.page_cache.iter().for_each(|it| it.set_length(length));
         }
         if let Some(stores) = self.stores.as_mut().filter(|_| length < before) {
-            stores.hashes.retain(|offset, _| *offset < length);
+            stores.retain(|offset, _| *offset < length);
             self.forget_hashes(length, length);
         }
     }
 
     /// Makes these pages count as changed, because the disk no longer has what their hashes say.
     fn forget_hashes(&mut self, start: u64, end: u64) {
-        if let Some(Stores { hashes, .. }) = &mut self.stores {
+        if let Some(hashes) = &mut self.stores {
             hashes.extend((start / PAGE..end.div_ceil(PAGE)).map(|page| (page * PAGE, 1)));
         }
     }
@@ -174,8 +173,8 @@ impl Inode {
             let count = cache.read_at(offset, &mut page);
             let hash =
                 page.as_chunks().0.iter().fold(0, |all, it| mix(all, u64::from_le_bytes(*it)));
-            (hash != *stores.hashes.get(&offset).unwrap_or(&0)).then(|| {
-                stores.hashes.insert(offset, hash);
+            (hash != *stores.get(&offset).unwrap_or(&0)).then(|| {
+                stores.insert(offset, hash);
                 Call::WriteBack { inode: *self.number, offset, bytes: page[..count].to_vec() }
             })
         };
@@ -337,8 +336,10 @@ impl Kernel {
     }
 
     pub fn sync_mapped(&mut self, inode: u64) -> Outcome {
-        let stores = self.files.inodes.get(&inode).and_then(|it| it.stores.as_ref());
-        self.sync_file(stores.map_or(0, |it| it.handle), inode)
+        let mapper = self.files.inodes.get(&inode).and_then(|it| it.mappers.first().copied());
+        let Some(id) = mapper else { return Ok(0) };
+        let handle = self.file(id)?.handle;
+        self.sync_file(handle, inode)
     }
 
     fn sync_file(&mut self, handle: u32, inode: u64) -> Outcome {
@@ -414,13 +415,14 @@ impl Kernel {
         }
         if stores && self.files.misses_stores(number) {
             let inode = self.files.inode(number);
-            inode.stores = Some(Stores { handle, hashes: BTreeMap::new() });
+            inode.stores = Some(BTreeMap::new());
             // The disk has these already.
             inode.take_changed_pages();
             self.tell(&Call::WriteBack { inode: number, offset: 0, bytes: Vec::new() });
         }
         let inode = self.files.inode(number);
-        Ok((inode.number.clone(), inode.page_cache.as_ref().expect("it was made").0))
+        self.descriptions[id].references += u32::from(inode.mappers.insert(id));
+        Ok((inode.mapped.clone(), inode.page_cache.as_ref().expect("it was made").0))
     }
 
     /// The files whose page cache a checkpoint must copy and map again. Libraries never change.
@@ -437,19 +439,22 @@ impl Kernel {
 
     pub fn close_file(&mut self, file: OpenFile) {
         let handle = file.handle;
-        let kept = self.files.inode(*file.inode).stores.as_ref().map_or(0, |it| it.handle);
         drop(file);
         self.forget_unused_inodes();
-        if handle != kept {
+        if handle != 0 {
             self.tell(&Call::Release { handle });
         }
     }
 
     pub fn forget_unused_inodes(&mut self) {
+        let unmapped =
+            self.files.inodes.values_mut().filter(|it| Rc::strong_count(&it.mapped) == 1);
+        for id in Vec::from_iter(unmapped.flat_map(|it| core::mem::take(&mut it.mappers))) {
+            self.release(id);
+        }
         let unused = self.files.inodes.extract_if(.., |_, it| Rc::strong_count(&it.number) == 1);
         for (_, mut inode) in Vec::from_iter(unused) {
             inode.take_changed_pages().iter().for_each(|call| self.tell(call));
-            inode.stores.iter().for_each(|it| self.tell(&Call::Release { handle: it.handle }));
         }
     }
 }

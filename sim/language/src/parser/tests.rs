@@ -366,7 +366,10 @@ fn values_of_flags_are_checked_unless_they_are_quoted() {
 #[test]
 fn faults_that_make_no_sense_are_refused() {
     for (kill, error) in [
-        ("before=sync after=sync", "24: expected `count=`, `power` or `back=`, found `after=sync`"),
+        (
+            "before=sync after=sync",
+            "24: expected `count=`, `power`, `names-only` or `back=`, found `after=sync`",
+        ),
         ("never count=2", "18: expected the end of the line, found `count=2`"),
         (
             "after=sync,write",

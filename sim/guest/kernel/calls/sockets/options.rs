@@ -119,8 +119,6 @@ impl Kernel {
             (AF_UNIX, (SOL_IP | SOL_TCP | SOL_IPV6, _), _) => return Err(EOPNOTSUPP.into()),
             (AF_INET, (SOL_IPV6, _), _) => return Err(ENOPROTOOPT.into()),
             (_, _, Some((size, _))) => return Ok(size),
-            // gRPC for Go reads it from every socket, for its statistics, and ignores errors.
-            (_, (SOL_TCP, TCP_INFO), _) => return Err(ENOPROTOOPT.into()),
             // Runtimes ask for these only to learn whether the kernel is new enough.
             (
                 _,
@@ -166,6 +164,9 @@ impl Kernel {
             (SOL_SOCKET, SO_ACCEPTCONN) => (4, socket.is_listener().into()),
             (SOL_SOCKET, SO_PROTOCOL) if ![AF_INET, AF_INET6].contains(&socket.family) => (4, 0),
             (SOL_SOCKET, SO_PROTOCOL) => (4, if socket.kind == SOCK_STREAM { 6 } else { 17 }),
+            // The structure has grown over time. This much has the state, and no statistics.
+            (SOL_TCP, TCP_INFO) if socket.is_listener() => (4, 10),
+            (SOL_TCP, TCP_INFO) => (4, if socket.is_connected { 1 } else { 7 }),
             (SOL_SOCKET, SO_PEERCRED) => {
                 let peer = if let Peer::Local(Some(other)) = socket.peer { other } else { id };
                 (12, u128::from(self.socket(peer).creator) | user << 32 | user << 64)

@@ -390,7 +390,9 @@ impl Tree {
         names.extend(self.input_at(path).iter().flat_map(|it| self.inputs.list(it)));
         let known =
             self.fixed.keys().chain(self.mounts.keys()).chain(&self.implied).map(|it| split(it));
-        names.extend(known.filter(|it| it.0 == path).map(|it| it.1.to_owned()));
+        names.extend(
+            known.filter(|it| it.0 == path && self.userland.is_some()).map(|it| it.1.to_owned()),
+        );
         names.extend(self.userland.iter().flat_map(|_| [".", ".."]).map(str::to_owned));
         let entry = |name: String| {
             let Status { inode, mode, .. } = self.node(&lexical(path, &name))?.status;

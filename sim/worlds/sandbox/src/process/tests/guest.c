@@ -81,6 +81,8 @@ static void files(void) {
     puts(outcome(flock(again, LOCK_EX | LOCK_NB)));
     close(file);
     puts(outcome(flock(again, LOCK_EX | LOCK_NB)));
+    munmap(mapped, 1 << 30);
+    puts(outcome(flock(again, LOCK_EX | LOCK_NB)));
     puts(outcome(open("dir/a", O_CREAT | O_EXCL, 0600)));
     puts(outcome(rmdir("dir")));
     rename("dir/a", "b");

@@ -296,7 +296,8 @@ fn concurrent_appends_do_not_overwrite_each_other() {
 #[test]
 fn mappings_show_writes_and_locks_belong_to_open_files() {
     need_sandbox!();
-    let expected = "one two 8195\nResource temporarily unavailable\nok\nFile exists\n\
+    let expected = "one two 8195\nResource temporarily unavailable\n\
+                    Resource temporarily unavailable\nok\nFile exists\n\
                     Directory not empty\nb 0\ndir 1\n";
     assert_eq!(output("files"), expected);
     assert_eq!(output("private"), "new old own\n");

@@ -2,6 +2,7 @@
 //! links to their own reports, a grid of scenarios by seeds, and the slowest runs.
 
 pub mod catalog;
+pub mod code;
 pub mod correlation;
 pub mod requests;
 pub mod results;

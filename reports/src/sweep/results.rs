@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::correlation::Traits;
 use super::requests::Reached;
 use crate::obligations::{Counts, Totals};
+use detsim_results::code::CodeCoverage;
 use detsim_results::run_summary::RunSummary;
 
 /// The result of one seed, or of a branch of it.
@@ -20,6 +21,9 @@ pub struct SeedResult {
     pub features: Vec<String>,
     /// The names of the goals that it reached.
     pub goals: Vec<String>,
+    /// The name of its profile, and whether it reached what that exists for.
+    #[serde(default)]
+    pub subject: Option<(String, bool)>,
     /// How its requests ended, `put lease: is refused`.
     #[serde(default)]
     pub requests: Vec<String>,
@@ -35,8 +39,9 @@ pub struct SeedResult {
 impl SeedResult {
     /// A result with nothing but its summary.
     pub fn of(summary: RunSummary) -> SeedResult {
-        let (features, goals, requests, obligations, repeated, script) = Default::default();
-        SeedResult { summary, features, goals, requests, obligations, repeated, script }
+        let (features, goals, subject, requests, obligations, repeated, script) =
+            Default::default();
+        SeedResult { summary, features, goals, subject, requests, obligations, repeated, script }
     }
 }
 
@@ -58,6 +63,10 @@ pub struct Results {
     pub goals: Reached,
     /// The outcomes of requests that occurred.
     pub requests: Reached,
+    /// The lines of a real server that were executed, if that was measured.
+    pub code: Option<CodeCoverage>,
+    /// By profile: how many seeds reached its subject, and how many it had.
+    pub(super) subjects: BTreeMap<String, (u64, u64)>,
     pub(super) features: BTreeMap<String, FeatureTally>,
     pub(super) obligations: Totals,
     pub(super) traits: Traits,
@@ -70,11 +79,15 @@ impl Results {
     pub fn add(&mut self, run: SeedResult) {
         self.traits.add(&run);
         self.repeated += u64::from(run.repeated);
-        let SeedResult { mut summary, features, goals, requests, obligations, .. } = run;
+        let SeedResult { mut summary, features, goals, subject, requests, obligations, .. } = run;
         if summary.branch == 0 {
             self.goals.add(&summary, &goals);
             self.requests.add(&summary, &requests);
             self.obligations.add(&obligations);
+            if let Some((profile, is_reached)) = subject {
+                let (reached, seeds) = self.subjects.entry(profile).or_default();
+                (*reached, *seeds) = (*reached + u64::from(is_reached), *seeds + 1);
+            }
             for feature in features {
                 let tally = self.features.entry(feature).or_default();
                 tally.seeds += 1;

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 use super::requests;
 use super::results::{FeatureTally, Results};
-use super::{body, correlation, counts};
+use super::{body, code, correlation, counts};
 use crate::cells;
 use crate::render::html::{document, grouped};
 use crate::render::table::{Cell, Column, Table};
@@ -33,6 +33,8 @@ pub struct CoverageGoals<'a> {
     pub requested: requests::Table<'a>,
     /// All rules, as `checker/rule`.
     pub rules: Vec<String>,
+    /// What the sweep cannot draw, each with its reason.
+    pub left_out: Vec<String>,
 }
 
 /// How many seeds reached each goal, in the goals' order.
@@ -72,6 +74,28 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     text + &correlation::summary(&results.traits)
 }
 
+/// Lines on what was not drawn, was changed in the server, or was seldom reached.
+fn caveats(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
+    /// Fewer seeds say little about a profile.
+    const SEEDS_MIN: u64 = 5;
+    let mut lines = Vec::from_iter(coverage.left_out.iter().map(|it| format!("not drawn: {it}")));
+    if let Some(FeatureTally { seeds, .. }) = results.features.get("lowered limits") {
+        let runs = counted(seeds, "runs");
+        lines.push(format!("{runs} lowered limits in etcd's memory, with `option go-variables`"));
+    }
+    let weak = results.subjects.iter().filter(|(_, it)| it.1 >= SEEDS_MIN && it.0 * 2 < it.1);
+    lines.extend(weak.map(|(profile, (reached, seeds))| {
+        format!("the profile {profile} reached its subject in only {reached} of {seeds} seeds")
+    }));
+    lines
+}
+
+/// Those lines and the line coverage, for the terminal.
+pub fn reach(results: &Results, coverage: &CoverageGoals<'_>) -> String {
+    let caveats = caveats(results, coverage).into_iter().map(|it| it + "\n");
+    caveats.chain(results.code.as_ref().map(code::summary)).collect()
+}
+
 /// The sweep as one line of JSON: figures, goals with counts, and those that were never reached.
 pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let verdicts: BTreeMap<&str, u64> =
@@ -99,6 +123,9 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> String {
         "requests": results.requests.counts(),
         "obligations": obligations.by_rule(),
         "rules_that_checked_nothing": obligations.idle(),
+        "subjects": results.subjects,
+        "not_drawn": coverage.left_out,
+        "line_coverage": results.code.as_ref().map(code::json),
     });
     let of_apps = detsim_results::run_summary::app_goals(&results.runs);
     if !of_apps.is_empty() {
@@ -119,8 +146,10 @@ pub fn page(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
     more.push(("seeds until the last new coverage", grouped(results.last_new_coverage() as u64)));
     let own = html! {
         (correlation::section(&results.traits))
+        @if let Some(lines) = &results.code { (code::section(lines)) }
         section { details {
             summary { "Coverage: goals, features and requests" }
+            @for line in caveats(results, coverage) { p.rest { (line) } }
             div.pair {
                 (goals(&reached(results, &coverage.goals), results.seeds().count()))
                 (features(results))
@@ -211,7 +240,7 @@ mod tests {
                 requests: vec!["get", "put"],
                 endings: vec!["succeeds", "is lost"],
             },
-            rules: Vec::new(),
+            ..CoverageGoals::default()
         }
     }
 

@@ -68,8 +68,10 @@ const LAYERS: &[(&str, &[&str])] = &[
         "sim/worlds/sandbox/src/",
         &[
             "affinity",
+            "pclntab",
             "symbols",
             "instructions",
+            "code",
             "child",
             "checkpoints",
             "inputs",

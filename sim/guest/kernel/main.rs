@@ -15,6 +15,7 @@ extern crate alloc;
 #[allow(dead_code, reason = "the table of calls is complete")]
 #[path = "../src/abi.rs"]
 mod abi;
+mod breakpoints;
 mod calls;
 mod clock;
 mod compute;
@@ -37,6 +38,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use self::abi::Errno;
+use self::breakpoints::Breakpoints;
 use self::calls::{Description, Files, Pipe, Process, Sockets, Timer};
 use self::clock::Clock;
 use self::compute::Cores;
@@ -85,6 +87,7 @@ struct Kernel {
     files: Files,
     sockets: Sockets,
     stalls: Stalls,
+    breakpoints: Breakpoints,
     /// The refusals that the world has been told of.
     refused: BTreeSet<String>,
     /// The calls of this turn.

@@ -8,12 +8,13 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::abi::{EINTR, ETIMEDOUT, SIGSEGV, sys};
+use crate::abi::{EINTR, ETIMEDOUT, SIGSEGV, SIGTRAP, sys};
+use crate::breakpoints::Hit;
 use crate::calls::{DescriptionId, ERESTART, Futex, PROCESS, ThreadSignals};
 use crate::machine::entry::register::{R8, R9, R10, R11, RAX, RBX, RCX, RDI, RDX, RIP, RSI, RSP};
 use crate::machine::entry::{Cause, Frame, Next};
 use crate::machine::{cpu, patch, user};
-use crate::protocol::{NEVER, Reply};
+use crate::protocol::{Call, NEVER, Reply};
 use crate::random::mix;
 use crate::{Kernel, Outcome, Stop};
 
@@ -161,15 +162,34 @@ impl Threads {
 }
 
 impl Kernel {
-    /// Takes an entry of the current thread.
-    pub fn entered(&mut self, mut cause: Cause) -> Next {
-        const SI_KERNEL: u64 = 0x80;
-        if let Cause::Fault { signal: SIGSEGV, address, .. } = cause
-            && let at = self.threads.current().frame.general[RIP]
-            && self.is_watch_fault(at, address)
-        {
-            return Next::Thread(&mut *self.threads.current().frame);
+    /// Mends a fault that the guest kernel has caused. Returns `None` if the run must not show it.
+    fn screen(&mut self, cause: Cause) -> Option<Cause> {
+        let at = self.threads.current().frame.general[RIP];
+        match cause {
+            Cause::Fault { signal: SIGSEGV, address, .. } if self.is_watch_fault(at, address) => {
+                None
+            }
+            Cause::Fault { signal: SIGTRAP, .. } => {
+                let address = at - 1;
+                let Some(hit) = self.breakpoints.hit(address) else { return Some(cause) };
+                self.threads.current().frame.general[RIP] = address;
+                if let Hit::Stall = hit {
+                    return Some(Cause::Breakpoint);
+                }
+                self.tell(&Call::Covered { address });
+                None
+            }
+            _ => Some(cause),
         }
+    }
+
+    /// Takes an entry of the current thread.
+    pub fn entered(&mut self, cause: Cause) -> Next {
+        const SI_KERNEL: u64 = 0x80;
+        let Some(mut cause) = self.screen(cause) else {
+            return Next::Thread(&mut *self.threads.current().frame);
+        };
+        self.breakpoints.wake(self.clock.now);
         let thread = self.threads.current();
         let registers = &mut thread.frame.general;
         let is_privileged = matches!(cause, Cause::Fault { signal: SIGSEGV, code: SI_KERNEL, .. });
@@ -196,6 +216,7 @@ impl Kernel {
                 self.stall_at_call();
             }
             Cause::Hook => self.stall_at_function(),
+            Cause::Breakpoint => self.stall_at_breakpoint(),
             Cause::Counted => {}
             Cause::Fault { signal, code, address } => {
                 if !self.emulate_instruction(instruction) {

@@ -36,6 +36,7 @@ impl Kernel {
             let what = "stall in a function that calls no other";
             crate::world::give_up(what.into(), alloc::vec![first]);
         }
+        self.breakpoints.stall_at(&stalls.instructions);
         self.stalls = stalls;
     }
 
@@ -63,14 +64,24 @@ impl Kernel {
         }
     }
 
+    /// Perhaps stalls the current thread, which has hit a breakpoint.
+    pub fn stall_at_breakpoint(&mut self) {
+        let registers = self.threads.current().frame.general;
+        let stack = [registers[RIP] + 1].into_iter().chain(stack(&registers).skip(1));
+        let span = if self.is_struck() { self.stall(stack.collect()) } else { 0 };
+        self.breakpoints.rest(registers[RIP], self.clock.now, span);
+    }
+
     fn is_struck(&mut self) -> bool {
         self.random.stalls.below(self.stalls.one_in.into()) == 0
     }
 
-    fn stall(&mut self, stack: Vec<u64>) {
+    /// Returns the length of the stall.
+    fn stall(&mut self, stack: Vec<u64>) -> u64 {
         let span = self.random.stalls.below(self.stalls.longest);
         let thread = self.threads.current().id;
         self.tell(&Call::Stalled { thread, span, stack });
         self.threads.delay(self.clock.now + span);
+        span
     }
 }

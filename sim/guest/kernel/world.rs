@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::abi::Errno;
-use crate::machine::{baton, entry, host};
+use crate::machine::{baton, entry, host, user};
 use crate::protocol::{self, Aside, Batch, Call, ELSEWHERE, Event, Field, NEVER, Reply};
 use crate::random::Randomness;
 use crate::scheduler::Channel;
@@ -87,6 +87,7 @@ impl Kernel {
             match events.pop() {
                 Some(Event::Run { clocks }) => break self.clock.begin_turn(clocks),
                 Some(Event::HashMemory {}) => {
+                    self.breakpoints.remove_all();
                     let is_emulated = self.program.patched & protocol::SYSCALL != 0;
                     // There is no address space before the first turn.
                     let hash = self
@@ -165,6 +166,8 @@ impl Kernel {
             Event::Datagram { from, to, bytes } => _ = self.deliver_datagram(from, to, bytes),
             Event::Signal { number } => self.signal_all(number.into()),
             Event::Stall { stalls } => self.set_stalls(stalls),
+            Event::Cover { addresses } => self.breakpoints.cover(addresses),
+            Event::Store { address, value } => user::write(address, value),
             Event::Compute { processor } => self.set_processor(processor),
             Event::Run { .. } | Event::HashMemory {} | Event::Fork { .. } | Event::Collect {} => {
                 unreachable!("it ends a batch")

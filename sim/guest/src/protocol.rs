@@ -257,6 +257,8 @@ messages! {
         pub salt: u64,
         /// The entries of these Go functions are chosen too, by their addresses in memory.
         pub functions: Vec<u64>,
+        /// So are the instructions at these ascending addresses. Each rests after a stall.
+        pub instructions: Vec<u64>,
         /// A thread stalls at one in this many visits to a chosen place.
         pub one_in: u32,
         /// The longest stall.
@@ -392,7 +394,7 @@ messages! {
         /// Replaces the stalls.
         Stall { stalls: Stalls } = 10,
         /// Asks at once, outside of any turn, for a `Yield` whose hash is that of the program's
-        /// writable memory.
+        /// writable memory. It removes all breakpoints.
         HashMemory {} = 11,
         /// Asks at once, outside of any turn, for a copy of the process. The copy is a child of the
         /// world, and takes its batches from and answers to the pipes at these paths.
@@ -403,6 +405,11 @@ messages! {
         Datagram { from: Address, to: Address, bytes: Vec<u8> } = 14,
         /// Asks at once, outside of any turn, for a `WriteBack` of each page that has changed.
         Collect {} = 15,
+        /// Asks for a `Covered` when each of these instructions first runs. Their addresses ascend.
+        /// If it comes at all, it comes before any `Stall`.
+        Cover { addresses: Vec<u64> } = 16,
+        /// Sets a variable of 64 bits, before the program runs.
+        Store { address: u64, value: u64 } = 17,
     }
 
     /// What a guest tells its world.
@@ -451,6 +458,8 @@ messages! {
         Aside { request: Aside } = 19,
         /// A server has locked a file exclusively. That counts until it closes the file.
         Locked { handle: u32 } = 20,
+        /// An instruction of `Cover` has run. That is no event of the run.
+        Covered { address: u64 } = 21,
     }
 
     /// A request that concerns the real machine, and so is no part of a run.

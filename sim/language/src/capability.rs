@@ -45,6 +45,7 @@ capabilities! {
     SlowProcessors "slow-processors" "slow a processor down";
     Cores "cores" "give a host a number of cores";
     Stalls "stalls" "stall single threads";
+    GoVariables "go-variables" "set a variable in a server's memory";
     Apps "apps" "run applications";
     Sidecars "sidecars" "run an application on a member's host";
     Backups "backups" "save, restore or defragment database files";

@@ -11,6 +11,8 @@ pub use detsim_kernel::effects::{EffectCounts, FaultEffect};
 pub use detsim_kernel::net::LinkQuality;
 use detsim_record::MemberIndex;
 
+use crate::capability::Capability;
+
 /// What a world is told to do to its hosts or its network. Members are given by their indices.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
@@ -114,6 +116,29 @@ pub enum StallSites {
     },
     /// The entries of the functions whose full name ends with this: `mvcc.(*store).Compact`.
     Named(String),
+    /// Some lines of etcd's server: entries of functions, and places to which a call returns.
+    Lines {
+        /// A place is chosen if its hash is divisible by this. At least 1.
+        one_in: u32,
+        /// Part of each hash.
+        salt: u64,
+    },
+    /// Some places at which etcd's server has just released a mutex.
+    Unlocks {
+        /// A place is chosen if its hash is divisible by this. At least 1.
+        one_in: u32,
+        /// Part of each hash.
+        salt: u64,
+    },
+    /// All places of those two kinds in etcd's functions whose full name ends with this.
+    Within(String),
+}
+
+impl StallSites {
+    /// Whether they are lines within functions. Such a site rests for a while after each stall.
+    pub fn are_lines(&self) -> bool {
+        matches!(self, Self::Lines { .. } | Self::Unlocks { .. } | Self::Within(_))
+    }
 }
 
 /// An endpoint of a link.
@@ -326,6 +351,24 @@ pub enum CrashTrigger {
     Disk,
     /// A raft message of this class is sent.
     Send(MessageClass),
+    /// A thread stalls. `Side::After` is the end of the stall, before the thread goes on.
+    Stall,
+}
+
+impl CrashTrigger {
+    /// What a world needs to see this event.
+    pub fn capability(self) -> Capability {
+        match self {
+            Self::Write | Self::Sync | Self::Name | Self::Disk => Capability::CrashPoints,
+            Self::Send(_) => Capability::MessageClasses,
+            Self::Stall => Capability::Stalls,
+        }
+    }
+
+    /// Whether it is an operation of a disk.
+    pub fn is_on_disk(self) -> bool {
+        self.capability() == Capability::CrashPoints
+    }
 }
 
 /// A pending kill, triggered by an event in the process.

@@ -2,6 +2,7 @@
 //! across nightly runs. `detsim_campaign` collects these results, and `detsim_reports` renders
 //! them.
 
+pub mod code;
 pub mod command;
 pub mod nights;
 pub mod run_summary;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use clap::Args;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::nights::{Format, Report};
+use detsim_reports::sweep::swarm::reach;
 use detsim_results::command;
 use detsim_results::nights::{self, FailureStatus, Night, failure_name};
 use detsim_results::run_summary::RunSummary;
@@ -364,7 +365,8 @@ impl End<'_> {
                 print!("{}", report.annotations());
             }
             let page = shown(&recorder.folder.path().join("index.html"));
-            println!("{}\n{page}", report.text(Format::Plain));
+            let reach = reach(&recorder.results, &recorder.coverage());
+            println!("{}{reach}\n{page}", report.text(Format::Plain));
         }
         output::with_write_error(
             nights::verdict(&nights).exit_code(),

@@ -2,6 +2,7 @@
 //! it finishes. Failed runs are saved with record, page, plan and generated scenario. A sweep stops
 //! when its seeds or budget run out or it is interrupted, and can be resumed.
 
+mod code;
 mod recorder;
 mod state;
 mod suite;
@@ -16,6 +17,7 @@ use std::time::Duration;
 use clap::Args;
 use detsim_record::{Finding, RunRecord, Severity, Verdict};
 use detsim_reports::obligations::Counts;
+use detsim_reports::sweep::code::PROFILE;
 use detsim_reports::sweep::results::SeedResult;
 use detsim_reports::sweep::swarm::{CoverageGoal, CoverageGoals};
 use detsim_results::run_summary::{RunSummary, json_line};
@@ -40,12 +42,12 @@ use detsim::language::value::{Value, ValueType, show_duration, show_percent};
 use detsim::requests;
 use detsim::seed::{Draw, Streams};
 use detsim::swarm::explorer::{Explorer, Trial};
-use detsim::swarm::goals;
+use detsim::swarm::{goals, profiles};
 
 /// The name of all generated scenarios; the seed identifies each.
 pub const NAME: &str = detsim_results::nights::GENERATED;
 /// The sweep's own files. All others in its folder belong to failed runs.
-pub const OWN_FILES: [&str; 3] = [state::NAME, "sweep.json", "index.html"];
+pub const OWN_FILES: [&str; 5] = [state::NAME, code::NAME, PROFILE, "sweep.json", "index.html"];
 /// The default budget for an unbounded seed range.
 const BUDGET: Duration = Duration::from_secs(60);
 
@@ -183,6 +185,7 @@ pub fn execute(command: &Sweep, suite: &Suite) -> Result<(SweepRecorder, Interru
     let mut recorder = open(head, out)?;
     let interrupt = Interrupt::catch()?;
     run(command, suite, &mut recorder, &interrupt);
+    recorder.add_code(suite.meter.as_ref().map(code::Meter::totals));
     let is_finished = !interrupt.is_requested();
     let (choice, threads) = (&suite.choice, pool::threads(options.jobs));
     let workers = Workers { choice, threads, interrupt: &interrupt };
@@ -216,13 +219,13 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, interrupt: 
     let is_left = |scenario: &str, seed| !done.contains(&(scenario.to_owned(), seed));
     let own_seeds = || seeds.iter().filter(|seed| shard.has(*seed));
     let generated = own_seeds().take_while(|_| suite.generates).filter(|seed| is_left(NAME, *seed));
-    let explorer = Mutex::new(Explorer::new(generated, suite.swarm.clone(), options.branches));
+    let explorer = Mutex::new(Explorer::new(generated, suite.swarm.clone(), suite.branches));
     let fixed: Vec<Job<'_>> = suite.fixed().filter(|_| shard.is_first()).collect();
     let per_seed = (suite.with_seed(0).len() + usize::from(suite.generates)) as u64;
     let all =
         shard.count(seeds).map(|it| it.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
     // The number of branches is not known in advance.
-    let runs = all.filter(|_| options.branches == 0).map(|it| it.saturating_sub(done.len() as u64));
+    let runs = all.filter(|_| suite.branches == 0).map(|it| it.saturating_sub(done.len() as u64));
     // Each scenario runs once, whatever the budget.
     let goal = Goal { runs, time: budget, least: per_seed + fixed.len() as u64 };
     let given = own_seeds().map(|seed| suite.with_seed(seed)).take_while(|jobs| !jobs.is_empty());
@@ -233,9 +236,19 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, interrupt: 
     let tasks = (0..).zip(fixed.into_iter().filter(left).map(Task::Given).chain(tasks));
     let tasks = tasks.take_while(|(count, _)| *count < goal.least || !pool::is_past(deadline));
     let work = |(_, task)| {
-        let (swept, record) = sweep_one(&task, suite, command.check_determinism);
+        let (swept, record, lines) = sweep_one(&task, suite, command.check_determinism);
         match &task {
-            Task::Generated(trial) => pool::lock(&explorer).observe(trial, &record),
+            Task::Generated(trial) => {
+                let mut explorer = pool::lock(&explorer);
+                explorer.observe(trial, &record);
+                let may_vary = trial.branch == 0 && record.verdict == Verdict::Passed;
+                for meter in suite.meter.iter().filter(|_| suite.branches > 0) {
+                    for &line in lines.iter().filter(|line| meter.is_target(**line)) {
+                        let seed = may_vary.then_some(trial.seed);
+                        explorer.targets.reached(line, meter.function(line), seed);
+                    }
+                }
+            }
             Task::Given(job) => suite.observe(job.scenario, record.verdict),
         }
         let selected = swept.summary.has_failed() || command.report.json;
@@ -279,8 +292,13 @@ fn in_turns<'a>(
     })
 }
 
-/// Does one run. Of 10,000 seeds, `check_per_10k` run twice if they are simulated.
-fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult, RunRecord) {
+/// Does one run. Of 10,000 seeds, `check_per_10k` run twice if they are simulated. Also returns its
+/// `RunCoverage::lines`.
+fn sweep_one(
+    task: &Task<'_>,
+    suite: &Suite,
+    check_per_10k: u32,
+) -> (SeedResult, RunRecord, Vec<usize>) {
     let generated;
     let (job, branch, features, script) = match task {
         Task::Given(job) if job.scenario.is_profile() => {
@@ -299,7 +317,10 @@ fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult,
     let repeated = choice.is_deterministic()
         && Streams::new(job.seed).stream("check-determinism").chance_per_10k(check_per_10k);
     let choice = if repeated { &choice.hashing_memory() } else { choice };
-    let mut record = run_in(choice, job.scenario, job.seed);
+    let covered = suite.meter.as_ref().map(code::Meter::begin_run);
+    let covering = covered.clone().map(|it| choice.covering(it));
+    let mut record = run_in(covering.as_ref().unwrap_or(choice), job.scenario, job.seed);
+    let lines = covered.map(|it| it.lines()).unwrap_or_default();
     let repeated = repeated && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
     if repeated {
         compare(&mut record, job.scenario, choice);
@@ -317,8 +338,32 @@ fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult,
         swept.goals = goals::reached(&record).iter().map(|(name, _)| name.to_string()).collect();
         swept.requests = requests::reached(&record).iter().map(ToString::to_string).collect();
         swept.obligations = Counts::of(&record);
+        swept.subject = subject(task, suite, &swept, &lines);
     }
-    (swept, record)
+    (swept, record, lines)
+}
+
+/// The name of a run's profile, and whether the run has reached what that exists for. `None` if
+/// there is no profile, or the world does not show that.
+fn subject(
+    task: &Task<'_>,
+    suite: &Suite,
+    run: &SeedResult,
+    lines: &[usize],
+) -> Option<(String, bool)> {
+    let profile = match task {
+        Task::Generated(trial) => profiles::of(trial.seed, suite.swarm.scale)?,
+        Task::Given(Job { scenario: Loaded { form: Form::Profile(profile), .. }, .. }) => profile,
+        Task::Given(_) => return None,
+    };
+    run.features.contains(&format!("about {}", profile.name)).then_some(())?;
+    let by_function = || suite.meter.as_ref()?.has_entered(lines, profile.enters.as_ref()?);
+    let by_goal = || {
+        let goal = goals::GOALS.iter().find(|it| Some(it.name) == profile.goal)?;
+        let is_visible = goal.needs.iter().all(|need| suite.swarm.capabilities.has(*need));
+        is_visible.then(|| run.goals.iter().any(|it| it == goal.name))
+    };
+    Some((profile.name.replace(' ', "-"), by_function().or_else(by_goal)?))
 }
 
 /// All that runs could reach in a world.
@@ -335,6 +380,7 @@ fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
         goals: goals.collect(),
         requested: output::request_table(),
         rules: rules.collect(),
+        left_out: Vec::new(),
     }
 }
 

@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary;
+use detsim_reports::sweep::code::{PROFILE, profile};
 use detsim_reports::sweep::results::{Results, SeedResult};
 use detsim_reports::sweep::swarm::{self as report, CoverageGoals};
+use detsim_results::code::CodeCoverage;
 use detsim_results::command;
 use detsim_results::run_summary::RunSummary;
 
 use super::state::{Head, StateFile};
-use super::{LOOP, NAME, Report, coverage};
+use super::{LOOP, NAME, Report, code, coverage};
 use crate::demands::Gate;
 use crate::folder::{Folder, write_junit};
 use crate::library::shown;
@@ -53,7 +55,8 @@ impl SweepRecorder {
     /// Continues the sweep in the named folder, or the newest.
     pub(super) fn resume(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
         let folder = Folder::resume(out, "sweep")?;
-        let (state, results) = StateFile::resume(folder.path(), &head)?;
+        let (state, mut results) = StateFile::resume(folder.path(), &head)?;
+        results.code = code::saved(folder.path());
         Ok(SweepRecorder::new(state, head, folder, results))
     }
 
@@ -64,7 +67,14 @@ impl SweepRecorder {
     /// If a folder holds no sweep, or the sweeps have different options.
     pub fn merged(folders: &[PathBuf], folder: Folder) -> Result<SweepRecorder, Usage> {
         let (state, head, results, gaps) = StateFile::merge(folders, &folder)?;
-        Ok(SweepRecorder { gaps, ..SweepRecorder::new(state, head, folder, results) })
+        let mut merged = SweepRecorder { gaps, ..SweepRecorder::new(state, head, folder, results) };
+        folders.iter().for_each(|folder| merged.add_code(code::saved(folder)));
+        Ok(merged)
+    }
+
+    /// Adds the line coverage of some runs, if it was measured.
+    pub(super) fn add_code(&mut self, code: Option<CodeCoverage>) {
+        code.into_iter().for_each(|it| self.results.code.get_or_insert_default().add(it));
     }
 
     fn new(state: StateFile, head: Head, folder: Folder, results: Results) -> SweepRecorder {
@@ -75,7 +85,8 @@ impl SweepRecorder {
     /// All that the runs could reach in their world.
     pub fn coverage(&self) -> CoverageGoals<'static> {
         let named = self.head.environment.as_ref().and_then(|it| WorldKind::named(&it.world).ok());
-        coverage(named.unwrap_or(Choice::default().kind()))
+        let left_out = self.head.left_out.clone();
+        CoverageGoals { left_out, ..coverage(named.unwrap_or(Choice::default().kind())) }
     }
 
     /// Remembers it if something could not be written.
@@ -171,6 +182,11 @@ impl SweepRecorder {
         let json = report::json(&self.results, &coverage);
         self.put(page, report::page(title, &self.results, &coverage));
         self.put("sweep.json", json.clone());
+        if let Some(lines) = &self.results.code {
+            let saved = serde_json::to_string(lines).expect("coverage is plain data");
+            self.put(PROFILE, profile(lines));
+            self.put(code::NAME, saved);
+        }
         json
     }
 
@@ -211,6 +227,7 @@ impl SweepRecorder {
         if summaries.iter().any(|run| run.scenario == NAME) {
             print!("{}", report::summary(&self.results, &self.coverage()));
         }
+        print!("{}", report::reach(&self.results, &self.coverage()));
         let failures = summary::failures(summaries, &shown(self.folder.path()));
         let gap = if failures.is_empty() { "" } else { "\n" };
         println!("{gap}{failures}\n{}", shown(&self.folder.path().join("index.html")));

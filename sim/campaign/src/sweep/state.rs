@@ -61,6 +61,9 @@ pub struct Head {
     /// The real servers and their world, if any.
     #[serde(default)]
     pub environment: Option<Environment>,
+    /// As `Swarm::left_out`, for generated scenarios with real servers.
+    #[serde(default)]
+    pub left_out: Vec<String>,
     /// By name: a digest of the scenario's text, and the seed that it names.
     #[serde(default)]
     scenarios: BTreeMap<String, (u64, Option<u64>)>,
@@ -84,6 +87,7 @@ impl Head {
             shard,
             world,
             environment,
+            left_out: Vec::new(),
             scenarios,
         }
     }
@@ -103,6 +107,9 @@ impl Head {
             self.scenarios.insert(scenario.name.clone(), (text, planned_seed(&scenario.script)));
         }
         self.scenarios.extend(suite.generates.then(|| (super::NAME.to_owned(), (0, None))));
+        if suite.generates && !suite.choice.servers().is_empty() {
+            self.left_out = suite.swarm.left_out();
+        }
         self.reproduce.clone_from(&suite.swarm.reproduce);
         Head {
             world: suite.choice.label(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use detsim_record::Verdict;
 
+use super::code::{CodeArgs, Meter};
 use super::{NAME, branch_share};
 use crate::campaign::Job;
 use crate::demands::{DemandArgs, Demands};
@@ -25,6 +26,9 @@ pub const LOOP: &str = "loop";
 /// A scenario that is skipped with this many seeds, and runs with none, is left as untested. Skips
 /// take no time, so a night of them would fill the disk.
 const SKIPS_MAX: u32 = 1_000;
+
+/// The share of the CPU time that is aimed at a patch, of 10,000.
+const AIMED_PER_10K: u32 = 6_000;
 
 /// The options that sweeps and nights have in common.
 #[derive(Args, Clone, Debug)]
@@ -54,9 +58,13 @@ pub struct SuiteArgs {
     #[arg(long, value_name = "DEFECTS")]
     pub reproduce: Option<String>,
     /// Spend this share of the CPU time on branches. A branch repeats part of a generated scenario,
-    /// and crashes a member during a rare kind of disk work.
-    #[arg(long, value_name = "SHARE", value_parser = branch_share, default_value = "0%")]
-    pub branches: u32,
+    /// and crashes a member during a rare kind of disk work. With etcd in the sandbox, it stalls
+    /// and crashes members in a function that few runs enter, or that a patch has changed.
+    /// Default: 0%, or 60% with `--diff` or `--base`.
+    #[arg(long, value_name = "SHARE", value_parser = branch_share)]
+    pub branches: Option<u32>,
+    #[command(flatten)]
+    pub code: CodeArgs,
     #[command(flatten)]
     pub afterwards: AutoShrinkArgs,
 }
@@ -73,6 +81,10 @@ pub struct Suite {
     pub swarm: Swarm,
     /// What is demanded of the runs.
     pub demands: Demands,
+    /// The line coverage of the server, if that is measured.
+    pub(super) meter: Option<Meter>,
+    /// The share of the CPU time for branches, of 10,000.
+    pub(super) branches: u32,
     /// What generates scenarios around each of the named profiles, in that profile's world.
     swarms: BTreeMap<String, Swarm>,
     /// How often each scenario was skipped; `None` once it has run.
@@ -112,16 +124,16 @@ impl Suite {
         if let Some(names) = &options.reproduce {
             require_known(names, &choice, generates || !swarms.is_empty())?;
         }
-        let skips = Mutex::default();
-        let suite = Suite { generates, scenarios, choice, swarm, demands, swarms, skips };
-        if options.branches > 0
-            && !(generates && suite.swarm.capabilities.has(Capability::Internals))
-        {
-            return Err(Usage(
-                "--branches needs the scenario `swarm` in the loop world".to_owned(),
-            ));
+        let meter = Meter::new(&options.code, &choice)?;
+        let is_aimed = generates && meter.as_ref().is_some_and(Meter::has_patch);
+        let branches = options.branches.unwrap_or(if is_aimed { AIMED_PER_10K } else { 0 });
+        let can_branch = swarm.capabilities.has(Capability::Internals) || meter.is_some();
+        if branches > 0 && !(generates && can_branch) {
+            let worlds = "in the loop world, or with the line coverage of etcd in the sandbox";
+            return Err(Usage(format!("--branches needs the scenario `swarm` {worlds}")));
         }
-        Ok(suite)
+        let skips = Mutex::default();
+        Ok(Suite { generates, scenarios, choice, swarm, demands, meter, branches, swarms, skips })
     }
 
     /// The script that a seed runs for one of the scenarios, with its features if it is a profile.

@@ -16,15 +16,15 @@ use detsim::defects::DEFECTS;
 use detsim::hosts::OnKernel;
 use detsim::language::Script;
 use detsim::language::ast::{Flag, Statement};
-use detsim::language::flags::long;
+use detsim::language::flags::{SERVER, long};
 use detsim::loop_world;
-use detsim::swarm::{LONG, SHORT, Scale, Swarm};
+use detsim::swarm::{LIMITS, LONG, SHORT, Scale, Swarm};
 use detsim::world::{Launch, World, WorldError};
 pub use detsim_process::Audience;
 use detsim_process::ProcessWorld;
 use detsim_process::external::{self, ExternalWorld};
 use detsim_record::{Environment, ServerBinary};
-use detsim_sandbox::{Checkpoints, Inputs, SandboxWorld, WithApps};
+use detsim_sandbox::{Checkpoints, Inputs, RunCoverage, SandboxWorld, WithApps, has_variable};
 use detsim_servers::tls::Tls;
 use detsim_servers::{Server, ServerError};
 
@@ -105,9 +105,10 @@ pub static WORLDS: [WorldKind; 5] = [
         },
         make: |choice, scenario, _, seed| {
             let mut world = SandboxWorld::new(&choice.servers, &scenario.script, seed)?;
-            choice.tls().into_iter().for_each(|tls| world.use_tls(tls));
+            choice.tls(scenario).into_iter().for_each(|tls| world.use_tls(tls));
             world.inputs = choice.inputs.clone();
             world.checkpoints = choice.checkpoints.clone();
+            world.coverage = choice.coverage.clone();
             Ok(with_apps(world, scenario, choice))
         },
     },
@@ -122,7 +123,7 @@ pub static WORLDS: [WorldKind; 5] = [
             let needs =
                 [needs, options.is_benchmark().then_some(Capability::Http).as_slice()].concat();
             let mut world = ProcessWorld::before(choice.audience.clone(), &programs, &needs)?;
-            choice.tls().map(|tls| world.use_tls(tls)).transpose()?;
+            choice.tls(scenario).map(|tls| world.use_tls(tls)).transpose()?;
             world.use_options(&options, seed);
             Ok(Box::new(world))
         },
@@ -148,7 +149,7 @@ static EXTERNAL: WorldKind = WorldKind {
 /// A world on the kernel, with hosts for applications if the scenario has any.
 fn with_apps(world: impl OnKernel + 'static, of: &Loaded, choice: &Choice) -> Box<dyn World> {
     match of.needs().iter().any(|it| matches!(it, Capability::Apps | Capability::Sidecars)) {
-        true => Box::new(WithApps::new(world, choice.tls(), choice.inputs.clone())),
+        true => Box::new(WithApps::new(world, choice.tls(of), choice.inputs.clone())),
         false => Box::new(world),
     }
 }
@@ -247,6 +248,7 @@ pub struct Choice {
     /// Where sandboxed programs and their files are found.
     pub(crate) inputs: Arc<Inputs>,
     checkpoints: Option<Arc<Checkpoints>>,
+    coverage: Option<Arc<RunCoverage>>,
     external: Option<external::Cluster>,
     /// The choices of the scenarios that name their own worlds, by their names.
     own: BTreeMap<String, Choice>,
@@ -255,7 +257,7 @@ pub struct Choice {
 impl Default for Choice {
     fn default() -> Choice {
         let (servers, environment, audience, accepted, replacement, own) = Default::default();
-        let (difference, inputs, checkpoints, external) = Default::default();
+        let (difference, inputs, checkpoints, coverage, external) = Default::default();
         Choice {
             kind: &WORLDS[0],
             servers,
@@ -266,6 +268,7 @@ impl Default for Choice {
             difference,
             inputs,
             checkpoints,
+            coverage,
             external,
             own,
         }
@@ -468,8 +471,9 @@ impl Choice {
         &self.servers
     }
 
-    fn tls(&self) -> Option<&'static Tls> {
-        self.environment().filter(|it| it.has_tls).map(|_| Tls::get())
+    fn tls(&self, scenario: &Loaded) -> Option<&'static Tls> {
+        let is_asked = || detsim::run::Options::of(&scenario.script, 0).tls();
+        self.environment().filter(|it| it.has_tls || is_asked()).map(|_| Tls::get())
     }
 
     /// What records and plans say of it; nothing for the loop world.
@@ -512,6 +516,12 @@ impl Choice {
         Choice { checkpoints: Some(Arc::default()), ..self.clone() }
     }
 
+    /// The same world, for one run whose sandboxed servers note the lines that they execute.
+    #[must_use]
+    pub fn covering(&self, coverage: Arc<RunCoverage>) -> Choice {
+        Choice { coverage: Some(coverage), ..self.clone() }
+    }
+
     /// The same world, before a user who watches its runs in real time.
     #[must_use]
     pub fn watched_by(&self, audience: Audience) -> Choice {
@@ -550,13 +560,21 @@ impl Choice {
         }
         let servers = self.servers.clone();
         let takes = Arc::new(move |flag: &Flag| {
+            if flag.name == SERVER {
+                return flag.choices[0].parse().is_ok_and(|nth: usize| nth <= servers.len());
+            }
             let flags = vec![(long(&flag.name).to_owned(), flag.choices[0].clone())];
             let launch = Launch { flags, is_translated: true, ..Launch::default() };
             servers.iter().all(|server| server.flags(&launch).is_ok())
         });
         let has_etcd = self.servers.iter().any(|server| server.release.is_some());
         let accept = self.accepted.of_generated().filter(|_| has_etcd);
-        Ok(Swarm { takes, accept, defects, ..Swarm::new(self.kind.scale(), capabilities) })
+        let can_lower = |name: &&str| {
+            capabilities.has(Capability::GoVariables)
+                && self.servers.iter().any(|it| has_variable(&it.program, name))
+        };
+        let limits = LIMITS.iter().map(|it| it.0).filter(can_lower).collect();
+        Ok(Swarm { takes, accept, defects, limits, ..Swarm::new(self.kind.scale(), capabilities) })
     }
 
     /// A fresh world for a scenario.

@@ -76,6 +76,8 @@ pub enum Cause {
     Clock,
     /// The entry of a hooked function.
     Hook,
+    /// The breakpoint of a stall.
+    Breakpoint,
     /// It has entered as many counted functions as it may at a time.
     Counted,
     /// An instruction has faulted, with this `si_code` and `si_addr`.

@@ -1,4 +1,4 @@
-//! Crash points: a kill or a power loss that happens at a later disk operation or message.
+//! Crash points: a kill or a power loss that happens at a later disk operation, message or stall.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use detsim_language::ast::{Action, Direction, Targets};
 use detsim_language::capability::Capability;
 use detsim_language::fault::{CrashPoint, CrashTrigger, Fault, MessageClass, Side};
 use detsim_language::value::Parameter;
-use detsim_language::value::ValueType::Count;
+use detsim_language::value::ValueType::{Count, Percent};
 use detsim_language::{CRASH_TRIGGER_WORDS, CRASH_TRIGGERS};
 use detsim_record::{FaultEvent, FaultKind, MemberIndex};
 
@@ -44,13 +44,16 @@ const COUNT: Parameter = parameter(
     "10",
     "the kill comes at the Nth such event; N is random, up to this",
 );
+pub const POWER: Parameter =
+    parameter("power", Percent, "0%", "share of the crashes that are power losses");
 
 const NEMESES: &[Nemesis] = &[
-    Nemesis::new("kill-at", "a process is killed at a disk operation or a message")
+    Nemesis::new("kill-at", "a process is killed at a disk operation, a message or a stall")
         .takes(&[
             TARGETS,
             Parameter { default: "write,sync,name,appends,votes", ..AT },
             COUNT,
+            POWER,
             EVERY,
             FOR,
         ])
@@ -60,7 +63,7 @@ const NEMESES: &[Nemesis] = &[
             vec![(NOW, draw(it)), (it.lasts, disarm), (it.lasts, it.start())]
         }),
     Nemesis::new("left-behind", "a member is partitioned, and then killed while it catches up")
-        .takes(&[TARGETS, AT, Parameter { default: "20", ..COUNT }, EVERY, FOR])
+        .takes(&[TARGETS, AT, Parameter { default: "20", ..COUNT }, POWER, EVERY, FOR])
         .needs(&[Capability::LinkFaults, Capability::CrashPoints])
         .draws(Aim::Own, left_behind),
 ];
@@ -89,7 +92,8 @@ fn draw(it: &mut Strike<'_>) -> Action {
     let side = *it.stream.pick(&[Side::Before, Side::After]);
     let most = it.number("count").clamp(1, u64::from(u32::MAX));
     let count = it.stream.within(1..=most) as u32;
-    let point = CrashPoint { side, occasion, count, power: false, names_only: false, back: None };
+    let power = it.chance("power");
+    let point = CrashPoint { side, occasion, count, power, names_only: false, back: None };
     Action::KillAt(it.targets(), Some(point))
 }
 

@@ -8,6 +8,7 @@ mod connection;
 pub mod crash_point;
 pub mod damage;
 mod disk;
+mod follow_up;
 mod heal;
 pub mod injection;
 mod kill;
@@ -49,6 +50,7 @@ const ALL: &[Kind] = &[
     power_loss::KIND,
     restart::KIND,
     request::KIND,
+    follow_up::KIND,
 ];
 
 /// How an action is performed. The runner writes the resolved targets back into the action.

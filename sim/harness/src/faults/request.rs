@@ -184,7 +184,8 @@ fn sent_to(via: Option<Target>, request: Request) -> Action {
     Action::Ask(Box::new(Operation { request, via, timeout: None, expect: Vec::new() }))
 }
 
-fn sent(request: Request) -> Action {
+/// A request to any member that can serve it.
+pub fn sent(request: Request) -> Action {
     sent_to(None, request)
 }
 

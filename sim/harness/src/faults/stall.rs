@@ -26,11 +26,15 @@ pub const KIND: Kind = Kind {
     nemeses: &[STALL],
     heal,
     // With a smaller number there would be more stalls, or other ones.
-    unshrinkable: &["one-in=", "call-sites=", "functions=", "salt="],
+    unshrinkable: &["one-in=", "call-sites=", "functions=", "lines=", "unlocks=", "salt="],
     ..Kind::DEFAULT
 };
 
-const SITES: &[&str] = &["all", "call-sites", "functions"];
+const SITES: &[&str] = &["all", "call-sites", "functions", "lines", "unlocks"];
+
+/// The longest stall at a line in milliseconds, with the sample that suits it: long enough for
+/// another request, for a few syncs, or for etcd's periodic commit of its database.
+const AT_LINES: [(u64, u32); 3] = [(4, 16), (30, 48), (250, 160)];
 
 const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server are delayed")
     .takes(&[
@@ -42,23 +46,30 @@ const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server ar
             "the code locations at which threads can stall",
         ),
         parameter(
+            "within",
+            ValueType::Text,
+            "",
+            "instead of `sites`: all lines of the functions whose full name ends with this",
+        ),
+        parameter(
             "sample",
             Count,
             "",
-            "one code location in this many can stall (default: 10, or 30 for `sites=functions`)",
+            "one code location in this many can stall (default: 10; 30 for `functions`; drawn for \
+             `lines` and `unlocks`)",
         ),
         parameter(
             "one-in",
             Count,
             "",
-            "a thread stalls once in this many passes through such a location (default: 4, or 300 \
-             for `sites=all`)",
+            "a thread stalls once in this many passes through such a location (default: 4; 300 for \
+             `all`; 1 for `lines` and `unlocks`)",
         ),
         parameter(
             "longest",
             ValueType::Duration,
             "",
-            "longest stall (default: 5ms, or 20ms for `sites=functions`)",
+            "longest stall (default: 5ms; 20ms for `functions`; otherwise drawn, up to 250ms)",
         ),
         Parameter { default: "10ms..500ms", ..EVERY },
         Parameter { default: "3s..15s", ..FOR },
@@ -73,7 +84,12 @@ const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server ar
 fn draw(settings: &Settings, stream: &mut Stream) -> Stall {
     let given = |name| settings.number(name).map(|count| count.clamp(1, u32::MAX.into()) as u32);
     let (sample, salt) = (given("sample"), stream.below(SALTS));
+    let (ms, of_lines) = AT_LINES[salt as usize % AT_LINES.len()];
+    let within = settings.text("within").unwrap_or_default();
     let (sites, one_in, longest_ms) = match stream.pick(settings.words("sites")).as_str() {
+        _ if !within.is_empty() => (StallSites::Within(within.to_owned()), 4, ms),
+        "lines" => (StallSites::Lines { one_in: sample.unwrap_or(of_lines), salt }, 1, ms),
+        "unlocks" => (StallSites::Unlocks { one_in: sample.unwrap_or(of_lines / 8), salt }, 1, ms),
         "all" => (StallSites::All, 300, 5),
         "call-sites" => (StallSites::Sample { one_in: sample.unwrap_or(10), salt }, 4, 5),
         _ => (StallSites::Functions { one_in: sample.unwrap_or(30), salt }, 4, 20),
@@ -89,7 +105,9 @@ pub fn stall<'a>(targets: &'a mut Targets, stall: Option<&'a Stall>) -> Injectio
     let injection = Injection::on_members(targets, move |control, member| {
         control.world.inject(Fault::Stall(member, stall.cloned()))?;
         // The member may never call a function that the script names.
-        if stall.is_some_and(|it| matches!(it.sites, StallSites::Named(_))) {
+        let is_named =
+            |it: &Stall| matches!(it.sites, StallSites::Named(_) | StallSites::Within(_));
+        if stall.is_some_and(is_named) {
             control.omissions.uncertain.push((member, FaultEffect::ThreadStalled, given.clone()));
         }
         match stall {

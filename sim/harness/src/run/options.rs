@@ -222,6 +222,26 @@ pub const OPTIONS: &[Parameter] = &[
                   request or a change of leader. If unset, it runs until the recovery deadline",
     },
     Parameter {
+        name: "audit",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "`converge` also reads the keys, leases, members, alarms, users and roles of every \
+                  member, and revokes some leases",
+    },
+    Parameter {
+        name: "tls",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "real servers use mutual TLS, as with `--tls`",
+    },
+    Parameter {
+        name: "go-variables",
+        kind: ValueType::Text,
+        default: "",
+        meaning: "sets integer variables of a sandboxed etcd before it runs, such as limits that \
+                  have no flag: `wal.SegmentSizeBytes=65536,mvcc.chanBufLen=4`",
+    },
+    Parameter {
         name: "without-exemption",
         kind: ValueType::Words(Exemption::NAMES),
         default: "",
@@ -421,6 +441,31 @@ impl Options {
     /// The longest that `converge` goes on after recovery, if not until recovery is due.
     pub fn linger(&self) -> Option<Duration> {
         self.settings.duration("linger")
+    }
+
+    /// Whether `converge` reads all kinds of state.
+    pub fn audits(&self) -> bool {
+        self.settings.has("audit")
+    }
+
+    /// Whether real servers use mutual TLS.
+    pub fn tls(&self) -> bool {
+        self.settings.has("tls")
+    }
+
+    /// The Go variables that are set in a sandboxed etcd, with their values.
+    ///
+    /// # Errors
+    ///
+    /// If one is not given as `NAME=NUMBER`.
+    pub fn go_variables(&self) -> Result<Vec<(String, u64)>, String> {
+        let read = |it: &str| {
+            let pair = it.split_once('=').and_then(|it| Some((it.0.into(), it.1.parse().ok()?)));
+            pair.ok_or_else(|| {
+                format!("`option go-variables=`: expected NAME=NUMBER, found `{it}`")
+            })
+        };
+        self.settings.text("go-variables").iter().flat_map(|it| it.split(',')).map(read).collect()
     }
 
     /// Whether clients call the JSON gateway.

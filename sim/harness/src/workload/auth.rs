@@ -104,6 +104,23 @@ fn span(stream: &mut Stream) -> (Blob, Blob) {
     (key(first), end)
 }
 
+/// A transaction with few parts, so that often only one of them lacks permission.
+fn txn(put: &mut dyn FnMut(Blob) -> Put, stream: &mut Stream) -> Txn {
+    let [success, failure] = [(); 2].map(|()| {
+        let ((key, range_end), prev_kv) = (span(stream), stream.below(3) == 0);
+        match stream.below(8) {
+            0 | 1 => vec![TxnOp::Put(put(key))],
+            2 => vec![TxnOp::Range(Range { key, range_end, ..Range::default() })],
+            3 => vec![TxnOp::DeleteRange(DeleteRange { key, range_end, prev_kv })],
+            4 | 5 => vec![TxnOp::Txn(txn(put, stream))],
+            _ => Vec::new(),
+        }
+    });
+    let ((key, range_end), target) = (span(stream), Target::Version(0));
+    let compare = Compare { key, range_end, operator: Operator::Greater, target };
+    Txn { compare: Vec::from_iter((stream.below(2) == 0).then_some(compare)), success, failure }
+}
+
 impl AuthWorkload {
     /// Creates the workload. `settings` must include the defaults.
     pub fn new(settings: &Settings) -> AuthWorkload {
@@ -183,19 +200,24 @@ impl AuthWorkload {
         match stream.below(100) {
             0..30 => Call::Range(range),
             30..40 => Call::Range(Range { serializable: true, ..range }),
-            40..68 => Call::Put(put(key)),
-            68..78 => Call::DeleteRange(DeleteRange { key, range_end, prev_kv }),
-            78..93 => {
-                let (operator, target) = (Operator::Greater, Target::Version(0));
-                let compare = vec![Compare { key, range_end, operator, target }];
-                let (key, range_end) = span(stream);
-                let failure = vec![TxnOp::Range(Range { key, range_end, ..Range::default() })];
-                let success = vec![TxnOp::Put(put(span(stream).0))];
-                Call::Txn(Box::new(Txn { compare, success, failure }))
-            }
-            93..98 => Call::Watch(Watch { key, range_end, ..Watch::default() }),
+            40..60 => Call::Put(put(key)),
+            60..70 => Call::DeleteRange(DeleteRange { key, range_end, prev_kv }),
+            70..90 => Call::Txn(Box::new(txn(&mut put, stream))),
+            90..95 => Call::Watch(Watch { key, range_end, ..Watch::default() }),
             // Only root may.
-            _ => Call::Auth(Box::new(AuthCall::RoleAdd { role: role(NAMES) })),
+            95 => Call::HashKv { revision: 0 },
+            96 => Call::Defragment,
+            _ => {
+                let (user, role) = (user(NAMES), role(NAMES));
+                Call::Auth(Box::new(match stream.below(8) {
+                    0 => AuthCall::UserList,
+                    1 => AuthCall::RoleList,
+                    2 => AuthCall::UserAdd { user, password: "word0".to_owned() },
+                    3 => AuthCall::RoleDelete { role: self::role(number) },
+                    4 => AuthCall::UserGrant { user: self::user(number), role: self::role(0) },
+                    _ => AuthCall::RoleAdd { role },
+                }))
+            }
         }
     }
 }

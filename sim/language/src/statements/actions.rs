@@ -33,8 +33,8 @@ syntax! {
 
     "kill-at n1 after=sync count=3": "kills a process after its third disk sync from now"
     Action::KillAt(targets, Some(point)) = ["kill-at" {targets: TARGETS} {point: CRASH_POINT}],
-        needs [match point.occasion { CrashTrigger::Send(_) => MessageClasses, _ => CrashPoints }],
-        members targets.iter().filter(|_| matches!(point.occasion, CrashTrigger::Send(_)));
+        needs [point.occasion.capability()],
+        members targets.iter().filter(|_| !point.occasion.is_on_disk());
 
     "kill-at n1 never": "cancels a pending `kill-at`"
     Action::KillAt(targets, None) = ["kill-at" {targets: TARGETS} "never"];
@@ -228,7 +228,7 @@ pub const SPAN_NS: Word<(u64, u64)> = Word(
 );
 
 /// The crash triggers by keyword.
-pub const CRASH_TRIGGERS: [(&str, CrashTrigger); 10] = [
+pub const CRASH_TRIGGERS: [(&str, CrashTrigger); 11] = [
     ("write", CrashTrigger::Write),
     ("sync", CrashTrigger::Sync),
     ("name", CrashTrigger::Name),
@@ -239,6 +239,7 @@ pub const CRASH_TRIGGERS: [(&str, CrashTrigger); 10] = [
     ("votes", CrashTrigger::Send(MessageClass::Votes)),
     ("read-index", CrashTrigger::Send(MessageClass::ReadIndex)),
     ("snapshots", CrashTrigger::Send(MessageClass::Snapshots)),
+    ("stall", CrashTrigger::Stall),
 ];
 
 /// The words of `CRASH_TRIGGERS`.
@@ -247,15 +248,18 @@ pub const CRASH_TRIGGER_WORDS: &[&str] = &words(&CRASH_TRIGGERS);
 const TRIGGER: OneOf<CrashTrigger> = OneOf("an event", &CRASH_TRIGGERS);
 const DISK_TRIGGER: Check<OneOf<CrashTrigger>> = Check(
     TRIGGER,
-    |it| !matches!(it, CrashTrigger::Send(_)),
-    "`within=` takes a disk operation; for a message, use `before=` or `after=`",
+    |it| it.is_on_disk(),
+    "`within=` takes a disk operation; for a message or a stall, use `before=` or `after=`",
 );
 const COUNT: Or<Set<Word<u32>>> = Or(Set("count", POSITIVE), 1);
 const POWER: Switch = Switch("power");
 const BACK: Opt<Set<Word<Duration>>> = Opt(Set("back", DURATION));
 
-const CRASH_POINT: Check<Table<CrashPoint>> =
-    Check(ANY_CRASH_POINT, |it| it.power || !it.names_only, "`names-only` needs `power`");
+const CRASH_POINT: Check<Table<CrashPoint>> = Check(
+    ANY_CRASH_POINT,
+    |it| it.power && it.occasion.is_on_disk() || !it.names_only,
+    "`names-only` needs `power` and a disk operation",
+);
 
 syntax! {
     const ANY_CRASH_POINT: CrashPoint;
@@ -312,6 +316,10 @@ syntax! {
     StallSites::Functions { one_in, salt } = [{one_in: Set("functions", POSITIVE)} {salt: SALT}];
     StallSites::Named(name) = [{name: Check(Set("function", QUOTED), |it| !it.is_empty(),
         "`function=` takes the end of a function's name, and cannot be empty")}];
+    StallSites::Lines { one_in, salt } = [{one_in: Set("lines", POSITIVE)} {salt: SALT}];
+    StallSites::Unlocks { one_in, salt } = [{one_in: Set("unlocks", POSITIVE)} {salt: SALT}];
+    StallSites::Within(name) = [{name: Check(Set("within", QUOTED), |it| !it.is_empty(),
+        "`within=` takes the end of a function's name, and cannot be empty")}];
 }
 
 const SALT: OrShown<Set<Word<u64>>> = OrShown(Set("salt", NUMBER), 0);

@@ -43,9 +43,7 @@ fn requirements(fault: &Fault) -> (Option<Capability>, Vec<MemberIndex>, HostSta
             (None, vec![it], Running)
         }
         Fault::PowerLoss(ref all) => (Some(Capability::PowerLoss), all.clone(), Any),
-        Fault::CrashPoint(it, Some(point)) if on_disk(point).is_none() => {
-            (Some(Capability::MessageClasses), vec![it], Any)
-        }
+        Fault::CrashPoint(it, Some(point)) => (Some(point.occasion.capability()), vec![it], Any),
         Fault::CrashPoint(it, _) => (Some(Capability::CrashPoints), vec![it], Any),
         Fault::Processor(it, _) => (Some(Capability::SlowProcessors), vec![it], Any),
         Fault::Stall(it, ref stall) => {
@@ -213,7 +211,7 @@ fn on_disk(point: CrashPoint) -> Option<detsim_kernel::CrashPoint> {
         CrashTrigger::Sync => &[Sync],
         CrashTrigger::Name => &[Metadata],
         CrashTrigger::Disk => &[Write, Sync, Metadata],
-        CrashTrigger::Send(_) => return None,
+        CrashTrigger::Send(_) | CrashTrigger::Stall => return None,
     };
     Some(detsim_kernel::CrashPoint { kinds, count, side, cuts_power: power, names_only })
 }

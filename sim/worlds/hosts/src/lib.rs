@@ -52,6 +52,8 @@ pub enum Task {
     Step,
     /// A real server is asked for its status, or its answer is overdue.
     Probe,
+    /// A real server reaches the crash point at one of its stalls.
+    Crash,
     /// A real program gets a UDP datagram: its source, its destination and its bytes.
     Datagram(Box<(SocketAddrV4, SocketAddrV4, Vec<u8>)>),
 }

@@ -50,7 +50,11 @@ pub struct Image {
 }
 
 /// Remembers what was found, for all runs of this process.
-fn cached<K: Ord, V: Clone>(known: &Mutex<BTreeMap<K, V>>, key: K, find: impl FnOnce() -> V) -> V {
+pub fn cached<K: Ord, V: Clone>(
+    known: &Mutex<BTreeMap<K, V>>,
+    key: K,
+    find: impl FnOnce() -> V,
+) -> V {
     known.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_insert_with(find).clone()
 }
 

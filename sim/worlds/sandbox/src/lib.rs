@@ -9,8 +9,10 @@ mod affinity;
 mod apps;
 mod checkpoints;
 mod child;
+mod code;
 mod inputs;
 mod instructions;
+mod pclntab;
 mod process;
 mod symbols;
 mod world;
@@ -20,7 +22,10 @@ use detsim_harness::world::WorldError;
 pub use self::apps::WithApps;
 pub use self::checkpoints::Checkpoints;
 pub use self::child::{Cpu, Unavailable, probe};
+pub use self::code::coverage::{Coverage, RunCoverage};
+pub use self::code::{Code, Function, Line};
 pub use self::inputs::{Input, Inputs};
+pub use self::symbols::has_variable;
 pub use self::world::{CAPABILITIES, SandboxWorld};
 
 /// The world's name in records and messages.

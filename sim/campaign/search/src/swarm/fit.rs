@@ -1,19 +1,21 @@
 //! Removes from a generated scenario what its world or its servers do not support, such as a fault
 //! or a flag. Otherwise the run would be skipped.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_harness::run::{Options, VOCABULARY, nemesis};
 use detsim_harness::workload::mixed::avoid::{ANCHOR, EMPTY_STORE};
 use detsim_judge::defects::Workaround;
-use detsim_language::ast::{Flag, Named, Operation, Request, Statement};
+use detsim_kernel::seed::Streams;
+use detsim_language::ast::{Action, Flag, Named, Operation, Request, Statement};
 use detsim_language::capability::Capability;
-use detsim_language::fault::CrashTrigger;
-use detsim_language::value::{Entry, Settings, Value};
+use detsim_language::value::{Entry, Settings, Value, meant};
 use detsim_language::{CRASH_TRIGGERS, flags, statement_needs};
+use detsim_record::words::and;
 
-use super::profiles::ProfileLines;
-use super::{SPARE, Swarm};
+use super::profiles::{ProfileLines, SwarmProfile};
+use super::{LIMITS, SPARE, Swarm};
 
 /// The options that say how simulated members are built.
 pub(super) const OF_MEMBERS: [&str; 8] = [
@@ -51,10 +53,67 @@ impl Swarm {
     }
 
     /// Whether the servers take a flag, and the checkers can allow for it. They learn of a
-    /// compaction that no client asked for only from the members' internals.
+    /// compaction that no client asked for only from the Raft log.
     pub(super) fn has_flag(&self, flag: &Flag) -> bool {
         let compacts = flag.name == "auto-compaction-retention" && flag.choices != ["0"];
-        (self.takes)(flag) && (!compacts || self.has(Capability::Internals))
+        (self.takes)(flag) && (!compacts || self.shows_log())
+    }
+
+    /// All simulated worlds do.
+    fn shows_log(&self) -> bool {
+        self.has(Capability::VirtualTime)
+    }
+
+    /// A profile's lines for a seed. One that was borrowed gets rates that suit the scale.
+    pub(super) fn expand(&self, profile: &SwarmProfile, streams: &Streams) -> ProfileLines {
+        let mut given = profile.expand(streams);
+        let is_borrowed = self.scale.borrowed().any(|it| it.name == profile.name);
+        if let Some((_, most)) = self.scale.lender.filter(|_| is_borrowed) {
+            let later = given.acts.iter_mut().filter_map(|it| match it {
+                Statement::Workload(workload) => Some(workload),
+                _ => None,
+            });
+            for (_, value) in later.chain(&mut given.workloads).flat_map(|it| &mut it.settings.0) {
+                if let Value::Rate(rate) = value {
+                    *rate = most.min(*rate);
+                }
+            }
+        }
+        given
+    }
+
+    /// What sweeps of other worlds or servers draw and this one does not, with the reasons.
+    pub fn left_out(&self) -> Vec<String> {
+        let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for profile in self.scale.profiles().chain(self.scale.borrowed()) {
+            // Some choices of a profile may fit where others do not.
+            let fit = |seed| self.fit_profile(profile.expand(&Streams::new(seed))).err();
+            let why = match profile.is_costly && self.scale.lender.is_some() {
+                true => Some("real servers would take too much CPU time".to_owned()),
+                false => Option::<Vec<_>>::from_iter((0..8).map(fit)).and_then(|mut it| it.pop()),
+            };
+            let name = format!("profile {}", profile.name.replace(' ', "-"));
+            why.into_iter().for_each(|why| all.entry(why).or_default().push(name.clone()));
+        }
+        for entry in VOCABULARY.nemeses {
+            if let Err(why) = self.require(entry.needs.iter().copied()) {
+                all.entry(why).or_default().push(format!("nemesis {}", entry.name));
+            }
+        }
+        let lacking = LIMITS.iter().filter(|it| !self.limits.contains(&it.0));
+        for (name, _) in lacking.filter(|_| !self.has(Capability::Detcd)) {
+            let why = self.require([Capability::GoVariables]).err();
+            let why = why.unwrap_or("the server is stripped, or has no such variable".to_owned());
+            all.entry(why).or_default().push(format!("a lower {name}"));
+        }
+        all.into_iter().map(|(why, names)| format!("{}, because {why}", and(names))).collect()
+    }
+
+    fn require(&self, needs: impl IntoIterator<Item = Capability>) -> Result<(), String> {
+        let lacking = needs.into_iter().find(|need| !self.has(*need));
+        lacking.map_or(Ok(()), |it| {
+            Err(format!("this world cannot {}", self.capabilities.explain(it)))
+        })
     }
 
     /// Whether the world can run a workload or nemesis.
@@ -62,19 +121,27 @@ impl Swarm {
         entry.needs.iter().all(|need| self.has(*need))
     }
 
-    /// What remains of a profile; nothing if its scripted lines, which depend on each other and on
-    /// its flags, are impossible.
-    pub(super) fn fit_profile(&self, mut given: ProfileLines) -> Option<ProfileLines> {
-        let count = given.flags.len();
+    /// What remains of a profile, or why nothing does. Its scripted lines depend on each other and
+    /// on its flags, so they must all be possible.
+    pub(super) fn fit_profile(&self, mut given: ProfileLines) -> Result<ProfileLines, String> {
+        let later = given.acts.iter().flat_map(|it| match it {
+            Statement::Do(Action::Start(start) | Action::Restart(start)) => &start.flags[..],
+            _ => &[],
+        });
+        let mut flags = given.flags.iter().chain(later).filter(|_| !given.acts.is_empty());
+        if let Some(flag) = flags.find(|flag| !self.has_flag(flag)) {
+            return Err(format!("the servers cannot be tested with{flag}"));
+        }
         given.flags.retain(|flag| self.has_flag(flag));
         given.workloads = given.workloads.into_iter().map(|it| self.fit_workload(it)).collect();
         given.nemeses = given.nemeses.into_iter().filter_map(|it| self.fit_nemesis(it)).collect();
         given.options = given.options.into_iter().filter_map(|it| self.fit(it)).collect();
         given.acts = given.acts.into_iter().filter_map(|it| self.fit(it)).collect();
-        let needs = given.acts.iter().flat_map(|it| statement_needs(it, VOCABULARY));
-        let mut needs = needs.chain(given.needs.iter().copied());
-        let has_flags = given.acts.is_empty() || given.flags.len() == count;
-        (has_flags && needs.all(|need| self.has(need))).then_some(given)
+        let all = given.options.iter().chain(&given.preload).chain(&given.requests).chain(&given.acts);
+        self.require(
+            all.flat_map(|it| statement_needs(it, VOCABULARY)).chain(given.needs.clone()),
+        )?;
+        Ok(given)
     }
 
     /// A statement without the settings that the world lacks; nothing if that leaves no sense.
@@ -110,8 +177,8 @@ impl Swarm {
         if !self.has(Capability::RangeStream) {
             workload.settings.0.retain(|(name, _)| name != "streams");
         }
-        // Only the members' internals show for whom a service has written.
-        if !self.has(Capability::Internals) {
+        // Only the Raft log shows what a service has written.
+        if !self.shows_log() {
             workload.settings.0.retain(|(name, _)| name != "service");
         }
         workload
@@ -162,13 +229,19 @@ impl Swarm {
 
     /// Whether a nemesis may draw this word for a parameter.
     fn can_choose(&self, parameter: &str, word: &str) -> bool {
-        let is_message = |(name, trigger): &(&str, CrashTrigger)| {
-            *name == word && matches!(trigger, CrashTrigger::Send(_))
-        };
         match parameter {
-            "at" => self.has(Capability::MessageClasses) || !CRASH_TRIGGERS.iter().any(is_message),
+            "at" => meant(&CRASH_TRIGGERS, word).is_none_or(|it| self.has(it.capability())),
             "flags" => !flags::is_flag(word) || self.has_flag(&Flag::new(word, "1")),
             _ => true,
         }
+    }
+}
+
+/// Makes all crashes of a built-in nemesis kills.
+pub(super) fn without_power_loss(nemesis: &mut Named) {
+    let entry = VOCABULARY.nemeses.iter().find(|it| it.name == nemesis.kind);
+    if entry.is_some_and(|it| it.parameters.iter().any(|it| it.name == "power")) {
+        nemesis.settings.0.retain(|(name, _)| name != "power");
+        nemesis.settings.0.push(("power".to_owned(), Value::Percent(0)));
     }
 }

@@ -5,14 +5,17 @@
 //! stream. Configurations are always survivable: timeouts fit the link latency, and recovery bounds
 //! fit the timeouts. This module runs nothing.
 
+pub mod aim;
 pub mod explorer;
 mod fit;
 pub mod goals;
+mod limits;
 pub mod profiles;
 mod ranges;
 mod scale;
 #[cfg(test)]
 mod tests;
+mod timing;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -24,14 +27,17 @@ use detsim_judge::defects::Defect;
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::Script;
 use detsim_language::ast::{
-    Action, Answer, Extent, Flag, Line, Named, Operation, Request, StartAction, Statement, Target,
+    Action, Answer, Expect, Extent, Flag, Line, Named, Operation, Request, StartAction, Statement,
+    Target,
 };
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::value::{Entry, Settings, Value, show_duration};
 
-use self::fit::{OF_MEMBERS, Stage};
+use self::fit::{OF_MEMBERS, Stage, without_power_loss};
+pub use self::limits::LIMITS;
 use self::profiles::{ProfileLines, SwarmProfile};
 pub use self::scale::{LONG, SHORT, Scale};
+use self::timing::Timing;
 
 /// How many nemeses, by weight.
 const NEMESES: [(u64, usize); 4] = [(3, 1), (3, 2), (2, 3), (2, 4)];
@@ -44,11 +50,6 @@ const BUSY_MAX: Duration = Duration::from_secs(60);
 const SET_APART: [&str; 3] = ["auth", "kv", "monitor"];
 /// Spare hosts for the membership nemesis.
 const SPARE: usize = 2;
-/// Fault-free message latency in microseconds, by weight: within a host, rack, region, country.
-const LATENCIES_US: [(u64, (u64, u64)); 4] =
-    [(2, (50, 200)), (4, (100, 1_000)), (2, (500, 5_000)), (1, (5_000, 20_000))];
-/// Longer timeouts only make runs longer.
-const ELECTION_MS_MAX: u64 = 2_000;
 /// The share of 10,000 seeds with `option production`, among those whose profile allows it. That
 /// makes a quarter of all seeds.
 const PRODUCTION_PER_10K: u32 = 2_700;
@@ -56,12 +57,16 @@ const PRODUCTION_PER_10K: u32 = 2_700;
 const WINDOWS: [(u64, u64); 3] = [(4, 64 << 10), (1, 1 << 20), (1, 4 << 20)];
 /// Options of clients whose links carry bytes, each with its share of 10,000 such seeds.
 const HABITS: [(&str, u32); 2] = [("gateway", 4_000), ("dialects", 8_000)];
-/// The recovery bound is this plus `RECOVERY_ELECTIONS` election timeouts: if a quorum needs all
-/// survivors and only one of three has the whole log, only one election in four succeeds.
-const RECOVERY: Duration = Duration::from_secs(10);
-const RECOVERY_ELECTIONS: u64 = 30;
-/// How all members are crashed for the final restart after convergence, by weight.
-const STARTS_AGAIN: [(u64, &str); 2] = [(2, "power-loss"), (1, "kill")];
+/// Where clients stop early, one seed in this many keeps a few until recovery is due.
+const QUIET_CLIENTS_ONE_IN: u64 = 6;
+/// Feature gates that real servers get beside those in `FLAGS`, each in a quarter of the seeds.
+const GATES: [&str; 5] = [
+    "FastLeaseKeepAlive=false",
+    "LeaseCheckpoint=true,LeaseCheckpointPersist=true",
+    "PriorityRequest=true",
+    "StopGRPCServiceOnDefrag=true",
+    "TxnModeWriteWithSharedBuffer=false",
+];
 
 /// Cluster-wide flags and their possible values; each is set in half of the seeds. Auto-compaction
 /// is periodic, because revision mode runs only every five minutes.
@@ -112,6 +117,10 @@ pub struct Swarm {
     pub capabilities: Capabilities,
     /// Whether its servers take a flag.
     pub takes: Arc<dyn Fn(&Flag) -> bool + Send + Sync>,
+    /// Those of `LIMITS` that can be lowered in them.
+    pub limits: Vec<&'static str>,
+    /// Nemeses that replace any others of their kinds, to aim at some code.
+    pub aimed: Vec<Named>,
 }
 
 impl Swarm {
@@ -126,38 +135,56 @@ impl Swarm {
             defects: Vec::new(),
             capabilities,
             takes,
+            limits: Vec::new(),
+            aimed: Vec::new(),
         }
     }
 
     /// Generates the scenario of a seed, around the built-in profile whose turn it is. If the world
     /// cannot run that profile, only its cluster size is used.
     pub fn draw(&self, seed: u64) -> Drawn {
-        let (streams, profile) = (&Streams::new(seed), profiles::of(seed, self.scale));
-        let given = profile.map(|profile| profile.expand(streams));
+        self.draw_variant(seed, &Streams::new(seed))
+    }
+
+    /// A scenario with the profile of a seed, and with choices from any streams.
+    fn draw_variant(&self, seed: u64, streams: &Streams) -> Drawn {
+        let profile = profiles::of(seed, self.scale);
+        let given = profile.map(|profile| self.expand(profile, streams));
         let any = || names(1..=*streams.stream("swarm/size").weigh(self.scale.sizes));
         let members = given.as_ref().map_or_else(any, |given| given.members.clone());
-        match given.and_then(|given| self.fit_profile(given)) {
-            Some(given) => self.complete(seed, profile, given),
-            None => self.complete(seed, None, ProfileLines { members, ..ProfileLines::default() }),
+        match given.and_then(|given| self.fit_profile(given).ok()) {
+            Some(given) => self.complete(seed, streams, profile, given),
+            None => self.complete(
+                seed,
+                streams,
+                None,
+                ProfileLines { members, ..ProfileLines::default() },
+            ),
         }
     }
 
     /// Generates a scenario around this profile. If the world cannot run the profile, its lines are
     /// kept, so that the run is skipped with a reason and does not pass without them.
     pub fn draw_around(&self, profile: &SwarmProfile, seed: u64) -> Drawn {
-        let mut given = profile.expand(&Streams::new(seed));
-        let fitted = self.fit_profile(given.clone());
+        let streams = &Streams::new(seed);
+        let mut given = self.expand(profile, streams);
+        let fitted = self.fit_profile(given.clone()).ok();
         let fitted = fitted.filter(|it| it.nemeses.len() == given.nemeses.len());
         if given.flags.iter().any(|flag| (self.takes)(flag) && !self.has_flag(flag)) {
-            given.needs.push(Capability::Internals);
+            given.needs.push(Capability::VirtualTime);
         }
         given.options.extend(given.needs.iter().map(|need| Statement::Needs(vec![*need])));
-        self.complete(seed, Some(profile), fitted.unwrap_or(given))
+        self.complete(seed, streams, Some(profile), fitted.unwrap_or(given))
     }
 
     /// Draws everything that the profile leaves open.
-    fn complete(&self, seed: u64, profile: Option<&SwarmProfile>, given: ProfileLines) -> Drawn {
-        let streams = &Streams::new(seed);
+    fn complete(
+        &self,
+        seed: u64,
+        streams: &Streams,
+        profile: Option<&SwarmProfile>,
+        given: ProfileLines,
+    ) -> Drawn {
         let timing = Timing::draw(streams, self.scale);
         let (size, without) = (given.members.len(), profile.map_or(&[][..], |it| &it.without));
         let drawn = *streams.stream("swarm/spells").weigh(&[(3, 1), (1, 2)]);
@@ -166,13 +193,15 @@ impl Swarm {
         let stage = Stage { members: size, flags: &flags, phase: faults / phases };
         let (mut workloads, nemeses) = self.company(streams, &given, without, &stage);
         let build = self.build(streams, &given);
-        let has_bytes = self.has_bytes(&build, &given);
+        let has_bytes = self.has_bytes(streams, &build, &given);
         let (habits, monitor) = if has_bytes { self.over_bytes(streams) } else { (None, None) };
         workloads.extend(monitor);
 
         let mut statements = vec![Statement::Seed(seed)];
         statements.extend(self.fit(Statement::Option(options(streams, &timing, self.scale))));
         statements.extend(self.fit(Statement::Option(build)));
+        let limits = limits::draw(streams, &self.limits);
+        statements.extend(limits.map(|it| option("go-variables", Value::Text(it))));
         statements.extend(given.options.into_iter().chain(habits));
         let has_servers = self.capabilities.has(Capability::RealProcesses);
         statements.extend(has_servers.then(|| option("translate-flags", Value::Switch)));
@@ -192,34 +221,60 @@ impl Swarm {
         let hosts: Vec<Statement> =
             names(size + 1..=size + spares).into_iter().map(spare).collect();
         statements.push(Statement::Cluster { members: given.members, sizes: Vec::new(), flags });
-        statements.extend(hosts);
+        statements.extend(hosts.into_iter().chain(given.preload));
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
-        statements.extend((self.scale.after_start)());
+        if self.scale.saves_requests || !given.requests.is_empty() {
+            let within = Some(Duration::from_secs(60));
+            statements
+                .push(Statement::Expect(Expect::Ready { targets: vec![Target::All], within }));
+        }
         statements.extend(self.anchor(&flag_features, &nemeses));
+        statements.extend(given.requests);
         statements.extend(workloads.iter().cloned().map(Statement::Workload));
         statements.extend(broken(&nemeses, faults, phases, self.scale.between));
         statements.extend(given.acts);
-        statements.push(Statement::Do(Action::Heal(None)));
-        statements.extend((self.scale.after_heal)());
-        statements.push(Statement::Converge { within: None });
-        statements.extend(start_again(streams, without).into_iter().filter_map(|it| self.fit(it)));
-        statements.push(Statement::Converge { within: None });
-        statements.extend(read_all());
-        statements.push(Statement::Check { checkers: Vec::new() });
+        statements.extend(self.ending(streams, without));
 
         let script = script(story(seed, size, &workloads, &nemeses, faults), statements);
         let mut features = features(size, &workloads, &nemeses, &timing, phases);
         features.extend(flag_features);
         features.extend(profile.map(|profile| format!("about {}", profile.name)));
-        let options = Options::of(&script, seed).settings;
-        let shown = ["wire", "client-window", "follower-reads", "read-rounds"];
-        for option in shown.into_iter().filter(|option| self.has_option(option)) {
-            features.extend(options.get(option).map(|value| format!("{option} {value}")));
-        }
-        features.extend(options.has("production").then(|| "production configuration".to_owned()));
-        features.extend(options.has("gateway").then(|| "JSON gateway".to_owned()));
-        features.extend(options.has("dialects").then(|| "dialects".to_owned()));
+        features.extend(self.features_of(&Options::of(&script, seed).settings));
         Drawn { script, features }
+    }
+
+    /// The features among a run's options.
+    fn features_of(&self, options: &Settings) -> Vec<String> {
+        let valued = ["wire", "client-window", "follower-reads", "read-rounds"].into_iter();
+        let valued = valued.filter(|option| self.has_option(option));
+        let valued = valued.filter_map(|it| Some(format!("{it} {}", options.get(it)?)));
+        let switches = [
+            ("production", "production configuration"),
+            ("gateway", "JSON gateway"),
+            ("dialects", "dialects"),
+            ("go-variables", "lowered limits"),
+        ];
+        let switches = switches.into_iter().filter(|it| options.has(it.0));
+        valued.chain(switches.map(|it| it.1.to_owned())).collect()
+    }
+
+    /// Heals all faults, and requires the cluster to recover, before and after a restart.
+    fn ending(&self, streams: &Streams, without: &[&str]) -> Vec<Statement> {
+        let mut statements = vec![Statement::Do(Action::Heal(None))];
+        if self.scale.saves_requests {
+            statements.extend([Statement::Wait(Duration::from_secs(1)), Statement::Settle]);
+            if streams.stream("swarm/quiet-clients").below(QUIET_CLIENTS_ONE_IN) == 0 {
+                let settings = Settings(vec![("rate".to_owned(), Value::Rate(4))]);
+                statements.push(Statement::Workload(Named { kind: "wr".to_owned(), settings }));
+            }
+        }
+        statements.push(Statement::Converge { within: None });
+        let restart = start_again(streams, self.scale, without);
+        statements.extend(restart.into_iter().filter_map(|it| self.fit(it)));
+        statements.push(Statement::Converge { within: None });
+        statements.extend(read_all());
+        statements.push(Statement::Check { checkers: Vec::new() });
+        statements
     }
 
     /// The profile's workloads and nemeses, plus randomly drawn ones.
@@ -265,7 +320,12 @@ impl Swarm {
         let drawn = self.named(all.clone().filter(|it| share(it).is_none()), streams, path);
         let mut nemeses = first(drawn.filter_map(fit), count);
         nemeses.extend(self.named(all.filter(is_on), streams, path).filter_map(fit));
-        (join(workloads, &given.workloads), join(nemeses, &given.nemeses))
+        let aimed = self.aimed.iter().filter(|it| !without.contains(&it.kind.as_str())).cloned();
+        let mut aimed = Vec::from_iter(aimed.filter_map(fit));
+        if without.contains(&"power-loss") {
+            nemeses.iter_mut().chain(&mut aimed).for_each(without_power_loss);
+        }
+        (join(workloads, &given.workloads), join(join(nemeses, &given.nemeses), &aimed))
     }
 
     /// The options that say how simulated members are built. Either they are built as in
@@ -295,11 +355,16 @@ impl Swarm {
         Settings(drawn.into_iter().filter_map(|(name, it)| Some((name.to_owned(), it?))).collect())
     }
 
-    /// Whether simulated members' links carry bytes, by the profile's choice or the seed's.
-    fn has_bytes(&self, build: &Settings, given: &ProfileLines) -> bool {
+    /// Whether the run makes the most of links that carry bytes, as those of real servers all do.
+    fn has_bytes(&self, streams: &Streams, build: &Settings, given: &ProfileLines) -> bool {
         let all = Settings(given.settings().chain(&build.0).cloned().collect());
+        if !self.has_option("wire") {
+            let has_http = self.capabilities.has(Capability::Http) && !all.has("tls");
+            return has_http
+                && streams.stream("swarm/http").chance_per_10k(self.scale.http_per_10k);
+        }
         // Only `production` leaves `wire` unset.
-        self.has_option("wire") && all.words("wire").first().is_none_or(|word| word == "bytes")
+        all.words("wire").first().is_none_or(|word| word == "bytes")
     }
 
     /// What makes the most of the seeds that pay for bytes: options of the clients, and the
@@ -338,7 +403,8 @@ impl Swarm {
 
     /// Randomly drawn flags that the servers take, overridden by the profile's.
     fn flags(&self, streams: &Streams, timing: &Timing, given: &[Flag]) -> Vec<Flag> {
-        let drawn = FLAGS.iter().filter(|_| !has_old_flags(given)).filter_map(|(name, values)| {
+        let all = FLAGS.iter().chain(self.scale.more_flags);
+        let drawn = all.filter(|_| !has_old_flags(given)).filter_map(|(name, values)| {
             let mut stream = streams.stream(&format!("swarm/flag/{name}"));
             let fixed = self.scale.flags.iter().find(|(fixed, _)| fixed == name);
             let values =
@@ -347,7 +413,29 @@ impl Swarm {
         });
         let is_free = |flag: &Flag| given.iter().all(|given| given.name != flag.name);
         let drawn = timing.flags().into_iter().chain(drawn).filter(is_free);
-        drawn.filter(|flag| self.has_flag(flag)).chain(given.iter().cloned()).collect()
+        let mut flags = Vec::from_iter(drawn.filter(|flag| self.has_flag(flag)));
+        if self.scale.saves_requests && !self.capabilities.has(Capability::Detcd) {
+            self.add_for_etcd(streams, given, &mut flags);
+        }
+        flags.extend_from_slice(given);
+        flags
+    }
+
+    /// Adds more feature gates, and turns on etcd's own assertions.
+    fn add_for_etcd(&self, streams: &Streams, given: &[Flag], flags: &mut Vec<Flag>) {
+        let is_given = |name: &str| given.iter().any(|it| it.name == name);
+        for gate in GATES.into_iter().filter(|_| !is_given("feature-gates")) {
+            let flag = Flag::new("feature-gates", gate);
+            if streams.stream(&format!("swarm/gate/{gate}")).below(4) == 0 && self.has_flag(&flag) {
+                match flags.iter_mut().find(|it| it.name == flag.name) {
+                    Some(gates) => gates.choices[0] += &format!(",{gate}"),
+                    None => flags.push(flag),
+                }
+            }
+        }
+        // The check of the WAL looks for it only in the data directory.
+        let checks = if is_given("wal-dir") { "assert" } else { "all" };
+        flags.extend((!is_given("ETCD_VERIFY")).then(|| Flag::new("ETCD_VERIFY", checks)));
     }
 }
 
@@ -382,6 +470,7 @@ fn options(streams: &Streams, timing: &Timing, scale: &Scale) -> Settings {
     }
     let window = *streams.stream("swarm/client-window").weigh(&WINDOWS);
     options.0.push(("client-window".to_owned(), Value::Size(window)));
+    options.0.push(("audit".to_owned(), Value::Switch));
     options
 }
 
@@ -399,18 +488,20 @@ fn broken(nemeses: &[Named], faults: Duration, phases: u32, between: Duration) -
 }
 
 /// Crashes and restarts all members after recovery: bad on-disk state shows only at startup.
-fn start_again(streams: &Streams, without: &[&str]) -> Vec<Statement> {
-    let possible: Vec<_> = STARTS_AGAIN.into_iter().filter(|it| !without.contains(&it.1)).collect();
+fn start_again(streams: &Streams, scale: &Scale, without: &[&str]) -> Vec<Statement> {
+    let possible: Vec<_> =
+        scale.last_stops.iter().copied().filter(|it| !without.contains(&it.1)).collect();
     if possible.is_empty() {
         return Vec::new();
     }
     let kind = (*streams.stream("swarm/start-again").weigh(&possible)).to_owned();
     let millis = Duration::from_millis;
-    let settings = Settings(vec![
+    let mut settings = Settings(vec![
         ("targets".to_owned(), Value::Words(vec!["all".to_owned()])),
         ("every".to_owned(), Value::Span(millis(50), millis(200))),
         ("for".to_owned(), Value::Span(millis(10), millis(1_000))),
     ]);
+    settings.0.retain(|(name, _)| kind != "restart" || name != "for");
     let crashes = Statement::Nemesis(Named { kind, settings });
     vec![crashes, Statement::Run(millis(300)), Statement::Do(Action::Heal(None))]
 }
@@ -423,71 +514,6 @@ fn read_all() -> [Statement; 2] {
         let request = Request::Get { key, extent, how: Settings(how) };
         Statement::Operation(Operation { request, via, timeout: None, expect: vec![Answer::Any] })
     })
-}
-
-/// The link latency, and timeouts and bounds that fit it.
-struct Timing {
-    latency_us: (u64, u64),
-    heartbeat_ms: u64,
-    election_ms: u64,
-    /// Heartbeat and election timeout are etcd's defaults, so no flags are written.
-    is_usual: bool,
-    timeout_ms: u64,
-}
-
-impl Timing {
-    fn draw(streams: &Streams, scale: &Scale) -> Timing {
-        let latency_us = *streams.stream("swarm/latency").weigh(&LATENCIES_US);
-        let fits = |heartbeat: u64, election: u64| {
-            let round_us = 2 * latency_us.1;
-            let is_calm = heartbeat * 1_000 >= round_us && election * 1_000 >= 10 * round_us;
-            is_calm && election <= ELECTION_MS_MAX
-        };
-        let with = |beat: u64| scale.elections.iter().map(move |count| (beat, beat * count));
-        let pairs = scale.heartbeats_ms.iter().copied().flat_map(with);
-        let pairs: Vec<(u64, u64)> =
-            pairs.filter(|(beat, election)| fits(*beat, *election)).collect();
-        let mut stream = streams.stream("swarm/timeouts");
-        let is_usual = stream.below(scale.usual_one_in) == 0;
-        let (heartbeat_ms, election_ms) = match (is_usual, *stream.pick(&pairs)) {
-            (true, _) => (100, 1_000),
-            (false, drawn) => drawn,
-        };
-        let timeout_ms = *streams.stream("swarm/client-timeout").pick(scale.timeouts_ms);
-        Timing { latency_us, heartbeat_ms, election_ms, is_usual, timeout_ms }
-    }
-
-    fn flags(&self) -> Vec<Flag> {
-        if self.is_usual {
-            return Vec::new();
-        }
-        vec![
-            Flag::new("heartbeat-interval", &self.heartbeat_ms.to_string()),
-            Flag::new("election-timeout", &self.election_ms.to_string()),
-        ]
-    }
-
-    fn recovery(&self) -> Duration {
-        RECOVERY + Duration::from_millis(RECOVERY_ELECTIONS * self.election_ms)
-    }
-
-    /// Extra recovery time for the initial corruption check, in which a starting member waits for
-    /// each unresponsive peer in turn.
-    fn corruption_check_delay(&self, unresponsive: usize) -> Duration {
-        let each = Duration::from_secs(5) + Duration::from_millis(2 * self.election_ms);
-        each * unresponsive as u32
-    }
-
-    fn options(&self) -> Settings {
-        let micros = Duration::from_micros;
-        let (low, high) = self.latency_us;
-        let timeout = Value::Duration(Duration::from_millis(self.timeout_ms));
-        Settings(vec![
-            ("client-timeout".to_owned(), timeout),
-            ("latency".to_owned(), Value::Span(micros(low), micros(high))),
-            ("recovery".to_owned(), Value::Duration(self.recovery())),
-        ])
-    }
 }
 
 fn listed(named: &[Named]) -> String {

@@ -44,10 +44,14 @@ pub struct SwarmProfile {
     pub name: String,
     /// The coverage goal that it is meant to reach.
     pub goal: Option<&'static str>,
+    /// The end of the name of a Go function that a real etcd is meant to enter.
+    pub enters: Option<String>,
     /// Its text.
     pub template: Template,
     /// The nemeses that must not be added to it.
     pub(super) without: Vec<&'static str>,
+    /// It would take too much CPU time with real servers in the sandbox.
+    pub(super) is_costly: bool,
     /// How many seeds it gets in each rotation of the built-in profiles.
     turns: usize,
     /// Its place in that rotation.
@@ -64,6 +68,10 @@ pub(super) struct ProfileLines {
     pub needs: Vec<Capability>,
     /// Flags of all members.
     pub flags: Vec<Flag>,
+    /// The database that members start with.
+    pub preload: Option<Statement>,
+    /// Requests that are made before any workload or fault.
+    pub requests: Vec<Statement>,
     pub workloads: Vec<Named>,
     pub nemeses: Vec<Named>,
     /// The duration of the fault phase, if not the default.
@@ -72,8 +80,19 @@ pub(super) struct ProfileLines {
     pub acts: Vec<Statement>,
 }
 
-/// A seed's built-in profile, if any. About a hundred consecutive seeds cover all of them.
-pub fn of(seed: u64, scale: &Scale) -> Option<&SwarmProfile> {
+/// One seed in this many borrows a profile from another scale, if there is one.
+const BORROWS_ONE_IN: u64 = 5;
+
+/// A seed's built-in profile, if any. About a hundred consecutive seeds cover a scale's own.
+pub fn of(mut seed: u64, scale: &Scale) -> Option<&SwarmProfile> {
+    let borrowed = Vec::from_iter(scale.borrowed().filter(|it| !it.is_costly));
+    if !borrowed.is_empty() {
+        let round = seed / BORROWS_ONE_IN;
+        if seed.is_multiple_of(BORROWS_ONE_IN) {
+            return Some(borrowed[(round % borrowed.len() as u64) as usize]);
+        }
+        seed -= round;
+    }
     let most = scale.profiles().map(|profile| profile.turns).max().unwrap_or(0);
     let rounds = (0..most).flat_map(|round| scale.profiles().filter(move |it| it.turns > round));
     let turns: Vec<&SwarmProfile> = rounds.collect();
@@ -110,7 +129,16 @@ impl SwarmProfile {
         let (settings, without) = (settings.to_owned(), Vec::new());
         let name = Path::new(file).file_stem().unwrap_or_default().to_string_lossy();
         let (name, order) = (name.replace('-', " "), usize::MAX);
-        let mut profile = SwarmProfile { name, goal: None, template, without, turns: 1, order };
+        let mut profile = SwarmProfile {
+            name,
+            goal: None,
+            enters: None,
+            is_costly: false,
+            template,
+            without,
+            turns: 1,
+            order,
+        };
         for setting in settings.split_whitespace() {
             profile.set(setting).map_err(|what| invalid(file, line, &what))?;
         }
@@ -136,9 +164,13 @@ impl SwarmProfile {
                     }
                 }
             }
+            Some(("enters", end)) if !end.is_empty() => self.enters = Some(end.to_owned()),
+            None if setting == "costly" => self.is_costly = true,
             Some(("turns", turns)) => self.turns = number(turns)?,
             Some(("order", order)) => self.order = number(order)?,
-            _ => Err(format!("expected goal=, without=, turns= or order=, found `{setting}`"))?,
+            _ => Err(format!(
+                "expected goal=, enters=, without=, turns=, order= or costly, found `{setting}`"
+            ))?,
         }
         Ok(())
     }
@@ -174,6 +206,10 @@ impl ProfileLines {
             Statement::Option(_) => self.options.push(statement),
             Statement::Cluster { members, flags, .. } => {
                 (self.members, self.flags) = (members, flags);
+            }
+            Statement::Preload(_) => self.preload = Some(statement),
+            Statement::Operation(_) if self.workloads.is_empty() && self.nemeses.is_empty() => {
+                self.requests.push(statement);
             }
             Statement::Workload(named) => self.workloads.push(named),
             Statement::Nemesis(named) => self.nemeses.push(named),

@@ -4,8 +4,6 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use detsim_language::ast::{Expect, Statement, Target};
-
 use super::profiles::{SwarmProfile, built_in};
 
 /// The tables from which scenarios are drawn.
@@ -17,10 +15,15 @@ pub struct Scale {
     pub(super) between: Duration,
     /// The option `linger`, by weight. Waiting until recovery is due costs as much as the faults.
     pub(super) lingers: &'static [(u64, Option<Duration>)],
-    /// Lines between the cluster's start and its clients.
-    pub(super) after_start: fn() -> Vec<Statement>,
-    /// Lines between the end of the faults and the check of recovery.
-    pub(super) after_heal: fn() -> Vec<Statement>,
+    /// Whether requests are so costly that clients start only when the cluster serves, and stop
+    /// soon after the faults.
+    pub(super) saves_requests: bool,
+    /// How all members are stopped for the final restart after convergence, by weight.
+    pub(super) last_stops: &'static [(u64, &'static str)],
+    /// The scale whose other profiles some seeds use, and the highest rate that those then have.
+    pub(super) lender: Option<(&'static Scale, u64)>,
+    /// The share of 10,000 seeds in which real servers are scraped, and get varied HTTP.
+    pub(super) http_per_10k: u32,
     /// The built-in profiles.
     profiles: LazyLock<Vec<SwarmProfile>>,
     /// The number of seeds without a profile in each rotation.
@@ -40,6 +43,8 @@ pub struct Scale {
     pub(super) has_patient_clients: bool,
     /// Flags that every seed has, with their values.
     pub(super) flags: &'static [(&'static str, &'static [&'static str])],
+    /// Flags that half of the seeds have, beside those of all scales.
+    pub(super) more_flags: &'static [(&'static str, &'static [&'static str])],
     /// Parameters that are always drawn, by name or by `kind.name`, with their values.
     pub(super) parameters: &'static [(&'static str, &'static [&'static str])],
     /// Nemeses that run beside the others, each with its share of 10,000 seeds.
@@ -51,6 +56,12 @@ impl Scale {
     pub fn profiles(&self) -> impl Iterator<Item = &SwarmProfile> {
         self.profiles.iter()
     }
+
+    /// The profiles of its lender of which it has no version of its own.
+    pub(super) fn borrowed(&self) -> impl Iterator<Item = &SwarmProfile> {
+        let all = self.lender.iter().flat_map(|(lender, _)| lender.profiles());
+        all.filter(|it| self.profiles().all(|own| own.name != it.name))
+    }
 }
 
 /// A quarter of a minute of faults, at up to thousands of requests a second. A defect that a
@@ -59,8 +70,10 @@ pub static LONG: Scale = Scale {
     faults: Duration::from_secs(16),
     between: Duration::from_secs(2),
     lingers: &[(1, None), (4, Some(Duration::from_secs(1)))],
-    after_start: Vec::new,
-    after_heal: Vec::new,
+    saves_requests: false,
+    last_stops: &[(2, "power-loss"), (1, "kill")],
+    lender: None,
+    http_per_10k: 0,
     profiles: LazyLock::new(|| built_in(|path| !path.starts_with("short/"))),
     free: 14,
     sizes: &[(2, 1), (1, 2), (8, 3), (1, 4), (5, 5), (1, 6), (2, 7)],
@@ -72,6 +85,7 @@ pub static LONG: Scale = Scale {
     timeouts_ms: &[500, 1_000, 2_000, 5_000, 10_000],
     has_patient_clients: true,
     flags: &[],
+    more_flags: &[],
     parameters: &[
         ("every", &["100ms..1s", "200ms..2s", "500ms..3s", "1s..5s"]),
         ("for", &["50ms..500ms", "300ms..3s", "1s..4s", "3s..10s"]),
@@ -86,13 +100,12 @@ pub static SHORT: Scale = Scale {
     faults: Duration::from_secs(8),
     between: Duration::from_secs(1),
     lingers: &[(1, None)],
-    after_start: || {
-        let within = Some(Duration::from_secs(60));
-        vec![Statement::Expect(Expect::Ready { targets: vec![Target::All], within })]
-    },
-    // Clients would otherwise go on for longer than all the faults took.
-    after_heal: || vec![Statement::Wait(Duration::from_secs(1)), Statement::Settle],
-    profiles: LazyLock::new(|| built_in(|path| path.starts_with("short/"))),
+    saves_requests: true,
+    // `ETCD_VERIFY` compares the WAL with the database only at a graceful stop.
+    last_stops: &[(3, "power-loss"), (1, "kill"), (2, "restart")],
+    lender: Some((&LONG, 50)),
+    http_per_10k: 2_000,
+    profiles: LazyLock::new(|| built_in(|it| it.starts_with("short/") || it.starts_with("state/"))),
     free: 7,
     sizes: &[(3, 1), (1, 2), (10, 3), (1, 4), (2, 5)],
     workloads: &[(2, 1), (1, 2)],
@@ -102,7 +115,16 @@ pub static SHORT: Scale = Scale {
     // A client that waits for a dead member makes no requests.
     timeouts_ms: &[300, 500, 1_000],
     has_patient_clients: false,
-    flags: &[("snapshot-count", &["10", "20", "50", "200"])],
+    flags: &[
+        ("snapshot-count", &["10", "20", "50", "200"]),
+        ("snapshot-catchup-entries", &["1", "5", "20", "5000"]),
+    ],
+    more_flags: &[
+        ("backend-batch-interval", &["5ms", "1s", "10s"]),
+        ("backend-batch-limit", &["2", "7", "1000"]),
+        ("backend-bbolt-freelist-type", &["array"]),
+        ("compaction-sleep-interval", &["1ms", "50ms"]),
+    ],
     parameters: &[
         ("clients", &["2", "4", "8"]),
         ("every", &["100ms..500ms", "200ms..1s", "500ms..2s", "1s..3s"]),
@@ -110,8 +132,10 @@ pub static SHORT: Scale = Scale {
         ("rate", &["20/s", "50/s", "100/s"]),
         ("kubernetes.compact", &["200ms..1s", "2s..3s"]),
         ("lease.ttl", &["1s..2s", "2s..5s"]),
+        ("power", &["0%", "50%", "100%"]),
+        ("stall.sites", &["lines,unlocks", "lines,unlocks,functions", "all,call-sites,functions"]),
         ("stall.every", &["10ms..100ms"]),
-        ("stall.for", &["1s..3s", "3s..10s"]),
+        ("stall.for", &["500ms..1500ms", "1s..4s"]),
     ],
     background: &[("stall", 8_500)],
 };

@@ -14,6 +14,7 @@ use detsim_record::{
     Range, Reply, Time,
 };
 
+use super::audit::audit;
 use super::quiesce::{await_service, recovery_bound, settle};
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::member::{Member, Restart};
@@ -86,6 +87,12 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     }
     for cluster in &clusters {
         hashes(runner, cluster)?;
+        if runner.options.audits() {
+            let mut survivors = runner.history.survivors.clone();
+            survivors.retain(|it| cluster.contains(it));
+            audit(runner, &survivors)?;
+            runner.pass_until(until, &mut |runner| is_level(runner, cluster))?;
+        }
     }
     note_quiet_period(runner);
     runner.execution.met.push(format!("recovery within {}", show_duration(within)));

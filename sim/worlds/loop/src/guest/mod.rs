@@ -168,7 +168,7 @@ impl Detcd {
             }
             Event::Message(_, Frame::Server(_))
             | Event::Crashed
-            | Event::Task(Task::Step | Task::Probe | Task::Datagram(_)) => {
+            | Event::Task(Task::Step | Task::Crash | Task::Probe | Task::Datagram(_)) => {
                 unreachable!("{event:?} is not for a member")
             }
         }

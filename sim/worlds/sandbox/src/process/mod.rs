@@ -33,6 +33,7 @@ use self::sockets::Sockets;
 pub use self::sockets::on_loopback;
 use crate::checkpoints::{Checkpoints, Guest};
 use crate::child::{Unavailable, probe};
+use crate::code::coverage::RunCoverage;
 use crate::inputs::Inputs;
 use crate::symbols::Symbols;
 
@@ -73,6 +74,8 @@ pub struct Command {
     pub inputs: Arc<Inputs>,
     /// What it shares with the guests of other runs.
     pub checkpoints: Option<Arc<Checkpoints>>,
+    /// Where it notes the lines that it executes.
+    pub coverage: Option<Arc<RunCoverage>>,
     /// It reports the traffic on the connections that it dials.
     pub is_tapped: bool,
     /// How long it waits before its first instruction, unless it gets a signal.
@@ -184,6 +187,7 @@ pub struct Process {
     /// The host whose loopback it uses.
     machine: HostId,
     guest: Guest,
+    coverage: Option<Arc<RunCoverage>>,
     /// The calls of its last turn that are not due yet.
     calls: VecDeque<(u64, Call)>,
     /// When it wants its next turn.
@@ -216,16 +220,19 @@ impl Process {
         let ready = kernel.now() + command.delay;
         let compute =
             command.processor.clone().map(|processor| protocol::Event::Compute { processor });
-        let Command { checkpoints, is_tapped, .. } = command;
+        let Command { checkpoints, is_tapped, coverage, .. } = command;
+        let cover =
+            coverage.as_ref().map(|it| protocol::Event::Cover { addresses: it.breakpoints() });
         let mut guest = Guest::start(checkpoints)?;
         guest.post(&protocol::Event::Seed { seed });
-        [Some(boot), compute].iter().flatten().for_each(|event| guest.post(event));
+        [Some(boot), compute, cover].iter().flatten().for_each(|event| guest.post(event));
         kernel.spawn(host);
         let mut process = Process {
             program,
             host,
             machine: kernel.machine(host),
             guest,
+            coverage,
             calls: VecDeque::new(),
             ready,
             has_news: false,
@@ -403,6 +410,13 @@ impl Process {
         };
         self.ready = Time::NEVER;
         self.calls = self.guest.exchange(&protocol::Event::Run { clocks }).into();
+        if let Some(coverage) = &self.coverage {
+            self.calls.retain(|(_, call)| {
+                let Call::Covered { address } = call else { return true };
+                coverage.hit(*address);
+                false
+            });
+        }
     }
 
     fn perform(&mut self, kernel: &mut Kernel, call: Call, reports: &mut Vec<Report>) {
@@ -458,7 +472,9 @@ impl Process {
                 self.sockets.on_connection(socket, |it| kernel.shutdown(it))
             }
             Call::Close { socket } => self.close(kernel, socket, reports),
-            Call::Forked { .. } | Call::Aside { .. } => unreachable!("it is no part of a turn"),
+            Call::Forked { .. } | Call::Aside { .. } | Call::Covered { .. } => {
+                unreachable!("it is no part of a turn")
+            }
         }
     }
 }

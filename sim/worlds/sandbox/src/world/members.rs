@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use detsim_guest::protocol::Processor;
+use detsim_guest::protocol::{self, Processor};
 use detsim_harness::world::{Hosts, Launch, MemberStatus, World, WorldError, WorldEvent};
 use detsim_hosts::clients::{FIRST_TOKEN, socket_of};
 use detsim_hosts::{Event, Task, host_of, resolve};
@@ -240,9 +240,15 @@ impl SandboxWorld {
         let (checkpoints, hostname) =
             (self.checkpoints.clone(), self.members[member].hostname.clone());
         let mut command = Command { synced_renames, inputs, checkpoints, hostname, ..command };
+        command.coverage = self.coverage.clone().filter(|it| it.is_of(&command.program));
         command.files.extend(self.members[member].files.clone());
         let process = Process::launch(&mut self.testbed, member, command, wipes);
-        let process = process.map_err(|unavailable| cannot(unavailable.0))?;
+        let mut process = process.map_err(|unavailable| cannot(unavailable.0))?;
+        for &(ref name, value) in self.variables.iter().filter(|_| monitor.is_some()) {
+            if let Some(&address) = symbols::Symbols::of(&process.program).variables.get(name) {
+                process.post(&protocol::Event::Store { address, value });
+            }
+        }
         let host = &mut self.members[member];
         host.running = Some(Running { process, monitor, role: None, is_stopping: false });
         host.log.lines.begin_process();
@@ -258,6 +264,9 @@ impl SandboxWorld {
             self.testbed.hosts[member].exit = Some(self.testbed.crashed(member));
             self.reap(member);
             return;
+        }
+        if let Event::Task(Task::Crash) = event {
+            return self.crash_at_stall(member);
         }
         let is_for_monitor = matches!(event, Event::Task(Task::Probe))
             || socket_of(&event).is_some_and(|socket| *kernel.token(socket) >= FIRST_TOKEN);

@@ -31,13 +31,14 @@ use self::members::Member;
 use self::observer::Observer;
 pub(crate) use self::observer::WalReader;
 use crate::affinity::Pinned;
-use crate::{Checkpoints, Inputs, NAME, cannot, probe};
+use crate::{Checkpoints, Inputs, NAME, RunCoverage, cannot, has_variable, probe};
 
 /// What the sandbox world can do, if its servers allow it.
 pub const CAPABILITIES: &[Capability] = with_kernel_capabilities![
     Apps,
     Cores,
     ExactLatency,
+    GoVariables,
     HostSetup,
     RealProcesses,
     Sidecars,
@@ -60,12 +61,16 @@ pub struct SandboxWorld {
     pub inputs: Arc<Inputs>,
     /// What they share with the servers of other runs, if anything.
     pub checkpoints: Option<Arc<Checkpoints>>,
+    /// Where they note the lines that they execute, if anywhere.
+    pub coverage: Option<Arc<RunCoverage>>,
     members: Vec<Member>,
     /// The roles that servers have logged.
     roles: Vec<RaftState>,
     observer: Observer,
     /// How known defects are worked around: see `Workaround::SyncRename`.
     synced_renames: Vec<&'static str>,
+    /// See `Options::go_variables`.
+    variables: Vec<(String, u64)>,
     /// See `Options::simultaneous_starts`.
     starts_at_once: bool,
     /// What computing costs, if it takes time.
@@ -88,7 +93,7 @@ impl SandboxWorld {
     ///
     /// # Errors
     ///
-    /// If [`probe`] fails.
+    /// If [`probe`] fails, or if no server has a variable that the script sets.
     pub fn new(servers: &[Server], script: &Script, seed: u64) -> Result<SandboxWorld, WorldError> {
         probe().map_err(|unavailable| cannot(unavailable.0))?;
         let options = Options::of(script, seed);
@@ -97,6 +102,13 @@ impl SandboxWorld {
         world.testbed.clients.follow(&options, seed);
         world.starts_at_once = options.simultaneous_starts();
         world.cpu_costs = options.cpu_costs();
+        world.variables = options.go_variables().map_err(WorldError::Harness)?;
+        for (name, _) in &world.variables {
+            if !servers.iter().any(|it| has_variable(&it.program, name)) {
+                let why = "the server has no such Go variable of 64 bits, or is stripped";
+                return Err(cannot(format!("set `{name}`: {why}")));
+            }
+        }
         for defect in world.known_defects().iter().filter(|it| !options.reproduces(it.name)) {
             if let Some(Workaround::SyncRename(ending)) = defect.workaround {
                 world.synced_renames.push(ending);
@@ -113,10 +125,12 @@ impl SandboxWorld {
             servers: servers.to_vec(),
             inputs: Arc::default(),
             checkpoints: None,
+            coverage: None,
             members: Vec::new(),
             roles: Vec::new(),
             observer: Observer::default(),
             synced_renames: Vec::new(),
+            variables: Vec::new(),
             starts_at_once: true,
             cpu_costs: None,
             cpu_time: Duration::ZERO,

@@ -1,41 +1,64 @@
 //! The fault `stall`. Tells a guest where to delay its threads, and logs each delay that occurs.
+//! A stall can also be a crash point.
 
+use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
+use std::path::Path;
 use std::time::Duration;
 
 use detsim_guest::protocol::{Event, Stalls};
 use detsim_harness::world::{World, WorldError};
-use detsim_hosts::host_of;
+use detsim_hosts::{Task, host_of};
 use detsim_kernel::trace::TraceHasher;
-use detsim_language::fault::{FaultEffect, Stall, StallSites};
+use detsim_language::fault::{CrashPoint, CrashTrigger, FaultEffect, Side, Stall, StallSites};
 use detsim_record::MemberIndex;
 use detsim_servers::Server;
 
 use super::SandboxWorld;
 use crate::cannot;
-use crate::symbols::{Symbols, is_etcds};
+use crate::code::{Code, Function, Line};
+use crate::symbols::{Symbols, is_etcds, short};
 
-/// Whether a function is in a sample. It depends on the name, so a salt means much the same in
-/// another release.
-fn is_sampled(name: &str, one_in: u32, salt: u64) -> bool {
+/// The packages in which goroutines share state. raft's state belongs to one goroutine, and etcd
+/// uses bbolt under its own locks.
+const CONCURRENT: [&str; 6] = ["/etcdserver", "/storage", "/mvcc", "/wal", "/lease", "/auth"];
+
+/// Whether a place is in a sample. Places are named, so a salt means much the same in another
+/// release.
+fn is_sampled(place: impl Hash, one_in: u32, salt: u64) -> bool {
     let mut hasher = TraceHasher::default();
-    (salt, short(name)).hash(&mut hasher);
+    (salt, place).hash(&mut hasher);
     hasher.finish().is_multiple_of(one_in.into())
 }
 
-/// A Go function's name without the directories of its package.
-fn short(name: &str) -> &str {
-    let path = name.find(['(', '[']).map_or(name, |end| &name[..end]);
-    &name[path.rfind('/').map_or(0, |slash| slash + 1)..]
+/// A sample of some places in the `CONCURRENT` packages, ascending.
+fn sample(program: &Path, places: fn(&Function) -> &[u64], one_in: u32, salt: u64) -> Vec<u64> {
+    let mut all = BTreeSet::new();
+    for function in &Code::of(program).functions {
+        let name = short(&function.name);
+        let chosen = (0_u32..).zip(places(function)).filter(|(nth, _)| {
+            is_sampled((name, nth), one_in, salt)
+                && CONCURRENT.iter().any(|it| function.name.contains(it))
+        });
+        all.extend(chosen.map(|(_, address)| *address));
+    }
+    all.into_iter().collect()
 }
 
 /// Fails if a stall names a function that none of the servers has.
 pub(super) fn check(stall: &Stall, servers: &[Server]) -> Result<(), WorldError> {
-    let results = servers.iter().map(|it| translate(stall, &Symbols::of(&it.program)).map(drop));
+    let results = servers.iter().map(|it| translate(stall, &it.program).map(drop));
     results.reduce(Result::or).unwrap_or(Ok(()))
 }
 
-fn translate(stall: &Stall, symbols: &Symbols) -> Result<Stalls, WorldError> {
+fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
+    let symbols = Symbols::of(program);
+    let found = |end: &str, addresses: Vec<u64>| match addresses.is_empty() {
+        true => Err(cannot(format!(
+            "stall in `{end}`: the server has no such Go function, or has inlined it"
+        ))),
+        false => Ok(addresses),
+    };
     let stalls = Stalls {
         one_in: stall.one_in,
         longest: stall.longest.as_nanos() as u64,
@@ -48,17 +71,24 @@ fn translate(stall: &Stall, symbols: &Symbols) -> Result<Stalls, WorldError> {
         StallSites::All => Stalls { sites_one_in: 1, ..stalls },
         StallSites::Sample { one_in, salt } => Stalls { sites_one_in: one_in, salt, ..stalls },
         StallSites::Functions { one_in, salt } => {
-            let is_chosen = |name: &str| is_etcds(name) && is_sampled(name, one_in, salt);
+            let is_chosen = |name: &str| is_etcds(name) && is_sampled(short(name), one_in, salt);
             Stalls { functions: functions(&is_chosen), ..stalls }
         }
-        StallSites::Named(ref end) => match functions(&|name| name.ends_with(end)) {
-            none if none.is_empty() => {
-                return Err(cannot(format!(
-                    "stall in `{end}`: the server has no such Go function, or has inlined it"
-                )));
-            }
-            functions => Stalls { functions, ..stalls },
-        },
+        StallSites::Named(ref end) => {
+            Stalls { functions: found(end, functions(&|name| name.ends_with(end)))?, ..stalls }
+        }
+        StallSites::Lines { one_in, salt } => {
+            Stalls { instructions: sample(program, |it| &it.steps, one_in, salt), ..stalls }
+        }
+        StallSites::Unlocks { one_in, salt } => {
+            Stalls { instructions: sample(program, |it| &it.unlocks, one_in, salt), ..stalls }
+        }
+        StallSites::Within(ref end) => {
+            let code = Code::of(program);
+            let named = code.functions.iter().filter(|it| it.name.ends_with(end));
+            let all = BTreeSet::from_iter(named.flat_map(|it| it.steps.iter().chain(&it.unlocks)));
+            Stalls { instructions: found(end, all.into_iter().copied().collect())?, ..stalls }
+        }
     })
 }
 
@@ -69,7 +99,7 @@ impl SandboxWorld {
         let server = host.running.as_mut().filter(|it| it.monitor.is_some());
         let Some(running) = server else { return Ok(()) };
         let stalls = match &host.stall {
-            Some(stall) => translate(stall, &Symbols::of(&running.process.program))?,
+            Some(stall) => translate(stall, &running.process.program)?,
             None => Stalls::default(),
         };
         running.process.post(&Event::Stall { stalls });
@@ -86,13 +116,41 @@ impl SandboxWorld {
         self.testbed.kernel.count_on_host(host_of(member), FaultEffect::ThreadStalled, 1);
         let now = self.now();
         let host = &mut self.members[member];
-        let symbols = Symbols::of(&host.running.as_ref().expect("it has reported").process.program);
+        let program = &host.running.as_ref().expect("it has reported").process.program;
+        let symbols = Symbols::of(program);
         // Go's runtime and libraries say little about what the thread was doing.
         let mut names: Vec<&str> = symbols.names(stack).collect();
         names.drain(..names.iter().position(|name| is_etcds(name)).unwrap_or(0));
         let names: Vec<&str> = names.into_iter().take(3).map(short).collect();
-        let place =
+        let mut place =
             if names.is_empty() { String::new() } else { format!(" in {}", names.join(" < ")) };
+        if host.stall.as_ref().is_some_and(|it| it.sites.are_lines())
+            && let Some(address) = stack.first()
+            && let Some(Line { file, number, .. }) = Code::of(program).line_at(address - 1)
+        {
+            place = format!(" near {}:{number}{place}", short(file));
+        }
         host.log.push_stall(now, format!("detsim: thread {thread} stalls for {span:.1?}{place}"));
+        if let Some(CrashPoint {
+            occasion: CrashTrigger::Stall, count: count @ 1.., side, ..
+        }) = &mut self.testbed.hosts[member].crash_point
+        {
+            *count -= 1;
+            if *count == 0 {
+                let delay = if *side == Side::Before { Duration::ZERO } else { span };
+                self.testbed.kernel.schedule(host_of(member), delay, Task::Crash);
+            }
+        }
+    }
+
+    /// Crashes a member whose thread still stalls, unless its crash point was replaced meanwhile.
+    pub(super) fn crash_at_stall(&mut self, member: MemberIndex) {
+        if let Some(CrashPoint { count: 0, power, .. }) = self.testbed.hosts[member].crash_point {
+            match power {
+                true => self.testbed.kernel.power_off(host_of(member)),
+                false => self.testbed.kernel.kill(host_of(member)),
+            }
+            self.handle(member, detsim_hosts::Event::Crashed);
+        }
     }
 }

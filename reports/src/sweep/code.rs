@@ -1,0 +1,125 @@
+//! Reports of a real server's line coverage: for the terminal, the page, JSON and `go tool cover`.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use detsim_results::code::{CodeCoverage, Lines, Share, is_core, package};
+use maud::{Markup, html};
+
+use crate::cells;
+use crate::render::table::{Column, Table};
+
+/// The name of the profile in a sweep's folder.
+pub const PROFILE: &str = "cover.out";
+
+fn share(lines: &Lines<'_>, has_file: impl Fn(&str) -> bool) -> Share {
+    lines.iter().filter(|((file, _), _)| has_file(file)).map(|(_, was)| *was).collect()
+}
+
+/// Rounded down, so that 100% means all.
+fn percent(share: Share) -> String {
+    format!("{}%", share.executed * 100 / share.lines.max(1))
+}
+
+fn packages<'a>(lines: &Lines<'a>) -> BTreeMap<&'a str, Share> {
+    let mut all: BTreeMap<&str, Vec<bool>> = BTreeMap::new();
+    lines.iter().for_each(|((file, _), was)| all.entry(package(file)).or_default().push(*was));
+    all.into_iter().map(|(package, lines)| (package, lines.into_iter().collect())).collect()
+}
+
+/// The changed lines, and for each file those that never ran: `lease/lessor.go:12-14,20`.
+fn patch(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<String>)> {
+    let (mut all, mut missed) = (Vec::new(), Vec::new());
+    for (file, changed) in code.changed.as_ref()? {
+        let has_run = |line: &u32| lines.get(&(file.as_str(), *line)) == Some(&true);
+        all.extend(changed.iter().map(has_run));
+        let never = Vec::from_iter(changed.iter().filter(|it| !has_run(it)));
+        let spans = never.chunk_by(|one, next| **one + 1 == **next).map(|span| match span {
+            [first, .., last] => format!("{first}-{last}"),
+            _ => span[0].to_string(),
+        });
+        let spans = Vec::from_iter(spans).join(",");
+        missed.extend((!never.is_empty()).then(|| format!("{file}:{spans}")));
+    }
+    Some((all.into_iter().collect(), missed))
+}
+
+/// Lines for the terminal.
+pub fn summary(code: &CodeCoverage) -> String {
+    let lines = code.lines();
+    let (core, raft) = (share(&lines, is_core), share(&lines, |it| it.contains("/raft/")));
+    let mut text = format!(
+        "line coverage: {} of etcdserver, storage and lease ({} of {}), {} of raft; see {PROFILE}\n",
+        percent(core),
+        core.executed,
+        core.lines,
+        percent(raft)
+    );
+    match patch(code, &lines) {
+        Some((Share { lines: 0, .. }, _)) => {
+            text += "the patch changes no code that the server has, so no run was aimed at it\n";
+        }
+        Some((Share { executed, lines }, missed)) => {
+            let _ = writeln!(text, "changed lines that ran: {executed} of {lines}");
+            missed.iter().for_each(|it| _ = writeln!(text, "  never ran: {it}"));
+        }
+        None => {}
+    }
+    text
+}
+
+/// The totals, as a part of a sweep's JSON.
+pub fn json(code: &CodeCoverage) -> serde_json::Value {
+    let lines = code.lines();
+    let (changed, missed) = patch(code, &lines).unzip();
+    serde_json::json!({
+        "core": share(&lines, is_core),
+        "packages": packages(&lines),
+        "changed": changed,
+        "changed_lines_never_run": missed,
+    })
+}
+
+/// A profile for `go tool cover`, in which each line is a block of one statement.
+pub fn profile(code: &CodeCoverage) -> String {
+    let mut text = "mode: set\n".to_owned();
+    for ((file, line), was) in code.lines() {
+        // Go's table has no columns. The tool ends a block at the end of its last line.
+        let _ = writeln!(text, "{file}:{line}.1,{line}.1000 1 {}", u8::from(was));
+    }
+    text
+}
+
+/// The section of a page: each package, and in it each function, the least covered first.
+pub fn section(code: &CodeCoverage) -> Markup {
+    let functions = |package: &str| {
+        let numbers = ["runs", "lines", "never executed"].map(Column::number);
+        let mut table = Table::new([Column::text("function")].into_iter().chain(numbers));
+        let own = code.functions.iter().filter(|it| it.1.package == package).map(|(name, it)| {
+            let all: Share = it.lines.values().flat_map(BTreeMap::values).copied().collect();
+            (name.trim_start_matches(package), it.runs, all.lines, all.lines - all.executed)
+        });
+        let mut own = Vec::from_iter(own);
+        own.sort_by_key(|it| std::cmp::Reverse(it.3));
+        for (name, runs, lines, missed) in own {
+            let cells = cells![name.trim_start_matches('.'), runs, lines, missed];
+            table.row_with_class((runs == 0).then_some("never"), cells);
+        }
+        table
+    };
+    html! {
+        section {
+            h2 { "Line coverage" }
+            pre { (summary(code)) }
+            details {
+                summary { "By package and function" }
+                @for (package, share) in packages(&code.lines()) {
+                    details {
+                        summary { (package) ": " (percent(share)) " of " (share.lines) " lines" }
+                        (functions(package))
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Which lines of a real server a sweep has executed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// The folders of etcd's server that hold its logic. Until 3.5, `storage` was `mvcc` and `wal`.
+const CORE: [&str; 5] = ["etcdserver", "storage", "mvcc", "wal", "lease"];
+
+/// The line coverage of one binary. Files are named as `go tool cover` names them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CodeCoverage {
+    /// By full name.
+    pub functions: BTreeMap<String, FunctionCoverage>,
+    /// The changed lines that have code, by file, if the sweep was aimed at a patch.
+    pub changed: Option<BTreeMap<String, BTreeSet<u32>>>,
+}
+
+/// The line coverage of a function, with the code that was inlined into it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FunctionCoverage {
+    /// The import path of its package.
+    pub package: String,
+    /// How many runs have entered it.
+    pub runs: u64,
+    /// Whether each line was executed, by file and number.
+    pub lines: BTreeMap<String, BTreeMap<u32, bool>>,
+}
+
+/// A number of lines, and how many of them were executed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Share {
+    /// Those that were executed.
+    pub executed: u64,
+    /// All.
+    pub lines: u64,
+}
+
+impl FromIterator<bool> for Share {
+    fn from_iter<I: IntoIterator<Item = bool>>(lines: I) -> Share {
+        lines.into_iter().fold(Share::default(), |sum, is_executed| Share {
+            executed: sum.executed + u64::from(is_executed),
+            lines: sum.lines + 1,
+        })
+    }
+}
+
+/// Whether each line was executed in any function, by file and number.
+pub type Lines<'a> = BTreeMap<(&'a str, u32), bool>;
+
+impl CodeCoverage {
+    /// Adds the coverage of other runs of the same binary.
+    pub fn add(&mut self, other: CodeCoverage) {
+        for (name, FunctionCoverage { package, runs, lines }) in other.functions {
+            let own = self.functions.entry(name).or_default();
+            (own.package, own.runs) = (package, own.runs + runs);
+            for (file, lines) in lines {
+                let own = own.lines.entry(file).or_default();
+                lines.into_iter().for_each(|(line, was)| *own.entry(line).or_default() |= was);
+            }
+        }
+        if let Some(changed) = other.changed {
+            let own = self.changed.get_or_insert_default();
+            changed.into_iter().for_each(|(file, it)| own.entry(file).or_default().extend(it));
+        }
+    }
+
+    /// All lines that have code.
+    pub fn lines(&self) -> Lines<'_> {
+        let mut all = Lines::new();
+        for (file, lines) in self.functions.values().flat_map(|it| &it.lines) {
+            lines.iter().for_each(|(line, was)| *all.entry((file, *line)).or_default() |= was);
+        }
+        all
+    }
+}
+
+/// The package of a file.
+pub fn package(file: &str) -> &str {
+    file.rsplit_once('/').map_or("", |it| it.0)
+}
+
+/// Whether a file is in `etcdserver`, `storage` or `lease`, and is no part of the v2 store or API.
+pub fn is_core(file: &str) -> bool {
+    let path = file.strip_prefix("go.etcd.io/etcd/").map(|it| it.trim_start_matches("server/v3/"));
+    let folder = path.and_then(|it| it.split('/').next());
+    folder.is_some_and(|it| CORE.contains(&it)) && !file.contains("/api/v2")
+}

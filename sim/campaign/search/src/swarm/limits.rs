@@ -1,0 +1,35 @@
+//! etcd's batch sizes, queue lengths and timers that have no flag. Short runs would never reach
+//! them, so some seeds lower them in the server's memory, as etcd's own unit tests do. Correct code
+//! gives the same answers with any of these values.
+
+use detsim_kernel::seed::{Draw, Streams};
+
+/// Go variables, each with the values that seeds give it. The comments have etcd's own.
+pub const LIMITS: &[(&str, &[u64])] = &[
+    // 10,000 rows are copied in each transaction of a defragmentation.
+    ("backend.defragLimit", &[3, 20]),
+    // Leases are checkpointed every five minutes, in nanoseconds, and 1,000 in one entry.
+    ("lease.defaultLeaseCheckpointInterval", &[1_000_000_000]),
+    ("lease.maxLeaseCheckpointBatchSize", &[2]),
+    // A watch stream buffers 128 responses.
+    ("mvcc.chanBufLen", &[1, 4]),
+    // 512 watchers catch up at a time.
+    ("mvcc.maxWatchersPerSync", &[4]),
+    // A start reads 10,000 rows at a time.
+    ("mvcc.restoreChunkKeys", &[3, 20]),
+    // A watcher that catches up gets 1,000 revisions at a time.
+    ("mvcc.watchBatchMaxRevs", &[30]),
+    // A segment has 64 MB.
+    ("wal.SegmentSizeBytes", &[8 << 10, 64 << 10]),
+];
+
+/// The value of a seed's `option go-variables`, out of the variables that the servers have. A
+/// third of the seeds lower none.
+pub(super) fn draw(streams: &Streams, present: &[&str]) -> Option<String> {
+    let drawn = LIMITS.iter().filter(|it| present.contains(&it.0)).filter_map(|(name, values)| {
+        let mut stream = streams.stream(&format!("swarm/limit/{name}"));
+        (stream.below(3) > 0).then(|| format!("{name}={}", stream.pick(values)))
+    });
+    let drawn = Vec::from_iter(drawn).join(",");
+    (streams.stream("swarm/limits").below(3) > 0 && !drawn.is_empty()).then_some(drawn)
+}

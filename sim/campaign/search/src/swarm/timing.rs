@@ -1,0 +1,84 @@
+//! Draws a seed's link latency and timeouts, so that a cluster without faults is stable.
+
+use std::time::Duration;
+
+use detsim_kernel::seed::{Draw, Streams};
+use detsim_language::ast::Flag;
+use detsim_language::value::{Settings, Value};
+
+use super::Scale;
+
+/// Fault-free message latency in microseconds, by weight: within a host, rack, region, country.
+const LATENCIES_US: [(u64, (u64, u64)); 4] =
+    [(2, (50, 200)), (4, (100, 1_000)), (2, (500, 5_000)), (1, (5_000, 20_000))];
+/// Longer timeouts only make runs longer.
+const ELECTION_MS_MAX: u64 = 2_000;
+/// The recovery bound is this plus `RECOVERY_ELECTIONS` election timeouts: if a quorum needs all
+/// survivors and only one of three has the whole log, only one election in four succeeds.
+pub const RECOVERY: Duration = Duration::from_secs(10);
+const RECOVERY_ELECTIONS: u64 = 30;
+
+/// The link latency, and timeouts and bounds that fit it.
+pub struct Timing {
+    pub latency_us: (u64, u64),
+    pub heartbeat_ms: u64,
+    pub election_ms: u64,
+    /// Heartbeat and election timeout are etcd's defaults, so no flags are written.
+    is_usual: bool,
+    pub timeout_ms: u64,
+}
+
+impl Timing {
+    pub fn draw(streams: &Streams, scale: &Scale) -> Timing {
+        let latency_us = *streams.stream("swarm/latency").weigh(&LATENCIES_US);
+        let fits = |heartbeat: u64, election: u64| {
+            let round_us = 2 * latency_us.1;
+            let is_calm = heartbeat * 1_000 >= round_us && election * 1_000 >= 10 * round_us;
+            is_calm && election <= ELECTION_MS_MAX
+        };
+        let with = |beat: u64| scale.elections.iter().map(move |count| (beat, beat * count));
+        let pairs = scale.heartbeats_ms.iter().copied().flat_map(with);
+        let pairs: Vec<(u64, u64)> =
+            pairs.filter(|(beat, election)| fits(*beat, *election)).collect();
+        let mut stream = streams.stream("swarm/timeouts");
+        let is_usual = stream.below(scale.usual_one_in) == 0;
+        let (heartbeat_ms, election_ms) = match (is_usual, *stream.pick(&pairs)) {
+            (true, _) => (100, 1_000),
+            (false, drawn) => drawn,
+        };
+        let timeout_ms = *streams.stream("swarm/client-timeout").pick(scale.timeouts_ms);
+        Timing { latency_us, heartbeat_ms, election_ms, is_usual, timeout_ms }
+    }
+
+    pub fn flags(&self) -> Vec<Flag> {
+        if self.is_usual {
+            return Vec::new();
+        }
+        vec![
+            Flag::new("heartbeat-interval", &self.heartbeat_ms.to_string()),
+            Flag::new("election-timeout", &self.election_ms.to_string()),
+        ]
+    }
+
+    pub fn recovery(&self) -> Duration {
+        RECOVERY + Duration::from_millis(RECOVERY_ELECTIONS * self.election_ms)
+    }
+
+    /// Extra recovery time for the initial corruption check, in which a starting member waits for
+    /// each unresponsive peer in turn.
+    pub fn corruption_check_delay(&self, unresponsive: usize) -> Duration {
+        let each = Duration::from_secs(5) + Duration::from_millis(2 * self.election_ms);
+        each * unresponsive as u32
+    }
+
+    pub fn options(&self) -> Settings {
+        let micros = Duration::from_micros;
+        let (low, high) = self.latency_us;
+        let timeout = Value::Duration(Duration::from_millis(self.timeout_ms));
+        Settings(vec![
+            ("client-timeout".to_owned(), timeout),
+            ("latency".to_owned(), Value::Span(micros(low), micros(high))),
+            ("recovery".to_owned(), Value::Duration(self.recovery())),
+        ])
+    }
+}

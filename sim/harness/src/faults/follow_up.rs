@@ -1,0 +1,89 @@
+//! Nemeses that follow one fault with the next, so that the cluster comes to depend on a member
+//! which has just recovered. While a healthy majority carries on, that member's mistakes stay hidden.
+
+use std::time::Duration;
+
+use detsim_kernel::seed::Draw;
+use detsim_language::ast::{Action, Direction, Request, Sides};
+use detsim_language::capability::Capability;
+use detsim_language::fault::MessageClass;
+use detsim_language::value::Parameter;
+use detsim_record::MemberIndex;
+
+use super::Kind;
+use super::crash_point::POWER;
+use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, TARGETS, choice};
+use super::request::sent;
+
+pub const KIND: Kind = Kind { nemeses: NEMESES, ..Kind::DEFAULT };
+
+/// How long a member takes to dial its peers again and to install a small snapshot.
+const CATCHES_UP: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(600));
+/// How long a crashed member stays down.
+const DOWN: Duration = Duration::from_millis(20);
+
+const THEN: Parameter = choice(
+    "then",
+    &["nothing", "lead", "crash", "quorum"],
+    "nothing,lead,crash,quorum",
+    "what follows: the member is made leader, it crashes, or it crashes and the quorum needs it",
+);
+const HALF_POWER: Parameter = Parameter { default: "50%", ..POWER };
+const NEEDS: &[Capability] = &[Capability::LinkFaults, Capability::PowerLoss];
+
+const NEMESES: &[Nemesis] = &[
+    Nemesis::new("catch-up", "a member misses all messages for a while, and is then relied on")
+        .takes(&[TARGETS, THEN, HALF_POWER, EVERY, FOR])
+        .needs(NEEDS)
+        .draws(Aim::PeerLinks, catch_up),
+    Nemesis::new(
+        "quorum-shift",
+        "one bare quorum follows another, and their common member crashes",
+    )
+    .takes(&[TARGETS, HALF_POWER, EVERY, FOR])
+    .needs(NEEDS)
+    .draws(Aim::PeerLinks, quorum_shift),
+];
+
+/// Chooses one member. Returns two largest minorities among the others, which do not overlap.
+fn choose(it: &mut Strike<'_>) -> Option<[Vec<MemberIndex>; 2]> {
+    it.members = it.view.targets(it.settings, it.stream);
+    let mut others = it.view.others(&it.members);
+    it.stream.shuffle(&mut others);
+    let size = others.len() / 2;
+    (it.members.len() == 1 && size > 0).then(|| [0, size].map(|at| others[at..][..size].to_vec()))
+}
+
+/// Isolates members for the fault's duration. The reset drops the messages that TCP has kept for
+/// them: with those, they would catch up without a snapshot.
+fn isolate(it: &Strike<'_>, members: &[MemberIndex], from: Duration) -> Parts {
+    let sides: Sides = it.view.sides(members, &it.view.others(members), Direction::Both);
+    vec![
+        (from, Action::Cut(sides.clone(), MessageClass::All)),
+        (from + it.lasts, Action::Reset(sides.clone())),
+        (from + it.lasts, Action::Heal(Some(sides))),
+    ]
+}
+
+fn crash(it: &mut Strike<'_>, at: Duration) -> Parts {
+    let crash = if it.chance("power") { Action::PowerLoss } else { Action::Kill };
+    vec![(at, crash(it.targets())), (at + DOWN, it.start())]
+}
+
+fn catch_up(it: &mut Strike<'_>) -> Parts {
+    let Some([minority, _]) = choose(it) else { return Vec::new() };
+    let at = it.lasts + it.stream.duration(CATCHES_UP.0, CATCHES_UP.1);
+    let then = match it.word("then") {
+        "lead" => vec![(at, sent(Request::MoveLeader { to: it.targets().remove(0) }))],
+        "crash" => crash(it, at),
+        "quorum" => [crash(it, at), isolate(it, &minority, at)].concat(),
+        _ => Vec::new(),
+    };
+    [isolate(it, &it.members, NOW), then].concat()
+}
+
+/// What the first quorum has committed reaches the second only through one member's disk.
+fn quorum_shift(it: &mut Strike<'_>) -> Parts {
+    let Some([first, second]) = choose(it) else { return Vec::new() };
+    [isolate(it, &first, NOW), crash(it, it.lasts), isolate(it, &second, it.lasts)].concat()
+}

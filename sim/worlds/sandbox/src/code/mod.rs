@@ -1,0 +1,191 @@
+//! etcd's own code in a binary: which instructions belong to which line of which function, and
+//! where a thread can be stalled. It needs neither the source nor debugging information.
+
+pub mod coverage;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind, Register};
+use object::{Object, ObjectSection};
+
+use crate::instructions::cached;
+use crate::pclntab::{self, Spans, Table};
+use crate::symbols::{Symbols, is_etcds, short};
+
+/// The functions of etcd, raft and bbolt in a binary, without generated code. It is empty for any
+/// other program, and for one that a Go before 1.16 has built. Addresses are those in a guest.
+#[derive(Debug, Default)]
+pub struct Code {
+    /// The functions, by address.
+    pub functions: Vec<Function>,
+    /// The lines of all functions. A line that was inlined is here once for each function.
+    pub lines: Vec<Line>,
+    /// The address of each basic block, once with the index of each of its lines. A call ends a
+    /// block too, because it may never return.
+    blocks: Vec<(u64, usize)>,
+}
+
+/// A Go function.
+#[derive(Debug, Default)]
+pub struct Function {
+    /// Its full name: `go.etcd.io/etcd/server/v3/lease.(*lessor).Grant`.
+    pub name: String,
+    /// A hash of its instructions, which does not depend on addresses or line numbers.
+    pub fingerprint: u64,
+    /// Its entry, and the places to which its calls return.
+    pub(crate) steps: Vec<u64>,
+    /// The places at which it has just released a mutex.
+    pub(crate) unlocks: Vec<u64>,
+}
+
+/// A line of source for which a function has instructions.
+#[derive(Debug)]
+pub struct Line {
+    /// The index of that function.
+    pub function: usize,
+    /// Its file, after the import path of its package: `go.etcd.io/raft/v3/log.go`.
+    pub file: Arc<str>,
+    /// Its number, from 1.
+    pub number: u32,
+}
+
+impl Code {
+    /// That of a program, which is read once.
+    pub fn of(program: &Path) -> Arc<Code> {
+        static KNOWN: Mutex<BTreeMap<PathBuf, Arc<Code>>> = Mutex::new(BTreeMap::new());
+        let read = || Code::read(&std::fs::read(program).ok()?, &Symbols::of(program));
+        cached(&KNOWN, program.to_owned(), || Arc::new(read().unwrap_or_default()))
+    }
+
+    fn read(bytes: &[u8], symbols: &Symbols) -> Option<Code> {
+        let file = object::File::parse(bytes).ok()?;
+        let (table, text) = (Table::of(&file)?, file.section_by_name(".text")?);
+        let own = table.functions()?.into_iter().filter(|it| is_etcds(it.name));
+        let own = Vec::from_iter(own.filter_map(|it| Some((table.files(&it)?, it))));
+        let (names, mut code) = (file_names(&own), Code::default());
+        for (files, function) in &own {
+            let (start, lines) = (function.addresses.start, table.lines(function)?);
+            let files = files.iter().map(|(end, file)| (*end, names.get(file))).collect();
+            let bytes = text.data_range(start, lines.last()?.0 - start).ok()??;
+            let decoder = Decoder::with_ip(64, bytes, start + symbols.bias, DecoderOptions::NONE);
+            let source = |address: u64| {
+                let linked = address - symbols.bias;
+                Some((pclntab::at(&files, linked)??, pclntab::at(&lines, linked)?))
+            };
+            code.add(function.name, &Vec::from_iter(decoder), symbols, source);
+        }
+        code.blocks.sort_unstable();
+        code.blocks.dedup();
+        Some(code)
+    }
+
+    fn add<'a>(
+        &mut self,
+        name: &str,
+        all: &[Instruction],
+        symbols: &Symbols,
+        source: impl Fn(u64) -> Option<(&'a Arc<str>, u32)>,
+    ) {
+        let body = &all[stack_check(all)..];
+        let targets = BTreeSet::from_iter(body.iter().filter_map(target));
+        let mut function = Function { name: name.to_owned(), ..Function::default() };
+        let (mut lines, mut hasher) = (BTreeMap::new(), DefaultHasher::new());
+        let (mut block, mut is_step, mut is_unlocked, mut skip) = (None, true, false, None);
+        for it in body.iter().filter(|it| it.mnemonic() != Mnemonic::Int3) {
+            let begins = block.filter(|_| !targets.contains(&it.ip())).unwrap_or(it.ip());
+            if let Some((file, number)) = source(it.ip()) {
+                let line = lines.entry((number, file)).or_insert_with(|| {
+                    let (function, file) = (self.functions.len(), Arc::clone(file));
+                    self.lines.push(Line { function, file, number });
+                    self.lines.len() - 1
+                });
+                self.blocks.push((begins, *line));
+            }
+            function.steps.extend(is_step.then_some(it.ip()));
+            function.unlocks.extend(is_unlocked.then_some(it.ip()));
+            is_step = it.mnemonic() == Mnemonic::Call;
+            let ends = is_step || matches!(it.mnemonic(), Mnemonic::Jmp | Mnemonic::Ret);
+            block = (!ends && target(it).is_none()).then_some(begins);
+            let callee = target(it).filter(|_| is_step).and_then(|it| symbols.name(it + 1));
+            let callee = callee.unwrap_or_default();
+            // An inlined `Unlock` skips this call unless somebody waits.
+            let is_slow_path = callee.ends_with("nlockSlow");
+            function.unlocks.extend(skip.filter(|_| is_slow_path));
+            is_unlocked = is_slow_path || callee.ends_with("Unlock");
+            skip = target(it).filter(|_| !ends).or(skip);
+            // Allocations and log fields are most of all calls, and touch nothing that is shared.
+            is_step &= !callee.starts_with("go.uber.org/")
+                && (!callee.starts_with("runtime.")
+                    || ["chan", "select", "map", "newproc"].iter().any(|it| callee.contains(it)));
+            hash(it, callee, &mut hasher);
+        }
+        function.fingerprint = hasher.finish();
+        self.functions.extend((!lines.is_empty()).then_some(function));
+    }
+
+    /// The first line of the basic block at an address.
+    pub(crate) fn line_at(&self, address: u64) -> Option<&Line> {
+        self.lines_at(address).next().map(|it| &self.lines[it])
+    }
+
+    fn lines_at(&self, address: u64) -> impl Iterator<Item = usize> {
+        let from = self.blocks.partition_point(|it| it.0 < address);
+        self.blocks[from..].iter().take_while(move |it| it.0 == address).map(|it| it.1)
+    }
+}
+
+fn target(it: &Instruction) -> Option<u64> {
+    (it.op0_kind() == OpKind::NearBranch64).then(|| it.near_branch64())
+}
+
+/// How many instructions at a function's entry check its stack. They get no breakpoint, because
+/// the guest kernel moves them when it hooks the function.
+fn stack_check(all: &[Instruction]) -> usize {
+    let is_check = |pair: &[Instruction]| {
+        (pair[0].mnemonic(), pair[1].mnemonic()) == (Mnemonic::Cmp, Mnemonic::Jbe)
+            && pair[0].memory_displacement64() == 16
+            && matches!(pair[0].memory_base(), Register::R14 | Register::RCX)
+    };
+    all.windows(2).take(4).position(is_check).map_or(0, |at| at + 2)
+}
+
+/// Hashes what stays the same when code or data moves.
+fn hash(it: &Instruction, callee: &str, hasher: &mut DefaultHasher) {
+    (it.mnemonic(), callee).hash(hasher);
+    for operand in 0..it.op_count() {
+        match it.op_kind(operand) {
+            OpKind::Register => it.op_register(operand).hash(hasher),
+            OpKind::NearBranch64 if callee.is_empty() => {
+                it.near_branch64().wrapping_sub(it.ip()).hash(hasher);
+            }
+            OpKind::NearBranch64 => {}
+            OpKind::Memory if it.is_ip_rel_memory_operand() => {}
+            OpKind::Memory => (it.memory_base(), it.memory_displacement64()).hash(hasher),
+            _ => it.try_immediate(operand).ok().hash(hasher),
+        }
+    }
+}
+
+/// The names that `go tool cover` has for the paths of etcd's files. A path depends on where the
+/// binary was built, so a directory gets the package of the functions that begin in it.
+fn file_names<'a>(all: &[(Spans<&'a str>, pclntab::Function<'_>)]) -> BTreeMap<&'a str, Arc<str>> {
+    let mut packages = BTreeMap::new();
+    for (files, pclntab::Function { name, .. }) in all {
+        // A closure is named after the function into which it was inlined.
+        let is_closure = name.ends_with(|it: char| it.is_ascii_digit());
+        if let Some((directory, _)) = files[0].1.rsplit_once('/').filter(|_| !is_closure)
+            && let Some((_, own)) = short(name).split_once('.')
+        {
+            packages.insert(directory, &name[..name.len() - own.len() - 1]);
+        }
+    }
+    let paths = BTreeSet::from_iter(all.iter().flat_map(|it| &it.0).map(|it| it.1));
+    let named = |path: &'a str| {
+        let (directory, file) = path.rsplit_once('/').filter(|it| !it.1.contains(".pb."))?;
+        Some((path, format!("{}/{file}", packages.get(directory)?).into()))
+    };
+    paths.into_iter().filter_map(named).collect()
+}

@@ -1,0 +1,125 @@
+//! Reads Go's `pclntab`, the table of a program's functions and lines, which survives stripping.
+//! Go's `debug/gosym` describes its layouts: those of Go 1.2, of 1.16, and from 1.18 on.
+
+use std::ffi::CStr;
+use std::ops::Range;
+
+use memchr::memmem;
+use object::{Object, ObjectSection};
+
+/// The table. All numbers but `text` are offsets in it.
+#[derive(Default)]
+pub struct Table<'a> {
+    bytes: &'a [u8],
+    /// The width of an address in bytes, and what addresses count from.
+    width: u64,
+    text: u64,
+    names: u64,
+    index: u64,
+    records: u64,
+    /// The compilation units, the names of files, and the tables of values by address. They are
+    /// read only from Go 1.16 on.
+    lines: Option<[u64; 3]>,
+}
+
+/// A function, at the addresses for which it was linked.
+pub struct Function<'a> {
+    pub name: &'a str,
+    pub addresses: Range<u64>,
+    /// Where the fields of its record begin, after its address.
+    fields: u64,
+}
+
+/// Values, each with the address before which it holds.
+pub type Spans<T> = Vec<(u64, T)>;
+
+/// The value at an address.
+pub fn at<T: Copy>(spans: &Spans<T>, address: u64) -> Option<T> {
+    spans.get(spans.partition_point(|(end, _)| *end <= address)).map(|it| it.1)
+}
+
+impl<'a> Table<'a> {
+    /// `None` if the file is no Go program.
+    pub fn of(file: &object::File<'a>) -> Option<Table<'a>> {
+        const HEADER: [u8; 8] = [0xf1, 0xff, 0xff, 0xff, 0, 0, 1, 8];
+        /// Where `text` is in the runtime's `moduledata`, which begins with the table's address.
+        const TEXT_OFFSET: usize = 22 * 8;
+        let find = |section: &str, start: [u8; 8]| {
+            let section = file.section_by_name(section)?;
+            let at = memmem::find(section.data().ok()?, &start)?;
+            Some((section.address() + at as u64, &section.data().ok()?[at..]))
+        };
+        // A C linker may merge the table into another section, and put its own code before Go's.
+        let own = file.sections().find(|it| it.name().is_ok_and(|it| it.ends_with(".gopclntab")));
+        let own = own.and_then(|it| Some((it.address(), it.data().ok()?)));
+        let (address, bytes) = own.or_else(|| find(".data.rel.ro", HEADER))?;
+        let text = find(".go.module", address.to_le_bytes())
+            .and_then(|(_, module)| module.get(TEXT_OFFSET..)?.first_chunk().copied())
+            .map_or(file.section_by_name(".text")?.address(), u64::from_le_bytes);
+        let oldest = Table { bytes, width: 8, index: 16, ..Table::default() };
+        let word = |index: u64| oldest.number(8 * index, 8);
+        let (width, text, first) = match oldest.number(0, 4)? {
+            0xffff_fffb => return Some(oldest),
+            0xffff_fffa => (8, 0, 3),
+            0xffff_fff0 | 0xffff_fff1 => (4, word(3).filter(|it| *it != 0).unwrap_or(text), 4),
+            _ => return None,
+        };
+        let offset = |nth: u64| word(first + nth).filter(|it| *it < bytes.len() as u64);
+        let (names, index) = (offset(0)?, offset(4)?);
+        let lines = Some([offset(1)?, offset(2)?, offset(3)?]);
+        Some(Table { bytes, width, text, names, index, records: index, lines })
+    }
+
+    fn number(&self, at: u64, width: u64) -> Option<u64> {
+        let bytes = self.bytes.get(at as usize..)?.get(..width as usize)?;
+        Some(bytes.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte)))
+    }
+
+    fn string(&self, at: u64) -> Option<&'a str> {
+        let string = CStr::from_bytes_until_nul(self.bytes.get(at as usize..)?).ok()?;
+        Some(string.to_str().unwrap_or("?"))
+    }
+
+    /// All functions, by address; `None` if the table is damaged.
+    pub fn functions(&self) -> Option<Vec<Function<'a>>> {
+        let word = |nth: u64| self.number(self.index + nth * self.width, self.width);
+        let address = |nth: u64| self.text.checked_add(word(2 * nth)?);
+        let function = |nth: u64| {
+            let fields = word(2 * nth + 1)?.checked_add(self.records + self.width)?;
+            let name = self.string(self.names + self.number(fields, 4)?)?;
+            Some(Function { name, addresses: address(nth)?..address(nth + 1)?, fields })
+        };
+        (0..self.number(8, 8)?).map(function).collect()
+    }
+
+    /// The source files of a function's code. Inlined code has the file that it came from.
+    pub fn files(&self, function: &Function<'_>) -> Option<Spans<&'a str>> {
+        let ([units, files, _], unit) = (self.lines?, self.number(function.fields + 28, 4)?);
+        let name =
+            |file: u32| self.string(files + self.number(units + 4 * (unit + u64::from(file)), 4)?);
+        let spans = self.values(function, 16)?.into_iter();
+        Some(spans.map(|(end, file)| (end, name(file).unwrap_or("?"))).collect())
+    }
+
+    /// The lines of a function's code in those files.
+    pub fn lines(&self, function: &Function<'_>) -> Option<Spans<u32>> {
+        self.values(function, 20)
+    }
+
+    /// Decodes pairs of varints: the change of the value in zigzag form, and that of the address.
+    fn values(&self, function: &Function<'_>, field: u64) -> Option<Spans<u32>> {
+        let offset = self.number(function.fields + field, 4).filter(|it| *it != 0)?;
+        let mut rest = self.bytes.get((self.lines?[2] + offset) as usize..)?;
+        let mut varint = || prost::encoding::decode_varint(&mut rest).ok();
+        let (mut spans, mut end, mut value) = (Vec::new(), function.addresses.start, u32::MAX);
+        loop {
+            let change = varint()? as u32;
+            if change == 0 && !spans.is_empty() {
+                return Some(spans);
+            }
+            value = value.wrapping_add((change >> 1) ^ (change & 1).wrapping_neg());
+            end = end.checked_add(varint()?)?;
+            spans.push((end, value));
+        }
+    }
+}

@@ -75,7 +75,7 @@ pub fn has_variable(program: &Path, name: &str) -> bool {
 
 /// A Go function's name without the directories of its package.
 pub fn short(name: &str) -> &str {
-    let path = name.find(['(', '[']).map_or(name, |end| &name[..end]);
+    let path = memchr::memchr2(b'(', b'[', name.as_bytes()).map_or(name, |end| &name[..end]);
     &name[path.rfind('/').map_or(0, |slash| slash + 1)..]
 }
 

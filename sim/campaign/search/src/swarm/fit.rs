@@ -137,7 +137,8 @@ impl Swarm {
         given.nemeses = given.nemeses.into_iter().filter_map(|it| self.fit_nemesis(it)).collect();
         given.options = given.options.into_iter().filter_map(|it| self.fit(it)).collect();
         given.acts = given.acts.into_iter().filter_map(|it| self.fit(it)).collect();
-        let all = given.options.iter().chain(&given.preload).chain(&given.requests).chain(&given.acts);
+        let all =
+            given.options.iter().chain(&given.preload).chain(&given.requests).chain(&given.acts);
         self.require(
             all.flat_map(|it| statement_needs(it, VOCABULARY)).chain(given.needs.clone()),
         )?;

@@ -43,8 +43,8 @@ use self::timing::Timing;
 const NEMESES: [(u64, usize); 4] = [(3, 1), (3, 2), (2, 3), (2, 4)];
 /// How many workloads or nemeses are added to a profile's own, by weight.
 const BESIDE: [(u64, usize); 2] = [(2, 0), (1, 1)];
-/// Profiles that run for longer get no extra workloads or nemeses.
-const BUSY_MAX: Duration = Duration::from_secs(60);
+/// Profiles with a shorter or a longer fault phase get no extra workloads or nemeses.
+const BUSY: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(60);
 /// Workloads that are not drawn like the others: `auth` needs the lines of a profile before it,
 /// `kv` is only for measurements, and `monitor` needs links that carry bytes.
 const SET_APART: [&str; 3] = ["auth", "kv", "monitor"];
@@ -177,6 +177,26 @@ impl Swarm {
         self.complete(seed, streams, Some(profile), fitted.unwrap_or(given))
     }
 
+    /// The options for real servers.
+    fn server_options(
+        &self,
+        streams: &Streams,
+        profile: Option<&SwarmProfile>,
+        given: &ProfileLines,
+    ) -> Vec<Statement> {
+        let has_servers = self.capabilities.has(Capability::RealProcesses);
+        let keeps_limits = profile.is_some_and(|it| it.keeps_limits)
+            || given.settings().any(|it| it.0 == "go-variables");
+        let limits = limits::draw(streams, &self.limits).filter(|_| !keeps_limits);
+        let all = [
+            ("translate-flags", has_servers.then_some(Value::Switch)),
+            ("go-variables", limits.map(Value::Text)),
+            ("accept", self.accept.clone().map(Value::Text)),
+            ("reproduce", self.reproduce.clone().map(Value::Text)),
+        ];
+        all.into_iter().filter_map(|(name, value)| Some(option(name, value?))).collect()
+    }
+
     /// Draws everything that the profile leaves open.
     fn complete(
         &self,
@@ -200,13 +220,8 @@ impl Swarm {
         let mut statements = vec![Statement::Seed(seed)];
         statements.extend(self.fit(Statement::Option(options(streams, &timing, self.scale))));
         statements.extend(self.fit(Statement::Option(build)));
-        let limits = limits::draw(streams, &self.limits);
-        statements.extend(limits.map(|it| option("go-variables", Value::Text(it))));
-        statements.extend(given.options.into_iter().chain(habits));
-        let has_servers = self.capabilities.has(Capability::RealProcesses);
-        statements.extend(has_servers.then(|| option("translate-flags", Value::Switch)));
-        statements.extend(self.accept.clone().map(|it| option("accept", Value::Text(it))));
-        statements.extend(self.reproduce.clone().map(|it| option("reproduce", Value::Text(it))));
+        let servers = self.server_options(streams, profile, &given);
+        statements.extend(given.options.into_iter().chain(habits).chain(servers));
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
         let spares = if nemeses.iter().any(|it| it.kind == "membership") { SPARE } else { 0 };
         if flag_features.iter().any(|flag| flag.contains("InitialCorruptCheck=true")) {
@@ -285,7 +300,7 @@ impl Swarm {
         without: &[&str],
         stage: &Stage,
     ) -> (Vec<Named>, Vec<Named>) {
-        let is_quiet = given.faults.is_some_and(|faults| faults > BUSY_MAX);
+        let is_quiet = given.faults.is_some_and(|faults| !BUSY.contains(&faults));
         let beside = |named: &[Named], alone: &[(u64, usize)], of: &str| {
             let weights: &[(u64, usize)] = match (is_quiet, named.is_empty()) {
                 (true, _) => &[(1, 0)],
@@ -307,7 +322,7 @@ impl Swarm {
         let share = |entry: &Entry| self.scale.background.iter().find(|it| it.0 == entry.name);
         let is_on = |entry: &&Entry| {
             let mut stream = streams.stream(&format!("swarm/background/{}", entry.name));
-            share(entry).is_some_and(|(_, per_10k)| stream.chance_per_10k(*per_10k))
+            !is_quiet && share(entry).is_some_and(|(_, per_10k)| stream.chance_per_10k(*per_10k))
         };
         let is_left_out = |entry: &&Entry| {
             without.contains(&entry.name)
@@ -321,7 +336,8 @@ impl Swarm {
         let mut nemeses = first(drawn.filter_map(fit), count);
         nemeses.extend(self.named(all.filter(is_on), streams, path).filter_map(fit));
         let aimed = self.aimed.iter().filter(|it| !without.contains(&it.kind.as_str())).cloned();
-        let mut aimed = Vec::from_iter(aimed.filter_map(fit));
+        let mut aimed =
+            Vec::from_iter(aimed.filter(|_| stage.phase >= *BUSY.start()).filter_map(fit));
         if without.contains(&"power-loss") {
             nemeses.iter_mut().chain(&mut aimed).for_each(without_power_loss);
         }

@@ -52,6 +52,8 @@ pub struct SwarmProfile {
     pub(super) without: Vec<&'static str>,
     /// It would take too much CPU time with real servers in the sandbox.
     pub(super) is_costly: bool,
+    /// No seed lowers etcd's limits for it.
+    pub(super) keeps_limits: bool,
     /// How many seeds it gets in each rotation of the built-in profiles.
     turns: usize,
     /// Its place in that rotation.
@@ -134,6 +136,7 @@ impl SwarmProfile {
             goal: None,
             enters: None,
             is_costly: false,
+            keeps_limits: false,
             template,
             without,
             turns: 1,
@@ -165,11 +168,13 @@ impl SwarmProfile {
                 }
             }
             Some(("enters", end)) if !end.is_empty() => self.enters = Some(end.to_owned()),
+            None if setting == "real-limits" => self.keeps_limits = true,
             None if setting == "costly" => self.is_costly = true,
             Some(("turns", turns)) => self.turns = number(turns)?,
             Some(("order", order)) => self.order = number(order)?,
             _ => Err(format!(
-                "expected goal=, enters=, without=, turns=, order= or costly, found `{setting}`"
+                "expected goal=, enters=, without=, turns=, order=, real-limits or costly, \
+                 found `{setting}`"
             ))?,
         }
         Ok(())

@@ -8,12 +8,17 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use detsim_kernel::disk::digest;
 use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind, Register};
 use object::{Object, ObjectSection};
 
 use crate::instructions::cached;
 use crate::pclntab::{self, Spans, Table};
 use crate::symbols::{Symbols, is_etcds, short};
+
+/// The packages in which goroutines share state. raft's state belongs to one goroutine, and etcd
+/// uses bbolt under its own locks.
+const CONCURRENT: [&str; 6] = ["/etcdserver", "/storage", "/mvcc", "/wal", "/lease", "/auth"];
 
 /// The functions of etcd, raft and bbolt in a binary, without generated code. It is empty for any
 /// other program, and for one that a Go before 1.16 has built. Addresses are those in a guest.
@@ -35,6 +40,10 @@ pub struct Function {
     pub name: String,
     /// A hash of its instructions, which does not depend on addresses or line numbers.
     pub fingerprint: u64,
+    /// A hash of its short name.
+    pub(crate) key: u64,
+    /// It is in one of the `CONCURRENT` packages.
+    pub(crate) is_concurrent: bool,
     /// Its entry, and the places to which its calls return.
     pub(crate) steps: Vec<u64>,
     /// The places at which it has just released a mutex.
@@ -91,7 +100,12 @@ impl Code {
     ) {
         let body = &all[stack_check(all)..];
         let targets = BTreeSet::from_iter(body.iter().filter_map(target));
-        let mut function = Function { name: name.to_owned(), ..Function::default() };
+        let mut function = Function {
+            name: name.to_owned(),
+            key: digest(short(name).as_bytes()),
+            is_concurrent: CONCURRENT.iter().any(|it| name.contains(it)),
+            ..Function::default()
+        };
         let (mut lines, mut hasher) = (BTreeMap::new(), DefaultHasher::new());
         let (mut block, mut is_step, mut is_unlocked, mut skip) = (None, true, false, None);
         for it in body.iter().filter(|it| it.mnemonic() != Mnemonic::Int3) {

@@ -19,10 +19,6 @@ use crate::cannot;
 use crate::code::{Code, Function, Line};
 use crate::symbols::{Symbols, is_etcds, short};
 
-/// The packages in which goroutines share state. raft's state belongs to one goroutine, and etcd
-/// uses bbolt under its own locks.
-const CONCURRENT: [&str; 6] = ["/etcdserver", "/storage", "/mvcc", "/wal", "/lease", "/auth"];
-
 /// Whether a place is in a sample. Places are named, so a salt means much the same in another
 /// release.
 fn is_sampled(place: impl Hash, one_in: u32, salt: u64) -> bool {
@@ -31,15 +27,12 @@ fn is_sampled(place: impl Hash, one_in: u32, salt: u64) -> bool {
     hasher.finish().is_multiple_of(one_in.into())
 }
 
-/// A sample of some places in the `CONCURRENT` packages, ascending.
+/// A sample of some places in concurrent code, ascending.
 fn sample(program: &Path, places: fn(&Function) -> &[u64], one_in: u32, salt: u64) -> Vec<u64> {
     let mut all = BTreeSet::new();
-    for function in &Code::of(program).functions {
-        let name = short(&function.name);
-        let chosen = (0_u32..).zip(places(function)).filter(|(nth, _)| {
-            is_sampled((name, nth), one_in, salt)
-                && CONCURRENT.iter().any(|it| function.name.contains(it))
-        });
+    for function in Code::of(program).functions.iter().filter(|it| it.is_concurrent) {
+        let numbered = (0_u32..).zip(places(function));
+        let chosen = numbered.filter(|(nth, _)| is_sampled((function.key, nth), one_in, salt));
         all.extend(chosen.map(|(_, address)| *address));
     }
     all.into_iter().collect()

@@ -32,7 +32,10 @@ fn each_reaches_its_goal(scale: &'static Scale) {
             goals::reached(&record).iter().any(|(goal, _)| Some(*goal) == profile.goal)
         })
     };
-    let missing: Vec<_> = scale.profiles().filter(misses).map(|it| (&it.name, it.goal)).collect();
+    // Some need real servers. A sweep of those counts how often each profile reaches its subject.
+    let left_out = swarm.left_out().join("\n");
+    let possible = scale.profiles().filter(|it| !left_out.contains(&it.name.replace(' ', "-")));
+    let missing: Vec<_> = possible.filter(misses).map(|it| (&it.name, it.goal)).collect();
     assert_eq!(missing, []);
 }
 

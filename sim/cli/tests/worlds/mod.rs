@@ -3,6 +3,7 @@
 mod bisect;
 mod bundles;
 mod checkpoints;
+mod code;
 mod inferred;
 mod inside;
 mod releases;

@@ -86,3 +86,27 @@ fn nemeses(function: &str, stream: &mut Stream) -> Vec<Named> {
     let crashes = (stream.below(2) == 0).then(|| named("kill-at", &crash));
     [named("stall", &stall)].into_iter().chain(crashes).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use detsim_harness::run::VOCABULARY;
+
+    use super::*;
+    use crate::swarm::tests::short;
+
+    #[test]
+    fn a_rare_line_gets_most_runs_and_each_is_a_scenario_of_its_own() {
+        let mut targets = Targets::default();
+        assert!(targets.aim(&short(), 1).is_none());
+        (1..=100).for_each(|seed| targets.reached(0, "common", Some(seed)));
+        targets.reached(1, "mvcc.(*store).rare", Some(1));
+        targets.reached(2, "reached only by a run that failed", None);
+        let all = (1..=20).filter_map(|number| targets.aim(&short(), number));
+        let all = Vec::from_iter(all.map(|(_, drawn)| drawn.script.to_string()));
+        let count = |text: &str| all.iter().filter(|it| it.contains(text)).count();
+        assert!(count("(*store).rare") >= 17 && (5..16).contains(&count(" at=stall ")));
+        for text in &all {
+            assert_eq!(detsim_language::parse("", text, VOCABULARY).unwrap().to_string(), *text);
+        }
+    }
+}

@@ -4,6 +4,7 @@ use detsim_harness::run::planned_seed;
 use detsim_language::capability::Capability;
 use detsim_language::{needs, parse};
 
+use super::timing::RECOVERY;
 use super::*;
 
 const SEEDS: u64 = 2_000;
@@ -21,7 +22,7 @@ pub fn simulated() -> Swarm {
 }
 
 /// A swarm for real servers in a simulation.
-fn short() -> Swarm {
+pub fn short() -> Swarm {
     without(&SHORT, &[Capability::Internals, Capability::MessageClasses])
 }
 
@@ -153,7 +154,7 @@ fn every_member_starts_from_its_disk_once_more_before_the_last_check() {
 fn nothing_is_drawn_that_the_world_or_its_servers_lack() {
     use Capability::*;
     let refused = ["compaction-batch-limit", "feature-gates", "compat-version"];
-    let lacking = [Internals, MessageClasses, PowerLoss, Backups, RangeStream, DiskFaults];
+    let lacking = [Internals, VirtualTime, MessageClasses, PowerLoss, Backups, RangeStream, DiskFaults];
     for scale in [&LONG, &SHORT] {
         let takes = Arc::new(move |flag: &Flag| !refused.contains(&flag.name.as_str()));
         let swarm = Swarm { takes, ..without(scale, &lacking) };
@@ -174,25 +175,19 @@ fn nothing_is_drawn_that_the_world_or_its_servers_lack() {
 }
 
 #[test]
-fn short_runs_are_short_and_most_have_stalls() {
-    let mut stalled = 0;
-    for seed in 0..500 {
-        let Drawn { script, features } = short().draw(seed);
-        stalled += usize::from(features.iter().any(|it| it == "nemesis stall"));
-        let (mut lasts, mut latest) = (Duration::ZERO, Duration::ZERO);
-        for (_, statement) in script.statements() {
-            match statement {
-                Statement::Run(time) | Statement::Wait(time) => lasts += *time,
-                Statement::Nemesis(it) => match it.settings.get("every") {
-                    Some(Value::Span(_, high)) => latest = latest.max(*high),
-                    _ => panic!("the default is too rare:\n{script}"),
-                },
-                _ => {}
-            }
-        }
-        assert!((5..=17).contains(&lasts.as_secs()) && latest.as_secs() <= 3, "{script}");
+fn real_servers_get_every_profile_or_a_reason_and_most_get_stalls() {
+    let etcd = without(&SHORT, &[Capability::Internals, Capability::Detcd]);
+    let etcd = Swarm { limits: vec![LIMITS[0].0], ..etcd };
+    let drawn = Vec::from_iter((0..500).map(|seed| etcd.draw(seed)));
+    let count = |name: &str| drawn.iter().filter(|it| it.features.contains(&name.into())).count();
+    let left_out = etcd.left_out().join("\n").replace(',', " ");
+    for SwarmProfile { name, .. } in LONG.profiles().chain(SHORT.profiles()) {
+        let has_reason = left_out.contains(&format!("profile {} ", name.replace(' ', "-")));
+        assert_eq!(count(&format!("about {name}")) == 0, has_reason, "{name}");
     }
-    assert!((375..475).contains(&stalled), "{stalled}");
+    assert!(!left_out.contains(LIMITS[0].0) && left_out.contains(LIMITS[1].0), "{left_out}");
+    assert!(count("nemesis stall") > 300 && count("lowered limits") > 150);
+    assert!(count("flag ETCD_VERIFY=all") > 480 && count("workload monitor") > 50);
 }
 
 #[test]

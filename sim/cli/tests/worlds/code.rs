@@ -1,0 +1,78 @@
+//! Tests of what follows a real etcd's code: line coverage, patches, and faults at lines.
+
+use serde_json::Value;
+
+use super::{Workdir, assert_prints, failed_in_the_sandbox, printed, read, write};
+
+const START: &str = "cluster n1 heartbeat-interval=20 election-timeout=200\nstart all\n\
+                     expect all ready\n";
+const SERVER: &str = "go.etcd.io/etcd/server/v3";
+const PUT: &str = "storage/mvcc.(*storeTxnWrite).put";
+const GRANT: &str = "lease.(*lessor).Grant";
+
+fn function(workdir: &Workdir, folder: &str, name: &str) -> Value {
+    let all: Value = read(workdir, &format!("{folder}/coverage.json")).parse().unwrap();
+    all["functions"][format!("{SERVER}/{name}")].clone()
+}
+
+/// A function's lines in a file, with whether each was executed.
+fn lines(function: &Value, file: &str) -> Vec<(String, bool)> {
+    let lines = function["lines"][format!("{SERVER}/{file}")].as_object().unwrap();
+    lines.iter().map(|(line, was)| (line.clone(), was == true)).collect()
+}
+
+#[test]
+fn coverage_tells_what_ran_changes_no_run_and_adds_up_over_shards() {
+    let Some((workdir, world)) = failed_in_the_sandbox("line-coverage") else { return };
+    let stalls = "stall n1 lines=20 longest=1ms\nput a 1\nstall n1 functions=9 longest=1ms";
+    write(&workdir, "it", &format!("{START}{stalls}\nput b 1\ncheck all\n"));
+    // The second run has no breakpoints, and must have the same events and the same memory.
+    let sweep = format!("sweep it --seeds 1..2 --check-determinism=100% {world}");
+    workdir.check(&format!("{sweep} --shard 1/2 --out a"), 0, &["line coverage: "]);
+    workdir.check(&format!("{sweep} --shard 2/2 --out b"), 0, &[]);
+    workdir.check("merge a b --out all", 0, &["line coverage: "]);
+    let [put, grant] = [PUT, GRANT].map(|it| function(&workdir, "all", it));
+    assert_eq!((&put["runs"], &grant["runs"]), (&2.into(), &0.into()));
+    let file = "storage/mvcc/kvstore_txn.go";
+    // A put without a lease takes only some branches.
+    let [ran, never] =
+        [true, false].map(|was| lines(&put, file).into_iter().find(|it| it.1 == was).unwrap().0);
+    let profile = read(&workdir, "all/cover.out");
+    assert!(profile.contains(&format!("\n{SERVER}/{file}:{ran}.1,{ran}.1000 1 1\n")));
+
+    let hunks = [&ran, &never].map(|it| format!("@@ -{it} +{it} @@\n-old\n+new\n")).concat();
+    write(&workdir, "diff", &format!("--- a/server/{file}\n+++ b/server/{file}\n{hunks}"));
+    let missed = format!("ran: 1 of 2\n  never ran: {SERVER}/{file}:{never}\n");
+    workdir.check(&format!("sweep it --seeds 1..1 --diff diff {world}"), 0, &[&missed]);
+    let aimed = format!("nemesis stall targets=all within={SERVER}/{PUT}");
+    let swept = printed(&workdir, &format!("sweep --seeds 1..2 -j1 --print --diff diff {world}"));
+    assert!(swept.replace('"', "").contains(&aimed), "{swept}");
+    let same = format!("sweep it --seeds 1..1 {world} --base {}", world.rsplit(' ').next().unwrap());
+    workdir.check(&same, 0, &["the patch changes no code"]);
+    workdir.check("sweep --diff diff", 2, &["need --world sandbox"]);
+}
+
+#[test]
+fn a_member_crashes_within_a_function_and_only_there() {
+    let Some((workdir, world)) = failed_in_the_sandbox("crash-at-a-stall") else { return };
+    let script = "stall n1 within=\"(*lessor).Grant\" longest=50ms\n\
+                  kill-at n1 after=stall count=2 power\nput a 1\nexpect n1 running\n\
+                  lease-grant 7 ttl=9s timeout=1s; expect unknown\nstall n1 never\nstart n1\n\
+                  get a; expect value=1\ncheck all\n";
+    write(&workdir, "it", &format!("{START}{script}"));
+    workdir.check(&format!("run it --seed 1 --strict --check-determinism {world}"), 0, &[]);
+}
+
+#[test]
+fn a_lowered_limit_takes_effect_and_an_unknown_one_is_named() {
+    let Some((workdir, world)) = failed_in_the_sandbox("go-variables") else { return };
+    let script = format!("{START}put a x size=9KB\nexpect n1 log=\"created a new WAL segment\"\n");
+    let run = format!("run it --seed 1 --shrink 0s {world}");
+    for (size, code) in [(8_192, 0), (81_920, 7)] {
+        write(&workdir, "it", &format!("option go-variables=wal.SegmentSizeBytes={size}\n{script}"));
+        workdir.check(&run, code, &[]);
+    }
+    write(&workdir, "it", &format!("option go-variables=wal.Size=1\n{script}"));
+    assert_prints(&workdir, &run, "cannot set `wal.Size`");
+    assert_prints(&workdir, "run it --seed 1", "cannot set a variable");
+}

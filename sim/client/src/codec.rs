@@ -5,7 +5,7 @@ use detcd::api::{ApiError, CallError, Code, Response};
 use detcd::member::io::StreamKind;
 use detcd_wire::capture::Opaque;
 use detcd_wire::grpc::{Ending, read_item};
-use detsim_judge::model::Refusal;
+use detsim_judge::model::{NOT_PRIMARY, Refusal, with_code};
 use detsim_record::OpId;
 use prost::DecodeError;
 use thiserror::Error;
@@ -134,6 +134,9 @@ impl Awaited {
 
 /// Parses a gRPC status. Only the codes of definite refusals are the same in all releases.
 pub(super) fn error(code: Code, text: String) -> CallError {
+    if text == NOT_PRIMARY && code == Code::Unknown {
+        return CallError::Disk(with_code("Unknown", &text));
+    }
     let Some(error) = ApiError::from_text(&text) else { return CallError::Disk(text) };
     match miscoded(code, &text) {
         None => CallError::Api(error),

@@ -11,6 +11,7 @@ use super::{
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// A client's write, as the log holds it. A lease grant carries the id that the server chose.
+    /// Passwords are empty, because the log has only their hashes.
     Client(Call),
     /// The no-op entry at the start of a term.
     TermStart,
@@ -31,7 +32,13 @@ pub enum Command {
         /// Its client URLs.
         client_urls: Vec<String>,
     },
-    /// The cluster version, a downgrade: no effect on keys, leases and members.
+    /// The leader sets the cluster version to this minor version of etcd 3.
+    ClusterVersion(u32),
+    /// A downgrade to this minor version begins, or the one under way ends.
+    Downgrade(Option<u32>),
+    /// The leader saves the remaining TTLs of leases: ID and seconds. 0 stands for the whole TTL.
+    LeaseCheckpoints(Vec<(i64, i64)>),
+    /// Anything else, such as a login: no effect on keys, leases and members.
     Internal {
         /// A description.
         what: String,
@@ -119,6 +126,18 @@ pub struct Committed {
     pub command: Command,
     /// The client operation that proposed it, if any.
     pub op: Option<OpId>,
+    /// In whose name it was proposed, if in anybody's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller: Option<Box<Caller>>,
+}
+
+/// The authenticated user in an entry's header.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Caller {
+    /// The user's name.
+    pub user: String,
+    /// The auth revision at which the user was authenticated.
+    pub auth_revision: u64,
 }
 
 /// A member's replicated state after an entry. Recorded for every applied entry, and once for a
@@ -480,8 +499,9 @@ pub struct Internals {
     /// Member IDs by member index, where known.
     pub identities: Vec<u64>,
     /// Whether the observations were inferred from real servers' WALs, logs and Status responses.
-    /// If so, only `identities`, `ready`, `statuses`, `committed`, and the terms, roles and leaders
-    /// in `raft` are filled. `committed` may then be missing, or end with uncommitted entries.
+    /// If so, only `identities`, `ready`, `statuses`, `installs`, `flags`, `committed`, and the
+    /// terms, roles and leaders in `raft` are filled. `committed` may then be missing, or end with
+    /// uncommitted entries.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_inferred: bool,
     /// Answers to Status, in order. They stand in for `applied` if that is not recorded.

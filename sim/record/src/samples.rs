@@ -197,6 +197,7 @@ impl History {
             term,
             command,
             op,
+            caller: None,
         });
         self.run.internals.applied.push(Applied {
             at,

@@ -89,7 +89,7 @@ fn leader(key: Option<v3electionpb::LeaderKey>) -> Result<(Contender, i64), Inex
     Ok((owner_of(key.key)?, key.rev))
 }
 
-fn auth_call(request: AuthRequest) -> Option<AuthCall> {
+pub(super) fn auth_call(request: AuthRequest) -> Option<AuthCall> {
     Some(match request {
         AuthRequest::Enable(_) => AuthCall::Enable,
         AuthRequest::Disable(_) => AuthCall::Disable,

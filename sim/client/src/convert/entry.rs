@@ -1,12 +1,13 @@
 //! Decodes committed log entries into the run record's commands.
 
 use bytes::Bytes;
+use detcd::api::AuthRequest;
 use detcd::proto::{etcdserverpb as pb, raftpb, v2pb};
-use detsim_record::{Call, Command, MemberEntry, MembershipChange};
+use detsim_record::{Call, Caller, Command, MemberEntry, MembershipChange, Release};
 use prost::Message as _;
 use serde::Deserialize;
 
-use super::call::{alarm_call, delete_call, put_call, range_call, txn_call};
+use super::call::{alarm_call, auth_call, delete_call, put_call, range_call, txn_call};
 
 /// A decoded entry.
 #[derive(Clone, Debug, PartialEq)]
@@ -15,34 +16,46 @@ pub struct Decoded {
     pub command: Command,
     /// The request ID in its header; 0 when it has none.
     pub id: u64,
+    /// The user in its header.
+    pub caller: Option<Box<Caller>>,
 }
 
 /// Decodes a normal entry: empty, an `InternalRaftRequest`, or an old member's v2 request.
 pub fn decode_normal(data: &Bytes) -> Decoded {
     if data.is_empty() {
-        return Decoded { command: Command::TermStart, id: 0 };
+        return Decoded { command: Command::TermStart, id: 0, caller: None };
     }
-    let Ok(request) = pb::InternalRaftRequest::decode(data.clone()) else {
+    let Ok(mut request) = pb::InternalRaftRequest::decode(data.clone()) else {
         return decode_v2(data);
     };
-    let header_id = request.header.as_ref().map_or(0, |header| header.id);
-    let id = if request.id != 0 { request.id } else { header_id };
-    Decoded { command: command(request), id }
+    let header = request.header.take().unwrap_or_default();
+    let id = if request.id != 0 { request.id } else { header.id };
+    let caller = (!header.username.is_empty())
+        .then(|| Box::new(Caller { user: header.username, auth_revision: header.auth_revision }));
+    Decoded { command: command(request), id, caller }
 }
 
 fn decode_v2(data: &Bytes) -> Decoded {
     match v2pb::Request::decode(data.clone()) {
         Ok(request) => {
-            let command = v2_attributes(&request).unwrap_or_else(|| {
-                let what = format!("v2 {} {}", request.method(), request.path());
-                Command::Internal { what }
-            });
-            Decoded { command, id: request.id() }
+            let command =
+                v2_attributes(&request).or_else(|| v2_version(&request)).unwrap_or_else(|| {
+                    let what = format!("v2 {} {}", request.method(), request.path());
+                    Command::Internal { what }
+                });
+            Decoded { command, id: request.id(), caller: None }
         }
-        Err(error) => {
-            Decoded { command: Command::Internal { what: format!("unreadable: {error}") }, id: 0 }
-        }
+        Err(error) => Decoded {
+            command: Command::Internal { what: format!("unreadable: {error}") },
+            id: 0,
+            caller: None,
+        },
     }
+}
+
+fn v2_version(request: &v2pb::Request) -> Option<Command> {
+    let minor = Release::minor_of(request.val()).filter(|_| request.path() == "/0/version");
+    minor.map(Command::ClusterVersion)
 }
 
 /// The attributes that a member publishes through v2 in a cluster with old members.
@@ -110,7 +123,11 @@ pub fn decode_conf_change(data: &Bytes) -> Decoded {
         Ok(change) => change,
         Err(error) => {
             let what = format!("unreadable: {error}");
-            return Decoded { command: Command::ConfChange { what, change: None }, id: 0 };
+            return Decoded {
+                command: Command::ConfChange { what, change: None },
+                id: 0,
+                caller: None,
+            };
         }
     };
     let verb = match change.r#type() {
@@ -121,10 +138,13 @@ pub fn decode_conf_change(data: &Bytes) -> Decoded {
     };
     let what = format!("{verb} {:x}", change.node_id());
     let command = Command::ConfChange { what, change: membership_change(&change) };
-    Decoded { command, id: change.id() }
+    Decoded { command, id: change.id(), caller: None }
 }
 
-fn command(request: pb::InternalRaftRequest) -> Command {
+fn command(mut request: pb::InternalRaftRequest) -> Command {
+    if let Some(change) = take_auth_change(&mut request).and_then(auth_call) {
+        return Command::Client(Call::Auth(Box::new(change)));
+    }
     if let Some(put) = request.put {
         return Command::Client(Call::Put(put_call(put)));
     }
@@ -155,22 +175,38 @@ fn command(request: pb::InternalRaftRequest) -> Command {
         let (name, client_urls) = (attributes.name, attributes.client_urls);
         return Command::Attributes { member: set.member_id, name, client_urls };
     }
-    Command::Internal { what: internal(&request) }
+    if let Some(minor) = request.cluster_version_set.and_then(|it| Release::minor_of(&it.ver)) {
+        return Command::ClusterVersion(minor);
+    }
+    if let Some(downgrade) = request.downgrade_info_set {
+        return Command::Downgrade(Release::minor_of(&downgrade.ver).filter(|_| downgrade.enabled));
+    }
+    if let Some(batch) = request.lease_checkpoint {
+        let leases = batch.checkpoints.iter().map(|it| (it.id, it.remaining_ttl));
+        return Command::LeaseCheckpoints(leases.collect());
+    }
+    let what = match request.alarm {
+        Some(it) => format!("alarm {} of {:x}, action {}", it.alarm, it.member_id, it.action),
+        None => "request of another service".to_owned(),
+    };
+    Command::Internal { what }
 }
 
-fn internal(request: &pb::InternalRaftRequest) -> String {
-    if let Some(version) = &request.cluster_version_set {
-        return format!("cluster version {}", version.ver);
+fn take_auth_change(request: &mut pb::InternalRaftRequest) -> Option<AuthRequest> {
+    fn take<T>(field: &mut Option<Box<T>>, kind: fn(T) -> AuthRequest) -> Option<AuthRequest> {
+        field.take().map(|it| kind(*it))
     }
-    if let Some(downgrade) = &request.downgrade_info_set {
-        return format!("downgrade to {}, enabled {}", downgrade.ver, downgrade.enabled);
-    }
-    if let Some(alarm) = &request.alarm {
-        let (action, kind) = (alarm.action, alarm.alarm);
-        return format!("alarm {kind} of {:x}, action {action}", alarm.member_id);
-    }
-    if let Some(checkpoint) = &request.lease_checkpoint {
-        return format!("checkpoint of {} leases", checkpoint.checkpoints.len());
-    }
-    "request of another service".to_owned()
+    take(&mut request.auth_enable, AuthRequest::Enable)
+        .or_else(|| take(&mut request.auth_disable, AuthRequest::Disable))
+        .or_else(|| take(&mut request.auth_user_add, AuthRequest::UserAdd))
+        .or_else(|| take(&mut request.auth_user_delete, AuthRequest::UserDelete))
+        .or_else(|| take(&mut request.auth_user_change_password, AuthRequest::UserChangePassword))
+        .or_else(|| take(&mut request.auth_user_grant_role, AuthRequest::UserGrantRole))
+        .or_else(|| take(&mut request.auth_user_revoke_role, AuthRequest::UserRevokeRole))
+        .or_else(|| take(&mut request.auth_role_add, AuthRequest::RoleAdd))
+        .or_else(|| take(&mut request.auth_role_delete, AuthRequest::RoleDelete))
+        .or_else(|| take(&mut request.auth_role_grant_permission, AuthRequest::RoleGrantPermission))
+        .or_else(|| {
+            take(&mut request.auth_role_revoke_permission, AuthRequest::RoleRevokePermission)
+        })
 }

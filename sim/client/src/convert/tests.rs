@@ -112,7 +112,7 @@ fn other_entries_get_a_description() {
         ..Default::default()
     };
     let decoded = decode_normal(&Bytes::from(version.encode_to_vec()));
-    assert_eq!(decoded.command, Command::Internal { what: "cluster version 3.6.0".to_owned() });
+    assert_eq!(decoded.command, Command::ClusterVersion(6));
     let change = raftpb::ConfChange {
         id: Some(3),
         r#type: Some(raftpb::ConfChangeType::ConfChangeAddLearnerNode as i32),

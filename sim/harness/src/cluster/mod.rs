@@ -11,7 +11,7 @@ pub mod launch;
 pub mod member;
 mod names;
 mod processes;
-mod settings;
+pub(crate) mod settings;
 mod sidecars;
 
 use std::collections::BTreeMap;

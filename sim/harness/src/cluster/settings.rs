@@ -3,7 +3,7 @@
 
 use detsim_language::flags::SERVER;
 use detsim_language::value::duration;
-use detsim_record::{History, MemberIndex, ServerProcess, Settings};
+use detsim_record::{History, MemberIndex, ProcessFlags, Retention, ServerProcess, Settings};
 
 use crate::world::{Launch, World};
 
@@ -41,6 +41,36 @@ fn settings(process: &ServerProcess, recovery_within_ms: u64) -> Settings {
         compaction_sleep_ms: default.compaction_sleep_ms.max(sleep.as_millis() as u64),
         auth_token_ttl_s: number("auth-token-ttl", default.auth_token_ttl_s),
     }
+}
+
+/// What the flags of real servers promise; nothing if one of their values cannot be read.
+pub fn promises(history: &History) -> Vec<ProcessFlags> {
+    history.processes.iter().map(promised).collect::<Option<_>>().unwrap_or_default()
+}
+
+fn promised(process: &ServerProcess) -> Option<ProcessFlags> {
+    let ms = |text: &str| Some(duration(text)?.as_millis() as u64);
+    let is_on = |flag, default| process.flag(flag).map_or(default, |it| it == "true");
+    let kept =
+        process.flag("auto-compaction-retention").filter(|_| process.compacts_automatically());
+    let progress = process.flag("watch-progress-notify-interval").map_or(Some(0), ms)?;
+    let is_simple = process.flag("auth-token").is_none_or(|it| it == "simple");
+    Some(ProcessFlags {
+        at: process.started,
+        member: process.member,
+        retention: match (kept, process.flag("auto-compaction-mode")) {
+            (None, _) => Retention::All,
+            (Some(kept), Some("revision")) => Retention::Revisions(kept.parse().ok()?),
+            (Some(kept), _) => Retention::Period(ms(kept).or_else(|| ms(&format!("{kept}h")))?),
+        },
+        // The largest default of any release.
+        snapshot_count: process.number("snapshot-count").unwrap_or(100_000),
+        pre_vote: is_on("pre-vote", process.minor() != Some(4)),
+        strict_reconfig_check: is_on("strict-reconfig-check", true),
+        max_request_bytes: process.settings.max_request_bytes,
+        progress_interval_ms: if progress == 0 { 600_000 } else { progress.max(100) },
+        token_ttl_ms: is_simple.then_some(process.settings.auth_token_ttl_s.saturating_mul(1_000)),
+    })
 }
 
 /// The settings that allow what either of two allows.

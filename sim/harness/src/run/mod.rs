@@ -235,6 +235,9 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
     let mut internals = runner.world.simulation_mut().map(|it| it.internals()).unwrap_or_default();
     runner.world.conclude(&mut runner.history);
     runner.world.free_members();
+    if internals.is_inferred {
+        internals.flags = crate::cluster::settings::promises(&runner.history);
+    }
     check::attribute_entries(&runner.history, &mut internals);
     internals
 }

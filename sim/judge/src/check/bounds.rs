@@ -25,11 +25,15 @@ pub(super) const REDIAL: Duration = Duration::from_secs(6);
 pub(super) const CLOCK_RESOLUTION: Duration = Duration::from_millis(1);
 /// How late a timer may fire: at the member's first step after its deadline.
 pub(super) const TIMER_DELAY: Duration = Duration::from_secs(1);
+/// The part of etcd's request timeout that does not depend on the election timeout.
+pub(super) const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// How often a member purges old files (`purgeFileInterval` of etcd's server).
 pub(super) const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 /// More terms than this after the recovery deadline are an election storm.
 pub(super) const TERMS_MAX: usize = 3;
 
+/// The pages that bbolt copies to commit one small entry, in bytes. A reader may pin the old ones.
+pub(super) const COPIED_BYTES: u64 = 8 * 4096;
 /// The most that a row of the database takes beyond its key and value, in bytes.
 const ROW_OVERHEAD: u64 = 512;
 /// The most that encoding adds to a request, and to each of its parts, in bytes.
@@ -136,7 +140,7 @@ impl Bounds {
 
     /// When etcd gives up on a request (`ReqTimeout` of its configuration).
     pub fn request_timeout(&self) -> Duration {
-        Duration::from_secs(5) + self.election() * 2
+        REQUEST_TIMEOUT_MIN + self.election() * 2
     }
 
     /// How long voters must have followed a leader until it adds a member: `HealthInterval` of

@@ -39,8 +39,9 @@ use self::safety::{
 };
 use self::support::concurrency::Expanded;
 use self::support::generations::Generation;
+use self::support::progress::Progress;
 use self::support::{generations, limits};
-use self::white_box::{flags, membership, raft, replicas, resources};
+use self::white_box::{flags, log, membership, raft, replicas, resources};
 
 pub use exemptions::{Definition, Exemption};
 pub use health::Health;
@@ -133,9 +134,7 @@ fn of_each_cluster(
         let mut report = match checker {
             Checker::Restores => restores::check(history, internals, &generations),
             Checker::App => apps::check(history, clusters[0].timeline()),
-            Checker::Monitoring => {
-                monitoring::check(history, internals.filter(|it| !it.is_inferred))
-            }
+            Checker::Monitoring => monitoring::check(history, internals),
             Checker::Process => exits::check(history, selection.withheld()),
             _ => generations::merge(clusters.iter_mut().map(|it| it.take(checker)).collect()),
         };
@@ -181,7 +180,9 @@ impl Cluster {
         unknown: Option<&str>,
     ) -> Cluster {
         let health = Health::of(own.0, own.1, selection.withheld());
-        let mut cluster = Cluster { linear: OnceCell::new(), reports: BTreeMap::new() };
+        let (linear, mut reports) = (OnceCell::new(), BTreeMap::new());
+        let subject =
+            Subject { own, whole, selection, health, linear: &linear, progress: OnceCell::new() };
         let unread = own.0.apps.iter().find_map(|app| {
             let (name, why) = (own.0.app_name(app), app.unread.as_ref()?);
             Some(format!("all rules, because a connection of {name} cannot be decoded: {why}"))
@@ -196,23 +197,23 @@ impl Cluster {
             {
                 let mut report = Report::new(checker);
                 report.undecided(format!("all rules, because {gap}"));
-                cluster.reports.insert(checker, report.finish());
+                reports.insert(checker, report.finish());
                 continue;
             }
             let unknown = unknown.as_deref().filter(|_| checker.needs_all_writes());
             let unknown =
                 unknown.or(external.filter(|_| !checker.needs_only_keys()).map(|_| EXTERNAL));
             let report = match unknown {
-                None => cluster.judge(checker, (own, whole), selection, &health),
+                None => subject.judge(checker),
                 Some(why) => {
                     let mut report = Report::new(checker);
                     report.not_checked(why);
                     Some(report.finish())
                 }
             };
-            cluster.reports.extend(report.map(|report| (checker, report)));
+            reports.extend(report.map(|report| (checker, report)));
         }
-        cluster
+        Cluster { linear, reports }
     }
 
     /// The order of effects, if a checker has needed it and there is one.
@@ -224,29 +225,55 @@ impl Cluster {
     fn take(&mut self, checker: Checker) -> CheckReport {
         self.reports.remove(&checker).expect("it was selected")
     }
+}
+
+/// What the checkers of one cluster share.
+struct Subject<'a> {
+    own: Seen<'a>,
+    whole: Seen<'a>,
+    selection: &'a Selection,
+    health: Health<'a>,
+    linear: &'a OnceCell<linearizability::Outcome>,
+    progress: OnceCell<Option<Progress<'a>>>,
+}
+
+impl<'a> Subject<'a> {
+    fn linear(&self) -> &'a linearizability::Outcome {
+        let (history, internals) = self.whole;
+        self.linear
+            .get_or_init(|| linearizability::check(history, internals, self.selection.steps()))
+    }
+
+    /// The log, unless there is none or replies about keys contradict it.
+    fn progress(&self) -> Option<&Progress<'a>> {
+        let verified = || {
+            let (internals, timeline) = (self.whole.1?, self.linear().timeline.as_ref()?);
+            let is_verified = timeline.basis == linearizability::Basis::Witness;
+            is_verified.then(|| Progress::of(self.whole.0, internals, &timeline.effects))
+        };
+        self.progress.get_or_init(verified).as_ref()
+    }
 
     /// A checker's report; `None` if it is about all clusters of a run.
-    fn judge<'a>(
-        &self,
-        checker: Checker,
-        ((own, own_internals), (history, internals)): (Seen<'a>, Seen<'a>),
-        selection: &Selection,
-        health: &Health<'_>,
-    ) -> Option<CheckReport> {
+    fn judge(&self, checker: Checker) -> Option<CheckReport> {
+        let Subject { own: (own, own_internals), whole: (history, internals), ref health, .. } =
+            *self;
         let inside = |it: Option<&'a Internals>| it.filter(|it| !it.is_inferred);
-        let linearize = || linearizability::check(history, internals, selection.steps());
-        let linear = || self.linear.get_or_init(linearize);
-        let timeline = || linear().timeline.as_ref();
+        let timeline = || self.linear().timeline.as_ref();
         Some(match checker {
-            Checker::Linearizability => linear().linearizability.clone(),
-            Checker::Log => linear().log.clone(),
+            Checker::Linearizability => self.linear().linearizability.clone(),
+            Checker::Log => {
+                let mut report = self.linear().log.clone();
+                self.progress().into_iter().for_each(|it| report.append(log::check(it)));
+                report
+            }
             Checker::Watch => watch::check(history, internals, timeline(), health),
             Checker::Reads => reads::check(history, timeline()),
-            Checker::Leases => leases::check(history, health),
+            Checker::Leases => leases::check(history, self.progress(), health),
             Checker::Anomalies => anomalies::check(history),
             Checker::SetFull => set_full::check(history),
             Checker::Headers => headers::check(own),
-            Checker::Authorization => authorization::check(history, inside(internals), health),
+            Checker::Authorization => authorization::check(history, internals, health),
             Checker::Locks => {
                 mutual_exclusion::check(history, mutual_exclusion::ContestKind::Lock, health)
             }
@@ -254,13 +281,15 @@ impl Cluster {
                 mutual_exclusion::check(history, mutual_exclusion::ContestKind::Election, health)
             }
             Checker::Informers => informers::check(history, timeline(), health),
-            Checker::Replicas => replicas::check(history, inside(internals), health),
+            Checker::Replicas => {
+                replicas::check(history, inside(internals), self.progress(), health)
+            }
             Checker::Recovery => recovery::check(own, own_internals, health),
             Checker::Responsiveness => responsiveness::check(own, own_internals, health),
             Checker::Raft => raft::check(own, own_internals),
             Checker::Membership => membership::check(own, own_internals),
             Checker::Resources => resources::check(own, inside(own_internals), health),
-            Checker::Flags => flags::check(own, inside(own_internals), health),
+            Checker::Flags => flags::check(own, own_internals, self.progress(), health),
             Checker::Restores | Checker::Monitoring | Checker::Process | Checker::App => {
                 return None;
             }

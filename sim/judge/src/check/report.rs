@@ -143,6 +143,14 @@ impl Report {
         }
     }
 
+    /// Whether a finding of a rule cites the operation.
+    pub fn cites(&self, rule: &str, operation: &Operation) -> bool {
+        self.report
+            .findings
+            .iter()
+            .any(|it| it.rule == rule && it.operations.contains(&operation.id))
+    }
+
     fn has_rule(&self, rule: &str) -> bool {
         self.checker.rules().any(|known| known == rule)
     }

@@ -19,6 +19,8 @@ pub(super) const WITNESS: Rules = &[
     "real-time-order",
     "future-read",
 ];
+/// The log explains a reply that is not about keys.
+const STATES: Rules = &["wrong-alarms", "wrong-leases", "wrong-status", "wrong-owner"];
 pub(super) const WATCHES: Rules =
     &["created-first", "after-cancel", "not-refused", "cancel-reason", "header"];
 pub(super) const EVENTS: Rules = &["filter", "ordered", "unique", "atomic", "is-create", "prev-kv"];
@@ -110,7 +112,7 @@ impl Checker {
     const fn groups(self) -> &'static [Rules] {
         match self {
             Checker::Linearizability => &[ORDER],
-            Checker::Log => &[ORDER, WITNESS],
+            Checker::Log => &[ORDER, WITNESS, STATES, &["unowed-entry"]],
             Checker::Watch => &[
                 WATCHES,
                 EVENTS,

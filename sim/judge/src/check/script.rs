@@ -120,8 +120,16 @@ impl Script {
     /// The next log entry.
     pub fn entry(&mut self, at: u64, command: Command, op: Option<OpId>) {
         let index = self.internals.committed.len() as u64 + 1;
-        let entry =
-            Committed { at: us(at), cluster: 1, generation: 0, index, term: 2, command, op };
+        let entry = Committed {
+            at: us(at),
+            cluster: 1,
+            generation: 0,
+            index,
+            term: 2,
+            command,
+            op,
+            caller: None,
+        };
         self.internals.committed.push(entry);
     }
 
@@ -157,6 +165,7 @@ impl Script {
             term: 1,
             command,
             op,
+            caller: None,
         });
     }
 

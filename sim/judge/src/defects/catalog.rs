@@ -52,6 +52,16 @@ const REPEATED_EVENTS: &[&str] = &[
 /// The known defects.
 pub const DEFECTS: &[Defect] = &[
     Defect {
+        name: "13632",
+        what: "a keep-alive that its client cancels is counted as Unavailable \
+               (etcd-io/etcd#13632)",
+        releases: &[unfixed(4), unfixed(5), unfixed(6)],
+        fix: "",
+        workaround: None,
+        symptoms: &["monitoring/calls-miscounted"],
+        evidence: |it| it.renewal_was_cancelled(),
+    },
+    Defect {
         name: "13766",
         what: "a member that crashes under load skips an entry, and its data differs from then \
                on (etcd-io/etcd#13766)",
@@ -197,6 +207,16 @@ pub const DEFECTS: &[Defect] = &[
         workaround: Some(Avoid("negative-revision")),
         symptoms: &["watch/not-refused"],
         evidence: |it| it.watch().is_some(),
+    },
+    Defect {
+        name: "21671",
+        what: "a leader that is held up refuses a keep-alive with the status code Unknown \
+               (etcd-io/etcd#21671)",
+        releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
+        fix: "",
+        workaround: None,
+        symptoms: &["headers/status-code"],
+        evidence: |it| it.lessor_was_not_primary(),
     },
     Defect {
         name: "22209",

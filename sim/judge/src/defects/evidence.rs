@@ -5,13 +5,16 @@ use std::time::Duration;
 
 use detsim_record::{
     Body, Call, ExitCause, FaultEvent, FaultKind, Finding, KeyValue, LastingFault, MemberIndex,
-    Operation, RaftRole, RunRecord, Time, Watch, Watched, lasting_faults,
+    Operation, Outcome, RaftRole, RunRecord, Time, Watch, Watched, lasting_faults,
 };
 
 use super::Defect;
 use super::divergence::Data;
-use crate::check::support::completion::{Completion, completion, is_one_cluster};
+use crate::check::support::completion::{
+    Completion, completion, is_client_timeout, is_one_cluster,
+};
 use crate::check::support::steps::{Step, attempts, taken};
+use crate::model::NOT_PRIMARY;
 
 /// How long after its answer a member may still be applying or saving a request. etcd commits its
 /// database ten times as often.
@@ -193,6 +196,23 @@ impl<'a> Case<'a> {
     pub fn leader_was_replaced_before_the_read(&self) -> bool {
         let first = self.cited().map(|it| it.invoked).min();
         first.is_some_and(|first| self.was_leader_replaced(first.before(IN_PROGRESS)))
+    }
+
+    /// How the cited keep-alives have ended on members with the defect.
+    fn renewals(&self) -> impl Iterator<Item = &'a Outcome> {
+        let renewals = self.cited().filter(|it| matches!(it.call, Call::LeaseKeepAlive { .. }));
+        renewals.filter(|it| self.is_affected(it.member, it.completed)).flat_map(|it| &it.outcome)
+    }
+
+    pub fn renewal_was_cancelled(&self) -> bool {
+        self.renewals().any(is_client_timeout)
+    }
+
+    pub fn lessor_was_not_primary(&self) -> bool {
+        self.renewals().any(|it| match it {
+            Outcome::Fail(text) | Outcome::Unknown(text) => text.ends_with(NOT_PRIMARY),
+            Outcome::Ok(_) => false,
+        })
     }
 
     pub fn ttl_is_endless(&self) -> bool {

@@ -94,6 +94,17 @@ fn an_early_expiry_needs_a_leader_that_was_paused_until_it_was_replaced() {
 }
 
 #[test]
+fn a_renewal_that_fails_as_unknown_is_a_finding_and_a_known_defect() {
+    let verdict = |accepted| {
+        let mut script = Script::new();
+        let renewal = script.invoke(1, Call::LeaseKeepAlive { id: 7 });
+        script.fail(renewal, 2, "rpc error: code = Unknown desc = not a primary lessor");
+        judged(script, ("3.7.5", "headers", accepted)).verdict
+    };
+    assert_eq!([verdict("21671"), verdict("15247")], [Verdict::Accepted, Verdict::Safety]);
+}
+
+#[test]
 fn many_accepted_findings_hide_no_other_of_their_rule() {
     let verdict = |last_start| {
         let mut script = Script::new();

@@ -5,6 +5,7 @@
 //! A model is one cluster's state. It has no clock, members or log; a lease expiry is a command
 //! like any other. Every step can be undone, so that the search can backtrack.
 
+mod access;
 mod lease;
 mod range;
 mod refusal;
@@ -13,15 +14,18 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod txn;
+pub(crate) mod users;
 mod validate;
 
 use detsim_record::{
     Blob, Body, Call, Command, DeleteRange, Imported, KeyValue, Put, Range, RangeReply, Settings,
 };
 
+pub(crate) use access::Access;
 pub use lease::Lease;
+pub(crate) use lease::leases_of;
 pub use range::{by_target, has_ties};
-pub use refusal::Refusal;
+pub use refusal::{NOT_PRIMARY, Refusal, with_code};
 pub use span::Span;
 pub use store::Change;
 pub use txn::{is_read_only, is_serializable};
@@ -227,6 +231,9 @@ impl Model {
             | Command::TermStart
             | Command::ConfChange { .. }
             | Command::Attributes { .. }
+            | Command::ClusterVersion(_)
+            | Command::Downgrade(_)
+            | Command::LeaseCheckpoints(_)
             | Command::Internal { .. } => None,
         }
     }

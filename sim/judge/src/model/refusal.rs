@@ -1,6 +1,14 @@
 //! Definite refusals: the errors determined by the request and the state, with etcd's texts and
 //! codes. Errors caused by the cluster's condition (no leader, timeouts, quotas) are not refusals.
 
+/// The error of a leader that cannot confirm its leadership when it is to renew a lease.
+pub const NOT_PRIMARY: &str = "not a primary lessor";
+
+/// How a history records an error whose status code is wrong.
+pub fn with_code(code: &str, text: &str) -> String {
+    format!("rpc error: code = {code} desc = {text}")
+}
+
 macro_rules! refusals {
     ($($(#[$doc:meta])* $name:ident $code:ident $text:literal;)*) => {
         /// A definite refusal.
@@ -58,7 +66,7 @@ impl Refusal {
     /// How a history records it with the status code of this name, unless that is its own. It is
     /// the text of a status in gRPC's Go library.
     pub fn miscoded(self, code: &str) -> Option<String> {
-        (code != self.code()).then(|| format!("rpc error: code = {code} desc = {}", self.text()))
+        (code != self.code()).then(|| with_code(code, self.text()))
     }
 
     /// The refusal in a text of `miscoded`, and the code that it came with.

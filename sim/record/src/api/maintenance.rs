@@ -41,6 +41,11 @@ impl Alarm {
     /// All variants with their etcd names.
     pub const NAMES: [(Alarm, &'static str); 2] =
         [(Alarm::NoSpace, "NOSPACE"), (Alarm::Corrupt, "CORRUPT")];
+
+    /// Its name in etcd.
+    pub fn name(self) -> &'static str {
+        Alarm::NAMES.iter().find(|(alarm, _)| *alarm == self).map_or("", |(_, name)| name)
+    }
 }
 
 /// An alarm and the member it was raised for.

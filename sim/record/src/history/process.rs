@@ -22,6 +22,11 @@ impl Release {
         let patch = rest.split(['-', '+']).next()?;
         Some(Release { minor: minor.parse().ok()?, patch: patch.parse().ok()? })
     }
+
+    /// The `6` of `3.6` or `3.6.0`.
+    pub fn minor_of(version: &str) -> Option<u32> {
+        version.strip_prefix("3.")?.split('.').next()?.parse().ok()
+    }
 }
 
 impl fmt::Display for Release {
@@ -54,6 +59,12 @@ impl ServerProcess {
             (None, Some(minor)) => format!("detcd as etcd {minor}"),
             (None, None) => "detcd".to_owned(),
         }
+    }
+
+    /// The minor version of etcd 3 that it is or imitates, if the record tells.
+    pub fn minor(&self) -> Option<u32> {
+        let imitated = || Release::minor_of(self.flag("compat-version")?);
+        self.release.map(|it| it.minor).or_else(imitated)
     }
 
     /// The value of a flag, if it was given under this name or its `experimental-` one.

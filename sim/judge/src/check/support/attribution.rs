@@ -8,7 +8,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{AuthCall, Call, Command, Committed, History, Internals, OpId, Operation};
+use detsim_record::{
+    AuthCall, Call, Command, Committed, History, Internals, OpId, Operation, Release, ServerProcess,
+};
 
 use super::agreement::disagreement;
 use super::completion::{Completion, completion, is_write};
@@ -16,6 +18,10 @@ use super::concurrency;
 use super::generations::{Owners, origin};
 use super::replay::Replay;
 use crate::model::{Answer, Model, Refusal};
+
+/// The oldest release whose permission checks were compared with the model. Earlier ones may make
+/// others.
+const MODELLED_PERMISSIONS: Release = Release { minor: 6, patch: 18 };
 
 /// Gives entries the operations that the world could not, and tells expiries from revocations.
 pub fn attribute_entries(history: &History, internals: &mut Internals) {
@@ -70,11 +76,15 @@ pub(in crate::check) fn is_unattributed(
 
 /// Why entries that were matched by content may contradict a correct history, if they may.
 pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Option<&'static str> {
-    let mut matched =
-        history.operations.iter().filter(|it| is_unattributed(history, internals, it));
-    if matched.clone().next().is_some() && uses_authentication(history) {
+    let mut of_apps = history.operations.iter().filter(|it| history.app_of(it.client).is_some());
+    let is_old = |it: &ServerProcess| it.release.is_some_and(|it| it < MODELLED_PERMISSIONS);
+    let has_other_permissions = match internals.is_inferred {
+        true => history.imported > 0 || history.processes.iter().any(is_old),
+        false => of_apps.clone().next().is_some(),
+    };
+    if has_other_permissions && uses_authentication(history) {
         Some("the WAL does not show which entries were denied permission")
-    } else if matched.any(|it| concurrency::requested(it).is_some()) {
+    } else if of_apps.any(|it| concurrency::requested(it).is_some()) {
         Some("the WAL does not show for which client the lock and election services wrote")
     } else {
         None
@@ -87,19 +97,29 @@ pub(in crate::check) fn uses_authentication(history: &History) -> bool {
     history.operations.iter().any(enables)
 }
 
-/// Whether the logged request equals the client's, except for a server-chosen lease id.
+/// Whether the logged request equals the client's, except for a server-chosen lease id and a
+/// password.
 pub(in crate::check) fn is_same_request(logged: &Call, requested: &Call) -> bool {
     match (logged, requested) {
         (Call::LeaseGrant { ttl_s, .. }, Call::LeaseGrant { id: 0, ttl_s: requested }) => {
             ttl_s == requested
         }
+        (Call::Auth(logged), Call::Auth(requested)) => match (&**logged, &**requested) {
+            (AuthCall::UserAdd { user, .. }, AuthCall::UserAdd { user: other, .. })
+            | (AuthCall::UserPassword { user, .. }, AuthCall::UserPassword { user: other, .. }) => {
+                user == other
+            }
+            _ => logged == requested,
+        },
         _ => logged == requested,
     }
 }
 
 /// Whether a request's entry shows the request.
 fn is_logged(call: &Call) -> bool {
-    is_write(call) || matches!(call, Call::AlarmRaise(_) | Call::AlarmDisarm(_))
+    is_write(call)
+        || matches!(call, Call::AlarmRaise(_) | Call::AlarmDisarm(_))
+        || matches!(call, Call::Auth(it) if !it.is_read())
 }
 
 /// One cluster's log, partly applied.
@@ -132,13 +152,25 @@ impl Matching<'_> {
     /// Applies an entry, and takes the operation that explains it best, if any does.
     fn apply(&mut self, entry: &Committed) -> Option<OpId> {
         let mark = self.model.mark();
+        let succeeds = match &entry.command {
+            Command::Client(Call::Auth(it)) => {
+                self.replay.access.accepts(it, entry.caller.as_deref())
+            }
+            Command::Client(call) => !is_write(call),
+            _ => true,
+        };
         let result = self.replay.apply(&mut self.model, entry);
         let (Command::Client(call), None) = (&entry.command, entry.op) else { return None };
         let equal = self.free.iter().enumerate().filter(|(_, it)| is_same_request(call, &it.call));
         let rank = |(at, it): (usize, &&Operation)| {
             // A grant that leaves the ID to the server can still take an entry with any ID.
-            let is_open = it.call != *call;
-            Some((self.rank(it, entry, call, result.as_ref())?, is_open, it.completed, at))
+            let is_open = it.call != *call && !matches!(call, Call::Auth(_));
+            Some((
+                self.rank(it, entry, call, result.as_ref().ok_or(succeeds))?,
+                is_open,
+                it.completed,
+                at,
+            ))
         };
         let (.., at) = equal.filter_map(rank).min()?;
         let operation = self.free.remove(at);
@@ -148,20 +180,22 @@ impl Matching<'_> {
         Some(operation.id)
     }
 
-    /// How well an operation's outcome fits its entry's result: 0 is best, `None` not at all.
+    /// How well an operation's outcome fits its entry's result: 0 is best, `None` not at all. Of
+    /// an entry that the model has not executed, `result` only tells whether it succeeds.
     fn rank(
         &self,
         operation: &Operation,
         entry: &Committed,
         call: &Call,
-        result: Option<&Result<Answer, Refusal>>,
+        result: Result<&Result<Answer, Refusal>, bool>,
     ) -> Option<u8> {
         match (completion(operation), result) {
-            (Completion::Answered(reply), Some(Ok(answer))) => {
+            (Completion::Answered(reply), Ok(Ok(answer))) => {
                 disagreement(call, answer, reply).is_none().then_some(0)
             }
-            (Completion::Answered(_), None) => (!is_write(call)).then_some(0),
-            (Completion::Refused(refusal), Some(Err(expected))) => {
+            (Completion::Answered(_), Err(true)) => Some(0),
+            (Completion::Failed, Err(false)) => (entry.at <= operation.completed).then_some(0),
+            (Completion::Refused(refusal), Ok(Err(expected))) => {
                 (refusal == *expected || self.model.refusals(call).contains(&refusal)).then_some(0)
             }
             (Completion::Unknown, _) => Some(1),
@@ -252,6 +286,8 @@ mod tests {
             let mut script = Script::new();
             script.put(1, 9, "a", "1", 3);
             if is_guarded {
+                let release = Release::parse("3.5.0");
+                script.history.processes.push(ServerProcess { release, ..Default::default() });
                 script.invoke(2, Call::Auth(Box::new(AuthCall::Enable)));
             }
             assert_eq!(check(&mut script, &[(5, put("a", "1"))], Checker::Log), expected);

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, ClientId, Command, Compare, ConcurrencyCall, Contender,
-    DeleteRange, History, Internals, OpId, Operation, Operator, Outcome, Put, Range, RangeReply,
-    Reply, SortOrder, SortTarget, Target, Time, Txn, TxnOp, TxnOpReply, TxnReply,
+    Blob, Body, Call, CheckReport, ClientId, Command, Compare, ConcurrencyCall, DeleteRange,
+    History, Internals, OpId, Operation, Operator, Outcome, Put, Range, RangeReply, Reply,
+    SortOrder, SortTarget, Target, Time, Txn, TxnOp, TxnOpReply, TxnReply,
 };
 
 use super::completion::{Completion, completion};
@@ -71,11 +71,14 @@ impl Expanded {
             let Some(free) = contended(logged).and_then(|key| by_key.get_mut(key)) else {
                 continue;
             };
-            let found = free.iter().rposition(|(operation, origin)| match entry.op {
-                Some(op) => op == **origin && is_instance(logged, &operation.call),
-                None => operation.invoked <= entry.at && is_instance(logged, &operation.call),
-            });
-            if let Some(found) = found {
+            let last = |fits: fn(&Call, &Call) -> bool| {
+                free.iter().rposition(|(operation, origin)| {
+                    entry.op.map_or(operation.invoked <= entry.at, |op| op == **origin)
+                        && fits(logged, &operation.call)
+                })
+            };
+            // A request for any create revision can still take a later entry.
+            if let Some(found) = last(Call::eq).or_else(|| last(is_instance)) {
                 let (operation, _) = free.remove(found);
                 (operation.call, entry.op) = (logged.clone(), Some(operation.id));
             }
@@ -176,7 +179,7 @@ fn requests(
         }
         ConcurrencyCall::Unlock(_) => return vec![(Call::DeleteRange(delete), None)],
         ConcurrencyCall::Lock(_) => {
-            let owner = TxnOp::Range(oldest(contender));
+            let owner = TxnOp::Range(oldest(&contender.name));
             vec![(guarded(Some(0), vec![put, owner.clone()], vec![own, owner]), None)]
         }
         _ if entrants.is_first(origin, &key) => {
@@ -203,6 +206,11 @@ fn txn(key: &Blob, created: Option<i64>, success: Vec<TxnOp>, failure: Vec<TxnOp
 
 /// Whether a logged request is this one, or this one for a particular create revision.
 fn is_instance(logged: &Call, call: &Call) -> bool {
+    if let (Call::DeleteRange(delete), Call::Txn(_)) = (logged, call) {
+        // etcd withdraws from a lock without a condition, which has the same effect.
+        return *call
+            == txn(&delete.key, None, vec![TxnOp::DeleteRange(delete.clone())], Vec::new());
+    }
     let Call::Txn(logged_txn) = logged else { return logged == call };
     let Txn { compare, success, failure } = &**logged_txn;
     let [Compare { key, target: Target::Create(1..), .. }] = compare.as_slice() else {
@@ -215,9 +223,9 @@ fn get(key: &Blob) -> Range {
     Range { key: key.clone(), ..Range::default() }
 }
 
-/// Reads the oldest key among a contender and its rivals.
-fn oldest(contender: &Contender) -> Range {
-    let bound = |end: &[u8]| Blob([&contender.name.0, end].concat().into());
+/// Reads the oldest key among the contenders for a lock or in an election.
+pub(in crate::check) fn oldest(name: &Blob) -> Range {
+    let bound = |end: &[u8]| Blob([&name.0, end].concat().into());
     Range {
         key: bound(b"/"),
         range_end: bound(b"0"),
@@ -230,7 +238,7 @@ fn oldest(contender: &Contender) -> Range {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::KeyValue;
+    use detsim_record::{Contender, KeyValue};
 
     use super::*;
     use crate::check::script::{Script, found_one, get, kv};

@@ -62,6 +62,10 @@ pub(in crate::check) fn command(command: &Command) -> String {
         Command::TermStart => "a term begins".to_owned(),
         Command::ConfChange { what, .. } => format!("member change: {what}"),
         Command::Attributes { name, .. } => format!("{name} publishes its attributes"),
+        Command::ClusterVersion(minor) => format!("the cluster version becomes 3.{minor}"),
+        Command::Downgrade(Some(minor)) => format!("a downgrade to 3.{minor} begins"),
+        Command::Downgrade(None) => "the downgrade ends".to_owned(),
+        Command::LeaseCheckpoints(_) => "a checkpoint of leases".to_owned(),
         Command::Internal { what } => what.clone(),
         Command::Restored { bumped: 0 } => "a snapshot's content".to_owned(),
         Command::Restored { bumped } => {

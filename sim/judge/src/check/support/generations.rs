@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Applied, Body, Call, CheckReport, Command, Committed, History, Internals, MemberIndex, OpId,
-    Operation, Outcome, Restored, Sample, Time,
+    Operation, Outcome, Restored, Sample, StatusSample, Time,
 };
 
-use super::attribution::uses_authentication;
+use super::attribution::{doubt, uses_authentication};
 use crate::model::bumped_revision;
 
 /// The error text of the placeholder that replaces another cluster's operation.
@@ -189,7 +189,7 @@ fn inherit(
     let (Some(own), Some(old)) = (&generation.own_internals, parent.whole_internals()) else {
         return Err("no raft log of its initial state was recorded".to_owned());
     };
-    if own.is_inferred && uses_authentication(history) {
+    if own.is_inferred && uses_authentication(history) && doubt(history, own).is_some() {
         return Err("the WAL does not show who changed its users and roles".to_owned());
     }
     if own.is_inferred && own.committed.is_empty() {
@@ -219,6 +219,8 @@ fn inherit(
     applied.extend(own.applied.iter().map(shifted));
     let samples = own.samples.iter();
     let samples = samples.map(|it| Sample { index: shift + it.index, ..it.clone() }).collect();
+    let statuses =
+        own.statuses.iter().map(|it| StatusSample { applied: shift + it.applied, ..*it }).collect();
     let mut whole = generation.own.clone();
     let writes = held.iter().filter_map(|entry| entry.op);
     // Who made a write follows from the logins before it, which no entry names.
@@ -234,7 +236,8 @@ fn inherit(
         }
         whole.operations[op.0 as usize] = operation;
     }
-    generation.inherited = Some((whole, Internals { committed, applied, samples, ..own.clone() }));
+    generation.inherited =
+        Some((whole, Internals { committed, applied, samples, statuses, ..own.clone() }));
     generation.shift = shift;
     Ok(())
 }

@@ -4,7 +4,8 @@
 //! also refuse an entry for reasons outside the model, such as its quota or permissions. The entry
 //! of an unacknowledged operation is therefore assumed to have had no effect if the members'
 //! revision shows none. This assumption concerns only the log's effects; it never excuses a reply.
-//! An inferred log has no revisions: there, only the entries of failed operations have no effect.
+//! An inferred log has no revisions: there, the model decides which entries lack permission, and
+//! the entries of failed operations have no effect.
 //!
 //! A leader revokes expired leases as root, or without a user while authentication is off. If
 //! authentication is enabled before a revocation without a user is applied, members refuse it and
@@ -19,7 +20,7 @@ use detsim_record::{
 
 use super::ascending::Ascending;
 use super::completion::{Completion, completion, is_write};
-use crate::model::{Answer, Model, Refusal};
+use crate::model::{Access, Answer, Model, Refusal};
 
 /// Replays a log, using the revision that members reported after each entry.
 pub(in crate::check) struct Replay<'a> {
@@ -27,7 +28,10 @@ pub(in crate::check) struct Replay<'a> {
     internals: &'a Internals,
     /// By cluster and index; computed on first use.
     revisions: OnceCell<Ascending<i64>>,
-    alarms: Vec<AlarmEntry>,
+    /// The active alarms.
+    pub alarms: Vec<AlarmEntry>,
+    /// Users and roles, without those of an imported snapshot.
+    pub access: Access,
     /// The leases that have expired since authentication was last enabled, if it ever was.
     expired_since_auth: Option<BTreeSet<i64>>,
     /// The indexes of the expiries that were refused.
@@ -37,8 +41,16 @@ pub(in crate::check) struct Replay<'a> {
 impl<'a> Replay<'a> {
     /// Prepares to replay the log of these internals.
     pub fn new(history: &'a History, internals: &'a Internals) -> Replay<'a> {
-        let (revisions, alarms, refused_expiries) = Default::default();
-        Replay { history, internals, revisions, alarms, expired_since_auth: None, refused_expiries }
+        let (revisions, alarms, access, refused_expiries) = Default::default();
+        Replay {
+            history,
+            internals,
+            revisions,
+            alarms,
+            access,
+            expired_since_auth: None,
+            refused_expiries,
+        }
     }
 
     /// Applies an entry. `None` when it concerns neither keys nor leases, or had no effect for a
@@ -48,8 +60,12 @@ impl<'a> Replay<'a> {
         model: &mut Model,
         entry: &Committed,
     ) -> Option<Result<Answer, Refusal>> {
-        self.note_alarms(entry);
+        self.note(entry);
         if self.is_forbidden(entry) {
+            return None;
+        }
+        if self.internals.is_inferred && !self.access.permits(entry, model) {
+            self.refused_expiries.extend(entry.op.is_none().then_some(entry.index));
             return None;
         }
         let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
@@ -80,9 +96,14 @@ impl<'a> Replay<'a> {
         Some(result)
     }
 
-    fn note_alarms(&mut self, entry: &Committed) {
+    fn note(&mut self, entry: &Committed) {
         match &entry.command {
-            Command::Client(Call::AlarmRaise(alarm)) => self.alarms.push(*alarm),
+            Command::Client(Call::AlarmRaise(alarm)) if !self.alarms.contains(alarm) => {
+                self.alarms.push(*alarm);
+            }
+            Command::Client(Call::Auth(change)) => {
+                self.access.apply(change, entry.caller.as_deref())
+            }
             Command::Client(Call::AlarmDisarm(alarm)) => {
                 self.alarms.retain(|active| active != alarm);
             }

@@ -1,6 +1,7 @@
 //! Checkers that read the members' internals: raft, membership, replicas and resource use.
 
 pub(super) mod flags;
+pub(super) mod log;
 pub(super) mod membership;
 pub(super) mod raft;
 pub(super) mod replicas;

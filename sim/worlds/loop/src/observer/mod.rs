@@ -147,6 +147,7 @@ impl Observer {
                 term,
                 command: Command::ConfChange { what: format!("add {voter}"), change },
                 op: None,
+                caller: None,
             });
         }
         self.committed.insert(seen.log(), index);
@@ -162,6 +163,7 @@ impl Observer {
             term: 1,
             command: Command::Imported(Box::new(imported)),
             op: None,
+            caller: None,
         });
     }
 
@@ -246,6 +248,7 @@ impl Observer {
             term: entry.term,
             command,
             op,
+            caller: decoded.caller,
         });
     }
 

@@ -106,7 +106,7 @@ pub(super) fn watched_across_snapshot(it: &Evidence<'_>) -> Option<Time> {
 }
 
 pub(super) fn lease_checkpointed(it: &Evidence<'_>) -> Option<Time> {
-    it.commit(|entry| matches!(&entry.command, Command::Internal { what } if what.starts_with("checkpoint")))
+    it.commit(|entry| matches!(entry.command, Command::LeaseCheckpoints(_)))
 }
 
 pub(super) fn range_streamed(it: &Evidence<'_>) -> Option<Time> {

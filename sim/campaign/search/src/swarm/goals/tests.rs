@@ -77,6 +77,7 @@ fn committed(run: &mut RunRecord, at: u64, command: Command, op: Option<OpId>) {
         term: 2,
         command,
         op,
+        caller: None,
     });
 }
 

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use detsim_record::{Call, Operation, Outcome, Time};
 
-use super::users::Users;
 use super::{Authorization, needs};
 use crate::check::report::{Evidence, Report};
 use crate::check::support::completion::DENIED;
 use crate::check::support::describe;
+use crate::model::users::Users;
 
 /// An operation that is being checked.
 #[derive(Clone, Copy)]

@@ -12,19 +12,17 @@ mod phases;
 mod replies;
 #[cfg(test)]
 mod tests;
-mod users;
 
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    AuthCall, Blob, Body, Call, CheckReport, DeleteRange, FaultEvent, History, Internals,
-    MemberIndex, Operation, Outcome, Put, Time, Txn, TxnOp, Watched,
+    AuthCall, Blob, Body, Call, CheckReport, FaultEvent, History, Internals, MemberIndex,
+    Operation, Outcome, Time, Txn, TxnOp, Watched,
 };
 
 use self::explain::Case;
 use self::phases::{AuthState, Phase};
 use self::replies::Claim;
-use self::users::{Need, Users};
 use crate::check::Checker;
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
@@ -33,8 +31,7 @@ use crate::check::support::completion::{
     DENIED, OLD, is_linearizable_read, is_serializable_read, is_write,
 };
 use crate::check::support::describe;
-
-static NO_END: Blob = Blob::short(b"");
+use crate::model::users::{NO_END, Need, Users, key_needs};
 
 /// The start key of a watch whose key is empty.
 static FIRST: Blob = Blob::short(b"\0");
@@ -393,12 +390,8 @@ fn is_known_in_full(call: &Call) -> bool {
 
 /// The permissions that the caller needs, as far as the operation shows them.
 fn needs(operation: &Operation) -> Vec<Need<'_>> {
-    let mut needs = Vec::new();
+    let mut needs = key_needs(&operation.call);
     match &operation.call {
-        Call::Range(range) => needs.push(Need::Read(&range.key, &range.range_end)),
-        Call::Put(put) => of_put(put, &mut needs),
-        Call::DeleteRange(delete) => of_delete(delete, &mut needs),
-        Call::Txn(txn) => of_txn(txn, &mut needs),
         Call::Watch(watch) => {
             let key = if watch.key.is_empty() { &FIRST } else { &watch.key };
             needs.push(Need::Read(key, &watch.range_end));
@@ -429,31 +422,4 @@ fn needs(operation: &Operation) -> Vec<Need<'_>> {
         _ => {}
     }
     needs
-}
-
-fn of_put<'a>(put: &'a Put, needs: &mut Vec<Need<'a>>) {
-    needs.push(Need::Write(&put.key, &NO_END));
-    if put.prev_kv {
-        needs.push(Need::Read(&put.key, &NO_END));
-    }
-}
-
-fn of_delete<'a>(delete: &'a DeleteRange, needs: &mut Vec<Need<'a>>) {
-    needs.push(Need::Write(&delete.key, &delete.range_end));
-    if delete.prev_kv {
-        needs.push(Need::Read(&delete.key, &delete.range_end));
-    }
-}
-
-/// Adds the permissions needed by a transaction's comparisons and both of its branches.
-fn of_txn<'a>(txn: &'a Txn, needs: &mut Vec<Need<'a>>) {
-    needs.extend(txn.compare.iter().map(|it| Need::Read(&it.key, &it.range_end)));
-    for op in txn.success.iter().chain(&txn.failure) {
-        match op {
-            TxnOp::Range(range) => needs.push(Need::Read(&range.key, &range.range_end)),
-            TxnOp::Put(put) => of_put(put, needs),
-            TxnOp::DeleteRange(delete) => of_delete(delete, needs),
-            TxnOp::Txn(nested) => of_txn(nested, needs),
-        }
-    }
 }

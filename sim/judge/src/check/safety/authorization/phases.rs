@@ -5,9 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{AuthCall, Call, History, Internals, OpId, Operation, Outcome, Time};
+use detsim_record::{AuthCall, Call, Command, History, Internals, OpId, Operation, Outcome, Time};
 
-use super::users::Users;
+use crate::check::support::attribution::is_same_request;
+use crate::check::support::completion::{Completion, completion};
+use crate::check::support::progress::applied_by;
+use crate::model::users::Users;
 
 /// More possible states than this at one time end the check.
 const STATES_MAX: usize = 512;
@@ -69,20 +72,43 @@ fn events<'a>(
         _ => None,
     });
     let unknown = changes.clone().filter(|(operation, _)| !is_acknowledged(operation)).count();
-    let log: Option<BTreeMap<OpId, Time>> = internals
-        .filter(|_| unknown > UNKNOWN_MAX)
-        .map(|it| it.committed.iter().filter_map(|entry| Some((entry.op?, entry.at))).collect());
+    let log = internals.filter(|_| unknown > UNKNOWN_MAX).and_then(|it| logged(history, it));
     let mut events = Vec::new();
     for (operation, change) in changes {
         let end = match log.as_ref().map(|log| log.get(&operation.id)) {
             _ if is_acknowledged(operation) => Some(operation.completed),
             Some(None) => continue,
-            applied => applied.flatten().copied(),
+            applied => applied.flatten().copied().filter(|at| *at != Time::NEVER),
         };
         events.extend([operation.invoked].into_iter().chain(end).map(|at| (at, operation, change)));
     }
     events.sort_by_key(|(at, ..)| *at);
     events
+}
+
+/// The changes that may be in the log, and by when each was applied; `None` without a log.
+fn logged(history: &History, internals: &Internals) -> Option<BTreeMap<OpId, Time>> {
+    let log = &internals.committed;
+    if !internals.is_inferred {
+        return Some(log.iter().filter_map(|entry| Some((entry.op?, entry.at))).collect());
+    }
+    log.last().filter(|last| last.index == log.len() as u64)?;
+    let is_open = |it: &&Operation| matches!(it.call, Call::Auth(_)) && !is_acknowledged(it);
+    let open: Vec<&Operation> = history.operations.iter().filter(is_open).collect();
+    let mut times = BTreeMap::new();
+    for (entry, by) in log.iter().zip(applied_by(history, internals)) {
+        let Command::Client(call @ Call::Auth(_)) = &entry.command else { continue };
+        if entry
+            .op
+            .is_none_or(|op| completion(&history.operations[op.0 as usize]) == Completion::Unknown)
+        {
+            // The entry was matched by its content, so it may be that of any equal request.
+            let equal =
+                open.iter().filter(|it| it.invoked <= entry.at && is_same_request(call, &it.call));
+            times.extend(equal.map(|it| (it.id, by)));
+        }
+    }
+    Some(times)
 }
 
 /// The states after a change can no longer take effect. One that is not acknowledged may have been

@@ -2,7 +2,7 @@
 
 use detsim_record::{AuthCall, Body, Call, Operation, Outcome};
 
-use super::users::{REFUSALS, ROOT, Users};
+use crate::model::users::{REFUSALS, ROOT, Users};
 
 const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
 

@@ -25,7 +25,7 @@ use crate::check::support::completion::{is_linearizable_read, is_write};
 use crate::check::support::describe;
 use crate::check::support::processes::{Processes, is_new_past, moments};
 use crate::check::support::steps::{Step, is_recorded, taken};
-use crate::model::Refusal;
+use crate::model::{NOT_PRIMARY, Refusal, with_code};
 
 /// An operation that was answered, with the header of its reply.
 type Answered<'a> = (&'a Operation, Header);
@@ -64,17 +64,20 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
 /// Checks the codes of refusals, by which clients decide whether to retry. A history names a code
 /// only if it is not the expected one.
 fn status_codes(history: &History, report: &mut Report) {
-    let mut refusals = 0;
+    let (mut refusals, not_primary) = (0, with_code("Unknown", NOT_PRIMARY));
     for operation in &history.operations {
         let Some(Outcome::Fail(text) | Outcome::Unknown(text)) = &operation.outcome else {
             continue;
         };
-        let miscoded = Refusal::from_miscoded(text);
+        let miscoded = match *text == not_primary {
+            true => Some(("Unavailable", "Unknown")),
+            false => Refusal::from_miscoded(text).map(|(refusal, code)| (refusal.code(), code)),
+        };
         let is_relayed = matches!(operation.call, Call::Concurrency(_));
         let is_refusal = miscoded.is_some() || Refusal::from_text(text).is_some();
         refusals += usize::from(is_refusal && !is_relayed);
-        if let Some((refusal, code)) = miscoded.filter(|_| !is_relayed) {
-            let (what, due) = (describe::operation(operation), refusal.code());
+        if let Some((due, code)) = miscoded.filter(|_| !is_relayed) {
+            let what = describe::operation(operation);
             let text = format!("{what} is refused with the status code {code} instead of {due}");
             report.safety("status-code", Evidence::of(&[operation]), text);
         }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use detsim_record::{Body, Call, History, KeyValue, Operation, Outcome, Time, TxnOp, TxnOpReply};
 
-use super::{Signs, is_refused, leases_of};
+use super::{Signs, is_refused};
 use crate::check::support::completion::{Completion, completion, is_linearizable_read};
-use crate::model::Refusal;
+use crate::model::{Refusal, leases_of};
 
 /// A reply that shows that a lease exists.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,7 @@ pub(super) struct Life<'a> {
     /// The grant, and the renewals that were acknowledged.
     pub renewals: Vec<&'a Operation>,
     /// Invocation and completion times of unacknowledged renewals, which may have taken effect.
-    doubtful: Vec<(Time, Time)>,
+    pub doubtful: Vec<(Time, Time)>,
     /// The revokes that may have ended this grant, and not an earlier one of its id.
     pub revokes: Vec<&'a Operation>,
     /// When its id may have been granted again.

@@ -14,6 +14,7 @@ mod expiry;
 mod keys;
 mod life;
 mod lists;
+mod logged;
 mod terms;
 #[cfg(test)]
 mod tests;
@@ -21,8 +22,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, FaultKind, History, Operation, Outcome, Time, Txn, TxnOp,
-    lasting_faults,
+    Blob, Body, Call, CheckReport, FaultKind, History, Operation, Outcome, Time, lasting_faults,
 };
 
 use self::clocks::Clocks;
@@ -39,10 +39,15 @@ use crate::check::support::completion::{Completion, completion, is_one_cluster};
 use crate::check::support::describe;
 use crate::check::support::limits::may_have_ttl;
 use crate::check::support::processes::Processes;
+use crate::check::support::progress::Progress;
 use crate::model::Refusal;
 
 /// Checks every lease.
-pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckReport {
+pub(in crate::check) fn check(
+    history: &History,
+    log: Option<&Progress<'_>>,
+    health: &Health<'_>,
+) -> CheckReport {
     let mut report = Report::new(Checker::Leases);
     if !is_one_cluster(history) {
         report.not_checked("leases: several clusters answered, each with leases of its own");
@@ -63,6 +68,9 @@ pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckRe
         early(life, &clocks, &terms, &mut report);
         resurrected(life, &terms, health, &mut report);
         check_replies(life, (&clocks, &terms, health), &attachments, &mut report);
+    }
+    if let Some(log) = log {
+        logged::Logged { log, clocks: &clocks, terms: &terms, health }.check(&lives, &mut report);
     }
     expiry::check(history, &lives, health, &mut report);
     report.note(lives.len(), "leases");
@@ -286,34 +294,6 @@ fn remaining(
         );
         ("ttl-too-short", text)
     })
-}
-
-/// The leases to which a request's puts attach keys, in whichever branch.
-fn leases_of(call: &Call) -> Vec<i64> {
-    fn walk(ops: &[TxnOp], into: &mut Vec<i64>) {
-        for op in ops {
-            match op {
-                TxnOp::Put(put) if put.lease != 0 => into.push(put.lease),
-                TxnOp::Txn(Txn { success, failure, .. }) => {
-                    walk(success, into);
-                    walk(failure, into);
-                }
-                _ => {}
-            }
-        }
-    }
-    let mut leases = Vec::new();
-    match call {
-        Call::Put(put) if put.lease != 0 => leases.push(put.lease),
-        Call::Txn(txn) => {
-            walk(&txn.success, &mut leases);
-            walk(&txn.failure, &mut leases);
-        }
-        _ => {}
-    }
-    leases.sort_unstable();
-    leases.dedup();
-    leases
 }
 
 /// Whether an operation was refused for this reason.

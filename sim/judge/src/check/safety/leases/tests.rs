@@ -9,7 +9,7 @@ use super::*;
 use crate::check::script::{Script, begins, drifts, ends, kv};
 
 fn check(history: &History) -> CheckReport {
-    super::check(history, &Health::of(history, None, &[]))
+    super::check(history, None, &Health::of(history, None, &[]))
 }
 
 const MS: u64 = 1_000;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use detsim_record::{Blob, KeyValue, Time};
 
+use crate::check::support::progress::Effect;
 use crate::model::Model;
 
 /// The source of a timeline.
@@ -36,6 +37,8 @@ pub(in crate::check) struct Timeline {
     pub model: Model,
     /// The source of the order.
     pub basis: Basis,
+    /// What each entry has done, if the order is that of a log.
+    pub effects: Vec<Effect>,
     /// The earliest time at which each revision can have existed, from 1 on. A skipped revision has
     /// the time of the next listed one.
     earliest_time: Vec<(i64, Time)>,
@@ -52,6 +55,7 @@ impl Timeline {
         Timeline {
             model,
             basis,
+            effects: Vec::new(),
             earliest_time: vec![(1, Time::ZERO)],
             compactions: Vec::new(),
             compacted_to: -1,

@@ -20,6 +20,7 @@ use crate::check::support::agreement::{Disagreement, disagreement};
 use crate::check::support::attribution::{doubt, is_same_request};
 use crate::check::support::completion::{Completion, completion, is_linearizable_read, is_write};
 use crate::check::support::describe;
+use crate::check::support::progress::Effect;
 use crate::check::support::replay::Replay;
 use crate::check::support::steps::has_changes;
 use crate::model::{Model, Refusal};
@@ -267,6 +268,9 @@ impl<'a> Pass<'a> {
         let before = self.timeline.model.revision();
         let result = self.replay.apply(&mut self.timeline.model, entry);
         let revision = self.timeline.model.revision();
+        self.timeline
+            .effects
+            .push(Effect { revision, has_succeeded: matches!(result, Some(Ok(_))) });
         if revision != before {
             self.close_revision(position);
         }

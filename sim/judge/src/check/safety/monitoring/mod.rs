@@ -5,29 +5,34 @@
 //! that, and must fail the health checks that need a quorum (contract-api.md, sections 8.3 and
 //! 8.5).
 
+mod renewals;
 mod tallies;
 #[cfg(test)]
 mod tests;
 
 use detsim_record::{
-    Body, Call, CheckReport, History, Internals, MemberIndex, Metrics, Operation, PerMember,
-    RaftRole, RaftState, Time,
+    Body, Call, CheckReport, History, Internals, Metrics, Operation, PerMember, RaftRole,
+    RaftState, Time, lasting_faults,
 };
 
 use self::tallies::Tallies;
 use crate::check::Checker;
+use crate::check::bounds::TIMER_DELAY;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
+use crate::check::support::probes::Probe;
 use crate::check::support::processes::Processes;
 
+const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
 const REVISION: &str = "etcd_debugging_mvcc_current_revision";
 
 /// A scrape that one process has answered.
 type Scrape<'a> = (&'a Operation, &'a Metrics);
 
-/// Checks the pages that members have served. `internals` must not be inferred.
+/// Checks the pages that members have served.
 pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     let mut report = Report::new(Checker::Monitoring);
+    let is_simulated = internals.is_some_and(|it| !it.is_inferred);
     for member in history.members.indices() {
         let processes = Processes::of(history, member);
         let own = || history.operations.iter().filter(|it| it.member == member);
@@ -38,10 +43,11 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         let tallies = Tallies::of(history, member);
         let mut last: Option<Scrape<'_>> = None;
         for page in own().filter(|it| matches!(it.call, Call::Http { .. })) {
+            exclusions(page, &mut report);
             let (Some(reply), Some(began)) = (page.reply(), processes.serving(page)) else {
                 continue;
             };
-            let roles = internals.map(|it| roles(it, member, (began, page))).unwrap_or_default();
+            let roles = internals.map(|it| roles(history, it, (began, page))).unwrap_or_default();
             let Body::Metrics(metrics) = &reply.body else {
                 health(page, &roles, &mut report);
                 continue;
@@ -51,12 +57,16 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
                 counters(last, scrape, &mut report);
             }
             last = Some(scrape);
-            tallies.check(scrape, began, internals.is_some(), &mut report);
+            tallies.check(scrape, began, is_simulated, &mut report);
+            if let Some(state) = roles.first().filter(|it| it.leader != 0) {
+                renewals::check(history, scrape, (began, state.at), &mut report);
+            }
+            not_negative(scrape, &mut report);
             let answered = calls.iter().filter(|it| processes.serving(it) == Some(began));
             revision(scrape, answered.copied(), &mut report);
             leadership(scrape, &roles, &mut report);
             // A real server changes while it writes the page.
-            if let Some(state) = roles.last().filter(|it| it.at < page.invoked) {
+            if let Some(state) = roles.last().filter(|it| is_simulated && it.at < page.invoked) {
                 gauges(scrape, state, &mut report);
             }
         }
@@ -79,6 +89,29 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
 fn has_revision(call: &Call) -> bool {
     matches!(call, Call::Put(_) | Call::Txn(_) | Call::DeleteRange(_))
         || matches!(call, Call::Range(range) if !range.streamed)
+}
+
+/// A health check does not fail for an alarm that it was told to exclude.
+fn exclusions(page: &Operation, report: &mut Report) {
+    let Some(Probe { heeded, blamed: Some(alarm) }) = Probe::of(page) else { return };
+    report.count(&["wrong-page"], 1);
+    if !heeded.contains(&alarm) {
+        let text =
+            format!("{} failed for the excluded alarm {}", describe::operation(page), alarm.name());
+        report.safety("wrong-page", Evidence::of(&[page]), text);
+    }
+}
+
+/// A gauge that counts things goes below zero if one is subtracted twice.
+fn not_negative((page, metrics): Scrape<'_>, report: &mut Report) {
+    for name in
+        [WATCHERS, "etcd_debugging_mvcc_watch_stream_total", "etcd_server_proposals_pending"]
+    {
+        report.count(&["wrong-gauge"], 1);
+        if let Some(value @ ..0) = metrics.gauges.get(name) {
+            report.safety("wrong-gauge", Evidence::of(&[page]), format!("{name} is {value}"));
+        }
+    }
 }
 
 fn counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, report: &mut Report) {
@@ -121,19 +154,30 @@ fn revision<'a>(
     }
 }
 
-/// The raft states that a process, which `began` then, has had at any time of an operation.
+/// The raft states that a process, which `began` then, can have acted on during an operation, the
+/// last one first. A real server acts on a state after it has logged it, and much later if a fault
+/// holds it up.
 fn roles<'a>(
+    history: &History,
     internals: &'a Internals,
-    member: MemberIndex,
     (began, operation): (Time, &Operation),
 ) -> Vec<&'a RaftState> {
+    let (member, mut from) = (operation.member, operation.invoked);
+    if internals.is_inferred {
+        from = from.before(TIMER_DELAY);
+        for it in lasting_faults(&history.nemesis_events).iter().rev() {
+            if it.fault.members.contains(&member) && from <= it.felt_until {
+                from = from.min(it.from.before(TIMER_DELAY));
+            }
+        }
+    }
     let states =
         &internals.raft[..internals.raft.partition_point(|it| it.at <= operation.completed)];
     let (before, since) = states.split_at(states.partition_point(|it| it.at < began));
     // The last state of the process before is recorded at its end, which may be the same instant.
     let ended = before.iter().rfind(|it| it.member == member).map(|it| it.incarnation);
     let own = since.iter().rev().filter(|it| it.member == member && Some(it.incarnation) != ended);
-    let during = own.clone().take_while(|it| it.at >= operation.invoked).count();
+    let during = own.clone().take_while(|it| it.at >= from).count();
     own.take(during + 1).collect()
 }
 
@@ -172,10 +216,7 @@ fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
             shown("etcd_mvcc_db_total_size_in_use_in_bytes"),
             shown("etcd_mvcc_db_total_size_in_bytes"),
         ),
-        (
-            shown("etcd_debugging_mvcc_slow_watcher_total"),
-            shown("etcd_debugging_mvcc_watcher_total"),
-        ),
+        (shown("etcd_debugging_mvcc_slow_watcher_total"), shown(WATCHERS)),
         (shown("grpc_server_handled_total"), shown("grpc_server_started_total")),
         (shown("etcd_server_has_leader"), shown("etcd_server_leader_changes_seen_total")),
         (

@@ -1,6 +1,6 @@
 //! Tests of the monitoring checker: for each rule, handwritten responses that fail or barely pass.
 
-use detsim_record::FaultEvent;
+use detsim_record::{FaultEvent, MemberIndex};
 
 use super::*;
 use crate::check::script::{Script, follower};
@@ -118,5 +118,34 @@ fn a_passing_page_lists_the_checks_that_were_asked_for() {
         let mut script = Script::new();
         probe(&mut script, path, body);
         assert_eq!(broken(&script).is_empty(), is_right, "{path}");
+    }
+}
+
+#[test]
+fn there_are_never_fewer_than_no_watchers() {
+    let mut script = Script::new();
+    scrape(&mut script, 10, &[], &[(WATCHERS, 0)]);
+    scrape(&mut script, 20, &[], &[(WATCHERS, -1)]);
+    assert_eq!(broken(&script), ["wrong-gauge"]);
+}
+
+#[test]
+fn an_excluded_alarm_fails_no_health_check() {
+    for (excluded, rules) in [("CORRUPT", &[][..]), ("NOSPACE", &["wrong-page"])] {
+        let mut script = Script::new();
+        let page = script.invoke(1, Call::Http { path: format!("/health?exclude={excluded}") });
+        script.fail(page, 2, r#"HTTP 503: {"health":"false","reason":"ALARM NOSPACE"}"#);
+        assert_eq!(broken(&script), rules);
+    }
+}
+
+#[test]
+fn a_cancelled_renewal_is_unavailable_only_without_a_leader() {
+    for (led, rules) in [(4, &[][..]), (1, &["calls-miscounted"])] {
+        let mut script = scraped(99, &[(renewals::UNAVAILABLE, 1)]);
+        (script.internals.raft, script.internals.is_inferred) = (vec![follower(led, 2)], true);
+        let renewal = script.invoke(2, Call::LeaseKeepAlive { id: 7 });
+        script.unknown(renewal, 3);
+        assert_eq!(broken(&script), rules);
     }
 }

@@ -8,11 +8,12 @@ mod compaction;
 mod tokens;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use detsim_record::{
     Body, Call, CheckReport, FaultEvent, History, Internals, MemberIndex, OpId, Operation, Outcome,
-    ProcessFlags, RaftEvent, RaftFact, RaftRole, Reply, ResourceSample, Severity, Time, Watched,
+    ProcessFlags, RaftEvent, RaftRole, Reply, ResourceSample, Severity, Time, Watched,
 };
 
 use super::resources::by_process;
@@ -21,12 +22,14 @@ use crate::check::bounds::REDIAL;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::watch::Deliveries;
+use crate::check::support::progress::Progress;
 use crate::check::support::{describe, steps};
 
 /// Checks the promises of all processes.
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
+    log: Option<&Progress<'_>>,
     health: &Health<'_>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Flags);
@@ -35,12 +38,21 @@ pub(in crate::check) fn check(
         return report.finish();
     };
     let loads = internals.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
-    let promises = Promises { history, internals, health, loads: loads.collect() };
+    let loads = loads.map(|it| (it.member, it.at..=it.at));
+    // A real server logs that it has installed a snapshot when it has finished.
+    let installs = internals
+        .installs
+        .iter()
+        .map(|&(member, at)| (member, at.before(health.bounds.round())..=at));
+    let promises = Promises { history, internals, health, loads: loads.chain(installs).collect() };
+    if internals.is_inferred {
+        report.not_checked("snapshots and the log's length: this world records no internal state");
+    }
     for samples in &by_process(internals.measured.iter()) {
         promises.snapshot_count(samples, &mut report);
         promises.catchup_entries(samples, &mut report);
     }
-    promises.auto_compaction(&mut report);
+    promises.auto_compaction(log, &mut report);
     promises.pre_vote(&mut report);
     for operation in history.own_operations() {
         promises.max_request_bytes(operation, &mut report);
@@ -57,7 +69,7 @@ struct Promises<'a> {
     internals: &'a Internals,
     health: &'a Health<'a>,
     /// When members loaded their state, at a start or from a leader's snapshot.
-    loads: Vec<&'a RaftFact>,
+    loads: Vec<(MemberIndex, RangeInclusive<Time>)>,
 }
 
 impl Promises<'_> {
@@ -69,7 +81,9 @@ impl Promises<'_> {
     }
 
     fn has_loaded(&self, member: MemberIndex, from: Time, to: Time) -> bool {
-        self.loads.iter().any(|it| it.member == member && (from..=to).contains(&it.at))
+        self.loads
+            .iter()
+            .any(|(who, during)| *who == member && *during.start() <= to && from <= *during.end())
     }
 
     fn find(

@@ -5,10 +5,11 @@
 //! loads from a database must have the model's voters and learners at that index, and a change that
 //! takes effect in the model must do so on every member that applies it. A change's reply lists the
 //! members after the change. A linearizable list returns a state in effect between its invocation
-//! and return; a serializable list returns any state reached before its return.
+//! and return; a serializable list returns any state that its member can have had.
 //!
 //! Not checked: refused requests, and member lists of clusters whose log is incomplete.
 
+mod forced;
 mod log;
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,7 @@ type Logs = BTreeMap<u64, Log>;
 /// Checks configurations and replies against the log.
 pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     let mut report = Report::new(Checker::Membership);
+    forced::check(history, &mut report);
     let Some(internals) = internals else {
         report.not_checked(
             "whether the membership matches the raft log: this world records no internal state",
@@ -56,11 +58,15 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     let mut judged = 0;
     for operation in &history.operations {
         let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
-        let Body::Members { added, members } = &reply.body else { continue };
         let Some(log) = logs.get(&reply.header.cluster_id) else { continue };
+        let local = || local_states(history, internals, log, operation);
+        if let Body::Status { is_learner, .. } = reply.body {
+            role(operation, (reply.header.member_id, is_learner), local(), &mut report);
+        }
+        let Body::Members { added, members } = &reply.body else { continue };
         judged += 1;
         let is_unlinked = is_unattributed(history, internals, operation);
-        listed((log, is_unlinked), operation, (*added, members), &mut report);
+        listed((log, local(), is_unlinked), operation, (*added, members), &mut report);
     }
     report.checked(rules::MEMBER_LISTS, judged, "member lists checked against the log");
     report.finish()
@@ -191,9 +197,42 @@ fn ignored(history: &History, internals: &Internals, logs: &Logs, report: &mut R
     }
 }
 
+/// The states that a member can have had during an operation: none before an index that its process
+/// had told of.
+fn local_states<'a>(
+    history: &History,
+    internals: &Internals,
+    log: &'a Log,
+    operation: &Operation,
+) -> &'a [Configuration] {
+    let started = history.process_of(operation).map_or(Time::ZERO, |it| it.started);
+    let before =
+        &internals.statuses[..internals.statuses.partition_point(|it| it.at <= operation.invoked)];
+    let told = before.iter().rfind(|it| it.member == operation.member).filter(|it| it.at > started);
+    let states = log.between(Time::ZERO, operation.completed);
+    &states[states.partition_point(|it| it.index <= told.map_or(0, |it| it.applied)) - 1..]
+}
+
+/// Checks that a member knows whether it is a learner.
+fn role(
+    status: &Operation,
+    (id, is_learner): (u64, bool),
+    states: &[Configuration],
+    report: &mut Report,
+) {
+    if states.iter().all(|it| it.members.learners().contains(&id) != is_learner) {
+        let role = if is_learner { "a learner" } else { "no learner" };
+        let text = format!(
+            "{} says that the member is {role}, but the log implies the opposite",
+            describe::operation(status)
+        );
+        report.safety("wrong-local-list", Evidence::of(&[status]), text);
+    }
+}
+
 /// Checks that a reply's member list is one of the states it may return.
 fn listed(
-    (log, is_unlinked): (&Log, bool),
+    (log, local, is_unlinked): (&Log, &[Configuration], bool),
     operation: &Operation,
     (added, members): (Option<u64>, &[MemberEntry]),
     report: &mut Report,
@@ -203,9 +242,7 @@ fn listed(
         Call::MemberList { linearizable: true } => {
             ("wrong-list", log.between(operation.invoked, until).iter().collect())
         }
-        Call::MemberList { linearizable: false } => {
-            ("wrong-local-list", log.between(Default::default(), until).iter().collect())
-        }
+        Call::MemberList { linearizable: false } => ("wrong-local-list", local.iter().collect()),
         _ => ("wrong-reply", after_its_change(log, operation, is_unlinked)),
     };
     let is_own = match (&operation.call, added) {

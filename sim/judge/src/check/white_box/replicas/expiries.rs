@@ -6,7 +6,21 @@ use detsim_record::{Command, Committed, History, Internals, RaftRole, Time};
 use crate::check::exemptions::Exemption;
 use crate::check::health::{Health, Window};
 use crate::check::report::{Evidence, Report};
-use crate::check::support::replay::enables_auth;
+use crate::check::support::attribution::uses_authentication;
+use crate::check::support::progress::Progress;
+use crate::check::support::replay::{Replay, enables_auth};
+use crate::model::Model;
+
+/// Checks the expiries in an inferred log, where the model tells which ones are refused.
+pub(super) fn check_inferred(log: &Progress<'_>, health: &Health<'_>, report: &mut Report) {
+    let Progress { history, internals, .. } = *log;
+    let (mut replay, mut model) = (Replay::new(history, internals), Model::new(&history.settings));
+    let entries = Vec::from_iter(&internals.committed);
+    if uses_authentication(history) {
+        entries.iter().for_each(|entry| drop(replay.apply(&mut model, entry)));
+    }
+    check((history, internals), (&entries, &replay.refused_expiries), health, report);
+}
 
 /// Checks the expiries in a complete log. Members have refused those at the indexes `refused`.
 pub(super) fn check(
@@ -46,12 +60,13 @@ fn is_in_flight(
     let leader = internals.raft.iter().find(|state| {
         (state.cluster, state.term, state.role) == (expiry.cluster, expiry.term, RaftRole::Leader)
     });
-    let applied = internals.applied.iter().find(|applied| {
-        leader.is_some_and(|leader| {
-            (leader.cluster, leader.member) == (applied.cluster, applied.member)
-        }) && applied.index >= enable.index
+    let applied = internals.applied.iter().map(|it| (it.cluster, it.member, it.index, it.at));
+    let told = internals.statuses.iter().map(|it| (it.cluster, it.member, it.applied, it.at));
+    let applied = applied.chain(told).find(|&(cluster, member, index, _)| {
+        leader.is_some_and(|it| (it.cluster, it.member) == (cluster, member))
+            && index >= enable.index
     });
-    let applied = applied.map_or(Time::NEVER, |applied| applied.at);
+    let applied = applied.map_or(Time::NEVER, |(.., at)| at);
     let invoked = |entry: &&Committed| Some(history.operations.get(entry.op?.0 as usize)?.invoked);
     let is_overtaken = between.iter().filter_map(invoked).any(|invoked| invoked > applied);
     // A member that was never started delays nothing.

@@ -3,8 +3,9 @@
 //! White box: every digest recorded at an index, by any member in any incarnation, must equal the
 //! first. The model also applies the committed entries, which catches members that are all wrong in
 //! the same way. Black box: HashKV replies for the same revision and compact revision must have the
-//! same hash. A leader may raise a CORRUPT alarm only if some members did diverge.
+//! same hash. Members may raise an alarm only for a reason.
 
+mod alarms;
 mod differences;
 mod expiries;
 #[cfg(test)]
@@ -13,8 +14,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Alarm, Applied, Body, Call, CheckReport, Command, Committed, History, Internals, MemberIndex,
-    OpId, Outcome, Sample,
+    Applied, Body, Call, CheckReport, Committed, History, Internals, MemberIndex, OpId, Outcome,
+    Sample,
 };
 
 use crate::check::Checker;
@@ -22,6 +23,7 @@ use crate::check::health::Health;
 use crate::check::report::{Evidence, Report, Violation};
 use crate::check::support::ascending::Ascending;
 use crate::check::support::describe;
+use crate::check::support::progress::Progress;
 use crate::check::support::replay::Replay;
 use crate::model::Model;
 
@@ -31,6 +33,7 @@ use differences::Difference;
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
+    log: Option<&Progress<'_>>,
     health: &Health<'_>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Replicas);
@@ -40,13 +43,19 @@ pub(in crate::check) fn check(
             let from_model = against_model(history, internals, health, &mut report);
             let have_differed =
                 digests(history, internals, &from_model.differences, health, &mut report);
-            corrupt_alarms(internals, have_differed, &mut report);
+            alarms::corrupt(internals, have_differed, &mut report);
             from_model.report(history, health, &mut report);
         }
         None => {
-            report.not_checked("state at every applied index: this world records no internal state")
+            report
+                .not_checked("state at every applied index: this world records no internal state");
+            if let Some(log) = log {
+                alarms::corrupt(log.internals, alarms::may_differ(history), &mut report);
+                expiries::check_inferred(log, health, &mut report);
+            }
         }
     }
+    log.into_iter().for_each(|log| alarms::no_space(log, &mut report));
     report.finish()
 }
 
@@ -109,26 +118,6 @@ fn hashes(history: &History, health: &Health<'_>, report: &mut Report) {
         }
     }
     report.checked(&["hash-mismatch"], compared, "HashKV answers compared with an earlier one");
-}
-
-/// Checks that only an operator raises a CORRUPT alarm if no members diverged.
-fn corrupt_alarms(internals: &Internals, have_differed: bool, report: &mut Report) {
-    let raised = internals.committed.iter().filter_map(|entry| match &entry.command {
-        Command::Client(Call::AlarmRaise(it)) if it.alarm == Alarm::Corrupt => Some((entry, it)),
-        _ => None,
-    });
-    for (entry, alarm) in raised.filter(|(entry, _)| entry.op.is_none()) {
-        report.count(&["false-alarm"], 1);
-        if have_differed {
-            continue;
-        }
-        let evidence = Evidence { at: entry.at, ..Evidence::default() };
-        let text = format!(
-            "entry {} raises a CORRUPT alarm for member {:x}, though no two members ever differed",
-            entry.index, alarm.member
-        );
-        report.safety("false-alarm", evidence, text);
-    }
 }
 
 /// Checks that the state after each entry is the same in every process. Returns whether any

@@ -1,12 +1,12 @@
 //! Tests of the replica checker, with equal and with diverged members.
 
-use detsim_record::{AlarmEntry, Call, Command, MemberEntry, MemberName, Time};
+use detsim_record::{Alarm, AlarmEntry, Call, Command, MemberEntry, MemberName, Time};
 
 use super::*;
 use crate::check::script::{Script, kv, put};
 
 fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
-    super::check(history, internals, &Health::of(history, internals, &[]))
+    super::check(history, internals, None, &Health::of(history, internals, &[]))
 }
 
 fn members() -> History {
@@ -36,6 +36,7 @@ fn rules(applied: Vec<Applied>) -> Vec<(String, String)> {
         term: 2,
         command: Command::TermStart,
         op: None,
+        caller: None,
     }];
     let internals = Internals { committed, applied, ..Internals::default() };
     let report = check(&members(), Some(&internals));
@@ -85,6 +86,7 @@ fn a_corrupt_alarm_without_divergence_is_reported() {
             term: 2,
             command: Command::Client(Call::AlarmRaise(AlarmEntry { member: 7, alarm })),
             op,
+            caller: None,
         };
         let applied = vec![applied(0, 0, 2, 20), applied(1, 0, 2, digest)];
         let internals = Internals { committed: vec![entry], applied, ..Internals::default() };

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use detcd::proto::raftpb::EntryType;
-use detsim_client::convert::{decode_conf_change, decode_normal};
+use detsim_client::convert::{Decoded, decode_conf_change, decode_normal};
 use detsim_record::{Committed, Time};
 
 use super::wal::Appended;
@@ -50,8 +50,17 @@ impl RaftLog {
             let Entry { at, kind, data, previous_term } = self.entries.remove(&(term, index))?;
             let decode =
                 if kind == EntryType::EntryNormal { decode_normal } else { decode_conf_change };
-            let command = decode(&data).command;
-            chain.push(Committed { at, cluster, generation, index, term, command, op: None });
+            let Decoded { command, caller, .. } = decode(&data);
+            chain.push(Committed {
+                at,
+                cluster,
+                generation,
+                index,
+                term,
+                command,
+                op: None,
+                caller,
+            });
             term = previous_term.or((index == 1).then_some(0))?;
         }
         chain.reverse();

@@ -36,7 +36,16 @@ fn applied(at: u64, member: usize, index: u64, term: u64) -> Applied {
 }
 
 fn committed(at: u64, index: u64, term: u64, command: Command) -> Committed {
-    Committed { at: Time(at), cluster: 1, generation: 0, index, term, command, op: None }
+    Committed {
+        at: Time(at),
+        cluster: 1,
+        generation: 0,
+        index,
+        term,
+        command,
+        op: None,
+        caller: None,
+    }
 }
 
 fn vote(member: usize, term: u64, candidate: u64) -> VoteSent {

@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{AuthCall, Blob, Body, Permission, Right};
+use detsim_record::{AuthCall, Blob, Body, Call, DeleteRange, Permission, Put, Right, Txn, TxnOp};
 
 /// The role that may do everything.
 pub const ROOT: &str = "root";
+
+/// The `range_end` of a single key.
+pub static NO_END: Blob = Blob::short(b"");
 
 const USER_EXISTS: &str = "etcdserver: user name already exists";
 const USER_NOT_FOUND: &str = "etcdserver: user name not found";
@@ -21,7 +24,7 @@ pub const REFUSALS: [&str; 6] =
 /// All users and roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Users {
-    is_enabled: bool,
+    pub is_enabled: bool,
     /// The roles of each user.
     users: BTreeMap<String, BTreeSet<String>>,
     passwords: BTreeMap<String, String>,
@@ -86,6 +89,11 @@ impl Users {
             }
             _ => return None,
         })
+    }
+
+    /// Whether the user has been granted the role.
+    pub fn has_role(&self, user: &str, role: &str) -> bool {
+        self.users.get(user).is_some_and(|roles| roles.contains(role))
     }
 
     /// Whether this is the user's password.
@@ -187,4 +195,44 @@ fn limits(key: &Blob, range_end: &Blob) -> (Vec<u8>, Option<Vec<u8>>) {
         end => Some(end.to_vec()),
     };
     (start, end)
+}
+
+/// The permissions that a request of the `KV` service needs for the keys that it names.
+pub fn key_needs(call: &Call) -> Vec<Need<'_>> {
+    let mut needs = Vec::new();
+    match call {
+        Call::Range(range) => needs.push(Need::Read(&range.key, &range.range_end)),
+        Call::Put(put) => of_put(put, &mut needs),
+        Call::DeleteRange(delete) => of_delete(delete, &mut needs),
+        Call::Txn(txn) => of_txn(txn, &mut needs),
+        _ => {}
+    }
+    needs
+}
+
+fn of_put<'a>(put: &'a Put, needs: &mut Vec<Need<'a>>) {
+    needs.push(Need::Write(&put.key, &NO_END));
+    if put.prev_kv {
+        needs.push(Need::Read(&put.key, &NO_END));
+    }
+}
+
+fn of_delete<'a>(delete: &'a DeleteRange, needs: &mut Vec<Need<'a>>) {
+    needs.push(Need::Write(&delete.key, &delete.range_end));
+    if delete.prev_kv {
+        needs.push(Need::Read(&delete.key, &delete.range_end));
+    }
+}
+
+/// Adds the permissions needed by a transaction's comparisons and both of its branches.
+fn of_txn<'a>(txn: &'a Txn, needs: &mut Vec<Need<'a>>) {
+    needs.extend(txn.compare.iter().map(|it| Need::Read(&it.key, &it.range_end)));
+    for op in txn.success.iter().chain(&txn.failure) {
+        match op {
+            TxnOp::Range(range) => needs.push(Need::Read(&range.key, &range.range_end)),
+            TxnOp::Put(put) => of_put(put, needs),
+            TxnOp::DeleteRange(delete) => of_delete(delete, needs),
+            TxnOp::Txn(nested) => of_txn(nested, needs),
+        }
+    }
 }

@@ -1,0 +1,136 @@
+//! Checks the entries that a leader writes about leases by itself. The log shows an early expiry
+//! even if no client asks for the lease in time. A checkpoint must save the TTL that remains, and
+//! later leaders must go by it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use detsim_record::{Body, Call, Command, Committed, OpId, Operation, Time};
+
+use super::clocks::Clocks;
+use super::life::Life;
+use super::terms::Terms;
+use crate::check::health::Health;
+use crate::check::report::{Evidence, Report};
+use crate::check::support::describe;
+use crate::check::support::progress::Progress;
+
+pub(super) struct Logged<'a> {
+    pub log: &'a Progress<'a>,
+    pub clocks: &'a Clocks,
+    pub terms: &'a Terms,
+    pub health: &'a Health<'a>,
+}
+
+impl Logged<'_> {
+    pub fn check(&self, lives: &[Life<'_>], report: &mut Report) {
+        let by_grant: BTreeMap<OpId, _> = lives.iter().map(|it| (it.renewals[0].id, it)).collect();
+        let mut live: BTreeMap<i64, &Life<'_>> = BTreeMap::new();
+        for entry in &self.log.internals.committed {
+            match &entry.command {
+                Command::LeaseCheckpoints(all) => {
+                    for (id, left_s) in all.iter().filter(|it| it.1 > 0) {
+                        let Some(life) = live.get(id) else { continue };
+                        let left = Duration::from_secs(left_s.unsigned_abs());
+                        self.checkpoint(life, entry, left, report);
+                        self.is_heeded(life, entry, left, report);
+                    }
+                }
+                _ if !self.log.effect(entry.index).has_succeeded => {}
+                Command::Client(Call::LeaseGrant { id, .. }) => {
+                    live.extend(entry.op.and_then(|op| Some((*id, *by_grant.get(&op)?))));
+                }
+                Command::Client(Call::LeaseRevoke { id }) => drop(live.remove(id)),
+                Command::LeaseExpired { id } => {
+                    live.remove(id).into_iter().for_each(|life| self.expiry(life, entry, report));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// The last grant or renewal, of those acknowledged `by` then, that promises a lease beyond
+    /// `end`.
+    fn promise<'a>(&self, life: &Life<'a>, by: Time, end: Time) -> Option<&'a Operation> {
+        life.renewals.iter().copied().filter(|it| it.completed <= by).rfind(|it| {
+            let since = self.terms.counts_from(it);
+            end < since.after(self.clocks.at_least(life.ttl, since, end))
+        })
+    }
+
+    fn expiry(&self, life: &Life<'_>, entry: &Committed, report: &mut Report) {
+        report.count(&["expired-early"], 1);
+        let Some(last) = self.promise(life, entry.at, entry.at) else { return };
+        // A client may have seen the same expiry.
+        if !life.renewals.iter().any(|it| report.cites("expired-early", it)) {
+            let text = format!(
+                "entry {} revokes lease {} as expired {} ms after {} was invoked, which gave it a \
+                 TTL of {} s",
+                entry.index,
+                life.id,
+                entry.at.since(last.invoked).as_millis(),
+                describe::operation(last),
+                life.ttl.as_secs()
+            );
+            report.safety(
+                "expired-early",
+                Evidence { at: entry.at, ..Evidence::of(&[last]) },
+                text,
+            );
+        }
+    }
+
+    /// From when renewals may have overtaken a checkpoint on its way to the log.
+    fn proposed(&self, entry: &Committed) -> Time {
+        let timeout = self.health.bounds.request_timeout();
+        let faults = self.health.during(entry.at.before(timeout), entry.at).map(|it| it.from);
+        // A member that was never started delays nothing.
+        faults.filter(|from| *from > Time::ZERO).fold(entry.at, Time::min).before(timeout)
+    }
+
+    fn checkpoint(&self, life: &Life<'_>, entry: &Committed, left: Duration, report: &mut Report) {
+        report.count(&["ttl-too-short", "ttl-too-long"], 1);
+        let (rule, last) = match self.promise(life, self.proposed(entry), entry.at.after(left)) {
+            Some(last) => ("ttl-too-short", last),
+            None if left > life.ttl => ("ttl-too-long", life.renewals[0]),
+            None => return,
+        };
+        let text = format!(
+            "entry {} saves a remaining TTL of {} s for lease {}, {} ms after {} gave it {} s",
+            entry.index,
+            left.as_secs(),
+            life.id,
+            entry.at.since(last.invoked).as_millis(),
+            describe::operation(last),
+            life.ttl.as_secs()
+        );
+        report.safety(rule, Evidence { at: entry.at, ..Evidence::of(&[last]) }, text);
+    }
+
+    /// Until the next renewal, no leader gives a lease more than its checkpoint.
+    fn is_heeded(&self, life: &Life<'_>, entry: &Committed, left: Duration, report: &mut Report) {
+        // Before 3.6, members keep checkpoints only in memory by default.
+        if self.log.history.processes.iter().any(|it| it.minor().is_some_and(|it| it < 6)) {
+            return;
+        }
+        let (bounds, proposed) = (&self.health.bounds, self.proposed(entry));
+        let sure = life.renewals.iter().filter(|it| it.completed >= proposed).map(|it| it.invoked);
+        let renewed = sure.chain(life.doubtful.iter().map(|it| it.0)).min().unwrap_or(Time::NEVER);
+        let most = left + bounds.lease_extension() + bounds.lease_removal();
+        for answer in life.signs.iter().map(|it| it.operation) {
+            if let Some(&Body::LeaseTimeToLive { ttl_s, .. }) = answer.reply().map(|it| &it.body)
+                && entry.index <= self.log.committed(answer.invoked)
+                && answer.completed < renewed
+                && ttl_s > most.as_secs() as i64
+            {
+                let text = format!(
+                    "{} reports {ttl_s} s left, though entry {} has saved a remaining TTL of {} s",
+                    describe::operation(answer),
+                    entry.index,
+                    left.as_secs()
+                );
+                return report.safety("ttl-too-long", Evidence::of(&[answer]), text);
+            }
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Checks that a keep-alive which its client has cancelled is not counted as `Unavailable`. etcd's
+//! alerts take that code for a failure of the cluster.
+
+use detsim_record::{Call, History, Operation, Time};
+
+use super::Scrape;
+use crate::check::bounds::REQUEST_TIMEOUT_MIN;
+use crate::check::report::{Evidence, Report};
+use crate::check::support::completion::is_client_timeout;
+use crate::check::support::describe;
+
+pub(super) const UNAVAILABLE: &str =
+    "grpc_server_handled_total{grpc_method=LeaseKeepAlive,grpc_code=Unavailable}";
+
+/// Checks a scrape of a process that `began` then, and has had one leader since it was `led`.
+pub(super) fn check(
+    history: &History,
+    (page, metrics): Scrape<'_>,
+    (began, led): (Time, Time),
+    report: &mut Report,
+) {
+    let Some(counted) = metrics.sum(UNAVAILABLE) else { return };
+    // A fault can keep a cancellation from the member, or the member's error from its client.
+    let events = history.nemesis_events.iter().take_while(|it| it.at <= page.completed);
+    let is_disturbed = events.flat_map(|it| it.faults()).any(|it| {
+        it.members.contains(&page.member)
+            || it.links.iter().any(|it| it.0.is_none() || it.1.is_none())
+    });
+    let unanswered = history.operations.iter().filter(|it| {
+        matches!(it.call, Call::LeaseKeepAlive { .. })
+            && it.member == page.member
+            && it.completed >= began
+            && !page.precedes(it)
+            && it.reply().is_none()
+    });
+    let is_cancelled = |it: &&Operation| {
+        it.outcome.as_ref().is_some_and(is_client_timeout)
+            && it.completed.since(it.invoked) < REQUEST_TIMEOUT_MIN
+            && led <= it.invoked
+    };
+    let (cancelled, failed): (Vec<_>, Vec<_>) = unanswered.partition(is_cancelled);
+    if let Some(first) = cancelled.first()
+        && counted > failed.len() as i64
+        && !is_disturbed
+    {
+        let text = format!(
+            "{UNAVAILABLE} is {counted}, but at most {} can have failed: {} was cancelled by its \
+             client",
+            failed.len(),
+            describe::operation(first)
+        );
+        report.safety("calls-miscounted", Evidence::of(&[first, page]), text);
+    }
+}

@@ -1,0 +1,43 @@
+//! Reads what the answers of `/health` and `/readyz` say about alarms.
+
+use detsim_record::{Alarm, Call, Operation, Outcome};
+
+/// A health check that has passed, or has failed for an alarm.
+pub(in crate::check) struct Probe {
+    /// The alarms that must make it fail.
+    pub heeded: Vec<Alarm>,
+    /// The alarm for which it has failed.
+    pub blamed: Option<Alarm>,
+}
+
+impl Probe {
+    pub fn of(operation: &Operation) -> Option<Probe> {
+        let Call::Http { path } = &operation.call else { return None };
+        let (path, query) = path.split_once('?').unwrap_or((path, ""));
+        // Each alarm with the name that excludes it, and the words that blame it.
+        let checks: &[(Alarm, &str, &str)] = match path {
+            "/health" => &[
+                (Alarm::NoSpace, "NOSPACE", "ALARM NOSPACE"),
+                (Alarm::Corrupt, "CORRUPT", "ALARM CORRUPT"),
+            ],
+            "/readyz" => &[(Alarm::Corrupt, "data_corruption", "[-]data_corruption")],
+            _ => return None,
+        };
+        let blamed = match operation.outcome.as_ref()? {
+            Outcome::Ok(_) => None,
+            Outcome::Fail(page) | Outcome::Unknown(page) => {
+                Some(checks.iter().find(|it| page.contains(it.2))?.0)
+            }
+        };
+        let is_heeded = |name| query.split('&').all(|it| it.strip_prefix("exclude=") != Some(name));
+        Some(Probe {
+            heeded: checks.iter().filter(|it| is_heeded(it.1)).map(|it| it.0).collect(),
+            blamed,
+        })
+    }
+
+    /// Whether its answer agrees with the active alarms.
+    pub fn fits(&self, is_active: impl Fn(Alarm) -> bool) -> bool {
+        self.blamed.map_or_else(|| !self.heeded.iter().any(|it| is_active(*it)), &is_active)
+    }
+}

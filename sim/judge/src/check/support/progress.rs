@@ -1,0 +1,117 @@
+//! Places a verified raft log in time: which entries the cluster, or one process, must have applied
+//! at a moment, and which it may have. These bounds stand in for the applied index of a real
+//! server, which is not recorded.
+
+use std::collections::BTreeMap;
+
+use detsim_record::{Committed, History, Internals, MemberIndex, Operation, Release, Time};
+
+use super::completion::is_linearizable;
+
+/// Before this release, a lone voter applies an entry while it writes it.
+const SYNCS_FIRST: Release = Release { minor: 5, patch: 5 };
+
+/// What an entry has done in the model.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::check) struct Effect {
+    /// The revision afterwards.
+    pub revision: i64,
+    /// It is about keys or leases, and has succeeded.
+    pub has_succeeded: bool,
+}
+
+/// One cluster's log, which all replies about keys agree with. It begins with the entries that a
+/// restored cluster has inherited.
+pub(in crate::check) struct Progress<'a> {
+    pub history: &'a History,
+    pub internals: &'a Internals,
+    effects: &'a [Effect],
+    applied_by: Vec<Time>,
+    /// By member and start of its process: times, and the index that it had reached by each.
+    reached: BTreeMap<(MemberIndex, Time), Vec<(Time, u64)>>,
+    syncs_first: bool,
+}
+
+impl<'a> Progress<'a> {
+    /// `effects` has one element for each entry.
+    pub fn of(history: &'a History, internals: &'a Internals, effects: &'a [Effect]) -> Self {
+        let syncs_first =
+            history.processes.iter().filter_map(|it| it.release).all(|it| it >= SYNCS_FIRST);
+        let (applied_by, reached) = (applied_by(history, internals), BTreeMap::new());
+        let mut progress =
+            Progress { history, internals, effects, applied_by, reached, syncs_first };
+        for status in &internals.statuses {
+            let sent = Time(status.at.0.saturating_sub(1));
+            progress.note(status.member, sent, (status.at, status.applied));
+        }
+        for it in
+            history.operations.iter().filter(|it| it.reply().is_some() && is_linearizable(&it.call))
+        {
+            progress.note(it.member, it.invoked, (it.completed, progress.committed(it.invoked)));
+        }
+        for marks in progress.reached.values_mut() {
+            marks.sort_unstable();
+            (1..marks.len()).for_each(|at| marks[at].1 = marks[at].1.max(marks[at - 1].1));
+        }
+        progress
+    }
+
+    /// Notes how far the process had come that a member ran at the time `running`.
+    fn note(&mut self, member: MemberIndex, running: Time, mark: (Time, u64)) {
+        self.reached.entry(self.process(member, running)).or_default().push(mark);
+    }
+
+    fn process(&self, member: MemberIndex, at: Time) -> (MemberIndex, Time) {
+        (member, self.history.process_at(member, at).map_or(Time::ZERO, |it| it.started))
+    }
+
+    /// The entries that are not inherited.
+    pub fn own(&self) -> &'a [Committed] {
+        let log = &self.internals.committed;
+        let generation = log.last().map_or(0, |it| it.generation);
+        &log[log.partition_point(|it| it.generation < generation)..]
+    }
+
+    /// What the entry at an index has done. Index 0 stands for the empty store.
+    pub fn effect(&self, index: u64) -> Effect {
+        let empty = Effect { revision: 1, has_succeeded: false };
+        self.effects[..index as usize].last().copied().unwrap_or(empty)
+    }
+
+    /// The last index that was certainly committed before a time.
+    pub fn committed(&self, before: Time) -> u64 {
+        self.applied_by.partition_point(|by| *by < before) as u64
+    }
+
+    /// The last index that any member can have applied by a time.
+    pub fn written(&self, by: Time) -> u64 {
+        self.internals.committed.partition_point(|it| it.at <= by || !self.syncs_first) as u64
+    }
+
+    /// An index that a member had applied during all of an operation.
+    pub fn reached(&self, member: MemberIndex, operation: &Operation) -> u64 {
+        let marks = self.reached.get(&self.process(member, operation.completed));
+        let marks = marks.map_or(&[][..], Vec::as_slice);
+        marks[..marks.partition_point(|it| it.0 <= operation.invoked)].last().map_or(0, |it| it.1)
+    }
+}
+
+/// For each entry of one complete log, a time by which some member had applied it.
+pub(in crate::check) fn applied_by(history: &History, internals: &Internals) -> Vec<Time> {
+    let answered = |entry: &Committed| {
+        let operation = &history.operations[entry.op?.0 as usize];
+        operation.reply().map(|_| operation.completed)
+    };
+    let shown = |entry: &Committed| match internals.is_inferred {
+        true => answered(entry).unwrap_or(Time::NEVER),
+        false => entry.at,
+    };
+    let mut times: Vec<Time> = internals.committed.iter().map(shown).collect();
+    for status in internals.statuses.iter().filter(|it| it.applied > 0) {
+        if let Some(time) = times.get_mut(status.applied as usize - 1) {
+            *time = status.at.min(*time);
+        }
+    }
+    (1..times.len()).rev().for_each(|at| times[at - 1] = times[at - 1].min(times[at]));
+    times
+}

@@ -1,0 +1,175 @@
+//! Checks that each entry about members, versions, users or the end of an alarm has a reason: a
+//! client's request, or the flags and releases of the members.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::{
+    Call, Command, Committed, DowngradeAction, History, MembershipChange, Operation, Release,
+    ServerProcess,
+};
+
+use crate::check::report::{Evidence, Report};
+use crate::check::support::attribution::is_same_request;
+use crate::check::support::describe;
+use crate::check::support::progress::Progress;
+
+pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
+    let history = log.history;
+    let is_of_operator = |it: &&Operation| {
+        it.call.is_membership_change()
+            || matches!(it.call, Call::Auth(_) | Call::AlarmDisarm(_) | Call::Downgrade { .. })
+    };
+    let unused = history.operations.iter().filter(is_of_operator).collect();
+    let mut reasons = Reasons { history, unused, names: BTreeMap::new(), version: 0, target: None };
+    for entry in log.own() {
+        if let Some((is_allowed, why)) = reasons.judge(entry) {
+            report.count(&["unowed-entry"], 1);
+            if !is_allowed {
+                let text = format!(
+                    "the log has entry {} ({}), though {why}",
+                    entry.index,
+                    describe::command(&entry.command)
+                );
+                report.safety("unowed-entry", Evidence::internal(Vec::new(), entry.at), text);
+            }
+        }
+        reasons.note(&entry.command);
+    }
+}
+
+/// What can justify the next entry.
+struct Reasons<'a> {
+    history: &'a History,
+    /// The requests that have justified no entry yet.
+    unused: Vec<&'a Operation>,
+    /// The names that the current members have published, by ID.
+    names: BTreeMap<u64, &'a str>,
+    /// The minor version of the cluster, and that of its latest downgrade.
+    version: u32,
+    target: Option<u32>,
+}
+
+impl<'a> Reasons<'a> {
+    /// Whether an entry is allowed, and why not otherwise. `None` if other rules judge it.
+    fn judge(&mut self, entry: &Committed) -> Option<(bool, &'static str)> {
+        const UNASKED: &str = "no client had asked for it, or not that often";
+        Some(match &entry.command {
+            // The founders are added in term 1, which has no leader.
+            Command::ConfChange { .. } if entry.term == 1 || self.is_forced(entry) => return None,
+            Command::ConfChange { change: Some(_), .. }
+            | Command::Client(Call::Auth(_) | Call::AlarmDisarm(_))
+            | Command::Downgrade(Some(_)) => (self.take_request(entry), UNASKED),
+            Command::Downgrade(None) => {
+                // A restored cluster may have inherited its downgrade.
+                let is_done =
+                    self.target.is_none_or(|it| self.have_all_run(entry, |minor| minor == it));
+                (
+                    is_done || self.take_request(entry),
+                    "no client had cancelled it, and a member had not been downgraded",
+                )
+            }
+            // A leader proposes 3.0 while it knows neither the cluster's version nor a member's.
+            &Command::ClusterVersion(new @ 1..) if new < self.version => (
+                self.target == Some(new) || entry.generation > 0,
+                "no downgrade to that version was enabled",
+            ),
+            &Command::ClusterVersion(new) => (
+                self.have_all_run(entry, |minor| minor >= new),
+                "a member had run only older versions",
+            ),
+            Command::Attributes { name, client_urls, .. } => {
+                let advertises = |it: &ServerProcess| {
+                    it.flag("advertise-client-urls")
+                        .is_none_or(|urls| addresses(urls) == addresses(&client_urls.join(",")))
+                };
+                (
+                    self.started(name, entry).any(advertises),
+                    "no server had been started with that name and those client URLs",
+                )
+            }
+            _ => return None,
+        })
+    }
+
+    fn note(&mut self, command: &'a Command) {
+        match command {
+            Command::Attributes { member, name, .. } => {
+                self.names.insert(*member, name);
+            }
+            Command::ConfChange { change: Some(MembershipChange::Remove(id)), .. } => {
+                self.names.remove(id);
+            }
+            Command::ClusterVersion(minor) => self.version = *minor,
+            Command::Downgrade(Some(minor)) => self.target = Some(*minor),
+            _ => {}
+        }
+    }
+
+    /// Uses up a request for the entry, if there is one. A member may forward a promotion again.
+    fn take_request(&mut self, entry: &Committed) -> bool {
+        let found = self
+            .unused
+            .iter()
+            .position(|it| it.invoked <= entry.at && asks_for(&it.call, &entry.command));
+        if let Some(at) =
+            found.filter(|at| !matches!(self.unused[*at].call, Call::MemberPromote { .. }))
+        {
+            self.unused.remove(at);
+        }
+        found.is_some()
+    }
+
+    /// `--force-new-cluster` writes the configuration changes that leave its member alone.
+    fn is_forced(&self, entry: &Committed) -> bool {
+        let mut started = self.history.processes.iter().take_while(|it| it.started <= entry.at);
+        started.any(|it| it.flag("force-new-cluster").is_some_and(|it| it != "false"))
+    }
+
+    /// The processes that may have had a name by the time of an entry.
+    fn started(&self, name: &str, entry: &Committed) -> impl Iterator<Item = &'a ServerProcess> {
+        let started = self.history.processes.iter().take_while(|it| it.started <= entry.at);
+        started.filter(move |it| it.flag("name").is_none_or(|own| own == name))
+    }
+
+    /// Whether each member has run a minor version that passes a test.
+    fn have_all_run(&self, entry: &Committed, test: impl Fn(u32) -> bool) -> bool {
+        self.names
+            .values()
+            .all(|name| self.started(name, entry).any(|it| it.minor().is_none_or(&test)))
+    }
+}
+
+/// The URLs in a list, without the scheme, which a world with TLS replaces.
+fn addresses(urls: &str) -> BTreeSet<&str> {
+    urls.split(',').filter_map(|it| it.trim().rsplit("://").next()).collect()
+}
+
+fn asks_for(call: &Call, command: &Command) -> bool {
+    match (call, command) {
+        (_, Command::Client(logged)) => is_same_request(logged, call),
+        (_, Command::ConfChange { change: Some(change), .. }) => asks_for_change(call, change),
+        (Call::Downgrade { action: DowngradeAction::Cancel, .. }, Command::Downgrade(None)) => true,
+        (
+            Call::Downgrade { action: DowngradeAction::Enable, version },
+            Command::Downgrade(target @ Some(_)),
+        ) => Release::minor_of(version) == *target,
+        _ => false,
+    }
+}
+
+fn asks_for_change(call: &Call, change: &MembershipChange) -> bool {
+    let are_same =
+        |one: &[String], other: &[String]| addresses(&one.join(",")) == addresses(&other.join(","));
+    match (call, change) {
+        (Call::MemberAdd { peer_urls, is_learner }, MembershipChange::Add(added)) => {
+            *is_learner == added.is_learner && are_same(peer_urls, &added.peer_urls)
+        }
+        (
+            Call::MemberUpdate { id, peer_urls },
+            MembershipChange::Update { member, peer_urls: logged },
+        ) => id == member && are_same(peer_urls, logged),
+        (Call::MemberRemove { id }, MembershipChange::Remove(member))
+        | (Call::MemberPromote { id }, MembershipChange::Promote(member)) => id == member,
+        _ => false,
+    }
+}

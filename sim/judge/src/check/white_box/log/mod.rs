@@ -1,0 +1,23 @@
+//! The rules of the checker `log` that go beyond keys. They run once `linearizability` has verified
+//! the log. Every entry needs a reason, and every reply must show a state that the log has had.
+//!
+//! Other checkers judge the remaining entries that servers write by themselves: `leases` their
+//! expiries and checkpoints, `flags` their compactions, and `replicas` their alarms.
+
+mod entries;
+mod replies;
+#[cfg(test)]
+mod tests;
+
+use detsim_record::CheckReport;
+
+use crate::check::Checker;
+use crate::check::report::Report;
+use crate::check::support::progress::Progress;
+
+pub(in crate::check) fn check(log: &Progress<'_>) -> CheckReport {
+    let mut report = Report::new(Checker::Log);
+    entries::check(log, &mut report);
+    replies::check(log, &mut report);
+    report.finish()
+}

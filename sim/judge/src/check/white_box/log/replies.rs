@@ -1,0 +1,263 @@
+//! Checks the replies about alarms, leases, versions and the owners of locks. Each must hold after
+//! some entry that its member can have applied last while it answered. So a member is found out if
+//! it has failed to save such state, or to rebuild it from its database or a snapshot.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use detsim_record::{
+    Alarm, Blob, Body, Call, Command, ConcurrencyCall, DowngradeAction, KeyValue, MemberIndex,
+    Operation, Outcome, RaftRole, Release, Reply,
+};
+
+use crate::check::report::{Evidence, Report};
+use crate::check::support::completion::is_write;
+use crate::check::support::concurrency::oldest;
+use crate::check::support::describe;
+use crate::check::support::probes::Probe;
+use crate::check::support::progress::Progress;
+use crate::check::support::replay::Replay;
+use crate::model::Model;
+
+const CORRUPT: &str = "etcdserver: corrupt cluster";
+const DOWNGRADING: &str = "etcdserver: cluster has a downgrade job in progress";
+
+/// The replicated state after an entry.
+struct State<'a> {
+    model: Model,
+    replay: Replay<'a>,
+    /// The minor version of the cluster, and whether a downgrade is enabled. A restore makes them
+    /// unknown, because what it keeps depends on the release.
+    version: Option<u32>,
+    is_downgrading: Option<bool>,
+}
+
+/// What a reply says about the state.
+struct Claim<'a> {
+    rule: &'static str,
+    /// The lowest index whose state it may show.
+    from: u64,
+    holds: Box<dyn Fn(&State<'_>) -> bool + 'a>,
+}
+
+fn claim<'a>(
+    rule: &'static str,
+    from: u64,
+    holds: impl Fn(&State<'_>) -> bool + 'a,
+) -> Option<Claim<'a>> {
+    Some(Claim { rule, from, holds: Box::new(holds) })
+}
+
+pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
+    let Progress { history, internals, .. } = *log;
+    let leaders = internals.raft.iter().filter(|it| it.role == RaftRole::Leader);
+    let claims = Claims { log, leaders: leaders.map(|it| it.member).collect() };
+    let mut coming: Vec<_> = history
+        .operations
+        .iter()
+        .filter_map(|it| Some((claims.of(it)?, it, log.written(it.completed))))
+        .collect();
+    coming.sort_by_key(|(claim, ..)| Reverse(claim.from));
+    coming.iter().for_each(|(claim, ..)| report.count(&[claim.rule], 1));
+    let (model, replay) = (Model::new(&history.settings), Replay::new(history, internals));
+    let mut state = State { model, replay, version: None, is_downgrading: Some(false) };
+    let mut open = Vec::new();
+    for index in 0.. {
+        open.extend(std::iter::from_fn(|| coming.pop_if(|it| it.0.from <= index)));
+        open.retain(|(claim, ..)| !(claim.holds)(&state));
+        for (Claim { rule, from, .. }, operation, _) in open.extract_if(.., |it| it.2 <= index) {
+            let text = format!(
+                "the answer to {} fits the state after no entry from {from} to {index}; after the \
+                 last, {}",
+                describe::operation(operation),
+                state.words(rule, &operation.call)
+            );
+            report.safety(rule, Evidence::of(&[operation]), text);
+        }
+        let next = internals.committed.get(index as usize);
+        let Some(entry) = next.filter(|_| coming.len() + open.len() > 0) else { return };
+        state.replay.apply(&mut state.model, entry);
+        match entry.command {
+            Command::ClusterVersion(minor) => state.version = Some(minor),
+            Command::Downgrade(target) => state.is_downgrading = Some(target.is_some()),
+            Command::Restored { .. } => (state.version, state.is_downgrading) = (None, None),
+            _ => {}
+        }
+    }
+}
+
+struct Claims<'a> {
+    log: &'a Progress<'a>,
+    /// The members that have ever led.
+    leaders: BTreeSet<MemberIndex>,
+}
+
+impl<'a> Claims<'a> {
+    fn of(&self, operation: &'a Operation) -> Option<Claim<'a>> {
+        let local = || self.log.reached(operation.member, operation);
+        match (&operation.call, operation.outcome.as_ref()?) {
+            (Call::Http { .. }, _) => {
+                let probe = Probe::of(operation)?;
+                claim("wrong-alarms", local(), move |it| probe.fits(|alarm| it.has(alarm)))
+            }
+            (Call::Range(_) | Call::Put(_) | Call::Txn(_), Outcome::Ok(_)) => None,
+            (_, Outcome::Ok(reply)) => self.of_reply(operation, reply),
+            (call, Outcome::Fail(text) | Outcome::Unknown(text)) => match text.as_str() {
+                CORRUPT if is_write(call) => {
+                    claim("wrong-alarms", local(), |it| it.has(Alarm::Corrupt))
+                }
+                DOWNGRADING => {
+                    claim("wrong-status", local(), |it| it.is_downgrading != Some(false))
+                }
+                _ => None,
+            },
+        }
+    }
+
+    fn of_reply(&self, operation: &'a Operation, reply: &'a Reply) -> Option<Claim<'a>> {
+        let (local, current) =
+            (self.log.reached(operation.member, operation), self.log.committed(operation.invoked));
+        match (&operation.call, &reply.body) {
+            (call, Body::Alarms(listed)) => claim("wrong-alarms", current, move |it| {
+                let active = &it.replay.alarms;
+                match call {
+                    Call::AlarmRaise(alarm) => *listed == [*alarm] && active.contains(alarm),
+                    Call::AlarmDisarm(alarm) => {
+                        listed.iter().eq(active.iter().filter(|it| *it == alarm))
+                    }
+                    _ => {
+                        listed.len() == active.len() && active.iter().all(|it| listed.contains(it))
+                    }
+                }
+            }),
+            (_, Body::LeaseLeases { ids }) => {
+                let mut ids = ids.clone();
+                ids.sort_unstable();
+                claim("wrong-leases", local, move |it| {
+                    it.model.leases().map(|it| it.0).eq(ids.iter().copied())
+                })
+            }
+            (
+                &Call::LeaseTimeToLive { id, keys: true },
+                Body::LeaseTimeToLive { granted_ttl_s: 1.., keys, .. },
+            ) => self.of_lease(operation, id, keys),
+            (_, Body::Status { .. }) => {
+                claim("wrong-status", local, |it| it.model.revision() == reply.header.revision)
+            }
+            // The hash of an earlier revision may be one that was kept from a compaction.
+            (Call::HashKv { revision: 0 }, &Body::HashKv { compact_revision, .. }) => {
+                claim("wrong-status", local, move |it| {
+                    it.model.compact_revision().max(0) == compact_revision.max(0)
+                })
+            }
+            (_, &Body::AuthStatus { is_enabled, revision }) if self.log.history.imported == 0 => {
+                claim("wrong-status", current, move |it| {
+                    it.replay.access.status() == (is_enabled, revision)
+                })
+            }
+            (
+                Call::Downgrade { action: DowngradeAction::Validate, .. },
+                Body::Downgrade { version },
+            ) => claim("wrong-status", local, |it| {
+                it.is_downgrading != Some(true)
+                    && it.version.is_none_or(|it| Some(it) == Release::minor_of(version))
+            }),
+            (Call::Concurrency(call), body) => {
+                claim("wrong-owner", current, |it| it.bears_out(call, body))
+            }
+            _ => None,
+        }
+    }
+
+    /// Any member that takes itself for the leader may list a lease's keys, and it may do so in the
+    /// middle of an entry. So only the keys that did not change meanwhile must be right.
+    fn of_lease(&self, operation: &Operation, id: i64, keys: &[Blob]) -> Option<Claim<'a>> {
+        let last = self.log.written(operation.completed);
+        let first = self.leaders.iter().map(|it| self.log.reached(*it, operation)).min()?.min(last);
+        let since = self.log.effect(first).revision + 1;
+        let listed: BTreeSet<Blob> = keys.iter().cloned().collect();
+        claim("wrong-leases", last, move |State { model, .. }| {
+            let attached = model.lease(id).map(|it| it.keys.clone()).unwrap_or_default();
+            let changes = model.changes_between(since, i64::MAX);
+            attached
+                .symmetric_difference(&listed)
+                .all(|key| changes.iter().any(|it| it.kv.key == *key))
+        })
+    }
+}
+
+impl State<'_> {
+    fn has(&self, alarm: Alarm) -> bool {
+        self.replay.alarms.iter().any(|it| it.alarm == alarm)
+    }
+
+    /// The key that holds a lock, or leads in an election.
+    fn owner(&self, name: &Blob) -> Option<KeyValue> {
+        match self.model.read_at(&Call::Range(oldest(name)), self.model.revision()).body {
+            Body::Range(mut found) => found.kvs.pop(),
+            _ => None,
+        }
+    }
+
+    /// Whether the keys agree with an answer of the `Lock` or the `Election` service.
+    fn bears_out(&self, call: &ConcurrencyCall, body: &Body) -> bool {
+        let created =
+            |key: Blob| Some(self.model.get_at(&key, self.model.revision())?.create_revision);
+        match (call, body) {
+            // A campaign does not notice if its own key is deleted while it waits.
+            (_, Body::Acquired { create_revision: Some(own), .. }) => {
+                self.model.revision() >= *own
+                    && self.owner(call.name()).is_none_or(|it| it.create_revision >= *own)
+            }
+            (_, Body::Acquired { key, .. }) => {
+                self.owner(call.name()).is_some_and(|it| it.key == *key)
+            }
+            (_, Body::Leader(kv)) => self.owner(call.name()).as_ref() == Some(kv),
+            (ConcurrencyCall::Unlock(contender), _) => created(contender.key()).is_none(),
+            (ConcurrencyCall::Resign { contender, create_revision }, _) => {
+                created(contender.key()) != Some(*create_revision)
+            }
+            _ => true,
+        }
+    }
+
+    /// Describes the part of the state that a call is about.
+    fn words(&self, rule: &str, call: &Call) -> String {
+        let State { model, replay, .. } = self;
+        let switch = |is_on| if is_on { "enabled" } else { "not enabled" };
+        match call {
+            _ if rule == "wrong-alarms" => {
+                let each = replay
+                    .alarms
+                    .iter()
+                    .map(|it| format!("{} of {:x}", it.alarm.name(), it.member));
+                format!("the alarms are [{}]", Vec::from_iter(each).join(", "))
+            }
+            Call::LeaseLeases => {
+                format!("the leases are {:?}", Vec::from_iter(model.leases().map(|it| it.0)))
+            }
+            Call::LeaseTimeToLive { id, .. } => format!(
+                "the lease has the keys {:?}",
+                Vec::from_iter(model.lease(*id).iter().flat_map(|it| &it.keys))
+            ),
+            Call::Concurrency(call) => match self.owner(call.name()) {
+                Some(owner) => format!("the oldest key is {:?}", owner.key),
+                None => "there is no contender".to_owned(),
+            },
+            Call::Auth(_) => {
+                let (is_enabled, revision) = replay.access.status();
+                format!("authentication is {} at auth revision {revision}", switch(is_enabled))
+            }
+            Call::Downgrade { .. } => format!(
+                "the cluster version is 3.{} and a downgrade is {}",
+                self.version.unwrap_or(0),
+                switch(self.is_downgrading == Some(true))
+            ),
+            _ => format!(
+                "the revision is {} and the compact revision {}",
+                model.revision(),
+                model.compact_revision()
+            ),
+        }
+    }
+}

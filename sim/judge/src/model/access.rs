@@ -1,0 +1,79 @@
+//! A model of the permission check that every member makes when it applies an entry. The entry's
+//! header names its user, so the log alone decides which entries are denied.
+
+use detsim_record::{AuthCall, Call, Caller, Command, Committed};
+
+use super::users::{NO_END, Need, ROOT, Users, key_needs};
+use super::{Model, leases_of};
+
+/// Users and roles after some entries of a log.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    users: Users,
+    changes: u64,
+}
+
+impl Access {
+    /// Whether authentication is enabled, and the auth revision.
+    pub fn status(&self) -> (bool, u64) {
+        (self.users.is_enabled, self.changes + 1)
+    }
+
+    /// Whether an entry about keys or leases is permitted in the state `model`.
+    pub fn permits(&self, entry: &Committed, model: &Model) -> bool {
+        let (mut needs, leases) = match &entry.command {
+            _ if !self.users.is_enabled => return true,
+            Command::LeaseExpired { id } | Command::Client(Call::LeaseRevoke { id }) => {
+                (Vec::new(), vec![*id])
+            }
+            Command::Client(call) => (key_needs(call), leases_of(call)),
+            _ => return true,
+        };
+        let caller = entry.caller.as_deref();
+        // Root may use any lease, even with an old auth revision.
+        if !self.may(caller, Need::Root) {
+            let keys = leases.into_iter().filter_map(|id| model.lease(id)).flat_map(|it| &it.keys);
+            needs.extend(keys.map(|key| Need::Write(key, &NO_END)));
+        }
+        let is_current = caller.is_some_and(|it| it.auth_revision >= self.status().1);
+        needs.into_iter().all(|need| is_current && self.may(caller, need))
+    }
+
+    /// Whether a change of users or roles succeeds.
+    pub fn accepts(&self, change: &AuthCall, caller: Option<&Caller>) -> bool {
+        let is_protected = |name: &str| self.users.is_enabled && name == ROOT;
+        let is_valid = match change {
+            AuthCall::Enable => self.users.has_role(ROOT, ROOT),
+            AuthCall::UserAdd { user: name, .. } | AuthCall::RoleAdd { role: name } => {
+                !name.is_empty()
+            }
+            AuthCall::UserDelete { user: name } | AuthCall::RoleDelete { role: name } => {
+                !is_protected(name)
+            }
+            AuthCall::UserRevoke { user, role } => !is_protected(user) || role != ROOT,
+            AuthCall::RoleGrant { key, range_end, .. } => {
+                !key.is_empty() && (matches!(range_end.0[..], [] | [0]) || key < range_end)
+            }
+            _ => true,
+        };
+        is_valid && self.may(caller, Need::Root) && self.users.refusal(change).is_none()
+    }
+
+    /// Applies a change of users or roles, unless it fails.
+    pub fn apply(&mut self, change: &AuthCall, caller: Option<&Caller>) {
+        if !self.accepts(change, caller) {
+            return;
+        }
+        self.changes += u64::from(match change {
+            AuthCall::Enable => false,
+            AuthCall::Disable => self.users.is_enabled,
+            AuthCall::UserGrant { user, role } => !self.users.has_role(user, role),
+            _ => true,
+        });
+        self.users.change(change);
+    }
+
+    fn may(&self, caller: Option<&Caller>, need: Need<'_>) -> bool {
+        self.users.may(caller.map(|it| &*it.user), need)
+    }
+}

@@ -24,6 +24,8 @@ use bytes::BytesMut;
 use detcd_wire::grpc::method_for_path;
 use detcd_wire::h1::Reader;
 use flate2::read::GzDecoder;
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
 use regex::Regex;
 use scripts::peers;
 use serde_json::Value;
@@ -416,6 +418,38 @@ mod over_grpc {
     use super::{Way, compare};
 
     files! { Way::Grpc, "conformance-grpc-": cluster contests keys leases snapshots transactions users }
+}
+
+/// Replaces each `$name` in a text with a random alternative from `tests/conformance/grammar`.
+/// `$revision` is at most `newest`, and more often near it.
+fn derive(text: &str, newest: usize, below: &mut impl FnMut(usize) -> usize) -> String {
+    let Some((start, rest)) = text.split_once('$') else { return text.to_owned() };
+    let (name, rest) =
+        rest.split_at(rest.find(|it: char| !it.is_ascii_lowercase()).unwrap_or(rest.len()));
+    let chosen = if name == "revision" {
+        (1 + below(newest).max(below(newest))).to_string()
+    } else {
+        let lines = include_str!("../conformance/grammar").lines();
+        let rules: Vec<&str> =
+            lines.filter_map(|it| it.strip_prefix(name)?.strip_prefix(" = ")).collect();
+        let mut choices = expand(rules[below(rules.len())]);
+        choices.swap_remove(below(choices.len()))
+    };
+    format!("{start}{}{}", derive(&chosen, newest, below), derive(rest, newest, below))
+}
+
+/// Random requests reach states and combinations of fields that nobody has written a case for.
+/// `DETCD_CONFORMANCE_SEED` draws other ones.
+#[test]
+fn generated_requests() {
+    let seed =
+        std::env::var("DETCD_CONFORMANCE_SEED").map_or(1, |it| it.parse().expect("a number"));
+    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    let mut below = |bound: usize| random.next_u32() as usize % bound;
+    // About one request in four makes a revision.
+    let text: String =
+        (0..1_000).map(|sent| derive("$request\n", 2 + sent / 4, &mut below)).collect();
+    compare("conformance-generated", Way::Grpc, &text);
 }
 
 #[test]

@@ -272,8 +272,9 @@ fn automatic_compaction_keeps_the_retention() {
         check("flags/compacted-early", retentions, |it, retention| {
             it.script.internals.flags =
                 vec![ProcessFlags { retention, max_request_bytes: 99, ..Default::default() }];
-            it.leases();
             it.now = S;
+            it.leases();
+            it.now = 2 * S;
             it.writes(put("a", "1"), Body::Put { prev_kv: None });
             it.logs(Command::Client(Call::Compact { revision: 2, physical: false }));
         });

@@ -458,6 +458,21 @@ pub struct StatusSample {
     pub applied: u64,
 }
 
+/// What a real server's WAL held when it had synced some file, or had ended. No more was durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WalSync {
+    /// When.
+    pub at: Time,
+    /// The cluster ID.
+    pub cluster: u64,
+    /// The member's index.
+    pub member: MemberIndex,
+    /// Its term, and the ID of the member that it has voted for in that; 0 for none.
+    pub vote: (u64, u64),
+    /// The term and the index of its last entry.
+    pub last: (u64, u64),
+}
+
 /// All white-box observations.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Internals {
@@ -499,14 +514,17 @@ pub struct Internals {
     /// Member IDs by member index, where known.
     pub identities: Vec<u64>,
     /// Whether the observations were inferred from real servers' WALs, logs and Status responses.
-    /// If so, only `identities`, `ready`, `statuses`, `installs`, `flags`, `committed`, and the
-    /// terms, roles and leaders in `raft` are filled. `committed` may then be missing, or end with
-    /// uncommitted entries.
+    /// If so, only `identities`, `ready`, `statuses`, `syncs`, `installs`, `flags`, `committed`,
+    /// and the terms, roles and leaders in `raft` are filled. `committed` may then be missing, or
+    /// end with uncommitted entries.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_inferred: bool,
     /// Answers to Status, in order. They stand in for `applied` if that is not recorded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub statuses: Vec<StatusSample>,
+    /// What real servers have synced, at each change, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub syncs: Vec<WalSync>,
     /// When real servers logged that they had installed a leader's snapshot, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub installs: Vec<(MemberIndex, Time)>,

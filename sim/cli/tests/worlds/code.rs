@@ -47,7 +47,8 @@ fn coverage_tells_what_ran_changes_no_run_and_adds_up_over_shards() {
     let aimed = format!("nemesis stall targets=all within={SERVER}/{PUT}");
     let swept = printed(&workdir, &format!("sweep --seeds 1..2 -j1 --print --diff diff {world}"));
     assert!(swept.replace('"', "").contains(&aimed), "{swept}");
-    let same = format!("sweep it --seeds 1..1 {world} --base {}", world.rsplit(' ').next().unwrap());
+    let same =
+        format!("sweep it --seeds 1..1 {world} --base {}", world.rsplit(' ').next().unwrap());
     workdir.check(&same, 0, &["the patch changes no code"]);
     workdir.check("sweep --diff diff", 2, &["need --world sandbox"]);
 }
@@ -69,7 +70,11 @@ fn a_lowered_limit_takes_effect_and_an_unknown_one_is_named() {
     let script = format!("{START}put a x size=9KB\nexpect n1 log=\"created a new WAL segment\"\n");
     let run = format!("run it --seed 1 --shrink 0s {world}");
     for (size, code) in [(8_192, 0), (81_920, 7)] {
-        write(&workdir, "it", &format!("option go-variables=wal.SegmentSizeBytes={size}\n{script}"));
+        write(
+            &workdir,
+            "it",
+            &format!("option go-variables=wal.SegmentSizeBytes={size}\n{script}"),
+        );
         workdir.check(&run, code, &[]);
     }
     write(&workdir, "it", &format!("option go-variables=wal.Size=1\n{script}"));

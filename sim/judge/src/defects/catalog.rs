@@ -290,6 +290,15 @@ pub const DEFECTS: &[Defect] = &[
         evidence: |_| true,
     },
     Defect {
+        name: "refused-update",
+        what: "a change of peer URLs that was refused takes effect at a member that restarts",
+        releases: &[unfixed(7)],
+        fix: "",
+        workaround: None,
+        symptoms: &["membership/wrong-list", "membership/wrong-local-list"],
+        evidence: |it| it.lists_urls_refused_before_a_restart(),
+    },
+    Defect {
         name: "previous",
         what: "on a busy member, the first events of a watch may lack the prev_kv that it asked \
                for",

@@ -60,6 +60,24 @@ impl<'a> Case<'a> {
         process.and_then(|it| self.defect.range_of(it.release?)).is_some()
     }
 
+    /// Whether a list of members has URLs that were refused before its member last started.
+    pub fn lists_urls_refused_before_a_restart(&self) -> bool {
+        let shows = |list: &Operation, update: &Operation| {
+            if let (Call::MemberUpdate { id, peer_urls }, Some(Outcome::Fail(_))) =
+                (&update.call, &update.outcome)
+                && let Some(Outcome::Ok(reply)) = &list.outcome
+                && let Body::Members { members, .. } = &reply.body
+            {
+                let since = update.invoked..list.completed;
+                let start = FaultEvent::Started(list.member);
+                return members.iter().any(|it| (it.id, &it.peer_urls) == (*id, peer_urls))
+                    && self.fault_events().any(|(at, it)| *it == start && since.contains(&at));
+            }
+            false
+        };
+        self.cited().any(|list| self.earlier().any(|update| shows(list, update)))
+    }
+
     /// Whether faults took away data that raft relies on, which explains any loss by itself.
     fn is_data_destroyed(&self, since: Time) -> bool {
         self.run.history.has_lost_quorum_data(since, Time::NEVER)

@@ -154,7 +154,8 @@ fn every_member_starts_from_its_disk_once_more_before_the_last_check() {
 fn nothing_is_drawn_that_the_world_or_its_servers_lack() {
     use Capability::*;
     let refused = ["compaction-batch-limit", "feature-gates", "compat-version"];
-    let lacking = [Internals, VirtualTime, MessageClasses, PowerLoss, Backups, RangeStream, DiskFaults];
+    let lacking =
+        [Internals, VirtualTime, MessageClasses, PowerLoss, Backups, RangeStream, DiskFaults];
     for scale in [&LONG, &SHORT] {
         let takes = Arc::new(move |flag: &Flag| !refused.contains(&flag.name.as_str()));
         let swarm = Swarm { takes, ..without(scale, &lacking) };

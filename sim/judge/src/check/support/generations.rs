@@ -280,6 +280,7 @@ fn own_facts(internals: &Internals, owners: &Owners<'_>, number: usize) -> Inter
     own.measured.retain(|it| is_own(it.member, it.at));
     own.flags.retain(|it| is_own(it.member, it.at));
     own.statuses.retain(|it| is_own(it.member, it.at));
+    own.syncs.retain(|it| is_own(it.member, it.at));
     own.repairs.retain(|it| is_own(it.member, it.at));
     own.samples.retain(|it| it.generation == number);
     own.committed.shrink_to_fit();

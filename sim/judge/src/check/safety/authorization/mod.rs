@@ -208,6 +208,8 @@ impl<'a> Authorization<'a> {
             true => self.known_by(operation).min(operation.invoked),
             false => operation.invoked,
         };
+        let signed = refusal.filter(|it| *it == OLD).and_then(|_| self.signed_at(operation));
+        let from = signed.map_or(from, |it| it.min(from));
         let (needs, callers) = (needs(operation), self.callers(operation, ended));
         let case = Case { operation, from, ended, caller: callers.last().copied().flatten() };
         let may =
@@ -325,6 +327,15 @@ impl<'a> Authorization<'a> {
         let login = &self.history.operations[operation.login?.0 as usize];
         let Call::Authenticate { user, .. } = &login.call else { return None };
         Some((login.completed, user))
+    }
+
+    /// When the operation's token was issued, if it is a JSON web token. Such a token keeps the
+    /// revision of the auth store that it was issued at.
+    fn signed_at(&self, operation: &Operation) -> Option<Time> {
+        let process = self.history.process_at(operation.member, operation.invoked)?;
+        process.flag("auth-token").filter(|it| it.starts_with("jwt"))?;
+        let shared = self.logins[..self.logins_by(operation.invoked)].last().copied();
+        Some(self.own_login(operation).or(shared)?.0)
     }
 
     /// The number of logins completed by `time`.

@@ -10,6 +10,7 @@
 mod logs;
 mod promises;
 mod quorums;
+mod synced;
 #[cfg(test)]
 mod tests;
 
@@ -38,9 +39,15 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     raft.votes(internals);
     raft.no_way_back(&internals.raft);
     if internals.is_inferred {
+        raft.synced(internals);
         let mut report = raft.report;
         report.checked(&["election-safety", "term-monotone"], internals.raft.len(), "role changes");
-        report.not_checked("votes, commit indices and raft logs: real servers log only roles");
+        report.summarize("election-quorum", "elections checked against the WALs of a quorum");
+        report.summarize("commit-quorum", "puts checked against the WALs of a quorum");
+        report.not_checked(
+            "votes, commit indices and raft logs, except what the founding members have synced: \
+             the messages of real servers are not decoded",
+        );
         return report.finish();
     }
     raft.log(internals);

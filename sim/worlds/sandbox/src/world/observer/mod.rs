@@ -9,7 +9,9 @@ mod wal;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_kernel::disk::Disk;
-use detsim_record::{Internals, MemberIndex, RaftRole, RaftState, Ready, StatusSample, Time};
+use detsim_record::{
+    Internals, MemberIndex, RaftRole, RaftState, Ready, StatusSample, Time, WalSync,
+};
 
 use self::raft_log::RaftLog;
 pub use self::wal::WalReader;
@@ -37,6 +39,7 @@ pub struct Observer {
     clusters: BTreeMap<(MemberIndex, u32), u64>,
     ready: Vec<Ready>,
     statuses: Vec<StatusSample>,
+    syncs: Vec<WalSync>,
     installs: Vec<(MemberIndex, Time)>,
     /// The processes that have served.
     served: BTreeSet<(MemberIndex, u32)>,
@@ -62,10 +65,15 @@ impl Observer {
     pub fn read_wal(&mut self, now: Time, member: MemberIndex, disk: &Disk, dir: &str) {
         let host = member.entry_in(&mut self.hosts);
         let Some((incarnation, wal)) = &mut host.server else { return };
+        let before = (wal.vote, wal.last);
         for appended in wal.read(disk, dir) {
             self.logs.entry((host.generation, appended.cluster)).or_default().add(now, appended);
         }
-        self.clusters.insert((member, *incarnation), wal.cluster);
+        let WalReader { cluster, vote, last, .. } = *wal;
+        self.clusters.insert((member, *incarnation), cluster);
+        if before != (vote, last) {
+            self.syncs.push(WalSync { at: now, cluster, member, vote, last });
+        }
     }
 
     /// A member's server has ended, so that its disk may get other content.
@@ -114,6 +122,7 @@ impl Observer {
             identities,
             is_inferred: true,
             statuses: self.statuses,
+            syncs: self.syncs,
             installs: self.installs,
             ..Internals::default()
         }

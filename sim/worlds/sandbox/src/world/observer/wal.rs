@@ -9,6 +9,7 @@ use prost::Message as _;
 /// The types of records.
 const METADATA: i64 = 1;
 const ENTRY: i64 = 2;
+const STATE: i64 = 3;
 const CRC: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
@@ -28,6 +29,9 @@ pub struct WalReader {
     pub cluster: u64,
     /// The index of the last snapshot that it has recorded.
     pub snapshot: u64,
+    /// As in `WalSync`.
+    pub vote: (u64, u64),
+    pub last: (u64, u64),
     /// The name of the segment that it reads, and where the next record begins.
     segment: String,
     offset: u64,
@@ -90,6 +94,10 @@ impl WalReader {
     fn note(&mut self, record: &walpb::Record) -> Option<Appended> {
         match record.r#type() {
             METADATA => self.cluster = v2pb::Metadata::decode(record.data()).ok()?.cluster_id(),
+            STATE => {
+                let state = raftpb::HardState::decode(record.data()).ok()?;
+                self.vote = (state.term(), state.vote());
+            }
             SNAPSHOT => {
                 let snapshot = walpb::Snapshot::decode(record.data()).ok()?;
                 self.snapshot = snapshot.index();
@@ -101,6 +109,7 @@ impl WalReader {
                 raftpb::EntryType::try_from(entry.r#type.unwrap_or(0)).ok()?;
                 let previous_term = self.terms.get(&entry.index().checked_sub(1)?).copied();
                 self.terms.insert(entry.index(), entry.term());
+                self.last = (entry.term(), entry.index());
                 return Some(Appended { cluster: self.cluster, entry, previous_term });
             }
             _ => {}

@@ -2,7 +2,7 @@
 
 mod facts;
 
-use detsim_record::{Command, Committed, MemberEntry, MemberName, VoteSent};
+use detsim_record::{Command, Committed, MemberEntry, MemberName, VoteSent, WalSync};
 
 use super::*;
 
@@ -181,4 +181,36 @@ fn a_promoted_learner_has_a_non_empty_log() {
     assert_eq!(broken(|run| run.committed.push(change(1, add(0xc, false)))), Vec::<String>::new());
     let added_twice = || [change(1, add(0xc, true)), change(2, add(0xc, false))];
     assert_eq!(broken(|run| run.committed.extend(added_twice())), Vec::<String>::new());
+}
+
+#[test]
+fn real_servers_must_sync_on_a_quorum_before_they_lead_or_acknowledge() {
+    let mut script = crate::check::script::Script::new();
+    let op = script.put(10, 20, "k", "v", 2);
+    let (history, put) = (&script.history, &script.history.operations[0]);
+    let founder = || Command::ConfChange { what: String::new(), change: None };
+    let mut log = Vec::from_iter((1..=3).map(|index| committed(0, index, 1, founder())));
+    log.push(Committed { op: Some(op), ..committed(9, 4, 2, Command::Client(put.call.clone())) });
+    // The leader is always in time. These are the times of a follower.
+    let violated = |voted: u64, appended: u64| {
+        let all = [(0, 1, (1, 3)), (1, voted, (1, 3)), (0, 9, (2, 4)), (1, appended, (2, 4))];
+        let syncs = all.map(|(member, at, last)| WalSync {
+            at: Time(at),
+            cluster: 1,
+            member: MemberIndex(member),
+            vote: (2, 10),
+            last,
+        });
+        let internals = Internals {
+            committed: log.clone(),
+            raft: vec![state(5, 0, 2, RaftRole::Leader)],
+            syncs: syncs.into(),
+            is_inferred: true,
+            ..Internals::default()
+        };
+        Vec::from_iter(check(history, Some(&internals)).findings.iter().map(|it| it.signature()))
+    };
+    assert_eq!(violated(5, put.completed.0), [""; 0]);
+    assert_eq!(violated(6, put.completed.0), ["raft/election-quorum"]);
+    assert_eq!(violated(5, put.completed.0 + 1), ["raft/commit-quorum"]);
 }

@@ -1,0 +1,93 @@
+//! Durability in real servers, whose messages are not seen: a quorum has synced its votes before a
+//! member leads, and an entry before a client hears of it (Raft paper, figure 2). So a sync that is
+//! missing or late shows without a crash at the right moment.
+//!
+//! The quorum is that of the founding members, so the rules end at the first change of members.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::{
+    Call, Command, Committed, Internals, MemberIndex, Outcome, RaftRole, Time, WalSync,
+};
+
+use super::Raft;
+use crate::check::report::Evidence;
+use crate::check::support::describe;
+
+/// By member: ascending values, each with the time at which it first had one as high on disk.
+type Marks = BTreeMap<MemberIndex, Vec<((u64, u64), Time)>>;
+
+impl Raft<'_> {
+    pub(super) fn synced(&mut self, internals: &Internals) {
+        for log in internals.committed.chunk_by(|one, next| one.cluster == next.cluster) {
+            let is_change = |it: &&Committed| matches!(it.command, Command::ConfChange { .. });
+            let voters = log.iter().take_while(|it| it.term == 1 && is_change(it)).count();
+            let until = log[voters..].iter().find(is_change).map_or(Time::NEVER, |it| it.at);
+            let syncs = internals.syncs.iter().filter(|it| it.cluster == log[0].cluster);
+            let syncs = Vec::from_iter(syncs);
+            // A lone voter sends no message, so only a crash can show what it has promised.
+            if voters > 1 && !syncs.is_empty() {
+                self.votes_synced(internals, &syncs, voters, until);
+                self.entries_synced(log, &syncs, voters, until);
+            }
+        }
+    }
+
+    fn votes_synced(&mut self, all: &Internals, syncs: &[&WalSync], voters: usize, until: Time) {
+        let own = all.raft.iter().filter(|it| it.cluster == syncs[0].cluster && it.at < until);
+        for state in own.filter(|it| it.role == RaftRole::Leader) {
+            let before = syncs.iter().take_while(|it| it.at <= state.at);
+            let voted = before.filter(|it| it.vote == (state.term, state.identity));
+            let count = BTreeSet::from_iter(voted.map(|it| it.member)).len();
+            self.report.count(&["election-quorum"], 1);
+            if count <= voters / 2 {
+                let text = format!(
+                    "{} becomes leader of term {}, but only {count} of {voters} voters have synced \
+                     a vote for it",
+                    self.name(state.member),
+                    state.term
+                );
+                self.violate("election-quorum", vec![state.member], state.at, text);
+            }
+        }
+    }
+
+    fn entries_synced(
+        &mut self,
+        log: &[Committed],
+        syncs: &[&WalSync],
+        voters: usize,
+        until: Time,
+    ) {
+        let mut marks = Marks::new();
+        for sync in syncs {
+            let own = marks.entry(sync.member).or_default();
+            own.extend(
+                own.last().is_none_or(|it| it.0 < sync.last).then_some((sync.last, sync.at)),
+            );
+        }
+        for entry in log {
+            let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
+            let Some(put) = operation.filter(|it| {
+                matches!((&it.call, &it.outcome), (Call::Put(_), Some(Outcome::Ok(_))))
+                    && it.completed < until
+            }) else {
+                continue;
+            };
+            let firsts = marks.values().filter_map(|own| {
+                own.get(own.partition_point(|it| it.0 < (entry.term, entry.index)))
+            });
+            let count = firsts.filter(|it| it.1 <= put.completed).count();
+            self.report.count(&["commit-quorum"], 1);
+            if count <= voters / 2 {
+                let text = format!(
+                    "{} was acknowledged when only {count} of {voters} voters had synced its entry, \
+                     at index {}",
+                    describe::operation(put),
+                    entry.index
+                );
+                self.report.safety("commit-quorum", Evidence::of(&[put]), text);
+            }
+        }
+    }
+}

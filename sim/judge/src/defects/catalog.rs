@@ -321,6 +321,15 @@ pub const DEFECTS: &[Defect] = &[
         },
     },
     Defect {
+        name: "snapshot-assertion",
+        what: "etcd's assertion about the index of a snapshot can fail in an intact member",
+        releases: &[unfixed(6), unfixed(7)],
+        fix: "",
+        workaround: None,
+        symptoms: &["process/unexpected-exit"],
+        evidence: |it| it.database_was_ahead_of_its_snapshot(),
+    },
+    Defect {
         name: "unread-meta",
         what: "a member reports its database as invalid if the first read of it fails",
         releases: &[unfixed(4), fixed(5, 0, 8)],

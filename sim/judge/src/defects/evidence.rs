@@ -259,6 +259,21 @@ impl<'a> Case<'a> {
         })
     }
 
+    /// Whether a leader exited at etcd's assertion about a snapshot, with the higher index in its
+    /// database. A lower one, or one in a follower, would mean that entries are missing.
+    pub fn database_was_ahead_of_its_snapshot(&self) -> bool {
+        let Finding { at, members, .. } = self.finding;
+        let mut exits = self.run.history.own_exits().filter(|it| it.at == *at);
+        let mut roles = self.run.internals.raft.iter().filter(|it| members.contains(&it.member));
+        self.exited_with(None, "isn't equal to snapshot index")
+            && roles.rfind(|it| it.at <= *at).is_some_and(|it| it.role == RaftRole::Leader)
+            && exits.any(|exit| {
+                let words = exit.reason.split(|it: char| !it.is_ascii_digit());
+                let mut numbers = words.filter_map(|it| it.parse::<u64>().ok());
+                numbers.next().zip(numbers.next()).is_some_and(|(own, sent)| own > sent)
+            })
+    }
+
     /// The watch that the finding is about, if its member has the defect.
     pub fn watch(&self) -> Option<(&'a Operation, &'a Watch)> {
         let watches = self.cited().filter_map(|it| match &it.call {

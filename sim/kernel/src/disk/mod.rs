@@ -127,7 +127,7 @@ impl Disk {
     /// From now on, syncing a new file also makes its name and all earlier changes of names
     /// durable, as the journals of ext4 and XFS do. POSIX does not promise that, but programs rely
     /// on it (Pillai et al., "All File Systems Are Not Created Equal", OSDI 2014: safe file flush).
-    /// Any other change of a name is durable after five seconds.
+    /// Any other change of a name is durable after five seconds, and removals are in order.
     pub fn keep_journal(&self) {
         lock(&self.state).has_journal = true;
     }

@@ -202,8 +202,14 @@ impl Names {
         volatile.map(|change| change.end)
     }
 
-    /// Simulates a power loss at `at`.
-    pub(super) fn lose_power(&mut self, at: u64, survival: Survival, rng: &mut Stream) {
+    /// Simulates a power loss at `at`. With a journal, no removal overtakes another.
+    pub(super) fn lose_power(
+        &mut self,
+        at: u64,
+        has_journal: bool,
+        survival: Survival,
+        rng: &mut Stream,
+    ) {
         self.roll_back(at);
         let mut changes = std::mem::take(&mut self.changes);
         changes.retain(|change| change.durable == u64::MAX);
@@ -211,15 +217,19 @@ impl Names {
             self.undo(change);
         }
         let mut lost: BTreeSet<(InodeNumber, &str)> = BTreeSet::new();
+        let mut has_lost_removal = false;
         for change in &changes {
+            let is_ordered = has_journal && change.edits.iter().all(|edit| edit.after.is_none());
             let names = || change.edits.iter().map(|edit| (edit.dir, edit.name.as_str()));
-            let can_survive = names().all(|name| !lost.contains(&name));
+            let can_survive =
+                names().all(|name| !lost.contains(&name)) && !(is_ordered && has_lost_removal);
             if survival.of(change.end, rng).survivors(1, rng)[0] && can_survive {
                 for edit in &change.edits {
                     put(&mut self.dirs, edit, edit.after);
                 }
             } else {
                 lost.extend(names());
+                has_lost_removal |= is_ordered;
             }
         }
     }

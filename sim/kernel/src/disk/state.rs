@@ -626,7 +626,7 @@ impl State {
             true => [Survival::Everything, Survival::Nothing],
             false => [Survival::draw(&ends, &mut rng); 2],
         };
-        self.names.lose_power(done, names, &mut rng);
+        self.names.lose_power(done, self.has_journal, names, &mut rng);
         for file in self.files.values_mut() {
             file.lose_power(done, data, &mut rng);
         }

@@ -452,3 +452,19 @@ fn with_a_journal_syncing_a_new_file_keeps_its_name_but_not_a_later_rename() {
     assert_eq!(survivors(true, 4), ["f", "g"]);
     assert_eq!(survivors(true, 6), ["g"]);
 }
+
+#[test]
+fn with_a_journal_no_removal_overtakes_another() {
+    let disk = disk();
+    disk.keep_journal();
+    disk.create_dir_all("dir").unwrap();
+    let files = ["dir/a", "dir/b"];
+    files.iter().for_each(|it| disk.create(it).unwrap().sync_data().unwrap());
+    files.iter().for_each(|it| disk.remove(it).unwrap());
+    let after_power_loss = |seed| {
+        let fork = disk.fork(seed);
+        fork.power_loss(disk.completion());
+        fork.names("dir").concat()
+    };
+    assert_eq!(Vec::from_iter(BTreeSet::from_iter((0..100).map(after_power_loss))), ["", "ab", "b"]);
+}

@@ -67,8 +67,7 @@ impl Swarm {
     /// A profile's lines for a seed. One that was borrowed gets rates that suit the scale.
     pub(super) fn expand(&self, profile: &SwarmProfile, streams: &Streams) -> ProfileLines {
         let mut given = profile.expand(streams);
-        let is_borrowed = self.scale.borrowed().any(|it| it.name == profile.name);
-        if let Some((_, most)) = self.scale.lender.filter(|_| is_borrowed) {
+        if let Some((_, most)) = self.scale.lender.filter(|_| self.scale.borrows(profile)) {
             let later = given.acts.iter_mut().filter_map(|it| match it {
                 Statement::Workload(workload) => Some(workload),
                 _ => None,

@@ -205,13 +205,18 @@ impl Swarm {
         profile: Option<&SwarmProfile>,
         given: ProfileLines,
     ) -> Drawn {
-        let timing = Timing::draw(streams, self.scale);
+        // A borrowed profile waits a lot, which only few heartbeats and few clients make cheap.
+        let is_borrowed = profile.is_some_and(|it| self.scale.borrows(it));
+        let timing = Timing::draw(streams, self.scale, is_borrowed);
         let (size, without) = (given.members.len(), profile.map_or(&[][..], |it| &it.without));
         let drawn = *streams.stream("swarm/spells").weigh(&[(3, 1), (1, 2)]);
         let (faults, phases) = given.faults.map_or((self.faults, drawn), |faults| (faults, 1));
         let flags = self.flags(streams, &timing, &given.flags);
         let stage = Stage { members: size, flags: &flags, phase: faults / phases };
         let (mut workloads, nemeses) = self.company(streams, &given, without, &stage);
+        if is_borrowed && !given.workloads.is_empty() {
+            workloads.clone_from(&given.workloads);
+        }
         let build = self.build(streams, &given);
         let has_bytes = self.has_bytes(streams, &build, &given);
         let (habits, monitor) = if has_bytes { self.over_bytes(streams) } else { (None, None) };

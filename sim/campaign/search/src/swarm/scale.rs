@@ -57,6 +57,10 @@ impl Scale {
         self.profiles.iter()
     }
 
+    pub(super) fn borrows(&self, profile: &SwarmProfile) -> bool {
+        self.borrowed().any(|it| it.name == profile.name)
+    }
+
     /// The profiles of its lender of which it has no version of its own.
     pub(super) fn borrowed(&self) -> impl Iterator<Item = &SwarmProfile> {
         let all = self.lender.iter().flat_map(|(lender, _)| lender.profiles());
@@ -103,19 +107,21 @@ pub static SHORT: Scale = Scale {
     saves_requests: true,
     // `ETCD_VERIFY` compares the WAL with the database only at a graceful stop.
     last_stops: &[(3, "power-loss"), (1, "kill"), (2, "restart")],
-    lender: Some((&LONG, 50)),
+    lender: Some((&LONG, 40)),
     http_per_10k: 2_000,
     profiles: LazyLock::new(|| built_in(|it| it.starts_with("short/") || it.starts_with("state/"))),
     free: 7,
     sizes: &[(3, 1), (1, 2), (10, 3), (1, 4), (2, 5)],
     workloads: &[(2, 1), (1, 2)],
-    heartbeats_ms: &[20, 30, 50],
+    heartbeats_ms: &[30, 50],
     elections: &[5, 10],
     usual_one_in: 12,
     // A client that waits for a dead member makes no requests.
     timeouts_ms: &[300, 500, 1_000],
     has_patient_clients: false,
     flags: &[
+        // Only profiles turn this on.
+        ("auto-compaction-retention", &["0"]),
         ("snapshot-count", &["10", "20", "50", "200"]),
         ("snapshot-catchup-entries", &["1", "5", "20", "5000"]),
     ],
@@ -129,7 +135,7 @@ pub static SHORT: Scale = Scale {
         ("clients", &["2", "4", "8"]),
         ("every", &["100ms..500ms", "200ms..1s", "500ms..2s", "1s..3s"]),
         ("for", &["20ms..200ms", "100ms..1s", "500ms..2s", "1s..3s"]),
-        ("rate", &["20/s", "50/s", "100/s"]),
+        ("rate", &["10/s", "20/s", "50/s"]),
         ("kubernetes.compact", &["200ms..1s", "2s..3s"]),
         ("lease.ttl", &["1s..2s", "2s..5s"]),
         ("power", &["0%", "50%", "100%"]),

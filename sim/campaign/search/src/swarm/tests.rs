@@ -108,7 +108,7 @@ fn the_features_of_a_swarm_are_spread() {
 #[test]
 fn timeouts_fit_the_links_and_recovery_fits_the_timeouts() {
     for (seed, _) in drawn() {
-        let timing = Timing::draw(&Streams::new(seed), &LONG);
+        let timing = Timing::draw(&Streams::new(seed), &LONG, false);
         let round_us = 2 * timing.latency_us.1;
         assert!(timing.heartbeat_ms * 1_000 >= round_us, "seed {seed}");
         assert!(timing.election_ms >= 5 * timing.heartbeat_ms, "seed {seed}");

@@ -29,7 +29,8 @@ pub struct Timing {
 }
 
 impl Timing {
-    pub fn draw(streams: &Streams, scale: &Scale) -> Timing {
+    /// With `keeps_usual`, members have etcd's default timeouts.
+    pub fn draw(streams: &Streams, scale: &Scale, keeps_usual: bool) -> Timing {
         let latency_us = *streams.stream("swarm/latency").weigh(&LATENCIES_US);
         let fits = |heartbeat: u64, election: u64| {
             let round_us = 2 * latency_us.1;
@@ -41,7 +42,7 @@ impl Timing {
         let pairs: Vec<(u64, u64)> =
             pairs.filter(|(beat, election)| fits(*beat, *election)).collect();
         let mut stream = streams.stream("swarm/timeouts");
-        let is_usual = stream.below(scale.usual_one_in) == 0;
+        let is_usual = stream.below(scale.usual_one_in) == 0 || keeps_usual;
         let (heartbeat_ms, election_ms) = match (is_usual, *stream.pick(&pairs)) {
             (true, _) => (100, 1_000),
             (false, drawn) => drawn,

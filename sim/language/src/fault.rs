@@ -130,7 +130,8 @@ pub enum StallSites {
         /// Part of each hash.
         salt: u64,
     },
-    /// All places of those two kinds in etcd's functions whose full name ends with this.
+    /// All places of those two kinds in etcd's functions whose full name ends with this. With a
+    /// final dot, it names a package or a type.
     Within(String),
 }
 

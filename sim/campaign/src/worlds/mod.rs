@@ -24,7 +24,9 @@ pub use detsim_process::Audience;
 use detsim_process::ProcessWorld;
 use detsim_process::external::{self, ExternalWorld};
 use detsim_record::{Environment, ServerBinary};
-use detsim_sandbox::{Checkpoints, Inputs, RunCoverage, SandboxWorld, WithApps, has_variable};
+use detsim_sandbox::{
+    Checkpoints, Code, Inputs, RunCoverage, SandboxWorld, WithApps, has_variable,
+};
 use detsim_servers::tls::Tls;
 use detsim_servers::{Server, ServerError};
 
@@ -574,7 +576,20 @@ impl Choice {
                 && self.servers.iter().any(|it| has_variable(&it.program, name))
         };
         let limits = LIMITS.iter().map(|it| it.0).filter(can_lower).collect();
-        Ok(Swarm { takes, accept, defects, limits, ..Swarm::new(self.kind.scale(), capabilities) })
+        let programs = Vec::from_iter(self.servers.iter().map(|it| it.program.clone()));
+        let can_stall = capabilities.has(Capability::Stalls);
+        let has_code = Arc::new(move |name: &str| {
+            let has = |code: Arc<Code>| code.functions.iter().any(|it| it.is_within(name));
+            can_stall && programs.iter().all(|it| has(Code::of(it)))
+        });
+        Ok(Swarm {
+            takes,
+            has_code,
+            accept,
+            defects,
+            limits,
+            ..Swarm::new(self.kind.scale(), capabilities)
+        })
     }
 
     /// A fresh world for a scenario.

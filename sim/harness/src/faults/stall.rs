@@ -49,7 +49,8 @@ const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server ar
             "within",
             ValueType::Text,
             "",
-            "instead of `sites`: all lines of the functions whose full name ends with this",
+            "instead of `sites`: all lines of the functions whose full name ends with this, or of \
+             a package or type such as `(*lessor).`",
         ),
         parameter(
             "sample",

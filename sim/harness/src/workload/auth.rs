@@ -174,10 +174,10 @@ impl AuthWorkload {
                 *password += 1;
                 AuthCall::UserPassword { user, password: format!("word{password}") }
             }
-            73..74 => AuthCall::UserDelete { user },
-            74..80 => AuthCall::UserAdd { user, password: format!("word{password}") },
-            80..81 => AuthCall::RoleDelete { role },
-            81..87 => AuthCall::RoleAdd { role },
+            73..75 => AuthCall::UserDelete { user },
+            75..80 => AuthCall::UserAdd { user, password: format!("word{password}") },
+            80..82 => AuthCall::RoleDelete { role },
+            82..87 => AuthCall::RoleAdd { role },
             87..91 => AuthCall::UserGet { user },
             91..97 => AuthCall::RoleGet { role },
             97 => AuthCall::UserList,
@@ -195,7 +195,9 @@ impl AuthWorkload {
             return Call::Authenticate { user: user(number), password };
         }
         let ((key, range_end), prev_kv) = (span(stream), stream.below(3) == 0);
-        let range = Range { key: key.clone(), range_end: range_end.clone(), ..Range::default() };
+        // Only reads may reach the keys of other workloads.
+        let read_end = if stream.below(6) == 0 { Blob::text("\0") } else { range_end.clone() };
+        let range = Range { key: key.clone(), range_end: read_end.clone(), ..Range::default() };
         let mut put = |key| Put { key, value: worker.values.value(0), prev_kv, ..Put::default() };
         match stream.below(100) {
             0..30 => Call::Range(range),
@@ -203,7 +205,7 @@ impl AuthWorkload {
             40..60 => Call::Put(put(key)),
             60..70 => Call::DeleteRange(DeleteRange { key, range_end, prev_kv }),
             70..90 => Call::Txn(Box::new(txn(&mut put, stream))),
-            90..95 => Call::Watch(Watch { key, range_end, ..Watch::default() }),
+            90..95 => Call::Watch(Watch { key, range_end: read_end, ..Watch::default() }),
             // Only root may.
             95 => Call::HashKv { revision: 0 },
             96 => Call::Defragment,

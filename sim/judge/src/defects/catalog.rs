@@ -299,6 +299,25 @@ pub const DEFECTS: &[Defect] = &[
         evidence: |it| it.lists_urls_refused_before_a_restart(),
     },
     Defect {
+        name: "unpinned-stream",
+        what: "a range that is streamed at a negative revision mixes revisions",
+        releases: &[unfixed(7)],
+        fix: "",
+        workaround: Some(Avoid("negative-stream")),
+        symptoms: &["wrong-reply", "wrong-local-read", "impossible-pair", "G-single"],
+        evidence: |it| it.streamed_at_a_negative_revision(),
+    },
+    Defect {
+        name: "auth-divergence",
+        what: "with authentication enabled, the members' data can diverge",
+        releases: &[unfixed(4), unfixed(5), unfixed(6)],
+        fix: "",
+        workaround: None,
+        // A run that meets it fails, like any other with a divergence.
+        symptoms: &[],
+        evidence: |_| false,
+    },
+    Defect {
         name: "previous",
         what: "on a busy member, the first events of a watch may lack the prev_kv that it asked \
                for",

@@ -233,6 +233,11 @@ impl<'a> Case<'a> {
         })
     }
 
+    pub fn streamed_at_a_negative_revision(&self) -> bool {
+        let mut own = self.cited().filter(|it| self.is_affected(it.member, it.completed));
+        own.any(|it| matches!(&it.call, Call::Range(it) if it.streamed && it.revision < 0))
+    }
+
     pub fn ttl_is_endless(&self) -> bool {
         let mut bodies = self.cited().filter_map(|it| Some(&it.reply()?.body));
         bodies.any(|it| matches!(it, Body::LeaseTimeToLive { ttl_s: TTL_MAX_S.., .. }))

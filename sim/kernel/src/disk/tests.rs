@@ -466,5 +466,8 @@ fn with_a_journal_no_removal_overtakes_another() {
         fork.power_loss(disk.completion());
         fork.names("dir").concat()
     };
-    assert_eq!(Vec::from_iter(BTreeSet::from_iter((0..100).map(after_power_loss))), ["", "ab", "b"]);
+    assert_eq!(
+        Vec::from_iter(BTreeSet::from_iter((0..100).map(after_power_loss))),
+        ["", "ab", "b"]
+    );
 }

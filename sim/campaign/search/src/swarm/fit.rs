@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use detsim_harness::run::{Options, VOCABULARY, nemesis};
 use detsim_harness::workload::mixed::avoid::{ANCHOR, EMPTY_STORE};
-use detsim_judge::defects::Workaround;
+use detsim_judge::defects::{Defect, Workaround};
 use detsim_kernel::seed::Streams;
 use detsim_language::ast::{Action, Flag, Named, Operation, Request, Statement};
 use detsim_language::capability::Capability;
@@ -31,6 +31,8 @@ pub(super) const OF_MEMBERS: [&str; 8] = [
 
 /// What makes members compare hashes that they compute on demand.
 const CORRUPTION_CHECKS: [&str; 2] = ["corrupt-check-time", "InitialCorruptCheck"];
+
+const AUTH_DIVERGENCE: &str = "auth-divergence";
 
 /// Where drawn nemeses act.
 pub(super) struct Stage<'a> {
@@ -131,6 +133,12 @@ impl Swarm {
         if let Some(flag) = flags.find(|flag| !self.has_flag(flag)) {
             return Err(format!("the servers cannot be tested with{flag}"));
         }
+        if given.members.len() > 1
+            && given.has_restricted_workload()
+            && self.avoided().any(|it| it.name == AUTH_DIVERGENCE)
+        {
+            return Err(format!("the server has the known defect {AUTH_DIVERGENCE}"));
+        }
         given.flags.retain(|flag| self.has_flag(flag));
         given.workloads = given.workloads.into_iter().map(|it| self.fit_workload(it)).collect();
         given.nemeses = given.nemeses.into_iter().filter_map(|it| self.fit_nemesis(it)).collect();
@@ -157,14 +165,18 @@ impl Swarm {
         }
     }
 
+    /// The known defects of the servers that are not to be reproduced.
+    fn avoided(&self) -> impl Iterator<Item = &'static Defect> {
+        let reproduced = || self.reproduce.iter().flat_map(|names| names.split(','));
+        let all = self.defects.iter().copied();
+        all.filter(move |it| !reproduced().any(|name| [it.name, Options::ALL].contains(&name)))
+    }
+
     /// Puts a key that stays, if the servers hash an empty store wrongly and anything will compare
     /// hashes. `converge` does so only after it has put a key of its own.
     pub(super) fn anchor(&self, flags: &[String], nemeses: &[Named]) -> Option<Statement> {
-        let reproduced = || self.reproduce.iter().flat_map(|names| names.split(','));
-        let is_avoided = self.defects.iter().any(|defect| {
-            defect.workaround == Some(Workaround::Avoid(EMPTY_STORE))
-                && !reproduced().any(|name| [defect.name, Options::ALL].contains(&name))
-        });
+        let is_avoided =
+            self.avoided().any(|it| it.workaround == Some(Workaround::Avoid(EMPTY_STORE)));
         let checks = |flag: &String| CORRUPTION_CHECKS.iter().any(|it| flag.contains(it));
         let compares = flags.iter().any(checks) || nemeses.iter().any(|it| it.kind == "calls");
         let (key, value) = (ANCHOR.to_owned(), "stays".to_owned());
@@ -207,6 +219,11 @@ impl Swarm {
         if nemesis.kind == "power-loss" && !self.has(Capability::PowerLoss) {
             "kill".clone_into(&mut nemesis.kind);
             nemesis.settings.0.retain(|(name, _)| name != "busy");
+        }
+        if nemesis.kind == "stall"
+            && nemesis.settings.text("within").is_some_and(|it| !(self.has_code)(it))
+        {
+            return None;
         }
         // A user's profile may name a nemesis that the user's program has registered.
         let Some(entry) = VOCABULARY.nemeses.iter().find(|it| it.name == nemesis.kind) else {

@@ -38,6 +38,11 @@ impl Goal {
         Goal { needs, ..self }
     }
 
+    /// The same goal, if it takes the Raft log or other means of a simulated world.
+    const fn simulated(self) -> Goal {
+        self.needing(&[Capability::VirtualTime])
+    }
+
     /// The same goal, if only the members' internals show it.
     const fn inside(self) -> Goal {
         self.needing(&[Capability::Internals])
@@ -82,7 +87,7 @@ pub const GOALS: &[Goal] = &[
         .inside(),
     goal("snapshot-installed", "a member caught up by installing a snapshot", installed).inside(),
     goal("disk-ended-a-member", "a member exited because its disk failed", disk_ended),
-    goal("conf-change", "the configuration changed", conf_change).inside(),
+    goal("conf-change", "the configuration changed", conf_change).simulated(),
     goal(
         "conf-changes-in-succession",
         "a configuration change was requested while another was pending",
@@ -93,21 +98,21 @@ pub const GOALS: &[Goal] = &[
     goal("proposal-dropped", "raft dropped a proposal", proposal_dropped),
     goal("leader-lost-in-flight", "a request failed because the leader changed", leader_lost),
     goal("request-timed-out", "a request timed out at a member", timed_out),
-    goal("unknown-applied", "a write of unknown outcome took effect", unknown_applied).inside(),
+    goal("unknown-applied", "a write of unknown outcome took effect", unknown_applied).simulated(),
     goal("unknown-lost", "a write of unknown outcome never took effect", unknown_lost).inside(),
     goal("applied-after-timeout", "a write took effect after its client gave up", applied_late)
-        .inside(),
+        .simulated(),
     goal("txn-else", "a transaction took its else branch", txn_else),
     goal("txn-then", "a transaction with conditions took its then branch", txn_then),
     goal("read-compacted", "a read asked for a revision that was compacted", read_compacted),
     goal("read-future", "a read asked for a future revision", read_future),
     goal("compaction-met-watch", "a watch was canceled by a compaction", compaction_met_watch),
     goal("compaction-in-cut", "a compaction was committed while a link was cut", compaction_in_cut)
-        .inside(),
+        .simulated(),
     goal("watch-fragmented", "the events of a revision came in fragments", watch_fragmented),
     goal("compacted-by-itself", "the leader compacted history automatically", compacts_itself)
-        .inside(),
-    goal("alarm-raised", "a member raised an alarm by itself", alarm_raised).inside(),
+        .simulated(),
+    goal("alarm-raised", "a member raised an alarm by itself", alarm_raised).simulated(),
     goal(
         "wrong-watch-in-company",
         "an invalid watch shared its stream with one that received events",
@@ -116,13 +121,13 @@ pub const GOALS: &[Goal] = &[
     goal("watch-progress", "an idle watch got a progress notification", watch_progress),
     goal("watch-leaderless", "a watch ended because its member had no leader", watch_leaderless),
     goal("large-value", "a value of more than a megabyte was written", large_value),
-    goal("lease-expired", "a lease expired", lease_expired).inside(),
+    goal("lease-expired", "a lease expired", lease_expired).simulated(),
     goal(
         "lease-expired-unrenewed",
         "a lease expired after its renewal failed",
         lease_expired_unrenewed,
     )
-    .inside(),
+    .simulated(),
     goal("lease-expiry-takes-keys", "a key went away with its lease", lease_takes_keys).inside(),
     goal("lease-outlived-leader", "a lease was renewed under two leaders", lease_outlived_leader),
     goal("stale-serializable-read", "a serializable read saw an old revision", stale_serializable),
@@ -186,28 +191,28 @@ pub const GOALS: &[Goal] = &[
         "a leader checkpointed the remaining TTL of leases",
         subjects::lease_checkpointed,
     )
-    .inside(),
+    .simulated(),
     goal("range-streamed", "a range was read in chunks", subjects::range_streamed)
         .needing(&[Capability::RangeStream]),
-    goal("request-denied", "a request lacked permission", subjects::request_denied).inside(),
+    goal("request-denied", "a request lacked permission", subjects::request_denied).simulated(),
     goal(
         "request-outdated",
         "users or roles changed while a request was in flight",
         subjects::request_outdated,
     )
-    .inside(),
+    .simulated(),
     goal(
         "right-revoked",
         "a user lost a role, or a role lost a permission",
         subjects::right_revoked,
     )
-    .inside(),
+    .simulated(),
     goal(
         "lock-handed-over",
         "a call of the lock or election service waited for a release",
         subjects::lock_handed_over,
     )
-    .inside(),
+    .simulated(),
     goal(
         "read-delayed",
         "a linearizable read succeeded after half a second or more",
@@ -220,10 +225,10 @@ pub const GOALS: &[Goal] = &[
     )
     .inside(),
     goal("defragmented", "a member defragmented its database", subjects::defragmented),
-    goal("downgrade-refused", "a downgrade was refused", subjects::downgrade_refused).inside(),
+    goal("downgrade-refused", "a downgrade was refused", subjects::downgrade_refused).simulated(),
     goal("downgraded", "a downgrade was enabled, and members were restarted", subjects::downgraded)
         .inside(),
-    goal("forced", "a member served after --force-new-cluster", subjects::forced).inside(),
+    goal("forced", "a member served after --force-new-cluster", subjects::forced).simulated(),
     goal(
         "hash-after-compaction",
         "a member answered HashKV after a compaction",
@@ -246,14 +251,14 @@ pub const GOALS: &[Goal] = &[
         "a member exited because its log lacked entries",
         subjects::short_log,
     )
-    .inside(),
+    .simulated(),
     goal(
         "lease-asked-at-once",
         "a lease was renewed or inspected within 100 ms of its grant",
         subjects::lease_asked_at_once,
     ),
     goal("start-refused", "a member refused to start with wrong flags", subjects::start_refused)
-        .inside(),
+        .simulated(),
     goal("restored", "a cluster served from a restored snapshot", subjects::restored)
         .needing(&[Capability::Backups]),
 ];

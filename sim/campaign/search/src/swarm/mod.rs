@@ -117,6 +117,8 @@ pub struct Swarm {
     pub capabilities: Capabilities,
     /// Whether its servers take a flag.
     pub takes: Arc<dyn Fn(&Flag) -> bool + Send + Sync>,
+    /// Whether they all have code that a `within=` names.
+    pub has_code: Arc<dyn Fn(&str) -> bool + Send + Sync>,
     /// Those of `LIMITS` that can be lowered in them.
     pub limits: Vec<&'static str>,
     /// Nemeses that replace any others of their kinds, to aim at some code.
@@ -135,6 +137,7 @@ impl Swarm {
             defects: Vec::new(),
             capabilities,
             takes,
+            has_code: Arc::new(|_| true),
             limits: Vec::new(),
             aimed: Vec::new(),
         }
@@ -454,8 +457,14 @@ impl Swarm {
                 }
             }
         }
-        // The check of the WAL looks for it only in the data directory.
-        let checks = if is_given("wal-dir") { "assert" } else { "all" };
+        // The check of the WAL looks for it only in the data directory. The known defect
+        // `snapshot-assertion` would take down the members of too many runs.
+        let is_short = |it: &Flag| *it == Flag::new("snapshot-catchup-entries", "1");
+        let checks = match flags.iter().chain(given).any(is_short) {
+            _ if is_given("wal-dir") => "assert",
+            true => "storage_wal",
+            false => "all",
+        };
         flags.extend((!is_given("ETCD_VERIFY")).then(|| Flag::new("ETCD_VERIFY", checks)));
     }
 }

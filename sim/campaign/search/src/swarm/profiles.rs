@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use detsim_harness::run::VOCABULARY;
 use detsim_kernel::seed::Streams;
-use detsim_language::ast::{Action, Flag, Line, Named, StartAction, Statement, Target};
+use detsim_language::ast::{
+    Action, Flag, Line, Named, Operation, Request, StartAction, Statement, Target,
+};
 use detsim_language::capability::Capability;
 use detsim_language::choices::Template;
 use detsim_language::value::Value;
@@ -197,6 +199,24 @@ impl ProfileLines {
             Statement::Option(settings) => settings.0.as_slice(),
             _ => &[],
         })
+    }
+
+    /// Whether a workload runs as another user than root.
+    pub(super) fn has_restricted_workload(&self) -> bool {
+        let mut workloads = Vec::from_iter(&self.workloads);
+        let mut has_user = false;
+        for statement in self.requests.iter().chain(&self.acts) {
+            match statement {
+                Statement::Workload(workload) => workloads.push(workload),
+                Statement::Operation(Operation {
+                    request: Request::Login { user, .. }, ..
+                }) => {
+                    has_user |= user != "root";
+                }
+                _ => {}
+            }
+        }
+        workloads.iter().any(|it| has_user || it.kind == "auth")
     }
 
     /// Whether the fault phase is described, so that further statements run after it.

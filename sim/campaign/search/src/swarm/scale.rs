@@ -110,7 +110,7 @@ pub static SHORT: Scale = Scale {
     lender: Some((&LONG, 40)),
     http_per_10k: 2_000,
     profiles: LazyLock::new(|| built_in(|it| it.starts_with("short/") || it.starts_with("state/"))),
-    free: 7,
+    free: 6,
     sizes: &[(3, 1), (1, 2), (10, 3), (1, 4), (2, 5)],
     workloads: &[(2, 1), (1, 2)],
     heartbeats_ms: &[30, 50],

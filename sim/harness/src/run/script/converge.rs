@@ -368,6 +368,10 @@ fn says_level(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<bool, 
     let mut told = BTreeSet::new();
     for index in applying(runner, cluster) {
         let ended = runner.ask(index, Call::Status, runner.options.client_timeout())?;
+        // etcd 3.6 tells only root, and nobody can log in at a learner.
+        if !runner.cluster[index].is_voter() && matches!(ended.outcome, Outcome::Fail(_)) {
+            continue;
+        }
         let Outcome::Ok(Reply { header, body: Body::Status { raft_applied_index, .. } }) =
             ended.outcome
         else {

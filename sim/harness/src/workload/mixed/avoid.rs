@@ -6,7 +6,7 @@ use detsim_record::{Blob, Call, DeleteRange, Range, Txn, TxnOp};
 
 /// The values of `avoid=`.
 pub(super) const WORDS: &[&str] =
-    &["nothing", "past-in-txn", "keys-only", "compact-zero", EMPTY_STORE];
+    &["nothing", "past-in-txn", "keys-only", "compact-zero", "negative-stream", EMPTY_STORE];
 
 /// The value of `avoid=` with which no deletion takes [`ANCHOR`].
 pub const EMPTY_STORE: &str = "empty-store";
@@ -23,6 +23,8 @@ pub struct Avoid {
     keys_only: bool,
     /// Compactions at revision 0.
     compact_zero: bool,
+    /// Streamed ranges at negative revisions.
+    pub(super) negative_stream: bool,
     /// Deletions of all keys, the anchor among them.
     empty_store: bool,
 }
@@ -35,6 +37,7 @@ impl Avoid {
             past_in_txn: has("past-in-txn"),
             keys_only: has("keys-only"),
             compact_zero: has("compact-zero"),
+            negative_stream: has("negative-stream"),
             empty_store: has(EMPTY_STORE),
         }
     }

@@ -57,7 +57,8 @@ const WRITES: [(u64, OperationKind); 8] = [
 const DELETES: [(u64, OperationKind); 2] =
     [(3, OperationKind::Delete), (1, OperationKind::DeleteSeveral)];
 
-const LEASES: [(u64, OperationKind); 5] = [
+const LEASES: [(u64, OperationKind); 6] = [
+    (40, OperationKind::Attach),
     (30, OperationKind::Grant),
     (20, OperationKind::Revoke),
     (20, OperationKind::KeepAlive),

@@ -48,23 +48,26 @@ impl Draft<'_> {
         Call::Put(Put { key, value, ignore_value, ignore_lease, ..Put::default() })
     }
 
-    /// Puts a key twice, the second time possibly in a nested transaction.
+    /// Puts a key twice.
     fn twice(&mut self) -> Call {
         let first = self.plain_put();
-        let second = TxnOp::Put(Put { value: self.value(), ..first.clone() });
-        let second = match self.stream.below(2) {
-            0 => second,
-            _ => TxnOp::Txn(Txn { success: vec![second], ..Txn::default() }),
-        };
-        let ops = vec![TxnOp::Put(first), second];
-        self.in_a_branch(ops)
+        let second = Put { value: self.value(), ..first.clone() };
+        self.conflict(TxnOp::Put(first), TxnOp::Put(second))
     }
 
     fn put_and_deleted(&mut self) -> Call {
-        let (key, range_end) = self.pool.all();
+        let ((key, range_end), put) = (self.pool.all(), self.plain_put());
         let delete = DeleteRange { key, range_end, prev_kv: false };
-        let ops = vec![TxnOp::Put(self.plain_put()), TxnOp::DeleteRange(delete)];
-        self.in_a_branch(ops)
+        self.conflict(TxnOp::DeleteRange(delete), TxnOp::Put(put))
+    }
+
+    /// Two operations, each possibly in a nested transaction.
+    fn conflict(&mut self, first: TxnOp, second: TxnOp) -> Call {
+        let ops = [first, second].map(|op| match self.stream.below(2) {
+            0 => op,
+            _ => TxnOp::Txn(self.around(vec![op])),
+        });
+        self.in_a_branch(ops.into())
     }
 
     fn too_many(&mut self) -> Call {
@@ -93,11 +96,19 @@ impl Draft<'_> {
     }
 
     /// A transaction with these operations in the branch that is taken, or in the other.
-    fn in_a_branch(&mut self, ops: Vec<TxnOp>) -> Call {
-        let txn = match self.stream.below(2) {
+    fn around(&mut self, ops: Vec<TxnOp>) -> Txn {
+        match self.stream.below(2) {
             0 => Txn { success: ops, ..Txn::default() },
             _ => Txn { failure: ops, ..Txn::default() },
-        };
+        }
+    }
+
+    /// Such a transaction, a third of the time within another.
+    fn in_a_branch(&mut self, ops: Vec<TxnOp>) -> Call {
+        let mut txn = self.around(ops);
+        if self.stream.below(3) == 0 {
+            txn = Txn { success: vec![TxnOp::Txn(txn)], ..Txn::default() };
+        }
         Call::Txn(Box::new(txn))
     }
 }

@@ -80,7 +80,7 @@ pub const ENTRY: Entry = Entry {
             name: "leases",
             kind: ValueType::Percent,
             default: "6%",
-            meaning: "share of operations that grant, revoke, renew or inspect leases",
+            meaning: "share of operations that grant, use, revoke, renew or inspect leases",
         },
         Parameter {
             name: "compactions",
@@ -229,7 +229,8 @@ impl Mixed {
             && let Call::Range(range) = &mut call
             && may_be_streamed(range)
         {
-            range.streamed = draft.stream.below(10_000) < self.streams;
+            range.streamed = draft.stream.below(10_000) < self.streams
+                && !(self.avoid.negative_stream && range.revision < 0);
         }
         if is_faceless(&call) && self.anonymous_writes >= FACELESS_MAX {
             return Call::Put(draft.plain_put());

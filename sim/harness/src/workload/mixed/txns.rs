@@ -75,12 +75,15 @@ impl Draft<'_> {
         self.txn(depth, &mut Claims::default())
     }
 
-    /// A read-only transaction, serializable a third of the time.
+    /// A read-only transaction, which is serializable if all of its ranges are.
     pub(super) fn reading(&mut self) -> Txn {
-        let serializable = self.stream.below(3) == 0;
+        let serializable = self.stream.below(2) == 0;
         let ranges = |draft: &mut Draft<'_>, most: u64| {
             let len = draft.stream.below(most + 1);
-            let range = |_| TxnOp::Range(Range { serializable, ..draft.inner_range() });
+            let range = |_| {
+                let serializable = serializable && draft.stream.below(6) > 0;
+                TxnOp::Range(Range { serializable, ..draft.inner_range() })
+            };
             (0..len).map(range).collect::<Vec<_>>()
         };
         let success = ranges(self, 3);
@@ -107,7 +110,7 @@ impl Draft<'_> {
         let nested_at = if depth > 0 { self.stream.below(len) } else { len };
         let mut ops = Vec::new();
         for index in 0..len {
-            ops.push(if index == nested_at {
+            ops.push(if index == nested_at || depth > 0 && self.stream.below(6) == 0 {
                 TxnOp::Txn(self.txn(depth - 1, claims))
             } else {
                 self.op(claims)

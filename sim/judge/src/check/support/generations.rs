@@ -41,6 +41,12 @@ impl Generation {
         self.inherited.as_ref().map_or(&self.own, |(history, _)| history)
     }
 
+    /// `whole_internals`, unless its members have founded several clusters, whose logs are mixed.
+    pub fn single_log(&self) -> Option<&Internals> {
+        let is_single = |it: &&Internals| it.committed.is_sorted_by(|a, b| a.cluster == b.cluster);
+        self.whole_internals().filter(is_single)
+    }
+
     /// The internals, including the inherited log.
     pub fn whole_internals(&self) -> Option<&Internals> {
         self.inherited.as_ref().map(|(_, internals)| internals).or(self.own_internals.as_ref())
@@ -186,7 +192,7 @@ fn inherit(
     if let Some(unknown) = &parent.unknown {
         return Err(unknown.clone());
     }
-    let (Some(own), Some(old)) = (&generation.own_internals, parent.whole_internals()) else {
+    let (Some(own), Some(old)) = (&generation.own_internals, parent.single_log()) else {
         return Err("no raft log of its initial state was recorded".to_owned());
     };
     if own.is_inferred && uses_authentication(history) && doubt(history, own).is_some() {

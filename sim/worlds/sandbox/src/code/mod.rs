@@ -50,6 +50,14 @@ pub struct Function {
     pub(crate) unlocks: Vec<u64>,
 }
 
+impl Function {
+    /// Whether its full name ends with a text. A text that ends with a dot may be anywhere in it,
+    /// and so names a package or a type.
+    pub fn is_within(&self, text: &str) -> bool {
+        self.name.ends_with(text) || text.ends_with('.') && self.name.contains(text)
+    }
+}
+
 /// A line of source for which a function has instructions.
 #[derive(Debug)]
 pub struct Line {

@@ -78,7 +78,7 @@ fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
         }
         StallSites::Within(ref end) => {
             let code = Code::of(program);
-            let named = code.functions.iter().filter(|it| it.name.ends_with(end));
+            let named = code.functions.iter().filter(|it| it.is_within(end));
             let all = BTreeSet::from_iter(named.flat_map(|it| it.steps.iter().chain(&it.unlocks)));
             Stalls { instructions: found(end, all.into_iter().copied().collect())?, ..stalls }
         }

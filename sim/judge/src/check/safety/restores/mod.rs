@@ -125,7 +125,7 @@ fn held(
     let known = from.and_then(|(parent, index)| {
         let generation =
             generations.get(parent).filter(|generation| generation.unknown.is_none())?;
-        let log = generation.whole_internals()?;
+        let log = generation.single_log()?;
         let entries = log.committed.get(..(generation.shift + index) as usize)?;
         Some((generation.whole(), log, entries))
     });

@@ -91,7 +91,7 @@ fn writes_round_trip_through_the_log() {
     ];
     for call in calls {
         let decoded = through_the_log(&call);
-        assert_eq!(decoded, Decoded { command: Command::Client(call), id: 77 });
+        assert_eq!(decoded, Decoded { command: Command::Client(call), id: 77, caller: None });
     }
 }
 

@@ -233,6 +233,7 @@ fn range(how: &Settings) -> Range {
         sort_target: by.and_then(|word| meant(&ast::SORTS, word)).unwrap_or_default(),
         serializable: how.has("serializable"),
         keys_only: how.has("keys-only"),
+        streamed: how.has("streamed"),
         count_only: how.has("count-only"),
         min_mod_revision: number("min-mod"),
         max_mod_revision: number("max-mod"),

@@ -64,7 +64,7 @@ const OPEN: (Duration, Duration) = (Duration::from_millis(50), Duration::from_se
 
 /// The workload. Slots are the administrators, then the workers.
 pub struct AuthWorkload {
-    /// The requests that create users and roles, and have not been made yet.
+    /// The administrators' next requests, at first those that create users and roles.
     setup: VecDeque<AuthCall>,
     /// By user, how many passwords were chosen after the first.
     passwords: [u64; NAMES as usize],
@@ -176,8 +176,13 @@ impl AuthWorkload {
             }
             73..75 => AuthCall::UserDelete { user },
             75..80 => AuthCall::UserAdd { user, password: format!("word{password}") },
-            80..82 => AuthCall::RoleDelete { role },
-            82..87 => AuthCall::RoleAdd { role },
+            80..83 => {
+                // This changes every user who has the role.
+                self.setup.extend((0..NAMES).map(|it| AuthCall::UserGet { user: self::user(it) }));
+                self.setup.push_back(AuthCall::RoleAdd { role: role.clone() });
+                AuthCall::RoleDelete { role }
+            }
+            83..87 => AuthCall::RoleAdd { role },
             87..91 => AuthCall::UserGet { user },
             91..97 => AuthCall::RoleGet { role },
             97 => AuthCall::UserList,

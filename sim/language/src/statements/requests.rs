@@ -8,7 +8,7 @@ use detsim_record::{AuthCall, Blob, Contender, DowngradeAction, Right};
 use super::answers::{ANSWERS, TTL, WHOSE};
 use super::names::{MEMBER, NEW_SNAPSHOT, NEW_WATCH, ONE, TARGET, WATCH, check_variables};
 use crate::ast::{AlarmOf, Compare, Extent, Operation, Request, SORTS, Target, WatchEnd};
-use crate::capability::Capability::{Backups, Http};
+use crate::capability::Capability::{Backups, Http, RangeStream};
 use crate::lexer::TokenKind;
 use crate::syntax::*;
 use crate::value::{Parameter, Settings, ValueType, parameter, words};
@@ -23,7 +23,8 @@ syntax! {
     "get k" or "read": "reads a key"
     "get a to=z; expect count=2" or "range": "reads a range of keys, and checks the response"
     Request::Get { key, extent, how } = ["get" {key: KEY} {extent: EXTENT}
-        {how: Check(HOW, |it| it.words("sort").len() < 2, "`sort=` takes only one field")}];
+        {how: Check(HOW, |it| it.words("sort").len() < 2, "`sort=` takes only one field")}],
+        needs how.has("streamed").then_some(RangeStream);
 
     "delete k" or "del" "remove": "deletes a key"
     Request::Delete { key, extent, prev_kv } =
@@ -333,6 +334,7 @@ const RANGE: &[Parameter] = &[
     parameter("limit", ValueType::Integer, "the most keys to return"),
     parameter("count-only", ValueType::Switch, "returns only the number of keys"),
     parameter("keys-only", ValueType::Switch, "returns no values"),
+    parameter("streamed", ValueType::Switch, "calls `RangeStream` (since 3.7)"),
     parameter("sort", ValueType::Words(&words(&SORTS)), "the field to sort by"),
     parameter("descending", ValueType::Switch, "reverses the order"),
     parameter("min-mod", ValueType::Integer, "the lowest modification revision"),
@@ -395,6 +397,7 @@ fn in_txn(parser: &mut Parser) -> Parsed<Request> {
         parser.would_take(&format!("a request ({})", keywords.join(", ")), keywords.to_vec());
         return Err(Failure::Mismatch);
     }
-    let request = REQUEST.parse(parser)?;
+    let is_whole = |it: &Request| !matches!(it, Request::Get { how, .. } if how.has("streamed"));
+    let request = Check(REQUEST, is_whole, "a transaction cannot stream a range").parse(parser)?;
     if is_nested { parser.must_take(")").map(|()| request) } else { Ok(request) }
 }

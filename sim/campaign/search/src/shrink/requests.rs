@@ -92,6 +92,7 @@ fn get(range: &Range) -> Option<Request> {
         ("descending", range.sort_order == SortOrder::Descend),
         ("serializable", range.serializable),
         ("keys-only", range.keys_only),
+        ("streamed", range.streamed),
         ("count-only", range.count_only),
     ];
     let on = switches.into_iter().filter(|(_, is_on)| *is_on);

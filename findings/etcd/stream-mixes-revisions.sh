@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # etcd 3.7.5: `RangeStream` at a negative revision returns keys of different revisions.
 #
-# Expected: the API takes any revision up to zero for the newest one, and a stream shows one revision.
+# Expected: the API takes any revision up to 0 for the newest, and a stream shows one revision.
 # Instead: only zero is replaced by the revision of the first chunk. With -1, each chunk is read at
 # the newest revision, so a stream has keys that are newer than its header.
-# Why it matters: the reader sees half of a transaction, and a watch from the header repeats changes.
+# Why it matters: the reader sees half of a transaction.
 # shellcheck source=findings/lib.sh
 source "$(dirname "$0")/../lib.sh"
 
@@ -36,7 +36,8 @@ func main() {
 	for _, revision := range []int64{0, -1} {
 		mixed := false
 		for try := 0; try < 3000 && !mixed; try++ {
-			request := &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Revision: revision, Serializable: true}
+			request := &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
+			request.Revision, request.Serializable = revision, true
 			stream := must(pb.NewKVClient(etcd.ActiveConnection()).RangeStream(ctx, request))
 			seen := map[int64]bool{}
 			for chunk, err := stream.Recv(); err == nil; chunk, err = stream.Recv() {

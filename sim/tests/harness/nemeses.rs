@@ -77,6 +77,8 @@ const FAULTS: &[(&str, &str, &str, &str)] = &[
     ("strobe every=1s for=1s", "clock n", "clock n", "microseconds of wall clock error"),
     ("freeze every=1s for=1s", "clock n", "drift=+0ppm", "microseconds of wall clock error"),
     ("left-behind at=write count=1 every=1s for=2s", "cut n", "kill n", "messages held"),
+    ("catch-up then=quorum power=0% every=1s for=2s", "cut n", "kill n", "messages held"),
+    ("quorum-shift power=100% every=1s for=2s", "cut n", "power-loss n", "messages held"),
     ("membership change=replace every=1s for=2s", "member-remove n", "start n", ""),
     ("defragment every=1s", "defragment via=n", "succeeds", ""),
     ("move-leader every=1s", "move-leader n", "succeeds", ""),

@@ -1,5 +1,5 @@
 //! Nemeses that follow one fault with the next, so that the cluster comes to depend on a member
-//! which has just recovered. While a healthy majority carries on, that member's mistakes stay hidden.
+//! which has just recovered. Otherwise a healthy majority would hide that member's mistakes.
 
 use std::time::Duration;
 

@@ -304,7 +304,13 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(7)],
         fix: "",
         workaround: Some(Avoid("negative-stream")),
-        symptoms: &["wrong-reply", "wrong-local-read", "impossible-pair", "G-single"],
+        symptoms: &[
+            "wrong-reply",
+            "wrong-local-read",
+            "impossible-pair",
+            "G-single",
+            "G-single-realtime",
+        ],
         evidence: |it| it.streamed_at_a_negative_revision(),
     },
     Defect {

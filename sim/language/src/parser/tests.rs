@@ -298,7 +298,7 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
     refused(
         "cut n1 -> n2 class=heartbeat",
         "test:2:14: `class=` takes a class of messages (all, heartbeats, appends, votes, \
-         read-index, snapshots), found `heartbeat`; did you mean `heartbeats`?",
+         read-index, snapshots, stall), found `heartbeat`; did you mean `heartbeats`?",
     );
     refused(
         "start n1 stat=existing",

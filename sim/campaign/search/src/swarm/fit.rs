@@ -125,6 +125,7 @@ impl Swarm {
     /// What remains of a profile, or why nothing does. Its scripted lines depend on each other and
     /// on its flags, so they must all be possible.
     pub(super) fn fit_profile(&self, mut given: ProfileLines) -> Result<ProfileLines, String> {
+        given.flags.retain(|it| self.has(Capability::RealProcesses) || it.name != "ETCD_VERIFY");
         let later = given.acts.iter().flat_map(|it| match it {
             Statement::Do(Action::Start(start) | Action::Restart(start)) => &start.flags[..],
             _ => &[],

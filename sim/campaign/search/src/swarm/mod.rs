@@ -246,7 +246,7 @@ impl Swarm {
         statements.push(Statement::Cluster { members: given.members, sizes: Vec::new(), flags });
         statements.extend(hosts.into_iter().chain(given.preload));
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
-        if self.scale.saves_requests || !given.requests.is_empty() {
+        if self.scale.saves_requests || !given.requests.is_empty() || faults < *BUSY.start() {
             let within = Some(Duration::from_secs(60));
             statements
                 .push(Statement::Expect(Expect::Ready { targets: vec![Target::All], within }));

@@ -79,7 +79,7 @@ pub static LONG: Scale = Scale {
     lender: None,
     http_per_10k: 0,
     profiles: LazyLock::new(|| built_in(|path| !path.starts_with("short/"))),
-    free: 14,
+    free: 19,
     sizes: &[(2, 1), (1, 2), (8, 3), (1, 4), (5, 5), (1, 6), (2, 7)],
     workloads: &[(5, 1), (3, 2), (2, 3)],
     heartbeats_ms: &[10, 20, 50, 100, 200],

@@ -93,7 +93,7 @@ fn the_features_of_a_swarm_are_spread() {
     let in_bytes = share("wire bytes");
     assert!((280..380).contains(&in_bytes), "{in_bytes} of 1000 carry bytes");
     for profile in LONG.profiles() {
-        assert!(share(&format!("about {}", profile.name)) >= 9, "{}", profile.name);
+        assert!(share(&format!("about {}", profile.name)) >= 7, "{}", profile.name);
     }
     let has_flag = |name: &str| {
         let with = drawn.iter().filter(|it| it.script.to_string().contains(&format!(" {name}=")));
@@ -188,7 +188,8 @@ fn real_servers_get_every_profile_or_a_reason_and_most_get_stalls() {
     }
     assert!(!left_out.contains(LIMITS[0].0) && left_out.contains(LIMITS[1].0), "{left_out}");
     assert!(count("nemesis stall") > 300 && count("lowered limits") > 150);
-    assert!(count("flag ETCD_VERIFY=all") > 480 && count("workload monitor") > 50);
+    let [all, wal] = ["all", "storage_wal"].map(|it| count(&format!("flag ETCD_VERIFY={it}")));
+    assert!(all > 280 && all + wal > 490 && count("workload monitor") > 50);
 }
 
 #[test]

@@ -112,7 +112,7 @@ fn every_option_of_a_read_occurs() {
 
 #[test]
 fn every_option_of_a_write_occurs() {
-    let history = play("mixed", &[("leases", "20%")], 8_000, 0).history;
+    let history = play("mixed", &[("leases", "20%"), ("compactions", "2%")], 8_000, 0).history;
     let some = |what: &str, test: &dyn Fn(&Call) -> bool| {
         let found = count(&history, test);
         assert!(found >= 8, "{what} occurs {found} times");
@@ -191,7 +191,7 @@ fn every_kind_of_transaction_occurs() {
 
 #[test]
 fn every_refusal_is_provoked_and_most_requests_are_served() {
-    let history = play("mixed", &[], 8_000, 0).history;
+    let history = play("mixed", &[("invalid", "2%")], 8_000, 0).history;
     for expected in [
         Refusal::EmptyKey,
         Refusal::KeyNotFound,
@@ -280,7 +280,8 @@ fn operation_shares_match_the_parameters() {
         Call::Txn(txn) => is_read_only(txn),
         _ => false,
     });
-    assert!((450..700).contains(&leases), "{leases} of leases");
+    // Without the puts that attach keys.
+    assert!((320..500).contains(&leases), "{leases} of leases");
     assert!((80..160).contains(&compactions), "{compactions} compactions");
     // Includes the reads that precede a swap.
     assert!((1_800..2_700).contains(&reads), "{reads} reads");

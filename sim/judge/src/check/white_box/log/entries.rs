@@ -68,6 +68,8 @@ impl<'a> Reasons<'a> {
                     "no client had cancelled it, and a member had not been downgraded",
                 )
             }
+            // A history that was made without the runner has no flags and releases.
+            _ if self.history.processes.is_empty() => return None,
             // A leader proposes 3.0 while it knows neither the cluster's version nor a member's.
             &Command::ClusterVersion(new @ 1..) if new < self.version => (
                 self.target == Some(new) || entry.generation > 0,

@@ -366,6 +366,9 @@ fn subject(
     Some((profile.name.replace(' ', "-"), by_function().or_else(by_goal)?))
 }
 
+/// The rules that compare digests of the members' internal state.
+const OF_DIGESTS: [&str; 2] = ["replicas/model-divergence", "replicas/replica-divergence"];
+
 /// All that runs could reach in a world.
 fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
     let goals = goals::GOALS.iter().filter(|it| it.needs.iter().all(|need| world.has(*need)));
@@ -375,7 +378,8 @@ fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
         .filter(|checker| world.has(Capability::Internals) || !checker.is_white_box())
         // No generated scenario has an application.
         .filter(|checker| **checker != Checker::App)
-        .flat_map(|checker| checker.rules().map(move |rule| format!("{}/{rule}", checker.name())));
+        .flat_map(|checker| checker.rules().map(move |rule| format!("{}/{rule}", checker.name())))
+        .filter(|rule| world.has(Capability::Internals) || !OF_DIGESTS.contains(&rule.as_str()));
     CoverageGoals {
         goals: goals.collect(),
         requested: output::request_table(),

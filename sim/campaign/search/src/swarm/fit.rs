@@ -32,6 +32,7 @@ pub(super) const OF_MEMBERS: [&str; 8] = [
 /// What makes members compare hashes that they compute on demand.
 const CORRUPTION_CHECKS: [&str; 2] = ["corrupt-check-time", "InitialCorruptCheck"];
 
+const VERIFY: &str = "ETCD_VERIFY";
 const AUTH_DIVERGENCE: &str = "auth-divergence";
 
 /// Where drawn nemeses act.
@@ -125,7 +126,7 @@ impl Swarm {
     /// What remains of a profile, or why nothing does. Its scripted lines depend on each other and
     /// on its flags, so they must all be possible.
     pub(super) fn fit_profile(&self, mut given: ProfileLines) -> Result<ProfileLines, String> {
-        given.flags.retain(|it| self.has(Capability::RealProcesses) || it.name != "ETCD_VERIFY");
+        given.flags.retain(|it| self.has(Capability::RealProcesses) || it.name != VERIFY);
         let later = given.acts.iter().flat_map(|it| match it {
             Statement::Do(Action::Start(start) | Action::Restart(start)) => &start.flags[..],
             _ => &[],
@@ -164,6 +165,34 @@ impl Swarm {
             Statement::Nemesis(nemesis) => self.fit_nemesis(nemesis).map(Statement::Nemesis),
             other => Some(other),
         }
+    }
+
+    pub(super) fn has_sandboxed_etcd(&self) -> bool {
+        self.scale.saves_requests && !self.has(Capability::Detcd)
+    }
+
+    /// Turns on etcd's own checks, as far as they are reliable in such a run.
+    pub(super) fn verification(
+        &self,
+        flags: &[Flag],
+        nemeses: &[Named],
+        acts: &[Statement],
+    ) -> Option<Flag> {
+        let has = |name: &str| flags.iter().any(|it| it.name == name);
+        let mut all = nemeses.iter().cloned().map(Statement::Nemesis).chain(acts.iter().cloned());
+        let breaks_disks =
+            all.any(|it| statement_needs(&it, VOCABULARY).contains(&Capability::DiskFaults));
+        // The check of the WAL expects a working disk, and the WAL in the data directory.
+        let checks_wal = !breaks_disks && !has("wal-dir");
+        // The known defect `snapshot-assertion` would end too many of these runs.
+        let asserts = !flags.contains(&Flag::new("snapshot-catchup-entries", "1"));
+        let checks = match (asserts, checks_wal) {
+            (true, true) => "all",
+            (true, false) => "assert",
+            (false, true) => "storage_wal",
+            (false, false) => return None,
+        };
+        (self.has_sandboxed_etcd() && !has(VERIFY)).then(|| Flag::new(VERIFY, checks))
     }
 
     /// The known defects of the servers that are not to be reproduced.

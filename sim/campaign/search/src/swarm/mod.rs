@@ -214,9 +214,10 @@ impl Swarm {
         let (size, without) = (given.members.len(), profile.map_or(&[][..], |it| &it.without));
         let drawn = *streams.stream("swarm/spells").weigh(&[(3, 1), (1, 2)]);
         let (faults, phases) = given.faults.map_or((self.faults, drawn), |faults| (faults, 1));
-        let flags = self.flags(streams, &timing, &given.flags);
+        let mut flags = self.flags(streams, &timing, &given.flags);
         let stage = Stage { members: size, flags: &flags, phase: faults / phases };
         let (mut workloads, nemeses) = self.company(streams, &given, without, &stage);
+        flags.extend(self.verification(&flags, &nemeses, &given.acts));
         if is_borrowed && !given.workloads.is_empty() {
             workloads.clone_from(&given.workloads);
         }
@@ -438,15 +439,15 @@ impl Swarm {
         let is_free = |flag: &Flag| given.iter().all(|given| given.name != flag.name);
         let drawn = timing.flags().into_iter().chain(drawn).filter(is_free);
         let mut flags = Vec::from_iter(drawn.filter(|flag| self.has_flag(flag)));
-        if self.scale.saves_requests && !self.capabilities.has(Capability::Detcd) {
-            self.add_for_etcd(streams, given, &mut flags);
+        if self.has_sandboxed_etcd() {
+            self.add_gates(streams, given, &mut flags);
         }
         flags.extend_from_slice(given);
         flags
     }
 
-    /// Adds more feature gates, and turns on etcd's own assertions.
-    fn add_for_etcd(&self, streams: &Streams, given: &[Flag], flags: &mut Vec<Flag>) {
+    /// Adds more feature gates.
+    fn add_gates(&self, streams: &Streams, given: &[Flag], flags: &mut Vec<Flag>) {
         let is_given = |name: &str| given.iter().any(|it| it.name == name);
         for gate in GATES.into_iter().filter(|_| !is_given("feature-gates")) {
             let flag = Flag::new("feature-gates", gate);
@@ -457,15 +458,6 @@ impl Swarm {
                 }
             }
         }
-        // The check of the WAL looks for it only in the data directory. The known defect
-        // `snapshot-assertion` would take down the members of too many runs.
-        let is_short = |it: &Flag| *it == Flag::new("snapshot-catchup-entries", "1");
-        let checks = match flags.iter().chain(given).any(is_short) {
-            _ if is_given("wal-dir") => "assert",
-            true => "storage_wal",
-            false => "all",
-        };
-        flags.extend((!is_given("ETCD_VERIFY")).then(|| Flag::new("ETCD_VERIFY", checks)));
     }
 }
 

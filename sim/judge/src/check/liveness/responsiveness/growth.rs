@@ -35,7 +35,9 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
 /// Since when the followers of the operation's member have been a majority of its voters plus one,
 /// if that is long enough. `None` unless it leads several voters.
 fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<Time, Exemption>> {
-    let mut voters = health.voters(operation.member, operation.completed);
+    // An addition that succeeds changes the voters.
+    let at = if operation.reply().is_some() { operation.invoked } else { operation.completed };
+    let mut voters = health.voters(operation.member, at);
     let leader = *voters.first()?;
     // Those that follow sort first, the longest first.
     voters.sort_unstable();

@@ -213,7 +213,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         reported.max().unwrap_or(0)
     }
 
-    /// Checks that a header's revision exists, covers its events, and never decreases.
+    /// Checks that a header's revision exists, covers its events, and decreases only with them.
     fn header(&mut self, watched: &Watched) {
         let message = &watched.message;
         if message.canceled && message.compact_revision != 0 {
@@ -228,7 +228,10 @@ impl<'a, 'r> WatchState<'a, 'r> {
             let text = format!("a header's revision is below an event's: {}", show(message));
             self.violate("header", watched.at, &text);
         }
-        if message.revision < self.header && !message.created {
+        // A watcher that is far behind gets its events in batches. One that had to wait for room
+        // has the last revision that it covers, and the others have the store's.
+        let is_batch = newest_event.is_some_and(|newest| newest <= message.revision);
+        if message.revision < self.header && !message.created && !is_batch {
             let text =
                 format!("the header revision fell to {} from {}", message.revision, self.header);
             self.violate("header", watched.at, &text);

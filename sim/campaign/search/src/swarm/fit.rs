@@ -179,9 +179,10 @@ impl Swarm {
         acts: &[Statement],
     ) -> Option<Flag> {
         let has = |name: &str| flags.iter().any(|it| it.name == name);
-        let mut all = nemeses.iter().cloned().map(Statement::Nemesis).chain(acts.iter().cloned());
+        let all = nemeses.iter().cloned().map(Statement::Nemesis).chain(acts.iter().cloned());
+        let mut needs = all.flat_map(|it| statement_needs(&it, VOCABULARY));
         let breaks_disks =
-            all.any(|it| statement_needs(&it, VOCABULARY).contains(&Capability::DiskFaults));
+            needs.any(|it| matches!(it, Capability::DiskFaults | Capability::FullDisks));
         // The check of the WAL expects a working disk, and the WAL in the data directory.
         let checks_wal = !breaks_disks && !has("wal-dir");
         // The known defect `snapshot-assertion` would end too many of these runs.

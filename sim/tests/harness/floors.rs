@@ -10,7 +10,7 @@ use detsim::run::{Setup, run};
 use detsim::swarm::{LONG, Swarm};
 use detsim_record::Verdict;
 
-/// Each profile twice.
+/// Each profile at least once.
 const SEEDS: u64 = 212;
 
 /// Rules that must check something in 80 % of the seeds whose script has these words.
@@ -25,8 +25,8 @@ const USUAL: [(&str, &str); 8] = [
     ("informers/not-converged", "workload kubernetes"),
 ];
 
-/// Seeds for rules that few reach: `resources/quota-exceeded` and `leases/grant-unseen`.
-const RARE: [u64; 2] = [1_000_041, 1_000_120];
+/// Seeds for rules that few reach: `restores/hash-changed` and `leases/grant-unseen`.
+const RARE: [u64; 2] = [4_110, 1_041];
 
 /// It needs informers that outlive a restore without a revision bump. That is a failure by itself,
 /// so no sweep draws it. All other rules must check something in one of the seeds.

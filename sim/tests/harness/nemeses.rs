@@ -264,5 +264,5 @@ fn seeds_draw_what_they_drew() {
     };
     let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);
     let short = digest(&SHORT, [Capability::Internals, Capability::MessageClasses]);
-    assert_eq!([long, short], [2_185_975_215, 3_421_022_181]);
+    assert_eq!([long, short], [2_228_638_506, 1_983_345_667]);
 }

@@ -298,7 +298,7 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
     refused(
         "cut n1 -> n2 class=heartbeat",
         "test:2:14: `class=` takes a class of messages (all, heartbeats, appends, votes, \
-         read-index, snapshots, stall), found `heartbeat`; did you mean `heartbeats`?",
+         read-index, snapshots), found `heartbeat`; did you mean `heartbeats`?",
     );
     refused(
         "start n1 stat=existing",
@@ -374,7 +374,7 @@ fn faults_that_make_no_sense_are_refused() {
         (
             "after=sync,write",
             "12: `after=` takes an event (write, sync, name, disk, message, heartbeats, \
-             appends, votes, read-index, snapshots), found `sync,write`",
+             appends, votes, read-index, snapshots, stall), found `sync,write`",
         ),
         ("before=sync count=0", "24: `count=` takes 1 to 4294967295, found `0`"),
     ] {

@@ -183,8 +183,12 @@ impl Swarm {
         let mut needs = all.flat_map(|it| statement_needs(&it, VOCABULARY));
         let breaks_disks =
             needs.any(|it| matches!(it, Capability::DiskFaults | Capability::FullDisks));
-        // The check of the WAL expects a working disk, and the WAL in the data directory.
-        let checks_wal = !breaks_disks && !has("wal-dir");
+        let adds = |it: &Statement| {
+            matches!(it, Statement::Operation(Operation { request: Request::MemberAdd { .. }, .. }))
+        };
+        let grows = acts.iter().any(adds) || nemeses.iter().any(|it| it.kind == "membership");
+        // The check of the WAL expects a working disk, and a WAL in each data directory.
+        let checks_wal = !breaks_disks && !grows && !has("wal-dir");
         // The known defect `snapshot-assertion` would end too many of these runs.
         let asserts = !flags.contains(&Flag::new("snapshot-catchup-entries", "1"));
         let checks = match (asserts, checks_wal) {

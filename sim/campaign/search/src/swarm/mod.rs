@@ -214,7 +214,7 @@ impl Swarm {
         let (size, without) = (given.members.len(), profile.map_or(&[][..], |it| &it.without));
         let drawn = *streams.stream("swarm/spells").weigh(&[(3, 1), (1, 2)]);
         let (faults, phases) = given.faults.map_or((self.faults, drawn), |faults| (faults, 1));
-        let mut flags = self.flags(streams, &timing, &given.flags);
+        let mut flags = self.flags(streams, &timing, &given);
         let stage = Stage { members: size, flags: &flags, phase: faults / phases };
         let (mut workloads, nemeses) = self.company(streams, &given, without, &stage);
         flags.extend(self.verification(&flags, &nemeses, &given.acts));
@@ -427,8 +427,10 @@ impl Swarm {
     }
 
     /// Randomly drawn flags that the servers take, overridden by the profile's.
-    fn flags(&self, streams: &Streams, timing: &Timing, given: &[Flag]) -> Vec<Flag> {
-        let all = FLAGS.iter().chain(self.scale.more_flags);
+    fn flags(&self, streams: &Streams, timing: &Timing, given: &ProfileLines) -> Vec<Flag> {
+        let needs_newest = given.workloads.iter().any(|it| it.settings.has("streams"));
+        let (all, given) = (FLAGS.iter().chain(self.scale.more_flags), &given.flags);
+        let all = all.filter(|it| !needs_newest || it.0 != "compat-version");
         let drawn = all.filter(|_| !has_old_flags(given)).filter_map(|(name, values)| {
             let mut stream = streams.stream(&format!("swarm/flag/{name}"));
             let fixed = self.scale.flags.iter().find(|(fixed, _)| fixed == name);

@@ -189,7 +189,7 @@ fn real_servers_get_every_profile_or_a_reason_and_most_get_stalls() {
     assert!(!left_out.contains(LIMITS[0].0) && left_out.contains(LIMITS[1].0), "{left_out}");
     assert!(count("nemesis stall") > 300 && count("lowered limits") > 150);
     let [all, wal] = ["all", "storage_wal"].map(|it| count(&format!("flag ETCD_VERIFY={it}")));
-    assert!(all > 200 && wal > 100 && count("workload monitor") > 50);
+    assert!(all > 180 && wal > 80 && count("workload monitor") > 50);
 }
 
 #[test]

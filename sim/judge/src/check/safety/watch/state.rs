@@ -30,6 +30,9 @@ enum WatchPhase {
     Cancelled,
 }
 
+/// The fewest revisions in a batch of events. etcd has 1,000, and sweeps lower that to this.
+const BATCH_MIN: i64 = 30;
+
 /// What one watch has received, and must receive next.
 pub(super) struct WatchState<'a, 'r> {
     history: &'a History,
@@ -213,7 +216,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         reported.max().unwrap_or(0)
     }
 
-    /// Checks that a header's revision exists, covers its events, and decreases only with them.
+    /// Checks that a header's revision exists, covers its events, and decreases only in a batch.
     fn header(&mut self, watched: &Watched) {
         let message = &watched.message;
         if message.canceled && message.compact_revision != 0 {
@@ -230,7 +233,8 @@ impl<'a, 'r> WatchState<'a, 'r> {
         }
         // A watcher that is far behind gets its events in batches. One that had to wait for room
         // has the last revision that it covers, and the others have the store's.
-        let is_batch = newest_event.is_some_and(|newest| newest <= message.revision);
+        let covered = message.revision - self.last.map_or(0, |(revision, _)| revision);
+        let is_batch = newest_event.is_some() && covered >= BATCH_MIN;
         if message.revision < self.header && !message.created && !is_batch {
             let text =
                 format!("the header revision fell to {} from {}", message.revision, self.header);

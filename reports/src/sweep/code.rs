@@ -57,13 +57,16 @@ pub fn summary(code: &CodeCoverage) -> String {
     );
     match patch(code, &lines) {
         Some((Share { lines: 0, .. }, _)) => {
-            text += "the patch changes no code that the server has, so no run was aimed at it\n";
+            text += "no changed line was found in the server, so no run was aimed at the patch\n";
         }
         Some((Share { executed, lines }, missed)) => {
             let _ = writeln!(text, "changed lines that ran: {executed} of {lines}");
             missed.iter().for_each(|it| _ = writeln!(text, "  never ran: {it}"));
         }
         None => {}
+    }
+    for file in &code.unmatched {
+        let _ = writeln!(text, "  no measured code on the changed lines of {file}; try --base");
     }
     text
 }
@@ -76,6 +79,7 @@ pub fn json(code: &CodeCoverage) -> serde_json::Value {
         "core": share(&lines, is_core),
         "packages": packages(&lines),
         "changed": changed,
+        "changed_files_not_measured": code.unmatched,
         "changed_lines_never_run": missed,
     })
 }

@@ -83,6 +83,10 @@ fn caveats(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
         let runs = counted(seeds, "runs");
         lines.push(format!("{runs} lowered limits in etcd's memory, with `option go-variables`"));
     }
+    if let Some(code) = results.code.as_ref().filter(|it| it.runs < results.runs.len() as u64) {
+        let (some, all) = (code.runs, results.runs.len());
+        lines.push(format!("the line coverage is that of only {some} of the {all} runs"));
+    }
     let weak = results.subjects.iter().filter(|(_, it)| it.1 >= SEEDS_MIN && it.0 * 2 < it.1);
     lines.extend(weak.map(|(profile, (reached, seeds))| {
         format!("the profile {profile} reached its subject in only {reached} of {seeds} seeds")

@@ -26,7 +26,7 @@ const USUAL: [(&str, &str); 8] = [
 ];
 
 /// Seeds for rules that few reach: `restores/hash-changed` and `leases/grant-unseen`.
-const RARE: [u64; 2] = [4_110, 1_041];
+const RARE: [u64; 2] = [441, 1_041];
 
 /// It needs informers that outlive a restore without a revision bump. That is a failure by itself,
 /// so no sweep draws it. All other rules must check something in one of the seeds.

@@ -14,6 +14,10 @@ pub struct CodeCoverage {
     pub functions: BTreeMap<String, FunctionCoverage>,
     /// The changed lines that have code, by file, if the sweep was aimed at a patch.
     pub changed: Option<BTreeMap<String, BTreeSet<u32>>>,
+    /// The patch's other Go files and `go.mod` files, without tests.
+    pub unmatched: BTreeSet<String>,
+    /// How many runs were measured.
+    pub runs: u64,
 }
 
 /// The line coverage of a function, with the code that was inlined into it.
@@ -49,7 +53,7 @@ impl FromIterator<bool> for Share {
 pub type Lines<'a> = BTreeMap<(&'a str, u32), bool>;
 
 impl CodeCoverage {
-    /// Adds the coverage of other runs of the same binary.
+    /// Adds the coverage of other runs of the same binary. Their patch replaces an earlier one.
     pub fn add(&mut self, other: CodeCoverage) {
         for (name, FunctionCoverage { package, runs, lines }) in other.functions {
             let own = self.functions.entry(name).or_default();
@@ -59,9 +63,9 @@ impl CodeCoverage {
                 lines.into_iter().for_each(|(line, was)| *own.entry(line).or_default() |= was);
             }
         }
-        if let Some(changed) = other.changed {
-            let own = self.changed.get_or_insert_default();
-            changed.into_iter().for_each(|(file, it)| own.entry(file).or_default().extend(it));
+        self.runs += other.runs;
+        if other.changed.is_some() {
+            (self.changed, self.unmatched) = (other.changed, other.unmatched);
         }
     }
 

@@ -354,7 +354,9 @@ impl End<'_> {
         recorder.write_reports(&report.heading(), RUNS);
         recorder.put("night.json", report.json());
         recorder.put("night.xml", report.junit());
-        recorder.put("night.md", report.text(Format::Markdown));
+        let lines = recorder.results.code.as_ref().map(detsim_reports::sweep::code::summary);
+        let lines = lines.map(|it| format!("\n```text\n{it}```\n")).unwrap_or_default();
+        recorder.put("night.md", report.text(Format::Markdown) + &lines);
         recorder.put("index.html", report.page(RUNS));
         recorder
             .note(options.junit.as_ref().map_or(Ok(()), |it| folder::write(it, report.junit())));

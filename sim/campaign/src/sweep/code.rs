@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use clap::Args;
 use detsim::capability::Capability;
@@ -20,7 +21,7 @@ pub const NAME: &str = "coverage.json";
 #[derive(Args, Clone, Debug)]
 pub struct CodeArgs {
     /// Aim at the lines that this unified diff changes, and list those that never ran. The server
-    /// must be built with the patch.
+    /// must be built with the patch. Scenarios that you name run unchanged.
     #[arg(long, value_name = "FILE")]
     pub diff: Option<PathBuf>,
     /// Aim at the functions in which the server differs from this one: `etcd=PATH`. Both must be
@@ -37,6 +38,9 @@ pub struct Meter {
     coverage: Arc<Coverage>,
     /// The indices of the lines of a patch, ascending.
     changed: Option<Vec<usize>>,
+    /// The files of a diff that may change the server, but in none of those lines.
+    unmatched: BTreeSet<String>,
+    runs: AtomicU64,
 }
 
 impl Meter {
@@ -50,13 +54,14 @@ impl Meter {
             return if aims { Err(Usage(what.to_owned())) } else { Ok(None) };
         };
         let code = Code::of(program);
+        let mut unmatched = BTreeSet::new();
         let changed = match (&options.diff, &options.base) {
-            (Some(diff), _) => Some(changed_by(diff, &code)?),
+            (Some(diff), _) => Some(changed_by(diff, &code, &mut unmatched)?),
             (_, Some(base)) => Some(changed_since(base, &code)?),
             _ => None,
         };
         let coverage = Arc::new(Coverage::new(program, changed.as_deref().unwrap_or_default()));
-        Ok(Some(Meter { coverage, changed }))
+        Ok(Some(Meter { coverage, changed, unmatched, runs: AtomicU64::new(0) }))
     }
 
     pub(super) fn has_patch(&self) -> bool {
@@ -64,6 +69,7 @@ impl Meter {
     }
 
     pub(super) fn begin_run(&self) -> Arc<RunCoverage> {
+        self.runs.fetch_add(1, Relaxed);
         Arc::new(RunCoverage::new(self.coverage.clone()))
     }
 
@@ -90,6 +96,7 @@ impl Meter {
     /// What all runs have executed.
     pub(super) fn totals(&self) -> CodeCoverage {
         let (lines, mut all) = (&self.coverage.code.lines, CodeCoverage::default());
+        (all.runs, all.unmatched) = (self.runs.load(Relaxed), self.unmatched.clone());
         for (index, Line { file, number, .. }) in lines.iter().enumerate() {
             let own = all.functions.entry(self.function(index).to_owned()).or_default();
             let runs = self.coverage.runs(index);
@@ -130,7 +137,11 @@ fn changed_since(base: &str, code: &Code) -> Result<Vec<usize>, Usage> {
     Ok(lines_where(code, |line| is_new[line.function]))
 }
 
-fn changed_by(diff: &Path, code: &Code) -> Result<Vec<usize>, Usage> {
+fn changed_by(
+    diff: &Path,
+    code: &Code,
+    unmatched: &mut BTreeSet<String>,
+) -> Result<Vec<usize>, Usage> {
     let wrong = |what: String| Usage(format!("--diff: {}: {what}", shown(diff)));
     let bytes = std::fs::read(diff).map_err(|error| wrong(error.to_string()))?;
     let files = BTreeSet::from_iter(code.lines.iter().map(|it| &*it.file));
@@ -140,9 +151,13 @@ fn changed_by(diff: &Path, code: &Code) -> Result<Vec<usize>, Usage> {
         let end = format!("/{path}").replace("/v3/", "/");
         let meant = files.iter().filter(|it| it.replace("/v3/", "/").ends_with(&end));
         let file = meant.min_by_key(|it| it.len());
-        changed.extend(lines.into_iter().filter_map(|line| Some((*file?, line))));
+        let own = lines_where(code, |it| lines.contains(&it.number) && Some(&&*it.file) == file);
+        let is_built =
+            path.ends_with("go.mod") || path.ends_with(".go") && !path.ends_with("_test.go");
+        unmatched.extend((own.is_empty() && is_built).then(|| path.to_owned()));
+        changed.extend(own);
     }
-    Ok(lines_where(code, |line| changed.contains(&(&*line.file, line.number))))
+    Ok(changed.into_iter().collect())
 }
 
 /// The changed lines of each new file of a unified diff. Where lines were only removed, those are
@@ -154,12 +169,17 @@ fn read_diff(text: &str) -> Result<BTreeMap<&str, BTreeSet<u32>>, String> {
         let following = lines.peek().map_or("", |it| it.0);
         if let Some(new) = following.strip_prefix("+++ ").filter(|_| line.starts_with("--- ")) {
             path = new.split('\t').next().unwrap_or_default();
-            (path, next) = (path.strip_prefix("b/").unwrap_or(path), None);
+            // git's prefix is `b/`, or another letter with `diff.mnemonicPrefix`.
+            let plain = path.split_once('/').filter(|it| it.0.len() == 1);
+            (path, next) = (plain.map_or(path, |it| it.1), None);
             files.entry(path).or_default();
         } else if let Some(hunk) = line.strip_prefix("@@ ") {
             let start = hunk.split_once('+').and_then(|it| it.1.split([',', ' ']).next());
             let start = start.and_then(|it| it.parse::<u32>().ok()).filter(|it| *it < 1 << 31);
             next = Some(start.ok_or(format!("line {number} is no valid header of a hunk"))?);
+        } else if line == "-- " {
+            // The signature of `git format-patch`.
+            next = None;
         } else if let Some(at) = &mut next {
             let changed = files.entry(path).or_default();
             match line.chars().next() {
@@ -172,8 +192,11 @@ fn read_diff(text: &str) -> Result<BTreeMap<&str, BTreeSet<u32>>, String> {
             }
         }
     }
-    match files.is_empty() && !text.is_empty() && !text.contains("diff --git ") {
-        true => Err("expected a unified diff, as `git diff` prints it".to_owned()),
+    match files.is_empty()
+        && !text.is_empty()
+        && !text.lines().any(|it| it.starts_with("diff --git "))
+    {
+        true => Err("expected a unified diff, as `git diff --no-color` prints it".to_owned()),
         false => Ok(files),
     }
 }
@@ -187,10 +210,10 @@ mod tests {
         let diff = "diff --git a/x.go b/x.go\n--- a/x.go\n+++ b/x.go\n\
                     @@ -4,3 +4,4 @@ func f(a +1) {\n a\n-b\n+c\n+d\n e\n\
                     @@ -20,3 +21 @@\n a\n-b\n-c\n\
-                    --- /dev/null\n+++ b/y/z.go\t2026-01-01\n@@ -0,0 +1 @@\n+a\n";
+                    --- /dev/null\n+++ w/y/z.go\t2026-01-01\n@@ -0,0 +1 @@\n+a\n-- \n2.39\n";
         let expected = [("x.go", [5, 6, 20, 21, 22, 23].into()), ("y/z.go", [1].into())];
         assert_eq!(read_diff(diff), Ok(expected.into()));
-        assert!(read_diff("package main\n").is_err());
+        assert!(read_diff("package main\n").is_err() && read_diff("\x1b[1mdiff --git a").is_err());
         assert!(read_diff("--- a\n+++ b\n@@ -1 +x @@\n").unwrap_err().contains("line 3"));
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use clap::Args;
 use detsim::capability::Capability;
-use detsim_results::code::{CodeCoverage, is_core, package};
+use detsim_results::code::{CodeCoverage, package};
 use detsim_sandbox::{Code, Coverage, Line, RunCoverage};
 
 use crate::Usage;
@@ -85,12 +85,9 @@ impl Meter {
         exists.then(|| lines.iter().any(|line| self.function(*line).ends_with(end)))
     }
 
-    /// Whether runs are aimed at a line. Without a patch, that is any of the server's logic.
+    /// Whether the patch has changed a line.
     pub(super) fn is_target(&self, line: usize) -> bool {
-        match &self.changed {
-            Some(changed) => changed.binary_search(&line).is_ok(),
-            None => is_core(&self.coverage.code.lines[line].file),
-        }
+        self.changed.as_ref().is_some_and(|it| it.binary_search(&line).is_ok())
     }
 
     /// What all runs have executed.

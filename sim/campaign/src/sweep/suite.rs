@@ -59,7 +59,7 @@ pub struct SuiteArgs {
     pub reproduce: Option<String>,
     /// Spend this share of the CPU time on branches. A branch repeats part of a generated scenario,
     /// and crashes a member during a rare kind of disk work. With etcd in the sandbox, it stalls
-    /// and crashes members in a function that few runs enter, or that a patch has changed.
+    /// and crashes members in a function that a patch has changed.
     /// Default: 0%, or 60% with `--diff` or `--base`.
     #[arg(long, value_name = "SHARE", value_parser = branch_share)]
     pub branches: Option<u32>,
@@ -127,9 +127,9 @@ impl Suite {
         let meter = Meter::new(&options.code, &choice)?;
         let is_aimed = generates && meter.as_ref().is_some_and(Meter::has_patch);
         let branches = options.branches.unwrap_or(if is_aimed { AIMED_PER_10K } else { 0 });
-        let can_branch = swarm.capabilities.has(Capability::Internals) || meter.is_some();
+        let can_branch = swarm.capabilities.has(Capability::Internals) || is_aimed;
         if branches > 0 && !(generates && can_branch) {
-            let worlds = "in the loop world, or with the line coverage of etcd in the sandbox";
+            let worlds = "in the loop world, or with --diff or --base in the sandbox";
             return Err(Usage(format!("--branches needs the scenario `swarm` {worlds}")));
         }
         let skips = Mutex::default();

@@ -1,5 +1,4 @@
-//! Aims a sweep at lines of a real server: those that a patch has changed, or the first lines of
-//! functions that few runs enter. This module runs nothing.
+//! Aims a sweep at the lines of a real server that a patch has changed. This module runs nothing.
 //!
 //! An aimed run varies a seed that has reached such a line, and stalls and crashes members within
 //! the line's function. Each is a complete scenario, which replays like any other.

@@ -27,6 +27,8 @@ pub enum ValueType {
     Size,
     /// Any string; quoted if it contains spaces.
     Text,
+    /// Names with numbers or sizes, such as `a=4,b=64KB`. The value is a text for [`assignments`].
+    Assignments,
     /// Some of these, separated by commas.
     Words(&'static [&'static str]),
     /// A word that stands alone, without a value.
@@ -67,6 +69,7 @@ impl ValueType {
             ValueType::Percent => "a percentage like `2.5%`".to_owned(),
             ValueType::Size => "a size like `64KB`".to_owned(),
             ValueType::Text => "a value".to_owned(),
+            ValueType::Assignments => "a list like `NAME=4,OTHER=64KB`".to_owned(),
             ValueType::Words(words) => {
                 format!("one or more of {}, separated by commas", words.join(", "))
             }
@@ -99,6 +102,7 @@ impl ValueType {
             ValueType::Percent => percent(text).map(Value::Percent),
             ValueType::Size => size(text).map(Value::Size),
             ValueType::Text => Some(Value::Text(text.to_owned())),
+            ValueType::Assignments => assignments(text).map(|_| Value::Text(text.to_owned())),
             ValueType::Words(legal) => {
                 let words: Vec<String> = text.split(',').map(str::to_owned).collect();
                 words
@@ -352,6 +356,12 @@ pub(crate) fn size(text: &str) -> Option<u64> {
         }
     }
     digits(text)
+}
+
+/// The names and numbers of a text like `a=4,b=64KB`, or `None` if it has another form.
+pub fn assignments(text: &str) -> Option<Vec<(String, u64)>> {
+    let read = |(name, value): (&str, &str)| Some((name.to_owned(), size(value)?));
+    text.split(',').map(|it| read(it.split_once('=')?)).collect()
 }
 
 /// The canonical form of a number of bytes.

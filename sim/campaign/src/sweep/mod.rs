@@ -366,20 +366,17 @@ fn subject(
     Some((profile.name.replace(' ', "-"), by_function().or_else(by_goal)?))
 }
 
-/// The rules that compare digests of the members' internal state.
-const OF_DIGESTS: [&str; 2] = ["replicas/model-divergence", "replicas/replica-divergence"];
-
 /// All that runs could reach in a world.
 fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
     let goals = goals::GOALS.iter().filter(|it| it.needs.iter().all(|need| world.has(*need)));
     let goals = goals.map(|it| CoverageGoal { name: it.name, meaning: it.meaning });
     let rules = Checker::ALL
         .iter()
-        .filter(|checker| world.has(Capability::Internals) || !checker.is_white_box())
         // No generated scenario has an application.
         .filter(|checker| **checker != Checker::App)
-        .flat_map(|checker| checker.rules().map(move |rule| format!("{}/{rule}", checker.name())))
-        .filter(|rule| world.has(Capability::Internals) || !OF_DIGESTS.contains(&rule.as_str()));
+        .flat_map(|checker| checker.rules().map(move |rule| (checker, rule)))
+        .filter(|(it, rule)| world.has(Capability::Internals) || !it.needs_internals_for(rule))
+        .map(|(checker, rule)| format!("{}/{rule}", checker.name()));
     CoverageGoals {
         goals: goals.collect(),
         requested: output::request_table(),

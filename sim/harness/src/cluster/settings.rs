@@ -13,7 +13,7 @@ pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, lau
     let mut process = ServerProcess { member, started, flags, ..ServerProcess::default() };
     let server = process.number(SERVER).unwrap_or(1) as usize;
     process.release = world.releases().get(server - 1).copied().flatten();
-    process.settings = settings(&process, history.settings.recovery_within_ms);
+    process.settings = settings(&process, &history.settings);
     history.settings = match history.processes.is_empty() {
         true => process.settings.clone(),
         false => covering(&history.settings, &process.settings),
@@ -22,7 +22,7 @@ pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, lau
 }
 
 /// The settings of a cluster whose processes all have these flags.
-fn settings(process: &ServerProcess, recovery_within_ms: u64) -> Settings {
+fn settings(process: &ServerProcess, of_run: &Settings) -> Settings {
     let default = Settings::default();
     let number = |flag, default| process.number(flag).unwrap_or(default);
     let count =
@@ -34,12 +34,12 @@ fn settings(process: &ServerProcess, recovery_within_ms: u64) -> Settings {
         max_learners: count("max-learners", default.max_learners),
         election_timeout_ms,
         lease_ttl_min_s: election_timeout_ms.saturating_mul(3).div_ceil(2000) as i64,
-        recovery_within_ms,
         quota_bytes: number("quota-backend-bytes", default.quota_bytes),
         max_request_bytes: number("max-request-bytes", default.max_request_bytes),
         compaction_batch_limit: number("compaction-batch-limit", default.compaction_batch_limit),
         compaction_sleep_ms: default.compaction_sleep_ms.max(sleep.as_millis() as u64),
         auth_token_ttl_s: number("auth-token-ttl", default.auth_token_ttl_s),
+        ..*of_run
     }
 }
 
@@ -80,11 +80,11 @@ fn covering(one: &Settings, other: &Settings) -> Settings {
         max_learners: one.max_learners.max(other.max_learners),
         election_timeout_ms: one.election_timeout_ms.max(other.election_timeout_ms),
         lease_ttl_min_s: one.lease_ttl_min_s.min(other.lease_ttl_min_s),
-        recovery_within_ms: one.recovery_within_ms,
         quota_bytes: one.quota_bytes.min(other.quota_bytes),
         max_request_bytes: one.max_request_bytes.min(other.max_request_bytes),
         compaction_batch_limit: one.compaction_batch_limit.min(other.compaction_batch_limit),
         compaction_sleep_ms: one.compaction_sleep_ms.max(other.compaction_sleep_ms),
         auth_token_ttl_s: one.auth_token_ttl_s.min(other.auth_token_ttl_s),
+        ..*one
     }
 }

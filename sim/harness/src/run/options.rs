@@ -9,7 +9,7 @@ use detsim_language::Script;
 use detsim_language::ast::{Action, Expect, Statement};
 use detsim_language::capability::Capability;
 use detsim_language::needs;
-use detsim_language::value::{Parameter, Settings, Value, ValueType};
+use detsim_language::value::{Parameter, Settings, Value, ValueType, assignments};
 use detsim_record::Policy;
 
 use super::VOCABULARY;
@@ -236,10 +236,10 @@ pub const OPTIONS: &[Parameter] = &[
     },
     Parameter {
         name: "go-variables",
-        kind: ValueType::Text,
+        kind: ValueType::Assignments,
         default: "",
         meaning: "sets integer variables of a sandboxed etcd before it runs, such as limits that \
-                  have no flag: `wal.SegmentSizeBytes=65536,mvcc.chanBufLen=4`",
+                  have no flag: `wal.SegmentSizeBytes=64KB,mvcc.chanBufLen=4`",
     },
     Parameter {
         name: "without-exemption",
@@ -454,18 +454,8 @@ impl Options {
     }
 
     /// The Go variables that are set in a sandboxed etcd, with their values.
-    ///
-    /// # Errors
-    ///
-    /// If one is not given as `NAME=NUMBER`.
-    pub fn go_variables(&self) -> Result<Vec<(String, u64)>, String> {
-        let read = |it: &str| {
-            let pair = it.split_once('=').and_then(|it| Some((it.0.into(), it.1.parse().ok()?)));
-            pair.ok_or_else(|| {
-                format!("`option go-variables=`: expected NAME=NUMBER, found `{it}`")
-            })
-        };
-        self.settings.text("go-variables").iter().flat_map(|it| it.split(',')).map(read).collect()
+    pub fn go_variables(&self) -> Vec<(String, u64)> {
+        self.settings.text("go-variables").and_then(assignments).unwrap_or_default()
     }
 
     /// Whether clients call the JSON gateway.

@@ -94,6 +94,10 @@ impl<'w> Runner<'w> {
         let streams = Streams::new(seed);
         let mut history = History::default();
         history.settings.recovery_within_ms = options.recovery().as_millis() as u64;
+        let mut variables = options.go_variables().into_iter();
+        if let Some((_, revisions)) = variables.rfind(|it| it.0.ends_with("watchBatchMaxRevs")) {
+            history.settings.watch_batch_revisions = revisions;
+        }
         Runner {
             world,
             advance_world,

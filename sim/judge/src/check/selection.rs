@@ -88,6 +88,12 @@ impl Checker {
         matches!(self, Log | Responsiveness | Raft | Membership | Resources | Flags)
     }
 
+    /// Whether one of its rules checks nothing without them.
+    pub fn needs_internals_for(self, rule: &str) -> bool {
+        let compares_digests = matches!(rule, "model-divergence" | "replica-divergence");
+        self.is_white_box() || self == Checker::Replicas && compares_digests
+    }
+
     /// Whether it holds for a cluster whose processes, users and faults are unknown.
     pub(super) fn needs_only_keys(self) -> bool {
         use Checker::{Anomalies, Informers, Linearizability, Reads, SetFull, Watch};

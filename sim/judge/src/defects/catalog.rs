@@ -5,7 +5,7 @@
 
 use detsim_record::{ExitCause, Release};
 
-use super::Workaround::{Avoid, SyncRename};
+use super::Workaround::{Avoid, OnlyRoot, SyncRename};
 use super::{Affected, Defect};
 
 /// The newest minor version of etcd whose defects are known.
@@ -318,7 +318,7 @@ pub const DEFECTS: &[Defect] = &[
         what: "with authentication enabled, the members' data can diverge",
         releases: &[unfixed(4), unfixed(5), unfixed(6)],
         fix: "",
-        workaround: None,
+        workaround: Some(OnlyRoot),
         // A run that meets it fails, like any other with a divergence.
         symptoms: &[],
         evidence: |_| false,

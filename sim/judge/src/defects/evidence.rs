@@ -21,6 +21,8 @@ use crate::model::NOT_PRIMARY;
 pub(super) const IN_PROGRESS: Duration = Duration::from_secs(1);
 /// etcd's longest TTL in seconds (`MaxLeaseTTL`).
 const TTL_MAX_S: i64 = 9_000_000_000;
+/// The keys in the first chunk of a streamed range.
+const FIRST_CHUNK_KEYS: usize = 10;
 
 /// A finding that is compared with a defect.
 pub(super) struct Case<'a> {
@@ -233,9 +235,15 @@ impl<'a> Case<'a> {
         })
     }
 
+    /// Whether a range was streamed at a negative revision, and had keys for more than one chunk.
     pub fn streamed_at_a_negative_revision(&self) -> bool {
         let mut own = self.cited().filter(|it| self.is_affected(it.member, it.completed));
-        own.any(|it| matches!(&it.call, Call::Range(it) if it.streamed && it.revision < 0))
+        own.any(|it| {
+            let keys =
+                |reply| taken(&it.call, reply).steps.iter().next().map(|it| it.kvs().0.len());
+            matches!(&it.call, Call::Range(it) if it.streamed && it.revision < 0)
+                && it.reply().and_then(keys) >= Some(FIRST_CHUNK_KEYS)
+        })
     }
 
     pub fn ttl_is_endless(&self) -> bool {

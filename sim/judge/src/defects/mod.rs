@@ -51,6 +51,8 @@ pub enum Workaround {
     /// The server does not sync the directory after it renames a file whose name ends so. A world
     /// with power losses does that for it.
     SyncRename(&'static str),
+    /// Sweeps leave out the profiles in which several members serve other users than root.
+    OnlyRoot,
 }
 
 impl Defect {

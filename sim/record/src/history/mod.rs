@@ -223,6 +223,8 @@ pub struct Settings {
     pub compaction_sleep_ms: u64,
     /// The shortest `--auth-token-ttl` of any member.
     pub auth_token_ttl_s: u64,
+    /// How many revisions a watcher that is far behind gets at a time.
+    pub watch_batch_revisions: u64,
 }
 
 impl Default for Settings {
@@ -238,6 +240,7 @@ impl Default for Settings {
             compaction_batch_limit: 1_000,
             compaction_sleep_ms: 10,
             auth_token_ttl_s: 300,
+            watch_batch_revisions: 1_000,
         }
     }
 }

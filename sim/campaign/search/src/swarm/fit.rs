@@ -10,6 +10,7 @@ use detsim_judge::defects::{Defect, Workaround};
 use detsim_kernel::seed::Streams;
 use detsim_language::ast::{Action, Flag, Named, Operation, Request, Statement};
 use detsim_language::capability::Capability;
+use detsim_language::fault::{DiskFault, FileDamage};
 use detsim_language::value::{Entry, Settings, Value, meant};
 use detsim_language::{CRASH_TRIGGERS, flags, statement_needs};
 use detsim_record::words::and;
@@ -33,7 +34,6 @@ pub(super) const OF_MEMBERS: [&str; 8] = [
 const CORRUPTION_CHECKS: [&str; 2] = ["corrupt-check-time", "InitialCorruptCheck"];
 
 const VERIFY: &str = "ETCD_VERIFY";
-const AUTH_DIVERGENCE: &str = "auth-divergence";
 
 /// Where drawn nemeses act.
 pub(super) struct Stage<'a> {
@@ -60,6 +60,11 @@ impl Swarm {
     pub(super) fn has_flag(&self, flag: &Flag) -> bool {
         let compacts = flag.name == "auto-compaction-retention" && flag.choices != ["0"];
         (self.takes)(flag) && (!compacts || self.shows_log())
+    }
+
+    /// Whether the servers promise to refuse a database with a damaged page. bbolt does not.
+    fn checks_pages(&self) -> bool {
+        self.has(Capability::Detcd)
     }
 
     /// All simulated worlds do.
@@ -95,12 +100,20 @@ impl Swarm {
                 false => Option::<Vec<_>>::from_iter((0..8).map(fit)).and_then(|mut it| it.pop()),
             };
             let name = format!("profile {}", profile.name.replace(' ', "-"));
+            if why.is_none() && self.lacks_code_of(profile) {
+                let why = "the server has no such Go function".to_owned();
+                all.entry(why).or_default().push(format!("some stalls of {name}"));
+            }
             why.into_iter().for_each(|why| all.entry(why).or_default().push(name.clone()));
         }
         for entry in VOCABULARY.nemeses {
             if let Err(why) = self.require(entry.needs.iter().copied()) {
                 all.entry(why).or_default().push(format!("nemesis {}", entry.name));
             }
+        }
+        if !self.checks_pages() {
+            let why = "etcd promises nothing about damaged pages".to_owned();
+            all.insert(why, vec!["the fault rot-index".to_owned()]);
         }
         let lacking = LIMITS.iter().filter(|it| !self.limits.contains(&it.0));
         for (name, _) in lacking.filter(|_| !self.has(Capability::Detcd)) {
@@ -109,6 +122,21 @@ impl Swarm {
             all.entry(why).or_default().push(format!("a lower {name}"));
         }
         all.into_iter().map(|(why, names)| format!("{}, because {why}", and(names))).collect()
+    }
+
+    /// Whether a profile may stall within code that the servers do not have.
+    fn lacks_code_of(&self, profile: &SwarmProfile) -> bool {
+        let lacks = |it: &Statement| matches!(it, Statement::Nemesis(it) if self.lacks_code(it));
+        let mut samples = (0..8).map(|seed| profile.expand(&Streams::new(seed)));
+        self.has_sandboxed_etcd()
+            && samples.any(|it| {
+                it.nemeses.iter().any(|it| self.lacks_code(it)) || it.acts.iter().any(lacks)
+            })
+    }
+
+    fn lacks_code(&self, nemesis: &Named) -> bool {
+        nemesis.kind == "stall"
+            && nemesis.settings.text("within").is_some_and(|it| !(self.has_code)(it))
     }
 
     fn require(&self, needs: impl IntoIterator<Item = Capability>) -> Result<(), String> {
@@ -137,9 +165,9 @@ impl Swarm {
         }
         if given.members.len() > 1
             && given.has_restricted_workload()
-            && self.avoided().any(|it| it.name == AUTH_DIVERGENCE)
+            && let Some(defect) = self.avoided_by(Workaround::OnlyRoot)
         {
-            return Err(format!("the server has the known defect {AUTH_DIVERGENCE}"));
+            return Err(format!("the server has the known defect {}", defect.name));
         }
         given.flags.retain(|flag| self.has_flag(flag));
         given.workloads = given.workloads.into_iter().map(|it| self.fit_workload(it)).collect();
@@ -163,6 +191,11 @@ impl Swarm {
             }
             Statement::Workload(workload) => Some(Statement::Workload(self.fit_workload(workload))),
             Statement::Nemesis(nemesis) => self.fit_nemesis(nemesis).map(Statement::Nemesis),
+            Statement::Do(Action::Disk(_, DiskFault::FileDamage(FileDamage::RotIndex)))
+                if !self.checks_pages() =>
+            {
+                None
+            }
             other => Some(other),
         }
     }
@@ -179,6 +212,9 @@ impl Swarm {
         acts: &[Statement],
     ) -> Option<Flag> {
         let has = |name: &str| flags.iter().any(|it| it.name == name);
+        if !self.has_sandboxed_etcd() || has(VERIFY) {
+            return None;
+        }
         let all = nemeses.iter().cloned().map(Statement::Nemesis).chain(acts.iter().cloned());
         let mut needs = all.flat_map(|it| statement_needs(&it, VOCABULARY));
         let breaks_disks =
@@ -197,21 +233,20 @@ impl Swarm {
             (false, true) => "storage_wal",
             (false, false) => return None,
         };
-        (self.has_sandboxed_etcd() && !has(VERIFY)).then(|| Flag::new(VERIFY, checks))
+        Some(Flag::new(VERIFY, checks))
     }
 
-    /// The known defects of the servers that are not to be reproduced.
-    fn avoided(&self) -> impl Iterator<Item = &'static Defect> {
+    /// A known defect of the servers that has this workaround, and is not to be reproduced.
+    fn avoided_by(&self, workaround: Workaround) -> Option<&'static Defect> {
         let reproduced = || self.reproduce.iter().flat_map(|names| names.split(','));
-        let all = self.defects.iter().copied();
-        all.filter(move |it| !reproduced().any(|name| [it.name, Options::ALL].contains(&name)))
+        let mut all = self.defects.iter().copied().filter(|it| it.workaround == Some(workaround));
+        all.find(|it| !reproduced().any(|name| [it.name, Options::ALL].contains(&name)))
     }
 
     /// Puts a key that stays, if the servers hash an empty store wrongly and anything will compare
     /// hashes. `converge` does so only after it has put a key of its own.
     pub(super) fn anchor(&self, flags: &[String], nemeses: &[Named]) -> Option<Statement> {
-        let is_avoided =
-            self.avoided().any(|it| it.workaround == Some(Workaround::Avoid(EMPTY_STORE)));
+        let is_avoided = self.avoided_by(Workaround::Avoid(EMPTY_STORE)).is_some();
         let checks = |flag: &String| CORRUPTION_CHECKS.iter().any(|it| flag.contains(it));
         let compares = flags.iter().any(checks) || nemeses.iter().any(|it| it.kind == "calls");
         let (key, value) = (ANCHOR.to_owned(), "stays".to_owned());
@@ -255,9 +290,7 @@ impl Swarm {
             "kill".clone_into(&mut nemesis.kind);
             nemesis.settings.0.retain(|(name, _)| name != "busy");
         }
-        if nemesis.kind == "stall"
-            && nemesis.settings.text("within").is_some_and(|it| !(self.has_code)(it))
-        {
+        if self.lacks_code(&nemesis) {
             return None;
         }
         // A user's profile may name a nemesis that the user's program has registered.
@@ -284,6 +317,7 @@ impl Swarm {
         match parameter {
             "at" => meant(&CRASH_TRIGGERS, word).is_none_or(|it| self.has(it.capability())),
             "flags" => !flags::is_flag(word) || self.has_flag(&Flag::new(word, "1")),
+            "what" if word == "index" => self.checks_pages(),
             _ => true,
         }
     }

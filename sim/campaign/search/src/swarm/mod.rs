@@ -441,17 +441,16 @@ impl Swarm {
         let is_free = |flag: &Flag| given.iter().all(|given| given.name != flag.name);
         let drawn = timing.flags().into_iter().chain(drawn).filter(is_free);
         let mut flags = Vec::from_iter(drawn.filter(|flag| self.has_flag(flag)));
-        if self.has_sandboxed_etcd() {
-            self.add_gates(streams, given, &mut flags);
+        if self.has_sandboxed_etcd() && given.iter().all(|it| it.name != "feature-gates") {
+            self.add_gates(streams, &mut flags);
         }
         flags.extend_from_slice(given);
         flags
     }
 
     /// Adds more feature gates.
-    fn add_gates(&self, streams: &Streams, given: &[Flag], flags: &mut Vec<Flag>) {
-        let is_given = |name: &str| given.iter().any(|it| it.name == name);
-        for gate in GATES.into_iter().filter(|_| !is_given("feature-gates")) {
+    fn add_gates(&self, streams: &Streams, flags: &mut Vec<Flag>) {
+        for gate in GATES {
             let flag = Flag::new("feature-gates", gate);
             if streams.stream(&format!("swarm/gate/{gate}")).below(4) == 0 && self.has_flag(&flag) {
                 match flags.iter_mut().find(|it| it.name == flag.name) {

@@ -4,6 +4,7 @@
 //! This module validates a profile, and sorts its statements by where they go in the generated
 //! scenario. `scenarios/profiles/README.md` describes the files.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -58,7 +59,7 @@ pub struct SwarmProfile {
     pub(super) keeps_limits: bool,
     /// How many seeds it gets in each rotation of the built-in profiles.
     turns: usize,
-    /// Its place in that rotation.
+    /// Its place among those with as many turns.
     order: usize,
 }
 
@@ -97,10 +98,23 @@ pub fn of(mut seed: u64, scale: &Scale) -> Option<&SwarmProfile> {
         }
         seed -= round;
     }
-    let most = scale.profiles().map(|profile| profile.turns).max().unwrap_or(0);
-    let rounds = (0..most).flat_map(|round| scale.profiles().filter(move |it| it.turns > round));
-    let turns: Vec<&SwarmProfile> = rounds.collect();
-    turns.get((seed % (turns.len() + scale.free) as u64) as usize).copied()
+    let rotation = rotation(scale);
+    rotation[(seed % rotation.len() as u64) as usize]
+}
+
+/// The turns of a scale's profiles and of its seeds without one. Each has its turns at equal
+/// distances, so a sweep of a minute gets the same mixture from whichever seed it starts.
+fn rotation(scale: &Scale) -> Vec<Option<&SwarmProfile>> {
+    let mut by_turns = BTreeMap::from([(scale.free, vec![None])]);
+    scale.profiles().for_each(|it| by_turns.entry(it.turns).or_default().push(Some(it)));
+    let mut placed = Vec::new();
+    for (turns, profiles) in by_turns {
+        let count = turns * profiles.len();
+        let places = (0..count).map(|index| (2 * index + 1) * 500_000 / count);
+        placed.extend(places.zip(profiles.repeat(turns)));
+    }
+    placed.sort_by_key(|(per_million, _)| *per_million);
+    placed.into_iter().map(|(_, profile)| profile).collect()
 }
 
 /// The built-in profiles with these paths, in the order of their rotation.

@@ -359,6 +359,10 @@ pub fn is_level(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> bool {
     true
 }
 
+/// How a learner refuses a request that needs root.
+const NO_LOGIN: [&str; 4] =
+    ["not supported for learner", "user name is empty", "invalid auth token", "permission denied"];
+
 /// The same, by the members' own answers. Real servers are watched from outside, where an entry
 /// goes unseen if it is committed late and changes no file, as that of a new leader does.
 fn says_level(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<bool, Stop> {
@@ -369,7 +373,9 @@ fn says_level(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<bool, 
     for index in applying(runner, cluster) {
         let ended = runner.ask(index, Call::Status, runner.options.client_timeout())?;
         // etcd 3.6 tells only root, and nobody can log in at a learner.
-        if !runner.cluster[index].is_voter() && matches!(ended.outcome, Outcome::Fail(_)) {
+        let is_refusal = |error: &str| NO_LOGIN.iter().any(|it| error.contains(it));
+        let is_refused = matches!(&ended.outcome, Outcome::Fail(error) if is_refusal(error));
+        if is_refused && !runner.cluster[index].is_voter() {
             continue;
         }
         let Outcome::Ok(Reply { header, body: Body::Status { raft_applied_index, .. } }) =

@@ -24,7 +24,7 @@ pub struct Avoid {
     /// Compactions at revision 0.
     compact_zero: bool,
     /// Streamed ranges at negative revisions.
-    pub(super) negative_stream: bool,
+    negative_stream: bool,
     /// Deletions of all keys, the anchor among them.
     empty_store: bool,
 }
@@ -40,6 +40,11 @@ impl Avoid {
             negative_stream: has("negative-stream"),
             empty_store: has(EMPTY_STORE),
         }
+    }
+
+    /// Whether a range may be sent as a stream.
+    pub fn may_stream(self, range: &Range) -> bool {
+        !self.negative_stream || range.revision >= 0
     }
 
     /// Strips the avoided options from a call.

@@ -229,8 +229,8 @@ impl Mixed {
             && let Call::Range(range) = &mut call
             && may_be_streamed(range)
         {
-            range.streamed = draft.stream.below(10_000) < self.streams
-                && !(self.avoid.negative_stream && range.revision < 0);
+            range.streamed =
+                draft.stream.below(10_000) < self.streams && self.avoid.may_stream(range);
         }
         if is_faceless(&call) && self.anonymous_writes >= FACELESS_MAX {
             return Call::Put(draft.plain_put());

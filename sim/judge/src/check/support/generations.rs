@@ -42,9 +42,12 @@ impl Generation {
     }
 
     /// `whole_internals`, unless its members have founded several clusters, whose logs are mixed.
-    pub fn single_log(&self) -> Option<&Internals> {
-        let is_single = |it: &&Internals| it.committed.is_sorted_by(|a, b| a.cluster == b.cluster);
-        self.whole_internals().filter(is_single)
+    pub fn single_log(&self) -> Result<&Internals, &'static str> {
+        let log = self.whole_internals().ok_or("no raft log of its source cluster was recorded")?;
+        let is_single = log.committed.is_sorted_by(|a, b| a.cluster == b.cluster);
+        is_single
+            .then_some(log)
+            .ok_or("the recorded raft log mixes the entries of several clusters")
     }
 
     /// The internals, including the inherited log.
@@ -192,9 +195,10 @@ fn inherit(
     if let Some(unknown) = &parent.unknown {
         return Err(unknown.clone());
     }
-    let (Some(own), Some(old)) = (&generation.own_internals, parent.single_log()) else {
+    let Some(own) = &generation.own_internals else {
         return Err("no raft log of its initial state was recorded".to_owned());
     };
+    let old = parent.single_log()?;
     if own.is_inferred && uses_authentication(history) && doubt(history, own).is_some() {
         return Err("the WAL does not show who changed its users and roles".to_owned());
     }

@@ -102,7 +102,7 @@ impl SandboxWorld {
         world.testbed.clients.follow(&options, seed);
         world.starts_at_once = options.simultaneous_starts();
         world.cpu_costs = options.cpu_costs();
-        world.variables = options.go_variables().map_err(WorldError::Harness)?;
+        world.variables = options.go_variables();
         for (name, _) in &world.variables {
             if !servers.iter().any(|it| has_variable(&it.program, name)) {
                 let why = "the server has no such Go variable of 64 bits, or is stripped";

@@ -80,6 +80,11 @@ fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
             let code = Code::of(program);
             let named = code.functions.iter().filter(|it| it.is_within(end));
             let all = BTreeSet::from_iter(named.flat_map(|it| it.steps.iter().chain(&it.unlocks)));
+            let dotted = format!("{end}.");
+            if all.is_empty() && code.functions.iter().any(|it| it.is_within(&dotted)) {
+                let hint = format!("for a package or a type, write `within={dotted}`");
+                return Err(cannot(format!("stall in `{end}`, which is no function: {hint}")));
+            }
             Stalls { instructions: found(end, all.into_iter().copied().collect())?, ..stalls }
         }
     })

@@ -122,18 +122,20 @@ fn held(
 ) {
     let save = &history.operations[op.0 as usize];
     let Some((revision, _)) = saved(save) else { return };
-    let known = from.and_then(|(parent, index)| {
-        let generation =
-            generations.get(parent).filter(|generation| generation.unknown.is_none())?;
+    let no_log = "no raft log was recorded to compare them with";
+    let known = from.ok_or(no_log).and_then(|(parent, index)| {
+        let is_known = |it: &&Generation| it.unknown.is_none() && it.whole_internals().is_some();
+        let generation = generations.get(parent).filter(is_known).ok_or(no_log)?;
         let log = generation.single_log()?;
-        let entries = log.committed.get(..(generation.shift + index) as usize)?;
-        Some((generation.whole(), log, entries))
+        let entries = log.committed.get(..(generation.shift + index) as usize).ok_or(no_log)?;
+        Ok((generation.whole(), log, entries))
     });
-    let Some((whole, log, entries)) = known else {
-        return report.not_checked(format!(
-            "the contents of {}: no raft log was recorded to compare them with",
-            describe::operation(save)
-        ));
+    let (whole, log, entries) = match known {
+        Ok(known) => known,
+        Err(why) => {
+            let save = describe::operation(save);
+            return report.not_checked(format!("the contents of {save}: {why}"));
+        }
     };
     let mut replay = Replay::new(whole, log);
     let mut model = Model::new(&history.settings);

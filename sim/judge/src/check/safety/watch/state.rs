@@ -30,9 +30,6 @@ enum WatchPhase {
     Cancelled,
 }
 
-/// The fewest revisions in a batch of events. etcd has 1,000, and sweeps lower that to this.
-const BATCH_MIN: i64 = 30;
-
 /// What one watch has received, and must receive next.
 pub(super) struct WatchState<'a, 'r> {
     history: &'a History,
@@ -233,15 +230,18 @@ impl<'a, 'r> WatchState<'a, 'r> {
         }
         // A watcher that is far behind gets its events in batches. One that had to wait for room
         // has the last revision that it covers, and the others have the store's.
-        let covered = message.revision - self.last.map_or(0, |(revision, _)| revision);
-        let is_batch = newest_event.is_some() && covered >= BATCH_MIN;
+        let delivered = self.last.map_or(self.first - 1, |(revision, _)| revision);
+        let batch = self.history.settings.watch_batch_revisions as i64;
+        let is_batch = newest_event.is_some() && message.revision - delivered >= batch;
         if message.revision < self.header && !message.created && !is_batch {
             let text =
                 format!("the header revision fell to {} from {}", message.revision, self.header);
             self.violate("header", watched.at, &text);
         }
         // The `created` revision is read concurrently with the events, whose headers may be older.
-        if !message.created {
+        if is_batch {
+            self.header = message.revision;
+        } else if !message.created {
             self.header = self.header.max(message.revision);
         }
         if let Some(timeline) = self.timeline {

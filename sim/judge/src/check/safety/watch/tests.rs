@@ -250,6 +250,20 @@ fn headers_name_revisions_that_exist_and_never_go_back() {
 }
 
 #[test]
+fn only_a_full_batch_may_have_an_older_header() {
+    let with_batches_of = |revisions| {
+        let (mut script, mut messages) = (store(), batches());
+        script.history.settings.watch_batch_revisions = revisions;
+        messages[0].revision = 6;
+        messages[1] = batch(&[messages[1].events.clone(), messages.remove(2).events].concat());
+        messages[2].revision = 6;
+        rules(watch(script, all(), with_created(messages)))
+    };
+    assert_eq!(with_batches_of(2), [""; 0]);
+    assert_eq!(with_batches_of(3), ["header"]);
+}
+
+#[test]
 fn a_watch_may_start_before_its_created_revision() {
     // The `created` revision may be read after further writes.
     let mut messages = with_created(batches());

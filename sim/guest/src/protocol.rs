@@ -212,8 +212,8 @@ messages! {
     pub struct Program {
         /// What it executes.
         pub executable: Executable,
-        /// The host is that of a server. It has only IPv4, no `/proc` and no TCP keep-alives, and
-        /// all its connections go through the world.
+        /// The host is that of a server. It has only IPv4 and no `/proc`, and all its connections
+        /// go through the world.
         pub is_minimal: bool,
         /// The ID of its user and its group.
         pub user: u32,

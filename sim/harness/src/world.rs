@@ -267,6 +267,8 @@ pub struct MemberStatus {
     pub revision: i64,
     /// `applied` and `revision` may have moved since the world last saw them.
     pub is_stale: bool,
+    /// It is a real server whose log shows an unfinished transfer of a snapshot to a peer.
+    pub is_sending_snapshot: bool,
     /// How its last process ended, if it did.
     pub exit: Option<Exit>,
     /// The member ID of its current or last process, if known.

@@ -119,6 +119,15 @@ fn time_of_day(text: &str) -> Option<i64> {
     Some((seconds * 1e9).round() as i64)
 }
 
+/// 1 if the line says that the transfer of a snapshot to a peer begins, and -1 if one has ended.
+pub fn transfer_change(line: &str) -> Option<i32> {
+    match line.split_once(" database snapshot\"")?.0.rsplit('"').next()? {
+        "sending" => Some(1),
+        "sent" | "failed to send" => Some(-1),
+        _ => None,
+    }
+}
+
 /// The index of a leader's snapshot, if the line says that one has been applied.
 pub fn installed_snapshot(line: &str) -> Option<u64> {
     let event = line.contains("\"applied snapshot\"").then(|| parse(line))?;
@@ -241,6 +250,16 @@ mod tests {
         assert!(contains(JOIN, "no \"peer\" urls"));
         assert!(contains(JOIN, "discovery failed"));
         assert!(!contains(JOIN, "member count"));
+    }
+
+    #[test]
+    fn a_transfer_lasts_until_the_peer_has_answered() {
+        let change = |message| transfer_change(&format!(r#"{{"msg":"{message}","bytes":1}}"#));
+        assert_eq!(change("sending database snapshot"), Some(1));
+        assert_eq!(change("sent database snapshot to writer"), None);
+        assert_eq!(change("receiving database snapshot"), None);
+        assert_eq!(change("sent database snapshot"), Some(-1));
+        assert_eq!(change("failed to send database snapshot"), Some(-1));
     }
 
     #[test]

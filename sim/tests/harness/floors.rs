@@ -25,8 +25,9 @@ const USUAL: [(&str, &str); 8] = [
     ("informers/not-converged", "workload kubernetes"),
 ];
 
-/// Seeds for rules that few reach: `restores/hash-changed` and `leases/grant-unseen`.
-const RARE: [u64; 2] = [441, 1_041];
+/// Profiles and seeds for the rare rules `restores/hash-changed` and `leases/grant-unseen`.
+const RARE: [(&str, u64); 2] =
+    [("restored for new clients", 441), ("outages beyond timeouts", 1_041)];
 
 /// It needs informers that outlive a restore without a revision bump. That is a failure by itself,
 /// so no sweep draws it. All other rules must check something in one of the seeds.
@@ -37,8 +38,11 @@ fn every_rule_reaches_its_floor_in_a_sweep() {
     let swarm = Swarm::new(&LONG, Capabilities::of(loop_world::CAPABILITIES));
     let mut scripts = Vec::new();
     let mut checking: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    for seed in (1..=SEEDS).chain(RARE) {
-        let script = &swarm.draw(seed).script;
+    let rare = RARE.map(|(name, seed)| {
+        (seed, swarm.draw_around(LONG.profiles().find(|it| it.name == name).unwrap(), seed))
+    });
+    for (seed, drawn) in (1..=SEEDS).map(|seed| (seed, swarm.draw(seed))).chain(rare) {
+        let script = &drawn.script;
         let record = run(&Setup { scenario: "swarm", script, seed }, &mut loop_world(script, seed));
         assert_eq!(
             record.verdict,

@@ -74,7 +74,7 @@ fn a_lowered_limit_takes_effect_and_an_unknown_one_is_named() {
     let Some((workdir, world)) = failed_in_the_sandbox("go-variables") else { return };
     let script = format!("{START}put a x size=9KB\nexpect n1 log=\"created a new WAL segment\"\n");
     let run = format!("run it --seed 1 --shrink 0s {world}");
-    for (size, code) in [(8_192, 0), (81_920, 7)] {
+    for (size, code) in [("8KB", 0), ("81920", 7)] {
         write(
             &workdir,
             "it",
@@ -85,4 +85,28 @@ fn a_lowered_limit_takes_effect_and_an_unknown_one_is_named() {
     write(&workdir, "it", &format!("option go-variables=wal.Size=1\n{script}"));
     assert_prints(&workdir, &run, "cannot set `wal.Size`");
     assert_prints(&workdir, "run it --seed 1", "cannot set a variable");
+    write(&workdir, "it", &format!("option go-variables=wal.Size=big\n{script}"));
+    assert_prints(&workdir, &run, "a list like `NAME=4,OTHER=64KB`");
+}
+
+#[test]
+fn recovery_waits_for_the_keepalive_that_ends_the_transfer_of_a_snapshot() {
+    let Some((workdir, world)) = failed_in_the_sandbox("keepalive") else { return };
+    let script = "\
+cluster n1 n2 n3 snapshot-count=5 snapshot-catchup-entries=1
+start all
+expect all ready
+let late = follower
+cut late | rest
+workload register rate=50/s
+run 8s
+settle
+kill-at late before=name power back=1s
+heal late | rest
+wait 5s
+heal
+converge
+";
+    write(&workdir, "it", script);
+    workdir.check(&format!("run it --seed 1 --shrink 0s {world}"), 0, &[]);
 }

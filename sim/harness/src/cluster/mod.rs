@@ -54,8 +54,8 @@ pub struct Cluster {
     pub returning: Vec<(Time, MemberIndex)>,
     /// The value of `option recovery=`.
     pub recovery: Duration,
-    /// Extra recovery time for members that are still joining.
-    pub joining_takes: Duration,
+    /// Extra recovery time for what was under way at the last `heal`.
+    pub recovery_delay: Duration,
     /// The script has `option translate-flags`.
     pub translates_flags: bool,
     /// The connections of simulated members carry encoded bytes.

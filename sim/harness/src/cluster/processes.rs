@@ -1,6 +1,7 @@
 //! Starts processes, and records each exit with its possible causes.
 
 use detsim_judge::check::{Exemption, exits};
+use detsim_judge::defects::Workaround;
 use detsim_language::ast::{Action, Flag, StartAction};
 use detsim_language::capability::Capability;
 use detsim_language::fault::{DiskFault, FaultTarget};
@@ -16,6 +17,9 @@ use crate::world::{Exit, Launch, WorldError};
 
 /// Logged by a member that exits because it was removed.
 const REMOVED: &str = "permanently removed";
+
+/// How often in a run members are restarted after one known defect. It might recur at each start.
+const RESTARTS_MAX: usize = 3;
 
 /// The exit code of a Rust program that panicked.
 const RUST_PANIC: i32 = 101;
@@ -212,8 +216,21 @@ impl Control<'_> {
             // The error came before `heal`, which found the process still running.
             self.restart_after_fault(index)?;
             self.note_healed();
+        } else if !was_requested && self.is_restarted_after(&exit.reason) {
+            self.cluster[index].restart = Restart::ByHeal;
+            self.restart_after_fault(index)?;
+            self.note_healed();
         }
         Ok(())
+    }
+
+    /// Whether a restart is the workaround for this exit, and has not been tried too often.
+    fn is_restarted_after(&self, reason: &str) -> bool {
+        self.world.known_defects().iter().any(|defect| {
+            let Some(Workaround::Restart(text)) = defect.workaround else { return false };
+            let alike = self.history.exits.iter().filter(|it| it.reason.contains(text));
+            reason.contains(text) && alike.count() <= RESTARTS_MAX
+        })
     }
 
     /// Adds to a server's exit the causes that `check::exits` judges, and notes what it means for

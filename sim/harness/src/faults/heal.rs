@@ -1,8 +1,10 @@
 //! `heal` ends every kind of fault, and restarts the members that a scheduled fault took down.
 
-use detsim_judge::check::bounds::JOIN_PER_PEER;
+use std::time::Duration;
+
+use detsim_judge::check::bounds::{JOIN_PER_PEER, PEER_KEEPALIVE};
 use detsim_language::capability::Capability;
-use detsim_record::PerMember;
+use detsim_record::{FaultEvent, FaultKind, PerMember};
 
 use super::injection::{Injection, Scope};
 use crate::cluster::Control;
@@ -25,13 +27,17 @@ fn heal_all(control: &mut Control<'_>) -> Result<(), WorldError> {
         let is_left = control.cluster.faults.has_any(member, |it| it.impairs != Impairs::Nothing);
         assert!(!is_left, "each kind of fault that delays recovery must define `heal`");
     }
-    allow_for_joining(control);
+    control.cluster.recovery_delay = delay_of_joining(control) + delay_of_transfers(control);
+    let within = control.cluster.recovery + control.cluster.recovery_delay;
+    // A history has one deadline, which also holds for its earlier quiet periods.
+    let longest = &mut control.history.settings.recovery_within_ms;
+    *longest = (*longest).max(within.as_millis() as u64);
     Ok(())
 }
 
 /// Extends the recovery deadline: a joining member times out on each dead voter in turn. etcd
 /// answers no peer while it does that, so members that join together wait for each other too.
-fn allow_for_joining(control: &mut Control<'_>) {
+fn delay_of_joining(control: &mut Control<'_>) -> Duration {
     control.note_joined();
     let joining = control.cluster.select(|it| it.is_up() && it.is_joining()).len();
     let gone = control.cluster.select(|it| it.is_voter() && !it.is_up()).len();
@@ -40,9 +46,25 @@ fn allow_for_joining(control: &mut Control<'_>) {
         _ if control.world.capabilities().has(Capability::Detcd) => gone,
         _ => gone + joining - 1,
     };
-    control.cluster.joining_takes = JOIN_PER_PEER * silent as u32;
-    let within = control.cluster.recovery + control.cluster.joining_takes;
-    // A history has one deadline, which also holds for its earlier quiet periods.
-    let longest = &mut control.history.settings.recovery_within_ms;
-    *longest = (*longest).max(within.as_millis() as u64);
+    JOIN_PER_PEER * silent as u32
+}
+
+/// etcd has no timeout for a snapshot that it sends. Only a keepalive probe tells it that the
+/// receiver has lost the connection without a reset.
+fn delay_of_transfers(control: &mut Control<'_>) -> Duration {
+    let capabilities = control.world.capabilities();
+    let is_simulated_etcd =
+        capabilities.has(Capability::VirtualTime) && !capabilities.has(Capability::Detcd);
+    let mut events = control.history.nemesis_events.iter().flat_map(|it| &it.fault_events);
+    let is_silent = |event: &FaultEvent| match event {
+        FaultEvent::Begins(fault) | FaultEvent::Happens { fault, .. } => {
+            fault.kind == FaultKind::HalfOpen
+        }
+        event => matches!(event, FaultEvent::PowerLost(_)),
+    };
+    let mut servers = control.cluster.servers().into_iter();
+    let waits = is_simulated_etcd
+        && events.any(is_silent)
+        && servers.any(|it| control.world.status(it).is_sending_snapshot);
+    if waits { PEER_KEEPALIVE } else { Duration::ZERO }
 }

@@ -11,6 +11,9 @@ use detsim_record::{
 
 use super::support::steps::each_attempt;
 
+/// The interval of etcd's TCP keepalive probes on connections to its peers.
+pub const PEER_KEEPALIVE: Duration = Duration::from_secs(30);
+
 /// How long a joining member may wait for each unreachable peer: two seconds for the member list,
 /// seven for its version, and seven for the downgrade status.
 pub const JOIN_PER_PEER: Duration = Duration::from_secs(16);

@@ -5,7 +5,8 @@
 
 use detsim_record::{ExitCause, Release};
 
-use super::Workaround::{Avoid, OnlyRoot, SyncRename};
+use super::Workaround::{Avoid, OnlyRoot, Restart, SyncRename};
+use super::evidence::SNAPSHOT_ASSERTION;
 use super::{Affected, Defect};
 
 /// The newest minor version of etcd whose defects are known.
@@ -350,7 +351,7 @@ pub const DEFECTS: &[Defect] = &[
         what: "etcd's assertion about the index of a snapshot can fail in an intact member",
         releases: &[unfixed(6), unfixed(7)],
         fix: "",
-        workaround: None,
+        workaround: Some(Restart(SNAPSHOT_ASSERTION)),
         symptoms: &["process/unexpected-exit"],
         evidence: |it| it.database_was_ahead_of_its_snapshot(),
     },

@@ -21,6 +21,8 @@ use crate::model::NOT_PRIMARY;
 pub(super) const IN_PROGRESS: Duration = Duration::from_secs(1);
 /// etcd's longest TTL in seconds (`MaxLeaseTTL`).
 const TTL_MAX_S: i64 = 9_000_000_000;
+/// A part of the message of etcd's assertion about the index of a snapshot.
+pub(super) const SNAPSHOT_ASSERTION: &str = "isn't equal to snapshot index";
 /// The keys in the first chunk of a streamed range.
 const FIRST_CHUNK_KEYS: usize = 10;
 
@@ -278,7 +280,7 @@ impl<'a> Case<'a> {
         let Finding { at, members, .. } = self.finding;
         let mut exits = self.run.history.own_exits().filter(|it| it.at == *at);
         let mut roles = self.run.internals.raft.iter().filter(|it| members.contains(&it.member));
-        self.exited_with(None, "isn't equal to snapshot index")
+        self.exited_with(None, SNAPSHOT_ASSERTION)
             && roles.rfind(|it| it.at <= *at).is_some_and(|it| it.role == RaftRole::Leader)
             && exits.any(|exit| {
                 let words = exit.reason.split(|it: char| !it.is_ascii_digit());

@@ -53,6 +53,9 @@ pub enum Workaround {
     SyncRename(&'static str),
     /// Sweeps leave out the profiles in which several members serve other users than root.
     OnlyRoot,
+    /// A member that exits with this text is restarted at once, as by a service manager. The exit
+    /// is judged like any other.
+    Restart(&'static str),
 }
 
 impl Defect {

@@ -96,6 +96,11 @@ impl Users {
         self.users.get(user).is_some_and(|roles| roles.contains(role))
     }
 
+    /// The error for an administrative call by a user who was deleted while it was in flight.
+    pub fn refusal_of_caller(&self, user: &str) -> Option<&'static str> {
+        (self.is_enabled && !self.users.contains_key(user)).then_some(USER_NOT_FOUND)
+    }
+
     /// Whether this is the user's password.
     pub fn accepts(&self, user: &str, password: &str) -> bool {
         self.passwords.get(user).is_some_and(|own| own == password)

@@ -95,6 +95,7 @@ impl Hosts for LoopWorld {
         let running = detcd.and_then(|detcd| detcd.member());
         let raft = running.and_then(raft_view);
         MemberStatus {
+            is_sending_snapshot: false,
             running: detcd.is_some(),
             ready: detcd.is_some_and(|it| it.is_ready && !it.is_stopping),
             leader: raft.and_then(|it| self.shared.index_of(member, it.leader)),

@@ -410,7 +410,10 @@ fn wrong_in_company(it: &Evidence<'_>) -> Option<Time> {
             _ => None,
         })
     };
-    let mut invalid = shared().filter(|(_, watch)| watch.start_revision < 0);
+    let mut invalid = shared().filter(|(_, watch)| {
+        let has_end = !watch.range_end.is_empty() && *watch.range_end.0 != [0];
+        watch.start_revision < 0 || has_end && watch.range_end <= watch.key
+    });
     let (wrong, _) = invalid.find(|(wrong, watch)| {
         shared().any(|(right, other)| {
             (right.member, other.stream) == (wrong.member, watch.stream)

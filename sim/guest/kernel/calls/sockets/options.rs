@@ -107,7 +107,7 @@ impl Kernel {
         let super::Socket { peer: Peer::Remote(socket), ref options, .. } = *self.socket(id) else {
             return;
         };
-        if !self.program.is_minimal && options.get((SOL_SOCKET, SO_KEEPALIVE)) != 0 {
+        if options.get((SOL_SOCKET, SO_KEEPALIVE)) != 0 {
             let seconds = options.get((SOL_TCP, TCP_KEEPIDLE)).max(1) as u32;
             self.tell(&Call::KeepAlive { socket, seconds });
         }

@@ -47,7 +47,7 @@ pub fn is_denial(outcome: &Outcome) -> bool {
 pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(), Stop> {
     // Recovery begins when the last restart has happened.
     await_stopped(runner, &runner.cluster.servers())?;
-    let within = within.unwrap_or(runner.options.recovery()) + runner.cluster.joining_takes;
+    let within = within.unwrap_or(runner.options.recovery()) + runner.cluster.recovery_delay;
     let until = runner.world.now().after(runner.time_limit(within));
     runner.pass_until(until, &mut |runner| runner.requested.is_empty())?;
     // A slow request, such as a physical compaction, must leave the probes time to succeed.

@@ -129,6 +129,11 @@ impl Workloads {
                 {
                     format!("Renames of `*{ending}` were synced for the server")
                 }
+                Workaround::Restart(text)
+                    if runner.history.own_exits().any(|it| it.reason.contains(text)) =>
+                {
+                    "A member that had exited was restarted".to_owned()
+                }
                 _ => return None,
             };
             Some(format!("{what}, because of the known defect {}: {}.", defect.name, defect.what))

@@ -159,6 +159,7 @@ impl Hosts for SandboxWorld {
             applied: seen.applied,
             revision: seen.revision,
             is_stale: monitor.is_stale(),
+            is_sending_snapshot: seen.transfers > 0,
             ..status
         }
     }
@@ -319,6 +320,8 @@ impl SandboxWorld {
             } else if let Some(index) = log::installed_snapshot(&line) {
                 monitor.installed(index);
                 self.observer.installed(now, member);
+            } else if let Some(change) = log::transfer_change(&line) {
+                monitor.seen.transfers += change;
             } else if line.contains(" at term ")
                 && let Some(next) = log::role(&log::parse(&line), *role, (member, incarnation))
             {

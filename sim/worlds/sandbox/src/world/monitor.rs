@@ -26,6 +26,8 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
     pub is_ready: bool,
+    /// The snapshots that it is sending, according to its log.
+    pub transfers: i32,
     pub identity: Option<u64>,
     pub cluster: u64,
     /// The ID of its leader, or 0.

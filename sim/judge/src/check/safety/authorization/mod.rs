@@ -214,7 +214,7 @@ impl<'a> Authorization<'a> {
         let case = Case { operation, from, ended, caller: callers.last().copied().flatten() };
         let may =
             |users: &Users, caller: Option<&str>| needs.iter().all(|need| users.may(caller, *need));
-        if let Some(Claim { rule, what, holds }) = replies::of(operation) {
+        if let Some(Claim { rule, what, holds }) = replies::of(operation, &callers) {
             self.verify(case, (rule, what), &holds, report);
         }
         match refusal {

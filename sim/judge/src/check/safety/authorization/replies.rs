@@ -23,7 +23,7 @@ fn claim<'a>(
 }
 
 /// What an operation's outcome claims beyond its caller's permissions, if anything.
-pub(super) fn of(operation: &Operation) -> Option<Claim<'_>> {
+pub(super) fn of<'a>(operation: &'a Operation, callers: &'a [Option<&str>]) -> Option<Claim<'a>> {
     match (&operation.call, operation.outcome.as_ref()?) {
         (Call::Authenticate { user, password }, Outcome::Ok(_)) => {
             claim("not-allowed", "logged in with a wrong password", |it| it.accepts(user, password))
@@ -34,7 +34,10 @@ pub(super) fn of(operation: &Operation) -> Option<Claim<'_>> {
         (Call::Auth(call), Outcome::Fail(text)) if REFUSALS.contains(&text.as_str()) => claim(
             "wrong-reply",
             "got an error that contradicts the current users and roles",
-            |it| it.refusal(call) == Some(text),
+            |it| {
+                let of_callers = callers.iter().filter_map(|user| it.refusal_of_caller((*user)?));
+                of_callers.chain(it.refusal(call)).any(|refusal| refusal == *text)
+            },
         ),
         // What the role `root` grants depends on the release.
         (Call::Auth(call), _) if matches!(&**call, AuthCall::RoleGet { role } if role == ROOT) => {

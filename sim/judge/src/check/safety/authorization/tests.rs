@@ -270,3 +270,17 @@ fn of_many_changes_of_unknown_outcome_only_those_in_the_log_excuse_anything() {
     let findings = super::check(&script.history, Some(&script.internals), &health).findings;
     assert_eq!(findings.iter().map(|it| it.operations.last()).collect::<Vec<_>>(), [Some(&served)]);
 }
+
+#[test]
+fn only_a_deleted_caller_is_told_that_it_was_not_found() {
+    let mut script = with_anna();
+    let add = script.invoke(60, auth(AuthCall::RoleAdd { role: "s".to_owned() }));
+    let mut deleted = script.clone();
+    let delete = deleted.invoke(61, auth(AuthCall::UserDelete { user: "anna".to_owned() }));
+    deleted.unknown(delete, 62);
+    for script in [&mut script, &mut deleted] {
+        script.fail(add, 63, "etcdserver: user name not found");
+    }
+    assert_eq!(rules(&script), ["wrong-reply"]);
+    assert_eq!(rules(&deleted), [""; 0]);
+}

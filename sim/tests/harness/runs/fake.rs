@@ -235,6 +235,7 @@ impl Hosts for FakeWorld {
         let ready =
             puppet.running && !puppet.paused && leader.is_some() && !self.unready.contains(&member);
         MemberStatus {
+            is_sending_snapshot: false,
             is_stale: false,
             running: puppet.running,
             ready,

@@ -14,8 +14,16 @@ const REPEATED: [&str; 3] =
 /// Certificates, files, variables and addresses, which only this world can give to hosts.
 const OF_HOSTS: [&str; 2] = ["operations/certificates", "operations/configuration"];
 
-/// The groups of a full run, for every server. The others simulate hours, or heavy loads.
-const GROUPS: [&str; 5] = ["auth", "crash", "disaster", "names", "runbooks"];
+/// The scenarios of a full run, for every server. The others simulate hours, or heavy loads.
+const GROUPS: [&str; 7] = [
+    "auth",
+    "crash",
+    "disaster",
+    "names",
+    "runbooks",
+    "operations/dialects",
+    "operations/gateway-dialects",
+];
 
 /// Has a row for each bug: its name, scenario, release, finding, and any release with the fix.
 const TRACK_RECORD: &str = "scenarios/etcd/README.md";

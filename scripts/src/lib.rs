@@ -1,6 +1,6 @@
 //! Developer and CI entry points as a library, so that tests can call them.
 
 pub mod ci;
-pub mod measure;
+pub mod coverage;
 pub mod peers;
 pub mod tidy;

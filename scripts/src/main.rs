@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use scripts::ci::{self, Options, Peers, Scope};
-use scripts::measure::{self, coverage, mutants};
+use scripts::coverage;
 use scripts::tidy::{self, Tree};
 
 const USAGE: &str = "\
@@ -18,9 +18,7 @@ usage: cargo run -p scripts -- VERB
   tidy    checks only the repository's style rules
   bless   runs the tests and regenerates their expected output; review the diff
   coverage A..B
-          counts, for each line of the server, the generated seeds that run it
-  mutants SAMPLE COUNT
-          gives each of the first COUNT mutants of the server in sample number SAMPLE a sweep";
+          counts, for each line of the server, the generated seeds that run it";
 
 fn main() -> ExitCode {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in a folder");
@@ -34,12 +32,8 @@ fn main() -> ExitCode {
         ["tidy"] => run_tidy(root),
         ["bless"] => exit(ci::bless(root)),
         ["coverage", seeds] => {
-            measure::seeds(seeds).map_or_else(usage, |it| done(coverage::run(root, it)))
+            coverage::seeds(seeds).map_or_else(usage, |it| done(coverage::run(root, it)))
         }
-        ["mutants", sample, count] => match (sample.parse(), count.parse()) {
-            (Ok(sample), Ok(count)) => done(mutants::run(root, sample, count)),
-            _ => usage(),
-        },
         _ => usage(),
     }
 }

@@ -45,6 +45,7 @@ impl Report<'_> {
                         details { summary { (title) } (table) }
                     }
                 }
+                @if let Some(code) = self.code { (crate::sweep::code::section(code)) }
                 (self.history(&recent, &nights))
             }
         };

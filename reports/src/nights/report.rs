@@ -7,10 +7,12 @@ use super::changes::changes;
 use crate::cells;
 use crate::junit::{self, Case};
 use crate::render::table::{Cell, Column, Table, markdown_text};
+use crate::sweep::code;
 use crate::sweep::swarm::CoverageGoal;
 use detsim_record::Verdict;
 use detsim_record::words::counted;
 use detsim_record::words::seconds;
+use detsim_results::code::CodeCoverage;
 use detsim_results::nights::{
     FailureHistory, FailureStatus, GENERATED, Night, failure_histories, verdict,
 };
@@ -36,6 +38,8 @@ pub struct Report<'a> {
     pub warnings: Vec<String>,
     /// What the goals mean.
     pub goals: &'a [CoverageGoal<'a>],
+    /// The line coverage of a real server, if tonight's runs have measured it.
+    pub code: Option<&'a CodeCoverage>,
 }
 
 /// Who reads a text.
@@ -214,6 +218,9 @@ impl<'a> Report<'a> {
         }
         if format == Format::Markdown {
             let _ = writeln!(text, "{}{}", format.heading(2, "Coverage"), self.coverage());
+            if let Some(summary) = self.code.map(code::summary) {
+                text.push_str(&format.code(&Vec::from_iter(summary.lines().map(str::to_owned))));
+            }
             for (title, table) in self.details() {
                 let table = table.markdown();
                 let _ =

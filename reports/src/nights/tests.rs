@@ -36,7 +36,7 @@ fn acknowledge(night: &mut Night, failure: &str) {
 }
 
 fn report(nights: &[Night]) -> Report<'_> {
-    Report { nights, shard: None, file: "known.txt", warnings: Vec::new(), goals: &[] }
+    Report { nights, shard: None, file: "known.txt", warnings: Vec::new(), goals: &[], code: None }
 }
 
 /// `X` for each red night, `.` for each green one.

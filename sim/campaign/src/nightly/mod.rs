@@ -349,14 +349,19 @@ impl End<'_> {
         let (file, goals) = (shown(&self.known.file), recorder.coverage().goals);
         // A shard has seen too few runs to tell what is stale.
         let warnings = if self.shard.is_some() { Vec::new() } else { self.warnings(&nights) };
-        let report =
-            Report { nights: &nights, shard: self.shard, file: &file, warnings, goals: &goals };
+        let code = recorder.results.code.clone();
+        let report = Report {
+            nights: &nights,
+            shard: self.shard,
+            file: &file,
+            warnings,
+            goals: &goals,
+            code: code.as_ref(),
+        };
         recorder.write_reports(&report.heading(), RUNS);
         recorder.put("night.json", report.json());
         recorder.put("night.xml", report.junit());
-        let lines = recorder.results.code.as_ref().map(detsim_reports::sweep::code::summary);
-        let lines = lines.map(|it| format!("\n```text\n{it}```\n")).unwrap_or_default();
-        recorder.put("night.md", report.text(Format::Markdown) + &lines);
+        recorder.put("night.md", report.text(Format::Markdown));
         recorder.put("index.html", report.page(RUNS));
         recorder
             .note(options.junit.as_ref().map_or(Ok(()), |it| folder::write(it, report.junit())));

@@ -10,7 +10,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
-use super::{SCOPE, output};
+/// What is measured: all of the server that runs in the loop world, but its configuration and API
+/// tables, and the data structures that have property tests of their own.
+const SCOPE: [&str; 5] = [
+    "server/src/member/",
+    "server/src/state/",
+    "server/src/driver/",
+    "server/src/storage/",
+    "server/wire/src/",
+];
 
 /// Why no seed runs some code: a reason, then the paths or `path::function`s that it is for.
 const REASONS: &str = include_str!("unreached.txt");
@@ -19,6 +27,12 @@ const UNEXPLAINED: &str = "no reason is known: a blind spot";
 
 /// By file and line, the number of seeds that ran it.
 type Counts = BTreeMap<String, BTreeMap<usize, u32>>;
+
+/// Reads `1..2000`, which includes both ends.
+pub fn seeds(text: &str) -> Option<RangeInclusive<u64>> {
+    let (first, last) = text.split_once("..")?;
+    Some(first.parse().ok()?..=last.parse().ok()?).filter(|seeds| !seeds.is_empty())
+}
 
 /// Builds an instrumented `detsim`, runs the seeds on all cores, and prints a summary. The count of
 /// every line goes to `target/coverage/lines.txt`.
@@ -32,7 +46,7 @@ pub fn run(root: &Path, seeds: RangeInclusive<u64>) -> Result<(), String> {
     let tools = llvm_tools()?;
     let mut build = crate::ci::cargo(root);
     build.args(["build", "--bin", "detsim", "--target-dir"]).arg(&folder);
-    output(build.env("RUSTC_WORKSPACE_WRAPPER", root.join("scripts/src/measure/instrument.sh")))?;
+    output(build.env("RUSTC_WORKSPACE_WRAPPER", root.join("scripts/src/coverage/instrument.sh")))?;
     let (left, counts) = (Mutex::new(seeds.clone()), Mutex::new(Counts::new()));
     let next = || left.lock().expect("no worker panics").next();
     let work = |worker: usize| -> Result<(), String> {
@@ -167,6 +181,17 @@ fn report(counts: &Counts, source: &dyn Fn(&str) -> String) -> (String, String) 
         let _ = writeln!(summary, "{count:>6} {reason}");
     }
     (summary, listing)
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+fn output(command: &mut Command) -> Result<String, String> {
+    let name = command.get_program().to_string_lossy().into_owned();
+    let done =
+        command.stderr(Stdio::inherit()).output().map_err(|error| format!("{name}: {error}"))?;
+    if !done.status.success() {
+        return Err(format!("{name}: {}", done.status));
+    }
+    Ok(String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
 #[cfg(test)]

@@ -14,7 +14,8 @@ usage: cargo run -p scripts -- VERB
   full    the same with every peer, longer sweeps and client libraries of several languages; with
           `--without java` it needs no Java, and so on for each folder of scripts/clients; with
           `--without advisories` it needs no network but for packages; with
-          `--from planted` before all others it resumes at that stage
+          `--from planted` it resumes at that stage; with `--only build,sandbox` it runs just
+          the stages whose names begin with one of these words
   tidy    checks only the repository's style rules
   bless   runs the tests and regenerates their expected output; review the diff
   coverage A..B
@@ -48,20 +49,20 @@ fn usage() -> ExitCode {
 }
 
 fn full(root: &Path, options: &[&str]) -> ExitCode {
-    let (from, rest) = match options {
-        ["--from", stage, rest @ ..] => (Some(*stage), rest),
-        rest => (None, rest),
-    };
-    let without: Option<Vec<&str>> = rest.chunks(2).map(|it| left_out(root, it)).collect();
-    let Some(without) = &without else { return usage() };
-    exit(ci::run(root, Scope::Full, Peers::Needed, Options { from, without }))
-}
-
-/// The argument of a `--without` option, if it is valid.
-fn left_out<'a>(root: &Path, option: &[&'a str]) -> Option<&'a str> {
-    let ["--without", what] = *option else { return None };
-    let is_language = root.join("scripts/clients").join(what).join("programs.sh").exists();
-    (is_language || what == ci::ADVISORIES).then_some(what)
+    let is_language = |it: &str| root.join("scripts/clients").join(it).join("programs.sh").exists();
+    let (mut from, mut only, mut without) = (None, Vec::new(), Vec::new());
+    for option in options.chunks(2) {
+        match *option {
+            ["--from", stage] => from = Some(stage),
+            ["--only", stages] => only.extend(stages.split(',')),
+            ["--without", what] if is_language(what) || what == ci::ADVISORIES => {
+                without.push(what)
+            }
+            _ => return usage(),
+        }
+    }
+    let options = Options { from, only: &only, without: &without };
+    exit(ci::run(root, Scope::Full, Peers::Needed, options))
 }
 
 fn exit(is_good: bool) -> ExitCode {

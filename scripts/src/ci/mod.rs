@@ -56,13 +56,15 @@ const OLD_RELEASES: [&str; 3] = ["3.4", "3.5.0", "3.5.16"];
 pub struct Options<'a> {
     /// Skip all stages before this one.
     pub from: Option<&'a str>,
+    /// Skip all stages whose names begin with none of these, unless there is none.
+    pub only: &'a [&'a str],
     /// What to skip: languages of clients and programs, or `ADVISORIES`.
     pub without: &'a [&'a str],
 }
 
 /// Runs all stages in the repository at `root`. Returns whether all passed.
 pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> bool {
-    let mut stages = Stages::new(options.from);
+    let mut stages = Stages::new(options.from, options.only);
     stages.command("format", cargo(root).args(["fmt", "--all", "--", "--check"]));
     stages.function("tidy", || tidy_stage(root));
     if scope == Scope::Full {

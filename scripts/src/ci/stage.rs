@@ -80,21 +80,24 @@ impl Tally {
 pub struct Stages {
     /// Skip all stages before this one.
     from: Option<String>,
+    /// Skip all stages that none of these words names, unless there is none.
+    only: Vec<String>,
     done: Vec<Stage>,
     /// Whether commands run at the lowest CPU priority.
     is_background: bool,
 }
 
 impl Stages {
-    /// Runs all stages, or only those starting at `from`.
-    pub fn new(from: Option<&str>) -> Stages {
-        Stages { from: from.map(str::to_owned), ..Stages::default() }
+    /// Runs all stages, or only those starting at `from`, or only those that `only` names.
+    pub fn new(from: Option<&str>, only: &[&str]) -> Stages {
+        let only = only.iter().map(|it| (*it).to_owned()).collect();
+        Stages { from: from.map(str::to_owned), only, ..Stages::default() }
     }
 
     /// Whether the named stage should run.
     fn begins(&mut self, name: &str) -> bool {
         self.from.take_if(|from| from == name);
-        self.from.is_none()
+        self.from.is_none() && (self.only.is_empty() || self.only.iter().any(|it| names(it, name)))
     }
 
     fn add(&mut self, name: &str, run: impl FnOnce() -> Stage) {
@@ -123,7 +126,8 @@ impl Stages {
             waiting(self);
             return computing(self);
         }
-        let mut background = Stages { is_background: true, ..Stages::default() };
+        let mut background =
+            Stages { is_background: true, only: self.only.clone(), ..Stages::default() };
         std::thread::scope(|scope| {
             scope.spawn(|| computing(&mut background));
             waiting(self);
@@ -136,16 +140,22 @@ impl Stages {
         self.add(name, || function(name, run));
     }
 
-    /// The stages' results, or an error if no stage matched `from`.
+    /// The stages' results, or an error if no stage matched `from` or a word of `only`.
     pub fn finish(self) -> Result<Vec<Stage>, String> {
-        match self.from {
+        let is_unknown = |word: &String| !self.done.iter().any(|stage| names(word, &stage.name));
+        match self.from.or(self.only.into_iter().find(is_unknown)) {
             None => Ok(self.done),
-            Some(from) => {
-                let names: Vec<&str> = self.done.iter().map(|stage| &*stage.name).collect();
-                Err(format!("there is no stage {from:?} among these: {}", names.join(", ")))
+            Some(word) => {
+                let all: Vec<&str> = self.done.iter().map(|stage| &*stage.name).collect();
+                Err(format!("there is no stage {word:?} among these: {}", all.join(", ")))
             }
         }
     }
+}
+
+/// Whether these words begin a stage's name, as `sandbox` does that of `sandbox 3.7`.
+fn names(words: &str, stage: &str) -> bool {
+    stage.strip_prefix(words).is_some_and(|rest| rest.is_empty() || rest.starts_with([' ', '/']))
 }
 
 /// Runs a command as a stage, passing its output through.
@@ -225,7 +235,7 @@ mod tests {
     #[test]
     fn a_run_resumes_from_the_named_stage() {
         let run = |from| {
-            let mut stages = Stages::new(from);
+            let mut stages = Stages::new(from, &[]);
             stages.command("first", &mut Command::new("false"));
             stages.function("second", || Ending::Passed);
             stages.finish()
@@ -235,6 +245,21 @@ mod tests {
         assert_eq!(endings(Some("second")), Ok(vec![left_out, Ending::Passed]));
         let unknown = "there is no stage \"third\" among these: first, second";
         assert_eq!(run(Some("third")).unwrap_err(), unknown);
+    }
+
+    #[test]
+    fn only_the_named_stages_run_and_a_typo_is_an_error() {
+        let run = |only| {
+            let mut stages = Stages::new(None, only);
+            stages.in_parallel(
+                |stages| stages.function("build tests", || Ending::Passed),
+                |stages| stages.function("builder", || Ending::Passed),
+            );
+            stages.finish()
+        };
+        let passed = run(&["build"]).unwrap().into_iter().filter(|it| it.ending == Ending::Passed);
+        assert_eq!(Vec::from_iter(passed.map(|it| it.name)), ["build tests"]);
+        assert!(run(&["build", "tests"]).unwrap_err().starts_with("there is no stage \"tests\""));
     }
 
     #[test]

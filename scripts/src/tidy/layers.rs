@@ -59,7 +59,17 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "sim/harness/src/",
-        &["configuration", "workload", "world", "stop", "omissions", "cluster", "faults", "run"],
+        &[
+            "configuration",
+            "interner",
+            "workload",
+            "world",
+            "stop",
+            "omissions",
+            "cluster",
+            "faults",
+            "run",
+        ],
     ),
     ("sim/campaign/search/src/", &["swarm", "shrink", "certainty"]),
     // The library only re-exports the other crates.

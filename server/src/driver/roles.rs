@@ -33,8 +33,10 @@ impl RoleLog {
             lines.push(format!("{id} became {role} at term {term}"));
         }
         let change = match (std::mem::replace(&mut self.leader, leader), leader) {
-            (old, new) if old == new => None,
-            (MemberId(0), new) => Some(format!("elected leader {new}")),
+            (MemberId(0), MemberId(0)) => None,
+            (old, new) if old == new && before.is_some_and(|it| it.1 == term) => None,
+            // etcd names a leader that was elected again in a line about the message that it got.
+            (old, new) if old == new || old == MemberId(0) => Some(format!("elected leader {new}")),
             (old, MemberId(0)) => Some(format!("lost leader {old}")),
             (old, new) => Some(format!("changed leader from {old} to {new}")),
         };
@@ -69,6 +71,10 @@ mod tests {
             note(Role::Follower, 3, 0xb),
             "a became follower at term 3; raft.node: a changed leader from a to b at term 3"
         );
-        assert_eq!(note(Role::Follower, 3, 0), "raft.node: a lost leader b at term 3");
+        assert_eq!(
+            note(Role::Follower, 4, 0xb),
+            "a became follower at term 4; raft.node: a elected leader b at term 4"
+        );
+        assert_eq!(note(Role::Follower, 4, 0), "raft.node: a lost leader b at term 4");
     }
 }

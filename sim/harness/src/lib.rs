@@ -5,6 +5,7 @@
 mod cluster;
 pub mod configuration;
 mod faults;
+pub mod interner;
 mod omissions;
 pub mod run;
 mod stop;

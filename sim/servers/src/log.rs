@@ -137,8 +137,13 @@ pub fn installed_snapshot(line: &str) -> Option<u64> {
 
 /// The last raft state that the log of one process tells.
 pub fn last_role(log: &str, member: MemberIndex) -> Option<RaftState> {
-    let changes = log.lines().filter(|line| line.contains(" at term "));
+    let changes = log.lines().filter(|line| may_tell_role(line));
     changes.fold(None, |before, line| role(&parse(line), before, (member, 0)).or(before))
+}
+
+/// Whether it is worth parsing a line for [`role`].
+pub fn may_tell_role(line: &str) -> bool {
+    line.contains(" term ")
 }
 
 /// The raft state after a line that tells a change of role or leader.
@@ -147,13 +152,17 @@ pub fn role(
     before: Option<RaftState>,
     (member, incarnation): (MemberIndex, u32),
 ) -> Option<RaftState> {
-    let (change, term) = line.message.rsplit_once(" at term ")?;
-    let term = term.split_whitespace().next()?.parse().ok()?;
+    let text = &line.message;
+    let (change, term) = text.rsplit_once(" at term ").or_else(|| text.rsplit_once(" [term: "))?;
+    let term = term.split([' ', ']']).next()?.parse().ok()?;
     let id = |text: &str| u64::from_str_radix(text, 16).ok();
     let words: Vec<&str> = change.split_whitespace().collect();
     let (identity, role, leader) = match words[..] {
         [.., identity, "became", role] => match role {
-            "follower" => (id(identity)?, RaftRole::Follower, 0),
+            "follower" => {
+                let known = before.filter(|it| (it.role, it.term) == (RaftRole::Follower, term));
+                (id(identity)?, RaftRole::Follower, known.map_or(0, |it| it.leader))
+            }
             "pre-candidate" => (id(identity)?, RaftRole::PreCandidate, 0),
             "candidate" => (id(identity)?, RaftRole::Candidate, 0),
             "leader" => (id(identity)?, RaftRole::Leader, id(identity)?),
@@ -161,6 +170,10 @@ pub fn role(
         },
         [.., "elected", "leader", leader] | [.., "changed", "leader", "from", _, "to", leader] => {
             (before?.identity, before?.role, id(leader)?)
+        }
+        // If the leader of the new term is the old one, no other line names it.
+        [.., "MsgApp" | "MsgHeartbeat" | "MsgSnap", _, _, "higher", "term", "from", leader] => {
+            (before?.identity, RaftRole::Follower, id(leader)?)
         }
         [.., "lost", "leader", _] => (before?.identity, before?.role, 0),
         _ => return None,
@@ -285,5 +298,20 @@ mod tests {
         let follows = |term, leader| (RaftRole::Follower, term, leader);
         let leads = (RaftRole::Leader, 4, 0xa);
         assert_eq!(seen, [follows(1, 0), follows(2, 0xb), follows(3, 0xc), follows(3, 0), leads]);
+    }
+
+    #[test]
+    fn a_follower_knows_a_leader_that_was_elected_again() {
+        let leader_after = |message: &str| {
+            let log = format!(
+                "a became follower at term 8\n\
+                 raft.node: a elected leader b at term 8\n\
+                 a [term: 8] received a {message} message with higher term from b [term: 9]\n\
+                 a became follower at term 9"
+            );
+            last_role(&log, MemberIndex(0)).map(|it| (it.term, it.leader))
+        };
+        assert_eq!(leader_after("MsgApp"), Some((9, 0xb)));
+        assert_eq!(leader_after("MsgVote"), Some((9, 0)));
     }
 }

@@ -19,6 +19,7 @@ use detsim_record::{
 use super::failover::{Failover, RETRY};
 use super::options::Options;
 use super::pacing::Schedule;
+use crate::interner::Interner;
 use crate::workload::{Clients, Workload};
 use crate::world::{LoginScope, World};
 
@@ -52,6 +53,8 @@ pub struct Traffic {
     is_settling: bool,
     is_measured: bool,
     login: Option<Login>,
+    /// A client decodes a new copy of a value whenever it reads it, and the history keeps them all.
+    values: Interner,
 }
 
 /// The credentials that clients use after a scripted `login`, unless they log in by themselves.
@@ -171,6 +174,7 @@ impl Traffic {
             is_settling: false,
             is_measured: options.is_measured(),
             login: None,
+            values: Interner::default(),
         }
     }
 
@@ -334,7 +338,8 @@ impl Traffic {
     }
 
     /// Records an operation's outcome and notifies its workload.
-    pub fn completed(&mut self, op: OpId, outcome: Outcome, context: &mut ClientContext<'_>) {
+    pub fn completed(&mut self, op: OpId, mut outcome: Outcome, context: &mut ClientContext<'_>) {
+        self.values.intern_range(&mut outcome);
         let record = context.history.complete(op, outcome, context.world.now());
         // Workloads extend the history while they read the operation, so it is taken out meanwhile.
         let call = std::mem::replace(&mut record.call, Call::LeaseLeases);
@@ -439,7 +444,13 @@ impl Traffic {
     }
 
     /// A message arrived on a watch.
-    pub fn watched(&mut self, op: OpId, message: WatchMessage, context: &mut ClientContext<'_>) {
+    pub fn watched(
+        &mut self,
+        op: OpId,
+        mut message: WatchMessage,
+        context: &mut ClientContext<'_>,
+    ) {
+        self.values.intern_events(&mut message);
         if let Some(&Owner::Slot { workload, slot }) = self.client_table.pending.get(&op) {
             self.workloads[workload].is_answered = true;
             self.with_workload(workload, context, |workload, clients| {

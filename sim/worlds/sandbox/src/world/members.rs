@@ -322,7 +322,7 @@ impl SandboxWorld {
                 self.observer.installed(now, member);
             } else if let Some(change) = log::transfer_change(&line) {
                 monitor.seen.transfers += change;
-            } else if line.contains(" at term ")
+            } else if log::may_tell_role(&line)
                 && let Some(next) = log::role(&log::parse(&line), *role, (member, incarnation))
             {
                 let next = role.insert(RaftState { at: now, ..next });

@@ -9,9 +9,7 @@ mod wal;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_kernel::disk::Disk;
-use detsim_record::{
-    Internals, MemberIndex, RaftRole, RaftState, Ready, StatusSample, Time, WalSync,
-};
+use detsim_record::{Internals, MemberIndex, RaftState, Ready, StatusSample, Time, WalSync};
 
 use self::raft_log::RaftLog;
 pub use self::wal::WalReader;
@@ -112,7 +110,7 @@ impl Observer {
             let cluster = self.clusters.get(&(state.member, state.incarnation));
             Some(RaftState { cluster: *cluster.filter(|id| **id != 0)?, ..*state })
         };
-        let raft = with_unlogged_leaders(roles.iter().filter_map(with_cluster).collect());
+        let raft = roles.iter().filter_map(with_cluster).collect();
         let logs = self.logs.into_iter().filter(|((it, _), _)| !self.unwitnessed.contains(it));
         let chains = logs.filter_map(|((generation, id), log)| log.into_chain(generation, id));
         Internals {
@@ -127,23 +125,4 @@ impl Observer {
             ..Internals::default()
         }
     }
-}
-
-/// A follower logs its leader only when that changes, so not if it is elected again meanwhile.
-fn with_unlogged_leaders(mut states: Vec<RaftState>) -> Vec<RaftState> {
-    let mut leaders = BTreeMap::new();
-    let mut last: BTreeMap<(MemberIndex, u32), RaftState> = BTreeMap::new();
-    for state in &mut states {
-        let process = (state.member, state.incarnation);
-        if state.role == RaftRole::Leader {
-            leaders.insert((state.cluster, state.term), state.identity);
-        } else if let Some(before) = last.get(&process)
-            && before.term < state.term
-            && leaders.get(&(state.cluster, state.term)) == Some(&before.leader)
-        {
-            state.leader = before.leader;
-        }
-        last.insert(process, *state);
-    }
-    states
 }

@@ -60,28 +60,3 @@ fn there_is_no_log_with_a_gap_or_a_fork() {
     assert_eq!(terms(&[(0, segment(&[(1, 1, ""), (3, 1, "")]))]), [0_u64; 0]);
     assert_eq!(terms(&[(0, segment(&[(1, 1, "a")])), (1, segment(&[(1, 1, "b")]))]), [0_u64; 0]);
 }
-
-#[test]
-fn a_follower_keeps_a_leader_that_is_elected_again_but_not_one_that_it_has_lost() {
-    use RaftRole::{Follower, Leader};
-    let state = |(member, term, role, leader): (usize, u64, RaftRole, u64)| {
-        let (at, identity, member) = (Time::ZERO, member as u64, MemberIndex(member));
-        let (cluster, incarnation, vote, commit, last_index) = Default::default();
-        RaftState {
-            at,
-            cluster,
-            member,
-            identity,
-            incarnation,
-            term,
-            vote,
-            role,
-            leader,
-            commit,
-            last_index,
-        }
-    };
-    let logged = [(2, 2, Follower, 1), (1, 3, Leader, 1), (2, 3, Follower, 0), (2, 3, Follower, 0)];
-    let states = with_unlogged_leaders(logged.map(state).to_vec());
-    assert_eq!(states.iter().map(|it| it.leader).collect::<Vec<_>>(), [1, 1, 1, 0]);
-}

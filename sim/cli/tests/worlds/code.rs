@@ -111,5 +111,5 @@ heal
 converge
 ";
     write(&workdir, "it", script);
-    workdir.check(&format!("run it --seed 1 --shrink 0s {world}"), 0, &[]);
+    workdir.check(&format!("run it --seed 1 --shrink 0s {world}"), 0, &["Recovery had 30s more"]);
 }

@@ -14,11 +14,12 @@ mod processes;
 pub(crate) mod settings;
 mod sidecars;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
+use detsim_judge::defects::Defect;
 use detsim_language::ast::Target;
 use detsim_language::fault::{End, LinkQuality};
 use detsim_record::{FaultKind, MemberIndex, PerMember, Time};
@@ -56,6 +57,10 @@ pub struct Cluster {
     pub recovery: Duration,
     /// Extra recovery time for what was under way at the last `heal`.
     pub recovery_delay: Duration,
+    /// The known defects of the servers that the script does not reproduce.
+    pub avoided: Vec<&'static Defect>,
+    /// What was done for the servers that the script did not ask for, in sentences.
+    pub workarounds: BTreeSet<String>,
     /// The script has `option translate-flags`.
     pub translates_flags: bool,
     /// The connections of simulated members carry encoded bytes.

@@ -1,7 +1,7 @@
 //! Starts processes, and records each exit with its possible causes.
 
 use detsim_judge::check::{Exemption, exits};
-use detsim_judge::defects::Workaround;
+use detsim_judge::defects::{Defect, Workaround};
 use detsim_language::ast::{Action, Flag, StartAction};
 use detsim_language::capability::Capability;
 use detsim_language::fault::{DiskFault, FaultTarget};
@@ -216,7 +216,10 @@ impl Control<'_> {
             // The error came before `heal`, which found the process still running.
             self.restart_after_fault(index)?;
             self.note_healed();
-        } else if !was_requested && self.is_restarted_after(&exit.reason) {
+        } else if !was_requested && let Some(defect) = self.mended_by_restart(&exit.reason) {
+            self.cluster
+                .workarounds
+                .insert(defect.explain("A member that had exited was restarted"));
             self.cluster[index].restart = Restart::ByHeal;
             self.restart_after_fault(index)?;
             self.note_healed();
@@ -224,9 +227,9 @@ impl Control<'_> {
         Ok(())
     }
 
-    /// Whether a restart is the workaround for this exit, and has not been tried too often.
-    fn is_restarted_after(&self, reason: &str) -> bool {
-        self.world.known_defects().iter().any(|defect| {
+    /// The known defect of this exit, if its workaround is a restart that was not tried too often.
+    fn mended_by_restart(&self, reason: &str) -> Option<&'static Defect> {
+        self.cluster.avoided.iter().copied().find(|defect| {
             let Some(Workaround::Restart(text)) = defect.workaround else { return false };
             let alike = self.history.exits.iter().filter(|it| it.reason.contains(text));
             reason.contains(text) && alike.count() <= RESTARTS_MAX

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use detsim_judge::check::bounds::{JOIN_PER_PEER, PEER_KEEPALIVE};
 use detsim_language::capability::Capability;
+use detsim_language::value::show_duration;
 use detsim_record::{FaultEvent, FaultKind, PerMember};
 
 use super::injection::{Injection, Scope};
@@ -29,9 +30,10 @@ fn heal_all(control: &mut Control<'_>) -> Result<(), WorldError> {
     }
     control.cluster.recovery_delay = delay_of_joining(control) + delay_of_transfers(control);
     let within = control.cluster.recovery + control.cluster.recovery_delay;
-    // A history has one deadline, which also holds for its earlier quiet periods.
-    let longest = &mut control.history.settings.recovery_within_ms;
-    *longest = (*longest).max(within.as_millis() as u64);
+    let now = control.world.now();
+    if within > control.history.recovery_within(now) {
+        control.history.recovery_extensions.push((now, within.as_millis() as u64));
+    }
     Ok(())
 }
 
@@ -66,5 +68,13 @@ fn delay_of_transfers(control: &mut Control<'_>) -> Duration {
     let waits = is_simulated_etcd
         && events.any(is_silent)
         && servers.any(|it| control.world.status(it).is_sending_snapshot);
-    if waits { PEER_KEEPALIVE } else { Duration::ZERO }
+    if !waits {
+        return Duration::ZERO;
+    }
+    control.cluster.workarounds.insert(format!(
+        "Recovery had {} more, because only a TCP keepalive probe tells etcd that the receiver of \
+         a snapshot is gone.",
+        show_duration(PEER_KEEPALIVE)
+    ));
+    PEER_KEEPALIVE
 }

@@ -98,6 +98,8 @@ impl<'w> Runner<'w> {
         if let Some((_, revisions)) = variables.rfind(|it| it.0.ends_with("watchBatchMaxRevs")) {
             history.settings.watch_batch_revisions = revisions;
         }
+        let mut avoided = world.known_defects();
+        avoided.retain(|defect| !options.reproduces(defect.name));
         Runner {
             world,
             advance_world,
@@ -107,6 +109,7 @@ impl<'w> Runner<'w> {
             branches: Vec::new(),
             cluster: Cluster {
                 recovery: options.recovery(),
+                avoided,
                 translates_flags: options.translates_flags(),
                 has_bytes: options.wire() == Wire::Bytes,
                 ..Cluster::default()

@@ -131,11 +131,6 @@ impl Bounds {
         Duration::from_millis(self.settings.election_timeout_ms)
     }
 
-    /// How long recovery may take after the last fault.
-    pub fn recovery(&self) -> Duration {
-        Duration::from_millis(self.settings.recovery_within_ms)
-    }
-
     /// How long a member may take to catch up once it has a working leader.
     pub fn catch_up(&self) -> Duration {
         self.election() * 10

@@ -53,6 +53,7 @@ pub use selection::{Checker, Selection, UnknownChecker};
 pub use support::attribution::attribute_entries;
 pub use support::completion::is_no_space_error;
 pub(crate) use support::unrecorded::{CREATED_EARLIER, ENDLESS_TTL_S};
+pub(crate) use white_box::membership::voters;
 
 /// Runs the selected checkers, each once, in the order of `Checker::ALL`. A report has the first
 /// few findings of each rule, and counts the others.

@@ -291,6 +291,16 @@ pub const DEFECTS: &[Defect] = &[
         evidence: |_| true,
     },
     Defect {
+        name: "last-voter",
+        what: "the only voter that remains after the leader was removed serves stale linearizable \
+               reads, until it has committed an entry in its term",
+        releases: &[unfixed(6), unfixed(7)],
+        fix: "",
+        workaround: None,
+        symptoms: STALE_READS,
+        evidence: |it| it.last_voter_took_over_at_the_read(),
+    },
+    Defect {
         name: "refused-update",
         what: "a change of peer URLs that was refused takes effect at a member that restarts",
         releases: &[unfixed(7)],

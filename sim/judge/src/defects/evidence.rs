@@ -14,6 +14,7 @@ use crate::check::support::completion::{
     Completion, completion, is_client_timeout, is_one_cluster,
 };
 use crate::check::support::steps::{Step, attempts, taken};
+use crate::check::voters;
 use crate::model::NOT_PRIMARY;
 
 /// How long after its answer a member may still be applying or saving a request. etcd commits its
@@ -218,6 +219,27 @@ impl<'a> Case<'a> {
     pub fn leader_was_replaced_before_the_read(&self) -> bool {
         let first = self.cited().map(|it| it.invoked).min();
         first.is_some_and(|first| self.was_leader_replaced(first.before(IN_PROGRESS)))
+    }
+
+    /// Whether a cited read began before or just after its member, by then the only voter, took
+    /// over from another leader.
+    pub fn last_voter_took_over_at_the_read(&self) -> bool {
+        let RunRecord { history, internals, .. } = self.run;
+        let voters = voters(history, internals);
+        let mut reads = self.cited().filter(|it| matches!(it.call, Call::Range(_) | Call::Txn(_)));
+        reads.any(|read| {
+            let earlier = internals.raft.iter().filter(|it| it.at <= read.completed);
+            let mut leaders = Vec::from_iter(earlier.filter(|it| it.role == RaftRole::Leader));
+            leaders.dedup_by_key(|it| it.term);
+            let [.., old, new] = leaders[..] else { return false };
+            let known = voters.iter().rfind(|it| it.0 <= read.completed && !it.1.is_empty());
+            new.member == read.member
+                && old.member != read.member
+                && read.invoked <= new.at.after(IN_PROGRESS)
+                && known.is_some_and(|it| it.1 == [new.identity])
+                && self.is_affected(read.member, read.completed)
+                && !self.has_other_cause(new.at)
+        })
     }
 
     /// How the cited keep-alives have ended on members with the defect.

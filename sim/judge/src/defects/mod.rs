@@ -59,6 +59,11 @@ pub enum Workaround {
 }
 
 impl Defect {
+    /// A sentence that gives this defect as the reason for what a run has done.
+    pub fn explain(&self, done: &str) -> String {
+        format!("{done}, because of the known defect {}: {}.", self.name, self.what)
+    }
+
     /// The range that holds a release, if that has the defect. A minor version that is newer than
     /// the catalog is taken to have what the newest one has not fixed.
     fn range_of(&self, release: Release) -> Option<&Affected> {

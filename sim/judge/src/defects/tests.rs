@@ -1,8 +1,8 @@
 //! Tests of the catalog of known etcd defects, and that only findings with evidence are labelled.
 
 use detsim_record::{
-    Blob, Body, Call, FaultEvent, FaultKind, MemberIndex, ProcessExit, RaftRole, RaftState,
-    ServerProcess, Verdict, Watch, WatchMessage,
+    Blob, Body, Call, Command, FaultEvent, FaultKind, MemberIndex, MembershipChange, ProcessExit,
+    RaftRole, RaftState, ServerProcess, Verdict, Watch, WatchMessage,
 };
 
 use super::*;
@@ -91,6 +91,32 @@ fn an_early_expiry_needs_a_leader_that_was_paused_until_it_was_replaced() {
     assert_eq!(verdict(1, 6 * S), Verdict::Accepted);
     assert_eq!(verdict(2, 6 * S), Verdict::Safety);
     assert_eq!(verdict(1, 2 * S), Verdict::Safety);
+}
+
+#[test]
+fn a_stale_read_is_that_of_the_last_voter_only_when_it_takes_over() {
+    let verdict = |voters: &[u64], old_leader, read_at| {
+        let mut script = Script::new();
+        for &member in voters {
+            let change = Some(MembershipChange::AddById { member, is_learner: false });
+            script.entry(0, Command::ConfChange { what: String::new(), change }, None);
+        }
+        script.put(1, 2, "k", "v", 2);
+        script.get(read_at, read_at + 1, "k", None, 1);
+        let leads = |at, member, term| RaftState {
+            member: MemberIndex(member),
+            identity: member as u64 + 1,
+            term,
+            role: RaftRole::Leader,
+            ..follower(at, 1)
+        };
+        script.internals.raft = vec![leads(0, old_leader, 1), leads(3 * S, 0, 2)];
+        judged(script, ("3.7.5", "linearizability", "unfixed")).verdict
+    };
+    assert_eq!(verdict(&[1], 1, 3 * S), Verdict::Accepted);
+    assert_eq!(verdict(&[1, 2], 1, 3 * S), Verdict::Safety);
+    assert_eq!(verdict(&[1], 0, 3 * S), Verdict::Safety);
+    assert_eq!(verdict(&[1], 1, 5 * S), Verdict::Safety);
 }
 
 #[test]

@@ -353,6 +353,10 @@ pub struct History {
     /// Quiet periods before the final one, in order.
     #[serde(rename = "calm", default, skip_serializing_if = "Vec::is_empty")]
     pub quiet_periods: Vec<QuietPeriod>,
+    /// From when on recovery may take longer than `Settings::recovery_within_ms`, and how many
+    /// milliseconds in all. Both ascend.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recovery_extensions: Vec<(Time, u64)>,
     /// When the last fault ended, if there was one.
     pub healed: Option<Time>,
     /// Members that must serve again after `healed`: running voters with intact disks. Empty unless
@@ -374,6 +378,15 @@ pub struct History {
 }
 
 impl History {
+    /// How long recovery may take, by the deadline that is in force at a time. What delays a later
+    /// recovery excuses no earlier one.
+    pub fn recovery_within(&self, at: Time) -> std::time::Duration {
+        let extended = self.recovery_extensions.iter().rfind(|(since, _)| *since <= at);
+        std::time::Duration::from_millis(
+            extended.map_or(self.settings.recovery_within_ms, |it| it.1),
+        )
+    }
+
     /// The number of the operation that is invoked next.
     pub fn next_op(&self) -> OpId {
         OpId(u32::try_from(self.operations.len()).expect("fewer than four billion"))

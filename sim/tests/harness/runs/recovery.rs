@@ -4,7 +4,7 @@ use detsim::capability::{Capabilities, Capability};
 use detsim::loop_world;
 use detsim::run::{Setup, run};
 use detsim::world::Exit;
-use detsim_record::{MemberIndex, Verdict};
+use detsim_record::{MemberIndex, Time, Verdict};
 
 use super::{FakeWorld, run_in, script};
 
@@ -51,7 +51,7 @@ fn members_of_etcd_that_join_together_have_time_to_wait_for_each_other() {
         let each = |verb| joining.iter().map(|name| format!("{verb} {name}\n")).collect::<String>();
         let (hosts, added) = (each("member"), each("member-add") + &each("start"));
         let text = format!("cluster n1 n2 n3\n{hosts}start n1 n2 n3\n{added}heal\n");
-        run_in(&text, 1, &mut world).history.settings.recovery_within_ms
+        run_in(&text, 1, &mut world).history.recovery_within(Time::NEVER).as_millis()
     };
     assert_eq!(recovery_ms(&["n4", "n5"], true), recovery_ms(&["n4", "n5"], false) + 16_000);
     assert_eq!(recovery_ms(&["n4"], true), recovery_ms(&["n4"], false));
@@ -66,7 +66,21 @@ fn a_later_heal_does_not_shorten_the_time_that_a_joining_member_had() {
     );
     let record = run(&Setup { scenario: "test", script, seed: 1 }, &mut loop_world(script, 1));
     assert_eq!(record.verdict, Verdict::Passed, "{:?}", record.findings);
-    assert_eq!(record.history.settings.recovery_within_ms, 29_000);
+    assert_eq!(record.history.recovery_within(Time::NEVER).as_secs(), 29);
+}
+
+#[test]
+fn a_member_that_joins_later_excuses_no_earlier_recovery() {
+    let script = &script(
+        "cluster n1 n2 n3 strict-reconfig-check=false\nmember n4\nstart n1 n2 n3\n\
+         expect n1 n2 n3 ready\nworkload register rate=5/s\npause n3\nwait 1s\nheal\nconverge\n\
+         member-add n4\nkill n3\ndisk n3 lose-log\nstart n4 state=existing\nheal\nconverge\n\
+         check all\n",
+    );
+    let record = run(&Setup { scenario: "test", script, seed: 1 }, &mut loop_world(script, 1));
+    assert_eq!(record.verdict, Verdict::Passed, "{:?}", record.findings);
+    assert_eq!(record.history.recovery_within(Time::NEVER).as_secs(), 26);
+    assert!(!record.to_json().contains("before the recovery deadline"));
 }
 
 #[test]

@@ -206,7 +206,7 @@ fn undisturbed_since(runner: &Runner<'_>) -> Time {
 }
 
 pub fn recovery_bound(runner: &Runner<'_>) -> Duration {
-    Duration::from_millis(runner.history.settings.recovery_within_ms)
+    runner.history.recovery_within(runner.world.now())
 }
 
 fn note_wait(runner: &mut Runner<'_>, what: Awaited, members: Vec<MemberIndex>, from: Time) {

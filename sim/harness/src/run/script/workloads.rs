@@ -87,12 +87,11 @@ impl Workloads {
         let mut settings = named.settings.clone();
         let parameter = entry.parameters.iter().find(|parameter| parameter.name == AVOID);
         let Some(ValueType::Words(words)) = parameter.map(|it| it.kind) else { return settings };
-        let mut defects = runner.world.known_defects();
-        defects.retain(|defect| !runner.options.reproduces(defect.name));
-        let avoidable = defects.iter().filter_map(|defect| match defect.workaround? {
-            Workaround::Avoid(word) if words.contains(&word) => Some(word.to_owned()),
-            _ => None,
-        });
+        let avoidable =
+            runner.cluster.avoided.iter().filter_map(|defect| match defect.workaround? {
+                Workaround::Avoid(word) if words.contains(&word) => Some(word.to_owned()),
+                _ => None,
+            });
         let avoidable: Vec<String> = avoidable.collect();
         if !settings.has(AVOID) && !avoidable.is_empty() {
             settings.0.push((AVOID.to_owned(), Value::Words(avoidable)));
@@ -129,15 +128,10 @@ impl Workloads {
                 {
                     format!("Renames of `*{ending}` were synced for the server")
                 }
-                Workaround::Restart(text)
-                    if runner.history.own_exits().any(|it| it.reason.contains(text)) =>
-                {
-                    "A member that had exited was restarted".to_owned()
-                }
                 _ => return None,
             };
-            Some(format!("{what}, because of the known defect {}: {}.", defect.name, defect.what))
+            Some(defect.explain(&what))
         });
-        inherited.chain(done).collect()
+        inherited.chain(done).chain(runner.cluster.workarounds.iter().cloned()).collect()
     }
 }

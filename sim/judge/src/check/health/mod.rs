@@ -166,7 +166,7 @@ impl<'a> Health<'a> {
             Some(last) => (last.until, last.exemption),
             None => (healed, Exemption::Unhealed),
         };
-        let stable = since.after(self.bounds.recovery());
+        let stable = since.after(self.history.recovery_within(at));
         if stable <= at { Ok((healed, stable)) } else { Err(cause) }
     }
 

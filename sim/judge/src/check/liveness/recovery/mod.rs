@@ -14,6 +14,7 @@ mod tests;
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use detsim_record::{
     Awaited, Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome, QuietPeriod,
@@ -50,8 +51,8 @@ pub(in crate::check) fn check(
             "recovery: the run did not end with all faults healed and a quorum that must recover",
         );
     }
-    let within = health.bounds.recovery();
     for period in health.quiet_periods() {
+        let within = history.recovery_within(period.until);
         let recovery = Recovery { history, health, period, due: period.healed.after(within) };
         if recovery.due > period.until {
             if let Some(steady) = history.waits_in(period, Awaited::Service).last() {
@@ -103,7 +104,7 @@ fn operations(
             continue;
         }
         let period = health.quiet_period(operation.member, *invoked).filter(|period| {
-            let is_due = period.healed.after(health.bounds.recovery()) <= *invoked;
+            let is_due = period.healed.after(history.recovery_within(period.until)) <= *invoked;
             let is_steady = |it: &Wait| it.from <= *invoked && *completed <= it.until;
             is_due && *completed <= period.until
                 || history.waits_in(period, Awaited::Service).any(is_steady)
@@ -221,6 +222,11 @@ impl Recovery<'_> {
         self.period.survivors.contains(&member)
     }
 
+    /// How long recovery may take in this period.
+    fn within(&self) -> Duration {
+        self.history.recovery_within(self.period.until)
+    }
+
     fn has_happened(&self, at: Time) -> bool {
         at <= self.period.until
     }
@@ -259,7 +265,7 @@ impl Recovery<'_> {
                 .or_else(|| self.health.competing_change(operation))
                 .or_else(|| self.health.grant(Exemption::MembershipChange).filter(|_| may_be_lost));
             let waited = (*completed).min(*until).since(*invoked.max(healed));
-            let allowed = bounds.recovery() + bound - bounds.round();
+            let allowed = self.within() + bound - bounds.round();
             if report.is_owed("unanswered", exemption) && waited > allowed {
                 let text = format!(
                     "{} on {} has no answer after {} ms without a fault",
@@ -318,7 +324,7 @@ impl Recovery<'_> {
             let text = format!(
                 "no surviving member had a leader between {} ms after healing and the end of the \
                  fault-free period",
-                self.health.bounds.recovery().as_millis()
+                self.within().as_millis()
             );
             report.find(Severity::Liveness, "no-leader", evidence(), text);
         }
@@ -335,7 +341,7 @@ impl Recovery<'_> {
     /// Every survivor has applied all entries committed at least one recovery bound before the end.
     fn lag(&self, internals: &Internals, report: &mut Report) {
         let until = self.period.until;
-        let before = until.before(self.health.bounds.recovery());
+        let before = until.before(self.within());
         let committed = internals.committed.iter().filter(|entry| entry.at <= before);
         let Some(last) = committed.max_by_key(|entry| entry.index) else { return };
         let mut logged = internals.committed.iter().filter(|entry| self.has_happened(entry.at));
@@ -357,7 +363,7 @@ impl Recovery<'_> {
     /// Like `lag`, by the survivors' answers to Status. Those come only while a member writes, so
     /// one that lags must have said so after the entry was due.
     fn reported_lag(&self, statuses: &[StatusSample], report: &mut Report) {
-        let bound = self.health.bounds.recovery();
+        let bound = self.within();
         let statuses = &statuses[..statuses.partition_point(|it| self.has_happened(it.at))];
         for &member in &self.period.survivors {
             let own = statuses.iter().rfind(|it| it.member == member);

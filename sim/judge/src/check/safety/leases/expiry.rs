@@ -23,7 +23,7 @@ pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
         return (BTreeSet::new(), now);
     };
     let bounds = Bounds::of(history, None);
-    let settled = now.after(bounds.recovery().max(bounds.request_timeout()));
+    let settled = now.after(history.recovery_within(now).max(bounds.request_timeout()));
     (lives.iter().map(|life| life.id).collect(), settled.after(lasts(longest, &bounds)))
 }
 

@@ -74,8 +74,8 @@ impl<'a> Deliveries<'a> {
         if self.history.app_of(operation.client).is_some() {
             return Vec::new();
         }
-        let within = self.health.bounds.recovery();
         let due = |period: &QuietPeriod| {
+            let within = self.history.recovery_within(period.until);
             let until = operation.completed.min(period.until);
             let is_early = until < operation.invoked.max(period.healed).after(within);
             let mut waits = self.history.waits_in(period, Awaited::Delivery);

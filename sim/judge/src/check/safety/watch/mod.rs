@@ -146,7 +146,7 @@ fn undelivered(
             describe::member(history, operation.member),
             missing.kv.key,
             missing.kv.mod_revision,
-            history.settings.recovery_within_ms
+            history.recovery_within(due.until).as_millis()
         ),
     );
 }
@@ -174,7 +174,7 @@ fn progress(
                  the fault-free period",
                 describe::operation(operation),
                 watch.request_progress_ms,
-                history.settings.recovery_within_ms
+                history.recovery_within(due.until).as_millis()
             ),
         );
     }

@@ -74,15 +74,15 @@ impl<'a> Leaders<'a> {
         slow: Option<Exemption>,
         report: &mut Report,
     ) -> bool {
-        let (member, bound) = (operation.member, self.health.bounds.recovery());
-        let delay = |at: Time| slow.or_else(|| self.health.delay(member, at.before(bound), at));
+        let (member, bound) = (operation.member, |at| self.history.recovery_within(at));
+        let delay = |at: Time| slow.or_else(|| self.health.delay(member, at.before(bound(at)), at));
         if let Some(Outcome::Fail(text)) = &operation.outcome
             && text == NO_LEADER
         {
             // A watch that joins a shared stream may get an error raised before it joined.
             let (from, exemption) = match watch.stream {
                 0 => (operation.invoked, None),
-                _ => (operation.invoked.before(bound), delay(operation.invoked)),
+                _ => (operation.invoked.before(bound(operation.invoked)), delay(operation.invoked)),
             };
             let is_needless =
                 !watch.require_leader || self.had_one(member, from, operation.completed);
@@ -98,7 +98,7 @@ impl<'a> Leaders<'a> {
             return false;
         }
         let is_overdue = |at: &Time| {
-            self.missed_since(member, *at).is_some_and(|since| since.after(bound) < *at)
+            self.missed_since(member, *at).is_some_and(|since| since.after(bound(*at)) < *at)
         };
         let overdue = received.iter().map(|message| message.at).filter(is_overdue);
         // A message without an exemption comes first.

@@ -74,7 +74,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
 
 /// The voters from each time on, by an inferred log: none while a change may or may not have been
 /// applied. Empty unless there is one log, and that is complete.
-pub(in crate::check) fn voters(history: &History, internals: &Internals) -> Vec<(Time, Vec<u64>)> {
+pub(crate) fn voters(history: &History, internals: &Internals) -> Vec<(Time, Vec<u64>)> {
     let logs = logs(history, internals, &mut Report::new(Checker::Membership));
     let mut voters = Vec::new();
     for state in logs.values().filter(|_| logs.len() == 1).flat_map(Log::changes) {

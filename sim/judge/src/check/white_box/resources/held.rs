@@ -31,7 +31,7 @@ impl Process<'_> {
                     && it.invoked <= last.at
                     && it.completed >= since
             };
-            if period.healed.after(health.bounds.recovery()) > last.at
+            if period.healed.after(self.history.recovery_within(period.until)) > last.at
                 || !period.survivors.contains(&last.member)
                 || first.log.holds != last.log.holds
                 || self.history.operations.iter().any(holds)

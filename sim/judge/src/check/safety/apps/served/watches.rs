@@ -1,7 +1,6 @@
 //! Checks that a server's watches deliver every known change once, in order, and in the end.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use detsim_record::{
     Blob, Call, Event, FaultEvent, History, MemberIndex, Operation, Time, Watch, Watched,
@@ -101,7 +100,7 @@ impl<'a> Received<'a> {
     fn due(&self, server: &Server<'_>) -> Option<(Time, i64)> {
         let until = server.history.ended.min(self.call.completed);
         let healed = undisturbed_since(server.history, self.call.member, until)?;
-        let since = until.before(Duration::from_millis(server.history.settings.recovery_within_ms));
+        let since = until.before(server.history.recovery_within(until));
         // A proxy that backs off exponentially may wait as long again as the faults have lasted.
         let reconnected = healed.after(healed.since(Time::ZERO));
         let is_due = reconnected.max(self.messages[0].at) <= since;

@@ -8,7 +8,6 @@
 mod tests;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use detsim_record::{
     Body, Call, CheckReport, ClientId, History, OpId, Operation, Outcome, Range, Severity, Time,
@@ -263,7 +262,7 @@ impl<'a> Judge<'a> {
         operation: &Operation,
         operations: &[&Operation],
     ) {
-        let within = Duration::from_millis(self.history.settings.recovery_within_ms);
+        let within = self.history.recovery_within(Time::NEVER);
         let due = self.history.healed.map(|healed| at.max(healed).after(within));
         let is_due = due.is_some_and(|due| operations.iter().any(|it| it.invoked >= due));
         if !self.report.is_owed("not-listed-again", (!is_due).then_some(Exemption::Unhealed)) {
@@ -274,7 +273,7 @@ impl<'a> Judge<'a> {
              again within {} ms",
             describe::operation(operation),
             client.0,
-            self.history.settings.recovery_within_ms
+            within.as_millis()
         );
         self.report.find(Severity::Liveness, "not-listed-again", Evidence::of(&[operation]), text);
     }

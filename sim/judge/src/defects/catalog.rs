@@ -281,13 +281,13 @@ pub const DEFECTS: &[Defect] = &[
     },
     Defect {
         name: "grant-unseen",
-        what: "a new leader answers that an acknowledged lease is gone, until it has committed an \
-               entry in its term",
+        what: "a new or restarted leader answers that an acknowledged lease is gone, until it has \
+               applied the grant",
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
         symptoms: &["leases/grant-unseen"],
-        // The rule itself requires the change of leader right after the grant.
+        // The rule itself requires an election right after the grant, or a restart of the leader.
         evidence: |_| true,
     },
     Defect {

@@ -112,12 +112,12 @@ fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
     }
 }
 
-/// Checks that the lease does not expire early, and that a new leader knows it.
+/// Checks that the lease does not expire early, and that a new or restarted leader knows it.
 fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
-    let is_of_new_leader = |answer: &Operation| terms.is_of_new_leader(life.renewals[0], answer);
+    let may_lack_grant = |answer: &Operation| terms.may_lack_grant(life.renewals[0], answer);
     let answers = life.signs.iter().map(|it| it.operation);
     let answers = answers.chain(life.ends.iter().map(|it| it.operation));
-    report.count(&["grant-unseen"], answers.filter(|it| is_of_new_leader(it)).count());
+    report.count(&["grant-unseen"], answers.filter(|it| may_lack_grant(it)).count());
     for end in &life.ends {
         let operation = end.operation;
         if life
@@ -163,7 +163,7 @@ fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
             // A lease that is known and has expired still has its granted TTL.
             let is_unknown = matches!(&operation.outcome, Some(Outcome::Ok(reply))
                 if matches!(reply.body, Body::LeaseTimeToLive { granted_ttl_s: 0, .. }));
-            let is_unseen = is_unknown && is_of_new_leader(operation);
+            let is_unseen = is_unknown && may_lack_grant(operation);
             let rule = if is_unseen { "grant-unseen" } else { "expired-early" };
             report.safety(rule, Evidence::of(&[last, operation]), text);
         }

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Call, Command, History, OpId, Operation, Outcome, RaftRole, Time};
+use detsim_record::{
+    Call, Command, History, Internals, OpId, Operation, Outcome, RaftRole, RaftState, Time,
+};
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
@@ -20,6 +22,8 @@ pub(super) struct Terms {
     written: BTreeMap<u64, Time>,
     /// When the leader of each term was elected, if roles are recorded.
     elected: Option<BTreeMap<u64, Time>>,
+    /// For each term, when its leader was started again, and when it served after that.
+    restarts: BTreeMap<u64, (Time, Time)>,
     /// When the revokes in the log were first applied, if that is recorded.
     applied: BTreeMap<OpId, Time>,
     /// Whether the exemption for a deposed leader's renewals is granted.
@@ -38,6 +42,17 @@ fn term(operation: &Operation) -> u64 {
     }
 }
 
+/// See `Terms::restarts`.
+fn restarts(history: &History, internals: &Internals) -> BTreeMap<u64, (Time, Time)> {
+    let restart = |led: &RaftState| {
+        let mut processes = history.processes.iter().filter(|it| it.member == led.member);
+        let started = processes.find(|it| it.started > led.at)?.started;
+        let ready = internals.ready.iter().find(|it| it.member == led.member && it.at >= started);
+        Some((led.term, (started, ready.map_or(Time::NEVER, |it| it.at))))
+    };
+    internals.raft.iter().filter(|it| it.role == RaftRole::Leader).filter_map(restart).collect()
+}
+
 impl Terms {
     pub fn of(history: &History, health: &Health<'_>) -> Terms {
         let stale = health.grant(Exemption::StaleLeader);
@@ -51,8 +66,9 @@ impl Terms {
         let revokes =
             log.filter(|it| matches!(it.command, Command::Client(Call::LeaseRevoke { .. })));
         let applied = revokes.filter_map(|it| Some((it.op?, it.at))).collect();
+        let restarts = health.internals.map(|it| restarts(history, it)).unwrap_or_default();
         let mut terms =
-            Terms { agreed, written, elected, applied, allows_deposed, newest: 0, stale };
+            Terms { agreed, written, elected, restarts, applied, allows_deposed, newest: 0, stale };
         for operation in &history.operations {
             let term = term(operation);
             terms.newest = terms.newest.max(term);
@@ -102,16 +118,28 @@ impl Terms {
         matches!(answer.call, Call::LeaseTimeToLive { .. }) && term(answer) < term(end)
     }
 
-    /// Whether `answer` may be a TTL from a new leader that does not know yet that the lease's
+    /// Whether `answer` may be a TTL from a member that has yet to apply the lease's `grant`.
+    pub fn may_lack_grant(&self, grant: &Operation, answer: &Operation) -> bool {
+        matches!(answer.call, Call::LeaseTimeToLive { .. })
+            && (self.is_of_new_leader(grant, answer) || self.is_of_restarted_leader(answer))
+    }
+
+    /// Whether a follower may have forwarded the request to a leader that was replaying its log.
+    fn is_of_restarted_leader(&self, answer: &Operation) -> bool {
+        let restart = self.restarts.get(&term(answer));
+        restart
+            .is_some_and(|&(started, ready)| started <= answer.completed && answer.invoked <= ready)
+    }
+
+    /// Whether `answer` may come from a new leader that does not know yet that the lease's
     /// `grant` is committed. A reply has the term of the last applied entry, so it cannot tell that
     /// itself. But then its term is over, and no write of the grant's term has followed the grant,
     /// which would have told the followers.
-    pub fn is_of_new_leader(&self, grant: &Operation, answer: &Operation) -> bool {
+    fn is_of_new_leader(&self, grant: &Operation, answer: &Operation) -> bool {
         let has_none_after = |latest: &BTreeMap<u64, Time>, op: &Operation| {
             latest.range(..=term(op)).all(|(_, invoked)| *invoked <= op.completed)
         };
-        matches!(answer.call, Call::LeaseTimeToLive { .. })
-            && term(answer) < self.newest
+        term(answer) < self.newest
             && has_none_after(&self.agreed, answer)
             && has_none_after(&self.written, grant)
     }

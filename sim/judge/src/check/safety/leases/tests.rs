@@ -1,12 +1,12 @@
 //! Leases: a valid history, a violation of each rule, and mutated workload histories.
 
 use detsim_record::{
-    Blob, Event, FaultEvent, FaultKind, KeyValue, MemberIndex, OpId, Put, Range, RangeReply, Time,
-    Watch, WatchMessage,
+    Blob, Event, FaultEvent, FaultKind, KeyValue, MemberIndex, OpId, Put, RaftRole, RaftState,
+    Range, RangeReply, Ready, ServerProcess, Time, Watch, WatchMessage,
 };
 
 use super::*;
-use crate::check::script::{Script, begins, drifts, ends, kv};
+use crate::check::script::{Script, begins, drifts, ends, follower, kv, us};
 
 fn check(history: &History) -> CheckReport {
     super::check(history, None, &Health::of(history, None, &[]))
@@ -375,6 +375,27 @@ fn a_denial_between_two_terms_that_follows_the_grant_at_once_has_a_rule_of_its_o
     assert_eq!(before_election(&after_a_write), ["expired-early"]);
     let before_a_read = |it: &mut Script| [look(it, 2 * S, -1), read(it, 3 * S, &[], 1)][0];
     assert_eq!(before_election(&before_a_read), ["expired-early"]);
+}
+
+#[test]
+fn a_denial_while_the_leader_of_its_term_replays_its_log_has_that_rule_too() {
+    let while_starting = |started, ready| {
+        let mut script = granted();
+        attach(&mut script, S, "0", 2);
+        look(&mut script, 2 * S, -1);
+        let member = MemberIndex(1);
+        script.history.processes =
+            vec![ServerProcess { member, started: us(started), ..ServerProcess::default() }];
+        script.internals.raft =
+            vec![RaftState { member, term: 2, role: RaftRole::Leader, ..follower(0, 1) }];
+        script.internals.ready = vec![Ready { at: us(ready), member }];
+        let (history, internals) = (&script.history, Some(&script.internals));
+        let report = super::check(history, None, &Health::of(history, internals, &[]));
+        Vec::from_iter(report.findings.into_iter().map(|finding| finding.rule))
+    };
+    assert_eq!(while_starting(2 * S, 3 * S), ["grant-unseen"]);
+    assert_eq!(while_starting(S, 2 * S - 1), ["expired-early"]);
+    assert_eq!(while_starting(3 * S, 4 * S), ["expired-early"]);
 }
 
 #[test]

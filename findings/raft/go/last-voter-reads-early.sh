@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# etcd's raft 3.7.0: a new leader that is the only voter returns a read index below a committed entry.
+# etcd's raft 3.7.0: a new leader that is the only voter returns a stale read index.
 #
 # Expected: a leader answers `ReadIndex` only when it has committed an entry in its own term.
 # Instead: with one voter it answers at once, with the commit index that it knew as a follower. The
@@ -73,7 +73,8 @@ func main() {
 		sent = old.receive(heir.receive(sent))
 	}
 
-	check(old.ProposeConfChange(&pb.ConfChange{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: new(uint64(1))}))
+	change := &pb.ConfChange{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(1)}
+	check(old.ProposeConfChange(change))
 	removal := heir.receive(old.work())
 	check(old.Propose([]byte("write")))
 	write := heir.receive(old.work())

@@ -25,9 +25,13 @@ const USUAL: [(&str, &str); 8] = [
     ("informers/not-converged", "workload kubernetes"),
 ];
 
-/// Profiles and seeds for the rare rules `restores/hash-changed` and `leases/grant-unseen`.
-const RARE: [(&str, u64); 2] =
-    [("restored for new clients", 441), ("outages beyond timeouts", 1_041)];
+/// Profiles and seeds for the rare rules `restores/hash-changed`, `restores/token-given-again` and
+/// `leases/grant-unseen`.
+const RARE: [(&str, u64); 3] = [
+    ("restored for new clients", 441),
+    ("restored under clients", 1),
+    ("outages beyond timeouts", 1_041),
+];
 
 /// It needs informers that outlive a restore without a revision bump. That is a failure by itself,
 /// so no sweep draws it. All other rules must check something in one of the seeds.

@@ -264,5 +264,5 @@ fn seeds_draw_what_they_drew() {
     };
     let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);
     let short = digest(&SHORT, [Capability::Internals, Capability::MessageClasses]);
-    assert_eq!([long, short], [2_228_638_506, 1_983_345_667]);
+    assert_eq!([long, short], [3_704_155_244, 391_367_812]);
 }

@@ -20,6 +20,7 @@ use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::member::{Member, Restart};
 use crate::run::actions::await_stopped;
 use crate::run::runner::{Ended, Runner};
+use crate::run::traffic::LOGGED_OUT;
 use crate::stop::Stop;
 
 /// How long workloads continue past the recovery deadline.
@@ -361,7 +362,7 @@ pub fn is_level(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> bool {
 
 /// How a learner refuses a request that needs root.
 const NO_LOGIN: [&str; 4] =
-    ["not supported for learner", "user name is empty", "invalid auth token", "permission denied"];
+    ["not supported for learner", "user name is empty", LOGGED_OUT, "permission denied"];
 
 /// The same, by the members' own answers. Real servers are watched from outside, where an entry
 /// goes unseen if it is committed late and changes no file, as that of a new leader does.
@@ -369,6 +370,22 @@ fn says_level(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<bool, 
     if !runner.world.capabilities().has(Capability::RealProcesses) {
         return Ok(false);
     }
+    let until = runner.world.now().after(probe_timeout(runner));
+    while runner.world.now() < until {
+        if let Some(is_level) = compare_statuses(runner, cluster)? {
+            return Ok(is_level);
+        }
+        runner.pass(Duration::from_millis(50))?;
+    }
+    Ok(false)
+}
+
+/// Asks each member once. Returns `None` if the client's token has expired. The client then logs in
+/// again, which adds an entry, so that the earlier answers are out of date.
+fn compare_statuses(
+    runner: &mut Runner<'_>,
+    cluster: &[MemberIndex],
+) -> Result<Option<bool>, Stop> {
     let mut told = BTreeSet::new();
     for index in applying(runner, cluster) {
         let ended = runner.ask(index, Call::Status, runner.options.client_timeout())?;
@@ -378,16 +395,19 @@ fn says_level(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<bool, 
         if is_refused && !runner.cluster[index].is_voter() {
             continue;
         }
+        if matches!(&ended.outcome, Outcome::Fail(error) if error.contains(LOGGED_OUT)) {
+            return Ok(None);
+        }
         let Outcome::Ok(Reply { header, body: Body::Status { raft_applied_index, .. } }) =
             ended.outcome
         else {
-            return Ok(false);
+            return Ok(Some(false));
         };
         // etcd's answer does not count a snapshot that it has just installed.
         let applied = raft_applied_index.max(runner.world.status(index).applied);
         told.insert((applied, header.revision));
     }
-    Ok(told.len() <= 1)
+    Ok(Some(told.len() <= 1))
 }
 
 /// The members of a cluster that must apply its entries.

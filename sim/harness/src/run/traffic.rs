@@ -443,6 +443,11 @@ impl Traffic {
         }
     }
 
+    /// Whether a login that replaces a rejected token is in flight.
+    pub fn is_logging_in(&self) -> bool {
+        self.login.as_ref().is_some_and(|login| login.is_asking)
+    }
+
     /// A message arrived on a watch.
     pub fn watched(
         &mut self,

@@ -376,6 +376,7 @@ fn says_level(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<bool, 
             return Ok(is_level);
         }
         runner.pass(Duration::from_millis(50))?;
+        runner.pass_until(until, &mut |runner| !runner.traffic.is_logging_in())?;
     }
     Ok(false)
 }

@@ -30,8 +30,6 @@ defects! {
     ApplyCiBeforeData "apply.ci_before_data";
     /// B02: the commit before a defragmentation has an entry's index but not its changes.
     BackendDefragCi "backend.defrag_ci";
-    /// B03: after a snapshot install, the consistent index is overwritten with the old one.
-    SnapCiOverwrite "snap.ci_overwrite";
     /// B06: a snapshot is recorded in the log before the database covers it.
     SnapRecordBeforeDb "snap.record_before_db";
     /// B07: writes in one commit are reordered.
@@ -51,8 +49,6 @@ defects! {
     WalFatalOnHole "wal.fatal_on_hole";
     /// B22: a snapshot is logged before its file exists, and recovery tries no older snapshot.
     SnapOrder "snap.order";
-    /// B23: the log before a received snapshot is purged before the snapshot record is durable.
-    WalReleaseBeforeSync "wal.release_before_sync";
     /// The temporary file of a snapshot transfer that broke off is kept.
     SnapTmpKept "snap.tmp_kept";
     /// A contender wins when its predecessor leaves, though there may be an older one.
@@ -209,12 +205,8 @@ defects! {
     QuotaNested "quota.nested";
     /// B38: a watch may begin with a negative revision.
     WatchNegRev "watch.neg_rev";
-    /// The directory is not synced after snapshot files are created (etcd #22340).
-    SnapNoDirsync "snap.no_dirsync";
     /// A member keeps its own alarms instead of those of an installed snapshot.
     SnapAlarmsKept "snap.alarms_kept";
-    /// The only voter sends entries of a term that is not durable yet.
-    RaftUnsavedTerm "raft.unsaved_term";
     /// A keys-only range omits the keys' leases (etcd #22209).
     RangeKeysOnlyLease "range.keys_only_lease";
     /// A streamed range resumes at the wrong key (etcd 3.7.0 to 3.7.2).

@@ -119,15 +119,6 @@ impl DatabaseQueue {
         self.consistent
     }
 
-    /// Planted defect: the next write records too low a consistent index.
-    pub(super) fn overwrite(&mut self, consistent: (u64, u64)) {
-        let (index, term) = consistent;
-        self.advance(index, term);
-        for row in schema::consistent(index, term) {
-            self.record(row);
-        }
-    }
-
     /// Planted defect: the next write records a consistent index that is not yet durable in the
     /// log.
     pub(super) fn run_ahead(&mut self, consistent: (u64, u64)) {
@@ -253,7 +244,7 @@ impl DatabaseQueue {
     fn write_up_to(&mut self, is_partial: bool, consensus: &Consensus, out: &mut Outputs) {
         let conf_state = self.conf_changed.then(|| consensus.conf_state());
         let defect = self.defect;
-        let may_fall = defect.is(Defect::SnapCiOverwrite) || defect.is(Defect::WalCiAhead);
+        let may_fall = defect.is(Defect::WalCiAhead);
         let withholds = defect.is(Defect::ApplyCiBeforeData) || defect.is(Defect::BackendDefragCi);
         let consistent = self.consistent.max(self.ahead.read(|it| *it));
         let is_behind = consistent.0 > self.written;

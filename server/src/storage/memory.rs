@@ -25,6 +25,9 @@ struct Content {
 struct Tree {
     dirs: BTreeSet<String>,
     files: BTreeMap<String, Inode>,
+    /// The files that existed when their directory was synced.
+    #[cfg(test)]
+    synced: BTreeSet<String>,
 }
 
 /// A directory tree in memory. Clones share it.
@@ -42,6 +45,12 @@ impl MemoryDisk {
     /// The content of a file, if it exists.
     pub fn read(&self, path: &Path) -> Option<Vec<u8>> {
         Some(lock(lock(&self.tree).files.get(path)?).bytes.clone())
+    }
+
+    /// Whether a directory was ever synced while it had this name.
+    #[cfg(test)]
+    pub fn was_name_synced(&self, path: &Path) -> bool {
+        lock(&self.tree).synced.contains(path)
     }
 
     /// Creates or replaces a file, creating its parent directories.
@@ -151,6 +160,11 @@ impl Disk for MemoryDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        #[cfg(test)]
+        {
+            let Tree { files, synced, .. } = &mut *lock(&self.tree);
+            synced.extend(files.keys().filter(|it| parent(it) == path).cloned());
+        }
         if lock(&self.tree).is_dir(path) { Ok(()) } else { Err(ErrorKind::NotFound.into()) }
     }
 }

@@ -316,14 +316,10 @@ impl Missing {
 pub enum FileDamage {
     /// Flips a bit in the newest value of some key, which no checksum protects.
     RotValue,
-    /// Flips a bit in the B+ tree: in a branch page, or else in a leaf page's element table.
-    RotIndex,
     /// Flips a bit in the newest meta page, which has a checksum.
     RotMeta,
     /// Flips a bit in the newest `.snap` file, which has a checksum.
     RotSnapshot,
-    /// Truncates the database.
-    TruncateDatabase,
     /// Fills the database with zeros.
     ZeroDatabase,
     /// Removes the database.

@@ -64,7 +64,7 @@ const FAULTS: &[(&str, &str, &str, &str)] = &[
     ("full every=1s for=1s", "disk n", "start n", "operations refused"),
     ("read-only every=1s for=1s", "disk n", "start n", "operations refused"),
     ("lost-files every=1s for=1s", "kill n", "lose-", "damages"),
-    ("damaged-files every=1s for=1s what=meta,cut-database", "disk n", "start n", "damages"),
+    ("damaged-files every=1s for=1s what=meta,zeroed-database", "disk n", "start n", "damages"),
     ("sync-error every=1s for=1s", "disk n", "start n", "operations failed"),
     ("write-error every=1s for=1s", "disk n", "start n", "operations failed"),
     ("read-error every=1s for=1s", "kill n", "start n", "operations failed"),
@@ -264,5 +264,5 @@ fn seeds_draw_what_they_drew() {
     };
     let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);
     let short = digest(&SHORT, [Capability::Internals, Capability::MessageClasses]);
-    assert_eq!([long, short], [3_704_155_244, 391_367_812]);
+    assert_eq!([long, short], [2_262_705_351, 4_186_450_490]);
 }

@@ -39,7 +39,6 @@ fn a_database_ahead_of_its_log_is_refused() {
         let log = cluster.start(0, program).wait_for_its_end();
         assert!(log.contains(reason), "{log}");
     };
-    cluster.start(0, &etcd).wait_until_it_says("became leader");
     assert_refused(&cluster, &detcd(), "database is ahead of the raft log");
     cluster.flags.push("--force-new-cluster".to_owned());
     assert_refused(&cluster, &detcd(), "database is ahead of the raft log");

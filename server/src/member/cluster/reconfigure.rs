@@ -186,3 +186,15 @@ pub fn configuration_line(own: MemberId, voters: &[MemberId], learners: &[Member
     }
     LogLine::new(Level::Info, text)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peer_urls_are_validated() {
+        let valid = vec!["http://127.0.0.1:2380".to_owned()];
+        assert_eq!(parse_urls(&valid), Ok(valid));
+        assert_eq!(parse_urls(&["nonsense".to_owned()]), Err(ApiError::BadMemberUrls));
+    }
+}

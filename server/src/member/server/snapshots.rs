@@ -399,13 +399,7 @@ impl Server {
             LogLine::new(Level::Info, "restored mvcc store")
                 .with("consistent-index", consistent.0.to_string()),
         );
-        let before = self.persistence.consistent();
         self.persistence.replaced(consistent);
-        if self.config.defect().is(Defect::SnapCiOverwrite) {
-            self.persistence.overwrite(before);
-            self.persistence.write_changes(&self.consensus, out);
-            self.persistence.advance(consistent.0, consistent.1);
-        }
         self.applied.skip_to(mark);
         self.abandon_large_entry();
         self.snapshots.saving = None;

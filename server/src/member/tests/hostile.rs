@@ -243,6 +243,18 @@ fn malformed_raft_messages_are_dropped_before_raft_sees_them() {
 }
 
 #[test]
+fn only_messages_with_the_members_own_id_reach_raft() {
+    let (mut cluster, follower, append) = with_append();
+    cluster.isolate(follower);
+    for (to, term) in [(append.to ^ 1, append.term), (append.to, append.term + 1)] {
+        let message =
+            RaftMessage(Box::new(Message { to, term: append.term + 1, ..append.clone() }));
+        cluster.input(follower, Input::Raft { from: MemberId(append.from), message });
+        assert_eq!(cluster.host(follower).member().raft_view().unwrap().term, term);
+    }
+}
+
+#[test]
 fn a_log_that_raft_cannot_start_from_stops_the_member() {
     let refusal = |change: fn(&mut LogImage)| {
         let mut cluster = Cluster::ready(1);

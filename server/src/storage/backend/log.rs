@@ -70,12 +70,6 @@ impl LogStore {
             self.writer.append(staged.number(), staged.write())?;
         }
         assert_eq!(installed.is_some(), arrived.is_some(), "an install has a snapshot record");
-        if let Some(index) = installed
-            && self.defect.is(Defect::WalReleaseBeforeSync)
-        {
-            self.release(index)?;
-            self.purge()?;
-        }
         let receipt = self.writer.commit()?;
         assert_eq!(receipt.up_to(), last, "the receipt covers exactly the batch");
         if let Some(index) = installed {
@@ -116,17 +110,15 @@ impl LogStore {
         members: &MembersImage,
     ) -> Result<(), Failure> {
         let (disk, dir) = (&*self.disk, &*self.layout.snap_dir);
-        let mut written = files::write_snapshot(disk, dir, mark, members);
-        if !self.defect.is(Defect::SnapNoDirsync) {
-            written = written.and_then(|()| disk.sync_dir(dir).map_err(Cause::io("fsync", dir)));
-        }
-        written.map_err(Failure::fatal("failed to save Raft snapshot"))
+        files::write_snapshot(disk, dir, mark, members)
+            .and_then(|()| disk.sync_dir(dir).map_err(Cause::io("fsync", dir)))
+            .map_err(Failure::fatal("failed to save Raft snapshot"))
     }
 
     /// Releases the segments older than the snapshot at `index`, whose record must be durable.
     fn release(&mut self, index: u64) -> Result<(), Failure> {
         assert!(
-            index <= self.recorded || self.defect.is(Defect::WalReleaseBeforeSync),
+            index <= self.recorded,
             "segments are released only below a durable snapshot record"
         );
         let wal = self.writer.wal().expect("a snapshot was recorded in the log");

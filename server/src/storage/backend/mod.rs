@@ -263,11 +263,7 @@ impl Backend {
         let path = join(dir, &files::received(index));
         let is_new = !self.disk.exists(&path).map_err(Cause::io("stat", &*path))?;
         if is_new {
-            let from = file.path();
-            match self.defect.is(Defect::SnapNoDirsync) {
-                true => self.disk.rename(from, &path).map_err(Cause::io("rename", &*path))?,
-                false => replace(&*self.disk, dir, from, &path)?,
-            }
+            replace(&*self.disk, dir, file.path(), &path)?;
         } else {
             files::remove(&*self.disk, file.path())?;
         }

@@ -285,6 +285,16 @@ fn with_received() -> (MemoryDisk, Opened, DatabaseImage) {
 }
 
 #[test]
+fn the_files_of_a_snapshot_get_durable_names() {
+    let (disk, mut opened) = with_snapshot();
+    let is_durable = |name: &str| disk.was_name_synced(&format!("{DIR}/{name}"));
+    receive(&mut opened.backend, 20, &file_of(write(1, 20).changes)).unwrap();
+    assert!(is_durable("0000000000000014.snap.db"));
+    opened.store.write_snapshot(&mark(20), &members(20)).unwrap();
+    assert!(is_durable("0000000000000001-0000000000000014.snap"));
+}
+
+#[test]
 fn installing_a_snapshot_replaces_the_database() {
     let (disk, mut opened, image) = with_received();
     assert_eq!(row(&image), Some(&b"20"[..]));

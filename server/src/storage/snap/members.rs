@@ -16,8 +16,8 @@ use crate::message::SnapshotMark;
 /// How many events the store keeps.
 const EVENTS_MAX: usize = 1000;
 
-/// A placeholder URL for a member that has since been removed, because etcd exits on a member
-/// without one. Nothing listens on it.
+/// A placeholder URL for a member that has since been removed, because the format requires
+/// one. Nothing listens on it.
 const GONE: &str = "http://127.0.0.1:9";
 
 const NEVER: &str = "0001-01-01T00:00:00Z";

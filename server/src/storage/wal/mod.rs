@@ -218,12 +218,10 @@ impl Wal {
     ///
     /// If the sync fails, or an earlier operation on the log has failed.
     pub fn release_to(&mut self, index: u64) -> Result<(), WalError> {
-        if !self.settings.planted.is(Defect::WalReleaseBeforeSync) {
-            self.guarded(|wal| {
-                wal.needs_sync = true;
-                wal.sync()
-            })?;
-        }
+        self.guarded(|wal| {
+            wal.needs_sync = true;
+            wal.sync()
+        })?;
         let later = self.held.iter().skip(1).map(|(name, _)| name).chain([&self.tail_name]);
         let below = later.take_while(|name| name.first_index <= index).count();
         self.held.drain(..below.min(self.held.len()));

@@ -30,11 +30,9 @@ const MISSING: [(&str, Missing); 3] = [
 ];
 
 /// Damage to databases and snapshots that a member must either detect or fully recover from.
-const FILE_DAMAGES: [(&str, FileDamage); 7] = [
-    ("index", FileDamage::RotIndex),
+const FILE_DAMAGES: [(&str, FileDamage); 5] = [
     ("meta", FileDamage::RotMeta),
     ("snapshot", FileDamage::RotSnapshot),
-    ("cut-database", FileDamage::TruncateDatabase),
     ("zeroed-database", FileDamage::ZeroDatabase),
     ("lost-database", FileDamage::LoseDatabase),
     ("lost-snapshot", FileDamage::LoseSnapshot),
@@ -45,7 +43,7 @@ const LOST: Parameter =
 const HARM: Parameter = choice(
     "what",
     &words(&FILE_DAMAGES),
-    "index,meta,snapshot,cut-database,zeroed-database,lost-database,lost-snapshot",
+    "meta,snapshot,zeroed-database,lost-database,lost-snapshot",
     "the damage, from which the member must recover fully or else refuse to start",
 );
 

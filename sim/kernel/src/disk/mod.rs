@@ -368,15 +368,6 @@ impl Disk {
         }
     }
 
-    /// Damages a file, if it exists, by cutting it off.
-    pub fn truncate(&self, path: &str, len: u64) {
-        let mut state = lock(&self.state);
-        let (now, end) = (state.queue.now(), state.queue.free_at());
-        if let Ok(node) = state.find_file(path) {
-            state.file_mut(node).set_len(len, now, end);
-        }
-    }
-
     /// Replaces the disk by a durable copy that lacks some files of `dir`, if that exists.
     /// Invalidates all handles.
     pub fn copy_without(&self, dir: &str, names: &[String]) {

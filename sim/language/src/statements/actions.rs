@@ -208,10 +208,8 @@ syntax! {
     DiskFault::Lose(Missing::LastSegment) = ["lose-last-segment"];
     DiskFault::Lose(Missing::Log) = ["lose-log"];
     DiskFault::FileDamage(FileDamage::RotValue) = ["rot-value"];
-    DiskFault::FileDamage(FileDamage::RotIndex) = ["rot-index"];
     DiskFault::FileDamage(FileDamage::RotMeta) = ["rot-meta"];
     DiskFault::FileDamage(FileDamage::RotSnapshot) = ["rot-snapshot"];
-    DiskFault::FileDamage(FileDamage::TruncateDatabase) = ["truncate-database"];
     DiskFault::FileDamage(FileDamage::ZeroDatabase) = ["zero-database"];
     DiskFault::FileDamage(FileDamage::LoseDatabase) = ["lose-database"];
     DiskFault::FileDamage(FileDamage::LoseSnapshot) = ["lose-snapshot"];

@@ -60,7 +60,6 @@ pub(crate) fn harm(dir: &Path, harm: FileDamage) -> io::Result<bool> {
         Change::Flip { offset, mask } => {
             file.write_all_at(&[bytes[offset as usize] ^ mask], offset)?;
         }
-        Change::Cut { len } => file.set_len(len)?,
         Change::Zero => {
             file.set_len(0)?;
             file.set_len(bytes.len() as u64)?;

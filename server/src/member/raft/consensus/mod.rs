@@ -15,6 +15,8 @@ mod planted;
 mod read_index;
 mod snapshots;
 mod status;
+#[cfg(test)]
+mod tests;
 mod thrifty;
 mod validity;
 
@@ -29,7 +31,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::raftlog::{RaftLog, to_raft_kind};
-use crate::config::{CompatVersion, Config, quote};
+use crate::config::{Config, quote};
 use crate::id::MemberId;
 use crate::member::io::{Note, Output, Outputs, Role};
 use crate::message::{RaftMessage, SnapshotMark, conf_state_from_raftpb};
@@ -57,7 +59,7 @@ const TOO_MANY_INFLIGHT: usize = 1 << 14;
 /// Slower syncs are logged.
 const SYNC_WARNING: Duration = Duration::from_secs(1);
 
-/// A condition on which etcd's raft panics, with the panic message.
+/// Why raft cannot go on with this log.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::member) struct Fatal(pub String);
 
@@ -65,7 +67,7 @@ pub(in crate::member) struct Fatal(pub String);
 pub(in crate::member) enum Refusal {
     /// It breaks this invariant, and is dropped.
     Malformed(&'static str),
-    /// etcd would panic.
+    /// The member must stop.
     Fatal(Fatal),
 }
 
@@ -128,7 +130,6 @@ pub struct RaftView {
 pub(in crate::member) struct Consensus {
     node: RawNode<RaftLog>,
     entropy: ChaCha8Rng,
-    compat: CompatVersion,
     /// Term and role at the last draw of the election timeout.
     drawn_for: (u64, StateRole),
     election_ticks: usize,
@@ -194,7 +195,6 @@ impl Consensus {
             drawn_for: (u64::MAX, StateRole::Follower),
             node,
             entropy,
-            compat: config.compat,
             election_ticks,
             tick_interval,
             next_tick: now.after(phase),
@@ -285,8 +285,7 @@ impl Consensus {
     /// same index and term (`findings/raft/rust/raft-term-led-twice.sh`).
     fn holds_messages(&self, now: Monotonic) -> bool {
         let oldest = self.outstanding.front().map_or(LogNumber(self.next_number), |it| it.number);
-        let is_unsaved = oldest <= self.term_write && !self.defect.is(Defect::RaftUnsavedTerm);
-        is_unsaved || self.is_stuck(now)
+        oldest <= self.term_write || self.is_stuck(now)
     }
 
     /// Replaces the random stream.
@@ -327,7 +326,9 @@ impl Consensus {
                 return Ok(());
             }
         }
-        if message.msg_type == MessageType::MsgAppendResponse && self.is_removed_leader() {
+        if message.msg_type == MessageType::MsgAppendResponse
+            && !self.counts_response(message.index)
+        {
             return Ok(());
         }
         let last_index = self.node.raft.raft_log.last_index();
@@ -346,11 +347,13 @@ impl Consensus {
         Ok(())
     }
 
-    /// Fails if etcd's raft would panic on the message, because the peer refers to entries that
-    /// this log lacks. That happens to a follower that has lost part of its log, and to a leader
-    /// that hears from another cluster with the same IDs. Such a leader looks up the missing
-    /// entry's term, which is an error since 3.6, and falls back to a snapshot, which does not
-    /// exist while its log is uncompacted.
+    /// Whether raft may be told of a peer's response to an append. An index beyond this log is not
+    /// of an entry that this member has sent, and must not count towards a quorum.
+    fn counts_response(&self, index: u64) -> bool {
+        !self.is_removed_leader() && index <= self.node.raft.raft_log.last_index()
+    }
+
+    /// Fails, with etcd's error, if the message shows that this member has lost part of its log.
     fn check_fatal(&self, message: &eraftpb::Message) -> Result<(), Fatal> {
         let raft = &self.node.raft;
         let last_index = raft.raft_log.last_index();
@@ -372,16 +375,6 @@ impl Consensus {
                     && message.commit.min(message.index) > last_index =>
             {
                 Err(out_of_range(message.commit.min(message.index)))
-            }
-            MessageType::MsgAppendResponse
-                if raft.state == StateRole::Leader
-                    && message.term == raft.term
-                    && !message.reject
-                    && message.index > last_index
-                    && self.compat >= CompatVersion::V3_6
-                    && raft.raft_log.first_index() == 1 =>
-            {
-                Err(Fatal("need non-empty snapshot".to_owned()))
             }
             _ => Ok(()),
         }
@@ -520,7 +513,7 @@ impl Consensus {
         }
     }
 
-    /// Whether this is a removed leader. raft-rs assumes that a leader tracks its own progress.
+    /// Whether this is a removed leader. It commits nothing more.
     fn is_removed_leader(&self) -> bool {
         let raft = &self.node.raft;
         raft.state == StateRole::Leader && raft.prs().get(raft.id).is_none()

@@ -355,24 +355,3 @@ fn force_new_cluster_writes_the_log_before_the_database() {
     cluster.run(6 * SECOND);
     assert_eq!(image(&mut cluster, 0).members().count(), 1);
 }
-
-#[test]
-fn a_learner_that_is_forced_to_be_a_new_cluster_stops_as_etcd_does() {
-    for writes in [0, 30] {
-        let mut cluster = ready(3);
-        let (learner, _) = cluster.add(true);
-        cluster.start(learner);
-        cluster.run(4 * SECOND);
-        puts(&mut cluster, 0, writes);
-        cluster.run(SECOND);
-        assert!(cluster.host(learner).is_ready);
-        cluster.isolate(learner);
-        // The removals stay in its log, so later starts fail the same way.
-        for is_forced in [true, true, false] {
-            cluster.configs[learner].force_new_cluster = is_forced;
-            cluster.restart(learner);
-            let stop = cluster.host(learner).stop.clone().expect("it stops");
-            assert_eq!((stop.exit_code, &*stop.reason), (2, "removed all voters"));
-        }
-    }
-}

@@ -10,7 +10,6 @@ use detsim_judge::defects::{Defect, Workaround};
 use detsim_kernel::seed::Streams;
 use detsim_language::ast::{Action, Flag, Named, Operation, Request, Statement};
 use detsim_language::capability::Capability;
-use detsim_language::fault::{DiskFault, FileDamage};
 use detsim_language::value::{Entry, Settings, Value, meant};
 use detsim_language::{CRASH_TRIGGERS, flags, statement_needs};
 use detsim_record::words::and;
@@ -62,11 +61,6 @@ impl Swarm {
         (self.takes)(flag) && (!compacts || self.shows_log())
     }
 
-    /// Whether the servers promise to refuse a database with a damaged page. bbolt does not.
-    fn checks_pages(&self) -> bool {
-        self.has(Capability::Detcd)
-    }
-
     /// All simulated worlds do.
     fn shows_log(&self) -> bool {
         self.has(Capability::VirtualTime)
@@ -110,10 +104,6 @@ impl Swarm {
             if let Err(why) = self.require(entry.needs.iter().copied()) {
                 all.entry(why).or_default().push(format!("nemesis {}", entry.name));
             }
-        }
-        if !self.checks_pages() {
-            let why = "etcd promises nothing about damaged pages".to_owned();
-            all.insert(why, vec!["the fault rot-index".to_owned()]);
         }
         let lacking = LIMITS.iter().filter(|it| !self.limits.contains(&it.0));
         for (name, _) in lacking.filter(|_| !self.has(Capability::Detcd)) {
@@ -191,11 +181,6 @@ impl Swarm {
             }
             Statement::Workload(workload) => Some(Statement::Workload(self.fit_workload(workload))),
             Statement::Nemesis(nemesis) => self.fit_nemesis(nemesis).map(Statement::Nemesis),
-            Statement::Do(Action::Disk(_, DiskFault::FileDamage(FileDamage::RotIndex)))
-                if !self.checks_pages() =>
-            {
-                None
-            }
             other => Some(other),
         }
     }
@@ -223,9 +208,7 @@ impl Swarm {
             matches!(it, Statement::Operation(Operation { request: Request::MemberAdd { .. }, .. }))
         };
         let grows = acts.iter().any(adds) || nemeses.iter().any(|it| it.kind == "membership");
-        // The check of the WAL expects a working disk, and a WAL in each data directory.
         let checks_wal = !breaks_disks && !grows && !has("wal-dir");
-        // The known defect `snapshot-assertion` would end too many of these runs.
         let asserts = !flags.contains(&Flag::new("snapshot-catchup-entries", "1"));
         let checks = match (asserts, checks_wal) {
             (true, true) => "all",
@@ -317,7 +300,6 @@ impl Swarm {
         match parameter {
             "at" => meant(&CRASH_TRIGGERS, word).is_none_or(|it| self.has(it.capability())),
             "flags" => !flags::is_flag(word) || self.has_flag(&Flag::new(word, "1")),
-            "what" if word == "index" => self.checks_pages(),
             _ => true,
         }
     }

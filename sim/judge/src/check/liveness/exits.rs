@@ -19,7 +19,6 @@ const JOIN_ERRORS: [&str; 4] = [
 ];
 
 /// Words of the errors with which etcd's WAL, its snapshot files and bbolt refuse damaged data.
-/// bbolt's pages have no checksums, so it also follows a damaged page number out of its file.
 const STORAGE_ERRORS: [&str; 18] = [
     "wal",
     "walpb",

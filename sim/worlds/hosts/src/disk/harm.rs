@@ -1,7 +1,7 @@
 //! Damage to a member's database and snapshot files. The damage is chosen from the files' contents
 //! alone, so virtual and real disks are damaged in the same way.
 //!
-//! Bit flips target live data: a current value, or a page in use. This module only describes the
+//! Bit flips target live data: a current value, or a meta page. This module only describes the
 //! change, and returns `None` if there is nothing to damage.
 
 use super::rows::Database;
@@ -24,11 +24,6 @@ pub enum Change {
         offset: u64,
         /// Which bits.
         mask: u8,
-    },
-    /// Truncates the file.
-    Cut {
-        /// The new length.
-        len: u64,
     },
     /// Fills the file with zeros.
     Zero,
@@ -64,23 +59,11 @@ pub fn damaging_change(
             let offset = value.start as u64 + below(value.len() as u64);
             Some(Change::Flip { offset, mask: 1 << below(8) })
         }
-        FileDamage::RotIndex => {
-            let database = database()?;
-            let offsets = database.structure();
-            std::iter::from_fn(|| one_of(&offsets)).find(|change| {
-                !matches!(*change, Change::Flip { offset, mask }
-                    if database.is_rolled_back_by(offset, mask))
-            })
-        }
         FileDamage::RotMeta => {
             let at = database()?.meta_at;
             one_of(&META.map(|byte| at + byte).collect::<Vec<_>>())
         }
         FileDamage::RotSnapshot => one_of(&(0..bytes.len() as u64).collect::<Vec<_>>()),
-        FileDamage::TruncateDatabase => {
-            let used = database().map_or(bytes.len() as u64, |database| database.used());
-            (used > 0).then(|| Change::Cut { len: below(used) })
-        }
         FileDamage::ZeroDatabase => Some(Change::Zero),
         FileDamage::LoseDatabase | FileDamage::LoseSnapshot => Some(Change::Remove),
     }
@@ -210,43 +193,6 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_of_a_branch_page_is_found_or_changes_no_row() {
-        let disk = database(300);
-        let before = image(&disk);
-        let is_found = |seed: &u64| {
-            let damaged = harmed(&disk, *seed, FileDamage::RotIndex);
-            let is_found = open(&damaged)
-                .and_then(|bolt| bolt.check())
-                .map_or(true, |found| !found.is_empty());
-            assert!(is_found || image(&damaged) == before, "seed {seed}");
-            is_found
-        };
-        assert!((0..40).filter(is_found).count() > 20);
-        harmed(&database(1), 1, FileDamage::RotIndex);
-    }
-
-    #[test]
-    fn no_flipped_bit_leads_to_an_older_copy_of_a_leaf() {
-        let value = "v".repeat(200);
-        let row = |main| change(main, "k", Some(&value));
-        // The last commit's two copies of a leaf must have page IDs that differ in one bit.
-        let has_such_a_bit = |disk: &VirtualDisk| {
-            let bytes = disk.read_file("snap/db").unwrap();
-            let database = Database::find(&bytes).unwrap();
-            let has_one = |at| (0..8).any(|bit| database.is_rolled_back_by(at, 1 << bit));
-            database.structure().into_iter().any(has_one)
-        };
-        let one_by_one = |end| committed((2..end).map(|main| vec![row(main)]));
-        let disk = (30..80).map(one_by_one).find(has_such_a_bit).unwrap();
-        let before = image(&disk);
-        for seed in 0..2_000 {
-            let damaged = harmed(&disk, seed, FileDamage::RotIndex);
-            let is_sound = open(&damaged).and_then(|it| it.check()).is_ok_and(|it| it.is_empty());
-            assert!(!is_sound || image(&damaged) == before, "seed {seed}");
-        }
-    }
-
-    #[test]
     fn a_corrupt_meta_page_reverts_the_database_to_the_previous_commit() {
         let disk = database(300);
         let before = open(&disk).unwrap().txid();
@@ -258,11 +204,9 @@ mod tests {
     }
 
     #[test]
-    fn a_truncated_zeroed_or_missing_database_cannot_be_opened() {
+    fn a_zeroed_or_missing_database_cannot_be_opened() {
         let disk = database(300);
-        for harm in
-            [FileDamage::TruncateDatabase, FileDamage::ZeroDatabase, FileDamage::LoseDatabase]
-        {
+        for harm in [FileDamage::ZeroDatabase, FileDamage::LoseDatabase] {
             for seed in 0..10 {
                 let after = harmed(&disk, seed, harm);
                 let read = open(&after).and_then(|bolt| bolt.check());

@@ -104,10 +104,6 @@ impl VirtualDisk {
                 self.overwrite(&path, at, &[bytes[at as usize] ^ mask]);
                 offset = at;
             }
-            Change::Cut { len } => {
-                self.truncate(&path, len);
-                offset = len;
-            }
             Change::Zero => self.overwrite(&path, 0, &vec![0; self.extent(&path)?.1 as usize]),
             Change::Remove => lost.push(name),
         }

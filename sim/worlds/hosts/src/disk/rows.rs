@@ -1,4 +1,4 @@
-//! Locates values and page element tables in a database file in order to corrupt them. Anything
+//! Locates values and meta pages in a database file in order to corrupt them. Anything
 //! that cannot be parsed is skipped.
 //!
 //! A page begins with its ID, flags, element count and overflow page count. Sixteen-byte elements
@@ -106,11 +106,6 @@ impl<'a> Database<'a> {
         is_sound.then_some((field(48)?, database))
     }
 
-    /// The number of bytes below the high-water mark.
-    pub fn used(&self) -> u64 {
-        (self.high_water * self.page_bytes).min(self.bytes.len() as u64)
-    }
-
     /// The newest value of each live key, skipping empty values. Leased keys are included only if
     /// there are no others, because they may expire before they are read.
     pub fn values(&self) -> Vec<Range<usize>> {
@@ -186,56 +181,9 @@ impl<'a> Database<'a> {
         rows
     }
 
-    /// The offsets of the buckets' branch pages, and of all leaf pages.
-    fn pages(&self) -> (Vec<usize>, Vec<usize>) {
-        let mut leaves = Vec::new();
-        self.walk(self.root, &mut |page| leaves.push(page));
-        let buckets: Vec<Row> = leaves.iter().flat_map(|page| self.rows(*page)).collect();
-        let mut branches = Vec::new();
-        for bucket in buckets.iter().filter(|row| row.is_bucket) {
-            if let Some(root @ 1..) = number::<8>(self.bytes, bucket.value.start) {
-                branches.extend(self.walk(root, &mut |page| leaves.push(page)));
-            }
-        }
-        (branches, leaves)
-    }
-
-    /// Whether a flip leads the tree to an older copy of one of its leaves, which a commit has
-    /// freed. No reader can tell: pages have no checksum, and etcd stores no list of the free ones.
-    pub fn is_rolled_back_by(&self, offset: u64, mask: u8) -> bool {
-        let mut bytes = self.bytes.to_vec();
-        bytes[offset as usize] ^= mask;
-        let flipped = Database { bytes: &bytes, ..*self };
-        let (old, new) = (self.pages().1, flipped.pages().1);
-        let first_key = |page| self.rows(page).first().map(|row| &self.bytes[row.key.clone()]);
-        let first_keys = |pages: &[usize]| Vec::from_iter(pages.iter().copied().map(first_key));
-        old != new && first_keys(&old) == first_keys(&new)
-    }
-
-    /// The byte offsets of the headers and element tables of the buckets' branch pages, or of all
-    /// leaf pages if there is no branch page.
-    pub fn structure(&self) -> Vec<u64> {
-        let (branches, leaves) = self.pages();
-        let is_leaf = branches.is_empty();
-        let pages = if is_leaf { leaves } else { branches };
-        let table = |page: usize| {
-            let count = number::<2>(self.bytes, page + 10).unwrap_or(0) as usize;
-            let table = page + HEADER..page + HEADER + count * ELEMENT;
-            // Skip undetectable damage in a leaf: only one flag of an element is used, and the
-            // length of the last value cannot be verified.
-            let (from, end) =
-                if is_leaf { (4, table.end.saturating_sub(4)) } else { (0, table.end) };
-            let elements = table.step_by(ELEMENT).flat_map(move |at| at + from..at + ELEMENT);
-            let elements = elements.filter(move |at| *at < end);
-            (page..page + HEADER).chain(elements).map(|at| at as u64)
-        };
-        let bytes = pages.into_iter().flat_map(table);
-        bytes.filter(|at| *at < self.bytes.len() as u64).collect()
-    }
-
-    /// Visits the leaf pages below a page, in order; returns the branch pages above them.
-    fn walk(&self, root: u64, visit: &mut dyn FnMut(usize)) -> Vec<usize> {
-        let (mut seen, mut branches, mut waiting) = (BTreeSet::new(), Vec::new(), vec![root]);
+    /// Visits the leaf pages below a page, in order.
+    fn walk(&self, root: u64, visit: &mut dyn FnMut(usize)) {
+        let (mut seen, mut waiting) = (BTreeSet::new(), vec![root]);
         while let Some(page) = waiting.pop() {
             if page >= self.high_water || !seen.insert(page) {
                 continue;
@@ -244,7 +192,6 @@ impl<'a> Database<'a> {
             match number::<2>(self.bytes, at + 8).map(|flags| flags as u16) {
                 Some(LEAF) => visit(at),
                 Some(BRANCH) => {
-                    branches.push(at);
                     let count = number::<2>(self.bytes, at + 10).unwrap_or(0) as usize;
                     let child = |index| number::<8>(self.bytes, at + HEADER + index * ELEMENT + 8);
                     waiting.extend((0..count).rev().filter_map(child));
@@ -252,7 +199,6 @@ impl<'a> Database<'a> {
                 _ => {}
             }
         }
-        branches
     }
 
     /// The elements of the leaf page at offset `page`.

@@ -21,16 +21,34 @@ use detcd::stored::Reader;
 #[derive(Clone, Debug)]
 pub struct OsDisk {
     root: PathBuf,
+    /// The working directory, if the user may not search some directory above it.
+    unreachable: Option<PathBuf>,
 }
 
 impl OsDisk {
     /// A disk rooted at this directory, which `create_dir_all` creates on demand.
     pub fn new(root: impl Into<PathBuf>) -> OsDisk {
-        OsDisk { root: root.into() }
+        OsDisk { root: root.into(), unreachable: None }
+    }
+
+    /// The host's entire file system. Files below the working directory are found even if only a
+    /// relative path leads there, as after `sudo -u etcd` within another user's home.
+    pub fn host() -> OsDisk {
+        let is_unreachable = |dir: &PathBuf| {
+            fs::metadata(dir).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+        };
+        OsDisk {
+            root: "/".into(),
+            unreachable: std::env::current_dir().ok().filter(is_unreachable),
+        }
     }
 
     fn at(&self, path: &Path) -> PathBuf {
-        if path.is_empty() { self.root.clone() } else { self.root.join(path) }
+        let path = if path.is_empty() { self.root.clone() } else { self.root.join(path) };
+        match self.unreachable.as_ref().and_then(|dir| path.strip_prefix(dir).ok()) {
+            Some(below) => PathBuf::from(".").join(below),
+            None => path,
+        }
     }
 
     fn open_with(&self, path: &Path, options: &mut OpenOptions) -> io::Result<Box<dyn File>> {
@@ -42,6 +60,16 @@ impl OsDisk {
 impl Disk for OsDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.open_with(path, &mut OpenOptions::new())
+    }
+
+    fn open_read_only(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        let mut file = OsFile::new(fs::File::open(self.at(path))?);
+        // Unlike opening it for writing, opening a directory for reading succeeds.
+        if file.file.metadata()?.is_dir() {
+            return Err(Errno::ISDIR.into());
+        }
+        file.is_read_only = true;
+        Ok(Box::new(file))
     }
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn File>> {
@@ -99,13 +127,14 @@ impl Reader for OsReader {
 #[derive(Debug)]
 struct OsFile {
     file: fs::File,
+    is_read_only: bool,
     is_locked: bool,
     mappings: Vec<Weak<Mapping>>,
 }
 
 impl OsFile {
     fn new(file: fs::File) -> OsFile {
-        OsFile { file, is_locked: false, mappings: Vec::new() }
+        OsFile { file, is_read_only: false, is_locked: false, mappings: Vec::new() }
     }
 
     /// The mappings that are still in use.
@@ -170,7 +199,9 @@ impl File for OsFile {
     }
 
     fn try_lock(&mut self) -> io::Result<()> {
-        self.file.try_lock().map_err(|error| match error {
+        let locked =
+            if self.is_read_only { self.file.try_lock_shared() } else { self.file.try_lock() };
+        locked.map_err(|error| match error {
             TryLockError::WouldBlock => ErrorKind::WouldBlock.into(),
             TryLockError::Error(error) => error,
         })?;
@@ -232,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn locks_are_exclusive_and_files_are_private() {
+    fn only_readers_share_a_lock_and_files_are_private() {
         let disk = disk("locks");
         disk.create_dir_all("d").unwrap();
         let file = fs::File::create(disk.at("d/g")).unwrap();
@@ -246,7 +277,12 @@ mod tests {
         first.try_lock().unwrap();
         first.try_lock().unwrap();
         assert_eq!(second.try_lock().unwrap_err().kind(), ErrorKind::WouldBlock);
+        let read = || disk.open_read_only("d/f").and_then(|mut it| it.try_lock().map(|()| it));
+        assert_eq!(read().unwrap_err().kind(), ErrorKind::WouldBlock);
         drop(first);
+        let readers = [read().unwrap(), read().unwrap()];
+        assert_eq!(second.try_lock().unwrap_err().kind(), ErrorKind::WouldBlock);
+        drop(readers);
         second.try_lock().unwrap();
         let mode = |path| fs::metadata(disk.at(path)).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode("d"), mode("d/f")), (0o700, 0o600));

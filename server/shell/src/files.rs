@@ -10,7 +10,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The host's entire file system.
 pub fn disk() -> Arc<dyn Disk> {
-    Arc::new(OsDisk::new("/"))
+    Arc::new(OsDisk::host())
 }
 
 /// Raises the open file limit to the hard limit and returns the limit in effect.

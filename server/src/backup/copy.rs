@@ -34,7 +34,7 @@ pub(super) fn copy(
     to: &NamedPath,
     check: HashCheck,
 ) -> Result<(), BackupError> {
-    let source = disk.open(&from.path).map_err(BackupError::io("open", from))?;
+    let source = disk.open_read_only(&from.path).map_err(BackupError::io("open", from))?;
     let size_bytes = source.len().map_err(BackupError::io("stat", from))?;
     if size_bytes < HASH_BYTES {
         let invalid = std::io::ErrorKind::InvalidInput.into();

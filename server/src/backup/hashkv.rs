@@ -15,7 +15,7 @@ use crate::config::CompatVersion;
 use crate::lease::{Lessor, LessorConfig};
 use crate::membership::json;
 use crate::mvcc::Store;
-use crate::storage::bolt::{Bolt, BoltOptions};
+use crate::storage::bolt::Bolt;
 use crate::storage::disk::Disk;
 use crate::storage::schema::{DatabaseImage, bucket};
 
@@ -52,8 +52,8 @@ pub fn hash_keys(
     compat: CompatVersion,
 ) -> Result<KeysHash, BackupError> {
     require_content(&**disk, file)?;
-    let database = Bolt::open(Arc::clone(disk), &file.path, BoltOptions::ETCD)?;
-    let image = DatabaseImage::read_buckets(&database.read(), &[bucket::KEY, bucket::META])?;
+    let tx = Bolt::inspect(&**disk, &file.path)?;
+    let image = DatabaseImage::read_buckets(&tx, &[bucket::KEY, bucket::META])?;
     // The lessor has no effect on the hash.
     let config = LessorConfig { ttl_seconds_min: 0, retry: Duration::ZERO, checkpoint: false };
     let store = Store::restore(Store::new(), &image, &mut Lessor::new(config))?;

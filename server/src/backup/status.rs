@@ -11,7 +11,7 @@ use super::{BackupError, NamedPath, stored_version};
 use crate::config::CompatVersion;
 use crate::mvcc::Revision;
 use crate::proto::mvccpb::KeyValue;
-use crate::storage::bolt::{self, Bolt, BoltError, BoltOptions, ReadTx};
+use crate::storage::bolt::{self, Bolt, BoltError, ReadTx};
 use crate::storage::disk::Disk;
 use crate::storage::schema::{DatabaseHasher, HashScope, bucket};
 
@@ -47,13 +47,13 @@ pub fn status(
     if !findings.is_empty() {
         return Err(BackupError::Damaged(findings));
     }
-    let database = Bolt::open(Arc::clone(disk), &file.path, BoltOptions::ETCD)?;
-    summarize(&database.read(), compat)
+    let tx = Bolt::inspect(&**disk, &file.path)?;
+    summarize(&tx, compat)
 }
 
-/// Rejects an empty file. Opening it would initialize a database, and inspection must not write.
+/// Rejects a missing or empty file, with the error that `etcdutl` gives for a missing one.
 pub(super) fn require_content(disk: &dyn Disk, file: &NamedPath) -> Result<(), BackupError> {
-    let opened = disk.open(&file.path).map_err(BackupError::io("stat", file))?;
+    let opened = disk.open_read_only(&file.path).map_err(BackupError::io("stat", file))?;
     match opened.is_empty().map_err(BackupError::io("stat", file))? {
         true => Err(BoltError::Invalid { path: file.path.clone() }.into()),
         false => Ok(()),

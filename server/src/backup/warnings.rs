@@ -11,7 +11,7 @@ use crate::id::MemberId;
 use crate::member::bootstrap::listed_members;
 use crate::membership::check_downgrade;
 use crate::report::{Level, LogLine};
-use crate::storage::bolt::{Bolt, BoltOptions};
+use crate::storage::bolt::Bolt;
 use crate::storage::disk::Disk;
 use crate::storage::schema::{DatabaseImage, bucket};
 
@@ -90,8 +90,8 @@ fn cluster_rows(
 ) -> Result<(DatabaseImage, Vec<&'static str>), BackupError> {
     let file = &settings.snapshot;
     require_content(&**disk, file)?;
-    let database = Bolt::open(Arc::clone(disk), &file.path, BoltOptions::ETCD)?;
-    let (tx, names) = (database.read(), [bucket::ALARM, bucket::CLUSTER, bucket::MEMBERS]);
+    let tx = Bolt::inspect(&**disk, &file.path)?;
+    let names = [bucket::ALARM, bucket::CLUSTER, bucket::MEMBERS];
     Ok((DatabaseImage::read_buckets(&tx, &names)?, missing_buckets(&tx)?))
 }
 

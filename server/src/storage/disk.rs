@@ -43,8 +43,28 @@ pub(crate) fn parent(path: &Path) -> &Path {
 }
 
 /// The ancestors of `path`, from its parent to the root. The root has none.
-pub(crate) fn ancestors(path: &Path) -> impl Iterator<Item = &Path> {
+fn ancestors(path: &Path) -> impl Iterator<Item = &Path> {
     iter::successors(Some(path), |path| (!path.is_empty()).then(|| parent(path))).skip(1)
+}
+
+/// Makes the name of `path` durable, and those of the directories above it, which this process or
+/// an earlier one may have created. An error comes with its directory.
+///
+/// Above the parent, a directory is skipped if the user may not read it, or if its file system has
+/// no `fsync`, as a read-only image does not. We have not created it, and etcd never opens it.
+pub(crate) fn sync_ancestors<'a>(
+    disk: &dyn Disk,
+    path: &'a Path,
+) -> Result<(), (&'a Path, io::Error)> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    for dir in ancestors(path) {
+        let Err(error) = disk.sync_dir(dir) else { continue };
+        let is_foreign = matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported);
+        if !is_foreign || dir == parent(path) {
+            return Err((dir, error));
+        }
+    }
+    Ok(())
 }
 
 /// One device with its directory tree. May be shared between threads.
@@ -65,6 +85,12 @@ pub trait Disk: fmt::Debug + Send + Sync {
     fn list(&self, path: &Path) -> io::Result<Vec<String>>;
     /// Makes the names in a directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
+
+    /// Opens an existing file that will be neither written nor synced. A disk with permissions
+    /// requires only that to read, and lets such handles share the file's lock.
+    fn open_read_only(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        self.open(path)
+    }
 
     /// Whether a file or directory exists.
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -102,7 +128,7 @@ pub trait File: fmt::Debug + Send {
     fn set_len(&mut self, len: u64) -> io::Result<()>;
     /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
-    /// Takes the exclusive advisory lock, or fails with `WouldBlock` when another handle has it.
+    /// Takes the advisory lock, or fails with `WouldBlock` when another handle excludes this one.
     fn try_lock(&mut self) -> io::Result<()>;
 
     /// Memory-maps the first `len` bytes, if that is supported and they are all readable. The

@@ -23,6 +23,10 @@ impl Disk for UnsyncedDisk {
         Ok(Box::new(UnsyncedFile(self.0.open(path)?)))
     }
 
+    fn open_read_only(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        self.0.open_read_only(path)
+    }
+
     fn create(&self, path: &Path) -> io::Result<Box<dyn File>> {
         Ok(Box::new(UnsyncedFile(self.0.create(path)?)))
     }

@@ -74,6 +74,10 @@ impl Disk for MeteredDisk {
         Ok(wrap(self.0.open(path)?, path))
     }
 
+    fn open_read_only(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        self.0.open_read_only(path)
+    }
+
     fn create(&self, path: &Path) -> io::Result<Box<dyn File>> {
         Ok(wrap(self.0.create(path)?, path))
     }

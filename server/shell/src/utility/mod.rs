@@ -203,12 +203,13 @@ impl Arguments {
     /// Returns what to print.
     fn run(self) -> Result<String, Failure> {
         let compat = self.compat_version;
-        let wait_for_member =
-            |data_dir: &str| wait_for_lock(&format!("{data_dir}/member/snap/db"), self.timeout);
+        let wait_for_member = |data_dir: &str| {
+            wait_for_lock(&format!("{data_dir}/member/snap/db"), File::try_lock, self.timeout)
+        };
         match self.command {
             Command::Snapshot(Snapshot::Status { file }) => {
                 let file = usage::snapshot_file("status", &file)?;
-                wait_for_lock(file, self.timeout);
+                wait_for_lock(file, File::try_lock_shared, self.timeout);
                 let status = backup::status(&disk(), &named_path(file), compat)?;
                 Ok(match WriteOut::parse(&self.write_out)? {
                     WriteOut::Simple => status.simple(),
@@ -219,7 +220,7 @@ impl Arguments {
             }
             Command::Hashkv { file, rev } => {
                 let file = usage::only(&file)?;
-                wait_for_lock(file, self.timeout);
+                wait_for_lock(file, File::try_lock_shared, self.timeout);
                 let hash = backup::hash_keys(&disk(), &named_path(file), rev, compat)?;
                 Ok(match WriteOut::parse(&self.write_out)? {
                     WriteOut::Simple => hash.simple(),
@@ -256,10 +257,10 @@ impl Arguments {
     }
 }
 
-/// Waits until a database is unlocked or the timeout expires. Opening it then reports any error.
+/// Waits until `lock` can lock a database or the timeout expires. Opening it reports any error.
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "waits for a real process")]
-fn wait_for_lock(path: &str, timeout_nanos: i64) {
-    let is_locked = |file: File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+fn wait_for_lock(path: &str, lock: fn(&File) -> Result<(), TryLockError>, timeout_nanos: i64) {
+    let is_locked = |file: File| matches!(lock(&file), Err(TryLockError::WouldBlock));
     let (began, timeout) =
         (std::time::Instant::now(), Duration::from_nanos(timeout_nanos.max(0) as u64));
     while File::open(path).is_ok_and(is_locked) && (timeout_nanos == 0 || began.elapsed() < timeout)

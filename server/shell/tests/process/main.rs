@@ -11,6 +11,7 @@ mod logs;
 mod memory;
 mod metrics;
 mod migrate;
+mod permissions;
 mod proxies;
 mod recovery;
 mod security;

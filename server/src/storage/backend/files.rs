@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::error::Cause;
 use crate::message::SnapshotMark;
 use crate::report::{Level, LogLine};
-use crate::storage::disk::{Disk, File, Path, ancestors, join};
+use crate::storage::disk::{Disk, File, Path, join, sync_ancestors};
 use crate::storage::snap::{self, MembersImage};
 
 /// The database's name.
@@ -44,7 +44,7 @@ pub(super) fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Cause> {
         return Ok(());
     }
     disk.create_dir_all(dir).map_err(Cause::io("mkdir", dir))?;
-    ancestors(dir).try_for_each(|dir| disk.sync_dir(dir).map_err(Cause::io("fsync", dir)))
+    sync_ancestors(disk, dir).map_err(|(dir, error)| Cause::io("fsync", dir)(error))
 }
 
 /// Removes temporary files left by interrupted snapshot transfers and defragmentations.
@@ -187,7 +187,7 @@ fn read_snapshot(disk: &dyn Disk, path: &Path) -> Result<(SnapshotMark, Bytes), 
 
 /// All bytes of a file.
 fn read(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>, Cause> {
-    let file = disk.open(path).map_err(Cause::io("open", path))?;
+    let file = disk.open_read_only(path).map_err(Cause::io("open", path))?;
     let mut bytes = vec![0; file.len().map_err(Cause::io("stat", path))? as usize];
     let read = file.read_at(0, &mut bytes).map_err(Cause::io("read", path))?;
     bytes.truncate(read);

@@ -31,7 +31,7 @@ impl fmt::Display for Finding {
 /// If the file cannot be opened, neither meta page is valid, or the file is shorter than the meta
 /// page claims.
 pub fn check(disk: &dyn Disk, path: &Path) -> Result<Vec<Finding>, BoltError> {
-    let mut pager = Pager::open(disk, path, 0)?;
+    let mut pager = Pager::open_read_only(disk, path, 0)?;
     let meta = pager.read_meta()?;
     state(&pager, &meta, None)
 }

@@ -30,7 +30,7 @@ pub use error::{BoltError, BucketFault, PageFault};
 pub use read::{LeafRow, Leaves, ReadTx, Rows};
 
 use super::database::BucketChange;
-use super::disk::{Disk, Path, ancestors, parent};
+use super::disk::{Disk, Path, parent, sync_ancestors};
 use crate::stored::Reader;
 use free::{Extent, Freelist};
 use meta::Meta;
@@ -125,6 +125,17 @@ impl Bolt {
         Bolt::over(Bolt::pager(&*disk, path, options)?, options, true)
     }
 
+    /// Reads a database without writing or syncing its file, which may be on a read-only volume.
+    ///
+    /// # Errors
+    ///
+    /// If the file is missing, locked by a writer, unreadable or not a valid database.
+    pub fn inspect(disk: &dyn Disk, path: &Path) -> Result<ReadTx, BoltError> {
+        let mut pager = Pager::open_read_only(disk, path, BoltOptions::ETCD.cache_bytes)?;
+        let meta = pager.read_meta()?;
+        Ok(Bolt::at(pager, meta, BoltOptions::ETCD)?.read())
+    }
+
     fn pager(disk: &dyn Disk, path: &Path, options: BoltOptions) -> Result<Pager, BoltError> {
         let mut pager = Pager::open(disk, path, options.cache_bytes)?;
         if pager.file_bytes()? == 0 {
@@ -158,9 +169,7 @@ impl Bolt {
         });
         // The caller does not know this name, and must get the first error.
         let mut pager = built.inspect_err(|_| drop(disk.remove_if_exists(&building)))?;
-        for dir in ancestors(path) {
-            disk.sync_dir(dir).map_err(BoltError::io("fsync", dir))?;
-        }
+        sync_ancestors(&*disk, path).map_err(|(dir, error)| BoltError::io("fsync", dir)(error))?;
         pager.renamed(path);
         Bolt::over(pager, options, false)
     }
@@ -189,6 +198,11 @@ impl Bolt {
         if is_mapped {
             pager.map(&meta);
         }
+        Bolt::at(pager, meta, options)
+    }
+
+    /// Validates the pages that a meta page reaches, and takes all others as free.
+    fn at(mut pager: Pager, meta: Meta, options: BoltOptions) -> Result<Bolt, BoltError> {
         let path = pager.path().to_owned();
         let mut refuse = |page, fault| {
             let path = path.clone();

@@ -69,6 +69,16 @@ impl Pager {
         Pager::over(file, path, cache_bytes)
     }
 
+    /// Like `open`, for a caller that neither writes nor syncs.
+    pub(super) fn open_read_only(
+        disk: &dyn Disk,
+        path: &str,
+        cache_bytes: usize,
+    ) -> Result<Pager, BoltError> {
+        let file = disk.open_read_only(path).map_err(BoltError::io("open", path))?;
+        Pager::over(file, path, cache_bytes)
+    }
+
     /// Locks and wraps an open file.
     pub(super) fn over(
         mut file: Box<dyn File>,

@@ -24,7 +24,7 @@ pub use open::{entries, exists, records, snapshots};
 pub use replay::LogRecord;
 pub use writer::LogWriter;
 
-use super::disk::{Disk, File, Path, ancestors, join};
+use super::disk::{self, Disk, File, Path, join};
 use super::log::{HardState, LogEntry, LogNumber, LogReceipt, LogWrite};
 use crate::message::SnapshotMark;
 use crate::planted::{Defect, Planted};
@@ -70,7 +70,7 @@ pub struct Wal {
 
 /// Makes the name of a log's directory durable, and those of the directories above it.
 fn sync_ancestors(disk: &dyn Disk, dir: &Path) -> Result<(), WalError> {
-    ancestors(dir).try_for_each(|dir| disk.sync_dir(dir).map_err(WalError::io("fsync", dir)))
+    disk::sync_ancestors(disk, dir).map_err(|(dir, error)| WalError::io("fsync", dir)(error))
 }
 
 impl Wal {

@@ -191,10 +191,18 @@ fn following(names: &[SegmentName], index: u64) -> Result<&[SegmentName], WalErr
 }
 
 fn open_all(disk: &dyn Disk, dir: &Path, names: &[SegmentName]) -> Result<Vec<Source>, WalError> {
+    open_with(dir, names, |path| disk.open_read_only(path))
+}
+
+fn open_with(
+    dir: &Path,
+    names: &[SegmentName],
+    open_file: impl Fn(&Path) -> io::Result<Box<dyn File>>,
+) -> Result<Vec<Source>, WalError> {
     let open = |name: &SegmentName| {
         let name = name.to_string();
         let path = join(dir, &name);
-        let file = disk.open(&path).map_err(WalError::io("open", &path))?;
+        let file = open_file(&path).map_err(WalError::io("open", &path))?;
         Ok(Source { name, file })
     };
     names.iter().map(open).collect()
@@ -205,7 +213,7 @@ fn open_locked(
     dir: &Path,
     names: &[SegmentName],
 ) -> Result<Vec<Source>, WalError> {
-    let mut sources = open_all(disk, dir, names)?;
+    let mut sources = open_with(dir, names, |path| disk.open(path))?;
     for source in &mut sources {
         segment::lock(&mut *source.file, &join(dir, &source.name))?;
     }

@@ -344,8 +344,10 @@ impl<C: Copy + PartialEq> Peers<C> {
         self.reached(from, out);
     }
 
-    /// Handles a broken stream, and redials it if this member is the reader.
-    pub fn broken(&mut self, conn: C, out: &mut Vec<PeerAction<C>>) {
+    /// Handles a broken stream, and redials it if this member is the reader. `read_for` is how
+    /// long it has read the stream, which counts towards the pause between dials. The first dial
+    /// must not wait: its refusal may be all that tells a member of its removal.
+    pub fn broken(&mut self, conn: C, read_for: Duration, out: &mut Vec<PeerAction<C>>) {
         let reads = |peer: &Peer<C>| peer.readers.iter().position(|r| *r == Reader::Up(conn));
         let writes = |peer: &Peer<C>| peer.writers.iter().position(|w| *w == Some(conn));
         let Some(peer) = self.peers.iter_mut().find(|it| (reads(it), writes(it)) != (None, None))
@@ -356,7 +358,7 @@ impl<C: Copy + PartialEq> Peers<C> {
         match (reads(peer), writes(peer)) {
             (Some(stream), _) => {
                 out.push(Stream::ALL[stream].line(false, READER, id));
-                self.dial(id, Stream::ALL[stream], REDIAL, out);
+                self.dial(id, Stream::ALL[stream], REDIAL.saturating_sub(read_for), out);
             }
             (None, Some(stream)) => {
                 out.push(Stream::ALL[stream].line(false, WRITER, id));

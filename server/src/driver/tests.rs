@@ -1,5 +1,7 @@
 //! Tests of disk job ordering and peer message routing.
 
+use std::time::Duration;
+
 use super::disk::{DatabaseDone, DatabaseJob, DiskEvent, DiskQueue, Lane, LogDone, LogJob};
 use super::peers::{Attempt, Dialed, PeerAction, Peers, Stream};
 use crate::config::Config;
@@ -210,6 +212,18 @@ fn both_streams_are_dialed_and_retried_at_the_next_url_after_a_delay() {
 }
 
 #[test]
+fn a_broken_stream_is_redialed_at_once_unless_it_was_just_dialed() {
+    for (read_ms, pause_ms) in [(0, 100), (30, 70), (5_000, 0)] {
+        let (mut peers, attempts) = added();
+        after(&mut peers, |it, out| it.dialed(attempts[0], Dialed::Up(1), out));
+        let actions =
+            after(&mut peers, |it, out| it.broken(1, Duration::from_millis(read_ms), out));
+        let [PeerAction::Dial { pause, .. }, ..] = &actions[..] else { panic!("{actions:?}") };
+        assert_eq!(pause.as_millis(), pause_ms);
+    }
+}
+
+#[test]
 fn a_removed_member_stops_dialing() {
     let (mut peers, attempts) = added();
     let refused = Dialed::Refused(DialRefusal::Removed);
@@ -237,7 +251,7 @@ fn each_message_uses_the_best_available_stream() {
     assert_eq!((way(&mut peers, MsgAppend), way(&mut peers, MsgHeartbeat)), (Some(2), Some(1)));
     let replaced = after(&mut peers, |it, out| it.accepted(PEER, Stream::Append, 3, out));
     assert!(matches!(replaced[..], [PeerAction::Close(2)]));
-    let lost = after(&mut peers, |it, out| it.broken(3, out));
+    let lost = after(&mut peers, |it, out| it.broken(3, Duration::ZERO, out));
     assert!(matches!(inputs(&lost)[..], [Input::PeerUnreachable(PEER)]));
     assert_eq!(way(&mut peers, MsgAppend), Some(1));
 }

@@ -22,7 +22,6 @@ use detcd::id::{CallId, ClusterId, MemberId};
 use detcd::member::io::{DialRefusal, Input, Output, PeerCall, PeerCallError, PeerHeader};
 use detcd::message::RaftMessage;
 use detcd::report::{Level, LogLine};
-use detcd::storage::database::PinId;
 use detcd::time::{Monotonic, Now};
 
 use self::databases::{Outgoing, Upload};
@@ -96,6 +95,7 @@ enum Role {
         from: MemberId,
         reader: Reader,
         frames: StreamReader,
+        established: Monotonic,
         body: BytesMut,
         last_read: Monotonic,
     },
@@ -414,8 +414,12 @@ impl PeerConnections {
                 Some(Upload::Unwanted) | None => {}
             },
             Role::Idle { .. } | Role::Closing => {}
-            Role::Writer { .. } | Role::Reader { .. } => {
-                self.change(context, |peers, out| peers.broken(number, out));
+            Role::Writer { .. } => {
+                self.change(context, |peers, out| peers.broken(number, Duration::ZERO, out));
+            }
+            Role::Reader { established, .. } => {
+                let read_for = context.now.monotonic.since(established);
+                self.change(context, |peers, out| peers.broken(number, read_for, out));
             }
             Role::Client { purpose, reader, head: Some(head), body, .. }
                 if why == EOF && reader.ends_at_close() =>
@@ -511,7 +515,7 @@ impl PeerConnections {
                     input.clear();
                     return Ok(());
                 }
-                Role::Reader { from, reader, frames, body, last_read } => {
+                Role::Reader { from, reader, frames, body, last_read, .. } => {
                     let before = body.len();
                     let is_over = reader.body(input, body).map_err(|error| error.to_string())?;
                     if body.len() > before {
@@ -566,26 +570,11 @@ impl PeerConnections {
             from: attempt.peer,
             reader: std::mem::replace(reader, Reader::of_responses()),
             frames: StreamReader::new(attempt.stream, attempt.peer, to),
+            established: context.now.monotonic,
             body: BytesMut::new(),
             last_read: context.now.monotonic,
         };
         self.change(context, |peers, out| peers.dialed(attempt, Dialed::Up(number), out));
-    }
-
-    /// Aborts the transfer of a database that has been unpinned.
-    pub(super) fn abort_snapshot(&mut self, context: &mut PeerContext<'_>, pin: PinId) {
-        self.peers.abort_snapshot(pin);
-        let is_idle = |role: &Role| match role {
-            Role::Client { purpose: Purpose::Post(post), .. } => !self.peers.is_posting(*post),
-            _ => false,
-        };
-        let idle = self.connections.iter().filter(|(_, connection)| is_idle(&connection.role));
-        for number in idle.map(|(number, _)| *number).collect::<Vec<_>>() {
-            let role = self.forget(context, number).map(|connection| connection.role);
-            if let Some(Role::Client { purpose: Purpose::Post(post), .. }) = role {
-                self.counts.sent_snapshots.end(post, false, context.now.monotonic);
-            }
-        }
     }
 }
 

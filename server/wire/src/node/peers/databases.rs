@@ -7,7 +7,7 @@ use detcd::id::{CallId, MemberId};
 use detcd::storage::backend::Chunk;
 use detcd::storage::database::PinId;
 
-use super::{NodeAction, PeerConnections, PeerContext, Role};
+use super::{NodeAction, PeerConnections, PeerContext, Purpose, Role};
 use crate::peer;
 
 /// A database that this member sends.
@@ -48,6 +48,22 @@ pub(super) enum Upload {
 }
 
 impl PeerConnections {
+    /// Aborts the transfer of a database that has been unpinned.
+    pub(in crate::node) fn abort_snapshot(&mut self, context: &mut PeerContext<'_>, pin: PinId) {
+        self.peers.abort_snapshot(pin);
+        let is_idle = |role: &Role| match role {
+            Role::Client { purpose: Purpose::Post(post), .. } => !self.peers.is_posting(*post),
+            _ => false,
+        };
+        let idle = self.connections.iter().filter(|(_, connection)| is_idle(&connection.role));
+        for number in idle.map(|(number, _)| *number).collect::<Vec<_>>() {
+            let role = self.forget(context, number).map(|connection| connection.role);
+            if let Some(Role::Client { purpose: Purpose::Post(post), .. }) = role {
+                self.counts.sent_snapshots.end(post, false, context.now.monotonic);
+            }
+        }
+    }
+
     /// Routes a disk event to its peer connection.
     pub(in crate::node) fn on_disk_event(
         &mut self,

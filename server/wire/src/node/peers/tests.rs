@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use detcd::driver::disk::DiskEvent;
 use detcd::member::io::PeerChange;
+use detcd::storage::database::PinId;
 use detcd::time::{Monotonic, Wall};
 
 use super::*;

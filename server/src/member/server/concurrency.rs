@@ -287,15 +287,19 @@ impl Server {
         if let Err(error) = self.may_read_contenders(client, now, out) {
             return self.contender_fail(client, error, out);
         }
+        let Some(contender) = self.concurrency.all.get(&client) else { return };
+        // Its place in the queue went with its key. If another call with the same lease has created
+        // the key again, that one stands behind contenders which this call has not waited for.
+        if !self.still_exists(&contender.key, contender.created) {
+            let error = match contender.primitive {
+                Primitive::Lock => ApiError::MutexSessionExpired,
+                Primitive::Election(_) => ApiError::ElectionNotLeader,
+            };
+            return self.contender_fail(client, error, out);
+        }
         let header = self.header(self.state.store.revision());
         let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
         if let Primitive::Lock = contender.primitive {
-            let key = contender.key.clone();
-            let own = pb::RangeRequest { key, keys_only: true, ..pb::RangeRequest::default() };
-            let own = self.state.store.range(&own);
-            if own.is_ok_and(|range| range.kvs.is_empty()) {
-                return self.contender_fail(client, ApiError::MutexSessionExpired, out);
-            }
             contender.header = Some(header);
         }
         self.win(client, out);

@@ -325,6 +325,16 @@ pub const DEFECTS: &[Defect] = &[
         evidence: |it| it.streamed_at_a_negative_revision(),
     },
     Defect {
+        name: "requeued-lock",
+        what: "a lock is granted to a second lease, if that lease's key was deleted and created \
+               again while its call waited",
+        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        fix: "",
+        workaround: None,
+        symptoms: &["log/wrong-owner"],
+        evidence: |it| it.lock_was_won_with_a_newer_key(),
+    },
+    Defect {
         name: "auth-divergence",
         what: "with authentication enabled, the members' data can diverge",
         releases: &[unfixed(4), unfixed(5), unfixed(6)],

@@ -13,6 +13,7 @@ use super::divergence::Data;
 use crate::check::support::completion::{
     Completion, completion, is_client_timeout, is_one_cluster,
 };
+use crate::check::support::lock_queue::won_with_a_newer_key;
 use crate::check::support::steps::{Step, attempts, taken};
 use crate::check::voters;
 use crate::model::NOT_PRIMARY;
@@ -268,6 +269,11 @@ impl<'a> Case<'a> {
             matches!(&it.call, Call::Range(it) if it.streamed && it.revision < 0)
                 && it.reply().and_then(keys) >= Some(FIRST_CHUNK_KEYS)
         })
+    }
+
+    pub fn lock_was_won_with_a_newer_key(&self) -> bool {
+        let mut own = self.cited().filter(|it| self.is_affected(it.member, it.completed));
+        own.any(|it| won_with_a_newer_key(&self.run.history, &self.run.internals, it))
     }
 
     pub fn ttl_is_endless(&self) -> bool {

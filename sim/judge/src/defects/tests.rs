@@ -1,8 +1,9 @@
 //! Tests of the catalog of known etcd defects, and that only findings with evidence are labelled.
 
 use detsim_record::{
-    Blob, Body, Call, Command, FaultEvent, FaultKind, MemberIndex, MembershipChange, ProcessExit,
-    RaftRole, RaftState, ServerProcess, Verdict, Watch, WatchMessage,
+    Blob, Body, Call, Command, Compare, ConcurrencyCall, Contender, DeleteRange, FaultEvent,
+    FaultKind, MemberIndex, MembershipChange, Operator, ProcessExit, Put, RaftRole, RaftState,
+    ServerProcess, Target, Txn, TxnOp, Verdict, Watch, WatchMessage,
 };
 
 use super::*;
@@ -117,6 +118,50 @@ fn a_stale_read_is_that_of_the_last_voter_only_when_it_takes_over() {
     assert_eq!(verdict(&[1, 2], 1, 3 * S), Verdict::Safety);
     assert_eq!(verdict(&[1], 0, 3 * S), Verdict::Safety);
     assert_eq!(verdict(&[1], 1, 5 * S), Verdict::Safety);
+}
+
+/// The transaction by which a contender joins the queue of a lock.
+fn enqueue(contender: &Contender) -> Call {
+    let (key, operator, target) = (contender.key(), Operator::Equal, Target::Create(0));
+    let put = TxnOp::Put(Put { key: key.clone(), lease: contender.lease, ..Put::default() });
+    let compare = vec![Compare { key, range_end: Blob::default(), operator, target }];
+    Call::Txn(Box::new(Txn { compare, success: vec![put], failure: Vec::new() }))
+}
+
+#[test]
+fn a_second_holder_is_known_only_if_its_turn_had_come_and_its_key_was_created_again() {
+    // A positive step creates the key of that lease, and a negative one deletes it. A call of lease
+    // 2 begins before the step at `begins`, and succeeds after the last one.
+    let is_known = |version, begins: u64, steps: &[i64]| {
+        let contender = |lease: i64| Contender { name: Blob::text("l"), lease: lease.abs() };
+        let grants = (1..=3).map(|id| Call::LeaseGrant { id, ttl_s: 60 });
+        let writes = steps.iter().map(|&step| match contender(step) {
+            it if step > 0 => enqueue(&it),
+            it => Call::DeleteRange(DeleteRange { key: it.key(), ..DeleteRange::default() }),
+        });
+        let mut script = Script::new();
+        for (index, call) in (0..).zip(grants.chain(writes)) {
+            if index == 3 + begins {
+                let lock = Call::Concurrency(Box::new(ConcurrencyCall::Lock(contender(2))));
+                let body = Body::Acquired { key: contender(2).key(), create_revision: None };
+                script.ok(10 * index, S, lock, 1 + steps.len() as i64, body);
+            }
+            let op = script.invoke(10 * index + 1, call);
+            script.log(10 * index + 2, op);
+        }
+        let run = judged(script, (version, "log", "unfixed"));
+        let mut findings = run.checks.iter().flat_map(|it| &it.findings);
+        let is_known = run.verdict == Verdict::Accepted;
+        assert!(is_known || findings.all(|it| it.rule == "wrong-owner"), "{steps:?}");
+        assert!(is_known || run.verdict == Verdict::Safety, "{steps:?}");
+        is_known
+    };
+    assert!(is_known("3.7.5", 1, &[1, 2, 3, -2, 2, -1]));
+    assert!(!is_known("detcd", 1, &[1, 2, 3, -2, 2, -1]));
+    assert!(!is_known("3.7.5", 1, &[1, 2, 3, -2, 2]), "the first holder has not left");
+    assert!(!is_known("3.7.5", 1, &[1, 2, 3, -2, -1]), "its key is gone");
+    assert!(!is_known("3.7.5", 2, &[1, 3, 2, -1]), "it has jumped the queue");
+    assert!(!is_known("3.7.5", 4, &[1, 2, 3, -2, 2, -1]), "it never had the older key");
 }
 
 #[test]

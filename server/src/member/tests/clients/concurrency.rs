@@ -115,6 +115,35 @@ fn a_contender_whose_lease_expires_gets_an_error() {
 }
 
 #[test]
+fn a_call_whose_key_was_deleted_does_not_win_even_if_the_key_is_back() {
+    let check = |contend: fn(i64) -> Request, error, is_back: bool| {
+        let mut cluster = Cluster::ready(1);
+        (1..=3).for_each(|lease| grant(&mut cluster, lease, 600));
+        let [_, canceled, overtaken, next] = [1, 2, 2, 3].map(|it| cluster.request(0, contend(it)));
+        cluster.run(SECOND);
+        cluster.input(0, Input::Cancel(canceled));
+        cluster.run(SECOND);
+        let last = is_back.then(|| cluster.request(0, contend(2)));
+        let revoke = |cluster: &mut Cluster, id| {
+            cluster.ask(0, Request::LeaseRevoke(pb::LeaseRevokeRequest { id })).expect("revoked");
+            cluster.run(SECOND);
+        };
+        revoke(&mut cluster, 1);
+        assert_eq!(cluster.replies.remove(&overtaken), Some(Err(error)));
+        assert!(cluster.replies[&next].is_ok());
+        if let Some(last) = last {
+            assert!(!cluster.replies.contains_key(&last));
+            revoke(&mut cluster, 3);
+            assert!(cluster.replies[&last].is_ok());
+        }
+    };
+    for is_back in [false, true] {
+        check(lock, ApiError::MutexSessionExpired, is_back);
+        check(|lease| campaign(lease, "v"), ApiError::ElectionNotLeader, is_back);
+    }
+}
+
+#[test]
 fn observers_are_notified_of_each_leader() {
     let mut cluster = Cluster::ready(3);
     let name = || v3electionpb::LeaderRequest { name: "e".into() };

@@ -10,6 +10,7 @@ mod contrast;
 pub(super) mod describe;
 pub(super) mod generations;
 pub(super) mod limits;
+pub(crate) mod lock_queue;
 pub(super) mod probes;
 pub(super) mod processes;
 pub(super) mod progress;

@@ -204,7 +204,7 @@ impl State<'_> {
         let created =
             |key: Blob| Some(self.model.get_at(&key, self.model.revision())?.create_revision);
         match (call, body) {
-            // A campaign does not notice if its own key is deleted while it waits.
+            // In etcd, a campaign does not notice if its own key is deleted while it waits.
             (_, Body::Acquired { create_revision: Some(own), .. }) => {
                 self.model.revision() >= *own
                     && self.owner(call.name()).is_none_or(|it| it.create_revision >= *own)

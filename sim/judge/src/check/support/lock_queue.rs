@@ -1,0 +1,54 @@
+//! Follows the key of a `Lock` call through the raft log.
+
+use detsim_record::{
+    Blob, Body, Call, Command, ConcurrencyCall, History, Internals, Operation, Target,
+};
+
+use super::concurrency::{Expanded, oldest, requested};
+use super::generations::generations;
+use super::replay::Replay;
+use crate::model::Model;
+
+/// Whether a `Lock` call succeeded when its turn had come, but with a key that had been deleted and
+/// created again while it waited.
+pub(crate) fn won_with_a_newer_key(history: &History, log: &Internals, lock: &Operation) -> bool {
+    let expanded = Expanded::of(history, Some(log));
+    let Some(Expanded { history, internals: Some(log), .. }) = &expanded else { return false };
+    if history.restored.is_empty() {
+        return is_in_log(history, log, lock);
+    }
+    let clusters = generations(history, Some(log));
+    clusters.iter().any(|it| it.single_log().is_ok_and(|log| is_in_log(it.whole(), log, lock)))
+}
+
+fn is_in_log(history: &History, log: &Internals, lock: &Operation) -> bool {
+    let (Some(ConcurrencyCall::Lock(contender)), Some(reply)) = (requested(lock), lock.reply())
+    else {
+        return false;
+    };
+    let (key, first) = (contender.key(), Call::Range(oldest(&contender.name)));
+    let (mut model, mut replay) = (Model::new(&history.settings), Replay::new(history, log));
+    // Calls with one lease have equal entries, so this is the earliest place that it can have had.
+    let mut place = None;
+    log.committed.iter().any(|entry| {
+        replay.apply(&mut model, entry);
+        let revision = model.revision();
+        let Some(own) = model.get_at(&key, revision) else { return false };
+        if entry.at >= lock.invoked && enqueues(&entry.command, &key) {
+            place.get_or_insert(own.create_revision);
+        }
+        let is_passed = |place| {
+            matches!(model.read_at(&first, revision).body, Body::Range(found)
+                if found.kvs.iter().all(|owner| owner.create_revision > place))
+        };
+        revision == reply.header.revision
+            && entry.at <= lock.completed
+            && place.is_some_and(is_passed)
+    })
+}
+
+/// Whether this is the transaction that creates a contender's key unless it exists.
+fn enqueues(command: &Command, key: &Blob) -> bool {
+    matches!(command, Command::Client(Call::Txn(txn))
+        if txn.compare.iter().any(|it| it.key == *key && it.target == Target::Create(0)))
+}

@@ -6,8 +6,8 @@ use detsim_results::nights::{FailureHistory, FailureStatus, Night, failure_histo
 /// How many names a sentence lists.
 const NAMED_MAX: usize = 5;
 
-/// Sentences, the most important first. There is at least one.
-pub(super) fn changes(nights: &[Night]) -> Vec<String> {
+/// Sentences on failures and tests: the changes that may ask something of the reader.
+pub(super) fn main_changes(nights: &[Night]) -> Vec<String> {
     let Some((tonight, earlier)) = nights.split_last() else { return Vec::new() };
     let before = failure_histories(earlier);
     let mut changes = Vec::new();
@@ -15,21 +15,22 @@ pub(super) fn changes(nights: &[Night]) -> Vec<String> {
         let then = before.iter().find(|it| it.name == now.name);
         changes.extend(of_failure(&now, then).map(|change| format!("{change}: {}", now.name)));
     }
-    let Some(last) = earlier.last() else {
+    if let Some(last) = earlier.last().filter(|it| !it.tests.is_empty()) {
+        changes.extend(list("Newly run", only_tests(tonight, last)));
+        changes.extend(list("No longer run", only_tests(last, tonight)));
+    }
+    changes
+}
+
+/// Sentences on all changes, the most important first. There is at least one.
+pub(super) fn changes(nights: &[Night]) -> Vec<String> {
+    let mut changes = main_changes(nights);
+    let [.., last, tonight] = nights else {
         changes.push("This is the first night of the archive".to_owned());
         return changes;
     };
-    let mut list = |what: &str, names: Vec<&str>| {
-        let more = names.len().checked_sub(NAMED_MAX + 1).map(|it| format!("{} more", it + 1));
-        let shown: Vec<&str> = names.into_iter().take(NAMED_MAX).chain(more.as_deref()).collect();
-        changes.extend((!shown.is_empty()).then(|| format!("{what}: {}", shown.join(", "))));
-    };
-    if !last.tests.is_empty() {
-        list("Newly run", only_tests(tonight, last));
-        list("No longer run", only_tests(last, tonight));
-    }
-    list("Goals newly reached", only_goals(tonight, last));
-    list("Goals no longer reached", only_goals(last, tonight));
+    changes.extend(list("Goals newly reached", only_goals(tonight, last)));
+    changes.extend(list("Goals no longer reached", only_goals(last, tonight)));
     for (what, then, now) in
         [("Commit", &last.commit, &tonight.commit), ("Binary", &last.binary, &tonight.binary)]
     {
@@ -41,6 +42,12 @@ pub(super) fn changes(nights: &[Night]) -> Vec<String> {
         changes.push(format!("Nothing has changed since night {}", last.number));
     }
     changes
+}
+
+fn list(what: &str, names: Vec<&str>) -> Option<String> {
+    let more = names.len().checked_sub(NAMED_MAX + 1).map(|it| format!("{} more", it + 1));
+    let shown: Vec<&str> = names.into_iter().take(NAMED_MAX).chain(more.as_deref()).collect();
+    (!shown.is_empty()).then(|| format!("{what}: {}", shown.join(", ")))
 }
 
 fn of_failure(now: &FailureHistory<'_>, then: Option<&FailureHistory<'_>>) -> Option<&'static str> {

@@ -20,13 +20,14 @@ impl Report<'_> {
     pub fn page(&self, runs: &str) -> String {
         let (heading, recent) = (self.heading(), self.recent());
         let nights: Vec<&Night> = recent.iter().map(|(night, _)| *night).collect();
+        let (tally, limits) = self.tally_and_limits();
         let body = html! {
             header {
                 h1 class=(class(verdict(self.nights))) { (heading) }
                 p.rest { (self.extent()) }
             }
             main {
-                (crate::summary::tally_section(&self.tonight().tally))
+                (crate::summary::tally_section(&tally))
                 section {
                     h2 { "Failed runs by night" }
                     (self.failures_plot(&nights))
@@ -38,6 +39,7 @@ impl Report<'_> {
                 (self.failures())
                 (list("Warnings", &self.warnings))
                 (list("Remarks", &self.tonight().remarks))
+                (list(super::report::LIMITS, &limits))
                 section {
                     h2 { "Coverage" }
                     p.explanation { (self.coverage()) ". " a href=(address(runs)) { "All runs" } }

@@ -1,9 +1,10 @@
 //! Reports the latest nightly run as terminal text, as Markdown for a CI job, and as JSON. The text
-//! and the Markdown begin with the verdict, the trend and the changes.
+//! and the Markdown begin with the verdict, the trend and the changes. The text of a green night
+//! has only what its reader can act on, and says where the rest is.
 
 use std::fmt::Write;
 
-use super::changes::changes;
+use super::changes::{changes, main_changes};
 use crate::cells;
 use crate::junit::{self, Case};
 use crate::render::table::{Cell, Column, Table, markdown_text};
@@ -16,7 +17,10 @@ use detsim_results::code::CodeCoverage;
 use detsim_results::nights::{
     FailureHistory, FailureStatus, GENERATED, Night, failure_histories, verdict,
 };
+use detsim_results::tally::{HEADING, Tally, precautions};
 
+/// The title of what a night has left out.
+pub(super) const LIMITS: &str = "What was left out";
 /// How many nights a trend shows.
 const TREND_MAX: usize = 30;
 /// Mermaid's settings: a flat chart with red bars.
@@ -191,13 +195,33 @@ impl<'a> Report<'a> {
         [("Scenarios", tests), ("Coverage goals: rare states to reach in some run", goals)]
     }
 
+    /// Tonight's tally without what only detsim could change, and lines on all of that kind.
+    pub(super) fn tally_and_limits(&self) -> (Tally, Vec<String>) {
+        let (mut tally, mut limits) = (self.tonight().tally.clone(), self.tonight().limits.clone());
+        limits.extend(precautions([], &std::mem::take(&mut tally.avoided)));
+        let generated = tally.remarks.extract_if(.., |it| it.scenario == GENERATED);
+        limits.extend(generated.map(|it| format!("remark: {it}")));
+        (tally, limits)
+    }
+
     /// The night as a text.
     pub fn text(&self, format: Format) -> String {
         let mut text = format.heading(1, &self.heading()).trim_start().to_owned();
         let _ = writeln!(text, "{}", self.extent());
-        text.push_str(&format.list(detsim_results::tally::HEADING, &self.tonight().tally.lines()));
-        text.push_str(&self.trend(format));
-        text.push_str(&format.list("What changed", &changes(self.nights)));
+        let is_brief = format == Format::Plain && verdict(self.nights) == Verdict::Passed;
+        let (tally, limits) = self.tally_and_limits();
+        let mut tested = tally.lines();
+        if !limits.is_empty() {
+            let notes = counted(limits.len(), "notes");
+            tested.push(format!("the report has {notes} under \"{LIMITS}\""));
+        }
+        text.push_str(&format.list(HEADING, &tested));
+        if is_brief {
+            text.push_str(&format.list("What changed", &main_changes(self.nights)));
+        } else {
+            text.push_str(&self.trend(format));
+            text.push_str(&format.list("What changed", &changes(self.nights)));
+        }
         for it in self.open() {
             text.push_str(&format.heading(2, it.name));
             let mut lines = vec![it.failure.explanation.clone(), self.status(&it)];
@@ -221,11 +245,19 @@ impl<'a> Report<'a> {
             if let Some(summary) = self.code.map(code::summary) {
                 text.push_str(&format.code(&Vec::from_iter(summary.lines().map(str::to_owned))));
             }
-            for (title, table) in self.details() {
-                let table = table.markdown();
+            let limits: String =
+                limits.iter().map(|it| format!("* {}\n", format.text(it))).collect();
+            let limits = (!limits.is_empty()).then_some((LIMITS, limits));
+            let tables = self.details().map(|(title, table)| (title, table.markdown()));
+            for (title, body) in limits.into_iter().chain(tables) {
                 let _ =
-                    writeln!(text, "\n<details><summary>{title}</summary>\n\n{table}\n</details>");
+                    writeln!(text, "\n<details><summary>{title}</summary>\n\n{body}\n</details>");
             }
+        } else {
+            // Whoever aims at a patch has asked which of its lines ran.
+            text.extend(
+                self.code.filter(|it| !is_brief || it.changed.is_some()).map(code::summary),
+            );
         }
         text
     }

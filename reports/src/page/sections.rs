@@ -17,7 +17,7 @@ use detsim_record::{
     Call, Clock, Finding, MemberIndex, OpId, Operation, Outcome, PerMember, RunRecord, Severity,
     Time,
 };
-use detsim_results::run_summary::{before_remark, defect_lines, tested};
+use detsim_results::run_summary::{before_remark, defect_lines, tested, why_not_failed};
 use detsim_results::tally::precautions;
 
 /// Decimal places for times in seconds.
@@ -64,6 +64,7 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
             h1 { (run.scenario) }
             (html::measurements(&measurements))
             p.command { code id="command" { (command) } button type="button" id="copy" { "copy" } }
+            @if let Some(why) = why_not_failed(run) { p.reason { (why) } }
             @for remark in &run.remarks { p.reason { (before_remark(run)) " " (remark) } }
             @for line in precautions(&run.policy.accepted, &run.avoided) { p.rest { (line) } }
             @if !run.reason.is_empty() { p.reason { (run.reason) } }
@@ -118,11 +119,8 @@ pub fn event(event: &Event) -> Markup {
 pub fn findings(run: &RunRecord, story: &Story) -> Markup {
     html! {
         section.findings {
-            @if run.findings.is_empty() && run.labels.is_empty() {
-                p.nothing {
-                    @if run.expected.is_empty() { "No checker found a violation." }
-                    @else { "The scenario expects or allows all of these findings." }
-                }
+            @if run.findings.is_empty() && run.labels.is_empty() && run.expected.is_empty() {
+                p.nothing { "No checker found a violation." }
             }
             @if let Some(diagnosis) = Diagnosis::of(run).or_else(|| Diagnosis::expected(run)) {
                 p.sentence { (diagnosis.sentence) }

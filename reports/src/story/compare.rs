@@ -8,6 +8,7 @@ use crate::render::html::grouped;
 use detsim_record::RunRecord;
 use detsim_record::words;
 use detsim_record::words::seconds;
+use detsim_results::run_summary::why_not_failed;
 
 /// Maximum numbers of rows shown from the first difference, and of later story events.
 const ROWS_MAX: usize = 10;
@@ -84,6 +85,9 @@ fn row(text: &mut String, head: &str, one: &str, other: &str) {
 }
 
 fn verdict(run: &RunRecord) -> String {
+    if why_not_failed(run).is_some() {
+        return format!("{}, with a violation that the scenario expects", run.verdict.name());
+    }
     let signature = if run.signature.is_empty() { "" } else { ": " };
     format!("{}{signature}{}", run.verdict.name(), run.signature)
 }

@@ -8,7 +8,7 @@ use detsim_record::names::Names;
 use detsim_record::words;
 use detsim_record::words::seconds;
 use detsim_record::{Clock, Finding, Operation, RunRecord};
-use detsim_results::run_summary::{before_remark, defect_lines, tested};
+use detsim_results::run_summary::{before_remark, defect_lines, tested, why_not_failed};
 use detsim_results::tally::precautions;
 
 /// How much a report says.
@@ -38,9 +38,7 @@ pub fn render(run: &RunRecord, detail: Detail) -> String {
     let (name, verdict) = (&run.scenario, run.verdict.name());
     let (seed, world, servers) = (run.seed, &run.world, tested(run).join(" and "));
     let servers = if servers.is_empty() { servers } else { format!(" with {servers}") };
-    let mut text = format!("{name} with seed {seed} in the {world} world{servers}: {verdict}");
-    let is_expected = run.findings.is_empty() && !run.expected.is_empty();
-    text.push_str(if is_expected { ", with a finding that the scenario expects\n" } else { "\n" });
+    let mut text = format!("{name} with seed {seed} in the {world} world{servers}: {verdict}\n");
     if !run.reason.is_empty() {
         let _ = writeln!(text, "{}", run.reason);
     }
@@ -62,7 +60,8 @@ pub fn findings(run: &RunRecord, detail: Detail) -> String {
     };
     let Diagnosis { finding, signature, sentence, evidence, consequences, also } = diagnosis;
     let word = if run.findings.is_empty() { "expected" } else { "found" };
-    let mut text = format!("{sentence}\n\n{word} {signature}{}\n", when(run, finding));
+    let why = why_not_failed(run).map_or_else(String::new, |why| format!("{why}\n"));
+    let mut text = format!("{why}{sentence}\n\n{word} {signature}{}\n", when(run, finding));
     let (chars, operations) = detail.capacity();
     let names = Names::of(run);
     let proof =

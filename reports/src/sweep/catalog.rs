@@ -16,7 +16,7 @@ pub const FILE: &str = "scenarios.html";
 pub struct Catalog {
     /// All of them, by name.
     pub scenarios: BTreeMap<String, Entry>,
-    /// What they found as expected, the most instructive first.
+    /// What they found as expected.
     pub found: Vec<Found>,
 }
 
@@ -74,6 +74,7 @@ impl Catalog {
             @if !self.found.is_empty() {
                 section {
                     h2 { "Failures that scenarios cause on purpose" }
+                    p.rest { "Each of these scenarios passes only if its violation is found." }
                     @for it in &self.found {
                         p.explanation {
                             a href=(address(&it.page)) { (it.scenario) } ": " (it.sentence)

@@ -76,8 +76,11 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
 
 /// Lines on what was not drawn, was changed in the server, or was seldom reached.
 fn caveats(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
-    /// Fewer seeds say little about a profile.
-    const SEEDS_MIN: u64 = 5;
+    limits(results, coverage).into_iter().chain(weak_profiles(results).into_values()).collect()
+}
+
+/// Lines on what was not drawn, was changed in the server, or was not measured.
+pub fn limits(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
     let mut lines = Vec::from_iter(coverage.left_out.iter().map(|it| format!("not drawn: {it}")));
     if let Some(FeatureTally { seeds, .. }) = results.features.get("lowered limits") {
         let runs = counted(seeds, "runs");
@@ -87,14 +90,22 @@ fn caveats(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
         let (some, all) = (code.runs, results.runs.len());
         lines.push(format!("the line coverage is that of only {some} of the {all} runs"));
     }
-    let weak = results.subjects.iter().filter(|(_, it)| it.1 >= SEEDS_MIN && it.0 * 2 < it.1);
-    lines.extend(weak.map(|(profile, (reached, seeds))| {
-        format!("the profile {profile} reached its subject in only {reached} of {seeds} seeds")
-    }));
     lines
 }
 
-/// Those lines and the line coverage, for the terminal.
+/// A line for each profile that seldom reached its subject, by the stem of its file.
+pub fn weak_profiles(results: &Results) -> BTreeMap<&str, String> {
+    /// Fewer seeds say little about a profile.
+    const SEEDS_MIN: u64 = 5;
+    let weak = results.subjects.iter().filter(|(_, it)| it.1 >= SEEDS_MIN && it.0 * 2 < it.1);
+    let lines = weak.map(|(profile, (reached, seeds))| {
+        let how = format!("in only {reached} of {seeds} seeds");
+        (profile.as_str(), format!("the profile {profile} reached its subject {how}"))
+    });
+    lines.collect()
+}
+
+/// The caveats and the line coverage, for the terminal.
 pub fn reach(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let caveats = caveats(results, coverage).into_iter().map(|it| it + "\n");
     caveats.chain(results.code.as_ref().map(code::summary)).collect()

@@ -20,6 +20,8 @@ use crate::worlds::Choice;
 const UNTESTED: &str = "untested";
 /// That of runs which only `--strict` objects to.
 const STRICT: &str = "strict";
+/// That of runs which only `--fail-on-remarks` objects to.
+const REMARK: &str = "remark";
 
 /// What a command demands of its runs.
 #[derive(Args, Clone, Debug, Default)]
@@ -28,6 +30,9 @@ pub struct DemandArgs {
     /// remark in its report.
     #[arg(long)]
     pub strict: bool,
+    /// Like --strict, but only for a run that has a remark.
+    #[arg(long)]
+    pub fail_on_remarks: bool,
     /// Allow these scenarios to be skipped or to check nothing. By default, such a scenario is
     /// undecided (exit code 6) if you named it or its folder.
     #[arg(long, value_name = "SCENARIOS", value_delimiter = ',')]
@@ -38,6 +43,8 @@ pub struct DemandArgs {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Demands {
     is_strict: bool,
+    #[serde(default)]
+    fails_on_remarks: bool,
     /// The scenarios that need not test anything.
     excused: BTreeSet<String>,
 }
@@ -60,7 +67,11 @@ impl Demands {
                 "--allow-untested: `{name}` is not among the scenarios{meant}"
             )));
         }
-        Ok(Demands { is_strict: options.strict, excused })
+        Ok(Demands {
+            is_strict: options.strict,
+            fails_on_remarks: options.fail_on_remarks,
+            excused,
+        })
     }
 
     /// Like [`Demands::new`], for the scenarios that the words in `sought` have selected. The
@@ -83,6 +94,7 @@ impl Demands {
     /// Adds the options of another command on the same runs.
     pub(crate) fn add(&mut self, other: Demands) {
         self.is_strict |= other.is_strict;
+        self.fails_on_remarks |= other.fails_on_remarks;
         self.excused.extend(other.excused);
     }
 
@@ -98,6 +110,10 @@ impl Demands {
             if self.is_strict {
                 overrule(run, STRICT, format!("{what}. That does not satisfy --strict."));
                 run.command.extend((!run.command.is_empty()).then_some(" --strict"));
+            } else if self.fails_on_remarks && !run.remarks.is_empty() {
+                let remarks = run.remarks.join("; ");
+                overrule(run, REMARK, format!("Nothing failed, but {remarks}."));
+                run.command.extend((!run.command.is_empty()).then_some(" --fail-on-remarks"));
             } else if !has_any_run {
                 overrule(run, UNTESTED, format!("{what}. Nothing else ran."));
             } else if !tested.contains(&run.scenario)

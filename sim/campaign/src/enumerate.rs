@@ -188,6 +188,7 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     let gate =
         Demands::new(&command.demands, [&scenario.name])?.less(&command.world.defects.file)?;
     let whole = uninterrupted(&scenario, command, &choice)?;
+    let scenario = with_heal(scenario, &whole);
     let operations = operations(&scenario, command, &choice)?;
     let listed: Vec<String> =
         operations.iter().map(|(name, count)| format!("{name} {count}")).collect();
@@ -305,6 +306,25 @@ fn uninterrupted(
         return Err(Usage(format!("{what}: {} {why}", record.verdict.name())));
     }
     Ok(record)
+}
+
+/// Adds a `heal` before the closing `converge` of a scenario whose run had no fault. It has no use
+/// for one by itself, but a crash point must be disarmed before recovery can be checked.
+fn with_heal(mut scenario: Loaded, whole: &RunRecord) -> Loaded {
+    let heal = Some(Statement::Do(Action::Heal(None)));
+    let mut events = whole.history.nemesis_events.iter().flat_map(|it| &it.fault_events);
+    let lines = &mut scenario.script.lines;
+    let is_step = |line: &Line| {
+        !matches!(line.statement, None | Some(Statement::Check { .. })) || line.repeat.is_some()
+    };
+    if let Some(last) = lines.iter().rposition(is_step)
+        && matches!(lines[last].statement, Some(Statement::Converge { .. }))
+        && lines.iter().all(|line| line.statement != heal)
+        && !events.any(|it| matches!(it, FaultEvent::Begins(_) | FaultEvent::Ended(_)))
+    {
+        lines.insert(last, Line { statement: heal, ..Line::default() });
+    }
+    scenario
 }
 
 /// Counts each member's disk operations up to the first `heal`, which disarms all crash points.

@@ -50,7 +50,7 @@ use detsim::language::value::{Value, ValueType, duration};
 use campaign::Job;
 pub use investigate::{bisect, bundle, inside};
 use library::{Library, Loaded};
-pub use reporting::{evidence, folder, output, progress};
+pub use reporting::{evidence, folder, output, progress, tour};
 pub use worlds::disks;
 use worlds::{Choice, WorldArgs};
 

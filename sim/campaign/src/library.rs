@@ -29,9 +29,6 @@ const EMBEDDED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.
 /// Maximum number of errors reported per file.
 const ERRORS_MAX: usize = 10;
 
-/// Begins the line of a header comment that recommends a scenario to newcomers: `Showcase: 1.`
-const SHOWCASE: &str = "Showcase:";
-
 static REGISTRY: OnceLock<Registry> = OnceLock::new();
 
 /// Decides what scripts can name in all campaigns of this process. It is the program's, like its
@@ -121,14 +118,8 @@ impl Loaded {
 
     /// The header comment as one paragraph.
     pub fn description(&self) -> String {
-        let prose = self.story.iter().filter(|it| !it.starts_with(SHOWCASE) && !header::is_own(it));
+        let prose = self.story.iter().filter(|it| !header::is_own(it));
         prose.map(String::as_str).collect::<Vec<&str>>().join(" ")
-    }
-
-    /// Its rank among the scenarios that are recommended to newcomers, if it is one of them.
-    pub fn showcase(&self) -> Option<u32> {
-        let given = self.story.iter().find_map(|line| line.strip_prefix(SHOWCASE))?;
-        given.trim().trim_end_matches('.').parse().ok()
     }
 
     /// The capabilities that it needs of a world, with any seed.
@@ -149,6 +140,16 @@ impl Loaded {
     /// Whether one of these words is its name or its path, and not just its group.
     pub(crate) fn is_named_in(&self, sought: &[String]) -> bool {
         sought.iter().any(|it| *it == self.name || name_of(it) == self.name)
+    }
+
+    /// Removes its `expect finding` and `allow finding` lines, so that each finding fails a run.
+    pub fn forbid_findings(&mut self) {
+        self.script.lines.retain(|line| {
+            !matches!(
+                line.statement,
+                Some(Statement::Expect(Expect::Finding(_)) | Statement::Allow(_))
+            )
+        });
     }
 
     /// Whether it passes only with a finding.

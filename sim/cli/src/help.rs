@@ -14,7 +14,7 @@ const JOBS: [(&str, &[&str]); 4] = [
 
 const OPENING: &str = "\
 detsim tests etcd clusters under faults, in a deterministic simulation.
-Usage: detsim [COMMAND] [OPTIONS]     By default, runs the quick scenarios.
+Usage: detsim [COMMAND] [OPTIONS]     By default, simulates four accidents.
 ";
 const CLOSING: &str = "\
 `detsim COMMAND --help` lists the options. `detsim -V` prints the version.";

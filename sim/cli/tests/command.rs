@@ -225,6 +225,22 @@ fn a_run_is_compared_with_itself_without_one_of_its_lines() {
 }
 
 #[test]
+fn enumeration_heals_its_own_crash_points_but_no_fault_of_the_scenario() {
+    let workdir = Workdir::new("enumerate-heals");
+    // The count of disk operations ends at the `heal`.
+    let operations = |lines: &str| {
+        workdir.write(
+            "it",
+            &format!("cluster n1 n2 n3\nstart all\nworkload register rate=5/s\nrun 2s\n{lines}converge\ncheck all\n"),
+        );
+        let printed = workdir.check("enumerate it --members n1 --at 1 --ending torn", 0, &[]);
+        printed.lines().next().unwrap().to_owned()
+    };
+    assert_eq!(operations(""), operations("heal\n"));
+    assert_ne!(operations("pause n3\nresume n3\n"), operations("pause n3\nresume n3\nheal\n"));
+}
+
+#[test]
 fn merge_fails_on_missing_or_truncated_shards() {
     let workdir = Workdir::new("merge");
     for (part, out) in [("1/2", "one"), ("2/2", "two")] {

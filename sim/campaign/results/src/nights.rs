@@ -59,6 +59,9 @@ pub struct Night {
     pub gaps: Vec<String>,
     /// What else was skipped or repaired.
     pub remarks: Vec<String>,
+    /// What detsim itself left out, which asks nothing of the reader.
+    #[serde(default)]
+    pub limits: Vec<String>,
 }
 
 /// What the runs of a night reached.

@@ -122,6 +122,13 @@ pub const fn before_remark(run: &RunRecord) -> &'static str {
     if run.verdict.is_green() { "passed, but" } else { "remark:" }
 }
 
+/// Why a run's violations have not failed it, if that needs saying.
+pub fn why_not_failed(run: &RunRecord) -> Option<&'static str> {
+    (run.findings.is_empty() && !run.expected.is_empty()).then_some(
+        "The scenario expects or allows the violation below, so it does not fail the run.",
+    )
+}
+
 /// For each known defect that a run met, a line with the rules that it broke.
 pub fn defect_lines(run: &RunRecord) -> Vec<String> {
     let line = |defect: DefectMet| {

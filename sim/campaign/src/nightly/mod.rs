@@ -15,7 +15,6 @@ use std::time::Duration;
 use clap::Args;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::nights::{Format, Report};
-use detsim_reports::sweep::swarm::reach;
 use detsim_results::command;
 use detsim_results::nights::{self, FailureStatus, Night, failure_name};
 use detsim_results::run_summary::RunSummary;
@@ -200,6 +199,7 @@ fn join(folders: &[PathBuf], into: &Folder) -> Result<Night, Usage> {
         }
         night.failures.extend(part.failures);
         night.remarks.extend(part.remarks);
+        night.limits.extend(part.limits);
         night.is_blind |= part.is_blind;
         night.found_defect = part.found_defect.max(night.found_defect.clone());
     }
@@ -236,7 +236,7 @@ fn test_harness(suite: &Suite, night: &mut Night) -> Result<(), Usage> {
         night.found_defect = if night.is_blind { "" } else { DEFECT }.to_owned();
     } else if suite.generates {
         let what = "the harness did not test itself: that needs a build with `--features planted`";
-        night.remarks.push(what.to_owned());
+        night.limits.push(what.to_owned());
     }
     Ok(())
 }
@@ -372,8 +372,7 @@ impl End<'_> {
                 print!("{}", report.annotations());
             }
             let page = shown(&recorder.folder.path().join("index.html"));
-            let reach = reach(&recorder.results, &recorder.coverage());
-            println!("{}{reach}\n{page}", report.text(Format::Plain));
+            println!("{}\n{page}", report.text(Format::Plain));
         }
         output::with_write_error(
             nights::verdict(&nights).exit_code(),

@@ -1,10 +1,11 @@
 //! Totals a sweep's runs into the result of a nightly run.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use detsim_record::Verdict;
 use detsim_reports::summary;
-use detsim_reports::sweep::swarm::reached;
+use detsim_reports::sweep::swarm::{limits, reached, weak_profiles};
 use detsim_results::nights::{Coverage, Failure, NOTHING_RAN, Night, failure_name};
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
@@ -34,15 +35,26 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         } else {
             format!(" in {runs} of its runs")
         };
-        night.remarks.push(format!("{test} was skipped{often}: {why}"));
+        // Nobody can mend a single generated scenario.
+        let is_limit = test == recorder.head.test(sweep::NAME) && night.runs_of(&test) > 0;
+        let list = if is_limit { &mut night.limits } else { &mut night.remarks };
+        list.push(format!("{test} was skipped{often}: {why}"));
+    }
+    let all = recorder.coverage();
+    night.limits.extend(limits(&recorder.results, &all));
+    for (profile, line) in weak_profiles(&recorder.results) {
+        let mut stems =
+            recorder.results.runs.iter().filter_map(|it| Path::new(&it.scenario).file_stem());
+        let is_named = stems.any(|stem| stem == profile);
+        let list = if is_named { &mut night.remarks } else { &mut night.limits };
+        list.push(line);
     }
     night.gaps.extend(recorder.gaps.iter().cloned());
     night.gaps.extend((night.runs() == 0).then(|| NOTHING_RAN.to_owned()));
-    for list in [&mut night.gaps, &mut night.remarks] {
+    for list in [&mut night.gaps, &mut night.remarks, &mut night.limits] {
         list.sort();
         list.dedup();
     }
-    let all = recorder.coverage();
     let goals = reached(&recorder.results, &all.goals).into_iter();
     night.coverage = Coverage {
         goals: goals.map(|(goal, runs)| (goal.name.to_owned(), runs)).collect(),

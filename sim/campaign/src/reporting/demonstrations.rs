@@ -7,11 +7,11 @@ use std::io;
 
 use detsim_record::RunRecord;
 use detsim_record::diagnosis::Diagnosis;
+use detsim_record::words::counted;
 use detsim_reports::sweep::catalog::Found;
 use detsim_results::run_summary::RunSummary;
 
 use super::folder::Folder;
-use super::output::program;
 use crate::library::{Loaded, shown};
 
 /// The first run of each scenario that expects a finding, by the scenario's name.
@@ -20,7 +20,6 @@ pub struct Demonstrations(BTreeMap<String, Demonstration>);
 
 #[derive(Debug)]
 struct Demonstration {
-    showcase: Option<u32>,
     seed: u64,
     signature: String,
     sentence: String,
@@ -48,7 +47,6 @@ impl Demonstrations {
         let page = folder.put_run(&file, record, &summary.command)?;
         summary.page = Some(file.clone());
         let demonstration = Demonstration {
-            showcase: loaded.showcase(),
             seed: record.seed,
             signature,
             sentence,
@@ -60,11 +58,9 @@ impl Demonstrations {
         Ok(())
     }
 
-    /// All of them, those that are recommended to newcomers first.
-    fn in_order(&self) -> Vec<(&String, &Demonstration)> {
-        let mut all: Vec<_> = self.0.iter().collect();
-        all.sort_by_key(|(_, it)| it.showcase.unwrap_or(u32::MAX));
-        all
+    /// The signature and the sentence of the violation that a scenario has shown.
+    pub fn violation(&self, scenario: &str) -> Option<(&str, &str)> {
+        self.0.get(scenario).map(|it| (it.signature.as_str(), it.sentence.as_str()))
     }
 
     /// All of them, for the index.
@@ -74,34 +70,25 @@ impl Demonstrations {
             sentence: it.sentence.clone(),
             page: it.file.clone(),
         };
-        self.in_order().into_iter().map(found).collect()
+        self.0.iter().map(found).collect()
     }
 
     /// A paragraph for each of them.
     pub fn all(&self) -> String {
-        paragraphs(&self.in_order())
+        let mut text = String::new();
+        for (name, Demonstration { signature, sentence, page, command, .. }) in &self.0 {
+            let _ = writeln!(text, "\n{name} passed because it causes {signature} on purpose");
+            let _ = writeln!(text, "  {sentence}\n  {page}\n  {command}");
+        }
+        text
     }
 
-    /// A paragraph for each of those that are recommended to newcomers; for all, if none is.
-    pub fn showcase(&self) -> String {
-        let mut chosen = self.in_order();
-        chosen.retain(|(_, it)| it.showcase.is_some());
-        let Some((name, _)) = chosen.first() else {
-            return self.all();
-        };
-        let show = format!("`{} show {name}` prints the first scenario", program());
-        format!(
-            "\nWorth opening: failures that scenarios cause on purpose. {show}.\n{}",
-            paragraphs(&chosen)
-        )
+    /// One line for all of them, if there are any.
+    pub fn summary(&self) -> String {
+        if self.0.is_empty() {
+            return String::new();
+        }
+        let scenarios = counted(self.0.len(), "scenarios");
+        format!("{scenarios} passed by causing a violation on purpose; the report has the pages\n")
     }
-}
-
-fn paragraphs(chosen: &[(&String, &Demonstration)]) -> String {
-    let mut text = String::new();
-    for (name, Demonstration { signature, sentence, page, command, .. }) in chosen {
-        let _ = writeln!(text, "\n{name} found {signature}, as expected");
-        let _ = writeln!(text, "  {sentence}\n  {page}\n  {command}");
-    }
-    text
 }

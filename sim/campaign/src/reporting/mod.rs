@@ -5,3 +5,4 @@ pub mod evidence;
 pub mod folder;
 pub mod output;
 pub mod progress;
+pub mod tour;

@@ -19,6 +19,7 @@ use detsim_results::tally::Tally;
 use super::demonstrations::Demonstrations;
 use super::folder::{Folder, write_junit};
 use super::progress::Progress;
+use super::tour;
 use crate::HARNESS;
 use crate::demands::Gate;
 use crate::interrupt::Interrupt;
@@ -76,6 +77,8 @@ pub enum OutputFormat {
     Table(Colours),
     /// A table with a row for each scenario.
     Rows(Colours),
+    /// The screen of the [`tour`], or a table if that does not go as it should.
+    Tour(Colours),
     /// A line of JSON for each run.
     Json,
 }
@@ -153,6 +156,15 @@ impl Output {
         {
             self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
         }
+        if matches!(self.form, OutputFormat::Tour(_)) && summary.page.is_none() {
+            let file = format!("{}.html", self.folder.name(record));
+            match self.folder.put_run(&file, record, &summary.command) {
+                Ok(_) => summary.page = Some(file),
+                Err(error) => {
+                    self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
+                }
+            }
+        }
         self.catalog.scenarios.entry(loaded.name.clone()).or_insert_with(|| Entry {
             description: loaded.description(),
             text: loaded.text(),
@@ -198,39 +210,43 @@ impl Output {
         if let Err(error) = self.folder.put(SUMMARY, format!("{json:#}\n")) {
             self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
         }
-        let rows = match self.form {
-            OutputFormat::Table(colours) => {
-                Some(summary::renamed_table(&self.rows(), &tally, colours))
-            }
-            OutputFormat::Rows(colours) => Some(summary::table(&self.runs, colours)),
-            OutputFormat::Json => None,
-        };
-        if let Some(rows) = rows {
-            let failures = summary::failures(&self.runs, &shown(self.folder.path()));
-            print!("{rows}{}", self.requested.summary(&table));
-            for remark in self.skipped().iter().chain(&self.remarks) {
-                println!("{remark}");
-            }
-            if !self.is_long() {
-                print!("{}", self.demonstrations.all());
-            }
-            if failures.is_empty() {
-                println!("\n{report}");
-                if self.is_long() {
-                    print!("{}", self.demonstrations.showcase());
-                }
-            } else {
-                println!("\n{failures}\n{report}");
-                // Print the command for the worst failure's shortest run last, for easy copying.
-                let groups = summary::groups(&self.runs);
-                if let Some(first) = groups.first().and_then(|group| group.runs.first()) {
-                    println!("{}", first.command);
-                }
-            }
-        } else {
-            eprint!("{}", overruled(&self.runs));
-        }
+        self.print(&tally, &table, &report);
         with_write_error(verdict.exit_code(), self.write_error.as_deref())
+    }
+
+    /// Prints the summary. `report` is the path of the index.
+    fn print(&self, tally: &Tally, requests: &Table<'_>, report: &str) {
+        let folder = shown(self.folder.path());
+        let rows = match self.form {
+            OutputFormat::Tour(_)
+                if let Some(screen) = tour::screen(&self.runs, &self.demonstrations, &folder) =>
+            {
+                print!("{screen}");
+                return;
+            }
+            OutputFormat::Json => {
+                eprint!("{}", overruled(&self.runs));
+                return;
+            }
+            OutputFormat::Table(colours) => summary::renamed_table(&self.rows(), tally, colours),
+            OutputFormat::Rows(colours) | OutputFormat::Tour(colours) => {
+                summary::table(&self.runs, colours)
+            }
+        };
+        print!("{rows}{}", self.requested.summary(requests));
+        for remark in self.skipped().iter().chain(&self.remarks) {
+            println!("{remark}");
+        }
+        let found = &self.demonstrations;
+        print!("{}", if self.is_long() { found.summary() } else { found.all() });
+        match summary::groups(&self.runs).first().and_then(|group| group.runs.first()) {
+            // The command for the worst failure's shortest run comes last, for easy copying.
+            Some(worst) => {
+                let failures = summary::failures(&self.runs, &folder);
+                println!("\n{failures}\n{report}\n{}", worst.command);
+            }
+            None => println!("\n{report}"),
+        }
     }
 
     /// One line on the scenarios that were skipped, if the table has no row for each.

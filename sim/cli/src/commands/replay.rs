@@ -30,6 +30,10 @@ pub struct Replay {
     world: WorldArgs,
     #[command(flatten)]
     demands: DemandArgs,
+    /// Ignore the scenario's `expect finding` and `allow finding` lines, so that a violation which
+    /// it causes on purpose fails the run.
+    #[arg(long)]
+    fail_on_findings: bool,
     /// Also explain the violations that follow from the main one, and list what was checked. With
     /// --stop-at, list all goroutines.
     #[arg(long, short, conflicts_with = "json")]
@@ -78,7 +82,10 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
     {
         return Err(Usage(format!("--bundle: the name {} must end in .bundle", shown(file))));
     }
-    let (named, recorded) = find(command)?;
+    let (mut named, recorded) = find(command)?;
+    if command.fail_on_findings {
+        named.loaded.forbid_findings();
+    }
     let (job, choice) = (named.job()?, &named.choice);
     if command.stop_at.is_some() || command.bundle.is_some() {
         choice.require_deterministic("--stop-at and --bundle")?;
@@ -92,10 +99,11 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
         run::write_trace(file, &trace)?;
     }
     let is_as_recorded = recorded.as_ref().is_some_and(|it| it.trace_hash == record.trace_hash);
-    let again = match is_as_recorded && bundle::is_bundle(Path::new(&command.plan)) {
+    let mut again = match is_as_recorded && bundle::is_bundle(Path::new(&command.plan)) {
         true => detsim_results::command::line([&*output::program(), "replay", &command.plan]),
         false => output::replay_command(job.scenario, &record, choice),
     };
+    again.extend(command.fail_on_findings.then_some(" --fail-on-findings"));
     if let Err(Usage(what)) = evidence::keep_replay(&record, &again) {
         eprintln!("{what}");
     }
@@ -129,6 +137,9 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
     match command.stop_at {
         Some(moment) => look(command, moment, &job, choice, &record)?,
         None if record.verdict > Verdict::Accepted => println!("{again}"),
+        None if !record.expected.is_empty() => {
+            println!("With `--fail-on-findings`, the expected violation fails the run.");
+        }
         None => {}
     }
     Ok(record.verdict.exit_code())

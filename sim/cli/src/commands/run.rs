@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use detsim_record::words::counted;
 use detsim_results::run_summary::json_line;
 
 use super::planted;
@@ -17,13 +16,10 @@ use detsim_campaign::progress::rough_duration;
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::shrink::AutoShrinkArgs;
 use detsim_campaign::worlds::{Choice, EndpointArgs, WorldArgs};
-use detsim_campaign::{Usage, determinism, pool, time};
+use detsim_campaign::{Usage, determinism, pool, time, tour};
 
 /// The default seeds and time budget, sized for interactive use.
 const FEW: (Seeds, Duration) = (Seeds { first: 1, last: Some(5) }, Duration::from_secs(60));
-
-/// In a scenario's header comment, marks it as too slow for the default command.
-const SLOW: &str = "Slow:";
 
 /// What to run, and how.
 #[derive(Args, Debug)]
@@ -32,7 +28,7 @@ pub struct Run {
     scenarios: Vec<String>,
     #[command(flatten)]
     how: RunArgs,
-    /// Run one seed of each scenario, and leave out the slow ones.
+    /// Run one seed of each scenario.
     #[arg(skip)]
     is_quick: bool,
 }
@@ -87,15 +83,17 @@ pub struct RunArgs {
 /// Runs the selected scenarios.
 pub(crate) fn run(command: Run) -> Result<u8, Usage> {
     let Run { scenarios: selected, how, is_quick } = command;
-    let mut scenarios = Library::find().select(&selected)?;
+    let (library, tour) = (Library::find(), tour::scenarios());
+    // Beside a folder of the user's own scenarios, success must mean that those have passed.
+    let is_tour = is_quick && tour.iter().all(|name| library.names().any(|it| it == name));
+    let selected = if is_tour { tour } else { selected };
+    let mut scenarios = library.select(&selected)?;
     let named = scenarios.len();
     if selected.is_empty() {
         // These are meant to fail; `detsim planted` runs them.
         scenarios.retain(|scenario| !scenario.name.starts_with("planted/"));
     }
     let left_out = named - scenarios.len();
-    scenarios.retain(|it| !is_quick || !it.story.iter().any(|line| line.starts_with(SLOW)));
-    let slow = named - left_out - scenarios.len();
     if scenarios.is_empty() {
         return Err(Usage("the folder `scenarios` has nothing to run: name a scenario".to_owned()));
     }
@@ -121,12 +119,13 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
         return trace_only(&campaign, &gate, file, how.json);
     }
     let folder = Folder::open(how.out.as_deref(), "run")?;
-    if campaign.count() != Some(1) {
+    if campaign.count() != Some(1) && !is_tour {
         eprintln!("{}", announcement(&campaign, seeds, folder.path()));
     }
     let form = match (how.json, how.rows) {
         (true, _) => OutputFormat::Json,
         (false, true) => OutputFormat::Rows(how.look.colours()),
+        (false, false) if is_tour => OutputFormat::Tour(how.look.colours()),
         (false, false) => OutputFormat::Table(how.look.colours()),
     };
     let mut output = Output::new(form, folder, how.junit, campaign.choice.clone());
@@ -140,10 +139,6 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
             "{left_out} scenarios with planted defects were not run; to run them, use `{}`",
             planted::COMMAND
         ));
-    }
-    if slow > 0 {
-        let slow = counted(slow, "slow scenarios");
-        output.remark(format!("{slow} did not run; `detsim run` includes them"));
     }
     if interrupt.is_requested() {
         output.remark("interrupted: some runs were not started".to_owned());
@@ -159,7 +154,7 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
 }
 
 impl Run {
-    /// The default command: a quick run, unless the user gives seeds or a budget.
+    /// The default command: the tour, or all scenarios if the user gives seeds or a budget.
     pub fn all(how: RunArgs) -> Run {
         let is_quick = !how.names_seeds() && how.budget.is_none();
         Run { scenarios: Vec::new(), how, is_quick }

@@ -62,7 +62,6 @@ fn every_summary_counts_accepted_runs_by_defect() {
         summary::table(&runs, Colours::None),
         sweep::index("", &runs, &Catalog::default(), &Markup::default()),
         junit::xml(&runs),
-        night.text(Format::Plain),
         night.text(Format::Markdown),
         night.page(""),
         night.junit(),
@@ -70,6 +69,9 @@ fn every_summary_counts_accepted_runs_by_defect() {
         assert_has(&text, &FACTS);
         assert_has(&text, &["1 passed", "2 accepted", "(2 runs, first ", " with seed 3)"]);
     }
+    let printed = night.text(Format::Plain);
+    assert_has(&printed, &FACTS[..3]);
+    assert_has(&printed, &["2 accepted", " with seed 3)", "1 note under \"What was left out\""]);
     assert_has(&night.json(), &[&FACTS[..], &["\"accepted\": 2", "\"seed\": 3"]].concat());
     for (strict, verdict) in [(false, Verdict::Accepted), (true, Verdict::Undecided)] {
         let demands = Demands::new(&DemandArgs { strict, ..DemandArgs::default() }, []).unwrap();

@@ -84,6 +84,14 @@ fn a_remark_of_some_seeds_is_shown_and_fails_a_strict_command() {
 }
 
 #[test]
+fn failing_on_remarks_still_allows_shipped_scenarios_to_be_skipped() {
+    let workdir = team("remarks", &PASSES.replace("check all", "heal\ncheck all"));
+    workdir.check("run ci/good.scenario mixed --seed 1 --fail-on-remarks", 0, &[" skipped"]);
+    let parts = ["`heal` did nothing", "--seed 1 --fail-on-remarks\n"];
+    workdir.check("run ci mixed --seed 1 --fail-on-remarks", 6, &parts);
+}
+
+#[test]
 fn a_skipped_seed_does_not_drop_the_others() {
     let workdir = team("some-skips", &format!("needs {{real-processes|internals}}\n{PASSES}"));
     let printed = workdir.check("sweep ci/it.scenario --seeds 1..20 -j1 --json", 0, &[]);

@@ -1,9 +1,79 @@
 //! Tests of a new user's first commands, without the repository: showing, running and shrinking a
 //! built-in scenario that demonstrates a failure, and benchmarking a cluster.
 
+use std::os::unix::process::CommandExt;
+
 use super::{Workdir, text};
 
 const COLLISION: &str = "bootstrap/token-collision-peer-hidden";
+
+#[test]
+fn the_first_output_has_four_accidents_with_verdicts_and_pages_on_one_screen() {
+    let workdir = Workdir::new("tour");
+    let output = workdir.detsim(&[]).arg0("target/debug/detsim").output().unwrap();
+    let printed = text(&output.stdout);
+    assert!(output.status.success(), "{output:?}");
+    // A terminal shows progress in a bar, which is removed.
+    assert!(text(&output.stderr).lines().all(|line| line.contains(" runs/s")), "{output:?}");
+    assert!(printed.lines().count() <= 30, "{printed}");
+    assert!(printed.lines().all(|line| line.len() <= 80), "{printed}");
+    for (title, verdict) in [
+        ("A wrong initial-cluster-state", "passed"),
+        ("A token collision", "violation, as expected: linearizability/lost-write"),
+        ("A partition", "passed"),
+        ("A restore", "violation, as expected: restores/revision-decreased"),
+    ] {
+        let paragraph = printed.split("\n\n").find(|it| it.starts_with(title)).unwrap();
+        assert!(paragraph.contains(verdict), "{paragraph}");
+        assert_ne!(paragraph.contains("passed"), paragraph.contains("were lost"), "{paragraph}");
+        assert!(workdir.read(paragraph.lines().last().unwrap().trim()).contains("<html"));
+    }
+    assert!(printed.contains("Run all scenarios:  target/debug/detsim run\n"), "{printed}");
+    // It is quick because it runs nothing else.
+    assert!(workdir.read("detsim-out/run/1/summary.json").contains("\"passed\": 4,"));
+}
+
+#[test]
+fn the_first_output_hides_no_failure_no_remark_and_none_of_the_users_scenarios() {
+    let workdir = Workdir::new("tour-spoiled");
+    let run = |names: &[String], line: &str| {
+        for name in names {
+            let file = workdir.0.join(format!("scenarios/{name}.scenario"));
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, format!("cluster n1\nstart n1\nput k v\n{line}\n")).unwrap();
+        }
+        text(&workdir.run(&["--shrink", "0s"]).stdout)
+    };
+    let (tour, fails) = (detsim_campaign::tour::scenarios(), "get k; expect value=w");
+    assert!(run(&["own".to_owned()], fails).contains("unmet expect/answer in 1 run of own"));
+    assert!(run(&tour, fails).contains("unmet expect/answer in 4 runs"));
+    assert!(run(&tour, "heal").contains("`heal` did nothing"));
+}
+
+#[test]
+fn the_readmes_bug_from_a_seed_ends_as_a_failure() {
+    let (_, example) =
+        include_str!("../../../../README.md").split_once("A bug from a seed").unwrap();
+    let command = example.lines().find_map(|line| line.strip_prefix("detsim ")).unwrap();
+    let parts = [": safety\n8 acknowledged writes were lost", command];
+    let printed = Workdir::new("readme-seed").check(command, 1, &parts);
+    assert!(!printed.contains("passed"), "{printed}");
+}
+
+#[test]
+fn a_run_that_passes_with_lost_writes_first_says_why() {
+    let (workdir, why) = (Workdir::new("why-passed"), "so it does not fail the run");
+    let replay = workdir.check(&format!("replay {COLLISION} --seed 1"), 0, &["--fail-on-findings"]);
+    let run = workdir.check(&format!("run {COLLISION} --seed 1 --out it"), 0, &[]);
+    for (output, why) in [
+        (replay, why),
+        (run, "passed because it causes"),
+        (workdir.read(&format!("it/{COLLISION}-1.html")), why),
+        (workdir.read("it/index.html"), "passes only if its violation is found"),
+    ] {
+        assert!(output.split_once("writes were lost").unwrap().0.contains(why), "{output}");
+    }
+}
 
 #[test]
 fn a_scenario_that_expects_a_finding_says_it_and_writes_one_page() {
@@ -12,14 +82,14 @@ fn a_scenario_that_expects_a_finding_says_it_and_writes_one_page() {
     std::fs::create_dir(workdir.0.join("scenarios")).unwrap();
     let output = workdir.run(&["run", COLLISION, "--seeds", "1..2", "--out", "it"]);
     let printed = text(&output.stdout);
-    assert!(output.status.success() && printed.contains(", as expected\n"), "{printed}");
+    assert!(output.status.success() && printed.contains(" on purpose\n"), "{printed}");
     let page = format!("it/{COLLISION}-1.html");
     assert!(printed.contains(&page) && workdir.0.join(page).is_file(), "{printed}");
 }
 
 #[test]
-fn a_long_run_ends_with_the_showcase_and_says_what_it_skipped() {
-    let workdir = Workdir::new("showcase");
+fn a_long_run_counts_what_it_demonstrated_and_what_it_skipped() {
+    let workdir = Workdir::new("long-run");
     let folder = workdir.0.join("scenarios");
     std::fs::create_dir(&folder).unwrap();
     let write = |name: &str, text: &str| std::fs::write(folder.join(name), text).unwrap();
@@ -30,13 +100,9 @@ fn a_long_run_ends_with_the_showcase_and_says_what_it_skipped() {
     workdir.write("detsim-acknowledged.txt", &untested.join("\n"));
     let wipe = "cluster n1\nstart n1\nput k v\nkill n1\nstart n1 wipe\nput k w\n\
                 expect finding linearizability\ncheck linearizability\n";
-    write("a.scenario", &format!("# Showcase: 2.\n{wipe}"));
-    write("b.scenario", &format!("# Showcase: 1.\n{wipe}"));
     write("c.scenario", wipe);
     let printed = text(&workdir.run(&["--seed", "1"]).stdout);
-    let found: Vec<_> = printed.lines().filter_map(|line| line.split_once(" found ")).collect();
-    assert_eq!(found.iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["b", "a"], "{printed}");
-    assert!(printed.ends_with(" replay a --seed 1\n"), "{printed}");
+    assert!(printed.contains("1 scenario passed by causing a violation on purpose"), "{printed}");
     assert_eq!(printed.matches("cannot run real processes").count(), 1, "{printed}");
     assert!(printed.contains("skipped 40 scenarios"), "{printed}");
     assert!(workdir.0.join("detsim-out/run/1/c-1.html").is_file());

@@ -2,6 +2,12 @@
 
 use std::fs;
 
+use detsim_record::samples::healthy;
+use detsim_reports::nights::{Format, Report};
+use detsim_results::nights::{GENERATED, Night};
+use detsim_results::run_summary::RunSummary;
+use detsim_results::tally::Tally;
+
 use super::{Workdir, text};
 
 const PASSES: &str = "cluster n1\nstart all\nput k v\nget k; expect value=v\ncheck all\n";
@@ -64,6 +70,43 @@ fn a_failure_stays_red_until_the_printed_line_is_pasted() {
     workdir.write("ci/good.scenario", FAILS);
     workdir.night(7, &["New: expect/answer in ci/good.scenario", "is resolved; remove the line"]);
     assert_eq!(workdir.read("detsim-archive/.gitignore"), "*\n");
+}
+
+#[test]
+fn a_green_night_prints_its_result_and_leaves_the_rest_to_its_report() {
+    let workdir = Workdir::new("night-green");
+    // The second night reaches other goals than the first.
+    for night in ["1", "2"] {
+        let output = workdir.run(&["nightly", "--seeds", "1", "--faults", "1s", "--out", night]);
+        let printed = text(&output.stdout);
+        let is_fixed = |line: &&str| !line.is_empty() && !line.contains("What was left out");
+        let lines = Vec::from_iter(printed.lines().filter(is_fixed));
+        let parts = [": green", "1 run", "What was tested", "1 passed", "server: ", "index.html"];
+        assert_eq!(lines.len(), parts.len(), "{printed}");
+        assert!(lines.iter().zip(parts).all(|(line, part)| line.contains(part)), "{printed}");
+        let page = workdir.read(&format!("{night}/index.html"));
+        assert_eq!(page.contains("did not test itself"), !detsim::HAS_PLANTED_DEFECTS);
+    }
+}
+
+#[test]
+fn a_night_prints_the_remarks_of_its_readers_scenarios_and_counts_the_others() {
+    let runs = [(GENERATED, "by chance"), ("own", "by mistake")].map(|(name, remark)| RunSummary {
+        scenario: name.to_owned(),
+        remarks: vec![remark.to_owned()],
+        ..RunSummary::of(&healthy())
+    });
+    let limits = vec!["not drawn".to_owned()];
+    let nights = &[Night { number: 1, tally: Tally::of(&runs), limits, ..Night::default() }];
+    let night =
+        Report { nights, shard: None, file: "", warnings: Vec::new(), goals: &[], code: None };
+    let printed = night.text(Format::Plain);
+    assert!(printed.contains("by mistake") && !printed.contains("by chance"), "{printed}");
+    assert!(printed.contains("2 notes under \"What was left out\""), "{printed}");
+    for report in [night.text(Format::Markdown), night.page("")] {
+        let (_, notes) = report.rsplit_once("What was left out").unwrap();
+        assert!(notes.contains("by chance") && notes.contains("not drawn"), "{notes}");
+    }
 }
 
 #[test]

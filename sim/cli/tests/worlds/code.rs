@@ -55,7 +55,7 @@ fn coverage_tells_what_ran_changes_no_run_and_adds_up_over_shards() {
     workdir.check(&bumped, 0, &["server/go.mod; try --base"]);
     workdir.check(&format!("{sweep} --shard 2/2 --out c --no-coverage"), 0, &[]);
     workdir.check("merge a c --out some", 0, &["that of only 1 of the 2 runs"]);
-    workdir.check(&format!("nightly it --seeds 1 --out night {world}"), 0, &["line coverage: "]);
+    workdir.check(&format!("nightly it --seeds 1 --out night {world}"), 0, &[]);
     assert!(read(&workdir, "night/night.md").contains("line coverage: "));
     assert!(read(&workdir, "night/index.html").contains("By package and function"));
     workdir.check("sweep --diff diff", 2, &["need --world sandbox"]);

@@ -49,5 +49,9 @@ fn rewrite(
 }
 
 fn size(database: &Bolt) -> DatabaseSize {
-    DatabaseSize { total_bytes: database.size_bytes(), in_use_bytes: database.in_use_bytes() }
+    DatabaseSize {
+        total_bytes: database.size_bytes(),
+        in_use_bytes: database.in_use_bytes(),
+        freed_bytes: 0,
+    }
 }

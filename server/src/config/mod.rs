@@ -167,6 +167,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// The quota in bytes as etcd reports it, which is negative if there is none.
+    pub fn quota_or_default(&self) -> i64 {
+        if self.quota_backend_bytes == 0 { 2 << 30 } else { self.quota_backend_bytes }
+    }
+
     /// The enabled planted defects, in builds that support them.
     pub fn defect(&self) -> Planted {
         self.planted

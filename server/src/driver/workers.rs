@@ -152,7 +152,8 @@ impl DatabaseWorker {
             self.backend.repair_received(index, repair.rows)?;
             self.lines.extend(repair.lines);
         }
-        Ok(Some(Box::new(Recovered::load(&image, &self.config)?)))
+        let size = self.backend.received_size(index);
+        Ok(Some(Box::new(Recovered { size, ..Recovered::load(&image, &self.config)? })))
     }
 
     /// The membership in a snapshot message's v2 store, if it has one. Fails if that has v2 data.

@@ -3,6 +3,10 @@
 //! Changes are collected for `--backend-batch-interval`, and issued as one write.
 //! The backlog of writes that are not yet durable is bounded: when it is full, applying pauses, and
 //! eventually clients get `too many requests`.
+//!
+//! Pages that a compaction frees can be reused only after their commit. etcd applies nothing during
+//! a commit, but this member does. When it catches up or its disk is slow, new rows would overtake
+//! the compactions before them, and grow the file to its quota for good. `Reclaim` bounds that.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,6 +28,23 @@ const BACKLOG_CHANGES_MAX: usize = 100_000;
 /// A commit holds the pages of the rows that it deletes in memory too.
 const BACKLOG_DELETED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
+/// The share of the room below the quota that running ahead of a compaction may take: one in this.
+const ROOM_SHARES: u64 = 8;
+/// A commit copies the leaf of each row that it deletes: a page, or a few rows if they are large.
+const LEAF_BYTES: u64 = 4096;
+const LEAF_OTHER_ROWS: u64 = 3;
+
+/// The limits that hold from a compaction's start until no removal is left to commit.
+#[derive(Clone, Copy, Debug)]
+struct Reclaim {
+    /// The space that the rows needed at the start.
+    start_bytes: u64,
+    /// How much more new rows may take, and also the leaves that one commit copies.
+    spare_bytes: u64,
+    /// The write that has the last removal, once that is known.
+    last_write: Option<DatabaseNumber>,
+}
+
 /// An amount of data, in bytes and rows.
 #[derive(Clone, Copy, Debug, Default)]
 struct Load {
@@ -31,6 +52,10 @@ struct Load {
     changes: usize,
     /// The size of the stored rows that are deleted.
     deleted_bytes: u64,
+    /// The size of the rows that are put.
+    added_bytes: u64,
+    /// An estimate of what is copied to delete rows.
+    copied_bytes: u64,
 }
 
 impl Load {
@@ -38,13 +63,20 @@ impl Load {
         let value = change.value.as_ref().map_or(0, |value| value.len());
         let deleted = change.stored.as_ref().filter(|_| change.value.is_none());
         let deleted_bytes = deleted.map_or(0, |row| row.size_bytes() as u64);
-        Load { bytes: (change.key.len() + value) as u64, changes: 1, deleted_bytes }
+        let bytes = (change.key.len() + value) as u64;
+        let (added_bytes, copied_bytes) = match change.value {
+            Some(_) => (bytes, 0),
+            None => (0, LEAF_BYTES.max(LEAF_OTHER_ROWS * deleted_bytes)),
+        };
+        Load { bytes, changes: 1, deleted_bytes, added_bytes, copied_bytes }
     }
 
     fn add(&mut self, other: Load) {
         self.bytes += other.bytes;
         self.changes += other.changes;
         self.deleted_bytes += other.deleted_bytes;
+        self.added_bytes += other.added_bytes;
+        self.copied_bytes += other.copied_bytes;
     }
 }
 
@@ -75,6 +107,7 @@ pub(super) struct DatabaseQueue {
     /// The writes without a receipt, each with its consistent index.
     on_the_way: VecDeque<(DatabaseNumber, u64, Load)>,
     size: DatabaseSize,
+    reclaim: Option<Reclaim>,
 }
 
 impl DatabaseQueue {
@@ -104,7 +137,9 @@ impl DatabaseQueue {
     }
 
     /// Resets the queue after the database was replaced, discarding unwritten changes.
-    pub(super) fn replaced(&mut self, consistent: (u64, u64)) {
+    pub(super) fn replaced(&mut self, consistent: (u64, u64), size: DatabaseSize) {
+        self.size = size;
+        self.reclaim = None;
         self.collected.clear();
         self.load = Load::default();
         self.since = None;
@@ -184,6 +219,36 @@ impl DatabaseQueue {
         is_full && !self.on_the_way.is_empty()
     }
 
+    /// Notes that a compaction has rows to remove. A file that has reached its quota needs a
+    /// defragmentation anyway, so nothing waits for its sake.
+    pub(super) fn begin_removal(&mut self, quota: u64) {
+        if let Some(reclaim) = &mut self.reclaim {
+            reclaim.last_write = None;
+        } else if self.size.total_bytes < quota {
+            let start_bytes = self.needed_bytes();
+            let spare_bytes = quota.saturating_sub(start_bytes) / ROOM_SHARES;
+            self.reclaim = Some(Reclaim { start_bytes, spare_bytes, last_write: None });
+        }
+    }
+
+    /// Notes that the batch has the last removal of all compactions so far.
+    pub(super) fn end_removal(&mut self) {
+        if let Some(reclaim) = &mut self.reclaim {
+            reclaim.last_write = Some(DatabaseNumber(self.last_number + 1));
+        }
+    }
+
+    /// Whether an entry of this size must wait for the pages that a compaction is freeing.
+    pub(super) fn awaits_removal(&self, bytes: u64) -> bool {
+        self.reclaim.is_some_and(|it| self.needed_bytes() + bytes > it.start_bytes + it.spare_bytes)
+    }
+
+    /// Whether more removals may join the backlog, which may become a single commit.
+    pub(super) fn takes_removals(&self) -> bool {
+        let fits = |it: Reclaim| self.backlog().copied_bytes <= it.spare_bytes;
+        self.on_the_way.is_empty() || !self.is_full() && self.reclaim.is_none_or(fits)
+    }
+
     /// Whether the batch must be written now. Starts the batch timer if there are new changes.
     pub(super) fn is_due(&mut self, now: Monotonic) -> bool {
         if self.load.changes > 0 {
@@ -211,21 +276,28 @@ impl DatabaseQueue {
                 "a receipt confirms the consistent index that was written"
             );
             self.on_the_way.pop_front();
+            // Only here: a late receipt of a database that was replaced has that one's size.
+            self.size = receipt.size();
+            self.reclaim.take_if(|it| it.last_write == Some(number));
         }
         self.durable = self.durable.max(receipt.consistent_index());
-        self.size = receipt.size();
     }
 
     pub(super) fn resized(&mut self, size: DatabaseSize) {
         self.size = size;
     }
 
+    /// An estimate of the pages that the backlog's commit will need, together with those in use.
+    fn needed_bytes(&self) -> u64 {
+        self.size.in_use_bytes.saturating_sub(self.size.freed_bytes) + self.backlog().added_bytes
+    }
+
     /// The database's size: the size in the last receipt plus an estimate for later changes. New
     /// rows fill free pages first.
     pub(super) fn size(&self) -> DatabaseSize {
-        let in_use_bytes = self.size.in_use_bytes + self.backlog().bytes;
-        let total_bytes = self.size.total_bytes.max(in_use_bytes);
-        DatabaseSize { total_bytes, in_use_bytes }
+        let total_bytes = self.size.total_bytes.max(self.needed_bytes());
+        let in_use_bytes = total_bytes.min(self.size.in_use_bytes + self.backlog().added_bytes);
+        DatabaseSize { total_bytes, in_use_bytes, freed_bytes: 0 }
     }
 
     /// Writes everything that the database lacks, even if that is only the consistent index.

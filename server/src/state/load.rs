@@ -16,7 +16,7 @@ use crate::message::SnapshotMark;
 use crate::mvcc::{Restore, Store, Written};
 use crate::proto::raftpb::{ConfChange, ConfChangeType, ConfState};
 use crate::report::{Level, LogLine};
-use crate::storage::database::BucketChange;
+use crate::storage::database::{BucketChange, DatabaseSize};
 use crate::storage::log::{EntryKind, LogEntry};
 use crate::storage::schema::bucket::KEY;
 use crate::storage::schema::{self, DatabaseImage, Places, SchemaError};
@@ -30,6 +30,8 @@ pub struct Recovered {
     pub(crate) state: State,
     /// The storage version, if recorded.
     pub(crate) storage_version: Option<Version>,
+    /// The size of the file, if it came with a snapshot.
+    pub(crate) size: DatabaseSize,
 }
 
 impl std::fmt::Debug for Recovered {
@@ -56,6 +58,7 @@ impl Recovered {
             state,
             // An unparsable version is treated as unknown.
             storage_version: image.storage_version().ok().flatten(),
+            size: DatabaseSize::default(),
         })
     }
 

@@ -99,6 +99,9 @@ pub struct DatabaseSize {
     pub total_bytes: u64,
     /// The size without free pages.
     pub in_use_bytes: u64,
+    /// In a receipt, the part of `in_use_bytes` that the commit has freed. The next one can reuse
+    /// it, unless a reader keeps it.
+    pub freed_bytes: u64,
 }
 
 /// Proof that all writes up to a number are durable, and with them the effects of all entries up to

@@ -34,7 +34,10 @@ pub const PROMISES: &[(&str, Check)] = &[
     ("max-snapshots max-wals", Rules(&["resources/files-kept", "resources/purge-missed"])),
     ("max-txn-ops", Rules(&["linearizability/wrong-reply"])),
     ("pre-vote", Rules(&["flags/no-pre-vote"])),
-    ("quota-backend-bytes", Rules(&["resources/quota-exceeded", "recovery/not-serving"])),
+    (
+        "quota-backend-bytes",
+        Rules(&["resources/quota-exceeded", "replicas/needless-alarm", "recovery/not-serving"]),
+    ),
     ("snapshot-catchup-entries", Rules(&["flags/catchup-cut", "resources/log-kept"])),
     ("snapshot-count", Rules(&["flags/snapshot-missed"])),
     ("strict-reconfig-check", Rules(&["flags/unsafe-change", "responsiveness/cannot-grow"])),

@@ -48,6 +48,9 @@ pub enum Command {
     Restored {
         /// The revision bump; 0 for none.
         bumped: i64,
+        /// The size of the snapshot's file, with its free pages.
+        #[serde(default)]
+        size_bytes: u64,
     },
     /// Loads the state from an external snapshot of unknown history.
     Imported(Box<Imported>),

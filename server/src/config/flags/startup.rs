@@ -88,7 +88,7 @@ impl Config {
             AutoCompaction::Periodic(time) => time.as_nanos() as i64,
             AutoCompaction::Revisions(count) => count,
         });
-        let quota = if self.quota_backend_bytes == 0 { 2 << 30 } else { self.quota_backend_bytes };
+        let quota = self.quota_or_default();
         let catchup = flags.uint(flags.effective_flag("snapshot-catchup-entries"));
         vec![
             ("heartbeat-interval", millis(self.heartbeat_interval_ms)),

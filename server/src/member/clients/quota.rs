@@ -18,16 +18,11 @@ use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};
 use crate::state::State;
 
-const DEFAULT_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 const MAX_BYTES: u64 = 8 * 1024 * 1024 * 1024;
 
 /// The quota in bytes, if there is one.
 pub fn limit(config: &Config) -> Option<u64> {
-    match u64::try_from(config.quota_backend_bytes) {
-        Err(_) => None,
-        Ok(0) => Some(DEFAULT_BYTES),
-        Ok(bytes) => Some(bytes),
-    }
+    u64::try_from(config.quota_or_default()).ok()
 }
 
 /// The lines that a member logs about its quota at startup.

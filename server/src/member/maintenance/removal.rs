@@ -53,7 +53,6 @@ impl Removal {
         now: Monotonic,
         out: &mut Outputs,
     ) -> Vec<Action> {
-        assert!(self.next <= now, "a pause separates two batches");
         let (spent, done) =
             store.compact_within(config.compaction_batch_limit as u64, SLICE_BUDGET);
         out.spend(spent);

@@ -260,6 +260,7 @@ impl Server {
             Consequence::Stop(stop) => self.ending.stop_as(stop),
             Consequence::Compacting { is_physical } => {
                 self.maintenance.removal.begin(&self.state.store, now, out);
+                self.begin_removal();
                 self.persistence.flush_soon();
                 if is_physical {
                     self.maintenance.removal.set_awaited_index(self.applied.next_index());

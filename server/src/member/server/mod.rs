@@ -519,6 +519,7 @@ impl Server {
             && !self.persistence.is_full()
             && !self.maintenance.tasks.is_defragmenting()
             && !self.awaits_large_entry()
+            && !self.awaits_removal()
     }
 
     /// Processes raft's readies, without applying entries.
@@ -560,6 +561,7 @@ impl Server {
             && out.has_budget()
             && self.ending.stop_reason().is_none()
             && !self.awaits_large_entry()
+            && !self.awaits_removal()
             && let Some(entry) = self.consensus.next_to_apply()
         {
             out.spend(1 + units_of(entry.data.len()));

@@ -9,6 +9,7 @@ use crate::id::{CallId, MemberId, RequestId, StreamId};
 use crate::member::auth::callers::Callers;
 use crate::member::auth::token_waiters::Admission;
 use crate::member::clients::pending_requests::WaitReason;
+use crate::member::clients::quota;
 use crate::member::cluster::promotions;
 use crate::member::cluster::publish::v2_put;
 use crate::member::cluster::reconfigure::Reconfigure;
@@ -18,6 +19,7 @@ use crate::member::maintenance::transfer;
 use crate::member::part::calls::PeerResult;
 use crate::member::part::waiters::{Promoter, ProposalWaiter};
 use crate::member::part::{Action, Facts};
+use crate::proto::etcdserverpb::AlarmType;
 use crate::report::{Level, LogLine};
 use crate::state::State;
 use crate::storage::database::{DatabaseAnswer, DatabaseTask, DatabaseTaskId};
@@ -168,16 +170,37 @@ impl Server {
             let actions = removal.remove_batch(&mut state.store, &self.config, facts.now, out);
             self.persistence.record_rows(state);
             self.persistence.flush_soon();
+            if state.store.compacting().is_none() {
+                self.persistence.end_removal();
+            }
             removal.log_finished(&state.store, self.persistence.size(), facts, out);
             self.perform_all(actions, now, out);
         }
     }
 
     /// When old versions are next removed. That needs room in the database's backlog, and a store
-    /// without a fork.
+    /// without a fork. Batches pause to let entries through, so they do not while entries wait.
     pub(super) fn removal_deadline(&self) -> Option<Monotonic> {
         let at = self.maintenance.removal.next_deadline(&self.state.store)?;
-        (!self.persistence.is_full() && self.large_entry.is_none()).then_some(at)
+        let at = if self.awaits_removal() { Monotonic::ZERO } else { at };
+        (self.persistence.takes_removals() && self.large_entry.is_none()).then_some(at)
+    }
+
+    /// Limits the database's growth while the store has a compaction to finish.
+    pub(super) fn begin_removal(&mut self) {
+        if let Some(quota) = quota::limit(&self.config)
+            && self.state.store.compacting().is_some()
+        {
+            self.persistence.begin_removal(quota);
+        }
+    }
+
+    /// Whether the next entry waits for the pages that a compaction is freeing. A forked entry must
+    /// not, since the removal waits for it. Under the alarm, puts take no space.
+    pub(super) fn awaits_removal(&self) -> bool {
+        self.consensus.next_to_apply_bytes().is_some_and(|it| self.persistence.awaits_removal(it))
+            && self.large_entry.is_none()
+            && !self.state.alarms.is_active(AlarmType::Nospace)
     }
 
     /// Offers the result of a call to each part. Only the part that made the call reacts.

@@ -344,7 +344,7 @@ impl Server {
             errors.push(format!("memberID:{} alarm:{name}{end}", alarm.member_id));
         }
         let is_36 = compat >= CompatVersion::V3_6;
-        let quota = quota::limit(&self.config).unwrap_or_default();
+        let quota = self.config.quota_or_default();
         let size = self.persistence.size();
         let view = self.consensus.view();
         pb::StatusResponse {
@@ -362,7 +362,7 @@ impl Server {
                 .current(self.persistence.consistent().1)
                 .filter(|_| is_36)
                 .map_or_else(String::new, |version| version.to_string()),
-            db_size_quota: if is_36 { quota as i64 } else { 0 },
+            db_size_quota: if is_36 { quota } else { 0 },
             downgrade_info: is_36.then(|| self.downgrade_info()),
             db_size: size.total_bytes as i64,
             db_size_in_use: size.in_use_bytes as i64,

@@ -399,7 +399,7 @@ impl Server {
             LogLine::new(Level::Info, "restored mvcc store")
                 .with("consistent-index", consistent.0.to_string()),
         );
-        self.persistence.replaced(consistent);
+        self.persistence.replaced(consistent, recovered.size);
         self.applied.skip_to(mark);
         self.abandon_large_entry();
         self.snapshots.saving = None;
@@ -423,6 +423,7 @@ impl Server {
         let before = std::mem::replace(&mut self.state, recovered.state);
         self.state.store.counts = before.store.counts.clone();
         self.state.note_rows();
+        self.begin_removal();
         if let Some(version) = self.state.membership.cluster_version()
             && let Err(stop) = check_downgrade(self.config.compat, version)
         {

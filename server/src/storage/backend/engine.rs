@@ -100,13 +100,17 @@ impl Database {
         self.track(&mut changes);
         let tell = |leaves: &_| self.places.iter().for_each(|places| places.written(leaves));
         let made = self.bolt.commit_and_tell(changes, tell)?;
-        Ok(DatabaseSize { total_bytes: made.size_bytes, in_use_bytes: made.in_use_bytes })
+        Ok(DatabaseSize {
+            total_bytes: made.size_bytes,
+            in_use_bytes: made.in_use_bytes,
+            freed_bytes: made.freed_bytes,
+        })
     }
 
     /// The current size.
     pub fn size(&self) -> DatabaseSize {
         let (total_bytes, in_use_bytes) = (self.bolt.size_bytes(), self.bolt.in_use_bytes());
-        DatabaseSize { total_bytes, in_use_bytes }
+        DatabaseSize { total_bytes, in_use_bytes, freed_bytes: 0 }
     }
 
     /// All rows of all buckets.

@@ -132,6 +132,11 @@ impl Backend {
         Ok(())
     }
 
+    /// The size of the database received for `index`, before it is installed.
+    pub fn received_size(&self, index: u64) -> DatabaseSize {
+        self.received[&index].size()
+    }
+
     /// How many states are pinned, and how many databases are being received.
     pub fn transfers(&self) -> (usize, usize) {
         (self.pins.len(), self.arriving.len())

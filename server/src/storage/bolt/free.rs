@@ -1,5 +1,8 @@
 //! The freelist: free pages, and pending pages that a transaction has freed but older readers may
 //! still use. It is not persisted, but rebuilt when the file is opened.
+//!
+//! A reader keeps only the pages of its own state. So however long a backup or a snapshot transfer
+//! takes, it costs at most the space that was in use when it began.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +13,16 @@ pub(super) struct Extent {
     pub pages: u64,
 }
 
-/// Free pages in ascending order, and pending pages by the transaction that freed them.
+/// Free pages in ascending order, and pending pages.
 #[derive(Debug, Default)]
 pub(super) struct Freelist {
     /// First page and length of each run. Adjacent runs are merged.
     free: BTreeMap<u64, u64>,
+    /// By the ID of the newest state in which a reader may see them.
     pending: BTreeMap<u64, Vec<Extent>>,
+    /// The transaction that wrote each extent, by its first page. One that is not listed is no
+    /// newer than any reader.
+    written_by: BTreeMap<u64, u64>,
     /// How many pages are free.
     count: u64,
 }
@@ -69,25 +76,38 @@ impl Freelist {
         Some(from)
     }
 
-    /// Marks pages as pending: they are unreachable as of `txid`.
-    pub(super) fn free_pending(&mut self, txid: u64, extents: Vec<Extent>) {
-        assert!(self.pending.keys().next_back() < Some(&txid), "transactions commit in order");
-        self.pending.insert(txid, extents);
+    /// Notes the first pages of the extents that `txid` wrote, which older readers cannot see.
+    pub(super) fn written(&mut self, txid: u64, ids: impl IntoIterator<Item = u64>) {
+        self.written_by.extend(ids.into_iter().map(|id| (id, txid)));
     }
 
-    /// Frees the pending pages of transactions up to `txid`. No reader may be older than that.
+    /// Marks pages as pending: they are unreachable as of `txid`.
+    pub(super) fn free_pending(&mut self, txid: u64, extents: Vec<Extent>) {
+        let state = txid - 1;
+        assert!(self.pending.keys().next_back() < Some(&state), "transactions commit in order");
+        self.pending.insert(state, extents);
+    }
+
+    /// Frees the pending pages that no reader sees. `readers` counts them by the ID of their state.
     ///
     /// Fails with a page that was freed twice, because the file changed after it was opened. The
     /// list must not be used then.
-    pub(super) fn release(&mut self, txid: u64) -> Result<(), u64> {
-        while let Some(entry) = self.pending.first_entry()
-            && *entry.key() <= txid
-        {
-            for extent in entry.remove() {
-                if self.overlaps(extent) {
+    pub(super) fn release(&mut self, readers: &BTreeMap<u64, usize>) -> Result<(), u64> {
+        if readers.is_empty() {
+            self.written_by.clear();
+        }
+        while let Some(&state) = self.pending.keys().find(|it| !readers.contains_key(it)) {
+            let older = readers.range(..state).next_back().map(|(txid, _)| *txid);
+            for extent in self.pending.remove(&state).unwrap_or_default() {
+                let written_by = self.written_by.get(&extent.id).copied().unwrap_or(0);
+                if let Some(reader) = older.filter(|reader| written_by <= *reader) {
+                    self.pending.entry(reader).or_default().push(extent);
+                } else if self.overlaps(extent) {
                     return Err(extent.id);
+                } else {
+                    self.written_by.remove(&extent.id);
+                    self.add(extent);
                 }
-                self.add(extent);
             }
         }
         Ok(())
@@ -113,9 +133,22 @@ mod tests {
         let mut list = Freelist::default();
         list.free_pending(4, vec![Extent { id: 3, pages: 2 }]);
         list.free_pending(6, vec![Extent { id: 8, pages: 1 }]);
-        list.release(3).unwrap();
+        list.release(&[(3, 1), (5, 1)].into()).unwrap();
         assert_eq!((list.take(1), list.count()), (None, 0));
-        list.release(5).unwrap();
+        list.release(&[(5, 1)].into()).unwrap();
         assert_eq!((list.count(), list.take(2), list.take(1)), (2, Some(3), None));
+    }
+
+    #[test]
+    fn a_page_is_kept_for_exactly_the_readers_between_its_write_and_its_end() {
+        for (reader, is_kept) in [(3, false), (4, true), (6, true), (7, false)] {
+            let mut list = Freelist::default();
+            list.written(4, [9]);
+            list.free_pending(7, vec![Extent { id: 9, pages: 1 }]);
+            list.release(&[(2, 1), (5, 1), (reader, 1)].into()).unwrap();
+            assert_eq!(list.count(), 0);
+            list.release(&[(2, 1), (reader, 1)].into()).unwrap();
+            assert_eq!(list.count() == 0, is_kept, "{reader}");
+        }
     }
 }

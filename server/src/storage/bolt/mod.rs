@@ -76,6 +76,8 @@ pub struct Committed {
     /// The size without free pages. As in etcd, pages freed by this transaction count as in use
     /// until the next one begins.
     pub in_use_bytes: u64,
+    /// The size of the pages that this transaction freed.
+    pub freed_bytes: u64,
 }
 
 /// State shared by the database and its readers.
@@ -346,9 +348,9 @@ impl Shared {
             return Err(BoltError::Failed);
         }
         self.opened.clear();
-        let oldest = self.readers.first_key_value().map_or(self.meta.txid, |(txid, _)| *txid);
-        assert!(oldest <= self.meta.txid, "readers see only committed states");
-        if let Err(page) = self.free.release(oldest) {
+        let newest = self.readers.keys().next_back();
+        assert!(newest <= Some(&self.meta.txid), "readers see only committed states");
+        if let Err(page) = self.free.release(&self.readers) {
             self.has_failed = true;
             return Err(self.pager.fault(page, PageFault::MultipleReferences));
         }
@@ -367,10 +369,14 @@ impl Shared {
         let PendingCommit { meta, pages, freed, leaves } = made;
         tell(&Leaves::new(leaves, meta.page_bytes));
         self.meta = meta;
+        if !self.readers.is_empty() {
+            self.free.written(meta.txid, pages.iter().map(|(id, _)| *id));
+        }
         self.pager.keep(pages);
+        let freed_bytes = freed.iter().map(|it| it.pages * u64::from(meta.page_bytes)).sum();
         self.free.free_pending(meta.txid, freed);
         let (txid, size_bytes) = (meta.txid, meta.size_bytes());
-        Ok(Committed { txid, size_bytes, in_use_bytes: self.in_use_bytes() })
+        Ok(Committed { txid, size_bytes, in_use_bytes: self.in_use_bytes(), freed_bytes })
     }
 
     fn write(&mut self, options: &BoltOptions, made: &PendingCommit) -> Result<(), BoltError> {

@@ -250,7 +250,9 @@ impl<'a> Subject<'a> {
         let verified = || {
             let (internals, timeline) = (self.whole.1?, self.linear().timeline.as_ref()?);
             let is_verified = timeline.basis == linearizability::Basis::Witness;
-            is_verified.then(|| Progress::of(self.whole.0, internals, &timeline.effects))
+            is_verified.then(|| {
+                Progress::of(self.whole.0, internals, &timeline.effects, timeline.model.changes())
+            })
         };
         self.progress.get_or_init(verified).as_ref()
     }

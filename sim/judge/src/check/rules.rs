@@ -144,7 +144,7 @@ impl Checker {
             ],
             Checker::Replicas => &[
                 &["hash-mismatch", "replica-divergence", "model-divergence"],
-                &["false-alarm", "expiry-refused"],
+                &["false-alarm", "needless-alarm", "expiry-refused"],
             ],
             Checker::Recovery => {
                 &[&["not-serving", "unanswered", "no-leader", "election-storm", "lagging"]]

@@ -219,7 +219,7 @@ impl Model {
         match command {
             Command::Client(call) if Model::covers(call) => Some(self.apply(call)),
             Command::LeaseExpired { id } => Some(self.apply(&Call::LeaseRevoke { id: *id })),
-            Command::Restored { bumped } => {
+            Command::Restored { bumped, .. } => {
                 self.bump(*bumped);
                 None
             }

@@ -133,7 +133,7 @@ const ALERTS: [Alert; 13] = [
         query: "max(etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes) > 0.95",
         holds: |it, at| {
             let quotas = it.values("etcd_server_quota_backend_bytes", at);
-            it.values(SIZE, at).zip(quotas).any(|(size, quota)| size > 0.95 * quota)
+            it.values(SIZE, at).zip(quotas).any(|(size, quota)| size / quota > 0.95)
         },
     },
     Alert {

@@ -708,6 +708,11 @@ impl Consensus {
         self.to_apply.push_front(entry);
     }
 
+    /// The size of the next entry to apply, if there is one.
+    pub fn next_to_apply_bytes(&self) -> Option<u64> {
+        self.to_apply.front().map(|entry| entry.data.len() as u64)
+    }
+
     pub fn has_to_apply(&self) -> bool {
         !self.to_apply.is_empty()
     }

@@ -169,7 +169,7 @@ impl Database {
         let rows = self.image.buckets().flat_map(|(_, rows)| rows.iter());
         let in_use_bytes = rows.map(|(key, value)| (key.len() + value.len()) as u64).sum();
         self.total_bytes = self.total_bytes.max(in_use_bytes);
-        DatabaseSize { total_bytes: self.total_bytes, in_use_bytes }
+        DatabaseSize { total_bytes: self.total_bytes, in_use_bytes, freed_bytes: 0 }
     }
 }
 

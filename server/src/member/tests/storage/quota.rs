@@ -137,7 +137,7 @@ fn without_a_quota_nothing_is_refused() {
     }
     let status = status(&mut cluster, 0);
     assert!(status.db_size > QUOTA);
-    assert_eq!(status.db_size_quota, 0);
+    assert_eq!(status.db_size_quota, -1);
 }
 
 #[test]

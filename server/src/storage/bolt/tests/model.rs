@@ -103,6 +103,7 @@ fn a_pinned_state_keeps_its_pages_until_it_is_dropped() {
     let sizes: Vec<u64> = (1..8).map(|n| bolt.commit(change(n)).unwrap().size_bytes).collect();
     assert_eq!(tx.get(b"meta", b"consistent_index").unwrap().unwrap()[..], [0; 400]);
     assert!(sizes.is_sorted() && sizes[6] > sizes[0], "{sizes:?}");
+    assert_eq!(sizes[6], sizes[2], "pages that are newer than the reader are reused");
     drop(tx);
     let sizes: Vec<u64> = (1..8).map(|n| bolt.commit(change(n)).unwrap().size_bytes).collect();
     assert!(sizes.iter().all(|size| *size == sizes[0]), "{sizes:?}");

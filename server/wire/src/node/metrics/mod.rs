@@ -277,11 +277,6 @@ impl Metrics {
             ("etcd_server_proposals_committed_total", "The commit index.", view.commit),
             ("etcd_server_proposals_applied_total", "The applied index.", member.applied()),
             ("etcd_server_proposals_pending", "Proposals that await a result.", stats.proposals),
-            (
-                "etcd_server_quota_backend_bytes",
-                "The size at which writes stop.",
-                stats.quota_bytes.unwrap_or_default(),
-            ),
             ("etcd_mvcc_db_total_size_in_bytes", "The database's size.", stats.database_bytes),
             (
                 "etcd_mvcc_db_total_size_in_use_in_bytes",
@@ -298,6 +293,8 @@ impl Metrics {
         ] {
             page.described(name, "gauge", help, value);
         }
+        let name = "etcd_server_quota_backend_bytes";
+        page.described(name, "gauge", "The size at which writes stop.", config.quota_or_default());
         let name = "etcd_server_leader_changes_seen_total";
         page.described(name, "counter", "New leaders learned of.", self.leader_changes);
         let name = "etcd_server_slow_apply_total";

@@ -146,7 +146,7 @@ impl Matching<'_> {
         for entry in all.iter().filter(|it| it.generation == parent && it.index <= index) {
             self.replay.apply(&mut self.model, entry);
         }
-        self.model.apply_command(&Command::Restored { bumped: restored.bumped });
+        self.model.apply_command(&Command::Restored { bumped: restored.bumped, size_bytes: 0 });
     }
 
     /// Applies an entry, and takes the operation that explains it best, if any does.

@@ -67,8 +67,8 @@ pub(in crate::check) fn command(command: &Command) -> String {
         Command::Downgrade(None) => "the downgrade ends".to_owned(),
         Command::LeaseCheckpoints(_) => "a checkpoint of leases".to_owned(),
         Command::Internal { what } => what.clone(),
-        Command::Restored { bumped: 0 } => "a snapshot's content".to_owned(),
-        Command::Restored { bumped } => {
+        Command::Restored { bumped: 0, .. } => "a snapshot's content".to_owned(),
+        Command::Restored { bumped, .. } => {
             format!("a snapshot's content, {bumped} revisions higher")
         }
         Command::Imported(imported) => {

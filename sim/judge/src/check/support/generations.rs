@@ -216,7 +216,12 @@ fn inherit(
     let held = &old.committed[..shift as usize];
     let mut committed: Vec<Committed> =
         held.iter().map(|entry| Committed { cluster, ..entry.clone() }).collect();
-    let begins = Command::Restored { bumped: restored.bumped };
+    let size_bytes = match history.operations[restored.saved.0 as usize].reply().map(|it| &it.body)
+    {
+        Some(Body::Snapshot { size_bytes, .. }) => *size_bytes,
+        _ => 0,
+    };
+    let begins = Command::Restored { bumped: restored.bumped, size_bytes };
     committed.extend(own.committed.iter().map(|entry| Committed {
         index: shift + entry.index,
         command: if entry.index == 1 { begins.clone() } else { entry.command.clone() },
@@ -227,7 +232,8 @@ fn inherit(
         old_states.map(|applied| Applied { cluster, ..*applied }).collect();
     let shifted = |applied: &Applied| Applied { index: shift + applied.index, ..*applied };
     applied.extend(own.applied.iter().map(shifted));
-    let samples = own.samples.iter();
+    // A new member that still waits for its first snapshot has inherited nothing.
+    let samples = own.samples.iter().filter(|it| it.index > 0);
     let samples = samples.map(|it| Sample { index: shift + it.index, ..it.clone() }).collect();
     let statuses =
         own.statuses.iter().map(|it| StatusSample { applied: shift + it.applied, ..*it }).collect();

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use detsim_record::{Committed, History, Internals, MemberIndex, Operation, Release, Time};
 
 use super::completion::is_linearizable;
+use crate::model::Change;
 
 /// Before this release, a lone voter applies an entry while it writes it.
 const SYNCS_FIRST: Release = Release { minor: 5, patch: 5 };
@@ -25,6 +26,8 @@ pub(in crate::check) struct Effect {
 pub(in crate::check) struct Progress<'a> {
     pub history: &'a History,
     pub internals: &'a Internals,
+    /// All changes of keys, in order.
+    pub changes: &'a [Change],
     effects: &'a [Effect],
     applied_by: Vec<Time>,
     /// By member and start of its process: times, and the index that it had reached by each.
@@ -34,12 +37,17 @@ pub(in crate::check) struct Progress<'a> {
 
 impl<'a> Progress<'a> {
     /// `effects` has one element for each entry.
-    pub fn of(history: &'a History, internals: &'a Internals, effects: &'a [Effect]) -> Self {
+    pub fn of(
+        history: &'a History,
+        internals: &'a Internals,
+        effects: &'a [Effect],
+        changes: &'a [Change],
+    ) -> Self {
         let syncs_first =
             history.processes.iter().filter_map(|it| it.release).all(|it| it >= SYNCS_FIRST);
         let (applied_by, reached) = (applied_by(history, internals), BTreeMap::new());
         let mut progress =
-            Progress { history, internals, effects, applied_by, reached, syncs_first };
+            Progress { history, internals, changes, effects, applied_by, reached, syncs_first };
         for status in &internals.statuses {
             let sent = Time(status.at.0.saturating_sub(1));
             progress.note(status.member, sent, (status.at, status.applied));

@@ -293,6 +293,38 @@ fn an_alarm_needs_its_cause() {
     });
 }
 
+/// Puts 1 MB, spread over some keys, and then raises the alarm for a quota of 500 kB.
+fn fills(it: &mut Server, keys: usize, puts_per_compaction: usize) {
+    it.script.history.settings.quota_bytes = 500_000;
+    for round in 1..=100 {
+        let key = format!("k{}", round % keys);
+        it.writes(put(&key, &format!("{round:10000}")), Body::Put { prev_kv: None });
+        if round % puts_per_compaction == 0 {
+            it.writes(Call::Compact { revision: it.revision, physical: true }, Body::Compact);
+        }
+    }
+    it.logs(Command::Client(Call::AlarmRaise(FULL)));
+}
+
+#[test]
+fn an_alarm_is_needless_if_compactions_have_always_made_room() {
+    let rule = "replicas/needless-alarm";
+    check(rule, [100, 1], |it, keys| fills(it, keys, 1));
+    check(rule, [100, 1], |it, puts_per_compaction| fills(it, 1, puts_per_compaction));
+    check(rule, [1, 1_000], |it, limit| {
+        it.script.history.settings.compaction_batch_limit = limit;
+        fills(it, 1, 1);
+    });
+    check(rule, [true, false], |it, is_saved| {
+        if is_saved {
+            let body =
+                Body::Snapshot { size_bytes: 1, version: String::new(), revision: 1, index: 1 };
+            it.answers(Call::Snapshot { into: "a".into() }, body);
+        }
+        fills(it, 1, 1);
+    });
+}
+
 #[test]
 fn a_member_knows_the_members_that_it_has_applied() {
     let adds = |it: &mut Server, member, is_learner| {

@@ -9,7 +9,7 @@ use crate::check::support::progress::Progress;
 use crate::check::support::steps::attempts;
 
 /// The entries that raise an alarm on no client's behalf, each with the ID that it names.
-fn raised(log: &[Committed], alarm: Alarm) -> impl Iterator<Item = (&Committed, u64)> {
+pub(super) fn raised(log: &[Committed], alarm: Alarm) -> impl Iterator<Item = (&Committed, u64)> {
     log.iter().filter(|entry| entry.op.is_none()).filter_map(move |entry| match entry.command {
         Command::Client(Call::AlarmRaise(it)) if it.alarm == alarm => Some((entry, it.member)),
         _ => None,
@@ -40,9 +40,10 @@ pub(super) fn corrupt(internals: &Internals, may_differ: bool, report: &mut Repo
 }
 
 /// The bound only grows, so the first alarm decides. A restored database has a size of its own.
-pub(super) fn no_space(log: &Progress<'_>, report: &mut Report) {
+/// Returns whether the alarm is false.
+pub(super) fn no_space(log: &Progress<'_>, report: &mut Report) -> bool {
     let first = raised(log.own(), Alarm::NoSpace).find(|it| it.0.generation == 0);
-    let Some((entry, member)) = first else { return };
+    let Some((entry, member)) = first else { return false };
     // A request that would not fit raises the alarm too.
     let sent = log.history.operations.iter().filter(|it| it.invoked <= entry.at);
     let puts = sent.flat_map(|it| attempts(&it.call));
@@ -58,4 +59,5 @@ pub(super) fn no_space(log: &Progress<'_>, report: &mut Report) {
         );
         report.safety("false-alarm", Evidence::internal(Vec::new(), entry.at), text);
     }
+    most < quota
 }

@@ -8,6 +8,7 @@
 mod alarms;
 mod differences;
 mod expiries;
+mod space;
 #[cfg(test)]
 mod tests;
 
@@ -55,7 +56,11 @@ pub(in crate::check) fn check(
             }
         }
     }
-    log.into_iter().for_each(|log| alarms::no_space(log, &mut report));
+    if let Some(log) = log
+        && !alarms::no_space(log, &mut report)
+    {
+        space::check(log, &mut report);
+    }
     report.finish()
 }
 

@@ -1,0 +1,163 @@
+//! Compares each NOSPACE alarm with the space that the log before it needs. Unlike the bound of
+//! `false-alarm`, this one counts on compactions: later rows must reuse the pages that they free.
+//!
+//! A file keeps its largest size, so the bound is the peak so far. Defragmentations do not lower
+//! it, because a snapshot can bring a large file back, and an alarm's proposal can be delayed.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use detsim_record::{Alarm, Blob, Call, Command, Committed, History, ServerProcess, Time};
+
+use super::alarms::raised;
+use crate::check::bounds::{COPIED_BYTES, row_bytes};
+use crate::check::report::{Evidence, Report};
+use crate::check::support::progress::Progress;
+use crate::check::support::steps::attempts;
+use crate::model::Change;
+
+/// bbolt does not split a leaf with this many rows, however large. A commit copies them all.
+const LEAF_ROWS: u64 = 4;
+/// The other buckets, the branch pages, and the copies that a few commits make of them.
+const FIXED_BYTES: u64 = 4 * COPIED_BYTES;
+/// etcd's default `--snapshot-catchup-entries`, which is below that of `--snapshot-count`.
+const KEPT_ENTRIES: u64 = 5_000;
+/// How many later compactions are applied at most before the pages of one are free. detcd waits if
+/// space is short. etcd removes rows in a goroutine that competes for a lock with its applier.
+const LAG: usize = 1;
+const REAL_LAG: usize = 4;
+
+fn bytes(change: &Change) -> u64 {
+    row_bytes(change.kv.key.0.len() + change.kv.value.0.len())
+}
+
+/// The space that the rows of a log take, entry by entry.
+#[derive(Default)]
+struct Space<'a> {
+    /// The changes that are not yet written, and those that no compaction has passed.
+    unwritten: &'a [Change],
+    uncompacted: &'a [Change],
+    /// The size of each key's row at the compacted revision.
+    kept: BTreeMap<&'a Blob, u64>,
+    /// What the latest compactions have removed, which may not be free yet.
+    freeing: VecDeque<u64>,
+    lag: usize,
+    used: u64,
+    peak: u64,
+    largest_row: u64,
+    /// The size of the file that the cluster was restored from.
+    restored: u64,
+    /// The most that a compaction has kept. It may copy all of that out of the leaves it changes.
+    most_kept: u64,
+    /// The most rows that a compaction has visited.
+    most_visited: usize,
+}
+
+impl Space<'_> {
+    fn apply(&mut self, entry: &Committed, log: &Progress<'_>) {
+        let effect = log.effect(entry.index);
+        let count = self.unwritten.partition_point(|it| it.kv.mod_revision <= effect.revision);
+        for change in &self.unwritten[..count] {
+            self.used += bytes(change);
+            self.largest_row = self.largest_row.max(bytes(change));
+        }
+        self.unwritten = &self.unwritten[count..];
+        match entry.command {
+            Command::Client(Call::Compact { revision, .. }) if effect.has_succeeded => {
+                self.compact(revision);
+            }
+            Command::Client(Call::LeaseGrant { .. } | Call::Auth(_))
+            | Command::ConfChange { .. } => self.used += row_bytes(0),
+            Command::Restored { size_bytes, .. } => self.restored = size_bytes,
+            _ => {}
+        }
+        self.peak = self.peak.max(self.used);
+    }
+
+    fn compact(&mut self, revision: i64) {
+        let count = self.uncompacted.partition_point(|it| it.kv.mod_revision <= revision);
+        let (passed, rest) = self.uncompacted.split_at(count);
+        self.uncompacted = rest;
+        self.most_visited = self.most_visited.max(self.kept.len() + count);
+        let mut removed = 0;
+        for change in passed {
+            removed += match change.is_delete {
+                true => bytes(change) + self.kept.remove(&change.kv.key).unwrap_or(0),
+                false => self.kept.insert(&change.kv.key, bytes(change)).unwrap_or(0),
+            };
+        }
+        self.most_kept = self.most_kept.max(self.kept.values().sum());
+        self.freeing.push_back(removed);
+        if self.freeing.len() > self.lag {
+            self.used -= self.freeing.pop_front().unwrap_or(0);
+        }
+    }
+
+    /// The largest file so far, if each of some readers keeps one state.
+    fn file_bytes(&self, readers: u64) -> u64 {
+        let copies = self.most_kept + LEAF_ROWS * self.largest_row;
+        self.restored + (1 + readers) * self.peak + copies + FIXED_BYTES
+    }
+}
+
+/// How many backups and snapshot transfers can have read one database at once before an entry.
+fn readers(log: &Progress<'_>, entry: &Committed) -> u64 {
+    let Progress { history, internals, .. } = log;
+    let sent = || history.operations.iter().filter(|it| it.invoked <= entry.at);
+    let backups = sent().filter(|it| matches!(it.call, Call::Snapshot { .. }));
+    // A member need not notice that a client has given up.
+    let spans: Vec<_> =
+        backups.map(|it| it.invoked..=it.reply().map_or(Time::NEVER, |_| it.completed)).collect();
+    let at_once =
+        spans.iter().map(|one| spans.iter().filter(|it| it.contains(one.start())).count());
+    let has_cut_log = |it: &ServerProcess| {
+        let flags = ["snapshot-count", "snapshot-catchup-entries"];
+        flags.iter().any(|flag| it.number(flag).unwrap_or(KEPT_ENTRIES) <= entry.index)
+    };
+    let may_transfer = history.processes.iter().any(has_cut_log)
+        || sent().any(|it| matches!(it.call, Call::MemberAdd { .. }))
+        || internals.measured.iter().any(|it| it.log.holds > 0)
+        || !internals.installs.is_empty();
+    let peers = if may_transfer { history.members.len().saturating_sub(1) } else { 0 };
+    (at_once.max().unwrap_or(0) + peers) as u64
+}
+
+/// The largest request so far. One that would not fit raises the alarm, though it takes no space.
+fn request_bytes(history: &History, by: Time) -> u64 {
+    let bytes = |call: &Call| -> u64 {
+        attempts(call).iter().map(|it| row_bytes(it.put.key.0.len() + it.put.value.0.len())).sum()
+    };
+    let sent = history.operations.iter().filter(|it| it.invoked <= by);
+    sent.map(|it| bytes(&it.call)).max().unwrap_or(0)
+}
+
+pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
+    let (history, is_real) = (log.history, log.internals.is_inferred);
+    let lag = if is_real { REAL_LAG } else { LAG };
+    let mut space =
+        Space { unwritten: log.changes, uncompacted: log.changes, lag, ..Space::default() };
+    let mut entries = log.internals.committed.iter().peekable();
+    for (alarm, member) in raised(log.own(), Alarm::NoSpace) {
+        while let Some(entry) = entries.next_if(|it| it.index < alarm.index) {
+            space.apply(entry, log);
+        }
+        let (readers, quota) = (readers(log, alarm), history.settings.quota_bytes);
+        let most = space.file_bytes(readers) + request_bytes(history, alarm.at);
+        // Beside a reader, bbolt never reuses a page by which it has grown the file. And while etcd
+        // pauses between two batches of a compaction, it applies any number of entries.
+        let has_paused = space.most_visited as u64 >= history.settings.compaction_batch_limit;
+        if most < quota && is_real && (readers > 0 || has_paused) {
+            return report.not_checked(
+                "NOSPACE alarms: etcd may grow during a snapshot or a long compaction",
+            );
+        }
+        report.count(&["needless-alarm"], 1);
+        if most < quota {
+            let text = format!(
+                "entry {} raises a NOSPACE alarm for member {member:x}, though with its \
+                 compactions the database needs at most {most} bytes of a quota of {quota}",
+                alarm.index
+            );
+            return report.safety("needless-alarm", Evidence::internal(Vec::new(), alarm.at), text);
+        }
+    }
+}

@@ -2,6 +2,7 @@
 # Runs a fuzz target under libFuzzer, with coverage guidance, for so many minutes of CPU time.
 #
 #   scripts/fuzz.sh TARGET [MINUTES]      # 20 by default; server/fuzz/README.md lists the targets
+#   scripts/fuzz.sh --list | --build      # only prints the targets, or only builds them
 #
 # Fails if the target does, and leaves the input in target/fuzz/failed. The corpus is kept, so a
 # later run goes on from it. Needs a C++ compiler.
@@ -13,18 +14,23 @@ minutes=${2:-20}
 out=${CARGO_TARGET_DIR:-target}/fuzz
 host=$(rustc -vV | sed -n 's/^host: //p')
 
+targets=$(
+    basename -s .rs server/fuzz/fuzz_targets/*.rs | grep -vx wire
+    grep -o 'name: "[^"]*' server/wire/examples/fuzz/targets/mod.rs | cut -d '"' -f 2
+)
+[ "$name" != --list ] || exec echo "$targets"
+[ "$name" = --build ] || grep -qxFe "$name" <<<"$targets" ||
+    { echo "fuzz: no target '$name'; --list prints them" >&2; exit 2; }
 program=$name
-if [ ! -f "server/fuzz/fuzz_targets/$name.rs" ]; then
-    program=wire
-    grep -q "name: \"$name\"" server/wire/examples/fuzz/targets/mod.rs ||
-        { echo "fuzz: no target '$name'; server/fuzz/README.md lists them" >&2; exit 2; }
-fi
+[ -f "server/fuzz/fuzz_targets/$name.rs" ] || program=wire
 
 flags=(-Cllvm-args=-sanitizer-coverage-{level=4,inline-8bit-counters,pc-table,trace-compares})
 flags+=(-Cpasses=sancov-module)
 # With `--target`, build scripts are not instrumented.
+export RUSTC_WORKSPACE_WRAPPER=
 RUSTFLAGS=${flags[*]} cargo build --quiet --release --manifest-path server/fuzz/Cargo.toml \
-    --target "$host" --target-dir "$out" --bin "$program"
+    --target "$host" --target-dir "$out" --bins
+[ "$name" != --build ] || exit 0
 
 export FUZZ_TARGET=$name FUZZ_CORPUS=$out/corpus/$name
 mkdir -p "$FUZZ_CORPUS" "$out/failed"

@@ -1,82 +1,81 @@
-//! Finds real etcd binaries to compare with. Nothing is built here, so that a test run downloads
-//! nothing. `scripts/peers.sh 3.6` builds missing binaries.
+//! Finds the real etcd and the other programs that tests compare with.
+//!
+//! A plain `cargo test` uses none of them, so it does the same on every machine. A test that needs
+//! one is marked as ignored, with the job of `.ci/jobs.toml` that installs the program and runs the
+//! test. A test that is also of use without etcd asks `is_compared`.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Environment variable: space-separated minor versions whose binaries are required. If one is
-/// missing, tests fail instead of being skipped.
-pub const REQUIRE: &str = "DETCD_REQUIRE_PEERS";
+/// Environment variable: the minor version of etcd to compare with.
+const MINOR: &str = "DETCD_PEER_MINOR";
 
-/// Environment variable: the minor version to compare with, instead of 3.6.
-pub const MINOR: &str = "DETCD_PEER_MINOR";
+/// Environment variable, set by every job: a test fails where it would skip something.
+pub const NO_SKIPS: &str = "DETCD_NO_SKIPS";
 
-/// Environment variable: space-separated releases whose clusters the replacement tests take over.
-pub const REPLACE: &str = "DETCD_REPLACE";
-
-/// The default minor version to compare with. Our Go programs use its packages.
-const DEFAULT_MINOR: &str = "3.6";
-
-/// The minor version to compare with.
+/// The minor version to compare with. By default it is 3.6, whose packages our Go programs use.
 pub fn minor() -> String {
-    std::env::var(MINOR).unwrap_or_else(|_| DEFAULT_MINOR.to_owned())
+    std::env::var(MINOR).unwrap_or_else(|_| "3.6".to_owned())
 }
 
-/// An etcd server: 3.6, unless the environment selects another version. If it is missing, reports
-/// `test` as skipped, bypassing output capture; the caller should then return.
-pub fn etcd(test: &str) -> Option<PathBuf> {
-    let minor = minor();
-    let found = locate(&["--no-build", &minor], "etcd", &minor);
-    or_skip(found, test, "etcd", &minor, &format!("scripts/peers.sh {minor}"))
+/// Whether this run uses etcd: it names a version in `DETCD_PEER_MINOR`, or runs ignored tests.
+pub fn is_compared() -> bool {
+    std::env::var_os(MINOR).is_some()
+        || std::env::args().any(|word| word == "--ignored" || word == "--include-ignored")
 }
 
-/// `etcd`, `etcdctl` or `etcdutl` of a minor version. A missing one is reported as in `etcd`.
-pub fn tool(test: &str, binary: &str, minor: &str) -> Option<PathBuf> {
-    let found = locate(&["--tools", "--no-build", minor], binary, minor);
-    or_skip(found, test, binary, minor, &format!("scripts/peers.sh --tools {minor}"))
+/// The etcd server, if this run uses one.
+pub fn compared() -> Option<PathBuf> {
+    is_compared().then(etcd)
 }
 
-/// One of our Go programs, by its directory in `scripts`. A missing one is reported as in `etcd`.
-pub fn go_program(test: &str, name: &str) -> Option<PathBuf> {
-    let build = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("{name}/build.sh"));
-    let output = Command::new(build).arg("--no-build").output().expect("the script runs");
-    let path = String::from_utf8(output.stdout).expect("a path in UTF-8");
-    let found = Some(path.trim_end()).filter(|path| !path.is_empty()).map(PathBuf::from);
-    or_skip(found, test, name, DEFAULT_MINOR, &format!("scripts/{name}/build.sh"))
+/// The etcd server of the version to compare with. Panics as `of_release` does.
+pub fn etcd() -> PathBuf {
+    tool("etcd")
 }
 
-/// Returns `found`. On `None`, reports `test` as skipped with the `remedy`, bypassing output
-/// capture, or panics if the minor version is required.
-fn or_skip(
-    found: Option<PathBuf>,
-    test: &str,
-    binary: &str,
-    minor: &str,
-    remedy: &str,
-) -> Option<PathBuf> {
-    if found.is_none() {
-        let required = std::env::var(REQUIRE).unwrap_or_default();
-        assert!(
-            required.split_whitespace().all(|required| required.starts_with("3.")),
-            "{REQUIRE} is `{required}`: expected versions of etcd, such as `3.5 3.6`"
-        );
-        let missing = format!("no {binary} {minor} on this machine");
-        assert!(
-            !required.split_whitespace().any(|required| required == minor),
-            "{REQUIRE} is `{required}` and there is {missing}"
-        );
-        let skipped = format!("\nSKIPPED {test}: {missing}. `{remedy}` gets one.\n");
-        // A closed standard error is no reason to fail.
-        let _ = std::io::stderr().write_all(skipped.as_bytes());
-    }
-    found
+/// `etcd`, `etcdctl` or `etcdutl` of the version to compare with. Panics as `of_release` does.
+pub fn tool(binary: &str) -> PathBuf {
+    of_release(binary, &minor())
 }
 
-fn locate(arguments: &[&str], binary: &str, minor: &str) -> Option<PathBuf> {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("peers.sh");
-    let output = Command::new(script).args(arguments).output().ok()?;
-    let lines = String::from_utf8(output.stdout).ok()?;
-    let selected = format!("{binary}-{minor}=");
-    lines.lines().find_map(|line| line.strip_prefix(&selected)).map(PathBuf::from)
+/// `etcd`, `etcdctl` or `etcdutl` of a release, such as `3.6` or `3.5.0`.
+///
+/// # Panics
+///
+/// If it is not installed, or if this run does not use etcd.
+pub fn of_release(binary: &str, release: &str) -> PathBuf {
+    let arguments: &[&str] = if binary == "etcd" { &[release] } else { &["--tools", release] };
+    installed("peers.sh", arguments, &format!("{binary}-{release}="))
+}
+
+/// One of our Go programs, by its folder in `scripts`. Panics as `of_release` does.
+pub fn go_program(name: &str) -> PathBuf {
+    installed(&format!("{name}/build.sh"), &[], "")
+}
+
+/// The path that a script prints after `prefix`, when it may build nothing.
+fn installed(script: &str, arguments: &[&str], prefix: &str) -> PathBuf {
+    assert!(is_compared(), "this test needs etcd: mark it as ignored, as CONTRIBUTING.md says");
+    let mut find = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));
+    let output = find.arg("--no-build").args(arguments).output().expect("the script runs");
+    let lines = String::from_utf8(output.stdout).expect("paths are in UTF-8");
+    let Some(path) = lines.lines().find_map(|line| line.strip_prefix(prefix)) else {
+        panic!("a program is missing: `scripts/{script} {}` gets it", arguments.join(" "));
+    };
+    PathBuf::from(path)
+}
+
+/// Says that this machine cannot run the rest of a test, as when it has no user namespaces. Rust's
+/// test runner cannot count that, so the notice bypasses its capture of the output.
+///
+/// # Panics
+///
+/// In a job, which must not pass on tests that did not run.
+pub fn skip(why: &str) {
+    assert!(std::env::var_os(NO_SKIPS).is_none(), "{NO_SKIPS} is set, but {why}");
+    let test = std::thread::current();
+    // A closed standard error is no reason to fail.
+    let _ = writeln!(std::io::stderr(), "\nSKIPPED {}: {why}", test.name().unwrap_or("a test"));
 }

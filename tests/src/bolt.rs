@@ -184,9 +184,9 @@ fn rows(tx: &ReadTx) -> Rows {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn bbolt_validates_and_reads_our_files() {
-    let test = "bbolt_validates_and_reads_our_files";
-    let Some(boltcheck) = peers::go_program(test, "boltcheck") else { return };
+    let boltcheck = peers::go_program("boltcheck");
     for (seed, page_bytes) in [(1, 1024), (2, 4096), (3, 16_384), (4, 4096)] {
         let mut test_dir = TestDir::new(&boltcheck, seed, page_bytes);
         let transactions = test_dir.draw(40);
@@ -203,9 +203,9 @@ fn bbolt_validates_and_reads_our_files() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn bbolt_files_round_trip_through_our_writes() {
-    let test = "bbolt_files_round_trip_through_our_writes";
-    let Some(boltcheck) = peers::go_program(test, "boltcheck") else { return };
+    let boltcheck = peers::go_program("boltcheck");
     for (seed, page_bytes) in [(11, 1024), (12, 4096), (13, 65_536), (14, 4096)] {
         let mut test_dir = TestDir::new(&boltcheck, seed, page_bytes);
         for is_synced in [true, false, true] {
@@ -222,9 +222,9 @@ fn bbolt_files_round_trip_through_our_writes() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_snapshot_body_is_a_valid_bbolt_file() {
-    let test = "a_snapshot_body_is_a_valid_bbolt_file";
-    let Some(boltcheck) = peers::go_program(test, "boltcheck") else { return };
+    let boltcheck = peers::go_program("boltcheck");
     let mut test_dir = TestDir::new(&boltcheck, 21, 4096);
     let transactions = test_dir.draw(20);
     test_dir.we_write(&transactions);
@@ -242,9 +242,9 @@ fn a_snapshot_body_is_a_valid_bbolt_file() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn our_files_grow_as_bbolts_do() {
-    let test = "our_files_grow_as_bbolts_do";
-    let Some(boltcheck) = peers::go_program(test, "boltcheck") else { return };
+    let boltcheck = peers::go_program("boltcheck");
     let mut ours = TestDir::new(&boltcheck, 31, 4096);
     let mut theirs = TestDir::new(&boltcheck, 32, 4096);
     theirs.is_ordered = true;
@@ -269,9 +269,9 @@ fn our_files_grow_as_bbolts_do() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn statistics_match_bbolt_after_each_transaction() {
-    let test = "statistics_match_bbolt_after_each_transaction";
-    let Some(boltcheck) = peers::go_program(test, "boltcheck") else { return };
+    let boltcheck = peers::go_program("boltcheck");
     let test_dir = TestDir::new(&boltcheck, 41, 4096);
     let number = |number: u64| Bytes::copy_from_slice(&number.to_be_bytes());
     let created: Transaction =

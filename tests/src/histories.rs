@@ -46,13 +46,10 @@ fn is_linearizable(path: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn porcupine_and_we_agree_on_its_own_histories() {
-    let test = "porcupine_and_we_agree_on_its_own_histories";
-    let Some(porcheck) = peers::go_program(test, "porcheck") else { return };
-    let Some(files) = histories(&porcheck) else {
-        eprintln!("SKIPPED {test}: Go's module cache has lost the histories");
-        return;
-    };
+    let porcheck = peers::go_program("porcheck");
+    let files = histories(&porcheck).expect("Go's module cache has the histories");
     assert!(files.len() >= 102, "{} histories", files.len());
     let output = Command::new(porcheck).args(&files).output().unwrap();
     let verdicts = String::from_utf8(output.stdout).unwrap();

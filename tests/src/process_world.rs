@@ -24,12 +24,12 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn new(test: &str, size: usize) -> Option<Cluster> {
-        Cluster::linked(test, size, &[])
+    fn new(size: usize) -> Cluster {
+        Cluster::linked(size, &[])
     }
 
-    fn linked(test: &str, size: usize, needs: &[Capability]) -> Option<Cluster> {
-        let etcd = peers::etcd(test)?;
+    fn linked(size: usize, needs: &[Capability]) -> Cluster {
+        let etcd = peers::etcd();
         let mut world = ProcessWorld::new(&[&*etcd], needs).unwrap();
         for member in MemberIndex::below(size) {
             assert_eq!(
@@ -37,7 +37,7 @@ impl Cluster {
                 member
             );
         }
-        Some(Cluster { world, next_op: 0, watched: Vec::new(), exits: Vec::new() })
+        Cluster { world, next_op: 0, watched: Vec::new(), exits: Vec::new() }
     }
 
     fn launch(&self, state: &str) -> Launch {
@@ -139,8 +139,9 @@ fn put(key: &str, value: &str) -> Call {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_member_keeps_what_it_acknowledged_when_it_is_killed() {
-    let Some(mut cluster) = Cluster::new("a member is killed and restarted", 1) else { return };
+    let mut cluster = Cluster::new(1);
     cluster.start(0..1);
     assert_eq!(cluster.ok(0, &put("k", "v")).header.revision, 2);
     cluster.world.inject(Fault::Kill(MemberIndex(0))).unwrap();
@@ -153,8 +154,9 @@ fn a_member_keeps_what_it_acknowledged_when_it_is_killed() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn three_members_serve_watches_and_survive_the_loss_of_one() {
-    let Some(mut cluster) = Cluster::new("three members", 3) else { return };
+    let mut cluster = Cluster::new(3);
     cluster.start(0..3);
     let leader = cluster.world.status(MemberIndex(0)).leader.unwrap();
     let (one, other) = ((leader.0 + 1) % 3, (leader.0 + 2) % 3);
@@ -179,8 +181,9 @@ fn three_members_serve_watches_and_survive_the_loss_of_one() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn watches_share_a_stream_and_one_that_requires_a_leader_ends_without_it() {
-    let Some(mut cluster) = Cluster::new("watches on gRPC streams", 2) else { return };
+    let mut cluster = Cluster::new(2);
     cluster.start(0..2);
     let watch = |stream, require_leader| {
         Call::Watch(Watch { key: Blob::text("k"), stream, require_leader, ..Watch::default() })
@@ -198,10 +201,9 @@ fn watches_share_a_stream_and_one_that_requires_a_leader_ends_without_it() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_partitioned_leader_loses_leadership_and_its_writes() {
-    let Some(mut cluster) = Cluster::linked("a cut link", 3, &[Capability::LinkFaults]) else {
-        return;
-    };
+    let mut cluster = Cluster::linked(3, &[Capability::LinkFaults]);
     cluster.start(0..3);
     let leader = cluster.world.status(MemberIndex(0)).leader.unwrap();
     let rest = [1, 2].map(|ahead| MemberIndex((leader.0 + ahead) % 3));
@@ -225,8 +227,9 @@ fn a_partitioned_leader_loses_leadership_and_its_writes() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_paused_member_leaves_a_write_unknown_and_serves_when_resumed() {
-    let Some(mut cluster) = Cluster::new("a paused member", 1) else { return };
+    let mut cluster = Cluster::new(1);
     cluster.start(0..1);
     assert_eq!(cluster.value(0, "k"), None, "the client connects");
     cluster.world.inject(Fault::Pause(MemberIndex(0))).unwrap();
@@ -240,8 +243,9 @@ fn a_paused_member_leaves_a_write_unknown_and_serves_when_resumed() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn joining_a_nonexistent_cluster_is_fatal() {
-    let Some(mut cluster) = Cluster::new("a wrong initial-cluster-state", 3) else { return };
+    let mut cluster = Cluster::new(3);
     let launch = cluster.launch("existing");
     cluster.world.start(MemberIndex(0), &launch).unwrap();
     cluster.until(|cluster| !cluster.exits.is_empty());
@@ -253,8 +257,9 @@ fn joining_a_nonexistent_cluster_is_fatal() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_stopped_member_exits_gracefully_and_a_wiped_one_starts_empty() {
-    let Some(mut cluster) = Cluster::new("a stopped member", 1) else { return };
+    let mut cluster = Cluster::new(1);
     cluster.start(0..1);
     cluster.ok(0, &put("k", "v"));
     cluster.world.inject(Fault::Stop(MemberIndex(0))).unwrap();

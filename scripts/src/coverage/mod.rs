@@ -44,7 +44,8 @@ pub fn seeds(text: &str) -> Option<RangeInclusive<u64>> {
 pub fn run(root: &Path, seeds: RangeInclusive<u64>) -> Result<(), String> {
     let folder = root.join("target/coverage");
     let tools = llvm_tools()?;
-    let mut build = crate::ci::cargo(root);
+    let mut build = Command::new("cargo");
+    build.current_dir(root);
     build.args(["build", "--bin", "detsim", "--target-dir"]).arg(&folder);
     output(build.env("RUSTC_WORKSPACE_WRAPPER", root.join("scripts/src/coverage/instrument.sh")))?;
     let (left, counts) = (Mutex::new(seeds.clone()), Mutex::new(Counts::new()));

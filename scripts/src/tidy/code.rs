@@ -85,13 +85,6 @@ const BANS: &[Ban] = &[
         instead: "finish it, or return an error that says what cannot be done",
     },
     Ban {
-        rule: "ignored-test",
-        words: &["#[ignore", "ignore ="],
-        within: EVERYWHERE,
-        except: &[],
-        instead: "an ignored test rots: assert what holds today, or delete it",
-    },
-    Ban {
         rule: "should-panic",
         words: &["should_panic"],
         within: EVERYWHERE,

@@ -28,8 +28,16 @@ const FOLDERS: &[&str] = &[
 ];
 
 /// The only files at the root besides dotfiles.
-const ROOT_FILES: [&str; 5] =
-    ["ARCHITECTURE.md", "Cargo.lock", "Cargo.toml", "LICENSE", "README.md"];
+const ROOT_FILES: [&str; 8] = [
+    "ARCHITECTURE.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "Cargo.lock",
+    "Cargo.toml",
+    "LICENSE",
+    "README.md",
+    "SECURITY.md",
+];
 
 /// Checks every path.
 pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
@@ -87,7 +95,7 @@ fn location(path: &str, findings: &mut Vec<Finding>) {
         Some((folder, _)) if FOLDERS.contains(&folder) => return,
         Some((folder, _)) => format!("`{folder}/` is none of the folders of ARCHITECTURE.md"),
         None if path.starts_with('.') || ROOT_FILES.contains(&path) => return,
-        None => "the root holds the manifest, two documents and the licence: move it".to_owned(),
+        None => "the root holds the manifest, five documents and the licence: move it".to_owned(),
     };
     push(findings, path, "place", message);
 }

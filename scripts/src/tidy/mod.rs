@@ -8,6 +8,7 @@ mod citations;
 mod code;
 mod dependencies;
 mod documents;
+pub mod ignored;
 mod layers;
 mod layout;
 mod mask;
@@ -52,6 +53,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
         code::check,
         dependencies::check,
         documents::check,
+        ignored::check,
         layers::check,
         layout::check,
         paths::check,

@@ -40,6 +40,14 @@ fn every_rule_says_what_to_do_instead() {
 }
 
 #[test]
+fn a_job_selects_its_own_ignored_tests() {
+    assert_eq!(
+        ignored::filters(&tree(include_str!("fixture.txt")), "runs,missing"),
+        ["first", "third"]
+    );
+}
+
+#[test]
 fn a_tidy_tree_has_no_findings() {
     let tidy = "=== server/src/lib.rs\n//! A library.\n\n/// One.\npub fn one() -> u8 {\n    1\n}\n\
                 === README.md\n# Title\n\n```\n# no title\n```\n";

@@ -19,7 +19,8 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
         if path.ends_with(".rs") {
             header(path, source, findings);
         }
-        if path.ends_with(".rs") || path.ends_with(".sh") || path.starts_with(".ci/") {
+        let is_of_ci = path.starts_with(".ci/") && !path.ends_with(".jsonl");
+        if path.ends_with(".rs") || path.ends_with(".sh") || is_of_ci {
             width(path, source, findings);
         }
         if path.ends_with(".md") {

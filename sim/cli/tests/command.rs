@@ -38,6 +38,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
+use scripts::peers::skip;
 
 /// A test's temporary working directory.
 struct Workdir(PathBuf);
@@ -67,11 +68,6 @@ impl Drop for Workdir {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }
-}
-
-/// Says that a test is skipped, past the capture of its output.
-fn skip(why: &str) {
-    let _ = writeln!(std::io::stderr(), "\nSKIPPED a test with a real server: {why}");
 }
 
 fn text(bytes: &[u8]) -> String {

@@ -1,15 +1,12 @@
 //! Tests that a scenario's flags are translated into the flags that each etcd release accepts.
-//! Tests that need a release are skipped unless it is installed on this machine.
 
 use std::path::Path;
 
 use detsim_harness::world::{Launch, Restore};
 use detsim_servers::{Server, arguments, tool};
 
-/// A release's server, unless the test must be skipped.
-fn etcd(release: &str) -> Option<Server> {
-    let program = scripts::peers::tool("flags of releases", "etcd", release)?;
-    Some(Server::identify(&program).expect("it is an etcd"))
+fn etcd(release: &str) -> Server {
+    Server::identify(&scripts::peers::of_release("etcd", release)).expect("it is an etcd")
 }
 
 fn flags(text: &str) -> Vec<(String, String)> {
@@ -50,9 +47,10 @@ const SPELLINGS: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
+#[ignore = "needs old releases of etcd: .ci/full old-releases"]
 fn each_release_gets_its_own_names_and_a_flag_that_it_lacks_is_named() {
     for (release, given, expected) in SPELLINGS {
-        let Some(server) = etcd(release) else { continue };
+        let server = etcd(release);
         let spelled = spelled(&server, given, true);
         let is_error = spelled.starts_with("cannot") && spelled.contains(expected);
         assert!(spelled == *expected || is_error, "{release} {given}: {spelled}");
@@ -60,8 +58,9 @@ fn each_release_gets_its_own_names_and_a_flag_that_it_lacks_is_named() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_flag_is_passed_as_it_is_unless_the_scenario_asks_for_translation() {
-    let Some(server) = etcd("3.7") else { return };
+    let server = etcd("3.7");
     let given = "experimental-corrupt-check-time=1s discovery=x";
     assert_eq!(
         spelled(&server, given, false),
@@ -70,26 +69,28 @@ fn a_flag_is_passed_as_it_is_unless_the_scenario_asks_for_translation() {
 }
 
 #[test]
+#[ignore = "needs old releases of etcd: .ci/full old-releases"]
 fn a_tool_is_asked_for_its_flags_too() {
     let restore = |server: &Server, text| {
         let restore = Restore { flags: flags(text), ..Restore::default() };
         tool::restore_arguments(server, Path::new("a.db"), &restore).map(|it| it.join(" "))
     };
-    if let Some(old) = etcd("3.4").filter(|it| it.release.unwrap().patch < 27) {
+    let old = etcd("3.4");
+    if old.release.unwrap().patch < 27 {
         assert!(old.utility().ends_with("etcdctl"));
         assert_eq!(restore(&old, "name=n1").unwrap(), "snapshot restore a.db --name=n1");
         let error = restore(&old, "bump-revision=9").unwrap_err().to_string();
         assert!(error.ends_with("whose tool lacks the flag --bump-revision"), "{error}");
     }
-    if let Some(new) = etcd("3.7").filter(|it| it.utility().is_file()) {
-        let arguments = restore(&new, "bump-revision=9 mark-compacted=").unwrap();
-        assert_eq!(arguments, "snapshot restore a.db --bump-revision=9 --mark-compacted");
-    }
+    let new = etcd("3.7");
+    let arguments = restore(&new, "bump-revision=9 mark-compacted=").unwrap();
+    assert_eq!(arguments, "snapshot restore a.db --bump-revision=9 --mark-compacted");
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_binary_has_the_hash_that_sha256sum_prints() {
-    let Some(server) = etcd("3.7") else { return };
+    let server = etcd("3.7");
     let printed = std::process::Command::new("sha256sum").arg(&server.program).output().unwrap();
     assert_eq!(server.sha256().unwrap().as_bytes(), &printed.stdout[..64]);
 }

@@ -13,8 +13,6 @@ use super::written::Work;
 use crate::driven::Driven;
 use crate::peers;
 
-const TEST: &str = "a_directory_goes_from_etcd_to_our_member_and_back";
-
 pub(super) fn config(compat: CompatVersion) -> Config {
     Config {
         name: "n1".to_owned(),
@@ -72,8 +70,8 @@ fn fill_and_kill(member: Member, etcdctl: &std::path::Path, work: &Work) -> Valu
 }
 
 fn check_minor(minor: &str, compat: CompatVersion) {
-    let Some(etcd) = peers::tool(TEST, "etcd", minor) else { return };
-    let Some(etcdctl) = peers::tool(TEST, "etcdctl", minor) else { return };
+    let etcd = peers::of_release("etcd", minor);
+    let etcdctl = peers::of_release("etcdctl", minor);
     let work = Work::new(&format!("handover-{minor}"));
     let snapshots = ["--snapshot-count", "10"];
     let theirs = fill_and_kill(start(&etcd, &work, &snapshots), &etcdctl, &work);
@@ -106,6 +104,7 @@ fn check_minor(minor: &str, compat: CompatVersion) {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_directory_goes_from_etcd_to_our_member_and_back() {
     for (minor, compat) in
         [("3.5", CompatVersion::V3_5), ("3.6", CompatVersion::V3_6), ("3.7", CompatVersion::V3_7)]

@@ -16,8 +16,6 @@ use super::written::Work;
 use crate::driven::Driven;
 use crate::peers;
 
-const TEST: &str = "our_member_starts_where_etcd_was_killed_under_load";
-
 /// Environment variable that overrides the number of kills.
 const KILLS: &str = "DETCD_KILLS";
 
@@ -62,9 +60,10 @@ fn revision(member: &mut Driven) -> i64 {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn our_member_starts_where_etcd_was_killed_under_load() {
-    let Some(etcd) = peers::tool(TEST, "etcd", "3.6") else { return };
-    let Some(etcdctl) = peers::tool(TEST, "etcdctl", "3.6") else { return };
+    let etcd = peers::of_release("etcd", "3.6");
+    let etcdctl = peers::of_release("etcdctl", "3.6");
     let work = Work::new("killed");
     let kills = std::env::var(KILLS).map_or(3, |kills| kills.parse().unwrap());
     for kill in 1..=kills {

@@ -62,11 +62,11 @@ fn send(work: &Work, cluster: u64, to: u64, compat: CompatVersion, database: &[u
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn etcd_installs_our_snapshot() {
     for (minor, compat) in [("3.5", CompatVersion::V3_5), ("3.6", CompatVersion::V3_6)] {
-        let test = "etcd_installs_our_snapshot";
-        let Some(etcd) = peers::tool(test, "etcd", minor) else { continue };
-        let Some(etcdctl) = peers::tool(test, "etcdctl", minor) else { continue };
+        let etcd = peers::of_release("etcd", minor);
+        let etcdctl = peers::of_release("etcdctl", minor);
         let work = Work::new(&format!("received-{minor}"));
         let mut member = start(&etcd, &work, &[]);
         ask(&etcdctl, &work, &["put", "k", "sent"]);

@@ -96,13 +96,13 @@ fn loaded(work: &Work) -> Store {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn etcd_starts_from_what_we_restored_and_has_our_keys() {
     let minors =
         [("3.5", CompatVersion::V3_5), ("3.6", CompatVersion::V3_6), ("3.7", CompatVersion::V3_7)];
     for ((minor, compat), bump_revision) in minors.into_iter().zip([0, 1000, 0]) {
-        let test = "etcd_starts_from_what_we_restored_and_has_our_keys";
-        let Some(etcd) = peers::tool(test, "etcd", minor) else { continue };
-        let Some(etcdctl) = peers::tool(test, "etcdctl", minor) else { continue };
+        let etcd = peers::of_release("etcd", minor);
+        let etcdctl = peers::of_release("etcdctl", minor);
         let work = Work::new(&format!("start-{minor}"));
         let wrote = save_snapshot(&work, compat, Leases::Some, 5);
         let settings = RestoreSettings {

@@ -25,10 +25,10 @@ fn run(tool: &Path, work: &Work, arguments: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn snapshot_status_matches_etcdutl() {
     for (minor, compat) in MINORS {
-        let test = "snapshot_status_matches_etcdutl";
-        let Some(etcdutl) = peers::tool(test, "etcdutl", minor) else { continue };
+        let etcdutl = peers::of_release("etcdutl", minor);
         let work = Work::new(&format!("status-{minor}"));
         let store = save_snapshot(&work, compat, Leases::Some, 1);
         let ours = status(&work.disk, &NamedPath::new("saved", "saved"), compat).unwrap();
@@ -47,10 +47,10 @@ fn snapshot_status_matches_etcdutl() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn etcdutl_hashes_our_keys_as_we_do() {
     for (minor, compat) in &MINORS[1..] {
-        let test = "etcdutl_hashes_our_keys_as_we_do";
-        let Some(etcdutl) = peers::tool(test, "etcdutl", minor) else { continue };
+        let etcdutl = peers::of_release("etcdutl", minor);
         let work = Work::new(&format!("hash-{minor}"));
         let store = save_snapshot(&work, *compat, Leases::None, 4);
         let view = store.view();
@@ -81,8 +81,7 @@ fn image(work: &Work, data: &str) -> DatabaseImage {
 }
 
 fn compare_restored(work: &Work, minor: &str, settings: &RestoreSettings, flags: &[&str]) {
-    let test = "a_restored_directory_matches_etcdutl";
-    let Some(etcdutl) = peers::tool(test, "etcdutl", minor) else { return };
+    let etcdutl = peers::of_release("etcdutl", minor);
     let bump = settings.bump_revision.to_string();
     let mut arguments = vec!["snapshot", "restore", "saved", "--data-dir", "theirs"];
     arguments.extend(["--name", "n1", "--initial-cluster", &settings.initial_cluster]);
@@ -114,6 +113,7 @@ fn compare_restored(work: &Work, minor: &str, settings: &RestoreSettings, flags:
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_restored_directory_matches_etcdutl() {
     for (minor, compat) in MINORS {
         let work = Work::new(&format!("restore-{minor}"));

@@ -52,9 +52,9 @@ fn expected(image: &LogImage, marks: &[SnapshotMark]) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn etcd_reads_our_logs() {
-    let test = "etcd_reads_our_logs";
-    let Some(walcheck) = peers::go_program(test, "walcheck") else { return };
+    let walcheck = peers::go_program("walcheck");
     for (seed, segment_bytes) in [(1, 2_000), (2, 5_000), (3, 64_000_000), (4, 9_000)] {
         let root = std::env::temp_dir().join(format!("detcd-wal-{seed}-{}", std::process::id()));
         let _ = std::fs::remove_dir_all(&root);

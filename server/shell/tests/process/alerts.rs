@@ -1,6 +1,5 @@
 //! Tests that detcd and etcd fire the same Prometheus alerts under the same faults. The test takes
-//! minutes. It runs only if `DETCD_PROMETHEUS` is the path of Prometheus, with `promtool` in the
-//! same folder. The slow-disk fault needs `strace`.
+//! minutes. It needs `prometheus`, `promtool` and `strace` on the `PATH`.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -196,11 +195,10 @@ fn complaints(scratch: &Scratch, promtool: &Path, member: &Member) -> BTreeSet<S
 }
 
 #[test]
+#[ignore = "needs etcd and Prometheus: .ci/full alerts"]
 fn the_same_faults_raise_the_same_alerts() {
-    let Some(prometheus) = std::env::var_os("DETCD_PROMETHEUS").map(PathBuf::from) else {
-        return println!("DETCD_PROMETHEUS is not set");
-    };
-    let all = both_servers("the_same_faults_raise_the_same_alerts").map(|program| {
+    let prometheus = PathBuf::from("prometheus");
+    let all = both_servers().map(|program| {
         let scratch = Scratch::new(if program == detcd() { "alerts" } else { "alerts-etcd" });
         let mut run = Monitored::start(&scratch, program, &prometheus);
         go_through_faults(&mut run);

@@ -361,8 +361,8 @@ fn expected_differences() -> Vec<(&'static str, &'static str)> {
 /// `[experimental-]` is a prefix that only 3.5 needs. `since 3.6 ` before a line skips it with 3.5.
 fn compare(name: &str, way: Way, text: &str) {
     let minor = peers::minor();
-    let Some(etcd) = peers::tool(name, "etcd", &minor) else { return };
-    let Some(ctl) = peers::tool(name, "etcdctl", &minor) else { return };
+    let etcd = peers::etcd();
+    let ctl = peers::tool("etcdctl");
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let lines = lines.filter(|line| !line.starts_with("flag "));
     let lines = lines.filter_map(|line| match line.strip_prefix("since 3.6 ") {
@@ -402,6 +402,7 @@ fn compare(name: &str, way: Way, text: &str) {
 macro_rules! files {
     ($way:expr, $prefix:literal: $($name:ident)*) => {
         $(#[test]
+        #[ignore = "needs etcd: .ci/full etcd-tests"]
         fn $name() {
             let text = include_str!(concat!("../conformance/", stringify!($name), ".cases"));
             compare(concat!($prefix, stringify!($name)), $way, text);
@@ -441,6 +442,7 @@ fn derive(text: &str, newest: usize, below: &mut impl FnMut(usize) -> usize) -> 
 /// Random requests reach states and combinations of fields that nobody has written a case for.
 /// `DETCD_CONFORMANCE_SEED` draws other ones.
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn generated_requests() {
     let seed =
         std::env::var("DETCD_CONFORMANCE_SEED").map_or(1, |it| it.parse().expect("a number"));

@@ -26,7 +26,7 @@ fn health_watchers_learn_of_a_defragmentation_only_with_the_gate() {
         "3.5" => "--experimental-stop-grpc-service-on-defrag",
         _ => "--feature-gates=StopGRPCServiceOnDefrag",
     };
-    for program in both_servers("health_watchers_learn_of_a_defragmentation_only_with_the_gate") {
+    for program in both_servers() {
         for is_on in [true, false] {
             let scratch = Scratch::new("defrag-gate");
             let mut cluster = Cluster::new(&scratch, &["n1"]);
@@ -60,7 +60,7 @@ fn health_watchers_learn_of_a_defragmentation_only_with_the_gate() {
 #[test]
 fn peers_are_dialed_from_the_advertised_address_only_with_the_gate() {
     let name = "gates::peers_are_dialed_from_the_advertised_address_only_with_the_gate";
-    let programs: Vec<_> = both_servers(name).collect();
+    let programs: Vec<_> = both_servers().collect();
     if peers::minor() == "3.5" || !namespace::is_inside(name, &ADDRESSES) {
         return;
     }
@@ -91,7 +91,7 @@ fn peers_are_dialed_from_the_advertised_address_only_with_the_gate() {
 #[test]
 fn a_member_on_all_addresses_advertises_that_of_the_default_route() {
     let name = "gates::a_member_on_all_addresses_advertises_that_of_the_default_route";
-    let programs: Vec<_> = both_servers(name).collect();
+    let programs: Vec<_> = both_servers().collect();
     if !namespace::is_inside(name, &ADDRESSES) {
         return;
     }

@@ -42,11 +42,12 @@ fn lines(member: &Member, message: &str) -> Vec<Map<String, Value>> {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn slow_requests_and_compactions_are_logged_as_by_etcd() {
     if scripts::peers::minor() == "3.5" {
         return println!("3.5 has no limit on unary calls to set");
     }
-    let all = both_servers("slow_requests_and_compactions_are_logged").map(|program| {
+    let all = both_servers().map(|program| {
         let scratch = Scratch::new("slow-log");
         let mut cluster = Cluster::new(&scratch, &["n1"]);
         let limits = ["--warning-unary-request-duration=1ns", "--warning-apply-duration=1ns"];
@@ -227,11 +228,10 @@ const MILESTONES: &[&str] = &[
 ];
 
 #[test]
+#[ignore = "needs etcd 3.7: .ci/full server-tests-3.7"]
 fn the_life_of_a_cluster_is_logged_with_etcds_messages() {
-    if scripts::peers::minor() != "3.7" {
-        return println!("the list of messages is that of 3.7");
-    }
-    let programs: Vec<_> = both_servers("the_life_of_a_cluster_is_logged").collect();
+    assert_eq!(scripts::peers::minor(), "3.7", "the list of messages is that of 3.7");
+    let programs: Vec<_> = both_servers().collect();
     let mut unlisted = only_etcds(&programs);
     // A message that depends on timing does not recur in every life.
     for _ in 0..3 {

@@ -121,8 +121,9 @@ fn a_full_log_is_rotated_and_compressed() {
 
 /// Every kind of call that `etcdctl` makes, over gRPC.
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn etcdctl_works() {
-    let Some(program) = peers::tool("etcdctl_works", "etcdctl", &peers::minor()) else { return };
+    let program = peers::tool("etcdctl");
     let scratch = Scratch::new("etcdctl");
     let cluster = Cluster::new(&scratch, &["n1"]);
     let mut member = cluster.start(0, &detcd());
@@ -157,10 +158,10 @@ fn etcdctl_works() {
 
 /// A snapshot is saved by etcdctl, inspected by both tools, restored by ours and served again.
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_restored_cluster_has_the_same_keys() {
-    let name = "a_restored_cluster_has_the_same_keys";
-    let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
-    let Some(utl) = peers::tool(name, "etcdutl", &peers::minor()) else { return };
+    let ctl = peers::tool("etcdctl");
+    let utl = peers::tool("etcdutl");
     let own = detcdutl();
     let scratch = Scratch::new("snapshot");
     let cluster = Cluster::new(&scratch, &["n1"]);
@@ -192,10 +193,10 @@ fn a_restored_cluster_has_the_same_keys() {
 /// Two of three members start as real etcd. Between writes, each in turn restarts as the other
 /// program on the same directory. All must end up with the same data.
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn rolling_replacement_works_in_both_directions() {
-    let name = "rolling_replacement_works_in_both_directions";
-    let Some(etcd) = peers::tool(name, "etcd", &peers::minor()) else { return };
-    let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
+    let etcd = peers::etcd();
+    let ctl = peers::tool("etcdctl");
     let scratch = Scratch::new("mixed");
     let cluster = Cluster::new(&scratch, &["n1", "n2", "n3"]);
     let own = detcd();
@@ -233,10 +234,10 @@ fn rolling_replacement_works_in_both_directions() {
 /// Two detcd members and a real etcd use TLS on all connections. Clients without a certificate are
 /// rejected.
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn clients_and_members_talk_over_tls() {
-    let name = "clients_and_members_talk_over_tls";
-    let Some(etcd) = peers::tool(name, "etcd", &peers::minor()) else { return };
-    let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
+    let etcd = peers::etcd();
+    let ctl = peers::tool("etcdctl");
     let scratch = Scratch::new("tls");
     let files = Certificates::new(&scratch);
     let cluster = Cluster::secure(&scratch, &["n1", "n2", "n3"], &files);
@@ -267,10 +268,10 @@ fn clients_and_members_talk_over_tls() {
 
 /// A mixed cluster with auto TLS. detcd also takes over a directory with etcd's certificates.
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn auto_tls_generates_certificates() {
-    let name = "auto_tls_generates_certificates";
-    let Some(etcd) = peers::tool(name, "etcd", &peers::minor()) else { return };
-    let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
+    let etcd = peers::etcd();
+    let ctl = peers::tool("etcdctl");
     let scratch = Scratch::new("self-signed");
     let cluster = Cluster::self_signed(&scratch, &["n1", "n2", "n3"]);
     let own = detcd();

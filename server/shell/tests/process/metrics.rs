@@ -67,8 +67,9 @@ fn shapes(page: &str) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn metric_names_match_etcd() {
-    let Some(etcd) = peers::etcd("metric_names_match_etcd") else { return };
+    let etcd = peers::etcd();
     let scratch = Scratch::new("metrics");
     let mut cluster = Cluster::new(&scratch, &["n1", "n2", "n3"]);
     cluster.flags.push("--metrics=extensive".to_owned());
@@ -160,8 +161,9 @@ const COMPARED: &str = concat!(
 );
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn counters_equal_those_of_etcd_after_the_same_requests() {
-    let Some(etcd) = peers::etcd("counters_equal_those_of_etcd") else { return };
+    let etcd = peers::etcd();
     let compared = Regex::new(COMPARED).expect("it is one");
     // Since 3.6 etcd lists the groups of gates, and counts a stream's end as a message.
     let skipped = Regex::new("AllAlpha|AllBeta|msg_received.*LeaseKeepAlive").expect("it is one");
@@ -221,7 +223,7 @@ fn counters_equal_those_of_etcd_after_the_same_requests() {
 fn gateway_calls_count_as_grpc_calls() {
     let counter = r#"(?m)^grpc_server_(?:started|handled)_total\{(.*),grpc_service.* ([1-9]\d*)$"#;
     let counter = Regex::new(counter).expect("it is one");
-    for program in both_servers("gateway_calls_count_as_grpc_calls") {
+    for program in both_servers() {
         let scratch = Scratch::new("gateway-counts");
         let mut member = Cluster::new(&scratch, &["n1"]).start(0, &program);
         member.wait_until_ready();
@@ -261,7 +263,7 @@ fn wait_for(member: &mut Member, prefix: &str, expected: f64) {
 
 #[test]
 fn client_traffic_is_that_of_grpc_messages() {
-    for program in both_servers("client_traffic_is_that_of_grpc_messages") {
+    for program in both_servers() {
         let scratch = Scratch::new("traffic");
         let mut member = Cluster::new(&scratch, &["n1"]).start(0, &program);
         member.wait_until_it_says("ready to serve client requests");
@@ -314,7 +316,7 @@ fn leader_and_newcomer(scratch: &Scratch, program: &Path) -> ([Member; 2], Strin
 #[test]
 fn snapshot_transfers_and_promotions_are_counted() {
     let compared = Regex::new("etcd_network_snapshot_|learner_promote").expect("it is one");
-    let all = both_servers("snapshot_transfers_and_promotions_are_counted").map(|program| {
+    let all = both_servers().map(|program| {
         println!("{program:?}");
         let scratch = Scratch::new("transfer-counts");
         let ([mut leader, mut newcomer], id) = leader_and_newcomer(&scratch, &program);
@@ -366,7 +368,7 @@ fn snapshot_transfers_and_promotions_are_counted() {
 
 #[test]
 fn broken_messages_and_transfers_are_counted() {
-    for program in both_servers("broken_messages_and_transfers_are_counted") {
+    for program in both_servers() {
         println!("{program:?}");
         let scratch = Scratch::new("failure-counts");
         let mut member = Cluster::new(&scratch, &["n1"]).start(0, &program);
@@ -408,7 +410,7 @@ fn broken_messages_and_transfers_are_counted() {
 
 #[test]
 fn writes_that_are_given_up_or_time_out_without_a_quorum_count_as_failed_proposals() {
-    for program in both_servers("writes_without_a_quorum_count_as_failed_proposals") {
+    for program in both_servers() {
         println!("{program:?}");
         let scratch = Scratch::new("failed-proposals");
         let mut members = Cluster::new(&scratch, &["n1", "n2"]).start_all(&[&program, &program]);

@@ -29,12 +29,12 @@ fn run(tool: &Path, arguments: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn migrate_changes_the_storage_version() {
-    let name = "migrate_changes_the_storage_version";
     if peers::minor() == "3.5" {
         return; // etcdutl 3.5 has no `migrate` command.
     }
-    let Some(etcdutl) = peers::tool(name, "etcdutl", &peers::minor()) else { return };
+    let etcdutl = peers::tool("etcdutl");
     let scratch = Scratch::new("migrate");
     let mut member = Cluster::new(&scratch, &["n1"]).start(0, &detcd());
     member.wait_until_ready();

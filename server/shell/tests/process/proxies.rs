@@ -26,10 +26,10 @@ fn start_proxy(etcd: &Path, kind: &str, scratch: &Scratch, members: &[Member]) -
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn etcds_proxies_work_in_front_of_detcd() {
-    let name = "etcds_proxies_work_in_front_of_detcd";
-    let Some(etcd) = peers::etcd(name) else { return };
-    let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
+    let etcd = peers::etcd();
+    let ctl = peers::tool("etcdctl");
     let scratch = Scratch::new("proxies");
     let mut members = Cluster::new(&scratch, &["n1", "n2"]).start_all(&[&detcd(), &detcd()]);
     members.iter_mut().for_each(Member::wait_until_ready);

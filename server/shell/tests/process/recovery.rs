@@ -25,8 +25,9 @@ fn write(cluster: &Cluster, program: &Path) {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_database_ahead_of_its_log_is_refused() {
-    let Some(etcd) = peers::tool("ahead", "etcd", &peers::minor()) else { return };
+    let etcd = peers::etcd();
     let scratch = Scratch::new("ahead");
     let mut cluster = Cluster::new(&scratch, &["n1"]);
     write(&cluster, &etcd);
@@ -48,12 +49,10 @@ fn a_database_ahead_of_its_log_is_refused() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.7: .ci/full server-tests-3.7"]
 fn a_log_with_the_v2_entries_of_3_5_leads_to_the_same_state() {
-    if peers::minor() != "3.7" {
-        return; // Earlier versions apply these entries.
-    }
-    let versions = ["3.5", "3.6", "3.7"].map(|minor| peers::tool("v2 entries", "etcd", minor));
-    let [Some(oldest), Some(older), Some(etcd)] = versions else { return };
+    assert_eq!(peers::minor(), "3.7", "earlier versions apply these entries");
+    let [oldest, older, etcd] = ["3.5", "3.6", "3.7"].map(|minor| peers::of_release("etcd", minor));
     let scratch = Scratch::new("v2-entries");
     let cluster = Cluster::new(&scratch, &["n1"]);
     write(&cluster, &oldest);

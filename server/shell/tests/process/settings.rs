@@ -48,7 +48,7 @@ fn the_console_log_format_has_columns() {
 
 #[test]
 fn a_configuration_file_overrides_all_flags() {
-    for program in both_servers("a_configuration_file_overrides_all_flags") {
+    for program in both_servers() {
         let scratch = Scratch::new("yaml");
         let (data, clients, peers) = (scratch.path("data"), free_port(), free_port());
         let text = format!(
@@ -79,10 +79,10 @@ self-signed-cert-validity: 1
 
 /// No flag restricts the common names of clients; only a file does.
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_configuration_file_admits_only_the_clients_that_it_names() {
-    let name = "a_configuration_file_admits_only_the_clients_that_it_names";
-    let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
-    for program in both_servers(name) {
+    let ctl = peers::tool("etcdctl");
+    for program in both_servers() {
         for allowed in ["rcgen self signed cert", "somebody else"] {
             let scratch = Scratch::new("allowed-cn");
             let super::Certificates { authority, certificate, key } =
@@ -133,7 +133,7 @@ fn a_unix_listener_replaces_a_stale_socket_file() {
 
 #[test]
 fn a_keepalive_timeout_disconnects_the_client() {
-    for program in both_servers("a_keepalive_timeout_disconnects_the_client") {
+    for program in both_servers() {
         let scratch = Scratch::new("keep-alive");
         let mut cluster = Cluster::new(&scratch, &["n1"]);
         cluster.flags =
@@ -194,10 +194,10 @@ fn flags_without_an_effect_are_logged() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn deprecation_warnings_match_etcd() {
     // 3.6 has the most deprecated flags.
-    let name = "deprecation_warnings_match_etcd";
-    let Some(etcd) = peers::tool(name, "etcd", "3.6") else { return };
+    let etcd = peers::of_release("etcd", "3.6");
     let scratch = Scratch::new("deprecated");
     let mut cluster = Cluster::new(&scratch, &["n1"]);
     let flags = TABLE.iter().filter(|flag| flag.is_in(CompatVersion::V3_6));
@@ -218,7 +218,7 @@ fn deprecation_warnings_match_etcd() {
 
 #[test]
 fn a_unix_url_with_a_port_names_a_file_for_clients_and_peers() {
-    for program in both_servers("a_unix_url_with_a_port_names_a_file_for_clients_and_peers") {
+    for program in both_servers() {
         let scratch = Scratch::new("unix-peers");
         let mut cluster = Cluster::new(&scratch, &["n1", "n2"]);
         cluster.scheme = "unix";
@@ -233,7 +233,7 @@ fn a_unix_url_with_a_port_names_a_file_for_clients_and_peers() {
 
 #[test]
 fn the_wildcard_address_binds_ipv4_and_ipv6() {
-    for program in both_servers("the_wildcard_address_binds_ipv4_and_ipv6") {
+    for program in both_servers() {
         let (scratch, port) = (Scratch::new("wildcard"), free_port());
         let mut cluster = Cluster::new(&scratch, &["n1"]);
         cluster.flags.push(format!("--listen-metrics-urls=http://0.0.0.0:{port}"));

@@ -68,9 +68,7 @@ fn exported(program: &Path) -> Vec<u8> {
 
 #[test]
 fn sampled_calls_are_exported_to_the_collector() {
-    let name = "sampled_calls_are_exported_to_the_collector";
-    let etcd = peers::tool(name, "etcd", &peers::minor());
-    for program in [Some(detcd()), etcd].into_iter().flatten() {
+    for program in [detcd()].into_iter().chain(peers::compared()) {
         let exported = exported(&program);
         let has = |part: &[u8]| exported.windows(part.len()).any(|window| window == part);
         assert!(has(b"etcdserverpb.KV/Put") && !has(b"etcdserverpb.KV/Range"));

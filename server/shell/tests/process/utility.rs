@@ -9,6 +9,7 @@ use super::ask;
 use crate::support::member::{Cluster, Scratch, command, detcd, detcdutl};
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_defragmented_database_is_smaller_and_has_the_same_hash() {
     let scratch = Scratch::new("defrag");
     let mut member = Cluster::new(&scratch, &["n1"]).start(0, &detcd());
@@ -31,7 +32,7 @@ fn a_defragmented_database_is_smaller_and_has_the_same_hash() {
     let printed = ask(&own, &["defrag", "--data-dir", &directory]);
     assert!(size() < large, "{} of {large}", size());
     assert_eq!(hashes(&own), before);
-    let Some(theirs) = peers::tool("defragmented", "etcdutl", &peers::minor()) else { return };
+    let theirs = peers::tool("etcdutl");
     assert_eq!(printed, ask(&theirs, &["defrag", "--data-dir", &directory]));
     // etcdutl 3.5 has no `hashkv` command.
     if peers::minor() != "3.5" {
@@ -57,6 +58,7 @@ fn outcome(tool: &Path, scratch: &Scratch, line: &str) -> (Option<i32>, String) 
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_bbolt_file_of_another_program_is_not_restored() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/database/foreign/db");
     let scratch = Scratch::new("foreign");
@@ -70,14 +72,15 @@ fn a_bbolt_file_of_another_program_is_not_restored() {
         printed.contains("lacks buckets") && printed.contains("failed to find a bucket"),
         "{printed}"
     );
-    let Some(theirs) = peers::tool("foreign", "etcdutl", &peers::minor()) else { return };
+    let theirs = peers::tool("etcdutl");
     assert_eq!(restore(&theirs, "theirs").0, code);
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn usage_errors_have_the_texts_and_exit_codes_of_etcdutl() {
     let minor = peers::minor();
-    let Some(theirs) = peers::tool("usage", "etcdutl", &minor) else { return };
+    let theirs = peers::of_release("etcdutl", &minor);
     let scratch = Scratch::new("usage");
     let mut member = Cluster::new(&scratch, &["n1"]).start(0, &detcd());
     member.wait_until_ready();

@@ -21,8 +21,8 @@ fn printed(workdir: &Workdir, scenario: &str, options: &str) -> Option<String> {
 }
 
 /// The options of the loop world, and of the process world if there is a real etcd.
-fn worlds(test: &str) -> Vec<String> {
-    let real = scripts::peers::etcd(test);
+fn worlds() -> Vec<String> {
+    let real = scripts::peers::compared();
     let process = real.map(|it| format!("--world process --server etcd={}", it.display()));
     std::iter::once(String::new()).chain(process).collect()
 }
@@ -35,7 +35,7 @@ fn assert_prints(workdir: &Workdir, scenario: &str, options: &str, expected: &st
 #[test]
 fn a_command_that_tests_nothing_is_named_with_its_line() {
     let workdir = Workdir::new("idle-apps");
-    for options in worlds("idle-apps") {
+    for options in worlds() {
         for (command, expected) in [
             ("no-such-program", "line 2: `app a1 cmd=no-such-program`: there is no executable"),
             ("false", "a1 (line 2) exits with code 1"),
@@ -100,7 +100,7 @@ fn two_holders_and_a_violated_assertion_are_findings() {
             "cluster n1\n{apps}\nstart all\nstart a1\nwait 500ms\n{between}start a2\nwait 500ms\n"
         )
     };
-    for options in worlds("claiming-apps") {
+    for options in worlds() {
         let holder = "tail ---disable-inotify -f holds";
         for (scenario, expected) in [
             (scenario(holder, ""), "a2 acquires \"lock\" while a1 holds it"),
@@ -130,7 +130,7 @@ fn every_violated_assertion_is_named() {
         assert!((0..8).all(|it| text.contains(&format!("app/always (m{it})"))), "{text}");
         assert!(!text.contains("times, first"), "{text}");
     };
-    for options in worlds("many-assertions").into_iter().chain(["--json".to_owned()]) {
+    for options in worlds().into_iter().chain(["--json".to_owned()]) {
         let Some(printed) = printed(&workdir, scenario, &options) else { return };
         names_all(&printed);
     }
@@ -142,24 +142,24 @@ fn every_violated_assertion_is_named() {
 }
 
 /// A scenario in which `etcd`, with these arguments, serves the `etcdctl` of other applications.
-fn with_server(test: &str, arguments: &str, rest: &str) -> Option<String> {
-    let find = |name| scripts::peers::tool(test, name, &scripts::peers::minor());
-    let (etcd, etcdctl) = find("etcd").zip(find("etcdctl"))?;
+fn with_server(arguments: &str, rest: &str) -> String {
+    let [etcd, etcdctl] = ["etcd", "etcdctl"].map(scripts::peers::tool);
     let (etcd, address) = (etcd.display(), "${p.host}:${p.port}");
     let arguments = arguments.replace("ADDRESS", address);
     let etcdctl = format!("{} --endpoints=http://{address}", etcdctl.display());
-    Some(format!(
+    format!(
         "cluster n1\napp p cmd=\"{etcd} {arguments}\"\napp w cmd=\"{etcdctl} watch k\" restart=1s\n\
          app c cmd=\"{etcdctl} put k v\" restart=500ms\n\
          start all\nexpect all ready\nstart p\nwait 1s\nstart w c\nwait 2s\n{rest}check all\n"
-    ))
+    )
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn the_answers_of_a_proxy_are_checked_against_the_cluster() {
     let proxy = "grpc-proxy start --endpoints=${addresses} --listen-addr=ADDRESS --namespace=ns/ \
                  --advertise-client-url=ADDRESS";
-    let Some(scenario) = with_server("proxied", proxy, "put ns/k 1\nput k 2\n") else { return };
+    let scenario = with_server(proxy, "put ns/k 1\nput k 2\n");
     let workdir = Workdir::new("proxied");
     let checked = "wait 15s\nexpect checked \"events of p, against the cluster's history\"\n\
                    expect checked \"watches on applications required\"\ncheck all";
@@ -167,7 +167,7 @@ fn the_answers_of_a_proxy_are_checked_against_the_cluster() {
     assert_prints(&workdir, &slower, "--strict", " 1  passed");
 
     let unchecked = "the calls of w to p that were not decoded";
-    assert_prints(&workdir, &scenario, &format!("{} --json", worlds("proxied")[1]), unchecked);
+    assert_prints(&workdir, &scenario, &format!("{} --json", worlds()[1]), unchecked);
     // A client that speaks another protocol has done nothing to remark on.
     let encrypted = scenario.replace("http:", "https:");
     let Some(printed) = printed(&workdir, &encrypted, "--json") else { return };
@@ -175,31 +175,33 @@ fn the_answers_of_a_proxy_are_checked_against_the_cluster() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn an_application_with_a_store_of_its_own_must_keep_its_writes() {
     let store = "--listen-client-urls=http://ADDRESS --advertise-client-urls=http://ADDRESS";
     let workdir = Workdir::new("own-store");
     for (how, expected) in [("", " 1  passed"), (" wipe", "safety app/write-not-kept")] {
         let rest = format!("kill p\nstart p{how}\nwait 5s\n");
-        let Some(scenario) = with_server("own-store", store, &rest) else { return };
+        let scenario = with_server(store, &rest);
         assert_prints(&workdir, &scenario, "--strict", expected);
     }
 }
 
 /// A scenario in which `etcdctl` writes beside a workload, and whose last expectation is wrong.
-fn with_etcdctl(test: &str, arguments: &str) -> Option<String> {
-    let etcdctl = scripts::peers::tool(test, "etcdctl", &scripts::peers::minor())?;
+fn with_etcdctl(arguments: &str) -> String {
+    let etcdctl = scripts::peers::tool("etcdctl");
     let command = format!("{} --endpoints=${{endpoints}} {arguments}", etcdctl.display());
-    Some(format!(
+    format!(
         "cluster n1 heartbeat-interval=20 election-timeout=200\n\
          app a1 cmd=\"{command}\" restart=200ms\nstart all\nexpect all ready\nstart a1\n\
          workload register rate=20/s\nexpect a1 log=OK\nrun 1s\ncheck all\nget theirs; expect none\n"
-    ))
+    )
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn the_writes_of_an_application_are_in_the_history_of_every_world() {
-    let Some(scenario) = with_etcdctl("tapped-apps", "put theirs 1") else { return };
-    let mut worlds = worlds("tapped-apps");
+    let scenario = with_etcdctl("put theirs 1");
+    let mut worlds = worlds();
     worlds.push(worlds[1].replace("process", "sandbox"));
     for options in worlds {
         let workdir = Workdir::new("tapped-apps");
@@ -217,11 +219,9 @@ fn the_writes_of_an_application_are_in_the_history_of_every_world() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn what_an_operator_does_is_no_finding() {
-    let Some(etcdctl) = scripts::peers::tool("operator", "etcdctl", &scripts::peers::minor())
-    else {
-        return;
-    };
+    let etcdctl = scripts::peers::tool("etcdctl");
     let workdir = Workdir::new("operator");
     // That is the ID of n3, which follows from its address.
     for arguments in ["member remove fe9c64eaf3991d47", "snapshot save backup.db"] {
@@ -235,8 +235,9 @@ fn what_an_operator_does_is_no_finding() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_known_defect_that_an_application_meets_is_named() {
-    let Some(etcdctl) = scripts::peers::tool("known-to-apps", "etcdctl", "3.7") else { return };
+    let etcdctl = scripts::peers::of_release("etcdctl", "3.7");
     let command = format!("{} --endpoints=${{endpoints}} get k --keys-only", etcdctl.display());
     let scenario = format!(
         "cluster n1\napp a1 cmd=\"{command}\"\nstart all\nlease-grant 7 ttl=60s\nput k v lease=7\n\
@@ -250,8 +251,9 @@ fn a_known_defect_that_an_application_meets_is_named() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn fresh_processes_repeat_a_run_with_an_application() {
-    let Some(scenario) = with_etcdctl("repeated-apps", "put theirs 1") else { return };
+    let scenario = with_etcdctl("put theirs 1");
     let workdir = Workdir::new("repeated-apps");
     assert_prints(&workdir, &scenario, "--check-determinism", "1 of 1 run had identical events");
 }
@@ -269,8 +271,9 @@ fn a_plan_starts_no_command_of_this_machine_unasked() {
 
 #[test]
 #[cfg(target_os = "linux")]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_served_cluster_records_a_stranger_until_it_is_interrupted() {
-    let Some(etcd) = scripts::peers::etcd("served") else { return };
+    let etcd = scripts::peers::etcd();
     let workdir = Workdir::new("served");
     let scenario = "cluster n1\nstart all\nexpect all ready\nput ours 1\npause n1\nresume n1\n";
     std::fs::write(workdir.0.join("it.scenario"), scenario).unwrap();

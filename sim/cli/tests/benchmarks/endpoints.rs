@@ -45,9 +45,9 @@ impl Drop for Server {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn other_clients_raise_no_alarm_and_keep_their_keys_but_a_split_cluster_is_noticed() {
-    let tool = |name| scripts::peers::tool("endpoints", name, &scripts::peers::minor());
-    let Some((etcd, etcdctl)) = tool("etcd").zip(tool("etcdctl")) else { return };
+    let [etcd, etcdctl] = ["etcd", "etcdctl"].map(scripts::peers::tool);
     let workdir = Workdir::new("endpoints");
     let [one, other] = ["one", "other"].map(|name| Server::start(&etcd, &workdir.0.join(name)));
     [&one, &other].into_iter().for_each(|it| _ = it.ask(&etcdctl, "put theirs 0"));

@@ -4,7 +4,6 @@ mod endpoints;
 
 use std::path::Path;
 
-use super::verdicts::has_sandbox;
 use super::{Workdir, skip, text};
 
 /// What a command has printed and exported.
@@ -134,6 +133,7 @@ fn a_baseline_notices_a_disk_that_is_a_fifth_slower_but_not_other_seeds() {
 }
 
 #[test]
+#[ignore = "needs promtool: .ci/full alerts"]
 fn promtool_and_detsim_find_the_same_alerts() {
     let workdir = Workdir::new("alerts");
     let scenario = "cluster n1 n2 n3\nstart all\nexpect all ready\ndisk n1 sync-latency=700ms\n\
@@ -149,15 +149,14 @@ fn promtool_and_detsim_find_the_same_alerts() {
     let alerts = own["alerts"].to_string();
     let names = ["etcdNoLeader", "etcdInsufficientMembers", "etcdMembersDown"];
     assert!(names.iter().all(|it| alerts.contains(it)), "{alerts}");
-    if installed["is_by_promtool"] != true {
-        return skip("no `promtool` is installed.");
-    }
+    assert_eq!(installed["is_by_promtool"], true, "promtool is not installed");
     assert_eq!(own["alerts"], installed["alerts"]);
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_ramp_finds_the_knee_of_etcd_and_more_cores_move_it() {
-    let Some(etcd) = scripts::peers::etcd("knee").filter(|_| has_sandbox()) else { return };
+    let etcd = scripts::peers::etcd();
     // A slow processor saturates after few requests.
     let scenario = "option cpu-per-1000-calls=700us / cluster n1 / processor n1 cores=1 / start all / \
                     expect all ready within=1m / workload kv rate=20/s..1200/s / warm-up 1s / run 4s";

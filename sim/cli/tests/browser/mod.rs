@@ -2,10 +2,9 @@
 //!
 //! A copy of each page gets `probe.js`, which reports script errors, text that overlaps or breaks
 //! inside a word, and findings that do not select their operations when clicked. `frames.js` loads
-//! the copies in one browser. The tests are skipped unless `DETSIM_CHROMIUM` names that browser.
+//! the copies in one browser. It is `chromium`, unless `DETSIM_CHROMIUM` names another.
 
 use std::ffi::OsString;
-use std::io::Write;
 use std::process::Command;
 use std::time::Duration;
 
@@ -45,12 +44,8 @@ struct Browser {
 }
 
 impl Browser {
-    fn new(test: &str) -> Option<Browser> {
-        let Some(program) = std::env::var_os("DETSIM_CHROMIUM") else {
-            // Past the test harness, which hides what a passing test prints.
-            let _ = writeln!(std::io::stderr(), "skipped {test}: DETSIM_CHROMIUM names no browser");
-            return None;
-        };
+    fn new(test: &str) -> Browser {
+        let program = std::env::var_os("DETSIM_CHROMIUM").unwrap_or_else(|| "chromium".into());
         let workdir = Workdir::new(test);
         for (name, content) in [
             ("restore.scenario", RESTORE),
@@ -61,7 +56,7 @@ impl Browser {
         ] {
             std::fs::write(workdir.0.join(name), content).unwrap();
         }
-        Some(Browser { program, workdir, pages: Vec::new() })
+        Browser { program, workdir, pages: Vec::new() }
     }
 
     /// Runs `detsim` with the arguments in `line`, and returns the first page that it wrote: its
@@ -98,7 +93,7 @@ impl Browser {
             .arg(format!("--user-data-dir={}", self.workdir.0.join("profile").display()))
             .arg(format!("file://{}", frames.display()))
             .output()
-            .expect("DETSIM_CHROMIUM names a program");
+            .expect("chromium is installed, or DETSIM_CHROMIUM names a program");
         let dom = text(&output.stdout);
         let listed = dom.split_once("<body>BEGIN\n").and_then(|(_, it)| it.rsplit_once("END"));
         let (listed, _) =
@@ -128,8 +123,9 @@ fn servers() -> String {
 }
 
 #[test]
+#[ignore = "needs Chromium: .ci/full pages"]
 fn every_kind_of_page_is_legible_and_works() {
-    let Some(mut browser) = Browser::new("pages") else { return };
+    let mut browser = Browser::new("pages");
     unpack(&browser.workdir, "porcupine");
     unpack(&browser.workdir, "robustness-3.6");
     let snapshot = "/../../tests/fixtures/database/3.6/snapshot.db";
@@ -170,8 +166,9 @@ fn every_kind_of_page_is_legible_and_works() {
 }
 
 #[test]
+#[ignore = "needs Chromium: .ci/full pages"]
 fn the_probe_finds_each_planted_defect() {
-    let Some(mut browser) = Browser::new("planted-pages") else { return };
+    let mut browser = Browser::new("planted-pages");
     let page = browser.page_of("failure", "explain wipe.scenario --seed 1");
     let style = |rules: &str| ("</style>", format!("{rules}</style>"));
     let script = |sound, broken: &str| (sound, broken.to_owned());

@@ -14,7 +14,7 @@ const FILES: [&str; 2] = ["0.wal", "0.db"];
 /// Runs a scenario on real etcd, and asserts what it prints. `THEIRS` stands for a folder of the
 /// user's, which must stay as it is. So must one that has the name of the first temporary folder.
 fn assert_confined(test: &str, scenario: &str, expected: &str) {
-    let Some(etcd) = scripts::peers::etcd(test) else { return };
+    let etcd = scripts::peers::etcd();
     let workdir = Workdir::new(test);
     let theirs = workdir.0.join("theirs");
     fs::create_dir(&theirs).unwrap();
@@ -38,6 +38,7 @@ fn is_intact(folder: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn the_paths_of_a_member_are_on_its_own_disk() {
     for flags in [
         "data-dir=THEIRS log-outputs=stderr,THEIRS/logs/etcd.log",
@@ -54,10 +55,8 @@ fn the_paths_of_a_member_are_on_its_own_disk() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn snapshots_and_tools_stay_in_the_world() {
-    if scripts::peers::tool("tool-paths", "etcdutl", &scripts::peers::minor()).is_none() {
-        return;
-    }
     let paths = "data-dir=THEIRS/data wal-dir=../../../theirs/wal";
     let scenario = format!(
         "{CLUSTER} {paths}\nstart n1\nexpect n1 ready\nput k v\nsave b\n\
@@ -71,6 +70,7 @@ fn snapshots_and_tools_stay_in_the_world() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn what_cannot_be_confined_is_refused() {
     let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = format!("listen-client-urls=http://{}", stranger.local_addr().unwrap());
@@ -86,6 +86,7 @@ fn what_cannot_be_confined_is_refused() {
 
 #[test]
 #[cfg(target_os = "linux")]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn no_link_is_followed() {
     for (link, action) in [
         ("disk", "start n1 wipe"),

@@ -117,24 +117,12 @@ fn an_unknown_defect_is_an_error_wherever_it_is_accepted() {
     workdir.check("run ci/good.scenario --accept-file known", 2, &["known:2: ", "`quiet-watch`?"]);
 }
 
-/// The path of an etcd, if the sandbox can run it here.
-fn sandboxed_etcd(workdir: &Workdir, test: &str) -> Option<String> {
-    let etcd = scripts::peers::etcd(test)?.display().to_string();
-    let server = format!("etcd={etcd}");
-    let refusal =
-        text(&workdir.run(&["sweep", "--show=1", "--world=sandbox", "--server", &server]).stderr);
-    if refusal.contains("--world process") {
-        skip(refusal.trim());
-        return None;
-    }
-    Some(etcd)
-}
-
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn plans_and_generated_scenarios_say_what_is_accepted() {
     let fails = PASSES.replace("value=v", "value=w");
     let workdir = team("accepts", &format!("option accept=20418\n{fails}"));
-    let Some(etcd) = sandboxed_etcd(&workdir, "accepts") else { return };
+    let etcd = scripts::peers::etcd().display().to_string();
     let world = format!("--world sandbox --server etcd={etcd}");
     workdir.check(&format!("sweep --show 1 {world}"), 0, &["option accept=unfixed\n"]);
     let shown = workdir.check(&format!("sweep --show 1 --accept none {world}"), 0, &[]);
@@ -151,6 +139,7 @@ fn plans_and_generated_scenarios_say_what_is_accepted() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_file_runs_on_its_own_server_unless_the_options_replace_it_aloud() {
     let workdir = team("own-world", &format!("# Server: etcd 3.6\n{PASSES}"));
     workdir.check("run ci", 2, &["needs a line like `# World: sandbox`"]);
@@ -159,7 +148,7 @@ fn a_file_runs_on_its_own_server_unless_the_options_replace_it_aloud() {
         "asks for etcd 3.6 in the sandbox world, but the command line selected the loop world";
     workdir.check("run ci --world loop --strict", 6, &[remark]);
 
-    let Some(etcd) = sandboxed_etcd(&workdir, "own-world") else { return };
+    let etcd = scripts::peers::etcd().display().to_string();
     let release = detsim_servers::Server::identify(etcd.as_ref()).unwrap().version;
     let header = format!("# World: sandbox\n# Server: {release} path={etcd}\nseed 1\n");
     workdir.write("ci/it.scenario", &(header + &skipped()));
@@ -187,9 +176,14 @@ fn a_server_that_is_named_in_vain_is_an_error() {
     ] {
         team("named-in-vain", &scenario).check("run ci", 2, &[error]);
     }
-    let Some(etcd) = scripts::peers::etcd("named-in-vain") else { return };
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
+fn etcd_is_not_taken_for_detcd() {
+    let etcd = scripts::peers::etcd();
     let command = format!("run ci --world process --server detcd={}", etcd.display());
-    team("named-in-vain", PASSES).check(&command, 2, &[", not detcd"]);
+    team("not-detcd", PASSES).check(&command, 2, &[", not detcd"]);
 }
 
 #[test]

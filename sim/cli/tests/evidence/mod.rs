@@ -93,8 +93,7 @@ fn detcd_processes_keep_logs_and_data_directories() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn real_etcd_keeps_logs_and_data_directories() {
-    if let Some(etcd) = scripts::peers::etcd("real_etcd_keeps_logs_and_data_directories") {
-        check_real("etcd", &etcd);
-    }
+    check_real("etcd", &scripts::peers::etcd());
 }

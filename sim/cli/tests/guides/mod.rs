@@ -4,9 +4,8 @@
 //! * `text file=NAME` is written to that file.
 //! * In `console`, each line after `$ ` is run by bash, and the lines below it are its output.
 //!   There, `...` stands for any text, and on a line of its own for any lines.
-//! * `console etcd` is the same with a real etcd in `$ETCD`, and is skipped without one.
-//! * `console full` also needs Go, Python or packages, and is skipped unless
-//!   `DETSIM_FULL_GUIDES` is set. `$REPO` is the repository.
+//! * `console etcd` is the same with a real etcd in `$ETCD`.
+//! * `console full` also needs Go, Python or packages. `$REPO` is the repository.
 //! * `rust from=PATH` is a passage of that file of the repository.
 //! * `sh` takes too long to run. Only the command lines of its `detsim` calls are parsed.
 
@@ -109,18 +108,17 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Follows a document, and describes where it does not hold.
-fn follow(name: &str, document: &str) -> Vec<String> {
+/// Follows a document, and describes where it does not hold. `is_full` includes `console full`.
+fn follow(name: &str, document: &str, is_full: bool) -> Vec<String> {
     let fences = fences(document);
     let needs_etcd =
         fences.iter().any(|fence| matches!(fence.info, "console etcd" | "console full"));
-    let etcd = needs_etcd.then(|| scripts::peers::etcd(name)).flatten();
+    let etcd = needs_etcd.then(scripts::peers::etcd);
     let shell = Shell { workdir: Workdir::new(&name.replace('/', "-")), etcd };
     let mut wrong = Vec::new();
     for Fence { line, info, body } in fences {
         let found = match info.split(' ').collect::<Vec<_>>()[..] {
-            ["console", "etcd"] if shell.etcd.is_none() => continue,
-            ["console", "full"] if std::env::var_os("DETSIM_FULL_GUIDES").is_none() => continue,
+            ["console", "full"] if !is_full => continue,
             ["console"] | ["console", "etcd" | "full"] => shell.transcript(&body),
             ["sh"] => shell.parse(&body),
             [_] => continue,
@@ -145,22 +143,44 @@ fn follow(name: &str, document: &str) -> Vec<String> {
     wrong
 }
 
+fn read(name: &str) -> String {
+    std::fs::read_to_string(root().join(name)).unwrap()
+}
+
 #[test]
-fn the_readme_and_the_guides_print_what_they_say() {
+fn the_readme_prints_what_it_says() {
+    let wrong = follow("README.md", &read("README.md"), true);
+    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/full guides"]
+fn the_guides_print_what_they_say() {
+    follow_guides(false);
+}
+
+#[test]
+#[ignore = "needs etcd, Go and Python: .ci/full guide-examples"]
+fn the_examples_of_the_guides_print_what_they_say() {
+    follow_guides(true);
+}
+
+fn follow_guides(is_full: bool) {
     let root = root();
     let guides = ["docs", "docs/applications"].into_iter().flat_map(|folder| {
         let entries = std::fs::read_dir(root.join(folder)).unwrap();
         entries.map(move |entry| format!("{folder}/{}", entry.unwrap().file_name().display()))
     });
     let mut names: Vec<String> = guides.filter(|name| name.ends_with(".md")).collect();
-    names.push("README.md".to_owned());
     names.push("scenarios/profiles/README.md".to_owned());
     names.sort();
     // For whoever edits one of them.
     let only = std::env::var("DETSIM_GUIDE").unwrap_or_default();
-    names.retain(|name| name.contains(&only));
+    names.retain(|name| {
+        name.contains(&only) && (!is_full || read(name).contains("```console full"))
+    });
     assert!(!names.is_empty(), "no document has `{only}` in its name");
-    let follow = |name: &String| follow(name, &std::fs::read_to_string(root.join(name)).unwrap());
+    let follow = |name: &String| follow(name, &read(name), is_full);
     let wrong: Vec<String> = names.iter().flat_map(follow).collect();
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
 }
@@ -171,7 +191,7 @@ fn a_guide_that_is_out_of_date_is_noticed() {
                     ```console\n$ cat a/b\no...e\n...\n$ cat a/b\n...\ntwo\n$ cat a/b\n...\nfour\n...\n```\n\
                     ```sh\ndetsim sweep \\\n  --seeds 1..9 # fine\ndetsim sweep --sedes 1..9\n\
                     detsim sweep --budget soon\n```\n```consoel etcd\n```\n";
-    let wrong = follow("stale", document);
+    let wrong = follow("stale", document, false);
     let firsts: Vec<String> = wrong.iter().map(|it| it.lines().take(2).collect()).collect();
     let expected = [
         "stale:6: prints something else:$ cat a/b",

@@ -116,9 +116,9 @@ fn a_container_without_a_volume_loses_its_data_and_two_on_one_volume_do_not_star
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn an_upgrade_shows_the_flags_that_stop_etcd_and_the_keys_that_it_ignores() {
-    let etcd = |minor| scripts::peers::tool("a rehearsed upgrade", "etcd", minor);
-    let (Some(old), Some(new)) = (etcd("3.6"), etcd("3.7")) else { return };
+    let [old, new] = ["3.6", "3.7"].map(|minor| scripts::peers::of_release("etcd", minor));
     let workdir = Workdir::new("rehearse-upgrade");
     let servers = format!("--server etcd={} --upgrade-to etcd={}", old.display(), new.display());
     let unit = "@/deployments/debian/lib/systemd/system/etcd.service";

@@ -197,8 +197,9 @@ fn enumeration_finds_a_file_that_is_renamed_before_it_is_synced() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_rehearsal_runs_the_users_scripts() {
-    let Some(tool) = scripts::peers::tool("rehearsed-scripts", "etcdutl", "3.6") else { return };
+    let tool = scripts::peers::of_release("etcdutl", "3.6");
     let restore = "rm -r $ETCD_DATA_DIR
         etcdutl snapshot restore /var/backups/etcd/snapshot.db --data-dir $ETCD_DATA_DIR \
             --name $ETCD_NAME --initial-cluster $ETCD_INITIAL_CLUSTER \

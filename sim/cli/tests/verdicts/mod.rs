@@ -21,7 +21,7 @@ fn assert_ends(workdir: &Workdir, name: &str, options: &str, (code, words): (i32
     assert!(printed.contains(words), "{name} {options} lacks `{words}`:\n{printed}");
 }
 
-pub(super) fn has_sandbox() -> bool {
+fn has_sandbox() -> bool {
     detsim_sandbox::probe().inspect_err(|unavailable| skip(&unavailable.to_string())).is_ok()
 }
 
@@ -32,7 +32,7 @@ fn on(etcd: &Path) -> String {
 #[test]
 fn verdicts_are_right_on_simulated_members_and_on_etcd() {
     let workdir = Workdir::new("verdicts");
-    let etcd = scripts::peers::etcd("verdicts").filter(|_| has_sandbox());
+    let etcd = scripts::peers::compared();
     let real = etcd.map(|etcd| format!("{} --accept unfixed", on(&etcd)));
     for options in std::iter::once(String::new()).chain(real) {
         for (name, expected) in [
@@ -70,9 +70,9 @@ fn verdicts_are_right_on_simulated_members_and_on_etcd() {
 }
 
 #[test]
+#[ignore = "needs old releases of etcd: .ci/full old-releases"]
 fn accepting_the_defects_of_an_old_release_hides_no_other_failure() {
-    let etcd = scripts::peers::tool("old-verdicts", "etcd", "3.5.0").filter(|_| has_sandbox());
-    let Some(etcd) = etcd else { return };
+    let etcd = scripts::peers::of_release("etcd", "3.5.0");
     let workdir = Workdir::new("old-verdicts");
     let options = format!("{} --accept unfixed,13766,14370,14685,17780", on(&etcd));
     for (name, expected) in [
@@ -86,14 +86,14 @@ fn accepting_the_defects_of_an_old_release_hides_no_other_failure() {
 
 /// For the releases that this machine has; a full CI run builds them all.
 #[test]
+#[ignore = "needs old releases of etcd: .ci/full old-releases"]
 fn each_bug_of_etcd_gets_its_own_label_alone_and_nothing_unrelated_hides_it() {
     let workdir = Workdir::new("track-record");
     let table = include_str!("../../../../scenarios/etcd/README.md");
     for row in table.lines().filter_map(|line| line.strip_prefix("| #")) {
         let cells: Vec<&str> = row.split('|').map(|it| it.trim().trim_matches('`')).collect();
         let [issue, name, release, ..] = cells[..] else { panic!("too few cells: {row}") };
-        let etcd = scripts::peers::tool("track-record", "etcd", release).filter(|_| has_sandbox());
-        let Some(etcd) = etcd else { continue };
+        let etcd = scripts::peers::of_release("etcd", release);
         let failure = (1..=10).find_map(|seed| {
             let out = format!("{issue}-{seed}");
             let line =
@@ -110,8 +110,9 @@ fn each_bug_of_etcd_gets_its_own_label_alone_and_nothing_unrelated_hides_it() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn what_no_server_of_a_run_has_is_known_before_it_begins() {
-    let Some(etcd) = scripts::peers::etcd("obstacles").filter(|_| has_sandbox()) else { return };
+    let etcd = scripts::peers::etcd();
     let workdir = Workdir::new("obstacles");
     for late in [
         "stall n1 function=misspelt longest=1s",
@@ -142,7 +143,7 @@ fn neither_a_requested_stop_nor_an_unsupported_call_hides_a_failure() {
     assert_ends(&workdir, "app-fails-on-stop", "", (4, "after SIGTERM"));
     let stand_in = on(Path::new("./stand-in"));
     assert_ends(&workdir, "member-fails-on-stop", &stand_in, (4, "process/unexpected-exit"));
-    if let Some(etcd) = scripts::peers::etcd("stand-ins") {
+    if let Some(etcd) = scripts::peers::compared() {
         let options = format!("{} --server etcd=./unsupported", on(&etcd));
         assert_ends(&workdir, "member-skip-hides-loss", &options, lost);
     }

@@ -3,8 +3,9 @@
 use super::{SCENARIO, assert_prints, failed_in_the_sandbox, write};
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn git_gets_a_skip_for_whatever_proves_nothing() {
-    let Some((workdir, world)) = failed_in_the_sandbox("bisected") else { return };
+    let (workdir, world) = failed_in_the_sandbox("bisected");
     let etcd = world.split_once("etcd=").unwrap().1;
     write(&workdir, "right.scenario", &SCENARIO.replace("value=2", "value=1"));
     write(&workdir, "skipped.scenario", &SCENARIO.replace("start all", "start all server=2"));

@@ -65,8 +65,9 @@ fn a_night_writes_a_bundle_and_a_bad_one_is_refused() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn another_user_replays_a_bundle_in_an_empty_root() {
-    let Some((workdir, _)) = failed_in_the_sandbox("empty-root") else { return };
+    let (workdir, _) = failed_in_the_sandbox("empty-root");
     let refusal =
         shell(&workdir, "unshare -Urpf --mount-proc unshare --map-user=4321 true || true");
     if !refusal.is_empty() {

@@ -5,8 +5,9 @@ use detsim_campaign::library::{Loaded, read};
 use detsim_campaign::worlds::{Choice, WorldArgs};
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn branches_have_the_same_events_and_memory_with_and_without_checkpoints() {
-    let Some(etcd) = scripts::peers::etcd("checkpoints") else { return };
+    let etcd = scripts::peers::etcd();
     let (world, server) = (Some("sandbox".to_owned()), vec![format!("etcd={}", etcd.display())]);
     let options = WorldArgs { world, server, hash_memory: true, ..WorldArgs::default() };
     let Ok(plain) = Choice::new(&options) else { return super::skip("there is no sandbox") };

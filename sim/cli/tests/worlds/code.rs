@@ -22,8 +22,9 @@ fn lines(function: &Value, file: &str) -> Vec<(String, bool)> {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn coverage_tells_what_ran_changes_no_run_and_adds_up_over_shards() {
-    let Some((workdir, world)) = failed_in_the_sandbox("line-coverage") else { return };
+    let (workdir, world) = failed_in_the_sandbox("line-coverage");
     let stalls = "stall n1 lines=20 longest=1ms\nput a 1\nstall n1 functions=9 longest=1ms";
     write(&workdir, "it", &format!("{START}{stalls}\nput b 1\ncheck all\n"));
     // The second run has no breakpoints, and must have the same events and the same memory.
@@ -62,8 +63,9 @@ fn coverage_tells_what_ran_changes_no_run_and_adds_up_over_shards() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_member_crashes_within_a_function_and_only_there() {
-    let Some((workdir, world)) = failed_in_the_sandbox("crash-at-a-stall") else { return };
+    let (workdir, world) = failed_in_the_sandbox("crash-at-a-stall");
     let script = "stall n1 within=\"(*lessor).Grant\" longest=50ms\n\
                   kill-at n1 after=stall count=2 power\nput a 1\nexpect n1 running\n\
                   lease-grant 7 ttl=9s timeout=1s; expect unknown\nstall n1 never\nstart n1\n\
@@ -73,8 +75,9 @@ fn a_member_crashes_within_a_function_and_only_there() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_lowered_limit_takes_effect_and_an_unknown_one_is_named() {
-    let Some((workdir, world)) = failed_in_the_sandbox("go-variables") else { return };
+    let (workdir, world) = failed_in_the_sandbox("go-variables");
     let script = format!("{START}put a x size=9KB\nexpect n1 log=\"created a new WAL segment\"\n");
     let run = format!("run it --seed 1 --shrink 0s {world}");
     for (size, code) in [("8KB", 0), ("81920", 7)] {
@@ -93,8 +96,9 @@ fn a_lowered_limit_takes_effect_and_an_unknown_one_is_named() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn recovery_waits_for_the_keepalive_that_ends_the_transfer_of_a_snapshot() {
-    let Some((workdir, world)) = failed_in_the_sandbox("keepalive") else { return };
+    let (workdir, world) = failed_in_the_sandbox("keepalive");
     let script = "\
 cluster n1 n2 n3 snapshot-count=5 snapshot-catchup-entries=1
 start all

@@ -7,8 +7,9 @@ const HUNG: &str = "seed 1\ncluster n1\nstart all\nexpect all ready\nput a 1\nwa
                     disk n1 hang\nput b 2; expect ok\n";
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_stop_shows_where_etcd_waits_and_saves_a_database_that_etcdutl_reads() {
-    let Some((workdir, world)) = failed_in_the_sandbox("stopped") else { return };
+    let (workdir, world) = failed_in_the_sandbox("stopped");
     write(&workdir, "hung.scenario", HUNG);
     let plain = printed(&workdir, &format!("replay hung.scenario {world}"));
     let stopped = printed(&workdir, &format!("replay hung.scenario {world} --stop-at finding"));
@@ -16,7 +17,7 @@ fn a_stop_shows_where_etcd_waits_and_saves_a_database_that_etcdutl_reads() {
     let first = stopped.split_once("n1.goroutines\n").unwrap().1.lines().next().unwrap();
     assert!(first.contains(" syscall ") && first.contains(".go:"), "{stopped}");
     assert!(read(&workdir, "detsim-out/replay/latest/n1.goroutines").contains("wal.(*WAL).Save"));
-    let Some(etcdutl) = scripts::peers::tool("a saved disk", "etcdutl", "3.6") else { return };
+    let etcdutl = scripts::peers::of_release("etcdutl", "3.6");
     let database = "$(find detsim-out/replay/latest/ -name db)";
     let status = shell(&workdir, &format!("{etcdutl:?} snapshot status -w json {database}"));
     assert!(status.contains("\"revision\":2,"), "{status}");
@@ -38,8 +39,9 @@ fn a_stop_in_the_loop_world_saves_the_disk_of_that_moment() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn the_page_of_a_hang_has_goroutines() {
-    let Some((workdir, world)) = failed_in_the_sandbox("hang") else { return };
+    let (workdir, world) = failed_in_the_sandbox("hang");
     let text = "option without-exemption=paused\ncluster n1\nstart all\nwait 12s\npause n1\n\
                 get k timeout=8s; expect any\ncheck all\n";
     write(&workdir, "it.scenario", text);
@@ -49,8 +51,9 @@ fn the_page_of_a_hang_has_goroutines() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_member_gets_its_variables_and_the_plan_keeps_them() {
-    let Some((workdir, world)) = failed_in_the_sandbox("variables") else { return };
+    let (workdir, world) = failed_in_the_sandbox("variables");
     let text = "seed 1\ncluster n1 GODEBUG=inittrace=1\nstart all\nexpect n1 log=\"init os @\"\n";
     write(&workdir, "it.scenario", text);
     let process = world.replace("--world sandbox", "--world process");

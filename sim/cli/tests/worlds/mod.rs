@@ -45,23 +45,20 @@ fn read(workdir: &Workdir, file: &str) -> String {
 }
 
 /// A folder with the failed run `out/wrong-1`, and the options of its world.
-fn failed_in_the_sandbox(name: &str) -> Option<(Workdir, String)> {
-    let world = format!("--world sandbox --server etcd={}", scripts::peers::etcd(name)?.display());
+fn failed_in_the_sandbox(name: &str) -> (Workdir, String) {
+    let world = format!("--world sandbox --server etcd={}", scripts::peers::etcd().display());
     let workdir = Workdir::new(name);
     std::fs::write(workdir.0.join("wrong.scenario"), SCENARIO).unwrap();
     let run =
         printed(&workdir, &format!("run wrong.scenario --seed 1 --shrink 0s --out out {world}"));
-    if run.contains("--world process") {
-        skip(run.trim());
-        return None;
-    }
     assert!(run.contains("unmet expect") && run.contains("simulated s"), "{run}");
-    Some((workdir, world))
+    (workdir, world)
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_plan_chooses_its_world_and_says_when_its_binary_is_another() {
-    let Some((workdir, _)) = failed_in_the_sandbox("plan-of-a-world") else { return };
+    let (workdir, _) = failed_in_the_sandbox("plan-of-a-world");
     let record = RunRecord::from_json(&read(&workdir, "out/wrong-1.json")).unwrap();
     let trace = format!("trace {:016x}", record.trace_hash.unwrap());
     for file in ["plan", "json", "html"] {
@@ -84,8 +81,9 @@ fn a_plan_chooses_its_world_and_says_when_its_binary_is_another() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn fresh_processes_repeat_a_run_in_its_world() {
-    let Some((workdir, world)) = failed_in_the_sandbox("repeated-in-a-world") else { return };
+    let (workdir, world) = failed_in_the_sandbox("repeated-in-a-world");
     let twice = format!("run wrong.scenario --seed 1 --check-determinism {world}");
     assert_prints(&workdir, &twice, "1 of 1 run had identical events");
     assert_prints(&workdir, &twice, "--hash-memory");
@@ -121,8 +119,9 @@ fn guests(parent: u32) -> Vec<std::path::PathBuf> {
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "it waits for real processes")]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn no_guest_outlives_a_killed_detsim() {
-    let Some((workdir, world)) = failed_in_the_sandbox("killed") else { return };
+    let (workdir, world) = failed_in_the_sandbox("killed");
     std::fs::write(workdir.0.join("long.scenario"), "cluster n1 n2 n3\nstart all\nwait 10h\n")
         .unwrap();
     let line = format!("run long.scenario --seed 1 {world}");

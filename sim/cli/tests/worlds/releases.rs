@@ -39,8 +39,9 @@ fn publish(workdir: &Workdir, etcd: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn without_go_a_release_is_downloaded_and_verified_and_the_plan_says_so() {
-    let Some((workdir, world)) = failed_in_the_sandbox("downloaded") else { return };
+    let (workdir, world) = failed_in_the_sandbox("downloaded");
     let version = publish(&workdir, world.split_once("etcd=").unwrap().1);
     let tools = "bash curl cut grep gzip mkdir mktemp mv rm sed sha256sum tail tar uname";
     shell(&workdir, &format!("mkdir bin; ln -s $(command -v {tools}) bin"));
@@ -67,8 +68,9 @@ fn without_go_a_release_is_downloaded_and_verified_and_the_plan_says_so() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_seed_draws_the_same_scenario_without_the_servers_tools() {
-    let Some((workdir, world)) = failed_in_the_sandbox("without-tools") else { return };
+    let (workdir, world) = failed_in_the_sandbox("without-tools");
     let etcd = world.split_once("etcd=").unwrap().1;
     let show = "$DETSIM sweep --show 120066 --world sandbox --server etcd=./etcd";
     let without = shell(&workdir, &format!("cp {etcd} etcd; {show}"));

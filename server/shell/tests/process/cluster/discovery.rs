@@ -10,13 +10,13 @@ use crate::support::member::{Certificates, Cluster, Scratch, detcd};
 /// One member is a real etcd, so both implementations share the registry. The registry requires a
 /// certificate and a password.
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn discovery_forms_a_cluster_and_rejects_extra_members() {
-    let name = "discovery_forms_a_cluster_and_rejects_extra_members";
     if peers::minor() == "3.5" {
         return; // 3.5 has only v2 discovery.
     }
-    let Some(etcd) = peers::tool(name, "etcd", &peers::minor()) else { return };
-    let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
+    let etcd = peers::etcd();
+    let ctl = peers::tool("etcdctl");
     let scratch = Scratch::new("discovery");
     let certificates = Certificates::new(&scratch);
     let mut registry = Cluster::secure(&scratch, &["registry"], &certificates);
@@ -76,12 +76,10 @@ fn discovery_forms_a_cluster_and_rejects_extra_members() {
 
 /// Only etcd 3.5 can be the registry.
 #[test]
+#[ignore = "needs etcd 3.5: .ci/full server-tests-3.5"]
 fn v2_discovery_forms_a_cluster_and_rejects_extra_members() {
-    if peers::minor() != "3.5" {
-        return;
-    }
-    let name = "v2_discovery_forms_a_cluster_and_rejects_extra_members";
-    let Some(etcd) = peers::etcd(name) else { return };
+    assert_eq!(peers::minor(), "3.5");
+    let etcd = peers::etcd();
     let scratch = Scratch::new("v2-discovery");
     let mut registry = Cluster::new(&scratch, &["registry"]);
     registry.flags.push("--enable-v2".to_owned());

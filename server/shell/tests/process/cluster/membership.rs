@@ -74,10 +74,10 @@ fn story(program: &Path, ctl: &Path, cluster: &mut Cluster) -> Vec<(&'static str
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn membership_responses_match_etcd() {
-    let name = "membership_responses_match_etcd";
-    let Some(etcd) = peers::etcd(name) else { return };
-    let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
+    let etcd = peers::etcd();
+    let ctl = peers::tool("etcdctl");
     let scratch = Scratch::new("membership");
     let mut cluster = Cluster::new(&scratch, &["n0", "n1", "n2", "n3", "n4"]);
     let theirs = story(&etcd, &ctl, &mut cluster);

@@ -2,7 +2,6 @@
 //! loopback network and a hosts file that the test writes, so no DNS server is queried.
 
 use std::fs::File;
-use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Command};
 use std::thread;
@@ -43,8 +42,7 @@ impl Host {
         if tried.is_ok_and(|output| output.status.success()) {
             return Some(host);
         }
-        let why = "`unshare`, `ip` and `mount` cannot make a private network here";
-        writeln!(std::io::stderr(), "\nSKIPPED {test}: {why}.").expect("it is open");
+        peers::skip("`unshare`, `ip` and `mount` cannot make a private network here");
         None
     }
 
@@ -97,7 +95,7 @@ impl Drop for Server<'_> {
 #[test]
 fn a_member_that_is_listed_by_name_starts() {
     let test = "a_member_that_is_listed_by_name_starts";
-    for server in both_servers(test) {
+    for server in both_servers() {
         let Some(host) = Host::new(test, RIGHT) else { return };
         host.start(&server).logs(READY, 1);
     }
@@ -106,7 +104,7 @@ fn a_member_that_is_listed_by_name_starts() {
 #[test]
 fn a_member_waits_for_its_name() {
     let test = "a_member_waits_for_its_name";
-    for server in both_servers(test) {
+    for server in both_servers() {
         let Some(host) = Host::new(test, "") else { return };
         let server = host.start(&server);
         // The third attempt is made after two seconds.
@@ -120,7 +118,7 @@ fn a_member_waits_for_its_name() {
 #[test]
 fn a_member_whose_name_is_of_another_host_exits() {
     let test = "a_member_whose_name_is_of_another_host_exits";
-    for server in both_servers(test) {
+    for server in both_servers() {
         let Some(host) = Host::new(test, "127.0.1.2 p1.test\n") else { return };
         let mut server = host.start(&server);
         let why = r#"(resolved urls: \"http://127.0.1.1:2380\" != \"http://127.0.1.2:2380\")"#;
@@ -132,7 +130,8 @@ fn a_member_whose_name_is_of_another_host_exits() {
 #[test]
 fn a_restore_resolves_names() {
     let test = "a_restore_resolves_names";
-    for tool in peers::tool(test, "etcdutl", &peers::minor()).into_iter().chain([detcdutl()]) {
+    for tool in peers::is_compared().then(|| peers::tool("etcdutl")).into_iter().chain([detcdutl()])
+    {
         let Some(host) = Host::new(test, RIGHT) else { return };
         let mut restore = command(&tool);
         restore.args(["snapshot", "restore", "missing.db"]).args(IDENTITY);

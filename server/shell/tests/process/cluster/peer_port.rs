@@ -39,8 +39,9 @@ pub fn cluster_id(member: &Member) -> String {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn invalid_requests_are_rejected_as_by_etcd() {
-    let Some(etcd) = peers::etcd("invalid_requests_are_rejected_as_by_etcd") else { return };
+    let etcd = peers::etcd();
     let scratch = Scratch::new("refusals");
     // With two detcd members, at least one is a follower.
     let mut members =
@@ -73,10 +74,10 @@ fn invalid_requests_are_rejected_as_by_etcd() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn an_etcd_removed_while_down_learns_of_it() {
-    let name = "an_etcd_removed_while_down_learns_of_it";
-    let Some(etcd) = peers::etcd(name) else { return };
-    let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
+    let etcd = peers::etcd();
+    let ctl = peers::tool("etcdctl");
     let scratch = Scratch::new("removed");
     let mut cluster = Cluster::new(&scratch, &["n1", "n2", "n3"]);
     cluster.flags.push("--strict-reconfig-check=false".to_owned());
@@ -94,7 +95,7 @@ fn an_etcd_removed_while_down_learns_of_it() {
 
 #[test]
 fn stalled_connections_and_partial_snapshots_are_dropped() {
-    for program in both_servers("stalled_connections_and_partial_snapshots_are_dropped") {
+    for program in both_servers() {
         let scratch = Scratch::new("stalled");
         let mut member = Cluster::new(&scratch, &["n1"]).start(0, &program);
         member.wait_until_ready();

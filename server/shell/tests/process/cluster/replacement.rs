@@ -1,11 +1,10 @@
 //! Tests a rolling replacement of etcd by detcd, and back, in clusters that have been in use.
 //!
-//! The tests take minutes, and run only if `DETCD_REPLACE` lists etcd releases, as in
+//! The tests take minutes. `DETCD_REPLACE` lists the releases of etcd to replace, as in
 //! `"3.5.0 3.6 3.5.16/3.6"`. A version after a slash is detcd's `--compat-version`. With
 //! `DETCD_FIXTURES=DIR`, they also save a data directory that etcd wrote, for
 //! `tests/fixtures/directories`.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -42,11 +41,7 @@ struct Trial {
 
 /// Runs `story` for each requested release, with and without raft snapshots.
 fn for_each_trial(name: &str, story: impl Fn(&mut Trial)) {
-    let Ok(releases) = std::env::var(peers::REPLACE) else {
-        let skipped = format!("\nSKIPPED replacement {name}: {} is not set.\n", peers::REPLACE);
-        let _ = std::io::stderr().write_all(skipped.as_bytes());
-        return;
-    };
+    let releases = std::env::var("DETCD_REPLACE").unwrap_or_else(|_| peers::minor());
     for version in releases.split_whitespace() {
         let (release, compat) = version.split_once('/').unwrap_or((version, &version[..3]));
         for snapshots in [Snapshots::None, Snapshots::Frequent] {
@@ -58,16 +53,12 @@ fn for_each_trial(name: &str, story: impl Fn(&mut Trial)) {
                 scratch,
                 release: release.to_owned(),
                 compat: compat.to_owned(),
-                etcd: required("etcd", release),
+                etcd: peers::of_release("etcd", release),
                 snapshots,
                 written: 0,
             });
         }
     }
-}
-
-fn required(binary: &str, release: &str) -> PathBuf {
-    peers::tool("replacement", binary, release).expect("a requested trial is not skipped")
 }
 
 /// The JSON in an HTTP response; null if there is none.
@@ -202,7 +193,7 @@ impl Trial {
     fn older_etcd(&self) -> PathBuf {
         let older = [("3.5", "3.4"), ("3.6", "3.5.16"), ("3.7", "3.6")];
         let older = older.iter().find(|(minor, _)| self.release.starts_with(minor));
-        required("etcd", older.expect("a known release").1)
+        peers::of_release("etcd", older.expect("a known release").1)
     }
 
     fn upgrade(&mut self) {
@@ -312,6 +303,7 @@ fn files(directory: &Path) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full replacement"]
 fn grown_by_voters_and_shrunk() {
     for_each_trial("resized", |trial| {
         let etcd = trial.etcd.clone();
@@ -329,6 +321,7 @@ fn grown_by_voters_and_shrunk() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full replacement"]
 fn grown_by_learners() {
     for_each_trial("promoted", |trial| {
         trial.grow_by_learners(&trial.etcd.clone());
@@ -337,6 +330,7 @@ fn grown_by_learners() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full replacement"]
 fn with_a_new_peer_url() {
     for_each_trial("moved", |trial| {
         let etcd = trial.etcd.clone();
@@ -354,6 +348,7 @@ fn with_a_new_peer_url() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full replacement"]
 fn forced_into_a_new_cluster() {
     for_each_trial("forced", |trial| {
         let etcd = trial.etcd.clone();
@@ -368,6 +363,7 @@ fn forced_into_a_new_cluster() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full replacement"]
 fn upgraded_from_the_release_before() {
     for_each_trial("upgraded", |trial| {
         trial.grow_by_learners(&trial.older_etcd());
@@ -382,12 +378,13 @@ fn upgraded_from_the_release_before() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full replacement"]
 fn restored_by_an_older_tool() {
     for_each_trial("restored", |trial| {
         let (ctl, tool) = match &trial.release[..3] {
-            "3.5" => (required("etcdctl", "3.4"), required("etcdctl", "3.4")),
-            "3.6" => (required("etcdctl", "3.5"), required("etcdutl", "3.5")),
-            _ => (required("etcdctl", "3.6"), required("etcdutl", "3.6")),
+            "3.5" => (peers::of_release("etcdctl", "3.4"), peers::of_release("etcdctl", "3.4")),
+            "3.6" => (peers::of_release("etcdctl", "3.5"), peers::of_release("etcdutl", "3.5")),
+            _ => (peers::of_release("etcdctl", "3.6"), peers::of_release("etcdutl", "3.6")),
         };
         // 3.5.0 takes its members from the database, where that tool writes none.
         let first = if trial.release == "3.5.0" { trial.older_etcd() } else { trial.etcd.clone() };
@@ -411,6 +408,7 @@ fn restored_by_an_older_tool() {
 
 /// With raft snapshots, the new member gets the leader's database, stale rows included.
 #[test]
+#[ignore = "needs etcd: .ci/full replacement"]
 fn joined_by_detcd() {
     for_each_trial("joined", |trial| {
         let etcd = trial.etcd.clone();
@@ -433,6 +431,7 @@ fn joined_by_detcd() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full replacement"]
 fn v2_data_is_never_dropped_unasked() {
     for_each_trial("v2", |trial| {
         if !trial.release.starts_with("3.5") || trial.compat != "3.5" {

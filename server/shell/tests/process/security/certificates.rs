@@ -190,7 +190,7 @@ fn revoked_certificates_are_rejected() {
     let (scratch, root) = (Scratch::new("revoked"), Holder::root());
     let below = |serial| Holder::new(serial, None, Some(&root)).sign(9, &[HERE]);
     let callers = [root.sign(3, &[HERE]), root.sign(200, &[HERE]), below(5), below(6)];
-    for program in both_servers("revoked_certificates_are_rejected") {
+    for program in both_servers() {
         let list = scratch.write("list", root.revoke(&[200, 6]).der());
         let flags = [&*format!("--client-crl-file={list}"), &*format!("--peer-crl-file={list}")];
         let mut member = serve(&scratch, &root, &program, &flags);
@@ -219,7 +219,7 @@ fn peer_addresses_must_match_their_certificates() {
     let served = |port| callers.each_ref().map(|caller| caller.is_served(port));
     let prefix = if peers::minor() == "3.5" { "experimental-" } else { "" };
     let skip = format!("--{prefix}peer-skip-client-san-verification");
-    for program in both_servers("peer_addresses_must_match_their_certificates") {
+    for program in both_servers() {
         let metrics = free_port();
         let flag = format!("--listen-metrics-urls=https://{HERE}:{metrics}");
         let mut member = serve(&scratch, &root, &program, &[&flag]);
@@ -242,7 +242,7 @@ fn only_allowed_names_are_accepted() {
     let callers = [root.sign(3, &[HERE]), root.sign(4, &[HERE, "app.test"])];
     let served = |port| callers.each_ref().map(|caller| caller.is_served(port));
     let flags = ["--peer-cert-allowed-cn=number 3", "--client-cert-allowed-hostname=app.test"];
-    for program in both_servers("only_allowed_names_are_accepted") {
+    for program in both_servers() {
         let member = serve(&scratch, &root, &program, &flags);
         assert_eq!(served(member.peer_port), [true, false], "{program:?}");
         assert_eq!(served(member.client_port), [false, true], "{program:?}");
@@ -259,7 +259,7 @@ fn a_new_certificate_is_served_at_once_and_a_new_ca_is_trusted_after_a_restart()
         caller
     });
     let served = |member: &Member| callers.each_ref().map(|it| it.is_served(member.client_port));
-    for program in both_servers("a_new_certificate_is_served_at_once") {
+    for program in both_servers() {
         let mut member = serve(&scratch, &old, &program, &[]);
         assert_eq!(served(&member), [false, false], "{program:?}");
         new.equip(&scratch);
@@ -272,7 +272,7 @@ fn a_new_certificate_is_served_at_once_and_a_new_ca_is_trusted_after_a_restart()
 #[test]
 fn a_missing_revocation_list_shuts_clients_out_until_it_is_written() {
     let (scratch, root) = (Scratch::new("late-list"), Holder::root());
-    for program in both_servers("a_missing_revocation_list_shuts_clients_out") {
+    for program in both_servers() {
         let list = scratch.path("list");
         let _ = std::fs::remove_file(&list);
         let flag = format!("--client-crl-file={}", list.display());
@@ -295,11 +295,10 @@ fn is_served_plainly(port: u16) -> bool {
 
 #[test]
 fn a_client_port_serves_tls_and_plain_text() {
-    let name = "a_client_port_serves_tls_and_plain_text";
     let (scratch, root, port) = (Scratch::new("both-schemes"), Holder::root(), free_port());
     let mut stranger = Holder::root().sign(3, &[]);
     stranger.chain[1] = root.chain[0].clone();
-    for program in both_servers(name) {
+    for program in both_servers() {
         for flag in ["client", "client-http"] {
             let flags = [&*with_both_schemes(flag, port), "--host-whitelist=b"];
             let mut member = serve(&scratch, &root, &program, &flags);
@@ -314,8 +313,10 @@ fn a_client_port_serves_tls_and_plain_text() {
             silent.write_all(request.as_bytes()).expect("it is let in");
             silent.read_exact(&mut status).expect("it is answered");
             assert!(status.ends_with(b" 200"), "{program:?}");
-            let ctl = peers::tool(name, "etcdctl", &peers::minor()).filter(|_| flag == "client");
-            let Some(ctl) = ctl else { continue };
+            if flag != "client" || !peers::is_compared() {
+                continue;
+            }
+            let ctl = peers::tool("etcdctl");
             let files = [("cacert", "ca.pem"), ("cert", "cert.pem"), ("key", "key.pem")]
                 .map(|(flag, file)| format!("--{flag}={}", scratch.path(file).display()));
             let at = |scheme| format!("--endpoints={scheme}://{HERE}:{port}");
@@ -330,7 +331,7 @@ fn a_client_port_serves_tls_and_plain_text() {
 #[test]
 fn other_ports_serve_one_scheme_only() {
     let (scratch, root, port) = (Scratch::new("one-scheme"), Holder::root(), free_port());
-    for program in both_servers("other_ports_serve_one_scheme_only") {
+    for program in both_servers() {
         for flag in ["peer", "metrics"] {
             let mut cluster = Cluster::secure(&scratch, &["n1"], &root.equip(&scratch));
             cluster.flags.push(with_both_schemes(flag, port));
@@ -357,7 +358,7 @@ fn other_ports_serve_one_scheme_only() {
 fn a_missing_file_fails_startup() {
     let scratch = Scratch::new("paths");
     let files = Holder::root().equip(&scratch);
-    for program in both_servers("a_missing_file_fails_startup") {
+    for program in both_servers() {
         for flag in
             ["cert-file", "key-file", "trusted-ca-file", "peer-cert-file", "peer-trusted-ca-file"]
         {
@@ -385,7 +386,7 @@ fn system_roots_are_used_without_a_trusted_ca_file() {
 #[test]
 fn a_dialed_member_must_have_an_allowed_name_too() {
     let (scratch, root) = (Scratch::new("dialed"), Holder::root());
-    for program in both_servers("a_dialed_member_must_have_an_allowed_name_too") {
+    for program in both_servers() {
         let mut cluster = Cluster::secure(&scratch, &["n1", "n2"], &root.equip(&scratch));
         (0..2).for_each(|index| cluster.forget(index));
         let mut dialed = cluster.start(0, &detcd());
@@ -403,10 +404,10 @@ fn a_dialed_member_must_have_an_allowed_name_too() {
 
 /// Streams, forwarded calls and snapshots, from either program to the other.
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn a_mixed_cluster_catches_up_and_fails_over_with_peer_tls() {
-    let name = "a_mixed_cluster_catches_up_and_fails_over_with_peer_tls";
-    let Some(etcd) = peers::etcd(name) else { return };
-    let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
+    let etcd = peers::etcd();
+    let ctl = peers::tool("etcdctl");
     let prefix = if peers::minor() == "3.5" { "experimental-" } else { "" };
     for [majority, one] in [[&etcd, &detcd()], [&detcd(), &etcd]] {
         let scratch = Scratch::new("mixed-tls");
@@ -525,7 +526,7 @@ impl Http2 {
 #[test]
 fn the_gateway_refuses_a_common_name_once_auth_is_enabled() {
     let (scratch, root) = (Scratch::new("gateway-name"), Holder::root());
-    for program in both_servers("the_gateway_refuses_a_common_name_once_auth_is_enabled") {
+    for program in both_servers() {
         let member = serve(&scratch, &root, &program, &["--client-cert-auth", "--bcrypt-cost=4"]);
         let named = root.sign(3, &[HERE]);
         let socket = named.connect_with(member.client_port, vec![b"h2".into()]);
@@ -550,7 +551,7 @@ fn the_gateway_refuses_a_common_name_once_auth_is_enabled() {
 #[test]
 fn pages_and_the_gateway_are_served_over_http_2() {
     let (scratch, root) = (Scratch::new("http2-pages"), Holder::root());
-    for program in both_servers("pages_and_the_gateway_are_served_over_http_2") {
+    for program in both_servers() {
         let member = serve(&scratch, &root, &program, &["--enable-pprof"]);
         let socket = root.sign(3, &[HERE]).connect_with(member.client_port, vec![b"h2".into()]);
         let mut client = Http2 { socket, caller: Caller::new(20_000), received: BTreeMap::new() };

@@ -61,7 +61,7 @@ fn answers(program: &Path) -> Vec<String> {
 fn each_port_serves_only_its_role() {
     let expected: Vec<&str> = ANSWERS.iter().map(|(.., expected)| *expected).collect();
     assert_eq!(answers(&detcd()), expected);
-    if let Some(etcd) = peers::tool("each_port_serves_only_its_role", "etcd", &peers::minor()) {
+    if let Some(etcd) = peers::compared() {
         assert_eq!(answers(&etcd), expected, "of a real etcd");
     }
 }

@@ -64,9 +64,9 @@ fn a_signed_token_is_valid_after_a_restart() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn detcd_and_etcd_accept_each_others_tokens() {
-    let name = "detcd_and_etcd_accept_each_others_tokens";
-    let Some(etcd) = peers::tool(name, "etcd", &peers::minor()) else { return };
+    let etcd = peers::etcd();
     let scratch = Scratch::new("mixed-tokens");
     let cluster = signing(&scratch, &["n1", "n2"]);
     let mut members = cluster.start_all(&[&detcd(), &etcd]);
@@ -83,7 +83,7 @@ fn detcd_and_etcd_accept_each_others_tokens() {
 
 #[test]
 fn an_outdated_token_is_refused_even_an_empty_transaction() {
-    for program in both_servers("an_outdated_token_is_refused_even_an_empty_transaction") {
+    for program in both_servers() {
         let scratch = Scratch::new("outdated-token");
         let mut member = signing(&scratch, &["n1"]).start(0, &program);
         member.wait_until_ready();

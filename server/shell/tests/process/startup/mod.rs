@@ -34,7 +34,7 @@ struct Comparison {
 impl Comparison {
     /// Runs `compare` in a namespace. It must record no difference.
     fn run(test: &str, compare: impl FnOnce(&mut Comparison)) {
-        let Some(etcd) = peers::etcd(test) else { return };
+        let etcd = peers::etcd();
         if !namespace::is_inside(&format!("startup::{test}"), &[]) {
             return;
         }
@@ -151,24 +151,28 @@ fn last_error(log: &str) -> &str {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn every_flag_means_what_it_means_to_etcd() {
     let name = "every_flag_means_what_it_means_to_etcd";
     Comparison::run(name, |both| both.every_setting(Source::Flag));
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn every_variable_means_what_it_means_to_etcd() {
     let name = "every_variable_means_what_it_means_to_etcd";
     Comparison::run(name, |both| both.every_setting(Source::Variable));
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn every_key_means_what_it_means_to_etcd() {
     let name = "every_key_means_what_it_means_to_etcd";
     Comparison::run(name, |both| both.every_setting(Source::File));
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn whole_configurations_mean_what_they_mean_to_etcd() {
     Comparison::run("whole_configurations_mean_what_they_mean_to_etcd", |both| {
         let count = if both.is_exhaustive { usize::MAX } else { 3 };
@@ -182,6 +186,7 @@ fn whole_configurations_mean_what_they_mean_to_etcd() {
 /// The names of Go's struct fields and JSON tags are in the binary. Those that detcd does not take
 /// for keys get a value that fits no type, in every section, and etcd must not mind.
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn etcd_has_no_flag_or_key_that_detcd_lacks() {
     Comparison::run("etcd_has_no_flag_or_key_that_detcd_lacks", |both| {
         let found = |pattern: &str, bytes: &[u8]| -> BTreeSet<String> {

@@ -27,9 +27,9 @@ pub fn detcdutl() -> PathBuf {
     PathBuf::from(env!("CARGO_BIN_EXE_detcdutl"))
 }
 
-/// A real etcd, if available, and detcd, for tests that must pass on both.
-pub fn both_servers(test: &str) -> impl Iterator<Item = PathBuf> {
-    peers::etcd(test).into_iter().chain([detcd()])
+/// A real etcd, if this run compares with one, and detcd, for tests that must pass on both.
+pub fn both_servers() -> impl Iterator<Item = PathBuf> {
+    peers::compared().into_iter().chain([detcd()])
 }
 
 /// Builds a command. Our binaries get the `--compat-version` of the etcd under comparison.

@@ -1,8 +1,9 @@
 //! Runs a test in a network namespace of its own. There every port is free, the only device is the
 //! loopback device, and nothing that a server dials can leave.
 
-use std::io::Write;
 use std::process::Command;
+
+use scripts::peers;
 
 /// Set in the process that runs inside the namespace.
 const INSIDE: &str = "DETCD_IN_NAMESPACE";
@@ -21,14 +22,16 @@ pub fn is_inside(test: &str, setup: &[&str]) -> bool {
         command
     };
     if !unshare().arg("true").output().is_ok_and(|output| output.status.success()) {
-        let skipped = format!("\nSKIPPED {test}: it needs `unshare`, `ip` and user namespaces.\n");
-        // Bypasses output capture. A closed standard error is no reason to fail.
-        let _ = std::io::stderr().write_all(skipped.as_bytes());
+        peers::skip("it needs `unshare`, `ip` and user namespaces");
         return false;
     }
     let program = std::env::current_exe().expect("the tests are a file");
-    let output = unshare().arg(program).args(["--exact", test, "--nocapture"]).output();
-    let output = output.expect("it ran before");
+    let mut again = unshare();
+    again.arg(program).args(["--exact", test, "--nocapture"]);
+    let output = again
+        .args(peers::is_compared().then_some("--include-ignored"))
+        .output()
+        .expect("it ran before");
     let [printed, complained] =
         [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     assert!(output.status.success() && printed.contains(" 1 passed"), "{complained}");

@@ -140,6 +140,7 @@ fn compare(port_name: &str, of_etcd: &[bool], of_detcd: &[bool]) {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn chains_of_clients_and_peers_are_judged_as_by_etcd() {
     let scratch = Scratch::new("chains");
     let setup = Setup::new(&scratch, &CASES);
@@ -157,9 +158,7 @@ fn chains_of_clients_and_peers_are_judged_as_by_etcd() {
         assert!(has_remedy && line.contains(&setup.files.authority), "{line}");
     }
     drop(member);
-    let Some(etcd) = peers::etcd("chains_of_clients_and_peers_are_judged_as_by_etcd") else {
-        return;
-    };
+    let etcd = peers::etcd();
     let of_etcd = setup.present(&setup.serve(&etcd), &CASES);
     compare("client port", &of_etcd[0], &verdicts[0]);
     compare("peer port", &of_etcd[1], &verdicts[1]);
@@ -212,8 +211,9 @@ fn verdicts_when_dialing(program: &Path) -> Vec<bool> {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn chains_of_dialed_peers_are_judged_as_by_etcd() {
-    let Some(etcd) = peers::etcd("chains_of_dialed_peers_are_judged_as_by_etcd") else { return };
+    let etcd = peers::etcd();
     compare("dialed peers", &verdicts_when_dialing(&etcd), &verdicts_when_dialing(&detcd()));
 }
 
@@ -241,7 +241,7 @@ fn allowed_names_are_matched_as_by_etcd() {
     let mut setup = Setup::new(&scratch, &cases);
     let flags = ["--client-cert-allowed-hostname=a_1.b.test", "--peer-cert-allowed-cn=é"];
     setup.cluster.flags.extend(flags.map(str::to_owned));
-    for program in both_servers("allowed_names_are_matched_as_by_etcd") {
+    for program in both_servers() {
         let expected = [0, 1].map(|port| names.map(|name| name.3[port]).to_vec());
         assert_eq!(setup.present(&setup.serve(&program), &cases), expected, "{program:?}");
     }
@@ -293,7 +293,7 @@ fn a_malformed_trusted_certificate_fails_startup() {
     chain.links[0].serial = vec![0x80];
     let scratch = Scratch::new("malformed-root");
     let setup = Setup::new(&scratch, &[Case::new(String::new(), &chain, None)]);
-    for program in both_servers("a_malformed_trusted_certificate_fails_startup") {
+    for program in both_servers() {
         let log = setup.cluster.start(0, &program).wait_for_its_end();
         assert!(log.contains("negative"), "{log}");
         assert!(program != detcd() || log.contains(&setup.files.authority), "{log}");

@@ -19,8 +19,7 @@ const SECOND: Duration = Duration::from_secs(1);
 macro_rules! need_sandbox {
     () => {
         if let Err(unavailable) = crate::probe() {
-            writeln!(std::io::stderr(), "skipped: {unavailable}").unwrap();
-            return;
+            return scripts::peers::skip(&unavailable.to_string());
         }
     };
 }
@@ -173,14 +172,10 @@ fn a_guest_that_is_forked_from_a_checkpoint_runs_as_one_that_was_started() {
 }
 
 #[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
 fn etcds_own_tools_save_and_restore_a_backup_from_a_seed() {
     need_sandbox!();
-    let release = scripts::peers::minor();
-    let find = |name| scripts::peers::tool("tools as guests", name, &release);
-    let Some((etcd, (etcdctl, etcdutl))) = find("etcd").zip(find("etcdctl").zip(find("etcdutl")))
-    else {
-        return;
-    };
+    let [etcd, etcdctl, etcdutl] = ["etcd", "etcdctl", "etcdutl"].map(scripts::peers::tool);
     let of = |program: &Path| Command { program: program.to_owned(), ..Command::default() };
     let story = |seed| {
         let mut hosts = Hosts::new(seed);
@@ -255,7 +250,7 @@ fn without_the_hosts_traps_a_run_is_the_same_on_every_core() {
     let library = std::fs::read(compile("library", &["-shared", "-fPIC", "-s"]).unwrap()).unwrap();
     let files = [("guest.so".to_owned(), library.into())].into();
     assert_eq!(on_each_core("library", &Command { files, ..of(&DYNAMIC) }), "800 a20f a20f\n");
-    if let Some(etcd) = scripts::peers::etcd("a Go program on every core") {
+    if let Some(etcd) = scripts::peers::compared() {
         on_each_core("--version", &of(&etcd));
     }
 }

@@ -1,0 +1,74 @@
+#!/usr/bin/env bash
+# Builds or installs one entry of a job's `needs`, unless it is there already. `.ci/full` calls it.
+# Programs land in $BUILT or $TOOLS, which are on the PATH of every job.
+#
+#   programs               detsim, detcd and the examples
+#   tests                  the test programs
+#   planted                detsim-planted, which is detsim with the deliberate bugs
+#   build COMMAND...       any other build
+#   etcd RELEASE...        these releases, with etcdctl and etcdutl
+#   go NAME...             our Go programs in these folders of scripts/
+#   conda PACKAGE PROGRAM...       programs of a package from conda-forge
+#   debian PROGRAM[=PACKAGE]...    programs from the system's packages, with sudo if necessary
+#   internet URL           a Git repository that is outside the package registries
+#
+# Exit code 75 (EX_TEMPFAIL) means that the job cannot run here. Any other failure fails the job.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+mkdir -p "$TOOLS"
+
+unavailable() { echo "need: $*" >&2 && exit 75; }
+require() { command -v "$1" >/dev/null || unavailable "$2 needs $1, which is not installed"; }
+
+# Jobs that run side by side must not install the same thing at once.
+exec 9>"$TOOLS/.$1.lock"
+flock 9
+
+case $1 in
+    programs) cargo build --locked --workspace --bins --examples ;;
+    tests) cargo build --locked --workspace --bins --examples --tests ;;
+    planted)
+        cargo build --locked --bin detsim --features planted
+        ln -f "$BUILT/detsim" "$TOOLS/detsim-planted"
+        # Both builds have one file name, and the other jobs expect the plain one there.
+        cargo build --locked --bin detsim
+        ;;
+    build) "${@:2}" ;;
+    etcd) scripts/peers.sh --tools "${@:2}" >/dev/null ;;
+    go)
+        require go "$2"
+        for name in "${@:2}"; do
+            program=$("scripts/$name/build.sh")
+            ln -sf "$program" "$TOOLS/$name"
+        done
+        ;;
+    conda)
+        prefix=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-tools/${2/=/-}
+        if [ ! -e "$prefix/complete" ]; then
+            require micromamba "$2"
+            micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "$2"
+            touch "$prefix/complete"
+        fi
+        for name in "${@:3}"; do ln -sf "$(realpath -e "$prefix/bin/$name")" "$TOOLS/$name"; done
+        ;;
+    debian)
+        missing=()
+        for name in "${@:2}"; do
+            PATH=$PATH:/usr/sbin command -v "${name%=*}" >/dev/null || missing+=("${name#*=}")
+        done
+        [ ${#missing[@]} -gt 0 ] || exit 0
+        require apt-get "${missing[*]}"
+        apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq)
+        if [ "$(id -u)" -ne 0 ]; then
+            sudo -n true || unavailable "run \`sudo apt-get install ${missing[*]}\` first"
+            apt=(sudo "${apt[@]}")
+        fi
+        "${apt[@]}" update || echo "need: trying with the package lists that there are" >&2
+        "${apt[@]}" install --no-install-recommends "${missing[@]}" >/dev/null
+        ;;
+    internet)
+        [ -z "${DETCD_OFFLINE:-}" ] || unavailable "DETCD_OFFLINE is set"
+        timeout 30 git ls-remote "$2" HEAD >/dev/null || unavailable "cannot reach $2"
+        ;;
+    *) echo "need: \`$1\` is no kind of need; the head of $0 lists them" >&2 && exit 2 ;;
+esac

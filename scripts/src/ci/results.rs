@@ -1,0 +1,113 @@
+//! The last result of each job, which `.ci/results.jsonl` keeps with one line for each.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::process::Command;
+
+use serde::{Deserialize, Serialize};
+
+/// Where the results are, from the root of the repository.
+pub const PATH: &str = ".ci/results.jsonl";
+
+/// How long a job's steps may take. Machines differ, so a slower job is pointed out but passes.
+const SECONDS_MAX: u64 = 30 * 60;
+
+/// Follows a commit if the tree had changes. Git knows no such commit, so the result is stale.
+const CHANGED: &str = "+";
+
+/// How a job ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Outcome {
+    /// Every step succeeded.
+    Passed,
+    /// A step or a build failed.
+    Failed,
+    /// The machine cannot get something that the job needs.
+    NotRun,
+}
+
+/// One run of a job.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JobResult {
+    /// The job's name.
+    pub job: String,
+    /// How it ended.
+    pub result: Outcome,
+    /// The commit at which it began.
+    pub commit: String,
+    /// The wall-clock time of its steps.
+    pub seconds: u64,
+    /// The steps that failed, or the need that was not met.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub causes: Vec<String>,
+}
+
+impl JobResult {
+    /// Whether the job passed on exactly the files that are there now.
+    pub fn is_current(&self, root: &Path) -> bool {
+        self.result == Outcome::Passed && is_unchanged_since(root, &self.commit)
+    }
+
+    /// The outcome and the time, as two columns.
+    pub fn columns(&self) -> String {
+        let outcome = match self.result {
+            Outcome::Passed => "passed",
+            Outcome::Failed => "FAILED",
+            Outcome::NotRun => "not run",
+        };
+        let remark = if self.seconds > SECONDS_MAX { " (too long: split it)" } else { "" };
+        format!("{outcome:<7} {:>2}:{:02}{remark}", self.seconds / 60, self.seconds % 60)
+    }
+}
+
+fn git(root: &Path, arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).current_dir(root).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// Documents count too, because tests run their commands.
+fn is_unchanged_since(root: &Path, commit: &str) -> bool {
+    let others = format!(":!{PATH}");
+    let untracked = git(root, &["ls-files", "--others", "--exclude-standard", "--", &others]);
+    untracked.is_some_and(|files| files.is_empty())
+        && git(root, &["diff", "--quiet", commit, "--", &others]).is_some()
+}
+
+/// The commit that is checked out, marked if the tree differs from it.
+pub fn commit(root: &Path) -> String {
+    let head = git(root, &["rev-parse", "--short=8", "HEAD"]).unwrap_or_default();
+    if is_unchanged_since(root, &head) { head } else { head + CHANGED }
+}
+
+/// The recorded results.
+///
+/// # Errors
+///
+/// If the file exists and cannot be read or parsed.
+pub fn read(root: &Path) -> Result<Vec<JobResult>, String> {
+    let text = match std::fs::read_to_string(root.join(PATH)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        text => text.map_err(|error| format!("{PATH}: {error}"))?,
+    };
+    let results = serde_json::Deserializer::from_str(&text).into_iter();
+    results.collect::<Result<_, _>>().map_err(|error| format!("{PATH}: {error}"))
+}
+
+/// Replaces the job's last result. Other processes may do so at the same time.
+///
+/// # Errors
+///
+/// If the file cannot be read, parsed or written.
+pub fn record(root: &Path, result: &JobResult) -> Result<(), String> {
+    let named = |error| format!("{PATH}: {error}");
+    let file = File::options().append(true).create(true).open(root.join(PATH)).map_err(named)?;
+    file.lock().map_err(named)?;
+    let mut results = read(root)?;
+    results.retain(|other| other.job != result.job);
+    let at = results.partition_point(|other| other.job < result.job);
+    results.insert(at, result.clone());
+    let line = |result| serde_json::to_string(result).expect("it is plain data") + "\n";
+    std::fs::write(root.join(PATH), results.iter().map(line).collect::<String>()).map_err(named)
+}

@@ -1,0 +1,124 @@
+//! Runs jobs one after another: first what each needs, then its steps.
+#![allow(clippy::disallowed_types, reason = "how long a job takes is part of its result")]
+
+use std::io::{self, BufRead, BufReader};
+use std::path::Path;
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::Instant;
+
+use super::results::{self, JobResult, Outcome};
+use super::table::Job;
+use crate::peers::NO_SKIPS;
+
+/// The exit code of `need.sh` for something that this machine cannot get.
+const UNAVAILABLE: i32 = 75;
+
+/// Tests by result, as `cargo test` has counted them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct Tally {
+    pub passed: u64,
+    pub failed: u64,
+    pub ignored: u64,
+}
+
+impl Tally {
+    /// Adds up the closing lines of test programs.
+    pub fn of(lines: &[String]) -> Tally {
+        let count = |label: &str| {
+            let parts = lines.iter().flat_map(|line| line.split(['.', ';']));
+            parts.filter_map(|part| part.strip_suffix(label)?.trim().parse::<u64>().ok()).sum()
+        };
+        Tally { passed: count("passed"), failed: count("failed"), ignored: count("ignored") }
+    }
+}
+
+/// Runs jobs, and passes their output on.
+pub struct Runner<'a> {
+    /// The repository.
+    pub root: &'a Path,
+    /// Bash code that precedes each step.
+    pub prelude: &'a str,
+    /// The folder of Cargo's programs.
+    pub built: &'a Path,
+    /// Whether commands run at the lowest priority.
+    pub is_background: bool,
+    /// The closing line of each test program so far.
+    pub test_results: Vec<String>,
+}
+
+impl Runner<'_> {
+    /// Runs a job. A step that fails does not stop the later ones.
+    ///
+    /// # Errors
+    ///
+    /// If a command cannot be started, or its output cannot be read.
+    pub fn run(&mut self, job: &Job) -> io::Result<JobResult> {
+        let commit = results::commit(self.root);
+        let ended = |result, seconds, causes| JobResult {
+            job: job.name.clone(),
+            result,
+            commit,
+            seconds,
+            causes,
+        };
+        for need in &job.needs {
+            println!("\n== {} needs {need}", job.name);
+            let status = self.follow(self.command().arg(".ci/need.sh").args(need.split(' ')))?;
+            let outcome = match status.code() {
+                Some(0) => continue,
+                Some(UNAVAILABLE) => Outcome::NotRun,
+                _ => Outcome::Failed,
+            };
+            return Ok(ended(outcome, 0, vec![format!("needs {need}")]));
+        }
+        let began = Instant::now();
+        let mut failed = Vec::new();
+        for step in &job.steps {
+            println!("\n== {}: {step}", job.name);
+            if !self.passes(step)? {
+                failed.push(step.clone());
+            }
+        }
+        let outcome = if failed.is_empty() { Outcome::Passed } else { Outcome::Failed };
+        Ok(ended(outcome, began.elapsed().as_secs(), failed))
+    }
+
+    fn passes(&mut self, step: &str) -> io::Result<bool> {
+        let earlier = self.test_results.len();
+        let script = format!("{}\n{step}", self.prelude);
+        let status = self.follow(self.command().args(["-euo", "pipefail", "-c", &script]))?;
+        // Cargo succeeds if a filter matches nothing, as after a test was renamed.
+        let closing = &self.test_results[earlier..];
+        if status.success() && !closing.is_empty() && Tally::of(closing).passed == 0 {
+            println!("This step fails, because it selected no test.");
+            return Ok(false);
+        }
+        Ok(status.success())
+    }
+
+    /// Bash, in the environment of a job.
+    fn command(&self) -> Command {
+        let tools = self.built.with_file_name("tools");
+        let inherited = std::env::var("PATH").unwrap_or_default();
+        let mut command = Command::new("nice");
+        command.args(["-n", if self.is_background { "19" } else { "0" }, "bash"]);
+        command.env("PATH", format!("{}:{}:{inherited}", self.built.display(), tools.display()));
+        command.env("BUILT", self.built).env("TOOLS", tools);
+        command.env(NO_SKIPS, "1").env("CARGO_TERM_COLOR", "never");
+        command.current_dir(self.root).stdin(Stdio::null()).stdout(Stdio::piped());
+        command
+    }
+
+    fn follow(&mut self, command: &mut Command) -> io::Result<ExitStatus> {
+        let mut child = command.spawn()?;
+        for line in BufReader::new(child.stdout.take().expect("it is piped")).split(b'\n') {
+            let line = String::from_utf8_lossy(&line?).into_owned();
+            println!("{line}");
+            if line.starts_with("test result: ") {
+                self.test_results.push(line);
+            }
+        }
+        child.wait()
+    }
+}

@@ -1,0 +1,67 @@
+//! A test that `cargo test` ignores must name a job that runs it, or it would rot.
+
+use super::{Finding, Tree};
+use crate::ci::table::{self, Table};
+
+/// An attribute that makes `cargo test` ignore a test.
+struct Ignored<'a> {
+    path: &'a str,
+    line: usize,
+    /// The job that its reason ends with, or nothing.
+    job: &'a str,
+    /// What selects the test: its name, or that of its module if a macro makes it.
+    filter: String,
+}
+
+fn all(tree: &Tree) -> Vec<Ignored<'_>> {
+    let mut found = Vec::new();
+    for (path, source) in tree.ending(".rs") {
+        for (at, (code, text)) in source.code.lines().zip(source.text.lines()).enumerate() {
+            let is_conditional = code.contains("#[cfg_attr") && code.contains(", ignore");
+            if !code.contains("#[ignore") && !is_conditional {
+                continue;
+            }
+            let job = text.split_once(": .ci/full ").and_then(|(_, job)| job.strip_suffix("\"]"));
+            let mut later = source.code.lines().skip(at);
+            let filter = match later.find_map(|line| line.split_once("fn ")?.1.split_once('(')) {
+                Some((name, _)) if !name.starts_with('$') => name.to_owned(),
+                _ => {
+                    let module = path.trim_end_matches(".rs").trim_end_matches("/mod");
+                    format!("{}::", module.rsplit('/').next().unwrap_or(module))
+                }
+            };
+            found.push(Ignored { path, line: at + 1, job: job.unwrap_or_default(), filter });
+        }
+    }
+    found
+}
+
+/// The filters for `cargo test -- --ignored` that select the tests of these comma-separated jobs.
+pub fn filters(tree: &Tree, jobs: &str) -> Vec<String> {
+    let tests = all(tree).into_iter().filter(|test| jobs.split(',').any(|job| job == test.job));
+    tests.map(|test| test.filter).collect()
+}
+
+/// Whether a step of this job runs the job's ignored tests.
+fn runs_its_tests(table: &Table, name: &str) -> bool {
+    let steps = table.jobs.iter().filter(|job| job.name == name).flat_map(|job| &job.steps);
+    let mut lists = steps.filter_map(|step| step.split_once("ignored ")?.1.split(' ').next());
+    lists.any(|jobs| jobs.split(',').any(|job| job == name))
+}
+
+/// Reports the ignored tests that no job runs.
+pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+    let mut report = |path: &str, line, message| {
+        findings.push(Finding { path: path.to_owned(), line, rule: "ignored-test", message });
+    };
+    let table = match tree.texts.get(table::PATH).map(|source| Table::parse(&source.text)) {
+        None => Table::default(),
+        Some(Ok(table)) => table,
+        Some(Err(error)) => return report(table::PATH, 0, error),
+    };
+    for test in all(tree).iter().filter(|test| !runs_its_tests(&table, test.job)) {
+        let message = "no job runs this test: end its reason with `: .ci/full JOB`, and give that \
+                       job a step `ignored JOB`";
+        report(test.path, test.line, message.to_owned());
+    }
+}

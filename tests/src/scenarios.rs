@@ -1,5 +1,5 @@
 //! The shipped scenarios and documented examples parse and are canonical, every scenario has a
-//! description, and plans replay their runs event for event. A separate CI stage checks that the
+//! description, and plans replay their runs event for event. The job `scenarios` checks that the
 //! scenarios pass.
 
 use std::path::{Path, PathBuf};
@@ -75,6 +75,7 @@ fn every_documented_example_is_valid() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn plans_replay_their_runs_event_for_event() {
     for name in [
         "process/kills/crash-loop",

@@ -33,7 +33,7 @@ mod wording;
 #[cfg(test)]
 mod worlds;
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 

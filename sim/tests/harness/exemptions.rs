@@ -56,6 +56,7 @@ fn examine(exemption: Exemption, seed: u64) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn every_exemption_is_needed_and_a_defect_just_outside_it_is_found() {
     let mut wrong = Vec::new();
     for (exemption, seed) in Exemption::ALL.iter().flat_map(|it| SEEDS.map(|seed| (*it, seed))) {

@@ -48,6 +48,7 @@ fn a_branch_repeats_its_run_and_crashes_the_member_within_the_job() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn correct_members_pass_the_short_scenarios_of_every_profile() {
     let swarm = Swarm::new(&SHORT, Capabilities::of(loop_world::CAPABILITIES));
     for seed in 0..40 {

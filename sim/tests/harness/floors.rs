@@ -38,6 +38,7 @@ const RARE: [(&str, u64); 3] = [
 const IDLE: &[&str] = &["informers/stale-cache"];
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn every_rule_reaches_its_floor_in_a_sweep() {
     let swarm = Swarm::new(&LONG, Capabilities::of(loop_world::CAPABILITIES));
     let mut scripts = Vec::new();

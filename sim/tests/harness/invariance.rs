@@ -16,6 +16,7 @@ fn scenarios(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn nothing_unrelated_hides_a_failure() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let (shipped, wrong_once) = (root.join("../scenarios"), root.join("cli/tests/verdicts"));

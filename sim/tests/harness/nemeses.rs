@@ -109,6 +109,7 @@ fn effect(record: &RunRecord) -> Effect {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn every_nemesis_begins_has_its_effect_and_ends_and_the_cluster_heals() {
     let tested: BTreeSet<&str> =
         FAULTS.iter().filter_map(|(nemesis, ..)| nemesis.split(' ').next()).collect();

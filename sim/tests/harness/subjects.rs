@@ -40,11 +40,13 @@ fn each_reaches_its_goal(scale: &'static Scale) {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn long_profiles_reach_their_goals() {
     each_reaches_its_goal(&LONG);
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn short_profiles_reach_their_goals() {
     each_reaches_its_goal(&SHORT);
 }

@@ -61,6 +61,7 @@ impl Both {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn the_index_matches_an_ordered_map_and_clones_are_unaffected_by_writes() {
     let rng = &mut ChaCha8Rng::seed_from_u64(1);
     let mut both = Both::default();

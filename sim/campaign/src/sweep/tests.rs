@@ -62,6 +62,7 @@ fn a_branch_replays_from_its_scenario_and_survives_a_resume() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn a_resumed_sweep_matches_an_uninterrupted_one() {
     let sweep_into = |out: &PathBuf, seeds: &str, more: &[&str]| {
         let out = out.display().to_string();

@@ -3,7 +3,7 @@
 
 mod labels;
 
-use super::{Workdir, skip, text};
+use super::Workdir;
 
 const PASSES: &str = "cluster n1\nstart all\nput k v\nget k; expect value=v\ncheck all\n";
 const CHECKS_NOTHING: &str = "cluster n1\nstart all\nworkload register\nrun 1s\nkill all\n\

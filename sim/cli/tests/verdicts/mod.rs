@@ -84,7 +84,6 @@ fn accepting_the_defects_of_an_old_release_hides_no_other_failure() {
     }
 }
 
-/// For the releases that this machine has; a full CI run builds them all.
 #[test]
 #[ignore = "needs old releases of etcd: .ci/full old-releases"]
 fn each_bug_of_etcd_gets_its_own_label_alone_and_nothing_unrelated_hides_it() {

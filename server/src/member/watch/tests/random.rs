@@ -469,6 +469,7 @@ fn check<H: Written>(seeds: std::ops::Range<u64>) {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn every_watcher_receives_all_its_events_in_order_and_once() {
     check::<Tape>(0..200);
 }

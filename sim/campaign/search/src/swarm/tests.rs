@@ -31,6 +31,7 @@ fn drawn() -> impl Iterator<Item = (u64, Drawn)> {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn every_seed_draws_a_scenario_that_reads_back_as_itself() {
     for (seed, drawn) in drawn().chain((0..SEEDS).map(|seed| (seed, short().draw(seed)))) {
         let text = drawn.script.to_string();
@@ -59,6 +60,7 @@ fn drawing_is_a_function_of_the_seed() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn every_kind_is_drawn_with_others_and_alone() {
     let drawn: Vec<Drawn> = drawn().map(|(_, drawn)| drawn).collect();
     let kinds = |drawn: &Drawn, of: &str| -> Vec<String> {
@@ -79,6 +81,7 @@ fn every_kind_is_drawn_with_others_and_alone() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn the_features_of_a_swarm_are_spread() {
     let drawn: Vec<Drawn> = drawn().map(|(_, drawn)| drawn).collect();
     let share = |feature: &str| {
@@ -106,6 +109,7 @@ fn the_features_of_a_swarm_are_spread() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn timeouts_fit_the_links_and_recovery_fits_the_timeouts() {
     for (seed, _) in drawn() {
         let timing = Timing::draw(&Streams::new(seed), &LONG, false);
@@ -137,6 +141,7 @@ fn faults_last_as_long_as_asked() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn every_member_starts_from_its_disk_once_more_before_the_last_check() {
     for (seed, drawn) in drawn() {
         let given: Vec<String> = drawn.script.statements().map(|(_, it)| it.to_string()).collect();
@@ -151,6 +156,7 @@ fn every_member_starts_from_its_disk_once_more_before_the_last_check() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn nothing_is_drawn_that_the_world_or_its_servers_lack() {
     use Capability::*;
     let refused = ["compaction-batch-limit", "feature-gates", "compat-version"];
@@ -176,6 +182,7 @@ fn nothing_is_drawn_that_the_world_or_its_servers_lack() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn real_servers_get_every_profile_or_a_reason_and_most_get_stalls() {
     let etcd = without(&SHORT, &[Capability::Internals, Capability::Detcd]);
     let etcd = Swarm { limits: vec![LIMITS[0].0], ..etcd };

@@ -12,6 +12,7 @@ fn judged(history: &History) -> Judgement {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn ten_thousand_register_operations_are_decided_despite_unknown_outcomes() {
     for seed in 0..10 {
         // Values either repeat often or are unique.

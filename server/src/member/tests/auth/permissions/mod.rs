@@ -448,6 +448,7 @@ impl<'a> Run<'a> {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn no_key_is_shown_or_changed_outside_the_callers_grants() {
     let seeds = std::env::var("DETCD_PERMISSION_SEEDS");
     let seeds = seeds.map_or(SEEDS, |seeds| seeds.parse().expect("a number of seeds"));

@@ -430,6 +430,7 @@ fn distort(rng: &mut Stream, value: &mut Value) {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn reports_with_watches() {
     agree("etcd", |_| Etcd::default());
 }

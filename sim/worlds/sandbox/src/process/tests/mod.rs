@@ -1,6 +1,5 @@
 //! Tests the guest kernel with the programs in `guest.c`.
 
-use std::io::Write;
 use std::path::Path;
 use std::sync::LazyLock;
 

@@ -10,7 +10,7 @@ use super::*;
 use crate::check::script::Script;
 
 /// The number of healthy histories checked, and of defective ones. `DETSIM_HISTORIES` overrides it:
-/// a full CI run checks 100,000.
+/// the job `exhaustive` checks 100,000.
 const HISTORIES: u64 = 20_000;
 /// Steps after which the exhaustive search gives up.
 const EXHAUSTIVE_STEPS: u64 = 50_000;
@@ -95,6 +95,7 @@ fn histories() -> u64 {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn witness_and_search_pass_every_healthy_history() {
     for seed in 0..histories() {
         let script = run(seed, 3, 12, None).expect("nothing is spoiled");
@@ -105,6 +106,7 @@ fn witness_and_search_pass_every_healthy_history() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn witness_and_search_agree_with_exhaustive_search_on_spoiled_histories() {
     let (mut tried, mut refuted, mut open) = ([0_u64; 9], [0_u64; 9], 0);
     for seed in 0..histories() {

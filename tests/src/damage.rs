@@ -297,6 +297,7 @@ fn a_truncated_database_is_refused() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn a_flipped_bit_of_a_database_is_refused_or_changes_one_row_at_most() {
     let base = Base::new();
     let (path, bytes) = base.database();

@@ -49,7 +49,7 @@ fn runs_its_tests(table: &Table, name: &str) -> bool {
     lists.any(|jobs| jobs.split(',').any(|job| job == name))
 }
 
-/// Reports the ignored tests that no job runs.
+/// Reports the ignored tests that no job runs, or that a wrong one would.
 pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     let mut report = |path: &str, line, message| {
         findings.push(Finding { path: path.to_owned(), line, rule: "ignored-test", message });
@@ -59,7 +59,17 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
         Some(Ok(table)) => table,
         Some(Err(error)) => return report(table::PATH, 0, error),
     };
-    for test in all(tree).iter().filter(|test| !runs_its_tests(&table, test.job)) {
+    let tests = all(tree);
+    for test in &tests {
+        let selects =
+            |other: &&Ignored<'_>| other.job != test.job && test.filter.contains(&other.filter);
+        if let Some(Ignored { job, filter, .. }) = tests.iter().find(selects) {
+            let message =
+                format!("the job `{job}` would run this test too, for `{filter}`: rename one");
+            report(test.path, test.line, message);
+        }
+    }
+    for test in tests.iter().filter(|test| !runs_its_tests(&table, test.job)) {
         let message = "no job runs this test: end its reason with `: .ci/full JOB`, and give that \
                        job a step `ignored JOB`";
         report(test.path, test.line, message.to_owned());

@@ -332,6 +332,7 @@ async fn converse(seed: u64) {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn each_side_receives_what_the_other_sent() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     for seed in 0..60 {

@@ -549,6 +549,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "a sweep: .ci/full sweep-tests"]
     fn members_crash_and_restart_at_every_point() {
         let (scenario, command) = (scenario(SCRIPT), command());
         let counted = operations(&scenario, &command, &Choice::default()).expect("it passes");

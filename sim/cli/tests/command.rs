@@ -237,6 +237,7 @@ fn enumeration_heals_its_own_crash_points_but_no_fault_of_the_scenario() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn merge_fails_on_missing_or_truncated_shards() {
     let workdir = Workdir::new("merge");
     for (part, out) in [("1/2", "one"), ("2/2", "two")] {

@@ -170,6 +170,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "a sweep: .ci/full sweep-tests"]
     fn noise_rarely_shows_a_difference_in_any_of_many_figures() {
         let mut state = 1_u64;
         let mut draw = |count: usize| -> Vec<f64> {

@@ -61,6 +61,7 @@ fn assert_clear(error: &WalError, what: &str) {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn a_flipped_byte_is_harmless_or_refused_with_file_and_cause() {
     for seed in 0..2 {
         let (disk, image, paths) = log(seed);
@@ -88,6 +89,7 @@ fn a_flipped_byte_is_harmless_or_refused_with_file_and_cause() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn a_short_segment_gives_a_prefix_or_is_refused_with_file_and_cause() {
     for seed in 0..4 {
         let (disk, image, paths) = log(seed);

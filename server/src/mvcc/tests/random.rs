@@ -333,6 +333,7 @@ impl Run {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn random_requests_match_the_model() {
     let mut errors = std::collections::BTreeMap::new();
     for seed in 0..12 {

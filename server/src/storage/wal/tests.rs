@@ -425,6 +425,7 @@ fn continue_log(disk: &MemoryDisk, mut wal: Wal, image: &LogImage, round: u32) {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn mutated_segments_cause_no_panic_and_accepted_logs_are_appendable() {
     let disk = log(&[
         save(vec![entry(1, 1, b"first"), entry(1, 2, &[9; 300])], Some((1, 2, 1))),

@@ -363,6 +363,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "a sweep: .ci/full sweep-tests"]
     fn a_sweep_resumes_after_its_last_complete_line() {
         let folder = folder("torn");
         let mut state = begin(&folder);
@@ -386,6 +387,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "a sweep: .ci/full sweep-tests"]
     fn shards_are_merged_and_each_seed_counts_once() {
         let (one, other, all) = (folder("one"), folder("other"), folder("all"));
         let done = [swept(1), swept(2), swept(3)];

@@ -41,6 +41,7 @@ fn check_determinism_takes_a_percentage_and_defaults_to_one_percent() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn a_branch_replays_from_its_scenario_and_survives_a_resume() {
     assert!(branch_share("100%").is_err());
     let out = folder("branches").display().to_string();
@@ -103,6 +104,7 @@ fn a_resumed_sweep_matches_an_uninterrupted_one() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn runs_are_grouped_by_signature_with_the_shortest_first() {
     let swept = |seed, operations, signature: &str| {
         let mut swept = swept(seed);

@@ -117,6 +117,7 @@ fn clients_fail_over_unless_they_are_told_not_to() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn a_baseline_notices_a_disk_that_is_a_fifth_slower_but_not_other_seeds() {
     let workdir = Workdir::new("baseline");
     let bench = |options: &str| {
@@ -173,6 +174,7 @@ fn a_ramp_finds_the_knee_of_etcd_and_more_cores_move_it() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn size_measures_outages_and_recommends_only_what_it_has_shown() {
     let workdir = Workdir::new("size");
     let size = |options: &str| {

@@ -109,6 +109,7 @@ fn a_long_run_counts_what_it_demonstrated_and_what_it_skipped() {
 }
 
 #[test]
+#[ignore = "many runs: .ci/full sweep-tests"]
 fn the_token_collision_survives_shrinking() {
     let workdir = Workdir::new("collision");
     let shown = text(&workdir.run(&["show", COLLISION]).stdout);

@@ -161,7 +161,7 @@ fn the_guides_print_what_they_say() {
 
 #[test]
 #[ignore = "needs etcd, Go and Python: .ci/full guide-examples"]
-fn the_examples_of_the_guides_print_what_they_say() {
+fn the_longer_examples_print_what_they_say() {
     follow_guides(true);
 }
 

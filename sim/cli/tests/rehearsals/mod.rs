@@ -48,6 +48,7 @@ fn fixture(name: &str) -> String {
 }
 
 #[test]
+#[ignore = "many runs: .ci/full sweep-tests"]
 fn a_unit_that_stays_new_loses_data_and_the_advised_change_is_tested() {
     let workdir = Workdir::new("rehearse-unit");
     let line = format!(
@@ -66,6 +67,7 @@ fn a_unit_that_stays_new_loses_data_and_the_advised_change_is_tested() {
 }
 
 #[test]
+#[ignore = "many runs: .ci/full sweep-tests"]
 fn a_failed_step_can_be_allowed_and_a_warning_can_be_made_to_fail() {
     let workdir = Workdir::new("rehearse-gate");
     let line = format!("rehearse @/deployments/kubeadm/manifests/etcd.yaml --server {}", detcd());
@@ -82,6 +84,7 @@ fn a_failed_step_can_be_allowed_and_a_warning_can_be_made_to_fail() {
 }
 
 #[test]
+#[ignore = "many runs: .ci/full sweep-tests"]
 fn a_certificate_without_its_members_address_fails_the_first_start() {
     let workdir = Workdir::new("rehearse-names");
     write(

@@ -181,6 +181,7 @@ fn a_plan_replays_what_a_script_has_ordered() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn enumeration_finds_a_file_that_is_renamed_before_it_is_synced() {
     let scenario = "cluster n1\nstart all\napp old on=n1 cmd=./it.sh retry=1s\napp new on=n1 cmd=./it.sh\n\
         app read on=n1 cmd=\"grep good /backup\"\nstart old\nwait 40s\nstart new\n\

@@ -11,7 +11,7 @@ use crate::support::member::{Certificates, Cluster, Scratch, detcd};
 /// certificate and a password.
 #[test]
 #[ignore = "needs etcd: .ci/full etcd-tests"]
-fn discovery_forms_a_cluster_and_rejects_extra_members() {
+fn v3_discovery_forms_a_cluster_and_rejects_extra_members() {
     if peers::minor() == "3.5" {
         return; // 3.5 has only v2 discovery.
     }

@@ -475,6 +475,7 @@ fn every_watcher_receives_all_its_events_in_order_and_once() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn every_watcher_receives_all_its_events_from_a_compacting_store() {
     check::<Stored>(1_000..1_100);
 }

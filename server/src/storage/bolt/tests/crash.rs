@@ -169,6 +169,7 @@ fn cut(start: Vec<u8>, steps: &[Step], states: &[&[Model]], seed: u64) {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn power_loss_leaves_the_last_committed_state_or_the_next() {
     for seed in 0..3 {
         let (disk, bolt) = created(SMALL);

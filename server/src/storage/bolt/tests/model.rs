@@ -52,6 +52,7 @@ fn run(seed: u64, commits: usize, options: BoltOptions) {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn the_database_matches_a_map_with_small_pages() {
     (0..12).for_each(|seed| run(seed, 60, SMALL));
 }

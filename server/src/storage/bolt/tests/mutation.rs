@@ -89,6 +89,7 @@ fn all(tx: &ReadTx, bucket: &[u8]) -> Rows {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn corruption_causes_no_panic_and_files_that_open_stay_usable() {
     let mut draw = Draw::new(7);
     let mut opened = 0;

@@ -94,6 +94,7 @@ mod tests {
     use crate::swarm::tests::short;
 
     #[test]
+    #[ignore = "a sweep: .ci/full sweep-tests"]
     fn a_rare_line_gets_most_runs_and_each_is_a_scenario_of_its_own() {
         let mut targets = Targets::default();
         assert!(targets.aim(&short(), 1).is_none());

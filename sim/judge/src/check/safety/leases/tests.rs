@@ -431,6 +431,7 @@ type Mutation = fn(&mut Body) -> bool;
 
 /// Mutates replies of a workload history one at a time; at least half must be detected.
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn played_histories_pass_and_their_mutants_do_not() {
     use detsim::workload::stage::play;
     for trouble in [0, 500] {

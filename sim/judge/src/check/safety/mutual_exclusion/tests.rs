@@ -299,6 +299,7 @@ fn a_contest_with_values_is_an_election() {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn played_contests_pass_and_their_mutants_do_not() {
     use detsim::workload::stage::play;
     let kinds = [

@@ -186,46 +186,55 @@ fn check(name: &str, workload: Workload) {
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn registers() {
     check("register", Workload::Register);
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn cas_registers() {
     check("cas-register", Workload::CasRegister);
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn versioned_registers() {
     check("versioned register", Workload::Versioned);
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn strings() {
     check("strings", Workload::Strings);
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn sets() {
     check("set", Workload::Set);
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn list_append() {
     check("list-append", Workload::ListAppend);
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn rw_registers() {
     check("rw-register", Workload::RwRegister);
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn porcupine_registers() {
     check("Porcupine's register", Workload::PorcupineRegister);
 }
 
 #[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
 fn porcupine_stores() {
     check("Porcupine's key-value store", Workload::PorcupineStore);
 }

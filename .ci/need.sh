@@ -10,6 +10,7 @@
 #   go NAME...             our Go programs in these folders of scripts/
 #   conda PACKAGE PROGRAM...       programs of a package from conda-forge
 #   debian PROGRAM[=PACKAGE]...    programs from the system's packages, with sudo if necessary
+#   prometheus             Prometheus and promtool, from the same packages
 #   internet URL           a Git repository that is outside the package registries
 #
 # Exit code 75 (EX_TEMPFAIL) means that the job cannot run here. Any other failure fails the job.
@@ -65,6 +66,22 @@ case $1 in
         fi
         "${apt[@]}" update || echo "need: trying with the package lists that there are" >&2
         "${apt[@]}" install --no-install-recommends "${missing[@]}" >/dev/null
+        ;;
+    prometheus)
+        # Only unpacked, because installing it would start a service.
+        [ ! -x "$TOOLS/promtool" ] || exit 0
+        require apt-get Prometheus
+        work=$(mktemp -d)
+        trap 'rm -rf "$work"' EXIT
+        cd "$work"
+        apt-get -qq download prometheus || unavailable "run \`sudo apt-get update\` first"
+        dpkg-deb --extract prometheus_*.deb .
+        # Newer systems have it in a package of its own.
+        if [ ! -e usr/bin/promtool ]; then
+            apt-get -qq download promtool
+            dpkg-deb --extract promtool_*.deb .
+        fi
+        mv usr/bin/{prometheus,promtool} "$TOOLS"
         ;;
     internet)
         [ -z "${DETCD_OFFLINE:-}" ] || unavailable "DETCD_OFFLINE is set"

@@ -4,12 +4,14 @@
 #
 #   programs               detsim, detcd and the examples
 #   tests                  the test programs
-#   planted                detsim-planted, which is detsim with the deliberate bugs
+#   planted                detsim-planted: the deliberate bugs, more assertions and faster checkers
 #   build COMMAND...       any other build
 #   etcd RELEASE...        these releases, with etcdctl and etcdutl
 #   go NAME...             our Go programs in these folders of scripts/
 #   conda PACKAGE PROGRAM...       programs of a package from conda-forge
 #   debian PROGRAM[=PACKAGE]...    programs from the system's packages, with sudo if necessary
+#   python                 Python, with its module venv
+#   given PROGRAM...       go or micromamba, with which a step installs what it needs
 #   prometheus             Prometheus and promtool, from the same packages
 #   internet URL           a Git repository that is outside the package registries
 #
@@ -22,14 +24,16 @@ unavailable() { echo "need: $*" >&2 && exit 75; }
 require() { command -v "$1" >/dev/null || unavailable "$2 needs $1, which is not installed"; }
 
 # Jobs that run side by side must not install the same thing at once.
-exec 9>"$TOOLS/.$1.lock"
+case $1 in programs | tests | planted) lock=cargo ;; *) lock=$1 ;; esac
+exec 9>"$TOOLS/.$lock.lock"
 flock 9
 
 case $1 in
     programs) cargo build --locked --workspace --bins --examples ;;
     tests) cargo build --locked --workspace --bins --examples --tests ;;
     planted)
-        cargo build --locked --bin detsim --features planted
+        cargo build --locked --bin detsim --features planted \
+            --config profile.dev.package.detsim-judge.opt-level=1
         ln -f "$BUILT/detsim" "$TOOLS/detsim-planted"
         # Both builds have one file name, and the other jobs expect the plain one there.
         cargo build --locked --bin detsim
@@ -67,6 +71,8 @@ case $1 in
         "${apt[@]}" update || echo "need: trying with the package lists that there are" >&2
         "${apt[@]}" install --no-install-recommends "${missing[@]}" >/dev/null
         ;;
+    python) python3 -c 'import ensurepip' 2>/dev/null || .ci/need.sh debian python3-venv ;;
+    given) for name in "${@:2}"; do require "$name" "this job"; done ;;
     prometheus)
         # Only unpacked, because installing it would start a service.
         [ ! -x "$TOOLS/promtool" ] || exit 0

@@ -7,7 +7,8 @@ set -euo pipefail
 
 # The part that runs as the newcomer.
 try() {
-    local commands TIMEFORMAT='newcomer: %0R s, with %0U s of user and %0S s of system CPU time'
+    local commands lines
+    local TIMEFORMAT='newcomer: %0R s, with %0U s of user and %0S s of system CPU time'
     rm -r .cache
     git -c advice.detachedHead=false clone --quiet "$1/repository.bundle" detcd
     cd detcd
@@ -20,8 +21,8 @@ try() {
     echo "newcomer: ${commands[1]}"
     time bash -c "${commands[1]}"
 
-    [ "$(sed '1,/^ *Running /d' ../first.txt | wc -l)" -le 30 ] ||
-        fail "the first command prints more than 30 lines"
+    lines=$(sed '1,/^ *Running /d' ../first.txt | wc -l)
+    ((lines > 0 && lines <= 30)) || fail "after its build, the first command prints $lines lines"
     [ -z "$(git status --short)" ] || fail "the clone has changed: $(git status --short)"
 }
 

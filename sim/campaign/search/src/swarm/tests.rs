@@ -75,7 +75,10 @@ fn every_kind_is_drawn_with_others_and_alone() {
             let with = with.filter(|kinds| kinds.iter().any(|kind| kind == entry.name));
             let with: Vec<Vec<String>> = with.collect();
             let alone = with.iter().filter(|kinds| kinds.len() == 1).count();
-            assert!(alone > 0 && with.len() > alone + 10, "{of}{}: {alone}", entry.name);
+            assert!(with.len() > alone + 10, "{of}{}: {alone}", entry.name);
+            // A rare kind is alone so seldom that any edit of a profile can take its only seed.
+            let is_alone = |seed| kinds(&simulated().draw(seed), of) == [entry.name];
+            assert!(alone > 0 || (SEEDS..3 * SEEDS).any(is_alone), "{of}{}", entry.name);
         }
     }
 }

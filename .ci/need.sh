@@ -4,7 +4,7 @@
 #
 #   programs               detsim, detcd and the examples
 #   tests                  the test programs
-#   planted                detsim-planted: the deliberate bugs, more assertions and faster checkers
+#   planted                detsim-planted: optimized, with the deliberate bugs and more assertions
 #   build COMMAND...       any other build
 #   etcd RELEASE...        these releases, with etcdctl and etcdutl
 #   go NAME...             our Go programs in these folders of scripts/
@@ -24,19 +24,15 @@ unavailable() { echo "need: $*" >&2 && exit 75; }
 require() { command -v "$1" >/dev/null || unavailable "$2 needs $1, which is not installed"; }
 
 # Jobs that run side by side must not install the same thing at once.
-case $1 in programs | tests | planted) lock=cargo ;; *) lock=$1 ;; esac
-exec 9>"$TOOLS/.$lock.lock"
+exec 9>"$TOOLS/.$1.lock"
 flock 9
 
 case $1 in
     programs) cargo build --locked --workspace --bins --examples ;;
     tests) cargo build --locked --workspace --bins --examples --tests ;;
     planted)
-        cargo build --locked --bin detsim --features planted \
-            --config profile.dev.package.detsim-judge.opt-level=1
-        ln -f "$BUILT/detsim" "$TOOLS/detsim-planted"
-        # Both builds have one file name, and the other jobs expect the plain one there.
-        cargo build --locked --bin detsim
+        RUSTC_WORKSPACE_WRAPPER='' cargo build --locked --release --bin detsim --features planted
+        ln -sf "$BUILT/../release/detsim" "$TOOLS/detsim-planted"
         ;;
     build) "${@:2}" ;;
     etcd) scripts/peers.sh --tools "${@:2}" >/dev/null ;;

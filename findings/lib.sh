@@ -148,6 +148,20 @@ func found(change func(*embed.Config)) {
 	}
 }
 
+// third configures a member that is to join, and returns its peer URLs too.
+func third() (*embed.Config, []string) {
+	config := *configs[0]
+	config.Name, config.Dir = "three", filepath.Join(os.Args[1], "three")
+	config.ListenPeerUrls, config.ListenClientUrls = free(), free()
+	config.AdvertisePeerUrls = config.ListenPeerUrls
+	config.AdvertiseClientUrls = config.ListenClientUrls
+	peer := config.ListenPeerUrls[0].String()
+	config.InitialCluster += ",three=" + peer
+	config.ClusterState = "existing"
+	configs = append(configs, &config)
+	return &config, []string{peer}
+}
+
 func client(member int) *clientv3.Client {
 	endpoint := configs[member].ListenClientUrls[0].String()
 	return must(clientv3.New(clientv3.Config{Endpoints: []string{endpoint}}))

@@ -15,8 +15,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -27,16 +25,9 @@ func main() {
 	ctx := context.Background()
 	found(func(it *embed.Config) { it.TickMs, it.ElectionMs, it.StrictReconfigCheck = 50, 500, false })
 
-	learner := *configs[0]
-	learner.Name, learner.Dir = "three", filepath.Join(os.Args[1], "three")
-	learner.ListenPeerUrls, learner.ListenClientUrls = free(), free()
-	learner.AdvertisePeerUrls = learner.ListenPeerUrls
-	learner.AdvertiseClientUrls = learner.ListenClientUrls
-	peer := learner.ListenPeerUrls[0].String()
-	learner.InitialCluster, learner.ClusterState = learner.InitialCluster+",three="+peer, "existing"
-	must(client(0).MemberAddAsLearner(ctx, []string{peer}))
-	configs = append(configs, &learner)
-	<-must(embed.StartEtcd(&learner)).Server.ReadyNotify()
+	learner, peerURLs := third()
+	must(client(0).MemberAddAsLearner(ctx, peerURLs))
+	<-must(embed.StartEtcd(learner)).Server.ReadyNotify()
 
 	leader := 0
 	if members[0].Server.Leader() != members[0].Server.MemberID() {

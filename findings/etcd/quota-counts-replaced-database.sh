@@ -15,8 +15,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -33,20 +31,14 @@ func main() {
 		it.QuotaBackendBytes, it.StrictReconfigCheck = quota, false
 		it.SnapshotCount, it.SnapshotCatchUpEntries = 10, 5
 	})
-	third := *configs[0]
-	third.Name, third.Dir = "three", filepath.Join(os.Args[1], "three")
-	third.ListenPeerUrls, third.ListenClientUrls = free(), free()
-	third.AdvertisePeerUrls, third.AdvertiseClientUrls = third.ListenPeerUrls, third.ListenClientUrls
-	peer := third.ListenPeerUrls[0].String()
-	third.InitialCluster, third.ClusterState = third.InitialCluster+",three="+peer, "existing"
+	joiner, peerURLs := third()
 	first := client(0)
-	must(first.MemberAdd(ctx, []string{peer}))
-	configs = append(configs, &third)
+	must(first.MemberAdd(ctx, peerURLs))
 
 	for range 60 {
 		must(first.Put(ctx, "k", strings.Repeat("x", 16_000)))
 	}
-	member := must(embed.StartEtcd(&third))
+	member := must(embed.StartEtcd(joiner))
 	<-member.Server.ReadyNotify()
 	own := client(2)
 	must(own.Get(ctx, "k"))

@@ -396,7 +396,7 @@ mod tests {
     fn a_process_ends_with_the_thread_that_started_it() {
         let mut command = bound(Path::new("sh"));
         if command.get_program() == "sh" {
-            return eprintln!("skipped: this machine has no setpriv that could do it");
+            return scripts::peers::skip("this machine has no setpriv with --pdeathsig");
         }
         command.args(["-c", "echo up; exec sleep 1000"]).stdout(Stdio::piped());
         let started = std::thread::spawn(move || {

@@ -163,7 +163,9 @@ impl<'a> Claims<'a> {
                     && it.version.is_none_or(|it| Some(it) == Release::minor_of(version))
             }),
             (Call::Concurrency(call), body) => {
-                claim("wrong-owner", current, |it| it.bears_out(call, body))
+                let process = self.log.history.process_of(operation);
+                let is_etcd = process.is_none_or(|process| process.release.is_some());
+                claim("wrong-owner", current, move |state| state.bears_out(call, body, is_etcd))
             }
             _ => None,
         }
@@ -200,17 +202,20 @@ impl State<'_> {
     }
 
     /// Whether the keys agree with an answer of the `Lock` or the `Election` service.
-    fn bears_out(&self, call: &ConcurrencyCall, body: &Body) -> bool {
+    fn bears_out(&self, call: &ConcurrencyCall, body: &Body, is_etcd: bool) -> bool {
         let created =
             |key: Blob| Some(self.model.get_at(&key, self.model.revision())?.create_revision);
         match (call, body) {
             // In etcd, a campaign does not notice if its own key is deleted while it waits.
-            (_, Body::Acquired { create_revision: Some(own), .. }) => {
+            (_, Body::Acquired { create_revision: Some(own), .. }) if is_etcd => {
                 self.model.revision() >= *own
                     && self.owner(call.name()).is_none_or(|it| it.create_revision >= *own)
             }
-            (_, Body::Acquired { key, .. }) => {
-                self.owner(call.name()).is_some_and(|it| it.key == *key)
+            (_, Body::Acquired { key, create_revision }) => {
+                self.owner(call.name()).is_some_and(|owner| {
+                    owner.key == *key
+                        && create_revision.is_none_or(|own| own == owner.create_revision)
+                })
             }
             (_, Body::Leader(kv)) => self.owner(call.name()).as_ref() == Some(kv),
             (ConcurrencyCall::Unlock(contender), _) => created(contender.key()).is_none(),

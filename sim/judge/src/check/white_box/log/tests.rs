@@ -192,6 +192,20 @@ fn the_lock_service_goes_by_the_keys_and_deletes_only_its_clients_key() {
 }
 
 #[test]
+fn only_etcd_may_elect_a_candidate_whose_key_is_gone() {
+    check("log/wrong-owner", [Release::parse("3.7.5"), None], |server, release| {
+        for process in &mut server.script.history.processes {
+            process.release = release;
+        }
+        let contender = Contender { name: Blob::text("other"), lease: 7 };
+        let elected = Body::Acquired { key: contender.key(), create_revision: Some(2) };
+        let campaign = ConcurrencyCall::Campaign { contender, value: Blob::text("v") };
+        server.leases();
+        server.answers(Call::Concurrency(Box::new(campaign)), elected);
+    });
+}
+
+#[test]
 fn a_request_justifies_one_entry() {
     let removal =
         Command::ConfChange { what: String::new(), change: Some(MembershipChange::Remove(2)) };

@@ -56,9 +56,7 @@ pub(in crate::check) fn check(
             }
         }
     }
-    if let Some(log) = log
-        && !alarms::no_space(log, &mut report)
-    {
+    if let Some(log) = log {
         space::check(log, &mut report);
     }
     report.finish()

@@ -1,5 +1,6 @@
-//! Compares each NOSPACE alarm with the space that the log before it needs. Unlike the bound of
-//! `false-alarm`, this one counts on compactions: later rows must reuse the pages that they free.
+//! Compares each NOSPACE alarm with the space that the log before it needs. It is a `false-alarm` if
+//! all that was ever sent would fit, and a `needless-alarm` if the rows fit by reusing the pages
+//! that compactions have freed.
 //!
 //! A file keeps its largest size, so the bound is the peak so far. Defragmentations do not lower
 //! it, because a snapshot can bring a large file back, and an alarm's proposal can be delayed.
@@ -121,16 +122,37 @@ fn readers(log: &Progress<'_>, entry: &Committed) -> u64 {
     (at_once.max().unwrap_or(0) + peers) as u64
 }
 
-/// The largest request so far. One that would not fit raises the alarm, though it takes no space.
-fn request_bytes(history: &History, by: Time) -> u64 {
+/// The size of each request so far. One that would not fit raises the alarm, but takes no space.
+fn request_bytes(history: &History, by: Time) -> impl Iterator<Item = u64> {
     let bytes = |call: &Call| -> u64 {
         attempts(call).iter().map(|it| row_bytes(it.put.key.0.len() + it.put.value.0.len())).sum()
     };
-    let sent = history.operations.iter().filter(|it| it.invoked <= by);
-    sent.map(|it| bytes(&it.call)).max().unwrap_or(0)
+    let sent = history.operations.iter().filter(move |operation| operation.invoked <= by);
+    sent.map(move |operation| bytes(&operation.call))
 }
 
 pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
+    // This bound only grows, so the first alarm decides. A restored database has a size of its own.
+    let first = raised(log.own(), Alarm::NoSpace).find(|(entry, _)| entry.generation == 0);
+    if let Some((alarm, member)) = first {
+        let rows: u64 = request_bytes(log.history, alarm.at).sum();
+        // A commit writes the last rows again, and frees their old pages only afterwards.
+        let most = 3 * rows + alarm.index * COPIED_BYTES;
+        let quota = log.history.settings.quota_bytes;
+        report.count(&["false-alarm"], 1);
+        if most < quota {
+            let text = format!(
+                "entry {} raises a NOSPACE alarm for member {member:x}, though its database can \
+                 have at most {most} bytes of a quota of {quota}",
+                alarm.index
+            );
+            return report.safety("false-alarm", Evidence::internal(Vec::new(), alarm.at), text);
+        }
+    }
+    check_reuse(log, report);
+}
+
+fn check_reuse(log: &Progress<'_>, report: &mut Report) {
     let (history, is_real) = (log.history, log.internals.is_inferred);
     let lag = if is_real { REAL_LAG } else { LAG };
     let mut space =
@@ -141,7 +163,7 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
             space.apply(entry, log);
         }
         let (readers, quota) = (readers(log, alarm), history.settings.quota_bytes);
-        let most = space.file_bytes(readers) + request_bytes(history, alarm.at);
+        let most = space.file_bytes(readers) + request_bytes(history, alarm.at).max().unwrap_or(0);
         // Beside a reader, bbolt never reuses a page by which it has grown the file. And while etcd
         // pauses between two batches of a compaction, it applies any number of entries.
         let has_paused = space.most_visited as u64 >= history.settings.compaction_batch_limit;

@@ -9,8 +9,8 @@
 # such as `240s`, is only a lower bound. $PLANS selects other plans, named RELEASE-ANYTHING.plan,
 # and $CORE another core.
 #
-# The plans are the first five failures of two sweeps with `--reproduce all --accept none`. Do not
-# tune on them.
+# The plans are from the first five failures of two sweeps with `--reproduce all --accept none`. Do
+# not tune on them. The job `old-releases` checks that they still fail.
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/.." && pwd)

@@ -254,6 +254,7 @@ fn only_etcds(programs: &[PathBuf]) -> BTreeSet<String> {
     let patterns = lines.filter_map(|line| line.strip_prefix("log ")?.split(" => ").next());
     let listed = RegexSet::new(patterns.map(|it| format!("^({it})$"))).expect("they are regexes");
     let lacking = all[0].difference(&all[all.len() - 1]);
-    // A busy machine makes some call of etcd's slow in every life. Another test compares this line.
-    lacking.filter(|it| !listed.is_match(it) && *it != "warn request stats").cloned().collect()
+    // A busy machine makes some call of etcd's slow in every life. Another test compares these.
+    let slow = ["warn request stats", "warn apply request took too long"];
+    lacking.filter(|line| !listed.is_match(line) && !slow.contains(&line.as_str())).cloned().collect()
 }

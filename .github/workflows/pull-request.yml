@@ -1,4 +1,4 @@
-# The quick jobs of .ci/jobs.toml, which `.ci/run` runs too, and three that cost no time beside them.
+# The quick jobs of .ci/jobs.toml, which `.ci/run` runs too, and those that fit beside them.
 name: pull request
 on:
   pull_request:
@@ -13,4 +13,4 @@ jobs:
   quick:
     uses: ./.github/workflows/jobs.yml
     with:
-      jobs: quick guides sweep-tests workflows
+      jobs: quick etcd-tests scenarios guides sweep-tests workflows

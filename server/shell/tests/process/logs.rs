@@ -256,5 +256,8 @@ fn only_etcds(programs: &[PathBuf]) -> BTreeSet<String> {
     let lacking = all[0].difference(&all[all.len() - 1]);
     // A busy machine makes some call of etcd's slow in every life. Another test compares these.
     let slow = ["warn request stats", "warn apply request took too long"];
-    lacking.filter(|line| !listed.is_match(line) && !slow.contains(&line.as_str())).cloned().collect()
+    lacking
+        .filter(|line| !listed.is_match(line) && !slow.contains(&line.as_str()))
+        .cloned()
+        .collect()
 }

@@ -18,7 +18,7 @@ use super::txn;
 use super::view::View;
 use super::written::{Written, WrittenLog};
 use crate::api::ApiError;
-use crate::config::{Archiving, Config};
+use crate::config::{Archiving, CompatVersion, Config};
 use crate::digest::Digest;
 use crate::planted::{Defect, Planted};
 use crate::proto::etcdserverpb as pb;
@@ -44,6 +44,8 @@ pub struct Store {
     pub(super) resident_bytes_max: usize,
     /// `None` keeps all changes whole.
     pub(super) archiving: Option<Archiving>,
+    /// Whether it checks all puts of a transaction before its ranges, as etcd 3.5 does.
+    pub(super) checks_puts_first: bool,
     units: Cell<u64>,
     pub(crate) counts: StoreCounts,
 }
@@ -69,6 +71,7 @@ impl Store {
             value_bytes_max: 0,
             resident_bytes_max: usize::MAX,
             archiving: None,
+            checks_puts_first: false,
             units: Cell::new(0),
             counts: StoreCounts::default(),
         }
@@ -83,7 +86,8 @@ impl Store {
 
     /// An empty store for a member with this configuration.
     pub fn of(config: &Config) -> Store {
-        let store = Store::with_defect(config.defect()).archiving(config.archiving);
+        let mut store = Store::with_defect(config.defect()).archiving(config.archiving);
+        store.checks_puts_first = config.compat == CompatVersion::V3_5;
         store.storing_above(config.resident_value_bytes_max)
     }
 

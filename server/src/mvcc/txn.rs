@@ -137,18 +137,37 @@ fn satisfies(compare: &pb::Compare, ordering: Ordering) -> bool {
 }
 
 /// Checks everything on the taken path that could fail, against the state before the transaction.
+/// The first operation that fails gives the error, but with `puts_first` a put precedes all ranges.
 pub(super) fn check(
     state: &StoreState,
     request: &pb::TxnRequest,
     path: &mut Path,
     lessor: &Lessor,
+    puts_first: bool,
+) -> Result<(), ApiError> {
+    let mut ranges = Ok(());
+    walk(request, path, &mut |operation| match operation {
+        Request::RequestPut(put) => check_put(state, put, lessor),
+        Request::RequestRange(range) if ranges.is_ok() => {
+            ranges = range::check_in_txn(state, range);
+            if puts_first { Ok(()) } else { ranges }
+        }
+        _ => Ok(()),
+    })?;
+    ranges
+}
+
+/// Visits the puts, ranges and deletions on the taken path, until one gives an error.
+fn walk(
+    request: &pb::TxnRequest,
+    path: &mut Path,
+    visit: &mut impl FnMut(&Request) -> Result<(), ApiError>,
 ) -> Result<(), ApiError> {
     for op in branch(request, path.enter()) {
         match &op.request {
-            Some(Request::RequestRange(request)) => range::check_in_txn(state, request)?,
-            Some(Request::RequestPut(request)) => check_put(state, request, lessor)?,
-            Some(Request::RequestTxn(nested)) => check(state, nested, path, lessor)?,
-            Some(Request::RequestDeleteRange(_)) | None => {}
+            Some(Request::RequestTxn(nested)) => walk(nested, path, visit)?,
+            Some(operation) => visit(operation)?,
+            None => {}
         }
     }
     Ok(())

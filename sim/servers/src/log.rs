@@ -135,6 +135,14 @@ pub fn installed_snapshot(line: &str) -> Option<u64> {
     index.parse().ok()
 }
 
+/// Whether the line says that its member has applied its own removal, and so is shutting down.
+pub fn is_own_removal(line: &str) -> bool {
+    line.contains("\"removed member\"")
+        && serde_json::from_str::<Value>(line).is_ok_and(|fields| {
+            fields.get("removed-remote-peer-id") == Some(&fields["local-member-id"])
+        })
+}
+
 /// The last raft state that the log of one process tells.
 pub fn last_role(log: &str, member: MemberIndex) -> Option<RaftState> {
     let changes = log.lines().filter(|line| may_tell_role(line));
@@ -263,6 +271,18 @@ mod tests {
         assert!(contains(JOIN, "no \"peer\" urls"));
         assert!(contains(JOIN, "discovery failed"));
         assert!(!contains(JOIN, "member count"));
+    }
+
+    #[test]
+    fn the_removal_of_a_peer_is_not_the_members_own() {
+        let line = |message, id| {
+            format!(
+                r#"{{"msg":"{message}","local-member-id":"a","removed-remote-peer-id":"{id}"}}"#
+            )
+        };
+        assert!(is_own_removal(&line("removed member", "a")));
+        assert!(!is_own_removal(&line("removed member", "b")));
+        assert!(!is_own_removal(&line("skipped removing already removed member", "a")));
     }
 
     #[test]

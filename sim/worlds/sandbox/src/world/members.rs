@@ -320,6 +320,8 @@ impl SandboxWorld {
             } else if let Some(index) = log::installed_snapshot(&line) {
                 monitor.installed(index);
                 self.observer.installed(now, member);
+            } else if log::is_own_removal(&line) {
+                monitor.seen.is_removed = true;
             } else if let Some(change) = log::transfer_change(&line) {
                 monitor.seen.transfers += change;
             } else if log::may_tell_role(&line)

@@ -26,6 +26,8 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
     pub is_ready: bool,
+    /// It has left its cluster, and is no longer polled.
+    pub is_removed: bool,
     /// The snapshots that it is sending, according to its log.
     pub transfers: i32,
     pub identity: Option<u64>,
@@ -125,6 +127,7 @@ impl Monitor {
             self.answered(&outcome);
             has_told |= matches!(outcome, Outcome::Ok(_));
         }
+        self.is_due &= !self.seen.is_removed;
         if is_timer && self.awaited.is_none() && std::mem::take(&mut self.is_due) {
             (self.calls, self.awaited) = (self.calls + 1, Some(true));
             let op = OpId(self.calls);

@@ -145,11 +145,6 @@ impl Model {
         self.leases.get(id)
     }
 
-    /// The number of lease grants and removals so far.
-    pub fn lease_steps(&self) -> usize {
-        self.leases.steps()
-    }
-
     /// Every reason to refuse the request in the current state, in the order checked. If several
     /// apply, the server may return any of them.
     pub fn refusals(&self, call: &Call) -> Vec<Refusal> {

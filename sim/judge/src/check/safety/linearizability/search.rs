@@ -7,16 +7,20 @@
 //! needs. An operation of unknown outcome is tried only to fill a missing revision, or to change a
 //! lease or compaction that blocks a candidate; the likeliest is tried first.
 //!
-//! The set of placed operations and the state are each identified by a 128-bit hash sum.
+//! The set of placed operations and the keys are each identified by a 128-bit hash sum. That set
+//! also decides which leases exist and what is compacted. Unless a request reads an earlier
+//! revision, only the live keys count, so that all orders of some expiries lead to one state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
-use detsim_record::{Blob, LongestOrder, Moment};
+use detsim_record::{Blob, KeyValue, LongestOrder, Moment};
 
 use super::items::{Claim, Item, Items, puts, resource, touches};
 use super::observed::Observed;
 use crate::check::support::agreement::{Disagreement, disagreement};
 use crate::check::support::completion::is_linearizable_read;
+use crate::check::support::steps::ranges;
 use crate::model::{Checkpoint, Model};
 use crate::objects::Calls;
 
@@ -106,9 +110,12 @@ struct Search<'a> {
     left: usize,
     path: Vec<Step>,
     choices: Vec<Choice>,
-    /// Hash sums of the placed operations and of their effects.
+    /// Hash sums of the placed operations and of the keys.
     sums: (u128, u128),
-    visited: BTreeSet<(u128, u128)>,
+    /// Whether a request names a revision to read at.
+    reads_past: bool,
+    /// The sums and the revision of each state that was reached.
+    visited: BTreeSet<((u128, u128), i64)>,
     obstacle: Option<Obstacle>,
     /// The path to the obstacle, if the search is for the longest order.
     longest: Option<Vec<usize>>,
@@ -127,6 +134,8 @@ impl<'a> Search<'a> {
                 putters.entry(&put.key).or_default().push(count + index);
             });
         }
+        let all = items.required.iter().chain(&items.optional);
+        let reads_past = all.flat_map(|item| ranges(&item.call)).any(|range| range.revision > 0);
         Search {
             items,
             observed,
@@ -140,6 +149,7 @@ impl<'a> Search<'a> {
             path: Vec::with_capacity(count),
             choices: Vec::new(),
             sums: (0, 0),
+            reads_past,
             visited: BTreeSet::new(),
             obstacle: None,
             longest: None,
@@ -162,7 +172,7 @@ impl<'a> Search<'a> {
                 if self.is_done() {
                     return Found::Order(self.path.iter().map(|step| step.item).collect());
                 }
-                if self.visited.insert(self.sums) {
+                if self.visited.insert((self.sums, self.model.revision())) {
                     next = self.continuations(steps);
                 }
             }
@@ -254,7 +264,7 @@ impl<'a> Search<'a> {
                 if !is_idle {
                     self.model.undo(mark);
                 } else if fits {
-                    self.lift(item, mark, false);
+                    self.lift(item, mark);
                     progress = true;
                 }
             }
@@ -422,22 +432,33 @@ impl<'a> Search<'a> {
         let mark = self.model.mark();
         let mismatch = self.try_apply(item);
         assert!(mismatch.is_none(), "only what fits is placed");
-        self.lift(item, mark, true);
+        self.lift(item, mark);
     }
 
     /// Takes an item out of the list.
-    fn lift(&mut self, item: usize, mark: Checkpoint, has_effect: bool) {
+    fn lift(&mut self, item: usize, mark: Checkpoint) {
         self.path.push(Step { item, mark, sums: self.sums });
         self.is_placed[item] = true;
         self.sums.0 = self.sums.0.wrapping_add(mix(item as u64, 0));
-        if has_effect {
-            let state = (self.model.revision() as u64) << 24 ^ self.model.lease_steps() as u64;
-            self.sums.1 = self.sums.1.wrapping_add(mix(item as u64, state.wrapping_add(1)));
+        if self.model.revision() > mark.revision() {
+            self.sums.1 = self.sums.1.wrapping_add(self.hash_of_changes());
         }
         if item < self.items.required.len() {
             self.left -= 1;
             self.calls.lift(item as u32);
         }
+    }
+
+    /// What the newest revision adds to the hash sum of the keys.
+    fn hash_of_changes(&self) -> u128 {
+        let revision = self.model.revision();
+        // With the revision in its hash, a pair that is replaced does not cancel out.
+        let salt = if self.reads_past { revision as u64 } else { 0 };
+        let hash = |key, at| self.model.get_at(key, at).map_or(0, |kv| mix(hash_of(kv), salt));
+        let changes = self.model.changes_at(revision).iter();
+        let keys: BTreeSet<&Blob> = changes.map(|change| &change.kv.key).collect();
+        let difference = |key| hash(key, revision).wrapping_sub(hash(key, revision - 1));
+        keys.into_iter().map(difference).fold(0, u128::wrapping_add)
     }
 
     /// Takes the last step back.
@@ -522,6 +543,13 @@ enum Effect {
     Quiet,
     /// Creates a revision.
     Revision,
+}
+
+fn hash_of(kv: &KeyValue) -> u64 {
+    let KeyValue { key, value, create_revision, mod_revision, version, lease } = kv;
+    let mut hasher = DefaultHasher::new();
+    (key, value, create_revision, mod_revision, version, lease).hash(&mut hasher);
+    hasher.finish()
 }
 
 /// Hashes two numbers to 128 bits.

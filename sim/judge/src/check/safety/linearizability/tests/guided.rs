@@ -1,9 +1,9 @@
 //! Long histories with many unobserved effects, where indirect evidence must keep the search short.
 
-use detsim_record::{Blob, Body, Call, Event, Put, Watch, WatchMessage};
+use detsim_record::{Blob, Body, Call, Event, Put, Range, Watch, WatchMessage};
 
 use super::*;
-use crate::check::script::{kv, put};
+use crate::check::script::{found_one, kv, put};
 
 /// One second in script time (microseconds).
 const SECOND: u64 = 1_000_000;
@@ -34,6 +34,16 @@ impl Teller {
     /// Skips a revision for an unobserved change.
     fn unseen(&mut self) {
         self.revision += 1;
+    }
+
+    /// Attaches each key to a lease of its own. All expire unobserved.
+    fn expire_together(&mut self, at: u64, keys: &[&str]) {
+        for (at, key) in (at..).step_by(100).zip(keys) {
+            let lease = self.revision;
+            self.grant(at, lease, 1);
+            self.put(at + 50, key, lease);
+        }
+        self.revision += keys.len() as i64;
     }
 
     fn is_found_within(&self, steps: u64) -> bool {
@@ -200,4 +210,28 @@ fn no_timeline_is_returned_if_the_guided_search_runs_out_of_steps() {
     };
     assert!(order(20).is_none());
     assert_eq!(order(10_000).expect("it is found").model.revision(), 42);
+}
+
+#[test]
+fn a_wrong_read_is_found_without_trying_every_order_of_earlier_expiries() {
+    let mut teller = Teller::new();
+    for round in 0..20 {
+        teller.expire_together(2 * round * SECOND, &["a", "b", "c"]);
+    }
+    teller.put(50 * SECOND, "k", 0);
+    teller.script.get(51 * SECOND, 52 * SECOND, "k", None, teller.revision);
+    let history = &teller.script.history;
+    assert!(matches!(decide(history, &items(history), 100_000), Decision::Violated(_)));
+}
+
+#[test]
+fn a_read_of_the_past_may_need_either_order_of_two_expiries() {
+    for first in ["a", "b"] {
+        let mut teller = Teller::new();
+        teller.expire_together(0, &["a", "b"]);
+        teller.put(2 * SECOND, "k", 0);
+        let read = Call::Range(Range { key: Blob::text(first), revision: 4, ..Range::default() });
+        teller.script.ok(3 * SECOND, 4 * SECOND, read, teller.revision, found_one(None));
+        assert!(teller.is_found_within(1_000), "{first}");
+    }
 }

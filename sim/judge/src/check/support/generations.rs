@@ -232,10 +232,9 @@ fn inherit(
         old_states.map(|applied| Applied { cluster, ..*applied }).collect();
     let shifted = |applied: &Applied| Applied { index: shift + applied.index, ..*applied };
     applied.extend(own.applied.iter().map(shifted));
-    // A new member that still waits for its first snapshot has inherited nothing.
-    let founders = restored.entered.iter().take(restored.founders as usize);
-    let is_founder = |member| founders.clone().any(|(founder, _)| *founder == member);
-    let samples = own.samples.iter().filter(|sample| sample.index > 0 || is_founder(sample.member));
+    // A new member that still waits for its first snapshot has inherited nothing. It may well run
+    // on the host of a founder.
+    let samples = own.samples.iter().filter(|it| it.index > 0);
     let samples = samples.map(|it| Sample { index: shift + it.index, ..it.clone() }).collect();
     let statuses =
         own.statuses.iter().map(|it| StatusSample { applied: shift + it.applied, ..*it }).collect();

@@ -8,8 +8,9 @@
 //! lease or compaction that blocks a candidate; the likeliest is tried first.
 //!
 //! The set of placed operations and the keys are each identified by a 128-bit hash sum. That set
-//! also decides which leases exist and what is compacted. Unless a request reads an earlier
-//! revision, only the live keys count, so that all orders of some expiries lead to one state.
+//! also decides which leases exist and what is compacted; no item reads a lease's TTL. Unless one
+//! reads an earlier revision, only the live keys count, so that all orders of some expiries lead to
+//! one state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -40,7 +40,7 @@ impl Teller {
     fn expire_together(&mut self, at: u64, keys: &[&str]) {
         for (at, key) in (at..).step_by(100).zip(keys) {
             let lease = self.revision;
-            self.grant(at, lease, 1);
+            self.grant(at, lease, 2);
             self.put(at + 50, key, lease);
         }
         self.revision += keys.len() as i64;
@@ -219,6 +219,7 @@ fn a_wrong_read_is_found_without_trying_every_order_of_earlier_expiries() {
         teller.expire_together(2 * round * SECOND, &["a", "b", "c"]);
     }
     teller.put(50 * SECOND, "k", 0);
+    assert!(teller.is_found_within(100_000));
     teller.script.get(51 * SECOND, 52 * SECOND, "k", None, teller.revision);
     let history = &teller.script.history;
     assert!(matches!(decide(history, &items(history), 100_000), Decision::Violated(_)));

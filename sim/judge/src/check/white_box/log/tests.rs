@@ -197,10 +197,12 @@ fn only_etcd_may_elect_a_candidate_whose_key_is_gone() {
         for process in &mut server.script.history.processes {
             process.release = release;
         }
-        let contender = Contender { name: Blob::text("other"), lease: 7 };
+        let contender = Contender { name: Blob::text("l"), lease: 7 };
         let elected = Body::Acquired { key: contender.key(), create_revision: Some(2) };
         let campaign = ConcurrencyCall::Campaign { contender, value: Blob::text("v") };
         server.leases();
+        server.revision += 1;
+        server.writes(Call::LeaseRevoke { id: 7 }, Body::LeaseRevoke);
         server.answers(Call::Concurrency(Box::new(campaign)), elected);
     });
 }

@@ -134,7 +134,7 @@ impl Store {
         let mut units = 0;
         let mut path = Path::evaluate(&self.state, request, &mut units)?;
         self.spend(units);
-        txn::check(&self.state, request, &mut path, lessor, self.checks_puts_first)?;
+        txn::check(&self.state, request, &mut path, lessor)?;
         path.rewind();
         let size = request.compare.len() + request.success.len() + request.failure.len();
         let execution = Execution { shares_values: size <= SHARED_TXN_SIZE_MAX, ..execution };

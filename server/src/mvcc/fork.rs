@@ -15,7 +15,6 @@ impl Store {
             Store::new().storing_above(self.resident_bytes_max).archiving(self.archiving);
         fork.state = self.state.clone();
         fork.finished_compact_revision = self.finished_compact_revision;
-        fork.checks_puts_first = self.checks_puts_first;
         fork.live_digest = self.live_digest;
         fork.trail = VecDeque::from([self.trail_end()]);
         if self.written.is_recording() {

@@ -36,6 +36,8 @@ pub(super) struct StoreState {
     pub(super) last_hash: Arc<Mutex<Option<CompactionHash>>>,
     /// The first failure to read a stored value through this clone.
     pub(super) read_failure: OnceLock<String>,
+    /// Whether all puts of a transaction are checked before its ranges, as in etcd 3.5.
+    pub(super) checks_puts_first: bool,
     pub(super) defect: Planted,
 }
 
@@ -60,6 +62,7 @@ impl StoreState {
             hashes: Arc::default(),
             last_hash: Arc::default(),
             read_failure: OnceLock::new(),
+            checks_puts_first: false,
             defect: Planted::NONE,
         }
     }

@@ -44,8 +44,6 @@ pub struct Store {
     pub(super) resident_bytes_max: usize,
     /// `None` keeps all changes whole.
     pub(super) archiving: Option<Archiving>,
-    /// Whether it checks all puts of a transaction before its ranges, as etcd 3.5 does.
-    pub(super) checks_puts_first: bool,
     units: Cell<u64>,
     pub(crate) counts: StoreCounts,
 }
@@ -71,7 +69,6 @@ impl Store {
             value_bytes_max: 0,
             resident_bytes_max: usize::MAX,
             archiving: None,
-            checks_puts_first: false,
             units: Cell::new(0),
             counts: StoreCounts::default(),
         }
@@ -87,7 +84,7 @@ impl Store {
     /// An empty store for a member with this configuration.
     pub fn of(config: &Config) -> Store {
         let mut store = Store::with_defect(config.defect()).archiving(config.archiving);
-        store.checks_puts_first = config.compat == CompatVersion::V3_5;
+        store.state.checks_puts_first = config.compat == CompatVersion::V3_5;
         store.storing_above(config.resident_value_bytes_max)
     }
 

@@ -137,20 +137,19 @@ fn satisfies(compare: &pb::Compare, ordering: Ordering) -> bool {
 }
 
 /// Checks everything on the taken path that could fail, against the state before the transaction.
-/// The first operation that fails gives the error, but with `puts_first` a put precedes all ranges.
+/// The first operation that fails gives the error, but as etcd 3.5 a put precedes all ranges.
 pub(super) fn check(
     state: &StoreState,
     request: &pb::TxnRequest,
     path: &mut Path,
     lessor: &Lessor,
-    puts_first: bool,
 ) -> Result<(), ApiError> {
     let mut ranges = Ok(());
     walk(request, path, &mut |operation| match operation {
         Request::RequestPut(put) => check_put(state, put, lessor),
         Request::RequestRange(range) if ranges.is_ok() => {
             ranges = range::check_in_txn(state, range);
-            if puts_first { Ok(()) } else { ranges }
+            if state.checks_puts_first { Ok(()) } else { ranges }
         }
         _ => Ok(()),
     })?;

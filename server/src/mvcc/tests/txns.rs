@@ -149,6 +149,15 @@ fn a_transaction_that_cannot_be_executed_has_no_effect() {
 }
 
 #[test]
+fn as_etcd_3_5_a_put_fails_before_an_earlier_range() {
+    let mut world = world();
+    world.store.state.checks_puts_first = true;
+    world.check("txn [] { get a rev=9 ; put d 1 lease=9 } { }", "requested lease not found");
+    let future = "mvcc: required revision is a future revision";
+    world.check("txn [] { get a rev=9 ; put d 1 ; get a } { }", future);
+}
+
+#[test]
 fn the_untaken_branch_is_not_checked() {
     world().talk(
         "

@@ -48,6 +48,8 @@ pub struct Host {
 pub struct Incarnation {
     /// Where its lines begin in the log, in bytes.
     log_start: u64,
+    /// Up to this byte, its lines do not say that it was removed.
+    log_searched: u64,
     /// When it was started.
     pub started: Instant,
     /// When it was seen to have ended.
@@ -204,7 +206,12 @@ impl Host {
     fn begin_incarnation(&mut self, started: Instant) -> std::io::Result<File> {
         let mut file = OpenOptions::new().create(true).append(true).open(self.log_path())?;
         let log_start = file.seek(SeekFrom::End(0))?;
-        self.incarnations.push(Incarnation { log_start, started, ended: None });
+        self.incarnations.push(Incarnation {
+            log_start,
+            log_searched: log_start,
+            started,
+            ended: None,
+        });
         Ok(file)
     }
 
@@ -243,7 +250,8 @@ impl Host {
         command.args(&program.arguments).envs(program.environment.iter().cloned()).process_group(0);
         self.spawn(command, path)?;
         self.has_group = true;
-        self.open_log().map_err(|error| harness(&self.log_path(), &error))
+        self.open_log(|process| process.log_start)
+            .map_err(|error| harness(&self.log_path(), &error))
     }
 
     fn spawn(&mut self, mut command: Command, program: &Path) -> Result<(), WorldError> {
@@ -313,18 +321,36 @@ impl Host {
         Some(exit)
     }
 
-    fn open_log(&self) -> std::io::Result<File> {
+    fn open_log(&self, from: fn(&Incarnation) -> u64) -> std::io::Result<File> {
         let mut file = File::open(self.log_path())?;
-        file.seek(SeekFrom::Start(self.incarnations.last().map_or(0, |it| it.log_start)))?;
+        file.seek(SeekFrom::Start(self.incarnations.last().map_or(0, from)))?;
         Ok(file)
+    }
+
+    fn read_log(&self, from: fn(&Incarnation) -> u64) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let read = self.open_log(from).and_then(|mut file| file.read_to_end(&mut bytes));
+        // A member that was never started has no log file.
+        read.map(|_| bytes).unwrap_or_default()
     }
 
     /// The log since the last start.
     pub fn log(&self) -> String {
-        let mut bytes = Vec::new();
-        let read = self.open_log().and_then(|mut file| file.read_to_end(&mut bytes));
-        // A member that was never started has no log file.
-        read.map(|_| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+        String::from_utf8_lossy(&self.read_log(|process| process.log_start)).into_owned()
+    }
+
+    /// Whether the last process has logged its own removal from the cluster.
+    pub(crate) fn is_removed(&mut self) -> bool {
+        let unread = self.read_log(|process| process.log_searched);
+        let Some(process) = self.incarnations.last_mut() else { return false };
+        let lines = unread.split_inclusive(|&byte| byte == b'\n');
+        for line in lines.filter(|line| line.ends_with(b"\n")) {
+            if log::is_own_removal(&String::from_utf8_lossy(line)) {
+                return true;
+            }
+            process.log_searched += line.len() as u64;
+        }
+        false
     }
 
     /// Each process with its part of the log, oldest first.
@@ -391,6 +417,21 @@ fn harness(path: &Path, error: &std::io::Error) -> WorldError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_removal_counts_from_the_end_of_its_line_until_the_next_start() {
+        let folder = crate::files::Scratch::create().unwrap();
+        let mut host = Host::new(folder.join("n1"), None).unwrap();
+        let mut log = host.begin_incarnation(Instant::now()).unwrap();
+        log.write_all(b"started\n{\"msg\":\"removed member\",").unwrap();
+        assert!(!host.is_removed());
+        writeln!(log, r#""local-member-id":"a","removed-remote-peer-id":"a"}}"#).unwrap();
+        assert!(host.is_removed());
+        writeln!(log, "stopping").unwrap();
+        assert!(host.is_removed());
+        host.begin_incarnation(Instant::now()).unwrap();
+        assert!(!host.is_removed());
+    }
 
     #[test]
     fn a_process_ends_with_the_thread_that_started_it() {

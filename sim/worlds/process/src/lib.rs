@@ -134,8 +134,6 @@ struct Member {
     snap: PathBuf,
     /// The member ID that the process reported in a status response.
     identity: Option<u64>,
-    /// Whether a client has asked for its removal. Only then is its log searched for that.
-    may_be_removed: bool,
     /// What faults have done to its files.
     effects: detsim_language::fault::EffectCounts,
     /// How many cores are reserved for it.
@@ -343,7 +341,6 @@ impl ProcessWorld {
             log,
             snap,
             identity: None,
-            may_be_removed: false,
             effects: Default::default(),
             cores: 0,
             servers: Vec::new(),
@@ -529,11 +526,6 @@ impl Hosts for ProcessWorld {
 
 impl Clients for ProcessWorld {
     fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
-        if let Call::MemberRemove { id } = *call {
-            for member in self.members.iter_mut() {
-                member.may_be_removed |= member.identity.is_none_or(|own| own == id);
-            }
-        }
         let call = detsim_harness::world::with_urls(call, |url| self.addresses.localize(url));
         self.clients.invoke(&mut self.sockets, op, public(member), &call, timeout);
         // At once: a fault may be next.

@@ -48,9 +48,8 @@ impl ProcessWorld {
 
     /// Calls Status on a running member, and notes its ID. Other operations go on meanwhile.
     fn probe(&mut self, member: MemberIndex) -> Option<Outcome> {
-        let Member { host, app, may_be_removed, .. } = &self.members[member];
-        let is_removed = || *may_be_removed && host.log().lines().any(log::is_own_removal);
-        if !host.is_running() || host.is_paused() || app.is_some() || is_removed() {
+        let Member { host, app, .. } = &mut self.members[member];
+        if !host.is_running() || host.is_paused() || app.is_some() || host.is_removed() {
             return None;
         }
         let mut outcome = self.call_status(member);

@@ -240,7 +240,7 @@ pub enum Call {
 pub const UNRECORDED: i64 = i64::MIN;
 
 /// A key with its value and history counters.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub struct KeyValue {
     pub key: Blob,

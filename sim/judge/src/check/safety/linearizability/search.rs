@@ -13,9 +13,9 @@
 //! one state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use detsim_record::{Blob, KeyValue, LongestOrder, Moment};
+use detsim_record::{Blob, LongestOrder, Moment};
 
 use super::items::{Claim, Item, Items, puts, resource, touches};
 use super::observed::Observed;
@@ -455,7 +455,8 @@ impl<'a> Search<'a> {
         let revision = self.model.revision();
         // With the revision in its hash, a pair that is replaced does not cancel out.
         let salt = if self.reads_past { revision as u64 } else { 0 };
-        let hash = |key, at| self.model.get_at(key, at).map_or(0, |kv| mix(hash_of(kv), salt));
+        let hash_of = |kv| mix(BuildHasherDefault::<DefaultHasher>::new().hash_one(kv), salt);
+        let hash = |key, at| self.model.get_at(key, at).map_or(0, hash_of);
         let changes = self.model.changes_at(revision).iter();
         let keys: BTreeSet<&Blob> = changes.map(|change| &change.kv.key).collect();
         let difference = |key| hash(key, revision).wrapping_sub(hash(key, revision - 1));
@@ -544,13 +545,6 @@ enum Effect {
     Quiet,
     /// Creates a revision.
     Revision,
-}
-
-fn hash_of(kv: &KeyValue) -> u64 {
-    let KeyValue { key, value, create_revision, mod_revision, version, lease } = kv;
-    let mut hasher = DefaultHasher::new();
-    (key, value, create_revision, mod_revision, version, lease).hash(&mut hasher);
-    hasher.finish()
 }
 
 /// Hashes two numbers to 128 bits.

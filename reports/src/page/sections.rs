@@ -55,6 +55,9 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
     if let Some(hash) = run.trace_hash {
         measurements.push(("trace", format!("{hash:016x}")));
     }
+    if let Some(build) = &run.recorded_by {
+        measurements.push(("recorded by", build.source()));
+    }
     if !run.binary.is_empty() {
         measurements.push(("binary", run.binary.clone()));
     }

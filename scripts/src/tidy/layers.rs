@@ -1,6 +1,8 @@
 //! Module layering within a crate or a folder: a module may use only those listed before it, so no
 //! two of them import each other. Tests are exempt.
 
+use std::collections::BTreeMap;
+
 use super::{Finding, Tree};
 
 /// Each source directory with its modules, lowest layer first.
@@ -71,6 +73,32 @@ const LAYERS: &[(&str, &[&str])] = &[
             "run",
         ],
     ),
+    (
+        "sim/campaign/src/",
+        &[
+            "binary",
+            "header",
+            "paths",
+            "interrupt",
+            "pool",
+            "seeds",
+            "accept",
+            "library",
+            "worlds",
+            "demands",
+            "reporting",
+            "campaign",
+            "named",
+            "shrink",
+            "investigate",
+            "determinism",
+            "enumerate",
+            "sweep",
+            "nightly",
+            "merge",
+            "rehearse",
+        ],
+    ),
     ("sim/campaign/search/src/", &["swarm", "shrink", "certainty"]),
     // The library only re-exports the other crates.
     ("sim/src/", &[]),
@@ -108,27 +136,75 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
             finding(0, format!("`{name}` has no layer: add it to `scripts/src/tidy/layers.rs`"));
             continue;
         };
-        let prefixes = prefixes(folder, file);
-        let mut is_test = false;
-        for (at, line) in source.code.lines().enumerate() {
-            if std::mem::replace(&mut is_test, line == "#[cfg(test)]") {
-                // A test module runs to the end of the file; other test items take one line.
-                if line.ends_with('{') {
-                    break;
-                }
-                continue;
-            }
-            let used = prefixes.iter().flat_map(|prefix| line.split(prefix).skip(1)).map(|rest| {
-                rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default()
-            });
-            for behind in used.filter(|used| order[index + 1..].contains(used)) {
+        let reexported = reexported(tree, folder);
+        for (line, used) in uses(&source.code, &prefixes(folder, file)) {
+            let is_module = order.contains(&used);
+            let module = reexported.get(used).filter(|_| !is_module).unwrap_or(&used);
+            if order[index + 1..].contains(module) {
                 let message = format!(
-                    "`{name}` uses `{behind}`, which is in a higher layer: move what both need"
+                    "`{name}` uses `{module}`, which is in a higher layer: move what both need"
                 );
-                finding(at + 1, message);
+                finding(line, message);
             }
         }
     }
+}
+
+/// The names that follow one of these prefixes outside of tests, with the prefix's line.
+fn uses<'a>(code: &'a str, prefixes: &[String]) -> Vec<(usize, &'a str)> {
+    let mut uses = Vec::new();
+    let mut rest = code;
+    let mut is_test = false;
+    for (number, line) in (1..).zip(code.split_inclusive('\n')) {
+        if !is_test {
+            for (at, prefix) in prefixes.iter().flat_map(|prefix| line.match_indices(prefix)) {
+                uses.extend(
+                    heads(&rest[at + prefix.len()..]).into_iter().map(|name| (number, name)),
+                );
+            }
+        } else if line.ends_with("{\n") {
+            // A test module runs to the end of the file; other test items take one line.
+            break;
+        }
+        is_test = line == "#[cfg(test)]\n";
+        rest = &rest[line.len()..];
+    }
+    uses
+}
+
+/// The first name of the path that a text begins with, or of each path in a group: `{a, b::c}`.
+fn heads(text: &str) -> Vec<&str> {
+    if !text.starts_with('{') {
+        return names(text).take(1).collect();
+    }
+    let mut heads = Vec::new();
+    let mut depth = 0;
+    for part in text.split_inclusive(['{', ',', '}']) {
+        heads.extend(names(part).next().filter(|_| depth == 1));
+        depth += i32::from(part.ends_with('{')) - i32::from(part.ends_with('}'));
+        if depth == 0 {
+            break;
+        }
+    }
+    heads
+}
+
+fn names(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|name| !name.is_empty())
+}
+
+/// For each name that the root of a folder re-exports, the module that it comes from.
+fn reexported<'a>(tree: &'a Tree, folder: &str) -> BTreeMap<&'a str, &'a str> {
+    let roots = ["lib.rs", "mod.rs"].map(|root| tree.texts.get(&format!("{folder}{root}")));
+    let mut modules = BTreeMap::new();
+    for rest in roots.into_iter().flatten().flat_map(|root| root.code.split(" use ").skip(1)) {
+        let paths = rest.split(';').next().unwrap_or_default();
+        let mut names = names(paths).filter(|name| !matches!(*name, "self" | "crate"));
+        if let Some(module) = names.next() {
+            modules.extend(names.map(|name| (name, module)));
+        }
+    }
+    modules
 }
 
 /// The absolute and the relative path by which `file` names the module of `folder`.

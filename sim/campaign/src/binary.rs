@@ -1,12 +1,39 @@
-//! Identifies this build by a digest of its executable. Unlike an embedded commit ID, this is
-//! exact, needs no build configuration, and forces no rebuild for a new commit.
+//! Identifies this build. Its version and commit say where to get it, and its simulation version
+//! says which other builds repeat its runs. The digest of its executable also covers changes that
+//! were not committed.
 
 use std::fs::File;
 use std::hash::Hasher;
 use std::io::Read;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use detsim::trace::TraceHasher;
+use detsim_record::Build;
+
+/// One line for each simulation version, with a hash of what some seeds did in it.
+pub(crate) const SIMULATIONS: &str = include_str!("../simulation-versions.txt");
+
+static COMMIT: OnceLock<&str> = OnceLock::new();
+
+/// Says which commit of detsim this is. It is not compiled in here, because each commit would then
+/// rebuild this crate.
+///
+/// # Panics
+///
+/// If it is called twice.
+pub fn set_commit(commit: &'static str) {
+    assert!(COMMIT.set(commit).is_ok(), "a program is built from one commit");
+}
+
+/// What the files of this program say about it.
+pub fn build() -> Build {
+    Build {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        format: Build::FORMAT,
+        simulation: SIMULATIONS.lines().count() as u32,
+        commit: COMMIT.get().map(|&commit| commit.to_owned()),
+    }
+}
 
 /// The digest of the program's file, in hexadecimal; `unknown` where that cannot be read.
 pub fn digest() -> &'static str {
@@ -43,7 +70,7 @@ fn digest_of(mut program: File) -> std::io::Result<String> {
     }
 }
 
-/// What `--version` says after the program's name.
+/// What `--version` prints.
 pub fn version() -> String {
-    format!("{} (binary {})", env!("CARGO_PKG_VERSION"), digest())
+    format!("{} (binary {})", build(), digest())
 }

@@ -13,7 +13,7 @@ use crate::library::{Loaded, registry};
 use crate::progress::{self, Goal, Progress};
 use crate::seeds::Seeds;
 use crate::worlds::Choice;
-use crate::{Usage, binary, header, inside, pool};
+use crate::{Usage, binary, header, pool};
 use detsim::run::{self, Setup};
 use detsim::world::{Simulation, World, WorldError, WorldEvent};
 
@@ -62,23 +62,6 @@ impl<'a> Campaign<'a> {
     pub fn count(&self) -> Option<u64> {
         let add = |sum: u64, series: &Series<'_>| Some(sum.saturating_add(series.seeds.count()?));
         self.series.iter().try_fold(0, add)
-    }
-
-    /// Runs all jobs, passing each record to `finished` as it arrives.
-    ///
-    /// # Errors
-    ///
-    /// If the signal handlers cannot be installed.
-    pub fn run(
-        &self,
-        finished: &mut dyn FnMut(&Job<'a>, RunRecord, &mut Progress),
-    ) -> Result<Interrupt, Usage> {
-        let work = |job: &Job<'a>| {
-            let (mut record, _) = run_one(job, &self.choice, Keep::Nothing);
-            inside::explain_hang(job, &self.choice, &mut record);
-            record
-        };
-        self.each(work, finished)
     }
 
     /// Runs `work` on all jobs in parallel, passing each result to `finished` as it arrives. Stops
@@ -202,7 +185,7 @@ fn execute<T: Default>(
     look: impl FnOnce(&dyn Simulation, usize) -> T,
 ) -> (RunRecord, T) {
     let choice = choice.of(&job.scenario.name);
-    let drawn = job.scenario.of_seed(job.seed, choice);
+    let drawn = choice.draw(job.scenario, job.seed);
     let script = &*choice.accepted.add_to(&drawn.as_deref().unwrap_or(job.scenario).script);
     let setup = Setup { scenario: &job.scenario.name, script, seed: job.seed };
     let began = thread_cpu_time();
@@ -242,11 +225,12 @@ fn execute<T: Default>(
     }
     record.cpu_ns = (thread_cpu_time().saturating_sub(began) + guests).as_nanos() as u64;
     record.remarks.extend(choice.replacement.clone());
+    record.recorded_by = Some(binary::build());
     record.binary = binary::digest().to_owned();
     choice.kind().name.clone_into(&mut record.world);
     record.environment = choice.environment().cloned();
+    record.plan = header::of_run(&record.plan, &record);
     let files = record.evidence.files.as_deref();
-    record.plan = header::with_files(&record.plan, choice.environment(), files);
     if let Some((then, now)) =
         header::files(&job.scenario.story).zip(files).filter(|it| it.0 != it.1)
     {

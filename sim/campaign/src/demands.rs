@@ -12,8 +12,9 @@ use detsim_results::run_summary::RunSummary;
 use serde::{Deserialize, Serialize};
 
 use crate::Usage;
-use crate::acknowledged::{Acknowledgements, FileArgs};
-use crate::library::{Loaded, shown, tidy_path};
+use crate::accept::acknowledged::{Acknowledgements, FileArgs};
+use crate::library::Loaded;
+use crate::paths::{shown, tidy_path};
 use crate::worlds::Choice;
 
 /// The signature of the runs of a scenario that was always skipped, or checked nothing.

@@ -23,8 +23,9 @@ use detsim_results::tally::Tally;
 use crate::campaign::{Campaign, Job, Keep, Series, inspect, run_in};
 use crate::demands::{DemandArgs, Demands};
 use crate::folder::Folder;
-use crate::library::{Library, Loaded, shown};
+use crate::library::{Library, Loaded};
 use crate::output::{overruled, program, with_write_error};
+use crate::paths::shown;
 use crate::seeds::Seeds;
 use crate::worlds::{Choice, WorldArgs};
 use crate::{Usage, pool};
@@ -184,7 +185,7 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     }
     let choice = Choice::of_plan(&scenario, &command.world)?;
     choice.require_deterministic("enumerate")?;
-    let scenario = scenario.of_seed(command.seed, &choice)?.into_owned();
+    let scenario = choice.draw(&scenario, command.seed)?.into_owned();
     let gate =
         Demands::new(&command.demands, [&scenario.name])?.less(&command.world.defects.file)?;
     let whole = uninterrupted(&scenario, command, &choice)?;

@@ -1,28 +1,45 @@
 //! Reads and writes the header comments in which a plan (a replayable run) names its world and
 //! server binaries. Plans of the default `loop` world name neither. A run with sandboxed
-//! applications also sums up the files that they have read.
+//! applications also sums up the files that they have read. The last line names detsim itself.
 //!
 //! ```text
 //! # World: sandbox cpu=fixed-1
 //! # Server: etcd 3.5.0 sha256=9f86d081884c7d65 origin=official path=/opt/etcd 3.5/etcd
 //! # Files read: 12 sha256=9f86d081884c7d65
+//! # Recorded by detsim 0.1.0 format=1 simulation=3 commit=0123456789ab
 //! ```
 
 use detsim::language::Script;
-use detsim_record::{Environment, ServerBinary};
+use detsim_record::{Build, Environment, RunRecord, ServerBinary};
 
 const WORLD: &str = "World: ";
 const SERVER: &str = "Server: ";
 const FILES: &str = "Files read: ";
+const RECORDER: &str = "Recorded by ";
 
 /// Whether the text of a comment is one of these.
 pub fn is_own(comment: &str) -> bool {
-    [WORLD, SERVER, FILES].iter().any(|it| comment.starts_with(it))
+    [WORLD, SERVER, FILES].iter().any(|it| comment.starts_with(it)) || build_in(comment).is_some()
+}
+
+/// The build that a comment names. A story may also say that a person has recorded something.
+fn build_in(comment: &str) -> Option<&str> {
+    comment.strip_prefix(RECORDER).filter(|rest| rest.starts_with("detsim ") && rest.contains('='))
+}
+
+/// The detsim that has recorded the plan with this text, if it says so.
+///
+/// # Errors
+///
+/// If that line is malformed, or names a newer format.
+pub fn recorded_by(plan: &str) -> Result<Option<Build>, String> {
+    let comments = plan.lines().filter_map(|line| line.strip_prefix('#'));
+    comments.map(str::trim).find_map(build_in).map(str::parse).transpose()
 }
 
 /// A script's text with the comments of this environment, and of no other, at the end of its story.
 pub fn write(script: &str, environment: Option<&Environment>) -> String {
-    with_files(script, environment, None)
+    with_comments(script, environment.into_iter().flat_map(comments))
 }
 
 /// What a story says of the files that its run has read, as in `Evidence::files`.
@@ -30,13 +47,18 @@ pub fn files(story: &[String]) -> Option<&str> {
     story.iter().find_map(|line| line.strip_prefix(FILES))
 }
 
-/// Like `write`, for the plan of a run that has read these files.
-pub fn with_files(script: &str, environment: Option<&Environment>, files: Option<&str>) -> String {
+/// Like `write`, for a script that repeats this very run.
+pub fn of_run(script: &str, run: &RunRecord) -> String {
+    let files = run.evidence.files.iter().map(|files| format!("{FILES}{files}"));
+    let recorder = run.recorded_by.iter().map(|build| format!("{RECORDER}{build}"));
+    with_comments(script, run.environment.iter().flat_map(comments).chain(files).chain(recorder))
+}
+
+fn with_comments(script: &str, comments: impl Iterator<Item = String>) -> String {
     let mut lines = script.split_inclusive('\n').peekable();
     let story = std::iter::from_fn(|| lines.next_if(|line| line.starts_with('#')));
     let mut text: String = story.filter(|line| !is_own(line[1..].trim_start())).collect();
-    text.extend(environment.into_iter().flat_map(comments).map(|it| format!("# {it}\n")));
-    text.extend(files.map(|it| format!("# {FILES}{it}\n")));
+    text.extend(comments.map(|comment| format!("# {comment}\n")));
     text.extend(lines);
     text
 }

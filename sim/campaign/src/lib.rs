@@ -20,7 +20,6 @@
 //! ```
 
 pub mod accept;
-pub mod acknowledged;
 pub mod binary;
 pub mod campaign;
 pub mod demands;
@@ -31,12 +30,13 @@ pub mod interrupt;
 mod investigate;
 pub mod library;
 pub mod merge;
+mod named;
 pub mod nightly;
+pub mod paths;
 pub mod pool;
 pub mod rehearse;
 mod reporting;
 pub mod seeds;
-pub mod shard;
 pub mod shrink;
 pub mod sweep;
 pub mod worlds;
@@ -47,12 +47,10 @@ use std::time::Duration;
 use clap::Args;
 use detsim::language::value::{Value, ValueType, duration};
 
-use campaign::Job;
 pub use investigate::{bisect, bundle, inside};
-use library::{Library, Loaded};
-pub use reporting::{evidence, folder, output, progress, tour};
+pub use named::Named;
+pub use reporting::{evidence, folder, output, progress};
 pub use worlds::disks;
-use worlds::{Choice, WorldArgs};
 
 /// The exit code for an invalid command line or an unreadable script.
 pub const USAGE: u8 = 2;
@@ -79,6 +77,14 @@ pub fn value(kind: ValueType) -> impl Fn(&str) -> Result<Value, String> + Clone 
     }
 }
 
+/// Parses a percentage, and returns it in parts of 10,000.
+fn share(text: &str) -> Result<u32, Usage> {
+    match ValueType::Percent.read(text) {
+        Some(Value::Percent(rate)) => Ok(rate),
+        _ => Err(Usage(format!("expected a percentage like `1%`, found `{text}`"))),
+    }
+}
+
 /// Parses a nonzero duration, real or simulated: `10m`, `90s`, `8m30s`.
 ///
 /// # Errors
@@ -97,55 +103,6 @@ pub fn time(text: &str) -> Result<Duration, Usage> {
     let read = parts.iter().map(|part| duration(part)).sum::<Option<Duration>>();
     let read = read.filter(|time| !time.is_zero());
     read.ok_or_else(|| Usage(format!("expected a time like `10m` or `8m30s`, found `{text}`")))
-}
-
-/// One run that a command line names.
-#[derive(Debug)]
-pub struct Named {
-    /// The scenario or plan.
-    pub loaded: Loaded,
-    /// The seed that was given, or else the one that the script names.
-    pub seed: Option<u64>,
-    /// The world.
-    pub choice: Choice,
-}
-
-impl Named {
-    /// Loads a scenario or plan, and chooses its world. For `swarm`, generates the seed's scenario.
-    ///
-    /// # Errors
-    ///
-    /// If there is no such script or world, or the script cannot be read.
-    pub fn find(named: &str, seed: Option<u64>, world: &WorldArgs) -> Result<Named, Usage> {
-        if named == sweep::NAME {
-            let (drawn, choice) = (seed.ok_or_else(|| without_seed(named))?, Choice::new(world)?);
-            let script = choice.swarm()?.draw(drawn).script;
-            return Ok(Named { loaded: sweep::loaded(script), seed, choice });
-        }
-        let loaded = Library::find().one(named)?;
-        let seed = seed.or(detsim::run::planned_seed(&loaded.script));
-        let choice = Choice::of_plan(&loaded, world)?;
-        let loaded = match seed {
-            Some(seed) => loaded.of_seed(seed, &choice)?.into_owned(),
-            None if loaded.template().is_some() => return Err(without_seed(named)),
-            None => loaded,
-        };
-        Ok(Named { choice, loaded, seed })
-    }
-
-    /// The run.
-    ///
-    /// # Errors
-    ///
-    /// If nothing gives its seed.
-    pub fn job(&self) -> Result<Job<'_>, Usage> {
-        let seed = self.seed.ok_or_else(|| without_seed(&self.loaded.name))?;
-        Ok(Job { scenario: &self.loaded, seed })
-    }
-}
-
-fn without_seed(named: &str) -> Usage {
-    Usage(format!("{named} names no seed: add --seed N"))
 }
 
 #[cfg(test)]

@@ -5,16 +5,17 @@
 //! A scenario's name is its top-level folder (its group) plus its file name without the extension.
 //! Subfolders are not part of the name, so moving a scenario within its group does not rename it.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use detsim_record::Build;
 use detsim_record::words::counted;
 use detsim_reports::page;
+use detsim_results::nights::GENERATED;
 use serde::Deserialize;
 
-use crate::worlds::Choice;
+use crate::paths::{is_bundle, shown};
 use crate::{Usage, accept, header};
 use detsim::capability::Capability;
 use detsim::language::ast::{Expect, Statement};
@@ -51,7 +52,7 @@ pub fn registry() -> &'static Registry {
 pub struct Loaded {
     /// `partition/leader-isolated`, or a file's path as given.
     pub name: String,
-    /// The script. If it depends on the seed, this is only a sample: see [`Loaded::of_seed`].
+    /// The script. If it depends on the seed, this is only a sample: see `Choice::draw`.
     pub script: Script,
     /// The lines of its header comment.
     pub story: Vec<String>,
@@ -79,17 +80,9 @@ impl Loaded {
         Loaded { name: name.to_owned(), script, story, form: Form::Fixed }
     }
 
-    /// The scenario that a seed runs in a world.
-    ///
-    /// # Errors
-    ///
-    /// If this is a profile, and the world cannot be made to learn what it supports.
-    pub fn of_seed(&self, seed: u64, choice: &Choice) -> Result<Cow<'_, Loaded>, Usage> {
-        Ok(Cow::Owned(self.drawn(match &self.form {
-            Form::Fixed | Form::Drawn => return Ok(Cow::Borrowed(self)),
-            Form::Choices(template) => template.of_seed(seed),
-            Form::Profile(it) => choice.of(&self.name).swarm()?.draw_around(it, seed).script,
-        })))
+    /// A scenario that a sweep has generated.
+    pub fn generated(script: Script) -> Loaded {
+        Loaded { form: Form::Drawn, ..Loaded::new(GENERATED, script) }
     }
 
     /// This scenario with the script that a seed has drawn from it.
@@ -114,6 +107,12 @@ impl Loaded {
     /// Its canonical text, with its choices.
     pub fn text(&self) -> String {
         self.template().map_or_else(|| self.script.to_string(), Template::to_string)
+    }
+
+    /// The detsim that has recorded it, if it is a plan that says so.
+    pub fn recorded_by(&self) -> Option<Build> {
+        // A line that cannot be read was refused when the file was parsed.
+        header::recorded_by(&self.text()).ok()?
     }
 
     /// The header comment as one paragraph.
@@ -352,7 +351,7 @@ fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
 }
 
 fn load_file(name: &str, path: &Path) -> Result<Loaded, Usage> {
-    if crate::bundle::is_bundle(path) {
+    if is_bundle(path) {
         return Err(Usage(format!("{name} is a bundle: `detsim replay {name}` unpacks its plan")));
     }
     let text = std::fs::read_to_string(path)
@@ -383,6 +382,7 @@ pub(crate) fn load(name: &str, file: &str, text: &str) -> Result<Loaded, Usage> 
 ///
 /// As [`read`].
 pub fn parse(name: &str, file: &str, text: &str) -> Result<(Loaded, Vec<Script>), Usage> {
+    header::recorded_by(text).map_err(|why| Usage(format!("{file}: {why}")))?;
     let vocabulary = registry().vocabulary();
     let refuse = |errors: Vec<SyntaxError>| syntax_errors(file, &errors);
     let (form, samples) = match Template::read(file, text, vocabulary).map_err(refuse)? {
@@ -459,18 +459,6 @@ fn syntax_errors(name: &str, errors: &[SyntaxError]) -> Usage {
             vec![format!("{name} is no scenario. To test a configuration, use `detsim rehearse`")];
     }
     Usage(shown.join("\n"))
-}
-
-/// A path for display, relative to the current directory if it is below it.
-pub fn shown(path: &Path) -> String {
-    let here = std::env::current_dir().unwrap_or_default();
-    path.strip_prefix(&here).unwrap_or(path).display().to_string()
-}
-
-/// A scenario's name, however its file's path was typed.
-pub(crate) fn tidy_path(name: &str) -> String {
-    let parts = Path::new(name).components();
-    shown(&parts.filter(|it| *it != std::path::Component::CurDir).collect::<PathBuf>())
 }
 
 #[cfg(test)]

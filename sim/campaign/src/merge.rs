@@ -7,10 +7,10 @@ use clap::Args;
 
 use super::{nightly, sweep};
 use crate::Usage;
-use crate::acknowledged::{Acknowledgements, FileArgs};
+use crate::accept::acknowledged::{Acknowledgements, FileArgs};
 use crate::demands::{DemandArgs, Demands};
 use crate::folder::{Folder, copy_tree};
-use crate::library::shown;
+use crate::paths::shown;
 
 /// The command line.
 #[derive(Args, Debug)]

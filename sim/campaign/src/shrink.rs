@@ -18,7 +18,8 @@ use detsim_results::run_summary::{self, RunSummary, ShrunkRun};
 use crate::campaign::{Job, run_in, run_within};
 use crate::folder::{Folder, write};
 use crate::interrupt::Interrupt;
-use crate::library::{Library, Loaded, read, registry, shown};
+use crate::library::{Library, Loaded, read, registry};
+use crate::paths::shown;
 use crate::pool::{self, Pool};
 use crate::progress::{Goal, Progress};
 use crate::worlds::{Choice, WorldArgs};
@@ -285,7 +286,7 @@ fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
         .into_iter()
         .map(|text| Line { comment: Some(format!(" {text}")), ..Line::default() });
     script.lines.splice(0..0, comments);
-    header::write(&script.to_string(), record.environment.as_ref())
+    header::of_run(&script.to_string(), record)
 }
 
 /// What identifies a failure: verdict, signature, and the kinds of requests in its evidence.

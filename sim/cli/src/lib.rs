@@ -274,6 +274,9 @@ pub fn main(registry: Registry) -> ExitCode {
 pub fn main_with(registry: Registry, provider: Provider) -> ExitCode {
     library::register(registry);
     worlds::provide(provider);
+    if let Some(commit) = option_env!("DETSIM_COMMIT") {
+        binary::set_commit(commit);
+    }
     detsim::allocator::keep_freed_memory();
     interrupt::exit_on_broken_pipe();
     let matches = help::command().try_get_matches().unwrap_or_else(|error| {
@@ -291,7 +294,7 @@ pub fn main_with(registry: Registry, provider: Provider) -> ExitCode {
 fn execute(cli: Cli) -> ExitCode {
     let done = match cli.command {
         _ if cli.version => {
-            println!("detsim {}", binary::version());
+            println!("{}", binary::version());
             Ok(0)
         }
         None => run::run(run::Run::all(cli.how)),

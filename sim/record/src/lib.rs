@@ -6,6 +6,7 @@
 mod api;
 mod app;
 mod blob;
+mod build;
 mod certainty;
 mod check;
 pub mod diagnosis;
@@ -27,6 +28,7 @@ pub mod words;
 pub use api::*;
 pub use app::*;
 pub use blob::*;
+pub use build::Build;
 pub use certainty::*;
 pub use check::*;
 pub use environment::*;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::tally::Tally;
 use detsim_record::words::counted;
-use detsim_record::{Environment, Verdict};
+use detsim_record::{Build, Environment, Verdict};
 
 /// The test that consists of generated scenarios in the loop world.
 pub const GENERATED: &str = "swarm";
@@ -18,6 +18,9 @@ pub const GENERATED: &str = "swarm";
 /// `ci/upgrade.scenario`, `ci/upgrade.scenario on etcd`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Night {
+    /// The detsim that ran it, if known. It comes first, so that a newer format is the first error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recorded_by: Option<Build>,
     /// Sequence number, starting at 1.
     pub number: u64,
     /// Digest of the binary.

@@ -15,7 +15,7 @@ use crate::interrupt::Interrupt;
 use crate::library::{Library, Loaded, read};
 use crate::pool::{self, Pool};
 use crate::worlds::{Choice, WorldArgs};
-use crate::{Usage, header, sweep};
+use crate::{Usage, header, share};
 
 /// The highest accepted probability that a build with the failure passes all of its runs.
 const RISK: f64 = 0.01;
@@ -40,7 +40,7 @@ pub struct Bisect {
     #[arg(long, value_name = "BINARY", requires = "failure_rate")]
     git: Option<String>,
     /// With --git: the share of seeds that fail on a build with the bug, such as `20%`.
-    #[arg(long, value_name = "SHARE", value_parser = sweep::share, requires = "git")]
+    #[arg(long, value_name = "SHARE", value_parser = share, requires = "git")]
     failure_rate: Option<u32>,
     /// With --git: exchange the exit codes 0 and 1, to find the commit that fixed the bug.
     #[arg(long, requires = "git")]

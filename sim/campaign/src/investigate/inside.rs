@@ -13,7 +13,7 @@ use detsim_record::{Goroutines, MemberIndex, MemberName, RunRecord, Time, Verdic
 
 use super::goroutines;
 use crate::Usage;
-use crate::campaign::{Job, supervise};
+use crate::campaign::{Job, run_in, supervise};
 use crate::folder::Folder;
 use crate::worlds::Choice;
 
@@ -109,6 +109,13 @@ pub fn hosts_at(job: &Job<'_>, choice: &Choice, at: Time) -> Result<Vec<Host>, U
         false
     })?;
     Ok(hosts)
+}
+
+/// Does a run, and [explains its hang](explain_hang) if it has one.
+pub fn run_explained(job: &Job<'_>, choice: &Choice) -> RunRecord {
+    let mut record = run_in(choice, job.scenario, job.seed);
+    explain_hang(job, choice, &mut record);
+    record
 }
 
 /// If a sandboxed etcd has violated liveness, adds its goroutines at that time to the record.

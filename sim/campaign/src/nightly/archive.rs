@@ -1,5 +1,5 @@
 //! The archive of nightly runs. Each night's figures and failures are one JSON file in `nights/`.
-//! The results of single runs are in an embedded database, which no verdict depends on.
+//! The results of single runs are in an embedded database, which only `detsim replay` reads.
 //!
 //! A database that cannot be opened is moved aside and replaced. If a night cannot be read, the
 //! archive is refused and left unchanged.
@@ -9,6 +9,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use detsim_record::words::and;
 use detsim_reports::sweep::results::SeedResult;
 use detsim_results::nights::Night;
 use serde::{Deserialize, Serialize};
@@ -16,17 +17,27 @@ use sled::Db;
 
 use crate::Usage;
 use crate::folder::write;
-use crate::library::shown;
+use crate::paths::{shown, tidy_path};
 
 const NIGHTS: &str = "nights";
 const SEEDS: &str = "seeds";
-/// The database's cache. Runs are only written, and sled's default would keep a gigabyte of them.
+/// The database's cache. Runs are seldom read, and sled's default would keep a gigabyte of them.
 const CACHE_BYTES: u64 = 1 << 20;
 
 /// A night's file. The `night.json` of its report has this form too.
 #[derive(Serialize, Deserialize)]
 struct Stored<N> {
     night: N,
+}
+
+/// A value of the database.
+#[derive(Serialize, Deserialize)]
+struct StoredRun {
+    /// The seed does not tell the night, because a plan runs with its own seed in each. Older
+    /// archives lack this.
+    night: Option<u64>,
+    #[serde(flatten)]
+    run: SeedResult,
 }
 
 /// The archive, locked. Numeric keys are big-endian, so that they iterate in numeric order.
@@ -97,8 +108,8 @@ impl Archive {
         )))
     }
 
-    /// Stores a night, and the runs that `runs` hands to its argument. Removes the runs of seeds
-    /// before `oldest_seed`.
+    /// Stores a night, and the runs that `runs` hands to its argument. Removes the runs of nights
+    /// before `oldest`.
     ///
     /// # Errors
     ///
@@ -107,22 +118,22 @@ impl Archive {
         &self,
         night: &Night,
         runs: impl FnOnce(&mut dyn FnMut(SeedResult)) -> Result<(), Usage>,
-        oldest_seed: u64,
+        oldest: &Night,
     ) -> Result<(), Usage> {
         let json = serde_json::to_vec_pretty(&Stored { night }).expect("a night is plain data");
         let mut written = write(&file_of(&self.folder, night.number), json);
         runs(&mut |run| {
             if written.is_ok() {
-                written = self.put_run(run);
+                written = self.put_run(night.number, run);
             }
         })?;
-        let kept = written.and_then(|()| self.remove_runs(oldest_seed));
+        let kept = written.and_then(|()| self.remove_runs(oldest));
         kept.map_err(|error| fail(&self.folder, &error))
     }
 
-    fn put_run(&self, run: SeedResult) -> io::Result<()> {
+    fn put_run(&self, night: u64, run: SeedResult) -> io::Result<()> {
         let (seed, branch, scenario) = run.summary.key();
-        let key = [&seed.to_be_bytes()[..], &branch.to_be_bytes(), scenario.as_bytes()].concat();
+        let key = key(seed, branch, scenario);
         // These would be most of the archive, and only the night's report needs them.
         let (requests, obligations) = Default::default();
         let mut kept = SeedResult { requests, obligations, ..run };
@@ -130,17 +141,65 @@ impl Archive {
             kept.script.clear();
             kept.features.retain(|_| branch == 0);
         }
-        self.database.open_tree(SEEDS)?.insert(key, serde_json::to_vec(&kept)?)?;
+        let value = serde_json::to_vec(&StoredRun { night: Some(night), run: kept })?;
+        self.database.open_tree(SEEDS)?.insert(key, value)?;
         Ok(())
     }
 
-    fn remove_runs(&self, before_seed: u64) -> io::Result<()> {
+    fn remove_runs(&self, before: &Night) -> io::Result<()> {
         let seeds = self.database.open_tree(SEEDS)?;
-        for key in seeds.range(..before_seed.to_be_bytes()).keys() {
-            seeds.remove(key?)?;
+        for entry in seeds.range(..before.first_seed.to_be_bytes()) {
+            let (key, value) = entry?;
+            let night = serde_json::from_slice(&value).ok().and_then(|run: StoredRun| run.night);
+            if night < Some(before.number) {
+                seeds.remove(key)?;
+            }
         }
         Ok(self.database.flush().map(drop)?)
     }
+}
+
+fn key(seed: u64, branch: u64, scenario: &str) -> Vec<u8> {
+    [&seed.to_be_bytes()[..], &branch.to_be_bytes(), scenario.as_bytes()].concat()
+}
+
+/// The latest run of a scenario with a seed in the archive in `folder`, and its night.
+///
+/// # Errors
+///
+/// If the archive has no such run, or cannot be read.
+pub fn find_run(folder: &Path, scenario: &str, seed: u64) -> Result<(Night, SeedResult), Usage> {
+    let nights = Archive::read(folder)?;
+    if nights.is_empty() {
+        return Err(Usage(format!("{} holds no archived night", shown(folder))));
+    }
+    let runs = runs_of_seed(folder, seed).map_err(|error| fail(folder, &error))?;
+    let by_seed = nights.iter().find(|night| (night.first_seed..night.next_seed).contains(&seed));
+    let name = |stored: &StoredRun| tidy_path(&stored.run.summary.scenario);
+    let matching = runs.iter().filter(|stored| name(stored) == tidy_path(scenario));
+    let why = match (matching.max_by_key(|stored| stored.night), by_seed) {
+        (Some(StoredRun { night: number, run }), _) => {
+            let numbered = |number| nights.iter().find(|night| night.number == number);
+            match number.map_or(by_seed, numbered) {
+                Some(night) => return Ok((night.clone(), run.clone())),
+                None => "the file of its night was removed".to_owned(),
+            }
+        }
+        (None, _) if !runs.is_empty() => {
+            format!("that seed ran only {}", and(runs.iter().map(name).collect()))
+        }
+        (None, Some(night)) => format!("night {} did not run it, or it was not kept", night.number),
+        (None, None) => "no night has had that seed".to_owned(),
+    };
+    Err(Usage(format!("{} has no run of {scenario} with seed {seed}: {why}", shown(folder))))
+}
+
+/// The runs of all scenarios with a seed, without their branches.
+fn runs_of_seed(folder: &Path, seed: u64) -> io::Result<Vec<StoredRun>> {
+    let _lock = lock(folder)?;
+    let seeds = open_database(folder)?.open_tree(SEEDS)?;
+    let values = seeds.scan_prefix(key(seed, 0, "")).values();
+    values.map(|value| Ok(serde_json::from_slice(&value?)?)).collect()
 }
 
 /// Creates the folder and locks it, waiting for another command if needed.
@@ -203,7 +262,7 @@ fn parse_night(json: &[u8], number: u64) -> Result<Night, String> {
         Ok(Stored { night }) if night.number == number => Ok(night),
         Ok(Stored { night }) => Err(format!("holds night {}", night.number)),
         Err(error) if error.is_eof() => Err("is truncated".to_owned()),
-        Err(error) => Err(format!("is corrupt, or has an older format: {error}")),
+        Err(error) => Err(format!("is corrupt, or has another format: {error}")),
     }
 }
 
@@ -213,17 +272,18 @@ fn is_of_database(name: &str) -> bool {
 
 /// Opens the database. Damage is `ErrorKind::InvalidData`.
 fn open_database(folder: &Path) -> io::Result<Db> {
+    let damaged = || io::Error::new(ErrorKind::InvalidData, "its database is damaged");
     let open = || -> io::Result<_> {
         let config = sled::Config::new().path(folder).cache_capacity(CACHE_BYTES);
         let database = config.open().map_err(|error| match error {
             sled::Error::Io(error) if error.kind() != ErrorKind::UnexpectedEof => error,
-            _ => ErrorKind::InvalidData.into(),
+            _ => damaged(),
         })?;
-        database.open_tree(SEEDS).map_err(|_| ErrorKind::InvalidData)?;
+        database.open_tree(SEEDS).map_err(|_| damaged())?;
         Ok(database)
     };
     // The library asserts what it reads.
-    std::panic::catch_unwind(open).unwrap_or_else(|_| Err(ErrorKind::InvalidData.into()))
+    std::panic::catch_unwind(open).unwrap_or_else(|_| Err(damaged()))
 }
 
 /// Moves the database's files to a new folder in the archive, and returns its path.
@@ -256,12 +316,14 @@ mod tests {
             [("a", 6, 0), ("a", 7, 0), ("b", 7, 0), ("a", 6, 301)].map(|(name, seed, branch)| {
                 SeedResult::of(RunSummary { branch, ..RunSummary::of(&RunRecord::of(name, seed)) })
             });
-        for (number, oldest_seed, left) in [(1, 0, 4), (2, 7, 2)] {
+        // The second night repeats an old seed, as it does for a plan.
+        for (number, first_seed, runs, left) in [(1, 6, &runs[..], 4), (2, 7, &runs[..1], 3)] {
             let runs = |keep: &mut dyn FnMut(_)| {
                 runs.iter().cloned().for_each(keep);
                 Ok(())
             };
-            archive.keep(&Night { number, ..Night::default() }, runs, oldest_seed).unwrap();
+            let night = Night { number, first_seed, ..Night::default() };
+            archive.keep(&night, runs, &night).unwrap();
             assert_eq!(archive.database.open_tree(SEEDS).unwrap().len(), left);
         }
         assert_eq!(Archive::read(&location).unwrap().len(), 2);

@@ -21,12 +21,14 @@ use detsim_results::run_summary::RunSummary;
 use serde::{Deserialize, Serialize};
 
 use self::archive::Archive;
+pub use self::archive::find_run;
 use super::sweep::{self, Suite, SuiteArgs, Sweep, SweepRecorder};
-use crate::acknowledged::Acknowledgements;
+use crate::accept::acknowledged::Acknowledgements;
 use crate::campaign::{run_in, simulate};
 use crate::folder::{self, Folder};
 use crate::interrupt::Interrupt;
-use crate::library::{Library, read, shown};
+use crate::library::{Library, Loaded, read};
+use crate::paths::shown;
 use crate::seeds::Seeds;
 use crate::{Usage, binary, bundle, output, time};
 use detsim::HAS_PLANTED_DEFECTS;
@@ -211,6 +213,7 @@ fn join(folders: &[PathBuf], into: &Folder) -> Result<Night, Usage> {
 fn next_night(earlier: &[Night]) -> Night {
     let first_seed = earlier.iter().map(|night| night.next_seed).fold(1, u64::max);
     Night {
+        recorded_by: Some(binary::build()),
         number: earlier.last().map_or(1, |night| night.number + 1),
         binary: binary::digest().to_owned(),
         commit: git(&["rev-parse", "--short", "HEAD"]).unwrap_or_default(),
@@ -267,7 +270,7 @@ fn replay_known(
             None if failure.verdict == Verdict::Undecided && failure.plan.is_empty() => continue,
             None if suite.generates && predicate(sweep::NAME) => {
                 match read(known.name, &failure.plan) {
-                    Ok(script) => sweep::loaded(script),
+                    Ok(script) => Loaded::generated(script),
                     Err(_) => {
                         night.remarks.push(format!("this build cannot replay {}", known.name));
                         continue;
@@ -306,7 +309,10 @@ fn save_bundles(suite: &Suite, recorder: &SweepRecorder, with_files: bool, night
             folder.read(&format!("{stem}.json")).and_then(|it| RunRecord::from_json(&it).ok());
         let Some(record) = record.filter(|it| it.trace_hash.is_some()) else { continue };
         let file = format!("{stem}.bundle");
-        match bundle::save(&folder.path().join(&file), &record, &suite.choice, with_files) {
+        // A seed that was checked for determinism has a plan that hashes memory.
+        let hashes_memory = record.environment.as_ref().is_some_and(|world| world.hashes_memory);
+        let choice = if hashes_memory { &suite.choice.hashing_memory() } else { &suite.choice };
+        match bundle::save(&folder.path().join(&file), &record, choice, with_files) {
             Ok(()) => failure.bundle = Some(file),
             Err(Usage(why)) => night.remarks.push(format!("{name} has no bundle: {why}")),
         }
@@ -340,9 +346,9 @@ impl End<'_> {
         nights.push(night);
         if let Some(archive) = &self.archive {
             let oldest = self.memory.keep_runs.and_then(|it| nights.iter().nth_back(it.get() - 1));
-            let oldest_seed = oldest.map_or(0, |night| night.first_seed);
+            let oldest = oldest.unwrap_or(&nights[0]);
             let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
-            if let Err(Usage(what)) = archive.keep(&nights[nights.len() - 1], runs, oldest_seed) {
+            if let Err(Usage(what)) = archive.keep(&nights[nights.len() - 1], runs, oldest) {
                 recorder.write_error = Some(what);
             }
         }

@@ -11,7 +11,7 @@ use detsim_reports::rehearsal::{Content, Flaw};
 
 use super::file::{self, Integrity};
 use crate::folder::Folder;
-use crate::library::shown;
+use crate::paths::shown;
 
 /// Where the database is, from a data directory and from the folders in it.
 const DATABASE: [&str; 3] = ["member/snap/db", "snap/db", "db"];

@@ -12,7 +12,7 @@ use detsim_results::run_summary::RunSummary;
 
 use super::folder::{Folder, write};
 use crate::Usage;
-use crate::library::shown;
+use crate::paths::shown;
 
 /// Writes the page of a run to `file`, and the members' files beside it. `command` replays the run.
 ///

@@ -19,7 +19,7 @@ use detsim_results::run_summary::RunSummary;
 
 use super::evidence;
 use crate::Usage;
-use crate::library::shown;
+use crate::paths::shown;
 
 /// The number of runs per failure whose records and pages are kept regardless of length.
 const ALIKE: u32 = 10;

@@ -1,8 +1,6 @@
 //! The output of commands that make many runs: progress, summaries and report folders.
 
-mod demonstrations;
 pub mod evidence;
 pub mod folder;
 pub mod output;
 pub mod progress;
-pub mod tour;

@@ -11,7 +11,7 @@ use detsim_results::code::{CodeCoverage, package};
 use detsim_sandbox::{Code, Coverage, Line, RunCoverage};
 
 use crate::Usage;
-use crate::library::shown;
+use crate::paths::shown;
 use crate::worlds::{Choice, named};
 
 /// The file that has a sweep's coverage, for `--resume` and `detsim merge`.

@@ -24,21 +24,21 @@ use detsim_results::run_summary::{RunSummary, json_line};
 
 pub use self::recorder::SweepRecorder;
 use self::state::Head;
-pub use self::suite::{LOOP, Suite, SuiteArgs};
+pub use self::suite::{Suite, SuiteArgs};
 use crate::campaign::{Job, run_in};
 use crate::determinism::fresh;
 use crate::interrupt::Interrupt;
-use crate::library::{Form, Loaded, shown};
+use crate::library::{Form, Loaded};
 use crate::output::{self, ColourArgs, replay_command};
+use crate::paths::shown;
 use crate::progress::{self, Goal, rough_duration};
 use crate::seeds::Seeds;
 use crate::shrink::Workers;
 use crate::worlds::{Choice, WorldKind};
-use crate::{Usage, pool, time};
+use crate::{Usage, pool, share, time};
 use detsim::capability::Capability;
 use detsim::check::Checker;
-use detsim::language::Script;
-use detsim::language::value::{Value, ValueType, show_duration, show_percent};
+use detsim::language::value::{show_duration, show_percent};
 use detsim::requests;
 use detsim::seed::{Draw, Streams};
 use detsim::swarm::explorer::{Explorer, Trial};
@@ -120,13 +120,6 @@ impl Sweep {
         let defaults: Sweep = crate::defaults(&["--check-determinism".as_ref()]);
         let report = Report { out, ..defaults.report };
         Sweep { seeds: Some(seeds), budget, suite: suite.clone(), report, ..defaults }
-    }
-}
-
-pub(crate) fn share(text: &str) -> Result<u32, Usage> {
-    match ValueType::Percent.read(text) {
-        Some(Value::Percent(rate)) => Ok(rate),
-        _ => Err(Usage(format!("expected a percentage like `1%`, found `{text}`"))),
     }
 }
 
@@ -308,7 +301,7 @@ fn sweep_one(
         }
         Task::Given(job) => (*job, 0, Vec::new(), String::new()),
         Task::Generated(Trial { seed, drawn, branch, .. }) => {
-            generated = loaded(drawn.script.clone());
+            generated = Loaded::generated(drawn.script.clone());
             let (job, script) = (Job { scenario: &generated, seed: *seed }, &generated.script);
             (job, *branch, drawn.features.clone(), script.to_string())
         }
@@ -383,11 +376,6 @@ fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
         rules: rules.collect(),
         left_out: Vec::new(),
     }
-}
-
-/// A drawn scenario.
-pub fn loaded(script: Script) -> Loaded {
-    Loaded { form: Form::Drawn, ..Loaded::new(NAME, script) }
 }
 
 /// Repeats a run in a fresh process. A different trace is a harness error.

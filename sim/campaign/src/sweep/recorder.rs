@@ -14,12 +14,12 @@ use detsim_results::command;
 use detsim_results::run_summary::RunSummary;
 
 use super::state::{Head, StateFile};
-use super::{LOOP, NAME, Report, code, coverage};
+use super::{NAME, Report, code, coverage};
 use crate::demands::Gate;
 use crate::folder::{Folder, write_junit};
-use crate::library::shown;
 use crate::output::{self, with_write_error};
-use crate::worlds::{Choice, WorldKind};
+use crate::paths::shown;
+use crate::worlds::{Choice, LOOP, WorldKind};
 use crate::{Usage, header};
 use detsim::language::value::show_duration;
 use detsim::swarm::LONG;
@@ -140,7 +140,7 @@ impl SweepRecorder {
         (*count, *fewest) = (*count + 1, run.operations.min(*fewest));
         let name = self.folder.name(record);
         if is_generated {
-            let script = header::write(&swept.script, record.environment.as_ref());
+            let script = header::of_run(&swept.script, record);
             let file = self.folder.put(&format!("{name}.scenario"), script)?;
             if needs_file {
                 let words = [

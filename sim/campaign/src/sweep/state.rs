@@ -13,12 +13,12 @@ use detsim_record::Environment;
 use detsim_reports::sweep::results::{Results, SeedResult};
 use serde::{Deserialize, Serialize};
 
-use super::{LOOP, Suite};
+use super::Suite;
 use crate::demands::Demands;
 use crate::folder::Folder;
-use crate::library::shown;
-use crate::shard::Shard;
-use crate::worlds::test_name;
+use crate::paths::shown;
+use crate::seeds::shard::Shard;
+use crate::worlds::{LOOP, test_name};
 use crate::{Usage, binary};
 use detsim::disk::digest;
 use detsim::run::planned_seed;

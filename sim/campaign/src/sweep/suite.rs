@@ -11,17 +11,15 @@ use super::code::{CodeArgs, Meter};
 use super::{NAME, branch_share};
 use crate::campaign::Job;
 use crate::demands::{DemandArgs, Demands};
-use crate::library::{Form, Library, Loaded, tidy_path};
-use crate::shard::Shard;
+use crate::library::{Form, Library, Loaded};
+use crate::paths::tidy_path;
+use crate::seeds::shard::Shard;
 use crate::shrink::AutoShrinkArgs;
 use crate::worlds::{Choice, WorldArgs};
 use crate::{Usage, pool, time};
 use detsim::capability::Capability;
 use detsim::run::{Options, planned_seed};
 use detsim::swarm::{Drawn, Swarm};
-
-/// The `Choice::label` of the loop world.
-pub const LOOP: &str = "loop";
 
 /// A scenario that is skipped with this many seeds, and runs with none, is left as untested. Skips
 /// take no time, so a night of them would fill the disk.

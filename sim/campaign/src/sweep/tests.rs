@@ -1,8 +1,12 @@
 //! Tests of the sweep command, with runs of a few simulated seconds.
 
+use std::hash::Hasher;
+
+use detsim::trace::TraceHasher;
 use detsim_reports::summary;
 
 use super::*;
+use crate::binary;
 use crate::campaign::simulate;
 
 /// The result of a seed with a short fault phase.
@@ -32,6 +36,28 @@ fn folder(name: &str) -> PathBuf {
     std::env::temp_dir().join(format!("detsim-sweep-command-{process}-{name}"))
 }
 
+/// It samples the generator, the loop world and, through its pinned plans, the sandbox.
+#[test]
+fn the_simulation_version_rises_when_seeds_give_other_runs() {
+    let mut hasher = TraceHasher::default();
+    let swarm = Choice::default().swarm().unwrap();
+    for seed in 1..=200 {
+        hasher.write(swarm.draw(seed).script.to_string().as_bytes());
+    }
+    for seed in 1..=8 {
+        hasher.write_u64(swept(seed).summary.trace_hash.unwrap());
+    }
+    hasher.write(include_bytes!("../../../../tests/fixtures/sandbox/hashes.txt"));
+    let hash = hasher.finish();
+    let version = binary::build().simulation;
+    assert!(
+        binary::SIMULATIONS.ends_with(&format!("{version} {hash:016x}\n")),
+        "Seeds give other runs than before. If that is intended, say so in CHANGELOG.md, and add \
+         the line `{} {hash:016x}` to sim/campaign/simulation-versions.txt.",
+        version + 1
+    );
+}
+
 #[test]
 fn check_determinism_takes_a_percentage_and_defaults_to_one_percent() {
     assert_eq!(command(&[]).check_determinism, 0);
@@ -56,7 +82,7 @@ fn a_branch_replays_from_its_scenario_and_survives_a_resume() {
     let mut logged = log.lines().filter_map(|line| serde_json::from_str::<SeedResult>(line).ok());
     let script = logged.find(|run| run.summary.key() == branch.key()).unwrap().script;
     let script = crate::library::read(NAME, &script).unwrap();
-    let again = simulate(&loaded(script), branch.seed);
+    let again = simulate(&Loaded::generated(script), branch.seed);
     assert_eq!(again.trace_hash, branch.trace_hash);
     assert_eq!(runs_of(&[&words[..], &["--resume"]].concat()), runs);
     std::fs::remove_dir_all(out).unwrap();

@@ -9,7 +9,7 @@ use detsim::language::ast::{Action, Statement, Target};
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::disk::{self, Syncs};
 
-use crate::library::shown;
+use crate::paths::shown;
 use crate::{Usage, value};
 
 /// What a sync takes unless an option says otherwise.

@@ -6,6 +6,7 @@ mod binaries;
 pub mod disks;
 mod endpoints;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -34,9 +35,12 @@ pub use self::binaries::named;
 use self::binaries::{beside, binary, find_again};
 pub use self::endpoints::{EndpointArgs, own_command};
 use crate::accept::{AcceptArgs, Accepted};
-use crate::library::{Loaded, tidy_path};
-use crate::sweep::LOOP;
+use crate::library::{Form, Loaded};
+use crate::paths::tidy_path;
 use crate::{Usage, header};
+
+/// The `Choice::label` of the loop world.
+pub const LOOP: &str = "loop";
 
 /// A kind of world. All else follows from its capabilities.
 #[derive(Debug)]
@@ -91,7 +95,7 @@ type Make = fn(&Choice, &Loaded, &[Capability], u64) -> Result<Box<dyn World>, W
 /// All worlds. The first is the default.
 pub static WORLDS: [WorldKind; 5] = [
     WorldKind {
-        name: "loop",
+        name: LOOP,
         capabilities: loop_world::CAPABILITIES,
         probe: |_| Ok(None),
         make: |choice, scenario, _, seed| {
@@ -207,7 +211,8 @@ fn names(is_meant: fn(&WorldKind) -> bool) -> String {
 pub struct WorldArgs {
     /// Where the cluster runs. `loop` simulates detcd. `sandbox` runs real binaries in simulated
     /// time. `process` runs them in real time. `turmoil` and `madsim` use the networks of those
-    /// simulators. Default: the file's `# World:` line, or else `loop`.
+    /// simulators. Default: the file's `# World:` line, or else `sandbox` with `--server`, or else
+    /// `loop`.
     #[arg(long, value_name = "WORLD")]
     pub world: Option<String>,
     /// The server for the worlds `sandbox` and `process`: `etcd=PATH`, `detcd=PATH`, or a release
@@ -223,15 +228,6 @@ pub struct WorldArgs {
     pub hash_memory: bool,
     #[command(flatten)]
     pub defects: AcceptArgs,
-}
-
-impl WorldArgs {
-    /// The same for a measurement: servers run in the sandbox, unless a world is named.
-    #[must_use]
-    pub fn measuring(&self) -> WorldArgs {
-        let sandbox = (!self.server.is_empty()).then(|| detsim_sandbox::NAME.to_owned());
-        WorldArgs { world: self.world.clone().or(sandbox), ..self.clone() }
-    }
 }
 
 /// Which world runs take place in, and with which servers. The default is the loop world.
@@ -307,7 +303,7 @@ impl Choice {
             own.insert(scenario.name.clone(), Choice::of_plan(scenario, options)?);
         }
         let others = match own.values().next() {
-            // `--server` then needs no `--world`.
+            // The default world is then not needed, and may not fit the options.
             Some(first) if !generates && own.len() == scenarios.len() => first.clone(),
             _ => Choice::new(options)?,
         };
@@ -385,7 +381,15 @@ impl Choice {
         };
         let world = match &options.world {
             Some(world) => world,
-            None => WorldKind::named(&then.world).map_err(|it| wrong(format!("World: {it}")))?.name,
+            None => {
+                let own =
+                    WorldKind::named(&then.world).map_err(|why| wrong(format!("World: {why}")))?;
+                if own.has_servers() || options.server.is_empty() {
+                    own.name
+                } else {
+                    detsim_sandbox::NAME
+                }
+            }
         };
         if !then.servers.is_empty()
             && WorldKind::named(&then.world).is_ok_and(|it| !it.has_servers())
@@ -432,7 +436,8 @@ impl Choice {
 
     /// The choice of the options, with what they leave open from an earlier run.
     fn completed(options: &WorldArgs, then: &Environment) -> Result<Choice, Usage> {
-        let kind = options.world.as_deref().map_or(Ok(&WORLDS[0]), WorldKind::named);
+        let default = if options.server.is_empty() { LOOP } else { detsim_sandbox::NAME };
+        let kind = WorldKind::named(options.world.as_deref().unwrap_or(default));
         let kind = kind.map_err(|what| Usage(format!("--world: {what}")))?;
         kind.admit("--server", !options.server.is_empty(), WorldKind::has_servers)?;
         kind.admit("--tls", options.tls, WorldKind::has_servers)?;
@@ -590,6 +595,22 @@ impl Choice {
             limits,
             ..Swarm::new(self.kind.scale(), capabilities)
         })
+    }
+
+    /// The scenario with the script that this seed runs here.
+    ///
+    /// # Errors
+    ///
+    /// If it is a profile, and the world cannot be made to learn what it supports.
+    pub fn draw<'a>(&self, scenario: &'a Loaded, seed: u64) -> Result<Cow<'a, Loaded>, Usage> {
+        let script = match &scenario.form {
+            Form::Fixed | Form::Drawn => return Ok(Cow::Borrowed(scenario)),
+            Form::Choices(template) => template.of_seed(seed),
+            Form::Profile(profile) => {
+                self.of(&scenario.name).swarm()?.draw_around(profile, seed).script
+            }
+        };
+        Ok(Cow::Owned(scenario.drawn(script)))
     }
 
     /// A fresh world for a scenario.

@@ -7,9 +7,9 @@ use detsim_reports::story;
 
 use super::certainty;
 use crate::Explain;
-use detsim_campaign::campaign::{Job, run_in};
+use detsim_campaign::campaign::Job;
 use detsim_campaign::folder::Folder;
-use detsim_campaign::library::shown;
+use detsim_campaign::paths::shown;
 use detsim_campaign::{Named, Usage, evidence, inside, output, pool};
 
 /// Writes the page and prints its path.
@@ -45,7 +45,8 @@ pub fn is_record(path: &Path) -> bool {
 pub(crate) fn read_record(path: &Path) -> Result<RunRecord, Usage> {
     let fail = |what: String| Usage(format!("{}: {what}", shown(path)));
     let text = std::fs::read_to_string(path).map_err(|error| fail(error.to_string()))?;
-    RunRecord::from_json(&text).map_err(|error| fail(format!("not a run record: {error}")))
+    RunRecord::from_json(&text)
+        .map_err(|error| fail(format!("cannot be read as a run record: {error}")))
 }
 
 /// Does the run. Returns its record and its replay command.
@@ -55,8 +56,7 @@ fn run(command: &Explain) -> Result<(RunRecord, String), Usage> {
     if command.certainty.is_some() {
         choice.require_deterministic("--certainty")?;
     }
-    let mut record = run_in(choice, scenario, seed);
-    inside::explain_hang(&Job { scenario, seed }, choice, &mut record);
+    let mut record = inside::run_explained(&Job { scenario, seed }, choice);
     if let Some(budget) = command.certainty {
         let threads = pool::threads(None);
         record.certainty = Some(certainty::find(choice, scenario, &record, budget, threads)?);

@@ -15,7 +15,8 @@ use detsim::language::textmate_grammar;
 use detsim::language::value::{Entry, Parameter, ValueType};
 use detsim_campaign::folder::write;
 use detsim_campaign::library::registry;
-use detsim_campaign::library::{Library, Loaded, canonical, shown};
+use detsim_campaign::library::{Library, Loaded, canonical};
+use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::{WORLDS, WorldKind};
 use detsim_campaign::{USAGE, Usage};
 

@@ -121,14 +121,14 @@ fn passes(trial: &Trial, known: &Mutex<BTreeMap<String, bool>>) -> bool {
     if let Some(known) = lock(known).get(&text) {
         return *known;
     }
-    let record = simulate(&sweep::loaded(trial.drawn.script.clone()), trial.seed);
+    let record = simulate(&Loaded::generated(trial.drawn.script.clone()), trial.seed);
     *lock(known).entry(text).or_insert(record.verdict == Verdict::Passed)
 }
 
 /// A run's generated scenario with a defect planted.
 fn with(defect: &str, trial: &Trial) -> Loaded {
     let planted = Settings(vec![("planted".to_owned(), Value::Text(defect.to_owned()))]);
-    sweep::loaded(trial.drawn.script.before_cluster(Statement::Option(planted)))
+    Loaded::generated(trial.drawn.script.before_cluster(Statement::Option(planted)))
 }
 
 fn summary(defects: &[String], searches: &[Search]) -> String {

@@ -55,7 +55,7 @@ pub(crate) fn serve(command: Serve) -> Result<u8, Usage> {
         WorldArgs { world: Some("process".to_owned()), server, tls, hash_memory: false, defects };
     let scenario = Library::find().one(&scenario)?;
     let choice = Choice::of_plan(&scenario, &world)?;
-    let scenario = endless(scenario.of_seed(seed, &choice)?.into_owned());
+    let scenario = endless(choice.draw(&scenario, seed)?.into_owned());
     let gate = Demands::new(&demands, [&scenario.name])?.less(&world.defects.file)?;
     let mut folder = Folder::open(out.as_deref(), "serve")?;
     let interrupt = Interrupt::catch()?.shared();

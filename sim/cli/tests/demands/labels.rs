@@ -1,6 +1,6 @@
 //! Tests of how each report format shows findings that match a known etcd defect.
 
-use detsim_campaign::acknowledged::FileArgs;
+use detsim_campaign::accept::acknowledged::FileArgs;
 use detsim_campaign::demands::{DemandArgs, Demands};
 use detsim_campaign::worlds::Choice;
 use detsim_record::samples::stale_read;

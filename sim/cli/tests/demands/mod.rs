@@ -123,7 +123,7 @@ fn plans_and_generated_scenarios_say_what_is_accepted() {
     let fails = PASSES.replace("value=v", "value=w");
     let workdir = team("accepts", &format!("option accept=20418\n{fails}"));
     let etcd = scripts::peers::etcd().display().to_string();
-    let world = format!("--world sandbox --server etcd={etcd}");
+    let world = format!("--server etcd={etcd}");
     workdir.check(&format!("sweep --show 1 {world}"), 0, &["option accept=unfixed\n"]);
     let shown = workdir.check(&format!("sweep --show 1 --accept none {world}"), 0, &[]);
     assert!(!shown.contains("accept="), "{shown}");

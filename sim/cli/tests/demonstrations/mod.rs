@@ -44,7 +44,14 @@ fn the_first_output_hides_no_failure_no_remark_and_none_of_the_users_scenarios()
         }
         text(&workdir.run(&["--shrink", "0s"]).stdout)
     };
-    let (tour, fails) = (detsim_campaign::tour::scenarios(), "get k; expect value=w");
+    let tour = [
+        "bootstrap/new-again-wiped",
+        "bootstrap/token-collision-peer-hidden",
+        "partition/leader-isolated",
+        "disaster/kube-watchers",
+    ]
+    .map(str::to_owned);
+    let fails = "get k; expect value=w";
     assert!(run(&["own".to_owned()], fails).contains("unmet expect/answer in 1 run of own"));
     assert!(run(&tour, fails).contains("unmet expect/answer in 4 runs"));
     assert!(run(&tour, "heal").contains("`heal` did nothing"));

@@ -1,5 +1,7 @@
 //! Tests of `detsim nightly`, and of sweeps over the user's own scenarios.
 
+mod replays;
+
 use std::fs;
 
 use detsim_record::samples::healthy;

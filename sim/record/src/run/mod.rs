@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 pub use self::execution::*;
 pub use self::label::Label;
 use super::{
-    Certainty, CheckReport, Clock, Environment, Evidence, Finding, History, Internals, Obligations,
-    OpId, Operation, PerMember, RaftState, Severity, Source,
+    Build, Certainty, CheckReport, Clock, Environment, Evidence, Finding, History, Internals,
+    Obligations, OpId, Operation, PerMember, RaftState, Severity, Source,
 };
 
 /// The result of a run, ordered by severity; the worst of many runs determines the exit code.
@@ -90,6 +90,9 @@ impl From<Severity> for Verdict {
 /// The complete record of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RunRecord {
+    /// The detsim that ran it, if known. It comes first, so that a newer format is the first error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recorded_by: Option<Build>,
     /// The scenario's name: `partition/leader-isolated`.
     pub scenario: String,
     /// The seed.
@@ -240,6 +243,7 @@ impl RunRecord {
     /// An empty record with a passing verdict.
     pub fn of(scenario: &str, seed: u64) -> RunRecord {
         RunRecord {
+            recorded_by: None,
             scenario: scenario.to_owned(),
             seed,
             world: String::new(),

@@ -5,7 +5,7 @@
 mod archive;
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, IsTerminal};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,17 +18,10 @@ use detsim_sandbox::Inputs;
 use self::archive::{Archive, Entry, FORMAT, Manifest, PLAN, RECORD, sha256};
 use crate::campaign::run_in;
 use crate::folder::{self, Folder};
-use crate::library::{Loaded, load, shown};
+use crate::library::{Loaded, load};
+use crate::paths::shown;
 use crate::worlds::{Choice, WorldArgs};
 use crate::{Named, Usage, header};
-
-/// Whether a file is meant to be a bundle, by its name or by gzip's first two bytes.
-pub fn is_bundle(path: &Path) -> bool {
-    let mut head = [0; 2];
-    let mut read = || std::fs::File::open(path).and_then(|mut it| it.read_exact(&mut head));
-    path.extension().is_some_and(|it| it == "bundle")
-        || path.is_file() && read().is_ok() && head == [0x1f, 0x8b]
-}
 
 /// Writes the bundle of a run. It replays the plan, to learn which files that reads.
 ///

@@ -22,7 +22,8 @@ use detsim::import::{self, Assumptions, Convention, Dissent, Evidence, Imported,
 use detsim::objects::{self, End, Judgement};
 use detsim_campaign::demands::Gate;
 use detsim_campaign::folder::Folder;
-use detsim_campaign::library::{registry, shown};
+use detsim_campaign::library::registry;
+use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{USAGE, Usage, binary, output};
 

@@ -17,8 +17,9 @@ use detsim_campaign::demands::{DemandArgs, Demands};
 use detsim_campaign::disks::{read_syncs, usual_disks};
 use detsim_campaign::folder::Folder;
 use detsim_campaign::interrupt::Interrupt;
-use detsim_campaign::library::{Library, Loaded, shown};
+use detsim_campaign::library::{Library, Loaded};
 use detsim_campaign::output::{replay_command, with_write_error};
+use detsim_campaign::paths::shown;
 use detsim_campaign::progress::{self, Goal};
 use detsim_campaign::seeds::{self, Seeds};
 use detsim_campaign::value;
@@ -171,12 +172,12 @@ impl Bench {
         if let Some(external) = Choice::external(&self.cluster, std::slice::from_ref(scenario))? {
             return Ok(vec![external]);
         }
-        let world = self.world.measuring();
+        let world = &self.world;
         if world.server.len() < 2 || scenario.text().contains(" server=") {
-            return Ok(vec![Choice::of_plan(scenario, &world)?]);
+            return Ok(vec![Choice::of_plan(scenario, world)?]);
         }
         let with = |server: &String| WorldArgs { server: vec![server.clone()], ..world.clone() };
-        world.server.iter().map(|server| Choice::new(&with(server))).collect()
+        world.server.iter().map(|server| Choice::of_plan(scenario, &with(server))).collect()
     }
 
     fn cases(&self, scenarios: &[Loaded]) -> Result<(Vec<Case>, Vec<Subject>), Usage> {

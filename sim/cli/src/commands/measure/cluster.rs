@@ -6,7 +6,8 @@ use std::time::Duration;
 use clap::Args;
 use detsim::language::value::{Value, ValueType, show_duration};
 use detsim_campaign::disks::{DiskArgs, usual_disks};
-use detsim_campaign::library::{fill, shown};
+use detsim_campaign::library::fill;
+use detsim_campaign::paths::shown;
 use detsim_campaign::{Usage, time, value};
 
 /// The command line.

@@ -15,7 +15,7 @@ use detsim::capability::Capability;
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::benchmark::Subject;
 use detsim_campaign::folder::write;
-use detsim_campaign::library::shown;
+use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Usage, pool};
 

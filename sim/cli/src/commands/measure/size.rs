@@ -266,7 +266,7 @@ impl Experiment<'_> {
 pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
     let plan = Plan::of(command)?;
     let settings = plan.settings()?;
-    let choice = Choice::new(&command.world.measuring())?;
+    let choice = Choice::new(&command.world)?;
     let has_servers = !choice.servers().is_empty();
     let seeds =
         command.seeds.unwrap_or(Seeds { first: 1, last: Some(if has_servers { 6 } else { 50 }) });

@@ -1,5 +1,7 @@
 //! Seed ranges on the command line.
 
+pub mod shard;
+
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;

@@ -1,22 +1,28 @@
 //! `detsim run`, which is also the default command.
 
+mod demonstrations;
+mod output;
+mod tour;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use detsim_results::run_summary::json_line;
 
+use self::output::{Output, OutputFormat};
 use super::planted;
-use detsim_campaign::campaign::{self, Campaign, Keep, Series};
+use detsim_campaign::campaign::{self, Campaign, Job, Keep, Series};
 use detsim_campaign::demands::{DemandArgs, Demands, Gate};
 use detsim_campaign::folder::{self, Folder};
-use detsim_campaign::library::{Library, shown};
-use detsim_campaign::output::{ColourArgs, Output, OutputFormat, replay_command};
+use detsim_campaign::library::Library;
+use detsim_campaign::output::{ColourArgs, replay_command};
+use detsim_campaign::paths::shown;
 use detsim_campaign::progress::rough_duration;
 use detsim_campaign::seeds::Seeds;
 use detsim_campaign::shrink::AutoShrinkArgs;
 use detsim_campaign::worlds::{Choice, EndpointArgs, WorldArgs};
-use detsim_campaign::{Usage, determinism, pool, time, tour};
+use detsim_campaign::{Usage, determinism, inside, pool, time};
 
 /// The default seeds and time budget, sized for interactive use.
 const FEW: (Seeds, Duration) = (Seeds { first: 1, last: Some(5) }, Duration::from_secs(60));
@@ -129,8 +135,10 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
         (false, false) => OutputFormat::Table(how.look.colours()),
     };
     let mut output = Output::new(form, folder, how.junit, campaign.choice.clone());
-    let interrupt = campaign
-        .run(&mut |job, record, progress| output.finished(job.scenario, &record, progress))?;
+    let work = |job: &Job<'_>| inside::run_explained(job, &campaign.choice);
+    let interrupt = campaign.each(work, &mut |job, record, progress| {
+        output.finished(job.scenario, &record, progress)
+    })?;
     if !how.json {
         output.shrink(how.afterwards, threads, &interrupt);
     }

@@ -1,6 +1,8 @@
 //! `--accept`: the known etcd defects that do not fail a run. They are added to each scenario's
 //! `option accept=`, so that a saved plan replays with the same verdict without the flag.
 
+pub mod acknowledged;
+
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
@@ -12,8 +14,8 @@ use detsim::language::{Script, did_you_mean};
 use detsim::run::Options;
 
 use crate::Usage;
-use crate::acknowledged::{Acknowledgements, FileArgs};
-use crate::library::shown;
+use crate::accept::acknowledged::{Acknowledgements, FileArgs};
+use crate::paths::shown;
 
 /// In `--accept`, it takes back what generated scenarios accept by default.
 const NONE: &str = "none";

@@ -10,7 +10,7 @@ use clap::Args;
 use detsim_results::nights::{FailureStatus, Night, failure_histories};
 
 use crate::Usage;
-use crate::library::shown;
+use crate::paths::shown;
 use detsim::language::nearest;
 
 /// The file that is read unless another is named. It need not exist.

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::io;
 
+use detsim_campaign::folder::Folder;
+use detsim_campaign::library::Loaded;
+use detsim_campaign::paths::shown;
 use detsim_record::RunRecord;
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::words::counted;
 use detsim_reports::sweep::catalog::Found;
 use detsim_results::run_summary::RunSummary;
-
-use super::folder::Folder;
-use crate::library::{Loaded, shown};
 
 /// The first run of each scenario that expects a finding, by the scenario's name.
 #[derive(Debug, Default)]

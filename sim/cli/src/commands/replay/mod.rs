@@ -1,19 +1,23 @@
 //! `detsim replay`: repeats one run, compares it with its record, and looks inside it.
 
+mod original;
+
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use detsim::run::planned_seed;
 use detsim_campaign::campaign::{self, Job, Keep};
 use detsim_campaign::demands::{DemandArgs, Demands};
 use detsim_campaign::folder::Folder;
-use detsim_campaign::library::shown;
+use detsim_campaign::paths::{is_bundle, shown};
 use detsim_campaign::worlds::{Choice, WorldArgs};
-use detsim_campaign::{Named, Usage, bundle, evidence, inside, output, time};
+use detsim_campaign::{Named, Usage, binary, bundle, evidence, inside, nightly, output, time};
 use detsim_record::words::{counted, seconds};
 use detsim_record::{RunRecord, Time, Verdict};
 use detsim_reports::story;
 use detsim_results::run_summary::json_line;
 
+use self::original::Original;
 use super::{explain, run};
 
 /// How many stacks of each host are printed without `--verbose`.
@@ -26,6 +30,10 @@ pub struct Replay {
     /// The seed, when the file does not name it.
     #[arg(long)]
     seed: Option<u64>,
+    /// Look the scenario and seed up in this archive of `detsim nightly`, and say whether the
+    /// replay has reproduced that night's run.
+    #[arg(long, value_name = "DIR")]
+    archive: Option<PathBuf>,
     #[command(flatten)]
     world: WorldArgs,
     #[command(flatten)]
@@ -83,6 +91,11 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
         return Err(Usage(format!("--bundle: the name {} must end in .bundle", shown(file))));
     }
     let (mut named, recorded) = find(command)?;
+    let original = match &command.archive {
+        Some(archive) => Some(look_up(archive, &mut named)?),
+        None => recorded.map(Original::of_record),
+    };
+    warn_of_other_version(&mut named, original.as_ref());
     if command.fail_on_findings {
         named.loaded.forbid_findings();
     }
@@ -98,8 +111,9 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
     if let Some(file) = &command.trace {
         run::write_trace(file, &trace)?;
     }
-    let is_as_recorded = recorded.as_ref().is_some_and(|it| it.trace_hash == record.trace_hash);
-    let mut again = match is_as_recorded && bundle::is_bundle(Path::new(&command.plan)) {
+    let is_as_recorded =
+        original.as_ref().is_some_and(|then| then.run.trace_hash == record.trace_hash);
+    let mut again = match is_as_recorded && is_bundle(Path::new(&command.plan)) {
         true => detsim_results::command::line([&*output::program(), "replay", &command.plan]),
         false => output::replay_command(job.scenario, &record, choice),
     };
@@ -112,28 +126,15 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
         eprintln!("the bundle is {}", shown(file));
     }
     gate.judge_one(&mut record, choice);
-    let mut difference = difference(recorded.as_ref(), &record, choice);
-    // Whoever names another release, world or seed asks for another run.
-    let WorldArgs { world, server, .. } = &command.world;
-    let is_meant = choice.replacement.is_some() && (world.is_some() || !server.is_empty())
-        || recorded.as_ref().is_some_and(|it| it.world != record.world || it.seed != record.seed);
-    let is_plan = job.scenario.story.first().is_some_and(|it| it.starts_with("Plan of "));
-    if is_plan && recorded.is_none() && difference.is_none() && record.verdict <= Verdict::Accepted
-    {
-        eprintln!("without this plan's record, detsim cannot tell whether this is the same run");
-    }
-    if let Some(why) = difference.take_if(|_| !is_meant && record.verdict <= Verdict::Accepted) {
-        (record.verdict, record.reason) =
-            (Verdict::Undecided, format!("nothing failed, but {why}"));
-    }
+    let comparison = compare(command, &named, original.as_ref(), &mut record);
     if command.json {
-        difference.iter().for_each(|it| eprintln!("{it}"));
+        comparison.iter().for_each(|line| eprintln!("{line}"));
         println!("{}", json_line(&record, &again));
         return Ok(record.verdict.exit_code());
     }
     let detail = if command.verbose { story::Detail::Verbose } else { story::Detail::Brief };
     print!("{}", story::render(&record, detail));
-    difference.iter().for_each(|it| println!("{it}"));
+    comparison.iter().for_each(|line| println!("{line}"));
     match command.stop_at {
         Some(moment) => look(command, moment, &job, choice, &record)?,
         None if record.verdict > Verdict::Accepted => println!("{again}"),
@@ -148,7 +149,7 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
 /// The run that the command names, and its earlier record if there is one.
 fn find(command: &Replay) -> Result<(Named, Option<RunRecord>), Usage> {
     let path = Path::new(&command.plan);
-    if bundle::is_bundle(path) {
+    if is_bundle(path) {
         let (named, record) = bundle::open(path, &command.world, command.yes)?;
         return Ok((Named { seed: command.seed.or(named.seed), ..named }, Some(record)));
     }
@@ -163,20 +164,77 @@ fn find(command: &Replay) -> Result<(Named, Option<RunRecord>), Usage> {
     Ok((named, beside))
 }
 
-/// Says how a replay differs from the run that was recorded, if it does.
-fn difference(recorded: Option<&RunRecord>, now: &RunRecord, choice: &Choice) -> Option<String> {
-    let why = choice.difference.as_ref().map(|it| format!(": {it}"));
-    let Some(then) = recorded else {
-        return Some(format!("this run differs from the recorded one{}", why?));
+/// Finds the archive's run of what the command names, and has the replay hash what that has hashed.
+fn look_up(archive: &Path, named: &mut Named) -> Result<Original, Usage> {
+    named.choice.require_deterministic("--archive")?;
+    let (night, result) = nightly::find_run(archive, &named.loaded.name, named.job()?.seed)?;
+    let run = result.summary;
+    let refuse =
+        |what| Err(Usage(format!("--archive: in night {}, this seed {what}", night.number)));
+    if run.world != named.choice.kind().name {
+        return refuse(format!("ran in the {} world, as `{}`", run.world, run.command));
+    }
+    if run.trace_hash.is_none() {
+        return refuse(format!("left no trace hash: {}", run.explanation));
+    }
+    if result.repeated {
+        named.choice = named.choice.hashing_memory();
+    }
+    Ok(Original::of_night(night, run))
+}
+
+/// Says so before the run if it was recorded with another simulation version.
+fn warn_of_other_version(named: &mut Named, original: Option<&Original>) {
+    let (recorder, seed) = match original {
+        Some(original) => (original.recorded_by.clone(), Some(original.run.seed)),
+        None => (named.loaded.recorded_by(), planned_seed(&named.loaded.script)),
     };
-    let found = format!("{} {}", then.verdict.name(), then.signature);
-    let build = if then.binary == now.binary { "this build" } else { "another build" };
-    let (found, why) = (found.trim_end(), why.unwrap_or_default());
-    // Another build's checkers may judge the same events differently.
-    let has_lost_findings = now.verdict == Verdict::Passed && !then.findings.is_empty();
-    (then.trace_hash != now.trace_hash || has_lost_findings).then(|| {
-        format!("this run differs from the one that {build} of detsim recorded as {found}{why}")
-    })
+    let recorder = recorder.filter(|_| seed == named.seed && named.choice.is_deterministic());
+    if let Some(change) = recorder.and_then(|recorder| binary::build().change_since(&recorder)) {
+        eprintln!("this run may differ from the recorded one: {change}");
+        named.choice.difference.get_or_insert(change);
+    }
+}
+
+/// Compares a replay with its original, and returns what to say of that. A replay that passes as
+/// another run becomes undecided, because it has not shown that the failure is gone.
+fn compare(
+    command: &Replay,
+    Named { loaded, choice, .. }: &Named,
+    original: Option<&Original>,
+    replay: &mut RunRecord,
+) -> Option<String> {
+    let has_passed = replay.verdict <= Verdict::Accepted;
+    let cause = choice.difference.as_ref().map(|cause| format!(": {cause}"));
+    let difference = match original {
+        Some(original) => match original.difference(replay) {
+            Some(difference) => difference,
+            None => return original.confirmation(replay),
+        },
+        None if cause.is_some() => "this run may differ from the recorded one".to_owned(),
+        None => {
+            let is_plan = loaded.story.first().is_some_and(|line| line.starts_with("Plan of "));
+            if is_plan && has_passed {
+                eprintln!(
+                    "without this plan's record, detsim cannot tell whether this is the same run"
+                );
+            }
+            return None;
+        }
+    };
+    let difference = difference + &cause.unwrap_or_default();
+    // Whoever names another release, world or seed asks for another run.
+    let WorldArgs { world, server, .. } = &command.world;
+    let is_elsewhere =
+        choice.replacement.is_some() || original.is_some_and(|then| then.run.world != replay.world);
+    let is_meant = is_elsewhere && (world.is_some() || !server.is_empty())
+        || original.is_some_and(|then| then.run.seed != replay.seed);
+    if is_meant || !has_passed {
+        return Some(difference);
+    }
+    replay.verdict = Verdict::Undecided;
+    replay.reason = format!("nothing failed, but {difference}");
+    None
 }
 
 /// Prints the hosts' goroutines and saves their disks, or starts gdb.

@@ -1,0 +1,24 @@
+//! How paths are shown and compared, and what kind of file they name.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// A path for display, relative to the current directory if it is below it.
+pub fn shown(path: &Path) -> String {
+    let here = std::env::current_dir().unwrap_or_default();
+    path.strip_prefix(&here).unwrap_or(path).display().to_string()
+}
+
+/// A scenario's name, however its file's path was typed.
+pub(crate) fn tidy_path(name: &str) -> String {
+    let parts = Path::new(name).components();
+    shown(&parts.filter(|it| *it != std::path::Component::CurDir).collect::<PathBuf>())
+}
+
+/// Whether a file is meant to be a bundle, by its name or by gzip's first two bytes.
+pub fn is_bundle(path: &Path) -> bool {
+    let mut head = [0; 2];
+    let mut read = || std::fs::File::open(path).and_then(|mut it| it.read_exact(&mut head));
+    path.extension().is_some_and(|it| it == "bundle")
+        || path.is_file() && read().is_ok() && head == [0x1f, 0x8b]
+}

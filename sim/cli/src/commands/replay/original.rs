@@ -1,0 +1,64 @@
+//! What is known of the run that a replay should repeat, and whether it has done so.
+
+use detsim_record::{Build, RunRecord, Verdict};
+use detsim_results::nights::Night;
+use detsim_results::run_summary::RunSummary;
+
+/// An earlier run, from its record or from the archive of nights.
+pub struct Original {
+    pub run: RunSummary,
+    pub recorded_by: Option<Build>,
+    /// The number of its night, if it is from the archive.
+    night: Option<u64>,
+    /// The digest of the binary that ran it.
+    binary: String,
+}
+
+impl Original {
+    pub fn of_record(record: RunRecord) -> Original {
+        let run = RunSummary::of(&record);
+        Original { run, recorded_by: record.recorded_by, night: None, binary: record.binary }
+    }
+
+    pub fn of_night(night: Night, run: RunSummary) -> Original {
+        let Night { recorded_by, number, binary, .. } = night;
+        Original { run, recorded_by, night: Some(number), binary }
+    }
+
+    /// Says that a replay differs from it, if it does.
+    pub fn difference(&self, replay: &RunRecord) -> Option<String> {
+        // Another build's checkers may judge the same events differently.
+        let has_lost_findings = replay.verdict == Verdict::Passed && !self.run.signature.is_empty();
+        if self.run.trace_hash == replay.trace_hash && !has_lost_findings {
+            return None;
+        }
+        let build = match &self.recorded_by {
+            _ if self.binary == replay.binary => "this build of detsim".to_owned(),
+            Some(build) => format!("another build ({})", build.source()),
+            None => "another build of detsim".to_owned(),
+        };
+        let result = self.result();
+        let difference = format!("this run differs from the one that {build} recorded as {result}");
+        // The night may have had other servers or options, which its command shows.
+        Some(match self.night {
+            Some(night) => format!("{difference} in night {night} (`{}`)", self.run.command),
+            None => difference,
+        })
+    }
+
+    /// What to say of a replay with the same events, if the user has asked for a night's run.
+    pub fn confirmation(&self, replay: &RunRecord) -> Option<String> {
+        let original = format!("the run that night {} recorded as {}", self.night?, self.result());
+        let replay = RunSummary::of(replay);
+        Some(if replay.verdict == self.run.verdict && replay.signature == self.run.signature {
+            format!("this reproduces {original}")
+        } else {
+            format!("this has the same events as {original}, but they are now judged differently")
+        })
+    }
+
+    /// Its verdict, with the name of its failure if it has one.
+    fn result(&self) -> String {
+        format!("{} {}", self.run.verdict.name(), self.run.signature).trim_end().to_owned()
+    }
+}

@@ -1,0 +1,265 @@
+//! The output of `detsim run`: failures as they occur, a verdict table, failures by signature, the
+//! report's path, and the replay command of the worst failure. Alternatively, JSON lines.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use detsim::requests;
+use detsim_campaign::demands::Gate;
+use detsim_campaign::folder::{Folder, write_junit};
+use detsim_campaign::interrupt::Interrupt;
+use detsim_campaign::library::Loaded;
+use detsim_campaign::output::{
+    at_once, overruled, replay_command, request_table, with_write_error,
+};
+use detsim_campaign::paths::shown;
+use detsim_campaign::progress::Progress;
+use detsim_campaign::shrink::{AutoShrinkArgs, Workers};
+use detsim_campaign::worlds::Choice;
+use detsim_record::words::counted;
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::summary;
+use detsim_reports::summary::Colours;
+use detsim_reports::sweep::catalog::{Catalog, Entry};
+use detsim_reports::sweep::requests::{Reached, Table};
+use detsim_results::run_summary::{RunSummary, json_line};
+use detsim_results::tally::Tally;
+
+use super::demonstrations::Demonstrations;
+use super::tour;
+
+/// Maximum number of scenarios that get a row each by default.
+const ROWS_MAX: usize = 40;
+
+/// The file with the verdict and the tally of all runs.
+const SUMMARY: &str = "summary.json";
+
+/// The output format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OutputFormat {
+    /// A table with a row per scenario, or per folder if there are many scenarios.
+    Table(Colours),
+    /// A table with a row for each scenario.
+    Rows(Colours),
+    /// The screen of the [`tour`], or a table if that does not go as it should.
+    Tour(Colours),
+    /// A line of JSON for each run.
+    Json,
+}
+
+/// Collects and prints the results of runs.
+pub struct Output {
+    form: OutputFormat,
+    folder: Folder,
+    junit: Option<PathBuf>,
+    choice: Choice,
+    runs: Vec<RunSummary>,
+    demonstrations: Demonstrations,
+    catalog: Catalog,
+    /// The runs' request coverage.
+    requested: Reached,
+    /// The (scenario, failure) pairs already printed.
+    printed: BTreeSet<(String, String)>,
+    write_error: Option<String>,
+    remarks: Vec<String>,
+}
+
+impl Output {
+    /// Creates the output for runs in the world `choice`.
+    pub fn new(
+        form: OutputFormat,
+        folder: Folder,
+        junit: Option<PathBuf>,
+        choice: Choice,
+    ) -> Output {
+        Output {
+            form,
+            folder,
+            junit,
+            choice,
+            runs: Vec::new(),
+            demonstrations: Demonstrations::default(),
+            catalog: Catalog::default(),
+            requested: Reached::default(),
+            printed: BTreeSet::new(),
+            write_error: None,
+            remarks: Vec::new(),
+        }
+    }
+
+    /// Adds a line to print after the table.
+    pub fn remark(&mut self, remark: String) {
+        self.remarks.push(remark);
+    }
+
+    /// The minimum and maximum number of runs per scenario.
+    pub fn runs_per_scenario(&self) -> (usize, usize) {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for run in &self.runs {
+            *counts.entry(&run.scenario).or_default() += 1;
+        }
+        let least = counts.values().min().copied().unwrap_or(0);
+        (least, counts.values().max().copied().unwrap_or(0))
+    }
+
+    /// Records a finished run.
+    pub fn finished(&mut self, loaded: &Loaded, record: &RunRecord, progress: &mut Progress) {
+        let mut summary = RunSummary::of(record);
+        summary.command = replay_command(loaded, record, &self.choice);
+        progress.done(summary.has_failed());
+        if summary.has_failed() {
+            let name = self.folder.name(record);
+            if let Err(error) = self.folder.keep(&name, record, &mut summary) {
+                self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
+            }
+            if self.printed.insert((summary.scenario.clone(), summary.failure().to_owned())) {
+                progress.suspend(|| eprintln!("{}", at_once(&summary)));
+            }
+        }
+        if let Err(error) = self.demonstrations.add(loaded, record, &mut summary, &mut self.folder)
+        {
+            self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
+        }
+        if matches!(self.form, OutputFormat::Tour(_)) && summary.page.is_none() {
+            let file = format!("{}.html", self.folder.name(record));
+            match self.folder.put_run(&file, record, &summary.command) {
+                Ok(_) => summary.page = Some(file),
+                Err(error) => {
+                    self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
+                }
+            }
+        }
+        self.catalog.scenarios.entry(loaded.name.clone()).or_insert_with(|| Entry {
+            description: loaded.description(),
+            text: loaded.text(),
+            explain: summary.command.replacen(" replay ", " explain ", 1),
+        });
+        if self.form == OutputFormat::Json {
+            progress.suspend(|| println!("{}", json_line(record, &summary.command)));
+        }
+        self.requested.add(&summary, &requests::reached(record));
+        self.runs.push(summary);
+    }
+
+    /// Shrinks the failures.
+    pub fn shrink(&mut self, how: AutoShrinkArgs, threads: usize, interrupt: &Interrupt) {
+        let workers = Workers { choice: &self.choice, threads, interrupt };
+        how.shrink(&mut self.runs, &self.folder, workers);
+    }
+
+    /// Writes the reports, prints the summary, and returns the exit code.
+    pub fn conclude(mut self, gate: &Gate) -> u8 {
+        // Runs arrived in completion order.
+        self.runs
+            .sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
+        let verdict = gate.judge(&mut self.runs, &self.choice);
+        // Request coverage is meaningful only across many scenarios.
+        let table = if self.is_long() { request_table() } else { Table::default() };
+        self.catalog.found = self.demonstrations.found();
+        let report =
+            match self.folder.index(&self.runs, &self.catalog, &self.requested.section(&table)) {
+                Ok(path) => shown(&path),
+                Err(error) => {
+                    self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
+                    String::new()
+                }
+            };
+        if let Some(path) = &self.junit
+            && let Err(error) = write_junit(path, &self.runs)
+        {
+            self.write_error = Some(format!("{}: {error}", shown(path)));
+        }
+        let tally = Tally::of(&self.runs);
+        let json = serde_json::json!({ "verdict": verdict, "tally": tally });
+        if let Err(error) = self.folder.put(SUMMARY, format!("{json:#}\n")) {
+            self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
+        }
+        self.print(&tally, &table, &report);
+        with_write_error(verdict.exit_code(), self.write_error.as_deref())
+    }
+
+    /// Prints the summary. `report` is the path of the index.
+    fn print(&self, tally: &Tally, requests: &Table<'_>, report: &str) {
+        let folder = shown(self.folder.path());
+        let rows = match self.form {
+            OutputFormat::Tour(_)
+                if let Some(screen) = tour::screen(&self.runs, &self.demonstrations, &folder) =>
+            {
+                print!("{screen}");
+                return;
+            }
+            OutputFormat::Json => {
+                eprint!("{}", overruled(&self.runs));
+                return;
+            }
+            OutputFormat::Table(colours) => summary::renamed_table(&self.rows(), tally, colours),
+            OutputFormat::Rows(colours) | OutputFormat::Tour(colours) => {
+                summary::table(&self.runs, colours)
+            }
+        };
+        print!("{rows}{}", self.requested.summary(requests));
+        for remark in self.skipped().iter().chain(&self.remarks) {
+            println!("{remark}");
+        }
+        let found = &self.demonstrations;
+        print!("{}", if self.is_long() { found.summary() } else { found.all() });
+        match summary::groups(&self.runs).first().and_then(|group| group.runs.first()) {
+            // The command for the worst failure's shortest run comes last, for easy copying.
+            Some(worst) => {
+                let failures = summary::failures(&self.runs, &folder);
+                println!("\n{failures}\n{report}\n{}", worst.command);
+            }
+            None => println!("\n{report}"),
+        }
+    }
+
+    /// One line on the scenarios that were skipped, if the table has no row for each.
+    fn skipped(&self) -> Option<String> {
+        let mut reasons: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for run in self.runs.iter().filter(|run| run.verdict == Verdict::Skipped) {
+            reasons.entry(&run.explanation).or_default().insert(&run.scenario);
+        }
+        let all: usize = reasons.values().map(BTreeSet::len).sum();
+        let (reason, most) = reasons.iter().max_by_key(|(_, scenarios)| scenarios.len())?;
+        let some =
+            if most.len() < all { format!("for {} of them, ", most.len()) } else { String::new() };
+        let world = if self.choice.servers().is_empty() { "process" } else { "loop" };
+        let all = counted(all, "scenarios");
+        let line = format!("skipped {all}: {some}{reason}; try `--world {world}`");
+        (self.is_long() && matches!(self.form, OutputFormat::Table(_))).then_some(line)
+    }
+
+    fn scenarios(&self) -> BTreeSet<&str> {
+        self.runs.iter().map(|run| run.scenario.as_str()).collect()
+    }
+
+    /// Whether there are too many scenarios for a row each.
+    fn is_long(&self) -> bool {
+        self.scenarios().len() > ROWS_MAX
+    }
+
+    /// The runs for the table, renamed after their folders if there are too many scenarios.
+    fn rows(&self) -> Vec<RunSummary> {
+        if !self.is_long() {
+            return self.runs.clone();
+        }
+        let scenarios = self.scenarios();
+        let folder = |scenario: &str| scenario.rsplit_once('/').map(|(it, _)| format!("{it}/"));
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        for folder in scenarios.iter().filter_map(|scenario| folder(scenario)) {
+            *counts.entry(folder).or_default() += 1;
+        }
+        let row = |run: &RunSummary| {
+            let counted = folder(&run.scenario).map(|it| format!("{it} ({})", counts[&it]));
+            let mut row = run.clone();
+            row.remarks.iter_mut().for_each(|it| *it = format!("in {}, {it}", run.scenario));
+            row.scenario = counted.unwrap_or(row.scenario);
+            if run.verdict == Verdict::Skipped {
+                // `skipped` says it once for all rows.
+                row.explanation.clear();
+            }
+            row
+        };
+        self.runs.iter().map(row).collect()
+    }
+}

@@ -109,7 +109,7 @@ impl Archive {
     }
 
     /// Stores a night, and the runs that `runs` hands to its argument. Removes the runs of nights
-    /// before `oldest`.
+    /// before `oldest`, if that is given.
     ///
     /// # Errors
     ///
@@ -118,7 +118,7 @@ impl Archive {
         &self,
         night: &Night,
         runs: impl FnOnce(&mut dyn FnMut(SeedResult)) -> Result<(), Usage>,
-        oldest: &Night,
+        oldest: Option<&Night>,
     ) -> Result<(), Usage> {
         let json = serde_json::to_vec_pretty(&Stored { night }).expect("a night is plain data");
         let mut written = write(&file_of(&self.folder, night.number), json);
@@ -127,7 +127,10 @@ impl Archive {
                 written = self.put_run(night.number, run);
             }
         })?;
-        let kept = written.and_then(|()| self.remove_runs(oldest));
+        let kept = written.and_then(|()| {
+            oldest.map_or(Ok(()), |oldest| self.remove_runs(oldest))?;
+            Ok(self.database.flush().map(drop)?)
+        });
         kept.map_err(|error| fail(&self.folder, &error))
     }
 
@@ -155,7 +158,7 @@ impl Archive {
                 seeds.remove(key)?;
             }
         }
-        Ok(self.database.flush().map(drop)?)
+        Ok(())
     }
 }
 
@@ -323,7 +326,7 @@ mod tests {
                 Ok(())
             };
             let night = Night { number, first_seed, ..Night::default() };
-            archive.keep(&night, runs, &night).unwrap();
+            archive.keep(&night, runs, Some(&night)).unwrap();
             assert_eq!(archive.database.open_tree(SEEDS).unwrap().len(), left);
         }
         assert_eq!(Archive::read(&location).unwrap().len(), 2);

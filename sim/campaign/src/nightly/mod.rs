@@ -346,7 +346,6 @@ impl End<'_> {
         nights.push(night);
         if let Some(archive) = &self.archive {
             let oldest = self.memory.keep_runs.and_then(|it| nights.iter().nth_back(it.get() - 1));
-            let oldest = oldest.unwrap_or(&nights[0]);
             let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
             if let Err(Usage(what)) = archive.keep(&nights[nights.len() - 1], runs, oldest) {
                 recorder.write_error = Some(what);

@@ -27,8 +27,8 @@
 //!
 //! * [`run::Registry`] takes workloads, nemeses and checkers of your own: see docs/extending.md.
 //! * [`loop_world::LoopWorld`] can be driven without a script, through the traits in [`world`].
-//! * The crate `detsim_campaign` has sweeps, nights, rehearsals and crash enumerations, and
-//!   `detsim_process` the world of real servers.
+//! * The crate `detsim_campaign` runs many cases, `detsim_cli` has sweeps, nights, rehearsals and
+//!   crash enumerations, and `detsim_process` the world of real servers.
 
 pub use detcd::planted::IS_BUILT_IN as HAS_PLANTED_DEFECTS;
 pub use detsim_client::{self as client, app, convert, requests};

@@ -82,7 +82,7 @@ impl Comparison {
     }
 
     /// What it shows, in sentences.
-    pub(super) fn conclusion(&self) -> String {
+    pub fn conclusion(&self) -> String {
         let sentence = |begins: &str, names: Vec<String>| {
             (!names.is_empty()).then(|| format!("{begins} {}.", and(names)))
         };

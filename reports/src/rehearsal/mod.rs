@@ -1,4 +1,4 @@
-//! Reports a rehearsal as text, as HTML and as JUnit: a row for each step, with what clients saw,
+//! Reports a rehearsal as text, HTML, JSON and JUnit: a row for each step, with what clients saw,
 //! for how long, what was lost, and what to change.
 
 mod backup;
@@ -6,6 +6,7 @@ mod backup;
 use std::fmt::Write;
 
 use maud::{Markup, html};
+use serde_json::{Map, json};
 
 pub use self::backup::{Content, Flaw};
 use crate::junit::{self, Case, CaseResult};
@@ -171,6 +172,33 @@ impl Report {
         let remarks = self.tally.remarks.iter().map(|it| format!("remark: {it}"));
         text.extend(self.tally.server_lines().into_iter().chain(remarks).map(|line| line + "\n"));
         text + &self.verdict() + "\n"
+    }
+
+    /// One JSON object. Paths are relative to the report's folder.
+    pub fn json(&self) -> String {
+        let run = |Replay { scenario, page, command }: &Replay| json!({"scenario": scenario, "page": page, "command": command});
+        let outage = |(nanos, has_ended)| json!({"ns": nanos, "has_ended": has_ended});
+        let step = |row: &Row| {
+            json!({
+                "step": row.name,
+                "outcome": row.outcome.words().0,
+                "seen": row.seen,
+                "outage": row.outage.map(outage),
+                "lost": row.lost,
+                "advice": row.advice,
+                "runs": Vec::from_iter(row.runs.iter().map(run)),
+            })
+        };
+        let facts = self.facts.iter().map(|(name, value)| ((*name).to_owned(), json!(value)));
+        let all = json!({
+            "subject": self.subject,
+            "facts": Map::from_iter(facts),
+            "steps": Vec::from_iter(self.rows.iter().map(step)),
+            "changes": self.changes,
+            "read": self.read,
+            "tally": self.tally,
+        });
+        format!("{all:#}\n")
     }
 
     /// A test case for each step. A warning fails only if `is_strict`.

@@ -128,6 +128,13 @@ const BANS: &[Ban] = &[
     },
     Ban {
         rule: "direction",
+        words: &["clap", "print!", "println!", "eprint!", "eprintln!"],
+        within: &["sim/campaign/src/"],
+        except: &[],
+        instead: "only sim/cli parses arguments and prints: take options, and return what to say",
+    },
+    Ban {
+        rule: "direction",
         words: &["detsim", "detsim_record", "detsim_reports"],
         within: &["server/"],
         except: &[],

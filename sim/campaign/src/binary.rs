@@ -11,7 +11,7 @@ use detsim::trace::TraceHasher;
 use detsim_record::Build;
 
 /// One line for each simulation version, with a hash of what some seeds did in it.
-pub(crate) const SIMULATIONS: &str = include_str!("../simulation-versions.txt");
+pub const SIMULATIONS: &str = include_str!("../simulation-versions.txt");
 
 static COMMIT: OnceLock<&str> = OnceLock::new();
 

@@ -3,8 +3,8 @@
 //! that was skipped, hit an accepted defect or has a remark.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
-use clap::Args;
 use detsim::language::did_you_mean;
 use detsim_record::{RunRecord, Verdict};
 use detsim_results::nights::failure_name;
@@ -12,7 +12,7 @@ use detsim_results::run_summary::RunSummary;
 use serde::{Deserialize, Serialize};
 
 use crate::Usage;
-use crate::accept::acknowledged::{Acknowledgements, FileArgs};
+use crate::accept::acknowledged::Acknowledgements;
 use crate::library::Loaded;
 use crate::paths::{shown, tidy_path};
 use crate::worlds::Choice;
@@ -23,22 +23,6 @@ const UNTESTED: &str = "untested";
 const STRICT: &str = "strict";
 /// That of runs which only `--fail-on-remarks` objects to.
 const REMARK: &str = "remark";
-
-/// What a command demands of its runs.
-#[derive(Args, Clone, Debug, Default)]
-pub struct DemandArgs {
-    /// Report a run as undecided (exit code 6) if it was skipped, hit an accepted defect, or has a
-    /// remark in its report.
-    #[arg(long)]
-    pub strict: bool,
-    /// Like --strict, but only for a run that has a remark.
-    #[arg(long)]
-    pub fail_on_remarks: bool,
-    /// Allow these scenarios to be skipped or to check nothing. By default, such a scenario is
-    /// undecided (exit code 6) if you named it or its folder.
-    #[arg(long, value_name = "SCENARIOS", value_delimiter = ',')]
-    pub allow_untested: Vec<String>,
-}
 
 /// The demands on the runs of some scenarios. By default, each must test something.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,16 +35,22 @@ pub struct Demands {
 }
 
 impl Demands {
-    /// Those of the options, for scenarios with these names.
+    /// The demands of `--strict` and of `--fail-on-remarks`.
+    pub fn new(is_strict: bool, fails_on_remarks: bool) -> Demands {
+        Demands { is_strict, fails_on_remarks, excused: BTreeSet::new() }
+    }
+
+    /// Lets some of the scenarios with these `names` test nothing.
     ///
     /// # Errors
     ///
-    /// If the options name another scenario.
-    pub fn new<'a>(
-        options: &DemandArgs,
+    /// If an excused scenario is not among them.
+    pub fn excusing<'a>(
+        mut self,
+        excused: &[String],
         names: impl IntoIterator<Item = &'a String>,
     ) -> Result<Demands, Usage> {
-        let excused: BTreeSet<_> = options.allow_untested.iter().map(|it| tidy_path(it)).collect();
+        let excused: BTreeSet<_> = excused.iter().map(|name| tidy_path(name)).collect();
         let names: BTreeSet<_> = names.into_iter().map(|it| tidy_path(it)).collect();
         if let Some(name) = excused.difference(&names).next() {
             let meant = did_you_mean(name, names.iter().map(String::as_str));
@@ -68,32 +58,22 @@ impl Demands {
                 "--allow-untested: `{name}` is not among the scenarios{meant}"
             )));
         }
-        Ok(Demands {
-            is_strict: options.strict,
-            fails_on_remarks: options.fail_on_remarks,
-            excused,
-        })
+        self.excused.extend(excused);
+        Ok(self)
     }
 
-    /// Like [`Demands::new`], for the scenarios that the words in `sought` have selected. The
-    /// shipped ones are written for several worlds, so only those that are sought by name must run.
-    ///
-    /// # Errors
-    ///
-    /// As [`Demands::new`].
-    pub fn of(
-        options: &DemandArgs,
-        scenarios: &[Loaded],
-        sought: &[String],
-    ) -> Result<Demands, Usage> {
-        let mut demands = Demands::new(options, scenarios.iter().map(|it| &it.name))?;
-        let incidental = scenarios.iter().filter(|it| !it.is_named_in(sought) && it.is_shipped());
-        demands.excused.extend(incidental.map(|it| it.name.clone()));
-        Ok(demands)
+    /// The shipped scenarios are written for several worlds. So of those that the words in `sought`
+    /// have selected, only the ones that are sought by name must test something.
+    #[must_use]
+    pub fn excusing_shipped(mut self, selected: &[Loaded], sought: &[String]) -> Demands {
+        let unnamed = selected.iter().filter(|scenario| !scenario.is_named_in(sought));
+        let shipped = unnamed.filter(|scenario| scenario.is_shipped());
+        self.excused.extend(shipped.map(|scenario| scenario.name.clone()));
+        self
     }
 
     /// Adds the options of another command on the same runs.
-    pub(crate) fn add(&mut self, other: Demands) {
+    pub fn add(&mut self, other: Demands) {
         self.is_strict |= other.is_strict;
         self.fails_on_remarks |= other.fails_on_remarks;
         self.excused.extend(other.excused);
@@ -101,7 +81,7 @@ impl Demands {
 
     /// Makes the runs undecided that fall short. `advice` says how to acknowledge that a scenario
     /// tests nothing, or `None` if that has been done.
-    pub(crate) fn enforce(&self, runs: &mut [RunSummary], advice: impl Fn(&str) -> Option<String>) {
+    pub fn enforce(&self, runs: &mut [RunSummary], advice: impl Fn(&str) -> Option<String>) {
         let is_empty = |run: &RunSummary| run.was_skipped() || run.is_vacuous && !run.has_failed();
         let tested = runs.iter().filter(|run| !is_empty(run)).map(|run| &run.scenario);
         let tested: BTreeSet<String> = BTreeSet::from_iter(tested).into_iter().cloned().collect();
@@ -126,12 +106,12 @@ impl Demands {
         }
     }
 
-    /// These demands, less what a file acknowledges.
+    /// These demands, less what the named or the usual file acknowledges.
     ///
     /// # Errors
     ///
     /// If the file cannot be read.
-    pub fn less(self, file: &FileArgs) -> Result<Gate, Usage> {
+    pub fn less(self, file: Option<&Path>) -> Result<Gate, Usage> {
         Ok(Gate { demands: self, known: Acknowledgements::read(file)? })
     }
 }
@@ -161,26 +141,13 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// That of a command whose only such option is `--strict`.
-    ///
-    /// # Errors
-    ///
-    /// If the usual file of acknowledgements cannot be read.
-    pub fn plain(is_strict: bool) -> Result<Gate, Usage> {
-        Demands { is_strict, ..Demands::default() }.less(&FileArgs::default())
-    }
-
     /// Makes the runs undecided that fall short, and returns the worst verdict.
     pub fn judge(&self, runs: &mut [RunSummary], choice: &Choice) -> Verdict {
         self.judge_tests(runs, |scenario| choice.test(scenario))
     }
 
     /// The same, given what [`Choice::test`] said.
-    pub(crate) fn judge_tests(
-        &self,
-        runs: &mut [RunSummary],
-        test: impl Fn(&str) -> String,
-    ) -> Verdict {
+    pub fn judge_tests(&self, runs: &mut [RunSummary], test: impl Fn(&str) -> String) -> Verdict {
         let (reasons, file) = (self.known.reasons(), shown(&self.known.file));
         self.demands.enforce(runs, |scenario| {
             let line = failure_name(UNTESTED, &test(scenario));

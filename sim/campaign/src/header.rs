@@ -18,7 +18,7 @@ const FILES: &str = "Files read: ";
 const RECORDER: &str = "Recorded by ";
 
 /// Whether the text of a comment is one of these.
-pub fn is_own(comment: &str) -> bool {
+pub(crate) fn is_own(comment: &str) -> bool {
     [WORLD, SERVER, FILES].iter().any(|it| comment.starts_with(it)) || build_in(comment).is_some()
 }
 
@@ -32,7 +32,7 @@ fn build_in(comment: &str) -> Option<&str> {
 /// # Errors
 ///
 /// If that line is malformed, or names a newer format.
-pub fn recorded_by(plan: &str) -> Result<Option<Build>, String> {
+pub(crate) fn recorded_by(plan: &str) -> Result<Option<Build>, String> {
     let comments = plan.lines().filter_map(|line| line.strip_prefix('#'));
     comments.map(str::trim).find_map(build_in).map(str::parse).transpose()
 }
@@ -43,7 +43,7 @@ pub fn write(script: &str, environment: Option<&Environment>) -> String {
 }
 
 /// What a story says of the files that its run has read, as in `Evidence::files`.
-pub fn files(story: &[String]) -> Option<&str> {
+pub(crate) fn files(story: &[String]) -> Option<&str> {
     story.iter().find_map(|line| line.strip_prefix(FILES))
 }
 
@@ -105,7 +105,7 @@ pub fn read(story: &[String]) -> Result<Option<Environment>, String> {
 }
 
 /// Says which line seems to name a world or a server, but would be taken for any comment.
-pub fn find_stray(script: &Script) -> Option<String> {
+pub(crate) fn find_stray(script: &Script) -> Option<String> {
     let story = script.story();
     script.lines.iter().find_map(|line| {
         let comment = line.comment.as_deref()?.trim();

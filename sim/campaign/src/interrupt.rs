@@ -1,77 +1,114 @@
-//! Signal handling. The first SIGINT or SIGTERM stops a command gracefully with partial results;
-//! the second exits at once. SIGPIPE exits quietly.
+//! What SIGINT and SIGTERM do. Signals belong to the process, and so does this state.
+//!
+//! At first, a signal ends the process and all that it has started. A command that has results to
+//! lose calls [`defer`]. A signal then abandons the runs in progress, and the command reports the
+//! others. A second signal ends it all the same.
+#![allow(clippy::disallowed_methods, reason = "it waits for signals, outside of the runs")]
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use std::{fs, io, thread};
 
+use detsim_record::Verdict;
+use rustix::process::{Pid, Signal, getpid, kill_process};
 use signal_hook::consts::{SIGINT, SIGPIPE, SIGTERM};
-use signal_hook::flag::{register, register_conditional_shutdown};
-
-use crate::Usage;
+use signal_hook::flag::register_conditional_shutdown;
+use signal_hook::iterator::Signals;
+use signal_hook::low_level::emulate_default_handler;
 
 /// The exit code of an interrupted command without findings, as if SIGINT had killed it.
 const INTERRUPTED: u8 = 128 + SIGINT as u8;
-/// The exit code after a broken pipe.
-const UNREAD: u8 = 128 + SIGPIPE as u8;
+/// Signals within this time count as one. `timeout` signals its command, and then the whole group.
+const SAME_SIGNAL: Duration = Duration::from_millis(200);
 
-/// Whether the command was interrupted.
-#[derive(Clone, Debug)]
-pub struct Interrupt(Arc<AtomicBool>);
+static IS_REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+static IS_DEFERRED: AtomicBool = AtomicBool::new(false);
+static IGNORES_SIGINT: AtomicBool = AtomicBool::new(false);
 
-impl Interrupt {
-    /// Installs the signal handlers.
-    ///
-    /// # Errors
-    ///
-    /// If the operating system refuses them.
-    pub fn catch() -> Result<Interrupt, Usage> {
-        let flag = Arc::new(AtomicBool::new(false));
-        for signal in [SIGINT, SIGTERM] {
-            // Order matters: the first signal must test the flag before setting it.
-            register_conditional_shutdown(signal, i32::from(INTERRUPTED), flag.clone())
-                .and_then(|_| register(signal, flag.clone()))
-                .map_err(|error| Usage(format!("cannot install signal handlers: {error}")))?;
+/// Handles signals from now on. A broken pipe, as in `detsim list | head`, ends the process
+/// quietly, where Rust would panic.
+///
+/// # Errors
+///
+/// If the operating system refuses a handler or a thread.
+pub fn handle_signals() -> io::Result<()> {
+    register_conditional_shutdown(SIGPIPE, 128 + SIGPIPE, Arc::new(AtomicBool::new(true)))?;
+    let signals = Signals::new([SIGINT, SIGTERM])?;
+    thread::Builder::new().name("signals".to_owned()).spawn(|| wait_for(signals)).map(drop)
+}
+
+fn wait_for(mut signals: Signals) {
+    while let Some(signal) = signals.forever().next() {
+        if signal == SIGINT && IGNORES_SIGINT.load(Relaxed) {
+            continue;
         }
-        Ok(Interrupt(flag))
-    }
-
-    /// The flag that stops new work from starting.
-    pub fn flag(&self) -> &AtomicBool {
-        &self.0
-    }
-
-    /// The flag, for a world that ends its run with it.
-    pub fn shared(self) -> Arc<AtomicBool> {
-        self.0
-    }
-
-    /// Whether a signal has arrived.
-    pub fn is_requested(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    /// Replaces a successful exit code with 130 if the command was interrupted.
-    pub fn code(&self, code: u8) -> u8 {
-        if self.is_requested() && code == 0 { INTERRUPTED } else { code }
+        if !IS_DEFERRED.load(Relaxed) || IS_REQUESTED.swap(true, Relaxed) {
+            kill_descendants();
+            emulate_default_handler(signal).expect("both signals end a process");
+        }
+        thread::sleep(SAME_SIGNAL);
+        signals.pending().for_each(drop);
     }
 }
 
-/// Exits quietly on a broken pipe, as in `detsim list | head`, where Rust would panic.
-pub fn exit_on_broken_pipe() {
-    let always = Arc::new(AtomicBool::new(true));
-    // If this fails, a broken pipe only prints an extra message.
-    let _ = register_conditional_shutdown(SIGPIPE, i32::from(UNREAD), always);
+/// Promises that the command will notice [`is_requested`] soon, and will then end by itself.
+pub fn defer() {
+    IS_DEFERRED.store(true, Relaxed);
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Leaves Ctrl-C to a program that shares the terminal.
+pub(crate) fn ignore_sigint() {
+    IGNORES_SIGINT.store(true, Relaxed);
+}
 
-    #[test]
-    fn an_interrupt_overrides_only_a_successful_exit_code() {
-        let interrupt = Interrupt(Arc::new(AtomicBool::new(false)));
-        assert_eq!((interrupt.code(0), interrupt.code(1)), (0, 1));
-        interrupt.flag().store(true, Ordering::Relaxed);
-        assert_eq!((interrupt.code(0), interrupt.code(1)), (130, 1));
+/// Whether a signal has arrived.
+pub fn is_requested() -> bool {
+    IS_REQUESTED.load(Relaxed)
+}
+
+/// The flag behind [`is_requested`], for a world that ends its run with it.
+pub fn flag() -> Arc<AtomicBool> {
+    IS_REQUESTED.clone()
+}
+
+/// 130 if the command was interrupted before anything failed, and else the given exit code.
+pub fn exit_code(code: u8) -> u8 {
+    let has_failed = code != 0 && code != Verdict::Undecided.exit_code();
+    if is_requested() && !has_failed { INTERRUPTED } else { code }
+}
+
+/// Kills all processes that this one has started, and theirs. They have process groups of their
+/// own, so the signal has not reached them.
+pub(crate) fn kill_descendants() {
+    let mut family = vec![getpid()];
+    loop {
+        let mut found = children_of(&family);
+        found.retain(|child| !family.contains(child));
+        if found.is_empty() {
+            break;
+        }
+        // A stopped process starts no others, and unlike a dead one, it keeps its children.
+        send(&found, Signal::STOP);
+        family.extend(found);
     }
+    send(&family[1..], Signal::KILL);
+}
+
+fn send(processes: &[Pid], signal: Signal) {
+    for process in processes {
+        // It may have exited meanwhile.
+        let _ = kill_process(*process, signal);
+    }
+}
+
+fn children_of(parents: &[Pid]) -> Vec<Pid> {
+    let pid = |text: &str| Pid::from_raw(text.trim().parse().ok()?);
+    let child = |entry: fs::DirEntry| {
+        let process = pid(entry.file_name().to_str()?)?;
+        let status = fs::read_to_string(entry.path().join("status")).ok()?;
+        let parent = pid(status.lines().find_map(|line| line.strip_prefix("PPid:"))?)?;
+        parents.contains(&parent).then_some(process)
+    };
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(child).collect()
 }

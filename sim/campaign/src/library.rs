@@ -58,6 +58,8 @@ pub struct Loaded {
     pub story: Vec<String>,
     /// How its script depends on the seed.
     pub form: Form,
+    /// The detsim that has recorded it, if it is a plan that says so.
+    pub recorded_by: Option<Build>,
 }
 
 /// How a scenario's script depends on the seed.
@@ -77,7 +79,7 @@ impl Loaded {
     /// Names a script and extracts its header comment.
     pub fn new(name: &str, script: Script) -> Loaded {
         let story = script.story().into_iter().map(str::to_owned).collect();
-        Loaded { name: name.to_owned(), script, story, form: Form::Fixed }
+        Loaded { name: name.to_owned(), script, story, form: Form::Fixed, recorded_by: None }
     }
 
     /// A scenario that a sweep has generated.
@@ -86,12 +88,19 @@ impl Loaded {
     }
 
     /// This scenario with the script that a seed has drawn from it.
-    pub(crate) fn drawn(&self, script: Script) -> Loaded {
-        Loaded { name: self.name.clone(), script, story: self.story.clone(), form: Form::Drawn }
+    #[must_use]
+    pub fn drawn(&self, script: Script) -> Loaded {
+        Loaded {
+            name: self.name.clone(),
+            script,
+            story: self.story.clone(),
+            form: Form::Drawn,
+            recorded_by: None,
+        }
     }
 
     /// Its choices, if it has any that are not made yet.
-    pub(crate) fn template(&self) -> Option<&Template> {
+    pub fn template(&self) -> Option<&Template> {
         match &self.form {
             Form::Fixed | Form::Drawn => None,
             Form::Choices(template) => Some(template),
@@ -100,19 +109,13 @@ impl Loaded {
     }
 
     /// Whether its file has a `profile` line.
-    pub(crate) fn is_profile(&self) -> bool {
+    pub fn is_profile(&self) -> bool {
         matches!(self.form, Form::Profile(_))
     }
 
     /// Its canonical text, with its choices.
     pub fn text(&self) -> String {
         self.template().map_or_else(|| self.script.to_string(), Template::to_string)
-    }
-
-    /// The detsim that has recorded it, if it is a plan that says so.
-    pub fn recorded_by(&self) -> Option<Build> {
-        // A line that cannot be read was refused when the file was parsed.
-        header::recorded_by(&self.text()).ok()?
     }
 
     /// The header comment as one paragraph.
@@ -382,7 +385,7 @@ pub(crate) fn load(name: &str, file: &str, text: &str) -> Result<Loaded, Usage> 
 ///
 /// As [`read`].
 pub fn parse(name: &str, file: &str, text: &str) -> Result<(Loaded, Vec<Script>), Usage> {
-    header::recorded_by(text).map_err(|why| Usage(format!("{file}: {why}")))?;
+    let recorded_by = header::recorded_by(text).map_err(|why| Usage(format!("{file}: {why}")))?;
     let vocabulary = registry().vocabulary();
     let refuse = |errors: Vec<SyntaxError>| syntax_errors(file, &errors);
     let (form, samples) = match Template::read(file, text, vocabulary).map_err(refuse)? {
@@ -393,7 +396,7 @@ pub fn parse(name: &str, file: &str, text: &str) -> Result<(Loaded, Vec<Script>)
         }
         Some((template, samples)) => (Form::Choices(Arc::new(template)), samples),
     };
-    Ok((Loaded { form, ..Loaded::new(name, samples[0].clone()) }, samples))
+    Ok((Loaded { form, recorded_by, ..Loaded::new(name, samples[0].clone()) }, samples))
 }
 
 /// A file's text as `detsim fmt` writes it.
@@ -403,22 +406,6 @@ pub fn parse(name: &str, file: &str, text: &str) -> Result<(Loaded, Vec<Script>)
 /// As [`read`].
 pub fn canonical(file: &str, text: &str) -> Result<String, Usage> {
     Ok(parse(file, file, text)?.0.text())
-}
-
-/// Fills in the scenario of a command such as `rehearse`. A line with `${NAME}` is written once for
-/// each value of that name, so it is left out if there is none. So are lines that begin with `##`.
-pub fn fill(outline: &str, values: &[(&str, Vec<String>)]) -> String {
-    let lines = outline.split_inclusive('\n').filter(|line| !line.starts_with("##"));
-    let mut lines: Vec<String> = lines.map(str::to_owned).collect();
-    for (name, values) in values {
-        let name = format!("${{{name}}}");
-        let filled = |line: String| match line.contains(&name) {
-            true => values.iter().map(|value| line.replace(&name, value)).collect(),
-            false => vec![line],
-        };
-        lines = lines.into_iter().flat_map(filled).collect();
-    }
-    lines.concat()
 }
 
 /// A script's text, or the plan in a record or page of a run.

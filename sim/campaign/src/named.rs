@@ -3,9 +3,9 @@
 use detsim_results::nights::GENERATED;
 
 use crate::Usage;
-use crate::campaign::Job;
+use crate::job::Job;
 use crate::library::{Library, Loaded};
-use crate::worlds::{Choice, WorldArgs};
+use crate::worlds::{Choice, WorldOptions};
 
 /// One run that a command line names.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ impl Named {
     /// # Errors
     ///
     /// If there is no such script or world, or the script cannot be read.
-    pub fn find(named: &str, seed: Option<u64>, world: &WorldArgs) -> Result<Named, Usage> {
+    pub fn find(named: &str, seed: Option<u64>, world: &WorldOptions) -> Result<Named, Usage> {
         if named == GENERATED {
             let (drawn, choice) = (seed.ok_or_else(|| without_seed(named))?, Choice::new(world)?);
             let script = choice.swarm()?.draw(drawn).script;

@@ -10,7 +10,7 @@ pub fn shown(path: &Path) -> String {
 }
 
 /// A scenario's name, however its file's path was typed.
-pub(crate) fn tidy_path(name: &str) -> String {
+pub fn tidy_path(name: &str) -> String {
     let parts = Path::new(name).components();
     shown(&parts.filter(|it| *it != std::path::Component::CurDir).collect::<PathBuf>())
 }

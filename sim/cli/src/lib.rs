@@ -1,15 +1,19 @@
 //! The `detsim` command line: runs, replays, explains, lists and formats scenarios.
 //!
 //! To add custom workloads, nemeses and checkers, write a program that calls [`main`] with its own
-//! registry. All commands of that program can use them.
+//! registry. All commands of that program can use them. A program can also call a [`sweep`], a
+//! [`nightly`] run, [`rehearse`] or [`enumerate`] itself: their options are plain structs.
 //!
 //! Exit codes: 0 all green, 1 safety violation, 2 usage, 3 liveness, 4 crash, 5 harness error or
 //! nondeterminism, 6 undecided, 7 unmet expectation, 8 unusable backup, 130 interrupted without
 //! findings. With many runs, the worst `Verdict` decides.
 
+mod args;
 mod commands;
+mod console;
 mod help;
 mod hosted;
+mod output;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -17,16 +21,15 @@ use std::time::Duration;
 
 use clap::{Args, FromArgMatches, Parser, Subcommand};
 use detsim::run::Registry;
-use detsim_campaign::worlds::{self, Provider, WorldArgs};
-use detsim_campaign::{
-    USAGE, Usage, binary, bisect, enumerate, interrupt, library, merge, nightly, rehearse, shrink,
-    sweep, time,
-};
+use detsim_campaign::worlds::{self, Provider};
+use detsim_campaign::{USAGE, Usage, binary, interrupt, library};
 
+use args::{ReportArgs, StrictArgs, WorldArgs, time};
 use commands::{
-    check, completions, diff, explain, list, measure::bench, measure::size, planted, planted_sweep,
-    replay, run, serve,
+    bisect, check, completions, diff, explain, list, measure::bench, measure::size, merge, planted,
+    planted_sweep, replay, run, serve, shrink,
 };
+pub use commands::{enumerate, nightly, rehearse, sweep};
 pub use hosted::hand_over;
 
 #[derive(Debug, Parser)]
@@ -121,7 +124,7 @@ enum Command {
     Diff(diff::Diff),
     /// Check histories from detsim, etcd's tests, Jepsen or Porcupine.
     ///
-    /// From detsim, it reads the records of runs. From etcd, it reads reports of robustness tests.
+    /// From detsim, it reads records and bundles. From etcd, it reads reports of robustness tests.
     ///
     /// From Jepsen, it reads EDN histories of registers (read, write, cas), sets (add, read) and
     /// Elle's transactions (append, r, w).
@@ -172,7 +175,7 @@ enum Command {
 
 #[derive(Args, Debug)]
 struct Check {
-    /// History files, records of runs, or report folders of etcd's robustness tests.
+    /// History files, records or bundles of runs, or report folders of etcd's robustness tests.
     #[arg(required = true)]
     files: Vec<PathBuf>,
     /// Ignore this field of operations. By default, an unknown field makes a history undecided.
@@ -182,14 +185,10 @@ struct Check {
     /// Jepsen, and Go's zero value for Porcupine.
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     initial: Option<String>,
-    /// Report a record as undecided (exit code 6) if its run hit an accepted defect or has a
-    /// remark.
-    #[arg(long)]
-    strict: bool,
-    /// Write the report to this folder, which must be empty. Default: a new folder in
-    /// `detsim-out/check` (`reports/out/check` inside detsim's repository).
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
+    #[command(flatten)]
+    strictness: StrictArgs,
+    #[command(flatten)]
+    report: ReportArgs,
 }
 
 #[derive(Args, Debug)]
@@ -245,6 +244,9 @@ struct List {
     /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
+    /// Also list the options that only test detcd's internals.
+    #[arg(long)]
+    all: bool,
 }
 
 #[derive(Args, Debug)]
@@ -278,7 +280,9 @@ pub fn main_with(registry: Registry, provider: Provider) -> ExitCode {
         binary::set_commit(commit);
     }
     detsim::allocator::keep_freed_memory();
-    interrupt::exit_on_broken_pipe();
+    if let Err(error) = interrupt::handle_signals() {
+        eprintln!("cannot handle signals, so an interrupt will leave no report: {error}");
+    }
     let matches = help::command().try_get_matches().unwrap_or_else(|error| {
         // `git bisect run` would take the usual exit code for a bad commit.
         let is_git = |it: std::ffi::OsString| it.to_string_lossy().starts_with("--git");
@@ -326,16 +330,14 @@ fn execute(cli: Cli) -> ExitCode {
         }
         Some(Command::Bench(command)) => bench::bench(&command),
         Some(Command::Show { scenario }) => list::show(&scenario),
-        Some(Command::List(command)) => {
-            list::list(command.what, command.world.as_deref(), command.json)
-        }
+        Some(Command::List(command)) => list::list(&command),
         Some(Command::Fmt(command)) => list::format(&command.files, command.check),
     };
     match done {
         Ok(code) => ExitCode::from(code),
         Err(Usage(what)) => {
             eprintln!("{what}");
-            ExitCode::from(USAGE)
+            ExitCode::from(if interrupt::is_requested() { interrupt::exit_code(0) } else { USAGE })
         }
     }
 }

@@ -7,6 +7,8 @@ mod benchmarks;
 #[cfg(test)]
 mod browser;
 #[cfg(test)]
+mod campaigns;
+#[cfg(test)]
 mod confinement;
 #[cfg(test)]
 mod demands;
@@ -33,7 +35,7 @@ mod wording;
 #[cfg(test)]
 mod worlds;
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
@@ -91,29 +93,6 @@ fn exits_quietly_on_a_broken_pipe() {
         assert_eq!(stderr, "", "{what:?}");
         assert_eq!(child.wait().unwrap().code(), Some(141), "{what:?}");
     }
-}
-
-#[test]
-fn an_interrupted_run_reports_partial_results() {
-    let workdir = Workdir::new("interrupted");
-    std::fs::write(workdir.0.join("it"), "cluster n1\nstart all\nput k v\ncheck all\n").unwrap();
-    let mut child = workdir.detsim(&["run", "it", "--seeds", "1..1000000"]).spawn().unwrap();
-    let mut stderr = BufReader::new(child.stderr.take().unwrap());
-    let mut first = String::new();
-    stderr.read_line(&mut first).unwrap();
-    assert!(first.starts_with("1 scenario with seeds 1..1000000;"), "{first}");
-    // Wait for the first progress line, so that some runs have finished.
-    let mut second = String::new();
-    stderr.read_line(&mut second).unwrap();
-    assert!(second.contains(" of 1000000 runs, 0 findings"), "{second}");
-    interrupt(&child);
-    let mut rest = String::new();
-    stderr.read_to_string(&mut rest).unwrap();
-    let output = child.wait_with_output().unwrap();
-    assert_eq!(output.status.code(), Some(130), "{rest}");
-    let table = text(&output.stdout);
-    assert!(table.contains("interrupted: some runs were not started"), "{table}");
-    assert!(workdir.0.join("detsim-out/run/1/index.html").is_file());
 }
 
 #[test]

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use detsim_results::nights::{FailureStatus, Night, failure_histories};
 
 use crate::Usage;
@@ -18,16 +17,6 @@ const USUAL: &str = "detsim-acknowledged.txt";
 
 /// Begins a line that accepts known defects.
 const ACCEPT: &str = "accept ";
-
-/// The option that names the file.
-#[derive(Args, Clone, Debug, Default)]
-pub struct FileArgs {
-    /// The file of problems that you know of. Each line names an accepted defect (`accept 15247`),
-    /// a scenario that may test nothing, or a failure that must not fail `nightly`. Keep the file
-    /// under version control. Default: `detsim-acknowledged.txt`, if it exists.
-    #[arg(long, visible_alias = "accept-file", value_name = "FILE")]
-    pub acknowledged: Option<PathBuf>,
-}
 
 /// The file's content.
 #[derive(Debug)]
@@ -46,8 +35,7 @@ impl Acknowledgements {
     /// # Errors
     ///
     /// If a named file is missing, or a file cannot be read.
-    pub fn read(options: &FileArgs) -> Result<Acknowledgements, Usage> {
-        let named = options.acknowledged.as_deref();
+    pub fn read(named: Option<&Path>) -> Result<Acknowledgements, Usage> {
         let file = named.unwrap_or(Path::new(USUAL));
         match std::fs::read(file) {
             Ok(bytes) => Ok(Acknowledgements::parse(file, &String::from_utf8_lossy(&bytes))),

@@ -5,8 +5,8 @@ pub mod acknowledged;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::path::Path;
 
-use clap::Args;
 use detsim::defects::DEFECTS;
 use detsim::language::ast::{Line, Statement};
 use detsim::language::value::{Settings, Value};
@@ -14,32 +14,25 @@ use detsim::language::{Script, did_you_mean};
 use detsim::run::Options;
 
 use crate::Usage;
-use crate::accept::acknowledged::{Acknowledgements, FileArgs};
+use crate::accept::acknowledged::Acknowledgements;
 use crate::paths::shown;
 
 /// In `--accept`, it takes back what generated scenarios accept by default.
 const NONE: &str = "none";
 
-/// The options that accept defects.
-#[derive(Args, Clone, Debug, Default)]
-pub struct AcceptArgs {
-    /// Do not fail a run for these known defects of etcd, given by issue number: `15247,20418`.
-    /// `unfixed` means all defects that no patch release of the server's minor version fixes.
-    /// Generated scenarios accept `unfixed` unless you pass `none`.
-    #[arg(long, value_name = "DEFECTS", value_delimiter = ',')]
-    pub accept: Vec<String>,
-    #[command(flatten)]
-    pub file: FileArgs,
-}
-
 /// The words of `--accept`, and those of the file.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Accepted(pub BTreeSet<String>);
+pub struct Accepted(pub(crate) BTreeSet<String>);
 
 impl Accepted {
-    pub fn new(options: &AcceptArgs) -> Result<Accepted, Usage> {
-        let file = Acknowledgements::read(&options.file)?;
-        let given = options.accept.iter().map(|name| ("--accept".to_owned(), name.as_str()));
+    /// The given defects, and those in the named or the usual file of acknowledgements.
+    ///
+    /// # Errors
+    ///
+    /// If that cannot be read, or no known defect has one of the names.
+    pub fn new(given: &[String], file: Option<&Path>) -> Result<Accepted, Usage> {
+        let file = Acknowledgements::read(file)?;
+        let given = given.iter().map(|name| ("--accept".to_owned(), name.as_str()));
         let kept = file.accepted().map(|(line, it)| (format!("{}:{line}", shown(&file.file)), it));
         let mut words = BTreeSet::new();
         for (location, word) in given.chain(kept) {

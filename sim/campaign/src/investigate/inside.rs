@@ -4,7 +4,6 @@
 use std::io;
 use std::path::{Component, Path};
 use std::process::{Child, Command};
-use std::sync::Arc;
 use std::time::Duration;
 
 use detsim::world::{DiskFile, GuestProcess, World, WorldEvent};
@@ -12,10 +11,10 @@ use detsim_record::words::seconds;
 use detsim_record::{Goroutines, MemberIndex, MemberName, RunRecord, Time, Verdict, file_stem};
 
 use super::goroutines;
-use crate::Usage;
-use crate::campaign::{Job, run_in, supervise};
 use crate::folder::Folder;
+use crate::job::{Job, in_steps, run_in, supervise};
 use crate::worlds::Choice;
+use crate::{Usage, interrupt};
 
 /// A host at one moment.
 #[derive(Debug)]
@@ -70,15 +69,16 @@ fn stop_at(
 ) -> Result<(), Usage> {
     choice.require_deterministic("--stop-at")?;
     let mut look = Some(look);
+    let mut advance = in_steps(|_| !interrupt::is_requested());
     let record = supervise(job, choice, &mut |world, until| {
         let next = if look.is_some() { until.min(at) } else { until };
-        let event = world.advance(next);
+        let event = advance(world, next)?;
         if look.take_if(|_| world.now() >= at).is_some_and(|look| !look(world)) {
             return None;
         }
         // The runner must not learn of the stop.
         Some(if next < until && event == WorldEvent::Reached {
-            world.advance(until)
+            advance(world, until)?
         } else {
             event
         })
@@ -154,8 +154,7 @@ pub fn debug(job: &Job<'_>, choice: &Choice, at: Time, host: &str) -> Result<(),
     reason = "it waits for a real process, while the run stands still"
 )]
 fn attach(GuestProcess { id, program, load_bias }: &GuestProcess) -> io::Result<Child> {
-    // Ctrl-C is for gdb.
-    signal_hook::flag::register(signal_hook::consts::SIGINT, Arc::default())?;
+    interrupt::ignore_sigint();
     let mut gdb = Command::new("gdb");
     for command in [
         // The guest kernel runs on these signals.

@@ -1,7 +1,5 @@
-//! Leads from a failure to its cause: carries it to another machine, looks inside its members, and
-//! finds the release that has introduced or fixed it.
+//! Leads from a failure to its cause: carries it to another machine, and looks inside its members.
 
-pub mod bisect;
 pub mod bundle;
 mod goroutines;
 pub mod inside;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use detsim_process::copy_folder;
 use detsim_record::{Directory, MemberIndex, RunRecord, file_stem, members_folder};
-use detsim_reports::{page, summary};
+use detsim_reports::page;
 use detsim_results::run_summary::RunSummary;
 
 use super::folder::{Folder, write};
@@ -58,7 +58,7 @@ pub fn write_logs(folder: &Path, record: &RunRecord) -> io::Result<()> {
 ///
 /// If a file cannot be written.
 pub fn keep_run(
-    folder: &mut Folder,
+    folder: &Folder,
     record: &RunRecord,
     summary: &mut RunSummary,
 ) -> Result<String, Usage> {
@@ -66,24 +66,6 @@ pub fn keep_run(
     let kept = folder.keep(&name, record, summary);
     kept.map_err(|error| Usage(format!("cannot write reports to {location}: {error}")))?;
     Ok(format!("{location}/{name}.html"))
-}
-
-/// Keeps a replay with real servers that found something, for their logs, and because in real time
-/// the next one would be another run. Says on standard error where it is.
-///
-/// # Errors
-///
-/// If a file cannot be written.
-pub fn keep_replay(record: &RunRecord, command: &str) -> Result<(), Usage> {
-    let mut run_summary = RunSummary { command: command.to_owned(), ..RunSummary::of(record) };
-    if run_summary.servers.is_empty() || !run_summary.has_failed() && record.expected.is_empty() {
-        return Ok(());
-    }
-    let mut folder = Folder::open(None, "replay")?;
-    eprintln!("{}", keep_run(&mut folder, record, &mut run_summary)?);
-    let location = shown(folder.path());
-    summary::evidence(&run_summary, &location).iter().for_each(|line| eprintln!("{line}"));
-    Ok(())
 }
 
 /// Gives a record that was read from `file` the real servers' files that were kept beside it.

@@ -11,15 +11,17 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, OnceLock};
 
 use detsim_record::RunRecord;
 use detsim_reports::sweep::catalog::{self, Catalog};
-use detsim_reports::{Markup, junit, sweep};
+use detsim_reports::{Markup, sweep};
 use detsim_results::run_summary::RunSummary;
 
 use super::evidence;
 use crate::Usage;
 use crate::paths::shown;
+use crate::workers::lock;
 
 /// The number of runs per failure whose records and pages are kept regardless of length.
 const ALIKE: u32 = 10;
@@ -45,9 +47,10 @@ pub struct Folder {
     _lock: Option<File>,
     origin: Origin,
     /// The run names already assigned.
-    names: BTreeSet<String>,
+    names: Mutex<BTreeSet<String>>,
     /// How many records are kept of a scenario's failure, and the fewest operations among them.
-    kept: BTreeMap<(String, String), (u32, u64)>,
+    kept: Mutex<BTreeMap<(String, String), (u32, u64)>>,
+    write_error: OnceLock<String>,
 }
 
 impl Folder {
@@ -107,8 +110,30 @@ impl Folder {
             // A file system without locks.
             Err(TryLockError::Error(_)) => None,
         };
-        let (names, kept) = (BTreeSet::new(), BTreeMap::new());
-        Ok(Folder { directory, _lock: lock, origin, names, kept })
+        Ok(Folder {
+            directory,
+            _lock: lock,
+            origin,
+            names: Mutex::default(),
+            kept: Mutex::default(),
+            write_error: OnceLock::new(),
+        })
+    }
+
+    /// Remembers it if a file could not be written here, so that the command can go on.
+    pub fn note<T>(&self, written: io::Result<T>) -> Option<T> {
+        let located = |error| Usage(format!("{}: {error}", shown(&self.directory)));
+        self.note_other(written.map_err(located))
+    }
+
+    /// The same for an error that names its file.
+    pub fn note_other<T>(&self, written: Result<T, Usage>) -> Option<T> {
+        written.map_err(|Usage(why)| self.write_error.set(why)).ok()
+    }
+
+    /// The first error that was noted.
+    pub fn write_error(&self) -> Option<&str> {
+        self.write_error.get().map(String::as_str)
     }
 
     /// The folder's path.
@@ -140,18 +165,6 @@ impl Folder {
         Ok(path)
     }
 
-    /// Writes the page of a measurement, which shows the command line, and prints where it is.
-    ///
-    /// # Errors
-    ///
-    /// If a file cannot be written.
-    pub fn put_page(&self, page: impl FnOnce(&str) -> String) -> Result<(), Usage> {
-        let page = self.put("index.html", page(&crate::worlds::own_command()));
-        let page = page.map_err(|error| Usage(format!("cannot write the page: {error}")))?;
-        println!("\n{}", shown(&page));
-        Ok(())
-    }
-
     /// Reads a file in the folder, if it exists.
     pub fn read(&self, name: &str) -> Option<String> {
         fs::read_to_string(self.directory.join(name)).ok()
@@ -179,17 +192,15 @@ impl Folder {
     }
 
     /// A unique base name for a run's files, in the subfolder of its scenario's group.
-    pub fn name(&mut self, record: &RunRecord) -> String {
+    pub fn name(&self, record: &RunRecord) -> String {
         self.free(file_name(record))
     }
 
     /// Reserves `name`, adding a numeric suffix if it is taken.
-    pub fn free(&mut self, name: String) -> String {
+    pub fn free(&self, name: String) -> String {
         let numbered = (2..).map(|number| format!("{name}-{number}"));
         let mut names = std::iter::once(name.clone()).chain(numbered);
-        let free = names.find(|name| !self.names.contains(name)).expect("numbers do not end");
-        self.names.insert(free.clone());
-        free
+        names.find(|name| lock(&self.names).insert(name.clone())).expect("numbers do not end")
     }
 
     /// Saves a failed run under `name`. If a page is written, its path is stored in `summary`.
@@ -197,15 +208,10 @@ impl Folder {
     /// # Errors
     ///
     /// If a file cannot be written.
-    pub fn keep(
-        &mut self,
-        name: &str,
-        record: &RunRecord,
-        summary: &mut RunSummary,
-    ) -> io::Result<()> {
+    pub fn keep(&self, name: &str, record: &RunRecord, summary: &mut RunSummary) -> io::Result<()> {
         self.put(&format!("{name}.plan"), &record.plan)?;
         let alike = (summary.scenario.clone(), summary.failure().to_owned());
-        let (count, fewest) = self.kept.get(&alike).copied().unwrap_or((0, u64::MAX));
+        let (count, fewest) = lock(&self.kept).get(&alike).copied().unwrap_or((0, u64::MAX));
         if count >= ALIKE && record.operations >= fewest {
             if record.evidence.directory.is_some() {
                 let page = self.directory.join(format!("{name}.html"));
@@ -213,7 +219,7 @@ impl Folder {
             }
             return Ok(());
         }
-        self.kept.insert(alike, (count + 1, record.operations.min(fewest)));
+        lock(&self.kept).insert(alike, (count + 1, record.operations.min(fewest)));
         self.put(&format!("{name}.json"), record.to_json())?;
         let file = format!("{name}.html");
         self.put_run(&file, record, &summary.command)?;
@@ -299,15 +305,6 @@ pub fn copy_tree(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Writes all runs as JUnit XML.
-///
-/// # Errors
-///
-/// If a file cannot be written.
-pub fn write_junit(path: &Path, runs: &[RunSummary]) -> io::Result<()> {
-    write(path, junit::xml(runs))
 }
 
 /// Writes a file atomically, creating its parent folders.

@@ -1,6 +1,4 @@
-//! The output of commands that make many runs: progress, summaries and report folders.
+//! The files that commands leave: output folders, with the pages and logs of runs.
 
 pub mod evidence;
 pub mod folder;
-pub mod output;
-pub mod progress;

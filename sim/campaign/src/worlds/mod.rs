@@ -3,15 +3,12 @@
 //! Long because it has the table of all worlds, beside the choice among them.
 
 mod binaries;
-pub mod disks;
-mod endpoints;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use clap::Args;
 use detsim::capability::Capability;
 use detsim::defects::DEFECTS;
 use detsim::hosts::OnKernel;
@@ -33,8 +30,7 @@ use detsim_servers::{Server, ServerError};
 
 pub use self::binaries::named;
 use self::binaries::{beside, binary, find_again};
-pub use self::endpoints::{EndpointArgs, own_command};
-use crate::accept::{AcceptArgs, Accepted};
+use crate::accept::Accepted;
 use crate::library::{Form, Loaded};
 use crate::paths::tidy_path;
 use crate::{Usage, header};
@@ -206,28 +202,27 @@ fn names(is_meant: fn(&WorldKind) -> bool) -> String {
     detsim_record::words::and(names.collect()).replace(" and ", " or ")
 }
 
-/// Options that select the world.
-#[derive(Args, Clone, Debug, Default)]
-pub struct WorldArgs {
-    /// Where the cluster runs. `loop` simulates detcd. `sandbox` runs real binaries in simulated
-    /// time. `process` runs them in real time. `turmoil` and `madsim` use the networks of those
-    /// simulators. Default: the file's `# World:` line, or else `sandbox` with `--server`, or else
-    /// `loop`.
-    #[arg(long, value_name = "WORLD")]
+/// What a user asks of the world. What is left open comes from the scenario's header.
+#[derive(Clone, Debug, Default)]
+pub struct WorldOptions {
+    /// The name of one of the [`WORLDS`].
     pub world: Option<String>,
-    /// The server for the worlds `sandbox` and `process`: `etcd=PATH`, `detcd=PATH`, or a release
-    /// such as `etcd=3.7` or `etcd=3.5.4`. A release is built if this machine lacks it. Repeat the
-    /// option for members that start with `server=2`. Default: the `detcd` beside `detsim`.
-    #[arg(long, value_name = "NAME=PATH")]
+    /// The real servers, each as `etcd=3.7`, `etcd=PATH` or `detcd=PATH`.
     pub server: Vec<String>,
-    /// Use mutual TLS with real servers.
-    #[arg(long)]
+    /// Whether real servers use mutual TLS.
     pub tls: bool,
-    /// The trace hash also covers the memory of real servers, as in a check of determinism.
-    #[arg(long, hide = true)]
+    /// Whether the trace hash also covers the memory of real servers.
     pub hash_memory: bool,
-    #[command(flatten)]
-    pub defects: AcceptArgs,
+    /// The known defects that fail no run.
+    pub accepted: Accepted,
+}
+
+impl WorldOptions {
+    /// The world for a scenario that runs in `usual` unless it is asked otherwise.
+    fn world_or(&self, usual: &'static WorldKind) -> &str {
+        let fits = usual.has_servers() || self.server.is_empty();
+        self.world.as_deref().unwrap_or(if fits { usual.name } else { detsim_sandbox::NAME })
+    }
 }
 
 /// Which world runs take place in, and with which servers. The default is the loop world.
@@ -238,11 +233,13 @@ pub struct Choice {
     environment: Option<Environment>,
     audience: Option<Audience>,
     /// The known defects of these servers that all runs accept.
-    pub(crate) accepted: Accepted,
+    pub accepted: Accepted,
     /// A remark for the runs of a file whose own world or server the options have replaced.
     pub replacement: Option<String>,
     /// Why a recorded plan cannot give the same run here, if that is known before it runs.
     pub difference: Option<String>,
+    /// What the user should be told before the first run.
+    pub warnings: Vec<String>,
     /// Where sandboxed programs and their files are found.
     pub(crate) inputs: Arc<Inputs>,
     checkpoints: Option<Arc<Checkpoints>>,
@@ -254,33 +251,32 @@ pub struct Choice {
 
 impl Default for Choice {
     fn default() -> Choice {
-        let (servers, environment, audience, accepted, replacement, own) = Default::default();
-        let (difference, inputs, checkpoints, coverage, external) = Default::default();
         Choice {
             kind: &WORLDS[0],
-            servers,
-            environment,
-            audience,
-            accepted,
-            replacement,
-            difference,
-            inputs,
-            checkpoints,
-            coverage,
-            external,
-            own,
+            servers: Vec::new(),
+            environment: None,
+            audience: None,
+            accepted: Accepted::default(),
+            replacement: None,
+            difference: None,
+            warnings: Vec::new(),
+            inputs: Arc::default(),
+            checkpoints: None,
+            coverage: None,
+            external: None,
+            own: BTreeMap::new(),
         }
     }
 }
 
 impl Choice {
-    /// Selects the world from the command-line options.
+    /// Selects the world that the options ask for.
     ///
     /// # Errors
     ///
     /// If there is no such world or program, the options are not for this world or this build, or
     /// the world cannot work on this machine.
-    pub fn new(options: &WorldArgs) -> Result<Choice, Usage> {
+    pub fn new(options: &WorldOptions) -> Result<Choice, Usage> {
         Choice::completed(options, &Environment::default())
     }
 
@@ -293,7 +289,7 @@ impl Choice {
     pub fn of_each(
         scenarios: &[Loaded],
         generates: bool,
-        options: &WorldArgs,
+        options: &WorldOptions,
     ) -> Result<Choice, Usage> {
         if options.world.is_none() {
             require_one_program(scenarios)?;
@@ -307,16 +303,16 @@ impl Choice {
             Some(first) if !generates && own.len() == scenarios.len() => first.clone(),
             _ => Choice::new(options)?,
         };
-        Ok(Choice { own, ..others })
+        let warnings = own.values().flat_map(|choice| choice.warnings.clone()).collect();
+        Ok(Choice { own, warnings, ..others })
     }
 
-    /// The running cluster that the options name, for these scenarios; `None` if they name none.
+    /// A running cluster, for these scenarios.
     ///
     /// # Errors
     ///
     /// If a scenario would change the cluster, or that does not serve.
-    pub fn external(options: &EndpointArgs, scenarios: &[Loaded]) -> Result<Option<Choice>, Usage> {
-        let Some(cluster) = options.cluster()? else { return Ok(None) };
+    pub fn external(cluster: external::Cluster, scenarios: &[Loaded]) -> Result<Choice, Usage> {
         for scenario in scenarios {
             let refusal = external::refusal(&scenario.script);
             refusal.map_or(Ok(()), |why| Err(Usage(format!("{}: {why}", scenario.name))))?;
@@ -333,12 +329,7 @@ impl Choice {
         };
         let (world, servers) = (EXTERNAL.name.to_owned(), vec![server]);
         let environment = Some(Environment { world, servers, ..Environment::default() });
-        Ok(Some(Choice {
-            kind: &EXTERNAL,
-            environment,
-            external: Some(cluster),
-            ..Choice::default()
-        }))
+        Ok(Choice { kind: &EXTERNAL, environment, external: Some(cluster), ..Choice::default() })
     }
 
     /// How many endpoints the running cluster has, if this is one.
@@ -369,12 +360,12 @@ impl Choice {
     }
 
     /// The world that a plan ran in, as far as the options do not say otherwise. If that is this
-    /// world and the run cannot be the same, standard error says why.
+    /// world and the run cannot be the same, a warning says why.
     ///
     /// # Errors
     ///
     /// As [`Choice::new`], and if the plan's servers cannot be found.
-    pub fn of_plan(plan: &Loaded, options: &WorldArgs) -> Result<Choice, Usage> {
+    pub fn of_plan(plan: &Loaded, options: &WorldOptions) -> Result<Choice, Usage> {
         let wrong = |what: String| Usage(format!("{}: {what}", plan.name));
         let Some(then) = header::read(&plan.story).map_err(wrong)? else {
             return Choice::new(options);
@@ -384,11 +375,7 @@ impl Choice {
             None => {
                 let own =
                     WorldKind::named(&then.world).map_err(|why| wrong(format!("World: {why}")))?;
-                if own.has_servers() || options.server.is_empty() {
-                    own.name
-                } else {
-                    detsim_sandbox::NAME
-                }
+                options.world_or(own)
             }
         };
         if !then.servers.is_empty()
@@ -403,18 +390,23 @@ impl Choice {
             let what = "its `app` lines would run as commands on this machine; to allow that, pass";
             return Err(wrong(format!("{what} --world {world}")));
         }
-        let options = WorldArgs { world: Some(world.to_owned()), ..options.clone() };
+        let options = WorldOptions { world: Some(world.to_owned()), ..options.clone() };
         let mut choice = Choice::completed(&options, &then)?;
         choice.replacement = choice.replacement_of(&then);
         let now = choice.environment().filter(|now| now.world == then.world);
         if let Some(change) = now.and_then(|now| now.change_since(&then)) {
-            eprintln!("this run will differ from the one recorded in {}: {change}", plan.name);
+            choice.warn_of_difference(plan, &change);
             // A header that was written by hand has no checksum, and names no particular run.
             choice.difference = then.servers.iter().any(|it| it.sha256.is_some()).then_some(change);
         } else if let Some(replacement) = &choice.replacement {
-            eprintln!("{}: {replacement}", plan.name);
+            choice.warnings.push(format!("{}: {replacement}", plan.name));
         }
         Ok(choice)
+    }
+
+    pub(crate) fn warn_of_difference(&mut self, plan: &Loaded, why: &str) {
+        let name = &plan.name;
+        self.warnings.push(format!("this run will differ from the one recorded in {name}: {why}"));
     }
 
     /// Says so if this is not the world or the release that a file names.
@@ -435,14 +427,13 @@ impl Choice {
     }
 
     /// The choice of the options, with what they leave open from an earlier run.
-    fn completed(options: &WorldArgs, then: &Environment) -> Result<Choice, Usage> {
-        let default = if options.server.is_empty() { LOOP } else { detsim_sandbox::NAME };
-        let kind = WorldKind::named(options.world.as_deref().unwrap_or(default));
+    fn completed(options: &WorldOptions, then: &Environment) -> Result<Choice, Usage> {
+        let kind = WorldKind::named(options.world_or(&WORLDS[0]));
         let kind = kind.map_err(|what| Usage(format!("--world: {what}")))?;
         kind.admit("--server", !options.server.is_empty(), WorldKind::has_servers)?;
         kind.admit("--tls", options.tls, WorldKind::has_servers)?;
         kind.admit("--hash-memory", options.hash_memory, WorldKind::simulates_servers)?;
-        let accepted = Accepted::new(&options.defects)?;
+        let accepted = options.accepted.clone();
         let cpu = (kind.probe)(kind.name)?;
         if !kind.has_servers() {
             let named = Environment { world: kind.name.to_owned(), ..Environment::default() };
@@ -533,6 +524,10 @@ impl Choice {
     #[must_use]
     pub fn watched_by(&self, audience: Audience) -> Choice {
         Choice { audience: Some(audience), ..self.clone() }
+    }
+
+    pub(crate) fn has_audience(&self) -> bool {
+        self.audience.is_some()
     }
 
     /// The command-line options that select this world, whatever a plan says.
@@ -636,7 +631,7 @@ impl Choice {
 }
 
 /// A scenario's name as a test, in a world with this [`Choice::label`].
-pub(crate) fn test_name(scenario: &str, label: &str) -> String {
+pub fn test_name(scenario: &str, label: &str) -> String {
     if label == LOOP { scenario.to_owned() } else { format!("{scenario} on {label}") }
 }
 

@@ -3,20 +3,19 @@
 
 use std::time::Duration;
 
-use detsim_record::{Certainty, Finding, RunRecord, Time};
-
 use detsim::certainty;
 use detsim::language::Script;
 use detsim::language::ast::{Branch, Statement};
 use detsim::language::value::{Settings, Value};
 use detsim::seed::RandomSource;
-use detsim_campaign::Usage;
-use detsim_campaign::campaign::{Job, run_within};
-use detsim_campaign::interrupt::Interrupt;
+use detsim_campaign::job::{Job, run_within};
 use detsim_campaign::library::Loaded;
-use detsim_campaign::pool::{self, Pool};
-use detsim_campaign::progress::{Goal, Progress};
+use detsim_campaign::progress::Goal;
 use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Usage, interrupt};
+use detsim_record::{Certainty, Finding, RunRecord, Time};
+
+use crate::args::WorkerArgs;
 
 /// The minimum extra time that a branch gets to fail, beyond the original failure's time.
 const GRACE: Duration = Duration::from_millis(500);
@@ -27,7 +26,6 @@ pub(crate) fn find(
     loaded: &Loaded,
     record: &RunRecord,
     budget: Duration,
-    threads: usize,
 ) -> Result<Certainty, Usage> {
     let Some(first) = record.primary() else {
         let (name, seed, verdict) = (&loaded.name, record.seed, record.verdict.name());
@@ -37,15 +35,15 @@ pub(crate) fn find(
     };
     let signature = first.signature();
     let choice = &choice.of(&loaded.name).with_checkpoints();
-    let interrupt = Interrupt::catch()?;
-    let pool = Pool { threads, deadline: pool::deadline(Some(budget)), stop: interrupt.flag() };
-    let mut progress = Progress::new(Goal { runs: None, time: Some(budget), least: 0 });
+    interrupt::defer();
+    let mut pool = WorkerArgs::default().get().begin(Goal::within(budget));
+    let deadline = pool.deadline();
     let at = first.at.min(record.history.ended);
     // A much later failure may have a different cause, so branches get little extra time.
     let until = at.after(Duration::from_nanos(at.0 / 10) + GRACE);
     let fails = |script: Script| {
         let job = Job { scenario: &Loaded::new(&loaded.name, script), seed: record.seed };
-        let record = run_within(&job, choice, pool.deadline, Duration::MAX);
+        let record = run_within(&job, choice, deadline, Duration::MAX);
         let predicate = |found: &Finding| found.at <= until && found.signature() == signature;
         record.findings.iter().any(predicate)
     };
@@ -55,18 +53,17 @@ pub(crate) fn find(
     let mut judge = |branches: &[Branch]| {
         let mut done = Vec::with_capacity(branches.len());
         let work = |(at, branch): (usize, &Branch)| (at, fails(branch));
-        progress.follow(&pool, branches.iter().enumerate(), work, &mut |result, progress| {
-            progress.done(result.1);
+        pool.run(branches.iter().enumerate(), work, |result, progress| {
+            progress.count(result.1);
             done.push(result);
         });
         done.sort_unstable();
         // A branch that was abandoned at the deadline must not count as passed.
-        (done.len() == branches.len() && !pool::is_past(pool.deadline))
+        (done.len() == branches.len() && pool.has_time())
             .then(|| done.iter().map(|(_, fails)| *fails).collect())
     };
     let kinds = kinds(&loaded.script);
     let certainty = certainty::find(&signature, at, &kinds, &mut judge);
-    progress.end();
     if certainty.moments.is_empty() {
         let what = "there was no time to run branches: allow more with `--certainty=5m`";
         return Err(Usage(what.to_owned()));

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, Command, CommandFactory};
 use clap_complete::Shell;
+use detsim_campaign::library::Library;
 
 use crate::Cli;
-use detsim_campaign::library::Library;
-use detsim_campaign::sweep;
+use crate::commands::sweep;
 
 /// The (subcommand, argument) pairs that take scenarios.
 const SCENARIOS: [(&str, &str); 6] = [

@@ -3,17 +3,17 @@
 use std::path::Path;
 
 use clap::Args;
+use detsim::language::Script;
+use detsim::run::planned_seed;
+use detsim::trace::first_difference;
+use detsim_campaign::job::{Job, Keep, run_one};
+use detsim_campaign::library::Loaded;
+use detsim_campaign::{Named, Usage};
 use detsim_record::RunRecord;
 use detsim_reports::story;
 
 use super::explain::{is_record, read_record};
-use detsim::language::Script;
-use detsim::run::planned_seed;
-use detsim::trace::first_difference;
-use detsim_campaign::campaign::{Job, Keep, run_one};
-use detsim_campaign::library::Loaded;
-use detsim_campaign::worlds::WorldArgs;
-use detsim_campaign::{Named, Usage};
+use crate::args::WorldArgs;
 
 /// The command line.
 #[derive(Args, Debug)]
@@ -102,7 +102,7 @@ fn find(command: &Diff, named: &str, without: &[String]) -> Result<Run, Usage> {
         let record = read_record(path)?;
         return Ok(Run { name: named.to_owned(), record, trace: Vec::new() });
     }
-    let found = Named::find(named, command.seed, &command.world)?;
+    let found = command.world.find_run(named, command.seed)?;
     // A seed in the file takes precedence over `--seed`.
     let seed = planned_seed(&found.loaded.script).unwrap_or(found.job()?.seed);
     let Named { loaded, choice, .. } = found;

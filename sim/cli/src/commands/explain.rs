@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
+use detsim_campaign::folder::Folder;
+use detsim_campaign::job::Job;
+use detsim_campaign::paths::shown;
+use detsim_campaign::{Usage, evidence, inside, interrupt};
 use detsim_record::RunRecord;
 use detsim_reports::story;
 
 use super::certainty;
-use crate::Explain;
-use detsim_campaign::campaign::Job;
-use detsim_campaign::folder::Folder;
-use detsim_campaign::paths::shown;
-use detsim_campaign::{Named, Usage, evidence, inside, output, pool};
+use crate::{Explain, output};
 
 /// Writes the page and prints its path.
 pub(crate) fn explain(command: &Explain) -> Result<u8, Usage> {
@@ -26,14 +26,14 @@ pub(crate) fn explain(command: &Explain) -> Result<u8, Usage> {
     let out = match &command.out {
         Some(file) => evidence::write_page(file, &record, &again).map(|()| file.clone()),
         None => {
-            let mut folder = Folder::open(None, "explain")?;
+            let folder = Folder::open(None, "explain")?;
             let name = format!("{}.html", folder.name(&record));
             folder.put_run(&name, &record, &again)
         }
     };
     let out = out.map_err(|error| Usage(format!("cannot write the page: {error}")))?;
     println!("{}", shown(&out));
-    Ok(0)
+    Ok(interrupt::exit_code(0))
 }
 
 /// Whether a path names a run record.
@@ -51,15 +51,14 @@ pub(crate) fn read_record(path: &Path) -> Result<RunRecord, Usage> {
 
 /// Does the run. Returns its record and its replay command.
 fn run(command: &Explain) -> Result<(RunRecord, String), Usage> {
-    let named = Named::find(&command.run, command.seed, &command.world)?;
+    let named = command.world.find_run(&command.run, command.seed)?;
     let (Job { scenario, seed }, choice) = (named.job()?, &named.choice);
     if command.certainty.is_some() {
         choice.require_deterministic("--certainty")?;
     }
     let mut record = inside::run_explained(&Job { scenario, seed }, choice);
     if let Some(budget) = command.certainty {
-        let threads = pool::threads(None);
-        record.certainty = Some(certainty::find(choice, scenario, &record, budget, threads)?);
+        record.certainty = Some(certainty::find(choice, scenario, &record, budget)?);
         println!("{}", story::certainty::render(&record));
     }
     let command = output::replay_command(scenario, &record, choice);

@@ -5,8 +5,6 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
-use serde_json::json;
-
 use detsim::check::{Checker, Definition, Exemption};
 use detsim::language::flags::FLAGS;
 use detsim::language::promises::check_of;
@@ -14,11 +12,27 @@ use detsim::language::statements::examples;
 use detsim::language::textmate_grammar;
 use detsim::language::value::{Entry, Parameter, ValueType};
 use detsim_campaign::folder::write;
-use detsim_campaign::library::registry;
-use detsim_campaign::library::{Library, Loaded, canonical};
+use detsim_campaign::library::{Library, Loaded, canonical, registry};
 use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::{WORLDS, WorldKind};
 use detsim_campaign::{USAGE, Usage};
+use serde_json::json;
+
+use crate::List;
+
+/// The options that only test detcd's internals.
+const INTERNAL: [&str; 10] = [
+    "wire",
+    "wal-segment",
+    "production",
+    "database",
+    "mmap",
+    "stored-values",
+    "small-steps",
+    "follower-reads",
+    "read-rounds",
+    "planted",
+];
 
 /// What can be listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -46,8 +60,10 @@ pub enum ListTopic {
 }
 
 /// Lists scenarios, or the vocabulary of the scenario language.
-pub(crate) fn list(what: ListTopic, world: Option<&str>, is_json: bool) -> Result<u8, Usage> {
-    match what {
+pub(crate) fn list(command: &List) -> Result<u8, Usage> {
+    let world = command.world.as_deref();
+    let is_json = command.json;
+    match command.what {
         ListTopic::Scenarios => list_scenarios(Library::find().select(&[])?, world, is_json)?,
         ListTopic::Profiles => list_scenarios(Library::profiles()?, world, is_json)?,
         ListTopic::Statements => {
@@ -57,7 +73,10 @@ pub(crate) fn list(what: ListTopic, world: Option<&str>, is_json: bool) -> Resul
         ListTopic::Grammar => println!("{:#}", textmate_grammar(registry().vocabulary())),
         ListTopic::Workloads => list_entries(registry().vocabulary().workloads, is_json),
         ListTopic::Nemeses => list_entries(registry().vocabulary().nemeses, is_json),
-        ListTopic::Options => list_parameters("", registry().vocabulary().options, is_json),
+        ListTopic::Options => {
+            let is_listed = |option: &&Parameter| command.all || !INTERNAL.contains(&option.name);
+            list_parameters("", registry().vocabulary().options.iter().filter(is_listed), is_json);
+        }
         ListTopic::Flags => {
             let example = |name: &str, value: &str| format!("{name}={value}");
             let meaning = |name, it| format!("{it}; {}", check_of(name).expect("all have one"));
@@ -161,7 +180,11 @@ fn list_entries(entries: &[Entry], is_json: bool) {
     }
 }
 
-fn list_parameters(indent: &str, parameters: &[Parameter], is_json: bool) {
+fn list_parameters<'a>(
+    indent: &str,
+    parameters: impl IntoIterator<Item = &'a Parameter>,
+    is_json: bool,
+) {
     for parameter in parameters {
         match is_json {
             true => println!("{}", parameter_json(parameter)),

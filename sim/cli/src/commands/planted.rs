@@ -9,20 +9,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use detsim_record::words::counted;
-use detsim_record::{Finding, RunRecord, Verdict};
-use detsim_results::run_summary;
-
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim::run::Options;
 use detsim::shrink::Shrunk;
 use detsim_campaign::Usage;
-use detsim_campaign::campaign::simulate;
-use detsim_campaign::interrupt::Interrupt;
+use detsim_campaign::job::simulate;
 use detsim_campaign::library::{Library, Loaded, parse, registry};
-use detsim_campaign::pool;
-use detsim_campaign::shrink::{Workers, shrink_run};
+use detsim_campaign::shrink::shrink_run;
 use detsim_campaign::worlds::Choice;
+use detsim_record::words::counted;
+use detsim_record::{Finding, RunRecord, Verdict};
+use detsim_results::run_summary;
+
+use crate::args::WorkerArgs;
 
 /// The minimum number of seeds that must pass with the trigger off.
 const QUIET_SEEDS: u64 = 5;
@@ -96,7 +95,6 @@ pub(crate) fn test(selected: &[String], budget: Duration) -> Result<u8, Usage> {
 /// The shrunk scenario must pass without the defect.
 pub(crate) fn shrink(selected: &[String], budget: Duration, each: Duration) -> Result<u8, Usage> {
     require_defects()?;
-    let interrupt = Interrupt::catch()?;
     let scenarios = chosen(selected)?;
     let (mut lines, mut seconds, mut strays) = (Vec::new(), Vec::new(), 0);
     for scenario in &scenarios {
@@ -106,12 +104,8 @@ pub(crate) fn shrink(selected: &[String], budget: Duration, each: Duration) -> R
             continue;
         };
         let began = Instant::now();
-        let (choice, threads) = (&Choice::default(), pool::threads(None));
-        let workers = Workers { choice, threads, interrupt: &interrupt };
-        let small = shrink_run(scenario, record, each, workers)?;
-        if interrupt.is_requested() {
-            break;
-        }
+        let workers = WorkerArgs::default().get();
+        let small = shrink_run(scenario, record, &Choice::default(), each, workers)?;
         seconds.push(began.elapsed().as_secs());
         let Shrunk { script, record, .. } = small;
         lines.push(script.statements().count() as u64);
@@ -133,7 +127,7 @@ pub(crate) fn shrink(selected: &[String], budget: Duration, each: Duration) -> R
         median(&mut lines),
         median(&mut seconds)
     );
-    Ok(interrupt.code(u8::from(strays > 0)))
+    Ok(u8::from(strays > 0))
 }
 
 /// Reports the signatures of each defect's first `seeds` failing runs, or of those within the

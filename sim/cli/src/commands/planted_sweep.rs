@@ -5,15 +5,10 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Mutex;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use clap::Args;
 use detcd::planted::Defect;
-use detsim_record::words::counted;
-use detsim_record::{RunRecord, Verdict};
-
-use super::planted;
 use detsim::capability::Capabilities;
 use detsim::language::ast::Statement;
 use detsim::language::value::{Settings, Value};
@@ -21,11 +16,16 @@ use detsim::loop_world::CAPABILITIES;
 use detsim::swarm::explorer::{Explorer, Trial};
 use detsim::swarm::{LONG, Swarm};
 use detsim_campaign::Usage;
-use detsim_campaign::campaign::simulate;
+use detsim_campaign::job::simulate;
 use detsim_campaign::library::{Library, Loaded};
-use detsim_campaign::pool::{self, Pool, lock};
+use detsim_campaign::progress::Goal;
 use detsim_campaign::seeds::Seeds;
-use detsim_campaign::sweep;
+use detsim_campaign::workers::{Workers, lock};
+use detsim_record::words::counted;
+use detsim_record::{RunRecord, Verdict};
+
+use super::planted;
+use crate::commands::sweep;
 
 /// How to sweep for defects.
 #[derive(Args, Debug)]
@@ -98,10 +98,7 @@ pub(crate) fn test(selected: &[String], budget: Duration, how: &SearchArgs) -> R
         let is_found = record.verdict >= Verdict::Unmet && passes(&trial, &controls);
         lock(&searches[defect]).observe(&defects[defect], &trial, &record, is_found);
     };
-    let stop = AtomicBool::new(false);
-    let threads = pool::threads(None);
-    let pool = Pool { threads, deadline: pool::deadline(Some(budget)), stop: &stop };
-    pool.run(all, work, &mut |_| {});
+    Workers::default().begin(Goal::within(budget)).run(all, work, |(), _| {});
     let searches: Vec<Search> = searches.into_iter().flat_map(Mutex::into_inner).collect();
     print!("{}", summary(&defects, &searches));
     Ok(0)

@@ -1,24 +1,21 @@
 //! `detsim serve`: runs a scenario's cluster in real time, so that a user's program can connect.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use detsim::language::ast::{Line, Statement};
-use detsim_campaign::Usage;
-use detsim_campaign::accept::AcceptArgs;
-use detsim_campaign::campaign::run_in;
-use detsim_campaign::demands::{DemandArgs, Demands};
 use detsim_campaign::evidence::keep_run;
-use detsim_campaign::folder::Folder;
-use detsim_campaign::interrupt::Interrupt;
+use detsim_campaign::job::run_in;
 use detsim_campaign::library::{Library, Loaded};
-use detsim_campaign::output::{overruled, replay_command};
-use detsim_campaign::worlds::{Audience, Choice, WorldArgs};
+use detsim_campaign::worlds::Audience;
+use detsim_campaign::{Usage, interrupt};
 use detsim_record::words::seconds;
 use detsim_record::{Time, Verdict};
-use detsim_reports::story;
-use detsim_results::run_summary::RunSummary;
+use detsim_reports::{junit, story};
+use detsim_results::run_summary::{RunSummary, json_line};
+
+use crate::args::{AcceptArgs, DemandArgs, ReportArgs, WorldArgs};
+use crate::output::{overruled, replay_command};
 
 /// How long the cluster stays after the scenario's last line, unless it is interrupted.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -42,39 +39,49 @@ pub struct Serve {
     defects: AcceptArgs,
     #[command(flatten)]
     demands: DemandArgs,
-    /// Write the report to this folder, which must be empty. Default: a new folder in
-    /// `detsim-out/serve` (`reports/out/serve` inside detsim's repository).
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
+    #[command(flatten)]
+    report: ReportArgs,
 }
 
 /// Plays the scenario until an interrupt, and checks what has happened until then.
 pub(crate) fn serve(command: Serve) -> Result<u8, Usage> {
-    let Serve { scenario, seed, server, tls, defects, demands, out } = command;
+    let Serve { scenario, seed, server, tls, defects, demands, report } = command;
     let world =
         WorldArgs { world: Some("process".to_owned()), server, tls, hash_memory: false, defects };
     let scenario = Library::find().one(&scenario)?;
-    let choice = Choice::of_plan(&scenario, &world)?;
+    let choice = world.choose(&scenario)?;
     let scenario = endless(choice.draw(&scenario, seed)?.into_owned());
-    let gate = Demands::new(&demands, [&scenario.name])?.less(&world.defects.file)?;
-    let mut folder = Folder::open(out.as_deref(), "serve")?;
-    let interrupt = Interrupt::catch()?.shared();
-    let announce = |at: Time, what: &str| println!("{:>8} s  {what}", seconds(at.0, 3));
+    let gate = demands.gate(&scenario, &world.defects.file)?;
+    let folder = report.folder("serve")?;
+    let format = &report.format;
+    let announce: fn(Time, &str) = if format.json {
+        |at, what| eprintln!("{}", event_line(at, what))
+    } else {
+        |at, what| println!("{}", event_line(at, what))
+    };
+    interrupt::defer();
     eprintln!("serving {} with seed {seed}; Ctrl-C stops it and checks the history", scenario.name);
-    let watched = choice.watched_by(Audience { announce, interrupt });
+    let watched = choice.watched_by(Audience { announce, interrupt: interrupt::flag() });
     let record = run_in(&watched, &scenario, seed);
-    print!("\n{}", story::render(&record, story::Detail::Brief));
-    if record.verdict == Verdict::Skipped {
-        return Ok(Verdict::Undecided.exit_code());
-    }
+    format.say(&format!("\n{}", story::render(&record, story::Detail::Brief).trim_end()));
     let command = replay_command(&scenario, &record, &choice).replacen(" replay ", " serve ", 1);
     let command = command.replacen(" --world process", "", 1);
     let mut summary = RunSummary { command, ..RunSummary::of(&record) };
-    println!("{}", keep_run(&mut folder, &record, &mut summary)?);
+    if record.verdict != Verdict::Skipped {
+        format.say(&keep_run(&folder, &record, &mut summary)?);
+    }
+    if format.json {
+        println!("{}", json_line(&record, &summary.command));
+    }
     let runs = &mut [summary];
     let verdict = gate.judge(runs, &choice);
-    print!("{}", overruled(runs));
+    overruled(runs).lines().for_each(|line| format.say(line));
+    format.write_junit(|| junit::xml(runs))?;
     Ok(verdict.exit_code())
+}
+
+fn event_line(at: Time, what: &str) -> String {
+    format!("{:>8} s  {what}", seconds(at.0, 3))
 }
 
 /// The scenario with a wait at its end, and with all checkers unless it names some.

@@ -123,7 +123,8 @@ fn a_baseline_notices_a_disk_that_is_a_fifth_slower_but_not_other_seeds() {
     let bench = |options: &str| {
         Measured::of(&workdir, &format!("bench --zones a=1 --time 1s {options}"), "")
     };
-    bench("--sync 1ms..5ms --json then").says(0, "95% interval");
+    bench("--sync 1ms..5ms --seeds 1..10 --out first").says(0, "95% interval");
+    std::fs::copy(workdir.0.join("first/figures.json"), workdir.0.join("then")).unwrap();
     bench("--sync 1ms..5ms --baseline then --seeds 11..20").says(0, "No difference shown.");
     bench("--sync 1.2ms..6ms --baseline then --seeds 11..20")
         .says(7, "regression of more than 5% in write p50");
@@ -141,9 +142,10 @@ fn promtool_and_detsim_find_the_same_alerts() {
                     workload kv rate=20/s\nrun 8s\nkill n2 n3\nrun 12s\n";
     std::fs::write(workdir.0.join("it"), scenario).unwrap();
     let run = |path: &std::ffi::OsStr| {
-        let mut bench = workdir.detsim(&["bench", "it", "--seeds", "1..1", "--json", "json"]);
-        assert!(bench.env("PATH", path).output().unwrap().status.success());
-        let json = std::fs::read(workdir.0.join("json")).unwrap();
+        let mut bench = workdir.detsim(&["bench", "it", "--seeds", "1..1", "--json"]);
+        let output = bench.env("PATH", path).output().unwrap();
+        assert!(output.status.success());
+        let json = output.stdout;
         serde_json::from_slice::<serde_json::Value>(&json).unwrap()["subjects"][0]["runs"][0].take()
     };
     let (own, installed) = (run("".as_ref()), run(&std::env::var_os("PATH").unwrap()));
@@ -180,7 +182,9 @@ fn size_measures_outages_and_recommends_only_what_it_has_shown() {
     let size = |options: &str| {
         Measured::of(
             &workdir,
-            &format!("size --zones a=3 --rate 50 --watchers 0 --absence 1s --seeds 1..1 {options}"),
+            &format!(
+                "size --zones a=3 --load 50/s --watchers 0 --absence 1s --seeds 1..1 {options}"
+            ),
             "",
         )
     };

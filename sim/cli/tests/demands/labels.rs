@@ -1,7 +1,6 @@
 //! Tests of how each report format shows findings that match a known etcd defect.
 
-use detsim_campaign::accept::acknowledged::FileArgs;
-use detsim_campaign::demands::{DemandArgs, Demands};
+use detsim_campaign::demands::Demands;
 use detsim_campaign::worlds::Choice;
 use detsim_record::samples::stale_read;
 use detsim_record::{Label, RunRecord, Verdict};
@@ -74,8 +73,7 @@ fn every_summary_counts_accepted_runs_by_defect() {
     assert_has(&printed, &["2 accepted", " with seed 3)", "1 note under \"What was left out\""]);
     assert_has(&night.json(), &[&FACTS[..], &["\"accepted\": 2", "\"seed\": 3"]].concat());
     for (strict, verdict) in [(false, Verdict::Accepted), (true, Verdict::Undecided)] {
-        let demands = Demands::new(&DemandArgs { strict, ..DemandArgs::default() }, []).unwrap();
-        let gate = demands.less(&FileArgs::default()).unwrap();
+        let gate = Demands::new(strict, false).less(None).unwrap();
         assert_eq!(gate.judge(&mut runs.clone(), &Choice::default()), verdict);
     }
 }

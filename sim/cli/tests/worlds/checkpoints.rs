@@ -1,15 +1,15 @@
 //! Tests that forking a real etcd from checkpoints, as shrinking does, changes no run.
 
-use detsim_campaign::campaign::run_in;
+use detsim_campaign::job::run_in;
 use detsim_campaign::library::{Loaded, read};
-use detsim_campaign::worlds::{Choice, WorldArgs};
+use detsim_campaign::worlds::{Choice, WorldOptions};
 
 #[test]
 #[ignore = "needs etcd: .ci/full etcd-tests"]
 fn branches_have_the_same_events_and_memory_with_and_without_checkpoints() {
     let etcd = scripts::peers::etcd();
     let (world, server) = (Some("sandbox".to_owned()), vec![format!("etcd={}", etcd.display())]);
-    let options = WorldArgs { world, server, hash_memory: true, ..WorldArgs::default() };
+    let options = WorldOptions { world, server, hash_memory: true, ..WorldOptions::default() };
     let Ok(plain) = Choice::new(&options) else { return super::skip("there is no sandbox") };
     let shared = plain.with_checkpoints();
     for branch in ["1.9s draw 1", "1.5s draw 1", "1.5s draw 2", "1.6s draw 1 of=disk"] {

@@ -5,7 +5,6 @@
 mod archive;
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,12 +15,12 @@ use detsim_record::{RunRecord, ServerBinary};
 use detsim_sandbox::Inputs;
 
 use self::archive::{Archive, Entry, FORMAT, Manifest, PLAN, RECORD, sha256};
-use crate::campaign::run_in;
 use crate::folder::{self, Folder};
+use crate::job::run_in;
 use crate::library::{Loaded, load};
 use crate::paths::shown;
-use crate::worlds::{Choice, WorldArgs};
-use crate::{Named, Usage, header};
+use crate::worlds::{Choice, WorldOptions};
+use crate::{Named, Usage, header, interrupt};
 
 /// Writes the bundle of a run. It replays the plan, to learn which files that reads.
 ///
@@ -36,9 +35,16 @@ pub fn save(
 ) -> Result<(), Usage> {
     let mut choice = choice.of(&run.scenario).clone();
     choice.require_deterministic("a bundle")?;
+    // A seed that was checked for determinism has a plan that hashes memory.
+    if run.environment.as_ref().is_some_and(|world| world.hashes_memory) {
+        choice = choice.hashing_memory();
+    }
     choice.inputs = Arc::new(choice.inputs.unused());
     let mut plan = load(&run.scenario, PLAN, &run.plan)?;
     let record = run_in(&choice, &plan, run.seed);
+    if interrupt::is_requested() {
+        return Err(Usage("the command was interrupted".to_owned()));
+    }
     if record.signature != run.signature {
         return Err(Usage("the run's plan does not reproduce its result".to_owned()));
     }
@@ -68,43 +74,65 @@ pub fn save(
     archive.to_bytes().and_then(|it| folder::write(file, it)).map_err(|error| failed(file, error))
 }
 
-/// Unpacks a bundle into a new folder, and returns its run and its record. Unless it `is_trusted`,
-/// the user is asked before anything is written or any program is started.
-///
-/// # Errors
-///
-/// If it is damaged or too new, the user declines, or its servers cannot be found.
-pub fn open(
-    file: &Path,
-    options: &WorldArgs,
-    is_trusted: bool,
-) -> Result<(Named, RunRecord), Usage> {
-    let archive = Archive::read(file).map_err(|why| failed(file, why))?;
-    let record = RunRecord::from_json(&archive.record);
-    let record =
-        record.map_err(|it| failed(file, format!("this detsim cannot read its record: {it}")))?;
-    let mut loaded = load(&shown(file), &format!("{}: {PLAN}", shown(file)), &archive.plan)?;
-    // The user must be shown the very statements that will run.
-    if loaded.template().is_some() {
-        return Err(failed(file, "the bundle is damaged: its plan has choices"));
-    }
-    let environment = header::read(&loaded.story).map_err(|why| failed(file, why))?;
-    let servers = environment.map(|it| it.servers).unwrap_or_default();
-    confirm(file, &programs(&loaded, &servers, &archive.manifest), is_trusted)?;
+/// A bundle that has been read. Nothing of it has been written or started.
+pub struct Bundle {
+    /// The record of its run.
+    pub record: RunRecord,
+    archive: Archive,
+    plan: Loaded,
+    servers: Vec<ServerBinary>,
+}
 
-    let folder = Folder::open(None, "replay")?;
-    let unwritable = |error| failed(folder.path(), error);
-    folder.put(RECORD, &archive.record).map_err(unwritable)?;
-    let plan = folder.put(PLAN, &archive.plan).map_err(unwritable)?;
-    eprintln!("the bundle's plan is {}", shown(&plan));
-    let choice = match archive.manifest.carries_files {
-        true => with_carried_files(&archive, &servers, &folder, &mut loaded, options)?,
-        false => with_local_files(&archive.manifest, &loaded, options)?,
-    };
-    if options.world.is_none() {
-        choice.require_deterministic("a bundle")?;
+impl Bundle {
+    /// The name of the plan in the folder of [`Bundle::unpack`].
+    pub const PLAN: &str = PLAN;
+
+    /// Reads a file.
+    ///
+    /// # Errors
+    ///
+    /// If it is damaged or too new.
+    pub fn read(file: &Path) -> Result<Bundle, Usage> {
+        let archive = Archive::read(file).map_err(|why| failed(file, why))?;
+        let record = RunRecord::from_json(&archive.record)
+            .map_err(|why| failed(file, format!("this detsim cannot read its record: {why}")))?;
+        let plan = load(&shown(file), &format!("{}: {PLAN}", shown(file)), &archive.plan)?;
+        // The user must be shown the very statements that will run.
+        if plan.template().is_some() {
+            return Err(failed(file, "the bundle is damaged: its plan has choices"));
+        }
+        let environment = header::read(&plan.story).map_err(|why| failed(file, why))?;
+        let servers = environment.unwrap_or_default().servers;
+        Ok(Bundle { record, archive, plan, servers })
     }
-    Ok((Named { loaded, seed: Some(record.seed), choice }, record))
+
+    /// Describes each program that [`Bundle::unpack`] or a replay would execute.
+    pub fn programs(&self) -> Vec<String> {
+        programs(&self.plan, &self.servers, &self.archive.manifest)
+    }
+
+    /// Writes its files into a folder, and returns its run. This executes its servers, so the user
+    /// must have agreed to its [`Bundle::programs`].
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be written, or its servers cannot be found.
+    pub fn unpack(&self, folder: &Folder, options: &WorldOptions) -> Result<Named, Usage> {
+        let archive = &self.archive;
+        let unwritable = |error| failed(folder.path(), error);
+        folder.put(RECORD, &archive.record).map_err(unwritable)?;
+        folder.put(PLAN, &archive.plan).map_err(unwritable)?;
+        let mut loaded = self.plan.clone();
+        let choice = if archive.manifest.carries_files {
+            with_carried_files(archive, &self.servers, folder, &mut loaded, options)?
+        } else {
+            with_local_files(&archive.manifest, &loaded, options)?
+        };
+        if options.world.is_none() {
+            choice.require_deterministic("a bundle")?;
+        }
+        Ok(Named { loaded, seed: Some(self.record.seed), choice })
+    }
 }
 
 fn failed(path: &Path, why: impl std::fmt::Display) -> Usage {
@@ -123,7 +151,7 @@ fn imports(plan: &mut Loaded) -> impl Iterator<Item = &mut String> {
     })
 }
 
-/// Describes what a replay would execute. It goes by the plan, since that is what runs.
+/// It goes by the plan, since that is what runs.
 fn programs(plan: &Loaded, servers: &[ServerBinary], manifest: &Manifest) -> Vec<String> {
     let source = if manifest.carries_files { "from the bundle" } else { "from this machine" };
     let server = |it: &ServerBinary| {
@@ -140,30 +168,13 @@ fn programs(plan: &Loaded, servers: &[ServerBinary], manifest: &Manifest) -> Vec
     servers.iter().map(server).chain(others.map(|it| format!("{it}, {source}"))).collect()
 }
 
-fn confirm(file: &Path, programs: &[String], is_trusted: bool) -> Result<(), Usage> {
-    if programs.is_empty() {
-        return Ok(());
-    }
-    eprintln!("{} runs these programs, with your permissions:", shown(file));
-    programs.iter().for_each(|it| eprintln!("  {}", it.replace(char::is_control, "?")));
-    let mut answer = String::new();
-    if !is_trusted && io::stdin().is_terminal() {
-        eprint!("Run them? [y/N] ");
-        io::stdin().read_line(&mut answer).map_err(|error| Usage(error.to_string()))?;
-    }
-    match is_trusted || matches!(&*answer.trim().to_lowercase(), "y" | "yes") {
-        true => Ok(()),
-        false => Err(Usage("Nothing was run. If you trust the bundle, add --yes.".to_owned())),
-    }
-}
-
 /// Writes the carried files into `folder`, and chooses a world that reads no others.
 fn with_carried_files(
     Archive { manifest, files, .. }: &Archive,
     servers: &[ServerBinary],
     folder: &Folder,
     plan: &mut Loaded,
-    options: &WorldArgs,
+    options: &WorldOptions,
 ) -> Result<Choice, Usage> {
     let put = |name: &Path, sum: &String| {
         let path = folder.path().join(name);
@@ -203,7 +214,7 @@ fn with_carried_files(
 fn with_local_files(
     manifest: &Manifest,
     plan: &Loaded,
-    options: &WorldArgs,
+    options: &WorldOptions,
 ) -> Result<Choice, Usage> {
     let mut choice = Choice::of_plan(plan, options)?;
     let inputs = manifest
@@ -224,8 +235,8 @@ fn with_local_files(
         })
         .collect();
     // Another Python has hundreds of other files.
-    for it in differences.iter().take(10) {
-        eprintln!("this run will differ from the one recorded in {}: {it}", plan.name);
+    for difference in differences.iter().take(10) {
+        choice.warn_of_difference(plan, difference);
     }
     choice.difference = choice.difference.or(differences.into_iter().next());
     Ok(choice)

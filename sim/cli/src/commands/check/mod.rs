@@ -6,26 +6,27 @@ mod convert;
 
 use std::path::{Path, PathBuf};
 
-use detsim_record::diagnosis;
-use detsim_record::words::counted;
-use detsim_record::{CheckReport, Finding, Internals, RunRecord, Verdict};
-use detsim_reports::page;
-use detsim_reports::story::{self, Detail};
-use detsim_results::command;
-use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::Tally;
-
-use self::convert::{as_shown, finding, locate};
-use crate::Check;
 use detsim::check::{self, Checker, Selection};
 use detsim::import::{self, Assumptions, Convention, Dissent, Evidence, Imported, Part};
 use detsim::objects::{self, End, Judgement};
+use detsim_campaign::bundle::Bundle;
 use detsim_campaign::demands::Gate;
 use detsim_campaign::folder::Folder;
 use detsim_campaign::library::registry;
 use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::Choice;
-use detsim_campaign::{USAGE, Usage, binary, output};
+use detsim_campaign::{USAGE, Usage, binary};
+use detsim_record::words::counted;
+use detsim_record::{CheckReport, Finding, Internals, RunRecord, Verdict, diagnosis};
+use detsim_reports::page;
+use detsim_reports::story::{self, Detail};
+use detsim_results::command;
+use detsim_results::run_summary::{RunSummary, json_line};
+use detsim_results::tally::Tally;
+
+use self::convert::{as_shown, finding, locate};
+use crate::args::ReportArgs;
+use crate::{Check, output};
 
 /// Checks every file and returns the worst verdict's exit code. An unreadable file does not stop
 /// the other checks, but fails the command even if they pass.
@@ -34,38 +35,121 @@ pub(crate) fn check(command: &Check) -> Result<u8, Usage> {
     // time is lost.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    let mut worst = Verdict::Passed;
-    let gate = Gate::plain(command.strict)?;
-    let mut are_all_read = true;
-    let mut pages = Pages { out: command.out.as_deref(), folder: None };
+    let gate = command.strictness.demands().less(None)?;
+    let mut results = Results { options: &command.report, gate, folder: None, cases: Vec::new() };
     let assumptions = Assumptions {
         ignored_fields: command.ignore_field.clone(),
         initial: command.initial.clone(),
     };
+    let mut are_all_read = true;
     for path in &command.files {
-        match import::read(path, &assumptions) {
-            Ok(imported) => worst = worst.max(judge(path, imported, &gate, &mut pages)?),
-            Err(error) => {
-                eprintln!("{error}");
+        match read(path, &assumptions) {
+            Ok(imported) => results.judge(path, imported)?,
+            Err(Usage(why)) => {
+                eprintln!("{why}");
+                results.add_undecided(path, why);
                 are_all_read = false;
             }
         }
     }
+    command.report.format.write_junit(|| output::junit(&results.cases, &[]))?;
+    let worst = worst(&results.cases);
     Ok(if are_all_read || worst > Verdict::Undecided { worst.exit_code() } else { USAGE })
 }
 
-/// Writes the pages of failures. The folder is created on first use.
-struct Pages<'a> {
-    out: Option<&'a Path>,
-    folder: Option<Folder>,
+/// Of a bundle, it reads only the record. None of its programs is run.
+fn read(path: &Path, assumptions: &Assumptions) -> Result<Imported, Usage> {
+    if path.extension() != Some("bundle".as_ref()) {
+        return import::read(path, assumptions).map_err(|error| Usage(error.to_string()));
+    }
+    let evidence = Evidence::Run(Box::new(Bundle::read(path)?.record));
+    Ok(Imported {
+        format: "detsim",
+        parts: vec![Part { of: String::new(), evidence }],
+        not_understood: Vec::new(),
+        conventions: Vec::new(),
+    })
 }
 
-impl Pages<'_> {
+fn worst(cases: &[RunSummary]) -> Verdict {
+    cases.iter().map(|case| case.verdict).fold(Verdict::Passed, Verdict::max)
+}
+
+/// The results so far.
+struct Results<'a> {
+    options: &'a ReportArgs,
+    gate: Gate,
+    /// It is created for the page of the first failure.
+    folder: Option<Folder>,
+    /// One for each part of each file.
+    cases: Vec<RunSummary>,
+}
+
+impl Results<'_> {
+    /// Checks one file and prints the result.
+    fn judge(&mut self, path: &Path, imported: Imported) -> Result<(), Usage> {
+        let say = |line: String| self.options.format.say(&line);
+        let Imported { format, parts, not_understood, conventions } = imported;
+        if !not_understood.is_empty() {
+            let why = "nothing was checked: the unsupported input may affect the verdict";
+            say(format!("{}: {format}", shown(path)));
+            not_understood.iter().for_each(|line| say(format!("unsupported  {line}")));
+            say(format!("undecided    {why}\n{}", Verdict::Undecided.name()));
+            self.add_undecided(path, format!("{why}: {}", not_understood.join("; ")));
+            return Ok(());
+        }
+        let operations: usize = parts.iter().map(|part| part.evidence.operations()).sum();
+        say(format!("{}: {format}, {}", shown(path), counted(operations, "operations")));
+        let is_judged = parts.iter().any(|part| part.evidence.is_judged());
+        let first = self.cases.len();
+        let keys = parts.len();
+        let mut failed = 0;
+        for part in parts {
+            let (mut record, note) = verdict(path, format, part, &conventions);
+            self.gate.judge_one(&mut record, &Choice::default());
+            if keys == 1 || record.verdict != Verdict::Passed {
+                checks(&record).into_iter().for_each(say);
+            }
+            if !record.verdict.is_green() {
+                note.iter().for_each(|note| say(format!("note         {note}")));
+                failed += 1;
+                binary::digest().clone_into(&mut record.binary);
+                say(shown(&self.write_page(&record, &again(path))?));
+            }
+            if is_judged || !record.verdict.is_green() {
+                self.add(path, &record);
+            }
+        }
+        if keys > 1 {
+            say(format!("checked      {keys} keys: {} passed, {failed} did not", keys - failed));
+        }
+        if !is_judged {
+            let why = "no operation was checked";
+            say(format!("undecided    {why}"));
+            self.add_undecided(path, why.to_owned());
+        }
+        say(worst(&self.cases[first..]).name().to_owned());
+        Ok(())
+    }
+
+    fn add(&mut self, path: &Path, record: &RunRecord) {
+        let command = again(path);
+        if self.options.format.json {
+            println!("{}", json_line(record, &command));
+        }
+        self.cases.push(RunSummary { command, ..RunSummary::of(record) });
+    }
+
+    fn add_undecided(&mut self, path: &Path, reason: String) {
+        let empty = RunRecord::of(&shown(path), 0);
+        self.add(path, &RunRecord { verdict: Verdict::Undecided, reason, ..empty });
+    }
+
     /// Writes a page and returns its path.
-    fn add(&mut self, record: &RunRecord, again: &str) -> Result<PathBuf, Usage> {
+    fn write_page(&mut self, record: &RunRecord, again: &str) -> Result<PathBuf, Usage> {
         let folder = match &mut self.folder {
             Some(folder) => folder,
-            none => none.insert(Folder::open(self.out, "check")?),
+            none => none.insert(self.options.folder("check")?),
         };
         let name = format!("{}.html", folder.free(page_name(record)));
         folder
@@ -74,71 +158,20 @@ impl Pages<'_> {
     }
 }
 
-/// Checks one file and prints the result.
-fn judge(
-    path: &Path,
-    imported: Imported,
-    gate: &Gate,
-    pages: &mut Pages<'_>,
-) -> Result<Verdict, Usage> {
-    let Imported { format, parts, not_understood, conventions } = imported;
-    if !not_understood.is_empty() {
-        println!("{}: {format}", shown(path));
-        not_understood.iter().for_each(|line| println!("unsupported  {line}"));
-        println!("undecided    nothing was checked: the unsupported input may affect the verdict");
-        println!("{}", Verdict::Undecided.name());
-        return Ok(Verdict::Undecided);
-    }
-    let operations: usize = parts.iter().map(|part| part.evidence.operations()).sum();
-    println!("{}: {format}, {}", shown(path), counted(operations, "operations"));
-    let is_judged = parts.iter().any(|part| part.evidence.is_judged());
-    let open = (!is_judged).then_some("no operation was checked");
-    let mut worst = if open.is_some() { Verdict::Undecided } else { Verdict::Passed };
-    let (mut decided, mut failures) = (0, 0);
-    let is_keyed = parts.len() > 1;
-    for part in parts {
-        let (mut record, note) = verdict(path, format, part, &conventions);
-        gate.judge_one(&mut record, &Choice::default());
-        worst = worst.max(record.verdict);
-        match record.verdict {
-            Verdict::Passed if is_keyed => {}
-            Verdict::Passed | Verdict::Accepted => print_checks(&record),
-            _ => {
-                print_checks(&record);
-                note.iter().for_each(|note| println!("note         {note}"));
-                failures += 1;
-                binary::digest().clone_into(&mut record.binary);
-                let file = pages.add(&record, &again(path))?;
-                println!("{}", shown(&file));
-            }
-        }
-        decided += usize::from(record.verdict == Verdict::Passed);
-    }
-    if is_keyed {
-        println!("checked      {} keys: {decided} passed, {failures} did not", decided + failures);
-    }
-    if let Some(why) = open {
-        println!("undecided    {why}");
-    }
-    println!("{}", worst.name());
-    Ok(worst)
-}
-
-fn print_checks(record: &RunRecord) {
-    for line in &record.checked {
-        println!("checked      {line}");
-    }
-    for line in &record.not_checked {
-        println!("not checked  {line}");
-    }
-    print!("{}", story::findings(record, Detail::Verbose));
+/// The lines that say what was checked and found.
+fn checks(record: &RunRecord) -> Vec<String> {
+    let mut lines = Vec::new();
+    lines.extend(record.checked.iter().map(|line| format!("checked      {line}")));
+    lines.extend(record.not_checked.iter().map(|line| format!("not checked  {line}")));
+    lines.extend(story::findings(record, Detail::Verbose).lines().map(str::to_owned));
     // Only our own records know their server.
     if record.source.is_none() {
-        println!("{}", Tally::of([&RunSummary::of(record)]).lines().join("\n"));
+        lines.extend(Tally::of([&RunSummary::of(record)]).lines());
     }
     if record.verdict == Verdict::Undecided {
-        println!("undecided    {}: {}", record.scenario, record.reason);
+        lines.push(format!("undecided    {}: {}", record.scenario, record.reason));
     }
+    lines
 }
 
 /// Checks one part of a history and wraps the result in a run record. Also says why another tool

@@ -3,35 +3,33 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use detsim::fault::{DiskModel, SyncTime};
 use detsim::language::value::{Value, ValueType};
-use detsim::measure::Requests;
-use detsim::measure::alerts::Series;
 use detsim::measure::benchmark::{Mark, Run, Subject};
+use detsim::measure::{Requests, alerts};
 use detsim::run::measure::{measurement, period};
-use detsim_campaign::Usage;
-use detsim_campaign::campaign::run_in;
-use detsim_campaign::demands::{DemandArgs, Demands};
-use detsim_campaign::disks::{read_syncs, usual_disks};
 use detsim_campaign::folder::Folder;
-use detsim_campaign::interrupt::Interrupt;
+use detsim_campaign::job::run_in;
 use detsim_campaign::library::{Library, Loaded};
-use detsim_campaign::output::{replay_command, with_write_error};
 use detsim_campaign::paths::shown;
-use detsim_campaign::progress::{self, Goal};
 use detsim_campaign::seeds::{self, Seeds};
-use detsim_campaign::value;
-use detsim_campaign::worlds::{Choice, EndpointArgs, WorldArgs};
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Campaign, Series, Usage};
 use detsim_record::{Call, History, Outcome, RunRecord, Verdict};
-use detsim_reports::measured::bench::{self as report, Comparison, Report};
+use detsim_reports::measured::bench as report;
+use detsim_reports::measured::bench::{Comparison, Report};
 use detsim_reports::summary;
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
 use super::load::LoadArgs;
-use super::{ExportArgs, bench_process, promtool, subject, threads, variant};
+use super::{ExportArgs, Rendered, bench_process, promtool, subject, summary_of, variant, workers};
+use crate::args::disks::{read_syncs, usual_disks};
+use crate::args::{DemandArgs, EndpointArgs, WorkerArgs, WorldArgs, own_command, time, value};
+use crate::output::{own_case, replay_command};
 
 /// A run with more operations gets no page of its own, because no browser would show that.
 const PAGE_OPERATIONS_MAX: u64 = 50_000;
@@ -52,19 +50,17 @@ pub struct Bench {
     /// comparison or `--json`.
     #[arg(long, value_name = "A..B", value_parser = seeds::ending)]
     seeds: Option<Seeds>,
-    /// Number of parallel runs. Default: one per core, or 1 in real time.
-    #[arg(long, short)]
-    jobs: Option<usize>,
+    #[command(flatten)]
+    workers: WorkerArgs,
     #[command(flatten)]
     world: WorldArgs,
     #[command(flatten)]
     demands: DemandArgs,
     #[command(flatten)]
     export: ExportArgs,
-    /// Write the report to this folder, which must be empty. Default: a new folder in
-    /// `detsim-out/bench` (`reports/out/bench` inside detsim's repository).
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
+    /// For how long the load is measured, after a warm-up. Default: 10s.
+    #[arg(long, value_parser = time, help_heading = "The load")]
+    time: Option<Duration>,
     #[command(flatten)]
     against: ComparisonArgs,
     #[command(flatten)]
@@ -83,8 +79,8 @@ struct ComparisonArgs {
     /// Compare all scenarios with the first.
     #[arg(long)]
     compare: bool,
-    /// Compare with the file that an earlier `--json` wrote. Exit with code 7 if a figure is shown
-    /// to be worse.
+    /// Compare with what an earlier `--json` printed. Exit with code 7 if a figure is shown to be
+    /// worse.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
     /// By how much a median may be worse than the baseline's.
@@ -150,15 +146,11 @@ struct Case {
 
 impl Bench {
     fn selected(&self) -> Result<Vec<Loaded>, Usage> {
-        if self.export.json.is_some() && self.export.json == self.against.baseline {
-            return Err(Usage(
-                "--json would overwrite the baseline, even with a regression".into(),
-            ));
-        }
-        let (endpoints, is_described) =
-            (self.cluster.endpoints.len(), self.load != LoadArgs::default());
+        let endpoints = self.cluster.endpoints.len();
+        let is_described = self.load != LoadArgs::default() || self.time.is_some();
+        let time = self.time.unwrap_or(Duration::from_secs(10));
         match &self.scenarios[..] {
-            [] if is_described || endpoints > 0 => Ok(vec![self.load.scenario(endpoints)?]),
+            [] if is_described || endpoints > 0 => Ok(vec![self.load.scenario(endpoints, time)?]),
             [] => Library::find().select(&["benchmarks".to_owned()]),
             _ if is_described => Err(Usage(
                 "a scenario describes its own cluster and load: change it, or use --variant".into(),
@@ -169,15 +161,15 @@ impl Bench {
 
     /// The worlds in which a scenario is measured: one for each server, unless it mixes them.
     fn choices(&self, scenario: &Loaded) -> Result<Vec<Choice>, Usage> {
-        if let Some(external) = Choice::external(&self.cluster, std::slice::from_ref(scenario))? {
+        if let Some(external) = self.cluster.choose(std::slice::from_ref(scenario))? {
             return Ok(vec![external]);
         }
         let world = &self.world;
         if world.server.len() < 2 || scenario.text().contains(" server=") {
-            return Ok(vec![Choice::of_plan(scenario, world)?]);
+            return Ok(vec![world.choose(scenario)?]);
         }
         let with = |server: &String| WorldArgs { server: vec![server.clone()], ..world.clone() };
-        world.server.iter().map(|server| Choice::of_plan(scenario, &with(server))).collect()
+        world.server.iter().map(|server| with(server).choose(scenario)).collect()
     }
 
     fn cases(&self, scenarios: &[Loaded]) -> Result<(Vec<Case>, Vec<Subject>), Usage> {
@@ -201,11 +193,12 @@ impl Bench {
 
     fn seeds(&self, cases: &[Case]) -> Seeds {
         let compares = cases.iter().enumerate().any(|(index, case)| case.first != index);
-        let last = match compares || self.against.baseline.is_some() || self.export.json.is_some() {
-            true => 10,
-            false if self.cluster.endpoints.is_empty() => 3,
-            false => 1,
-        };
+        let last =
+            match compares || self.against.baseline.is_some() || self.export.report.format.json {
+                true => 10,
+                false if self.cluster.endpoints.is_empty() => 3,
+                false => 1,
+            };
         self.seeds.unwrap_or(Seeds { first: 1, last: Some(last) })
     }
 }
@@ -238,7 +231,7 @@ fn run_case(case: &Case, seed: u64) -> Done {
     let (measured, period) = (measurement(history), period(history, history.ended));
     let events =
         history.nemesis_events.iter().filter(|it| (period.start..=period.end).contains(&it.at));
-    let fired = Series::of(history).map(|series| promtool::fired(&series));
+    let fired = alerts::Series::of(history).map(|series| promtool::fired(&series));
     let run = Run {
         budgets: record.execution.budgets.clone(),
         is_by_promtool: fired.as_ref().is_some_and(|it| it.1),
@@ -273,7 +266,7 @@ fn usual_error(history: &History) -> Option<&str> {
 
 /// Saves a run that has failed, or the page of one that is to be shown. Returns that page.
 fn save(
-    folder: &mut Folder,
+    folder: &Folder,
     record: &RunRecord,
     summary: &mut RunSummary,
     is_shown: bool,
@@ -290,7 +283,7 @@ fn save(
 }
 
 /// Writes a scenario as it is run, and returns it under that file's name, for replays.
-fn saved(folder: &mut Folder, scenario: &Loaded) -> Result<Loaded, Usage> {
+fn saved(folder: &Folder, scenario: &Loaded) -> Result<Loaded, Usage> {
     let file = folder.free(stem(&scenario.name)) + ".scenario";
     let path =
         folder.put(&file, scenario.text()).map_err(|error| Usage(format!("{file}: {error}")))?;
@@ -321,71 +314,70 @@ fn comparisons(
 fn scenarios(command: &Bench) -> Result<u8, Usage> {
     let scenarios = command.selected()?;
     let (cases, mut subjects) = command.cases(&scenarios)?;
-    let demands = Demands::of(&command.demands, &scenarios, &command.scenarios)?;
-    let gate = demands.less(&command.world.defects.file)?;
+    let demands = command.demands.on_selected(&scenarios, &command.scenarios)?;
+    let gate = demands.less(command.world.defects.file.path())?;
     let stored =
         command.against.baseline.as_ref().map(|file| baselines(file, &subjects)).transpose()?;
-    let (seeds, interrupt) = (command.seeds(&cases), Interrupt::catch()?);
-    let mut folder = Folder::open(command.out.as_deref(), "bench")?;
-    let files =
-        cases.iter().map(|it| saved(&mut folder, &it.scenario)).collect::<Result<Vec<_>, _>>()?;
-    let (mut summaries, mut write_error) = (vec![Vec::new(); cases.len()], None);
-    let goal = Goal {
-        runs: seeds.count().map(|it| it.saturating_mul(cases.len() as u64)),
-        time: None,
-        least: 0,
-    };
-    // The cases take turns, so that noise affects real runs equally.
-    let jobs = seeds.iter().flat_map(|seed| (0..cases.len()).map(move |index| (index, seed)));
-    let work = |(index, seed): (usize, u64)| (index, run_case(&cases[index], seed));
-    let threads = threads(command.jobs, cases.iter().map(|it| &it.choice));
-    progress::follow(
-        (threads, None),
-        goal,
-        &interrupt,
-        jobs,
-        work,
-        &mut |(index, done), progress| {
-            let (Done { record, run, requests }, subject) = (done, &mut subjects[index]);
-            let command = replay_command(&files[index], &record, &cases[index].choice);
-            // A measurement needs no check.
-            let mut summary = RunSummary { command, is_vacuous: false, ..RunSummary::of(&record) };
-            summary.remarks.retain(|it| !it.contains("`check all`"));
-            if matches!(record.verdict, Verdict::Skipped | Verdict::Harness) {
-                subject.note(format!("A run measured nothing: {}", summary.explanation));
-            } else {
-                subject.add(run, &requests);
-                if !cases[index].choice.is_deterministic()
-                    && 2 * record.cpu_ns > record.history.ended.0
-                {
-                    subject.note(BUSY.to_owned());
-                }
-            }
-            let is_shown = record.seed == seeds.first && record.verdict != Verdict::Skipped;
-            match save(&mut folder, &record, &mut summary, is_shown) {
-                Ok(page) if is_shown => subject.page = page,
-                Ok(_) => {}
-                Err(error) => write_error = Some(error.to_string()),
-            }
-            progress.done(summary.has_failed());
-            summaries[index].push(summary);
-        },
-    );
-    let judged =
-        cases.iter().zip(&mut summaries).map(|(case, runs)| gate.judge(runs, &case.choice));
-    let (worst, summaries) = (judged.max(), summaries.concat());
+    let workers = workers(command.workers, cases.iter().map(|case| &case.choice));
+    let campaign = Campaign::new(workers, command.export.report.folder("bench")?, gate);
+    let mut runs = measure(&campaign, &cases, command.seeds(&cases), &mut subjects)?;
     let comparisons = comparisons(command, &cases, &subjects, &stored.unwrap_or_default());
-    let is_dead = subjects.iter().any(|it| it.requests_of("all").is_some_and(|it| it.served == 0));
-    let worst = worst.max(is_dead.then_some(Verdict::Unmet));
-    let worst = comparisons.iter().filter_map(Comparison::verdict).chain(worst).max();
-    let report = Report { subjects, comparisons, tally: Tally::of(&summaries) };
-    print!("{}", report.text());
-    let failures = summary::failures(&summaries, &shown(folder.path()));
+    let report = Report { subjects, comparisons, tally: Tally::of(&runs) };
+    let mut text = report.text();
+    let failures = summary::failures(&runs, &shown(campaign.folder.path()));
     if !failures.is_empty() {
-        print!("\n{failures}");
+        text = format!("{text}\n{failures}");
     }
-    folder.put_page(|command| report.page(command))?;
-    command.export.write(&report.json(), &report::csv(&report.subjects))?;
-    let code = worst.unwrap_or(Verdict::Skipped).exit_code();
-    Ok(interrupt.code(with_write_error(code, write_error.as_deref())))
+    for subject in &report.subjects {
+        if subject.requests_of("all").is_some_and(|requests| requests.served == 0) {
+            runs.push(own_case(&subject.title(), Verdict::Unmet, "No request was served.".into()));
+        }
+    }
+    for comparison in &report.comparisons {
+        let case = |verdict| own_case("baseline", verdict, comparison.conclusion());
+        runs.extend(comparison.verdict().map(case));
+    }
+    let page = report.page(&own_command());
+    let figures = Rendered { text, page, json: report.json(), csv: report::csv(&report.subjects) };
+    Ok(command.export.publish(&campaign, figures, &runs))
+}
+
+/// Runs each case with each seed, and adds the figures to its subject. Returns the judged runs.
+fn measure(
+    campaign: &Campaign,
+    cases: &[Case],
+    seeds: Seeds,
+    subjects: &mut [Subject],
+) -> Result<Vec<RunSummary>, Usage> {
+    let folder = &campaign.folder;
+    let files: Vec<Loaded> =
+        cases.iter().map(|case| saved(folder, &case.scenario)).collect::<Result<_, _>>()?;
+    let mut summaries = vec![Vec::new(); cases.len()];
+    let series = Vec::from_iter((0..cases.len()).map(|case| Series { case, seeds }));
+    let work = |index: &usize, seed| run_case(&cases[*index], seed);
+    campaign.run(&series, None, work, |&index, Done { record, run, requests }| {
+        let choice = &cases[index].choice;
+        let subject = &mut subjects[index];
+        let command = replay_command(&files[index], &record, choice);
+        let mut summary = RunSummary { command, ..summary_of(&record, choice) };
+        if matches!(record.verdict, Verdict::Skipped | Verdict::Harness) {
+            subject.note(format!("A run measured nothing: {}", summary.explanation));
+        } else {
+            subject.add(run, &requests);
+            if !choice.is_deterministic() && 2 * record.cpu_ns > record.history.ended.0 {
+                subject.note(BUSY.to_owned());
+            }
+        }
+        let is_shown = record.seed == seeds.first && record.verdict != Verdict::Skipped;
+        let page = folder.note(save(folder, &record, &mut summary, is_shown));
+        if is_shown {
+            subject.page = page.flatten();
+        }
+        summaries[index].push(summary);
+        record.verdict
+    });
+    for (case, runs) in cases.iter().zip(&mut summaries) {
+        campaign.gate.judge(runs, &case.choice);
+    }
+    Ok(summaries.concat())
 }

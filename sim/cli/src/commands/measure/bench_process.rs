@@ -8,21 +8,26 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use detcd::config::url::strip_scheme;
 use detcd_os::usage::{anonymous_bytes, cpu_time, resident_bytes, thread_cpu_time};
-use detsim_record::{MemberIndex, MemberName, PerMember};
-use detsim_reports::measured::servers::{self as report, Report, Round};
-
 use detsim::measure::Latencies;
 use detsim::world::{Hosts, Launch, World};
-use detsim_campaign::folder::Folder;
+use detsim_campaign::demands::Demands;
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::workers::Workers;
 use detsim_campaign::worlds::named;
-use detsim_campaign::{Usage, time};
+use detsim_campaign::{Campaign, Series, Usage};
 use detsim_process::ProcessWorld;
 use detsim_process::load::kubernetes::{ApiServer, Phase};
 use detsim_process::load::{Clients, Load, Pace, RequestKind, VALUE};
+use detsim_record::{MemberIndex, MemberName, PerMember, Verdict};
+use detsim_reports::measured::servers as report;
+use detsim_reports::measured::servers::{Report, Round};
+use detsim_results::run_summary::RunSummary;
 use detsim_servers::Server;
 use detsim_servers::tls::Tls;
 
-use super::ExportArgs;
+use super::{ExportArgs, Rendered};
+use crate::args::{own_command, time};
+use crate::output::own_case;
 
 /// The time limit for electing the first leader.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
@@ -94,10 +99,6 @@ pub struct Servers {
     rounds: Option<u8>,
     #[command(flatten)]
     export: ExportArgs,
-    /// Write the report to this folder, which must be empty. Default: a new folder in
-    /// `detsim-out/bench` (`reports/out/bench` inside detsim's repository).
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
 }
 
 impl Servers {
@@ -245,25 +246,30 @@ pub(crate) fn servers(command: &Servers) -> Result<u8, Usage> {
             *name = format!("{name} ({})", index + 1);
         }
     }
-    let folder = Folder::open(command.out.as_deref(), "bench")?;
+    // One cluster at a time has the machine, and each load says when it begins.
+    let workers = Workers { threads: 1, monitor: None };
+    let folder = command.export.report.folder("bench")?;
+    let campaign = Campaign::new(workers, folder, Demands::default().less(None)?);
     let names = servers.iter().map(|(name, _)| name.clone()).collect();
     let mut report = Report { servers: names, loads: Vec::new() };
+    let mut cases = Vec::new();
     for members in &command.members {
-        report.loads.extend(in_turn(command, &servers, &parts, *members)?);
+        report.loads.extend(in_turn(&campaign, command, &servers, &parts, *members, &mut cases));
     }
-    print!("{}", report.text());
-    folder.put_page(|command| report.page(command))?;
-    command.export.write(&report.json(), &report.csv())?;
-    Ok(0)
+    let page = report.page(&own_command());
+    let figures = Rendered { text: report.text(), page, json: report.json(), csv: report.csv() };
+    Ok(command.export.publish(&campaign, figures, &cases))
 }
 
-/// Runs all loads on a fresh cluster of each server, once per round.
+/// Runs all loads on a fresh cluster of each server, once per round. Each cluster adds a test case.
 fn in_turn(
+    campaign: &Campaign,
     command: &Servers,
     servers: &[(String, PathBuf)],
     parts: &[(String, Part)],
     members: u8,
-) -> Result<Vec<report::Load>, Usage> {
+    cases: &mut Vec<RunSummary>,
+) -> Vec<report::Load> {
     let tls = command.tls.then(Tls::get);
     let unmeasured = |(name, part): (String, Part)| {
         let (clients, offered) = match part {
@@ -272,26 +278,46 @@ fn in_turn(
             Part::Phase(phase) => (phase.clients(), None),
         };
         let rounds = vec![Vec::new(); servers.len()];
-        (part, report::Load { members, name, clients, offered, rounds })
+        report::Load { members, name, clients, offered, rounds }
     };
     let mut loads: Vec<_> = parts.iter().cloned().map(unmeasured).collect();
     let rounds = command.rounds.unwrap_or(if servers.len() > 1 { 8 } else { 3 });
-    for number in 1..=rounds {
-        for (index, (name, program)) in servers.iter().enumerate() {
-            eprintln!("members: {members}, round {number} of {rounds}: {name}");
-            let failed = |error: String| Usage(format!("{name}, members: {members}: {error}"));
-            let mut cluster = Cluster::start(program, members, tls).map_err(failed)?;
-            let all = loads.len();
-            for (nth, (part, measured)) in (1..).zip(&mut loads) {
-                eprintln!(
-                    "  load {nth} of {all}, clients: {}: {}",
-                    measured.clients, measured.name
-                );
-                let round = cluster.run(*part, command);
-                let round = round.map_err(|error| failed(format!("{}: {error}", measured.name)))?;
-                measured.rounds[index].push(round);
-            }
+    let clients = Vec::from_iter(loads.iter().map(|load| load.clients));
+    let run_loads = |server: usize, round: u64| -> Result<Vec<Round>, String> {
+        let (name, program) = &servers[server];
+        eprintln!("members: {members}, round {round} of {rounds}: {name}");
+        let mut cluster = Cluster::start(program, members, tls)?;
+        let mut measured = Vec::new();
+        for (index, (name, part)) in parts.iter().enumerate() {
+            eprintln!(
+                "  load {} of {}, clients: {}: {name}",
+                index + 1,
+                parts.len(),
+                clients[index]
+            );
+            measured.push(cluster.run(*part, command).map_err(|why| format!("{name}: {why}"))?);
         }
-    }
-    Ok(loads.into_iter().map(|(_, measured)| measured).collect())
+        Ok(measured)
+    };
+    let seeds = Seeds { first: 1, last: Some(rounds.into()) };
+    let series = Vec::from_iter((0..servers.len()).map(|case| Series { case, seeds }));
+    let work = |server: &usize, round| (round, run_loads(*server, round));
+    campaign.run(&series, None, work, |&server, (seed, result)| {
+        let name = format!("{}, members: {members}", servers[server].0);
+        let case = match result {
+            Ok(measured) => {
+                for (load, round) in loads.iter_mut().zip(measured) {
+                    load.rounds[server].push(round);
+                }
+                own_case(&name, Verdict::Passed, String::new())
+            }
+            Err(why) => {
+                eprintln!("{name}: {why}");
+                own_case(&name, Verdict::Harness, why)
+            }
+        };
+        cases.push_mut(RunSummary { seed, ..case }).verdict
+    });
+    loads.retain(|load| load.rounds.iter().all(|of_server| !of_server.is_empty()));
+    loads
 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use clap::Args;
 use detsim::language::value::{Value, ValueType, show_duration};
-use detsim_campaign::disks::{DiskArgs, usual_disks};
-use detsim_campaign::library::fill;
+use detsim_campaign::Usage;
 use detsim_campaign::paths::shown;
-use detsim_campaign::{Usage, time, value};
+
+use crate::args::disks::{DiskArgs, usual_disks};
+use crate::args::{time, value};
 
 /// The command line.
 #[derive(Args, Clone, Debug, Default, PartialEq)]
@@ -61,8 +62,10 @@ fn distance(text: &str) -> Result<(String, Duration), String> {
 pub(super) struct Cluster {
     /// Each zone's name and members.
     pub zones: Vec<(String, Vec<String>)>,
-    /// The first lines of its scenarios, which lack only `${flags}`.
-    outline: String,
+    /// The first lines of its scenarios, up to the `cluster` statement.
+    declaration: String,
+    /// The statements that then describe its hardware and data.
+    setup: Vec<String>,
 }
 
 impl Cluster {
@@ -82,27 +85,26 @@ impl Cluster {
         }
         let names = Vec::from_iter(zones.iter().flat_map(|it| &it.1).map(String::as_str));
         let flags = options.flag.iter().map(|it| format!(" {}", it.trim_start_matches('-')));
-        let tail = options.tail.as_ref().map(|tail| format!(" tail={tail}"));
-        let snapshot = options.snapshot.iter().map(|it| Value::Text(it.display().to_string()));
-        let preload = options.preload.iter().map(Value::to_string);
-        let values = [
-            ("names", vec![names.join(" ") + &flags.collect::<String>()]),
-            (
-                "latency",
-                options
-                    .local_rtt
-                    .iter()
-                    .map(|it| Value::Span(*it * 2 / 5, *it * 3 / 5).to_string())
-                    .collect(),
-            ),
-            ("tail-of-links", Vec::from_iter(tail.clone().filter(|_| names.len() > 1))),
-            ("tail", vec![tail.unwrap_or_default()]),
-            ("distance", distances(&zones, &options.rtt)?),
-            ("disk", Vec::from_iter(usual_disks(options.disks.model(options.tail.as_ref())?))),
-            ("cores", options.cores.iter().map(u32::to_string).collect()),
-            ("preload", preload.chain(snapshot.map(|it| format!("file={it}"))).collect()),
-        ];
-        Ok(Cluster { outline: fill(include_str!("cluster.scenario.in"), &values), zones })
+        let mut declaration = format!("cluster {}{}", names.join(" "), String::from_iter(flags));
+        if let Some(rtt) = options.local_rtt {
+            let latency = Value::Span(rtt * 2 / 5, rtt * 3 / 5);
+            declaration = format!("option latency={latency}\n{declaration}");
+        }
+        let mut setup = Vec::new();
+        let tail = options.tail.as_ref().map(|tail| format!(" tail={tail}")).unwrap_or_default();
+        if options.tail.is_some() && names.len() > 1 {
+            setup.push(format!("link all | all{tail} usual"));
+        }
+        for distance in distances(&zones, &options.rtt)? {
+            setup.push(format!("link {distance}{tail} usual"));
+        }
+        setup.extend(usual_disks(options.disks.model(options.tail.as_ref())?));
+        setup.extend(options.cores.map(|cores| format!("processor all cores={cores}")));
+        setup.extend(options.preload.iter().map(|size| format!("preload {size}")));
+        if let Some(file) = &options.snapshot {
+            setup.push(format!("preload file={}", Value::Text(file.display().to_string())));
+        }
+        Ok(Cluster { zones, declaration, setup })
     }
 
     /// The number of members.
@@ -111,8 +113,11 @@ impl Cluster {
     }
 
     /// The statements that start it, with further flags, each after a space.
-    pub fn statements(&self, flags: &str) -> String {
-        self.outline.replacen("${flags}", flags, 1).trim_end().to_owned()
+    pub fn statements(&self, flags: &str) -> Vec<String> {
+        let mut lines = vec![format!("{}{flags}", self.declaration)];
+        lines.extend(self.setup.iter().cloned());
+        lines.extend(["start all", "expect all ready within=10m"].map(str::to_owned));
+        lines
     }
 }
 

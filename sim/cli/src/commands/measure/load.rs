@@ -1,15 +1,15 @@
-//! The loads that `detsim bench` runs without a scenario file.
+//! The loads that `detsim bench` and `detsim size` run without a scenario file.
 
 use std::time::Duration;
 
 use clap::Args;
 use detsim::language::value::{Value, ValueType, show_duration};
-use detsim_campaign::library::{Loaded, fill, read};
-use detsim_campaign::{Usage, time};
+use detsim_campaign::Usage;
+use detsim_campaign::library::{Loaded, read};
 
 use super::cluster::{Cluster, ClusterArgs};
 use super::value_size;
-use detsim_campaign::value;
+use crate::args::value;
 
 /// A load.
 #[derive(Clone, Debug, PartialEq)]
@@ -59,16 +59,13 @@ fn load(text: &str) -> Result<Load, String> {
 
 /// The command line.
 #[derive(Args, Clone, Debug, Default, PartialEq)]
-#[command(next_help_heading = "A load, in place of a scenario")]
+#[command(next_help_heading = "The load")]
 pub struct LoadArgs {
-    /// A rate of puts and gets (`500/s`), a ramp that finds the saturation point
-    /// (`1000/s..20000/s`), a load of `etcdctl check perf` (`check-perf-s`, `-m`, `-l`, `-xl`), or
-    /// a class of etcd's hardware guide (`small`, `medium`, `large`). Default: 200/s.
+    /// A rate of puts and gets (`500/s`), a load of `etcdctl check perf` (`check-perf-s`, `-m`,
+    /// `-l`, `-xl`), a class of etcd's hardware guide (`small`, `medium`, `large`), or for `bench`
+    /// a ramp that finds the saturation point (`1000/s..20000/s`). Default: 200/s.
     #[arg(long, value_parser = load)]
     load: Option<Load>,
-    /// For how long the load is measured, after a warm-up. Default: 10s.
-    #[arg(long, value_parser = time)]
-    time: Option<Duration>,
     /// The share of linearizable gets. Default: 50%, or 0% for `check-perf-*`.
     #[arg(long, value_name = "PERCENT", value_parser = value(ValueType::Percent))]
     reads: Option<Value>,
@@ -80,10 +77,23 @@ pub struct LoadArgs {
 }
 
 impl LoadArgs {
-    /// The scenario that the options describe, for a running cluster if that has `endpoints`.
-    pub(super) fn scenario(&self, endpoints: usize) -> Result<Loaded, Usage> {
-        let usual = || load("200/s").expect("it is a rate");
-        let Load { name, rate, is_check_perf, megabytes } = self.load.clone().unwrap_or_else(usual);
+    fn load(&self) -> Load {
+        self.load.clone().unwrap_or_else(|| load("200/s").expect("it is a rate"))
+    }
+
+    /// Whether the rate changes over time.
+    pub(super) fn is_ramp(&self) -> bool {
+        matches!(self.load().rate, Value::Ramp(..))
+    }
+
+    /// Whether some requests are puts.
+    pub(super) fn has_writes(&self) -> bool {
+        self.reads != Some(Value::Percent(10_000))
+    }
+
+    /// The cluster that the options describe, or a running one if that has `endpoints`.
+    pub(super) fn cluster(&self, endpoints: usize) -> Result<Cluster, Usage> {
+        let megabytes = self.load().megabytes;
         let mut cluster = self.cluster.clone();
         if endpoints > 0 && (cluster != ClusterArgs::default() || megabytes.is_some()) {
             let why = "a running cluster has its own zones, disks, flags and data";
@@ -95,27 +105,36 @@ impl LoadArgs {
         if cluster.snapshot.is_none() {
             cluster.preload = cluster.preload.or(megabytes.map(|it| Value::Size(it << 20)));
         }
+        Cluster::of(&cluster)
+    }
+
+    /// The statement that starts the load.
+    pub(super) fn workload(&self) -> String {
+        let Load { rate, is_check_perf, .. } = self.load();
         // Every put of `etcdctl check perf` has a new key.
         let (reads, keys, key_size, size) =
             if is_check_perf { (0, 1_000_000_000, 256, 1_024) } else { (5_000, 1_000, 16, 256) };
-        let least =
-            if let Value::Rate(rate) = rate { Some(Value::Rate(rate * 9 / 10)) } else { None };
-        let has_writes =
-            least.is_some() && !is_check_perf && self.reads != Some(Value::Percent(10_000));
-        let values = [
-            ("rate", vec![rate.to_string()]),
-            ("reads", vec![self.reads.clone().unwrap_or(Value::Percent(reads)).to_string()]),
-            ("keys", vec![keys.to_string()]),
-            ("key-size", vec![key_size.to_string()]),
-            ("size", vec![self.value_size.clone().unwrap_or(Value::Size(size)).to_string()]),
-            ("time", vec![show_duration(self.time.unwrap_or(Duration::from_secs(10)))]),
-            ("least", least.iter().map(Value::to_string).collect()),
-            ("writes", Vec::from_iter(has_writes.then(String::new))),
-            ("strict", Vec::from_iter(is_check_perf.then(String::new))),
-            ("cluster", vec![Cluster::of(&cluster)?.statements("")]),
-        ];
+        let reads = self.reads.clone().unwrap_or(Value::Percent(reads));
+        let size = self.value_size.clone().unwrap_or(Value::Size(size));
+        format!("workload kv rate={rate} reads={reads} keys={keys} key-size={key_size} size={size}")
+    }
+
+    /// The scenario that measures the load for a time.
+    pub(super) fn scenario(&self, endpoints: usize, time: Duration) -> Result<Loaded, Usage> {
+        let Load { name, rate, is_check_perf, .. } = self.load();
+        let mut lines = self.cluster(endpoints)?.statements("");
+        lines.extend([self.workload(), format!("warm-up 2s\nrun {}", show_duration(time))]);
+        if let Value::Rate(rate) = rate {
+            lines.push(format!("expect throughput all > {}", Value::Rate(rate * 9 / 10)));
+            if is_check_perf {
+                let limits = ["errors all < 0%", "max put < 500ms", "stddev put < 100ms"];
+                lines.extend(limits.map(|limit| format!("expect {limit}")));
+            } else if self.has_writes() {
+                lines.push("expect errors write < 1%".to_owned());
+            }
+        }
         let name = format!("load {name}");
-        Ok(Loaded::new(&name, read(&name, &fill(include_str!("load.scenario.in"), &values))?))
+        Ok(Loaded::new(&name, read(&name, &lines.join("\n"))?))
     }
 }
 
@@ -125,12 +144,13 @@ mod tests {
 
     #[test]
     fn every_named_load_is_a_scenario_with_its_limits_or_its_database() {
+        let time = Duration::from_secs(1);
         for (name, _, megabytes) in NAMED {
             let options = LoadArgs { load: load(name).ok(), ..LoadArgs::default() };
-            let text = options.scenario(0).expect("it is legal").text();
+            let text = options.scenario(0, time).expect("it is legal").text();
             assert_eq!(text.contains("preload"), megabytes.is_some(), "{text}");
             assert_eq!(text.contains("expect stddev"), megabytes.is_none(), "{text}");
-            assert_eq!(options.scenario(3).is_ok(), megabytes.is_none(), "{name}");
+            assert_eq!(options.scenario(3, time).is_ok(), megabytes.is_none(), "{name}");
         }
     }
 }

@@ -16,44 +16,76 @@ use detsim::language::value::{Value, ValueType};
 use detsim::measure::benchmark::Subject;
 use detsim_campaign::folder::write;
 use detsim_campaign::paths::shown;
+use detsim_campaign::workers::Workers;
 use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Usage, pool};
+use detsim_campaign::{Campaign, Usage, interrupt};
+use detsim_record::{RunRecord, Verdict};
+use detsim_results::run_summary::RunSummary;
 
-/// Options that export the figures.
+use crate::args::{ReportArgs, WorkerArgs, value};
+use crate::output::{INTERRUPTED, junit};
+
+/// Where the figures go.
 #[derive(Args, Debug)]
 struct ExportArgs {
-    /// Write the figures of every run to this JSON file.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
+    #[command(flatten)]
+    report: ReportArgs,
     /// Write the figures of every run to this CSV file.
     #[arg(long, value_name = "FILE")]
     csv: Option<PathBuf>,
 }
 
+/// The figures of a command in all formats.
+struct Rendered {
+    text: String,
+    page: String,
+    json: String,
+    csv: String,
+}
+
 impl ExportArgs {
-    fn write(&self, json: &str, csv: &str) -> Result<(), Usage> {
-        for (option, file, text) in [("--json", &self.json, json), ("--csv", &self.csv, csv)] {
-            let Some(file) = file else { continue };
-            let failed = |error| Usage(format!("{option}: {}: {error}", shown(file)));
-            write(file, text).map_err(failed)?;
+    /// Prints and writes the figures, and returns the exit code of the worst test case.
+    fn publish(&self, campaign: &Campaign, figures: Rendered, cases: &[RunSummary]) -> u8 {
+        let folder = &campaign.folder;
+        let format = &self.report.format;
+        let page = folder.note(folder.put("index.html", figures.page));
+        folder.note(folder.put("figures.json", &figures.json));
+        if let Some(file) = &self.csv {
+            let failed = |error| Usage(format!("--csv: {}: {error}", shown(file)));
+            folder.note_other(write(file, figures.csv).map_err(failed));
         }
-        Ok(())
+        print!("{}", if format.json { figures.json } else { figures.text });
+        if interrupt::is_requested() {
+            format.say(INTERRUPTED);
+        }
+        if let Some(page) = page {
+            format.say(&format!("\n{}", shown(&page)));
+        }
+        let worst = cases.iter().map(|case| case.verdict).max();
+        format.finish(campaign, worst.map_or(0, Verdict::exit_code), || junit(cases, &[]))
     }
 }
 
+/// The summary of a run that is there to measure. It is no shortfall if it checks nothing.
+fn summary_of(record: &RunRecord, choice: &Choice) -> RunSummary {
+    let mut summary = RunSummary { is_vacuous: false, ..RunSummary::of(record) };
+    if record.policy.checkers.is_empty() && record.verdict.is_green() {
+        summary.remarks = [&record.execution.omissions, choice.replacement.as_slice()].concat();
+    }
+    summary
+}
+
 fn value_size(text: &str) -> Result<Value, String> {
-    match detsim_campaign::value(ValueType::Size)(text)? {
+    match value(ValueType::Size)(text)? {
         Value::Size(bytes) if bytes > 10 << 20 => Err("a value may have at most 10MB".to_owned()),
         size => Ok(size),
     }
 }
 
 /// Runs in real time would disturb each other.
-fn threads<'a>(jobs: Option<usize>, mut choices: impl Iterator<Item = &'a Choice>) -> usize {
-    match jobs {
-        None if !choices.all(Choice::is_deterministic) => 1,
-        jobs => pool::threads(jobs),
-    }
+fn workers<'a>(options: WorkerArgs, mut choices: impl Iterator<Item = &'a Choice>) -> Workers {
+    let is_simulated = choices.all(Choice::is_deterministic);
+    WorkerArgs { jobs: options.jobs.or((!is_simulated).then_some(1)) }.get()
 }
 
 /// A subject without runs, which says whose figures it will have and what they are good for.

@@ -1,31 +1,29 @@
 //! `detsim size`: measures a cluster's request latency and its write outage after faults, over many
 //! seeds, and recommends an election timeout if the evidence bears that.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use detsim::language::ast::{Action, StartAction, Statement, Target};
-use detsim::language::value::{Value, show_duration};
+use detsim::language::value::show_duration;
 use detsim::measure::benchmark::Run;
 use detsim::run::measure::measurement;
-use detsim_campaign::campaign::run_in;
-use detsim_campaign::demands::Gate;
-use detsim_campaign::folder::Folder;
-use detsim_campaign::interrupt::Interrupt;
-use detsim_campaign::library::{Loaded, fill, read};
-use detsim_campaign::progress::{self, Goal};
+use detsim_campaign::job::run_in;
+use detsim_campaign::library::{Loaded, read};
 use detsim_campaign::seeds::{self, Seeds};
-use detsim_campaign::worlds::{Choice, WorldArgs};
-use detsim_campaign::{Usage, time};
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Campaign, Series, Usage, interrupt};
 use detsim_record::Verdict;
 use detsim_reports::measured::bench::csv;
 use detsim_reports::measured::sizing::{self, Fault, FaultKind, Report, Setting};
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
-use super::cluster::{Cluster, ClusterArgs};
-use super::{ExportArgs, subject, threads, value_size};
+use super::cluster::Cluster;
+use super::load::LoadArgs;
+use super::{ExportArgs, Rendered, subject, summary_of, workers};
+use crate::args::{StrictArgs, WorkerArgs, WorldArgs, own_command, time};
+use crate::output::own_case;
 
 /// For how long a run without a fault is measured.
 const FAULT_FREE: Duration = Duration::from_secs(20);
@@ -37,15 +35,8 @@ const OBSERVED_WITH_SERVERS: Duration = Duration::from_secs(600);
 /// The command line.
 #[derive(Args, Debug)]
 pub struct Size {
-    /// Exit with code 6 (undecided) if any run was skipped or hit an accepted defect.
-    #[arg(long)]
-    strict: bool,
-    /// Requests per second. Half are puts, and half are linearizable gets.
-    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
-    rate: u32,
-    /// The size of a value.
-    #[arg(long, value_name = "SIZE", default_value = "256", value_parser = value_size)]
-    value_size: Value,
+    #[command(flatten)]
+    strictness: StrictArgs,
     /// Number of clients that watch keys. An extra client writes those keys 20 times a second.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=500))]
     watchers: u32,
@@ -70,19 +61,14 @@ pub struct Size {
     /// The seeds with which each fault is measured. Default: 1..50, or 1..6 with `--server`.
     #[arg(long, value_name = "A..B", value_parser = seeds::ending)]
     seeds: Option<Seeds>,
-    /// Number of parallel runs. Default: one per core, or 1 with real processes.
-    #[arg(long, short)]
-    jobs: Option<usize>,
+    #[command(flatten)]
+    workers: WorkerArgs,
     #[command(flatten)]
     export: ExportArgs,
-    /// Write the report to this folder, which must be empty. Default: a new folder in
-    /// `detsim-out/size` (`reports/out/size` inside detsim's repository).
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
     #[command(flatten)]
     world: WorldArgs,
     #[command(flatten)]
-    cluster: ClusterArgs,
+    load: LoadArgs,
 }
 
 /// What the command line asks for.
@@ -93,7 +79,15 @@ struct Plan<'a> {
 
 impl Plan<'_> {
     fn of(command: &Size) -> Result<Plan<'_>, Usage> {
-        Ok(Plan { command, cluster: Cluster::of(&command.cluster)? })
+        if command.load.is_ramp() {
+            return Err(Usage("--load: `size` needs a steady rate; `bench` runs ramps".to_owned()));
+        }
+        if !command.load.has_writes() {
+            return Err(Usage(
+                "--reads: `size` needs some writes, to measure their outages".into(),
+            ));
+        }
+        Ok(Plan { command, cluster: command.load.cluster(0)? })
     }
 
     /// The faults with their scripts. With several zones each one fails, even a zone that holds the
@@ -159,24 +153,28 @@ impl Plan<'_> {
     /// interval.
     fn scenario(&self, setting: Setting, fault: &[Statement], seed: u64) -> Result<Loaded, Usage> {
         let Setting { election, heartbeat } = setting;
-        let Size { rate, watchers, value_size, .. } = self.command;
+        let Size { load, watchers, .. } = self.command;
         let [timeout, interval] = [election, heartbeat].map(|it| it.as_millis());
         let flags = format!(" election-timeout={timeout} heartbeat-interval={interval}");
         let offset = heartbeat * u32::try_from(seed % 100 * 37 % 100).unwrap_or(0) / 100;
-        let (offset, after) = match fault {
-            [] => (None, FAULT_FREE),
-            _ => (Some(offset), election * 6 + Duration::from_secs(2)),
-        };
-        let values = [
-            ("rate", vec![rate.to_string()]),
-            ("size", vec![value_size.to_string()]),
-            ("watchers", Vec::from_iter((*watchers > 0).then(|| watchers.to_string()))),
-            ("offset", Vec::from_iter(offset.map(show_duration))),
-            ("fault", fault.iter().map(Statement::to_string).collect()),
-            ("after", vec![show_duration(after)]),
-            ("cluster", vec![self.cluster.statements(&flags)]),
-        ];
-        Ok(Loaded::new("size", read("size", &fill(include_str!("size.scenario.in"), &values))?))
+        // A client that failed over would hide which member has stalled, and one that gave up would
+        // hide how slow the cluster is.
+        let mut lines = vec!["option no-failover client-timeout=1m".to_owned()];
+        lines.extend(self.cluster.statements(&flags));
+        lines.push(load.workload());
+        if *watchers > 0 {
+            let manner = "rate=20/s open=2s..8s whole=0% invalid=0% shared=0% slow=1GB";
+            lines.push(format!("workload watch writers=1 watchers={watchers} {manner}"));
+        }
+        lines.push("warm-up 2s".to_owned());
+        let mut after = FAULT_FREE;
+        if !fault.is_empty() {
+            lines.push(format!("wait {}", show_duration(offset)));
+            lines.extend(fault.iter().map(Statement::to_string));
+            after = election * 6 + Duration::from_secs(2);
+        }
+        lines.push(format!("run {}\nsettle", show_duration(after)));
+        Ok(Loaded::new("size", read("size", &lines.join("\n"))?))
     }
 }
 
@@ -184,7 +182,7 @@ impl Plan<'_> {
 struct Experiment<'a> {
     plan: Plan<'a>,
     choice: Choice,
-    interrupt: Interrupt,
+    campaign: Campaign,
     /// For each of the report's faults.
     scripts: Vec<Vec<Statement>>,
     report: Report,
@@ -194,9 +192,9 @@ struct Experiment<'a> {
 impl Experiment<'_> {
     /// Runs cases with each seed. A case is a setting and a fault, if any, by their indices.
     fn run(&mut self, cases: &[(usize, Option<usize>)], seeds: Seeds) {
-        let Experiment { plan, choice, interrupt, scripts, report, summaries } = self;
+        let Experiment { plan, choice, campaign, scripts, report, summaries } = self;
         let (settings, faults) = (report.settings.clone(), report.faults.clone());
-        let work = |((setting, fault), seed): ((usize, Option<usize>), u64)| {
+        let work = |&(setting, fault): &(usize, Option<usize>), seed: u64| {
             // With one seed for all faults, their runs would be identical up to the fault.
             let seed = seed
                 .wrapping_mul(scripts.len() as u64 + 1)
@@ -216,29 +214,17 @@ impl Experiment<'_> {
                     (run, measured.requests)
                 }
             };
-            // These runs are there to measure, so it is no shortfall that they check nothing.
-            (
-                setting,
-                RunSummary { is_vacuous: false, remarks: Vec::new(), ..RunSummary::of(&record) },
-                measured,
-            )
+            // No file holds this scenario, so only the whole command repeats the run.
+            (RunSummary { command: own_command(), ..summary_of(&record, choice) }, measured)
         };
-        let goal = Goal {
-            runs: seeds.count().map(|it| it.saturating_mul(cases.len() as u64)),
-            time: None,
-            least: 0,
-        };
-        let jobs = seeds.iter().flat_map(|seed| cases.iter().map(move |case| (*case, seed)));
-        let threads = threads(plan.command.jobs, [&*choice].into_iter());
-        progress::follow((threads, None), goal, interrupt, jobs, work, &mut |done, progress| {
-            let (setting, summary, (run, requests)) = done;
-            progress.done(summary.has_failed());
+        let series = Vec::from_iter(cases.iter().map(|&case| Series { case, seeds }));
+        campaign.run(&series, None, work, |&(setting, _), (summary, (run, requests))| {
             match summary.verdict {
                 Verdict::Passed | Verdict::Accepted => report.subjects[setting].add(run, &requests),
                 _ => report.subjects[setting]
                     .note(format!("A run measured nothing: {}", summary.explanation)),
             }
-            summaries.push(summary);
+            summaries.push_mut(summary).verdict
         });
     }
 
@@ -248,7 +234,7 @@ impl Experiment<'_> {
         let runs = time.as_secs().div_ceil(FAULT_FREE.as_secs());
         for setting in self.report.candidates() {
             for done in (seeds.count().unwrap_or(runs)..runs).step_by(BATCH as usize) {
-                if self.interrupt.is_requested() || self.report.is_stable(setting) == Some(false) {
+                if interrupt::is_requested() || self.report.is_stable(setting) == Some(false) {
                     break;
                 }
                 let [first, last] =
@@ -266,14 +252,15 @@ impl Experiment<'_> {
 pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
     let plan = Plan::of(command)?;
     let settings = plan.settings()?;
-    let choice = Choice::new(&command.world)?;
+    let choice = Choice::new(&command.world.options()?)?;
     let has_servers = !choice.servers().is_empty();
     let seeds =
         command.seeds.unwrap_or(Seeds { first: 1, last: Some(if has_servers { 6 } else { 50 }) });
     let (faults, scripts): (Vec<Fault>, Vec<_>) = plan.faults().into_iter().unzip();
     settings.iter().try_for_each(|setting| plan.scenario(*setting, &scripts[0], 0).map(drop))?;
-    let gate = Gate::plain(command.strict)?;
-    let folder = Folder::open(command.out.as_deref(), "size")?;
+    let gate = command.strictness.demands().less(command.world.defects.file.path())?;
+    let workers = workers(command.workers, [&choice].into_iter());
+    let campaign = Campaign::new(workers, command.export.report.folder("size")?, gate);
     let of_setting = |setting| {
         [None].into_iter().chain((0..scripts.len()).map(Some)).map(move |it| (setting, it))
     };
@@ -281,26 +268,27 @@ pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
     let tolerated = command.tolerate.or((settings.len() > 1).then_some(Duration::from_secs(3_600)));
     let subjects = settings.iter().map(|it| subject("size", &it.describe(), &choice)).collect();
     let report = Report { settings, subjects, faults, tolerated, tally: Tally::default() };
-    let interrupt = Interrupt::catch()?;
     let mut experiment =
-        Experiment { plan, choice, interrupt, scripts, report, summaries: Vec::new() };
+        Experiment { plan, choice, campaign, scripts, report, summaries: Vec::new() };
     experiment.run(&cases, seeds);
     if let Some(tolerated) = tolerated {
         let most = if has_servers { OBSERVED_WITH_SERVERS } else { Duration::MAX };
         experiment.observe(seeds, command.observe.unwrap_or(tolerated.saturating_mul(3).min(most)));
     }
-    let Experiment { choice, interrupt, mut report, mut summaries, .. } = experiment;
-    let is_short = report.subjects.iter().any(|it| it.shortfall().is_some());
-    let worst = gate.judge(&mut summaries, &choice).max(if is_short {
-        Verdict::Unmet
-    } else {
-        Verdict::Skipped
-    });
+    let Experiment { choice, campaign, mut report, mut summaries, .. } = experiment;
+    campaign.gate.judge(&mut summaries, &choice);
     report.tally = Tally::of(&summaries);
-    print!("{}", report.text());
-    folder.put_page(|command| report.page(command))?;
-    command.export.write(&report.json(), &csv(&report.subjects))?;
-    Ok(interrupt.code(worst.exit_code()))
+    for subject in report.subjects.iter().filter(|subject| subject.shortfall().is_some()) {
+        let why = "The cluster does not keep up with the load.".to_owned();
+        summaries.push(own_case(&subject.title(), Verdict::Unmet, why));
+    }
+    let figures = Rendered {
+        text: report.text(),
+        page: report.page(&own_command()),
+        json: report.json(),
+        csv: csv(&report.subjects),
+    };
+    Ok(command.export.publish(&campaign, figures, &summaries))
 }
 
 #[cfg(test)]
@@ -323,6 +311,7 @@ mod tests {
     fn every_scenario_is_legal_and_each_zone_fails() {
         for (words, faults) in [
             ("", 8),
+            ("--load small --reads 10% --value-size 1KB", 8),
             ("--zones a=2,b=2,c=1 --rtt a-b=2ms,a-c=12ms --sync 3ms", 8),
             ("--zones a=2,b=1 --sync 1ms..8ms --tail 5%", 7),
             ("--zones us=1,us-east=1,us-west=1 --rtt us-east-us-west=60ms,us-us-east=2ms", 8),

@@ -2,23 +2,28 @@
 
 mod original;
 
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use detsim::run::planned_seed;
-use detsim_campaign::campaign::{self, Job, Keep};
-use detsim_campaign::demands::{DemandArgs, Demands};
+use detsim_campaign::bundle::{self, Bundle};
 use detsim_campaign::folder::Folder;
+use detsim_campaign::job::{Job, Keep, run_one};
 use detsim_campaign::paths::{is_bundle, shown};
-use detsim_campaign::worlds::{Choice, WorldArgs};
-use detsim_campaign::{Named, Usage, binary, bundle, evidence, inside, nightly, output, time};
+use detsim_campaign::progress::Goal;
+use detsim_campaign::worlds::{Choice, LOOP};
+use detsim_campaign::{Named, Usage, binary, evidence, header, inside};
 use detsim_record::words::{counted, seconds};
 use detsim_record::{RunRecord, Time, Verdict};
-use detsim_reports::story;
-use detsim_results::run_summary::json_line;
+use detsim_reports::{story, summary};
+use detsim_results::run_summary::{RunSummary, json_line};
 
 use self::original::Original;
 use super::{explain, run};
+use crate::args::{DemandArgs, FormatArgs, WorkerArgs, WorldArgs, time};
+use crate::commands::nightly;
+use crate::{console, output};
 
 /// How many stacks of each host are printed without `--verbose`.
 const STACKS: usize = 8;
@@ -46,9 +51,8 @@ pub struct Replay {
     /// --stop-at, list all goroutines.
     #[arg(long, short, conflicts_with = "json")]
     verbose: bool,
-    /// Print one JSON object instead of the summary.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: FormatArgs,
     /// Write the event trace to this file, one event per line.
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
@@ -104,9 +108,8 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
         choice.require_deterministic("--stop-at and --bundle")?;
     }
     let keep = if command.trace.is_some() { Keep::Trace } else { Keep::Nothing };
-    let gate =
-        Demands::new(&command.demands, [&job.scenario.name])?.less(&command.world.defects.file)?;
-    let (mut record, trace) = campaign::run_one(&job, choice, keep);
+    let gate = command.demands.gate(job.scenario, &command.world.defects.file)?;
+    let (mut record, trace) = run_with_progress(&job, choice, keep);
     inside::explain_hang(&job, choice, &mut record);
     if let Some(file) = &command.trace {
         run::write_trace(file, &trace)?;
@@ -118,7 +121,7 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
         false => output::replay_command(job.scenario, &record, choice),
     };
     again.extend(command.fail_on_findings.then_some(" --fail-on-findings"));
-    if let Err(Usage(what)) = evidence::keep_replay(&record, &again) {
+    if let Err(Usage(what)) = keep_replay(&record, &again) {
         eprintln!("{what}");
     }
     if let Some(file) = &command.bundle {
@@ -127,7 +130,9 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
     }
     gate.judge_one(&mut record, choice);
     let comparison = compare(command, &named, original.as_ref(), &mut record);
-    if command.json {
+    let summary = || RunSummary { command: again.clone(), ..RunSummary::of(&record) };
+    command.format.write_junit(|| output::junit(&[summary()], &[]))?;
+    if command.format.json {
         comparison.iter().for_each(|line| eprintln!("{line}"));
         println!("{}", json_line(&record, &again));
         return Ok(record.verdict.exit_code());
@@ -146,14 +151,40 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
     Ok(record.verdict.exit_code())
 }
 
+fn run_with_progress(job: &Job<'_>, choice: &Choice, keep: Keep) -> (RunRecord, Vec<String>) {
+    let mut pool = WorkerArgs::default().get().begin(Goal { runs: Some(1), ..Goal::default() });
+    let mut done = None;
+    pool.run([job].into_iter(), |job| run_one(job, choice, keep), |run, _| done = Some(run));
+    done.expect("a signal would have ended the process")
+}
+
+/// Keeps a replay with real servers that found something, for their logs, and because in real time
+/// the next one would be another run. Says on standard error where it is.
+fn keep_replay(record: &RunRecord, command: &str) -> Result<(), Usage> {
+    let mut run_summary = RunSummary { command: command.to_owned(), ..RunSummary::of(record) };
+    if run_summary.servers.is_empty() || !run_summary.has_failed() && record.expected.is_empty() {
+        return Ok(());
+    }
+    let folder = Folder::open(None, "replay")?;
+    eprintln!("{}", evidence::keep_run(&folder, record, &mut run_summary)?);
+    let location = shown(folder.path());
+    summary::evidence(&run_summary, &location).iter().for_each(|line| eprintln!("{line}"));
+    Ok(())
+}
+
 /// The run that the command names, and its earlier record if there is one.
 fn find(command: &Replay) -> Result<(Named, Option<RunRecord>), Usage> {
     let path = Path::new(&command.plan);
     if is_bundle(path) {
-        let (named, record) = bundle::open(path, &command.world, command.yes)?;
-        return Ok((Named { seed: command.seed.or(named.seed), ..named }, Some(record)));
+        let bundle = Bundle::read(path)?;
+        confirm(path, &bundle.programs(), command.yes)?;
+        let folder = Folder::open(None, "replay")?;
+        eprintln!("the bundle's plan is {}", shown(&folder.path().join(Bundle::PLAN)));
+        let named = bundle.unpack(&folder, &command.world.options()?)?;
+        console::warn(&named.choice);
+        return Ok((Named { seed: command.seed.or(named.seed), ..named }, Some(bundle.record)));
     }
-    let named = Named::find(&command.plan, command.seed, &command.world)?;
+    let named = command.world.find_run(&command.plan, command.seed)?;
     if explain::is_record(path) {
         return Ok((named, Some(explain::read_record(path)?)));
     }
@@ -162,6 +193,24 @@ fn find(command: &Replay) -> Result<(Named, Option<RunRecord>), Usage> {
     let statements = |plan: &str| String::from_iter(plan.lines().filter(|it| !it.starts_with('#')));
     let beside = beside.filter(|it| statements(&it.plan) == statements(&named.loaded.text()));
     Ok((named, beside))
+}
+
+/// Lists the programs of a bundle, and asks whether they may run, unless it `is_trusted`.
+fn confirm(file: &Path, programs: &[String], is_trusted: bool) -> Result<(), Usage> {
+    if programs.is_empty() {
+        return Ok(());
+    }
+    eprintln!("{} runs these programs, with your permissions:", shown(file));
+    programs.iter().for_each(|it| eprintln!("  {}", it.replace(char::is_control, "?")));
+    let mut answer = String::new();
+    if !is_trusted && io::stdin().is_terminal() {
+        eprint!("Run them? [y/N] ");
+        io::stdin().read_line(&mut answer).map_err(|error| Usage(error.to_string()))?;
+    }
+    if !is_trusted && !matches!(&*answer.trim().to_lowercase(), "y" | "yes") {
+        return Err(Usage("Nothing was run. If you trust the bundle, add --yes.".to_owned()));
+    }
+    Ok(())
 }
 
 /// Finds the archive's run of what the command names, and has the replay hash what that has hashed.
@@ -187,7 +236,7 @@ fn look_up(archive: &Path, named: &mut Named) -> Result<Original, Usage> {
 fn warn_of_other_version(named: &mut Named, original: Option<&Original>) {
     let (recorder, seed) = match original {
         Some(original) => (original.recorded_by.clone(), Some(original.run.seed)),
-        None => (named.loaded.recorded_by(), planned_seed(&named.loaded.script)),
+        None => (named.loaded.recorded_by.clone(), planned_seed(&named.loaded.script)),
     };
     let recorder = recorder.filter(|_| seed == named.seed && named.choice.is_deterministic());
     if let Some(change) = recorder.and_then(|recorder| binary::build().change_since(&recorder)) {
@@ -225,8 +274,10 @@ fn compare(
     let difference = difference + &cause.unwrap_or_default();
     // Whoever names another release, world or seed asks for another run.
     let WorldArgs { world, server, .. } = &command.world;
-    let is_elsewhere =
-        choice.replacement.is_some() || original.is_some_and(|then| then.run.world != replay.world);
+    // A plan of the loop world names no world.
+    let has_left_loop = header::read(&loaded.story) == Ok(None) && replay.world != LOOP;
+    let is_elsewhere = choice.replacement.is_some()
+        || original.map_or(has_left_loop, |then| then.run.world != replay.world);
     let is_meant = is_elsewhere && (world.is_some() || !server.is_empty())
         || original.is_some_and(|then| then.run.seed != replay.seed);
     if is_meant || !has_passed {

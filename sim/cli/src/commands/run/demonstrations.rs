@@ -37,7 +37,7 @@ impl Demonstrations {
         loaded: &Loaded,
         record: &RunRecord,
         summary: &mut RunSummary,
-        folder: &mut Folder,
+        folder: &Folder,
     ) -> io::Result<()> {
         let is_first = self.0.get(&loaded.name).is_none_or(|known| record.seed < known.seed);
         let is_shown = record.verdict.is_green() && is_first && loaded.expects_finding();

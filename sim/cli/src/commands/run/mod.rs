@@ -1,6 +1,7 @@
 //! `detsim run`, which is also the default command.
 
 mod demonstrations;
+pub(super) mod determinism;
 mod output;
 mod tour;
 
@@ -8,21 +9,22 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use detsim_campaign::demands::Gate;
+use detsim_campaign::job::{self, Job, Keep};
+use detsim_campaign::library::{Library, Loaded};
+use detsim_campaign::paths::shown;
+use detsim_campaign::progress::rough_duration;
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Campaign, Series, Usage, folder, inside, interrupt};
+use detsim_record::words::counted;
 use detsim_results::run_summary::json_line;
 
 use self::output::{Output, OutputFormat};
 use super::planted;
-use detsim_campaign::campaign::{self, Campaign, Job, Keep, Series};
-use detsim_campaign::demands::{DemandArgs, Demands, Gate};
-use detsim_campaign::folder::{self, Folder};
-use detsim_campaign::library::Library;
-use detsim_campaign::output::{ColourArgs, replay_command};
-use detsim_campaign::paths::shown;
-use detsim_campaign::progress::rough_duration;
-use detsim_campaign::seeds::Seeds;
-use detsim_campaign::shrink::AutoShrinkArgs;
-use detsim_campaign::worlds::{Choice, EndpointArgs, WorldArgs};
-use detsim_campaign::{Usage, determinism, inside, pool, time};
+use crate::args::{CampaignArgs, DemandArgs, EndpointArgs, WorldArgs, time};
+use crate::commands::shrink::AutoShrinkArgs;
+use crate::output::{ColourArgs, INTERRUPTED, replay_command};
 
 /// The default seeds and time budget, sized for interactive use.
 const FEW: (Seeds, Duration) = (Seeds { first: 1, last: Some(5) }, Duration::from_secs(60));
@@ -52,9 +54,8 @@ pub struct RunArgs {
     /// Stop starting runs after this time: `10m`, `90s`. Every scenario still runs at least once.
     #[arg(long, value_name = "TIME", value_parser = time)]
     budget: Option<Duration>,
-    /// Number of parallel runs. Default: one per core.
-    #[arg(long, short)]
-    jobs: Option<usize>,
+    #[command(flatten)]
+    campaign: CampaignArgs,
     #[command(flatten)]
     world: WorldArgs,
     #[command(flatten)]
@@ -62,9 +63,6 @@ pub struct RunArgs {
     /// Run every seed twice in fresh processes and compare the traces.
     #[arg(long)]
     check_determinism: bool,
-    /// Print one JSON line per run instead of the table.
-    #[arg(long)]
-    json: bool,
     /// Print a row for each scenario, even if there are many.
     #[arg(long, conflicts_with = "json")]
     rows: bool,
@@ -72,13 +70,6 @@ pub struct RunArgs {
     afterwards: AutoShrinkArgs,
     #[command(flatten)]
     look: ColourArgs,
-    /// Write the report to this folder, which must be empty. Default: a new folder in
-    /// `detsim-out/run` (`reports/out/run` inside detsim's repository).
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
-    /// Write the verdicts to this file as JUnit XML.
-    #[arg(long, value_name = "FILE")]
-    junit: Option<PathBuf>,
     /// Write the event trace of a single run to this file, one event per line.
     #[arg(long, value_name = "FILE", hide = true)]
     trace: Option<PathBuf>,
@@ -103,44 +94,42 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
     if scenarios.is_empty() {
         return Err(Usage("the folder `scenarios` has nothing to run: name a scenario".to_owned()));
     }
-    let gate = Demands::of(&how.demands, &scenarios, &selected)?.less(&how.world.defects.file)?;
-    let external = Choice::external(&how.cluster, &scenarios)?;
+    let gate =
+        how.demands.on_selected(&scenarios, &selected)?.less(how.world.defects.file.path())?;
+    let external = how.cluster.choose(&scenarios)?;
     let is_quick = is_quick || external.is_some() && !how.names_seeds() && how.budget.is_none();
-    let choice = external.map_or_else(|| Choice::of_each(&scenarios, false, &how.world), Ok)?;
+    let choice = external.map_or_else(|| how.world.choose_each(&scenarios, false), Ok)?;
     let (seeds, budget) = if is_quick { (Seeds::one(1), None) } else { how.extent() };
     let series = scenarios.iter().map(|scenario| {
         // A plan reproduces its run only with its own seed. Override that only if the user named
         // both the plan and the seeds.
         let is_explicit = how.names_seeds() && selected.contains(&scenario.name);
         let planned = detsim::run::planned_seed(&scenario.script).filter(|_| !is_explicit);
-        Series { scenario, seeds: planned.map_or(seeds, Seeds::one) }
+        Series { case: scenario, seeds: planned.map_or(seeds, Seeds::one) }
     });
-    let series: Vec<Series<'_>> = series.collect();
-    let threads = pool::threads(how.jobs);
-    let campaign = Campaign { series, budget, threads, choice };
-    if how.check_determinism {
-        return determinism::check(&campaign, &gate, how.json);
-    }
+    let series: Vec<Series<&Loaded>> = series.collect();
+    let format = how.campaign.format();
     if let Some(file) = &how.trace {
-        return trace_only(&campaign, &gate, file, how.json);
+        return trace_only(&series, &choice, &gate, file, format.json);
     }
-    let folder = Folder::open(how.out.as_deref(), "run")?;
-    if campaign.count() != Some(1) && !is_tour {
-        eprintln!("{}", announcement(&campaign, seeds, folder.path()));
+    let campaign = how.campaign.open("run", gate)?;
+    if how.check_determinism {
+        return determinism::check(&campaign, &series, budget, &choice, format);
     }
-    let form = match (how.json, how.rows) {
+    if only_job(&series).is_none() && !is_tour {
+        eprintln!("{}", announcement(&campaign, series.len(), seeds, budget));
+    }
+    let form = match (format.json, how.rows) {
         (true, _) => OutputFormat::Json,
         (false, true) => OutputFormat::Rows(how.look.colours()),
         (false, false) if is_tour => OutputFormat::Tour(how.look.colours()),
         (false, false) => OutputFormat::Table(how.look.colours()),
     };
-    let mut output = Output::new(form, folder, how.junit, campaign.choice.clone());
-    let work = |job: &Job<'_>| inside::run_explained(job, &campaign.choice);
-    let interrupt = campaign.each(work, &mut |job, record, progress| {
-        output.finished(job.scenario, &record, progress)
-    })?;
-    if !how.json {
-        output.shrink(how.afterwards, threads, &interrupt);
+    let mut output = Output::new(form, &campaign, &choice);
+    let work = |scenario: &&Loaded, seed| inside::run_explained(&Job { scenario, seed }, &choice);
+    campaign.run(&series, budget, work, |scenario, record| output.finished(scenario, &record));
+    if !format.json {
+        output.shrink(how.afterwards);
     }
     if left_out > 0 {
         output.remark(format!(
@@ -148,9 +137,9 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
             planted::COMMAND
         ));
     }
-    if interrupt.is_requested() {
-        output.remark("interrupted: some runs were not started".to_owned());
-    } else if campaign.budget.is_some() && campaign.series.len() > 1 {
+    if interrupt::is_requested() {
+        output.remark(INTERRUPTED.to_owned());
+    } else if budget.is_some() && series.len() > 1 {
         let each = match output.runs_per_scenario() {
             (1, 1) => "1 seed".to_owned(),
             (least, most) if least == most => format!("{most} seeds"),
@@ -158,7 +147,7 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
         };
         output.remark(format!("each scenario ran with {each}; `--budget 10m` runs more"));
     }
-    Ok(interrupt.code(output.conclude(&gate)))
+    Ok(output.conclude(format))
 }
 
 impl Run {
@@ -188,34 +177,44 @@ impl RunArgs {
 }
 
 /// The line printed before the runs start.
-fn announcement(campaign: &Campaign<'_>, seeds: Seeds, folder: &Path) -> String {
-    let (count, jobs) = (campaign.series.len(), campaign.threads);
-    let scenarios = if count == 1 { "1 scenario".to_owned() } else { format!("{count} scenarios") };
-    let budget = campaign.budget.map_or_else(String::new, |budget| {
+fn announcement(
+    campaign: &Campaign,
+    count: usize,
+    seeds: Seeds,
+    budget: Option<Duration>,
+) -> String {
+    let scenarios = counted(count, "scenarios");
+    let budget = budget.map_or_else(String::new, |budget| {
         format!(" for up to {}, at least one seed each", rough_duration(budget))
     });
-    let folder = shown(folder);
+    let jobs = campaign.workers.threads;
+    let folder = shown(campaign.folder.path());
     format!("{scenarios} with seeds {seeds}{budget}; {jobs} at a time, reports in {folder}")
+}
+
+fn only_job<'a>(series: &[Series<&'a Loaded>]) -> Option<Job<'a>> {
+    let [Series { case, seeds }] = series else { return None };
+    (seeds.count() == Some(1)).then_some(Job { scenario: case, seed: seeds.first })
 }
 
 /// Runs the only job and writes its trace.
 fn trace_only(
-    campaign: &Campaign<'_>,
+    series: &[Series<&Loaded>],
+    choice: &Choice,
     gate: &Gate,
     file: &Path,
     is_json: bool,
 ) -> Result<u8, Usage> {
-    let ([series], Some(1)) = (campaign.series.as_slice(), campaign.count()) else {
+    let Some(job) = only_job(series) else {
         return Err(Usage("--trace needs one scenario and one seed".to_owned()));
     };
-    let job = campaign::Job { scenario: series.scenario, seed: series.seeds.first };
-    let (mut record, trace) = campaign::run_one(&job, &campaign.choice, Keep::Trace);
+    let (mut record, trace) = job::run_one(&job, choice, Keep::Trace);
     write_trace(file, &trace)?;
     if is_json {
-        let command = replay_command(job.scenario, &record, &campaign.choice);
+        let command = replay_command(job.scenario, &record, choice);
         println!("{}", json_line(&record, &command));
     }
-    gate.judge_one(&mut record, &campaign.choice);
+    gate.judge_one(&mut record, choice);
     Ok(record.verdict.exit_code())
 }
 

@@ -2,24 +2,15 @@
 //! report's path, and the replay command of the worst failure. Alternatively, JSON lines.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
 use detsim::requests;
-use detsim_campaign::demands::Gate;
-use detsim_campaign::folder::{Folder, write_junit};
-use detsim_campaign::interrupt::Interrupt;
+use detsim_campaign::Campaign;
 use detsim_campaign::library::Loaded;
-use detsim_campaign::output::{
-    at_once, overruled, replay_command, request_table, with_write_error,
-};
 use detsim_campaign::paths::shown;
-use detsim_campaign::progress::Progress;
-use detsim_campaign::shrink::{AutoShrinkArgs, Workers};
 use detsim_campaign::worlds::Choice;
 use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::summary;
-use detsim_reports::summary::Colours;
+use detsim_reports::summary::{self, Colours};
 use detsim_reports::sweep::catalog::{Catalog, Entry};
 use detsim_reports::sweep::requests::{Reached, Table};
 use detsim_results::run_summary::{RunSummary, json_line};
@@ -27,6 +18,10 @@ use detsim_results::tally::Tally;
 
 use super::demonstrations::Demonstrations;
 use super::tour;
+use crate::args::FormatArgs;
+use crate::commands::shrink::AutoShrinkArgs;
+use crate::console;
+use crate::output::{at_once, junit, overruled, replay_command, request_table};
 
 /// Maximum number of scenarios that get a row each by default.
 const ROWS_MAX: usize = 40;
@@ -48,11 +43,10 @@ pub enum OutputFormat {
 }
 
 /// Collects and prints the results of runs.
-pub struct Output {
+pub struct Output<'a> {
     form: OutputFormat,
-    folder: Folder,
-    junit: Option<PathBuf>,
-    choice: Choice,
+    campaign: &'a Campaign,
+    choice: &'a Choice,
     runs: Vec<RunSummary>,
     demonstrations: Demonstrations,
     catalog: Catalog,
@@ -60,29 +54,21 @@ pub struct Output {
     requested: Reached,
     /// The (scenario, failure) pairs already printed.
     printed: BTreeSet<(String, String)>,
-    write_error: Option<String>,
     remarks: Vec<String>,
 }
 
-impl Output {
+impl<'a> Output<'a> {
     /// Creates the output for runs in the world `choice`.
-    pub fn new(
-        form: OutputFormat,
-        folder: Folder,
-        junit: Option<PathBuf>,
-        choice: Choice,
-    ) -> Output {
+    pub fn new(form: OutputFormat, campaign: &'a Campaign, choice: &'a Choice) -> Output<'a> {
         Output {
             form,
-            folder,
-            junit,
+            campaign,
             choice,
             runs: Vec::new(),
             demonstrations: Demonstrations::default(),
             catalog: Catalog::default(),
             requested: Reached::default(),
             printed: BTreeSet::new(),
-            write_error: None,
             remarks: Vec::new(),
         }
     }
@@ -102,32 +88,22 @@ impl Output {
         (least, counts.values().max().copied().unwrap_or(0))
     }
 
-    /// Records a finished run.
-    pub fn finished(&mut self, loaded: &Loaded, record: &RunRecord, progress: &mut Progress) {
+    /// Records a finished run, and returns its verdict.
+    pub fn finished(&mut self, loaded: &Loaded, record: &RunRecord) -> Verdict {
+        let folder = &self.campaign.folder;
         let mut summary = RunSummary::of(record);
-        summary.command = replay_command(loaded, record, &self.choice);
-        progress.done(summary.has_failed());
+        summary.command = replay_command(loaded, record, self.choice);
         if summary.has_failed() {
-            let name = self.folder.name(record);
-            if let Err(error) = self.folder.keep(&name, record, &mut summary) {
-                self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
-            }
+            folder.note(folder.keep(&folder.name(record), record, &mut summary));
             if self.printed.insert((summary.scenario.clone(), summary.failure().to_owned())) {
-                progress.suspend(|| eprintln!("{}", at_once(&summary)));
+                console::suspend(|| eprintln!("{}", at_once(&summary)));
             }
         }
-        if let Err(error) = self.demonstrations.add(loaded, record, &mut summary, &mut self.folder)
-        {
-            self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
-        }
+        folder.note(self.demonstrations.add(loaded, record, &mut summary, folder));
         if matches!(self.form, OutputFormat::Tour(_)) && summary.page.is_none() {
-            let file = format!("{}.html", self.folder.name(record));
-            match self.folder.put_run(&file, record, &summary.command) {
-                Ok(_) => summary.page = Some(file),
-                Err(error) => {
-                    self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
-                }
-            }
+            let file = format!("{}.html", folder.name(record));
+            summary.page =
+                folder.note(folder.put_run(&file, record, &summary.command)).map(|_| file);
         }
         self.catalog.scenarios.entry(loaded.name.clone()).or_insert_with(|| Entry {
             description: loaded.description(),
@@ -135,52 +111,40 @@ impl Output {
             explain: summary.command.replacen(" replay ", " explain ", 1),
         });
         if self.form == OutputFormat::Json {
-            progress.suspend(|| println!("{}", json_line(record, &summary.command)));
+            console::suspend(|| println!("{}", json_line(record, &summary.command)));
         }
         self.requested.add(&summary, &requests::reached(record));
         self.runs.push(summary);
+        record.verdict
     }
 
     /// Shrinks the failures.
-    pub fn shrink(&mut self, how: AutoShrinkArgs, threads: usize, interrupt: &Interrupt) {
-        let workers = Workers { choice: &self.choice, threads, interrupt };
-        how.shrink(&mut self.runs, &self.folder, workers);
+    pub fn shrink(&mut self, how: AutoShrinkArgs) {
+        how.shrink(&mut self.runs, self.campaign, self.choice);
     }
 
     /// Writes the reports, prints the summary, and returns the exit code.
-    pub fn conclude(mut self, gate: &Gate) -> u8 {
+    pub fn conclude(mut self, format: &FormatArgs) -> u8 {
+        let Campaign { folder, gate, .. } = self.campaign;
         // Runs arrived in completion order.
         self.runs
             .sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
-        let verdict = gate.judge(&mut self.runs, &self.choice);
+        let verdict = gate.judge(&mut self.runs, self.choice);
         // Request coverage is meaningful only across many scenarios.
         let table = if self.is_long() { request_table() } else { Table::default() };
         self.catalog.found = self.demonstrations.found();
-        let report =
-            match self.folder.index(&self.runs, &self.catalog, &self.requested.section(&table)) {
-                Ok(path) => shown(&path),
-                Err(error) => {
-                    self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
-                    String::new()
-                }
-            };
-        if let Some(path) = &self.junit
-            && let Err(error) = write_junit(path, &self.runs)
-        {
-            self.write_error = Some(format!("{}: {error}", shown(path)));
-        }
+        let index = folder.index(&self.runs, &self.catalog, &self.requested.section(&table));
+        let report = folder.note(index).map(|path| shown(&path)).unwrap_or_default();
         let tally = Tally::of(&self.runs);
         let json = serde_json::json!({ "verdict": verdict, "tally": tally });
-        if let Err(error) = self.folder.put(SUMMARY, format!("{json:#}\n")) {
-            self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
-        }
+        folder.note(folder.put(SUMMARY, format!("{json:#}\n")));
         self.print(&tally, &table, &report);
-        with_write_error(verdict.exit_code(), self.write_error.as_deref())
+        format.finish(self.campaign, verdict.exit_code(), || junit(&self.runs, &[]))
     }
 
     /// Prints the summary. `report` is the path of the index.
     fn print(&self, tally: &Tally, requests: &Table<'_>, report: &str) {
-        let folder = shown(self.folder.path());
+        let folder = shown(self.campaign.folder.path());
         let rows = match self.form {
             OutputFormat::Tour(_)
                 if let Some(screen) = tour::screen(&self.runs, &self.demonstrations, &folder) =>

@@ -2,11 +2,11 @@
 
 use std::fmt::Write;
 
-use detsim_campaign::output::program;
 use detsim_record::Verdict;
 use detsim_results::run_summary::RunSummary;
 
 use super::demonstrations::Demonstrations;
+use crate::output::program;
 
 /// The columns of an ordinary terminal.
 const WIDTH: usize = 80;

@@ -1,0 +1,235 @@
+//! Does one run: makes its world, runs its scenario there, and has the record judged.
+#![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::{Duration, Instant};
+
+use detcd_os::usage::thread_cpu_time;
+use detsim_record::{Finding, RunRecord, Severity, Time, Verdict};
+
+use crate::library::{Loaded, registry};
+use crate::worlds::Choice;
+use crate::{Usage, binary, header, interrupt, workers};
+use detsim::run::{self, Setup};
+use detsim::world::{Simulation, World, WorldError, WorldEvent};
+
+/// Each time that a run's clock has advanced by this much, the run reports its progress, and may be
+/// abandoned. Members can work for long without an event for the runner.
+const STEP: Duration = Duration::from_millis(100);
+
+/// One run to do. If a signal arrives, it is abandoned: it is undecided, and is not checked.
+#[derive(Clone, Copy, Debug)]
+pub struct Job<'a> {
+    /// The scenario.
+    pub scenario: &'a Loaded,
+    /// The seed.
+    pub seed: u64,
+}
+
+/// What to keep of a run beside its record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keep {
+    /// Nothing.
+    Nothing,
+    /// A line for each event.
+    Trace,
+}
+
+/// Does one run in the loop world.
+pub fn simulate(scenario: &Loaded, seed: u64) -> RunRecord {
+    run_in(&Choice::default(), scenario, seed)
+}
+
+/// Does one run in a world.
+pub fn run_in(choice: &Choice, scenario: &Loaded, seed: u64) -> RunRecord {
+    run_one(&Job { scenario, seed }, choice, Keep::Nothing).0
+}
+
+/// Runs a job in a fresh world and measures its CPU time. Returns the trace if requested.
+pub fn run_one(job: &Job<'_>, choice: &Choice, keep: Keep) -> (RunRecord, Vec<String>) {
+    inspect(job, choice, keep, |simulation, _| simulation.trace())
+}
+
+/// Like [`run_one`], but returns what `look` sees in a simulated world with this many members
+/// after the run.
+pub fn inspect<T: Default>(
+    job: &Job<'_>,
+    choice: &Choice,
+    keep: Keep,
+    look: impl FnOnce(&dyn Simulation, usize) -> T,
+) -> (RunRecord, T) {
+    // A world with an audience ends its run by itself, so that the history is checked.
+    let may_go_on = |_: &dyn World| choice.has_audience() || !interrupt::is_requested();
+    execute(job, choice, keep, &mut in_steps(may_go_on), look)
+}
+
+/// Stands in for [`World::advance`]. It returns `None` to abandon the run.
+pub(crate) type Supervisor<'a> = dyn FnMut(&mut dyn World, Time) -> Option<WorldEvent> + 'a;
+
+/// Runs a job under a supervisor. A run that it abandons is undecided, and is not checked.
+pub(crate) fn supervise(
+    job: &Job<'_>,
+    choice: &Choice,
+    supervisor: &mut Supervisor<'_>,
+) -> RunRecord {
+    execute(job, choice, Keep::Nothing, supervisor, |_, _| ()).0
+}
+
+/// Runs a job, but abandons it at a deadline, or when it has used this much CPU time.
+pub fn run_within(
+    job: &Job<'_>,
+    choice: &Choice,
+    deadline: Option<Instant>,
+    cpu_time: Duration,
+) -> RunRecord {
+    let began = thread_cpu_time();
+    let mut checked = Instant::now();
+    let may_go_on = |world: &dyn World| {
+        // Reading the CPU time of servers is too slow for every step.
+        if checked.elapsed() < Duration::from_millis(50) {
+            return true;
+        }
+        checked = Instant::now();
+        let guests = world.simulation().map_or(Duration::ZERO, Simulation::guest_cpu_time);
+        let used = thread_cpu_time() - began + guests;
+        used <= cpu_time && !workers::is_past(deadline) && !interrupt::is_requested()
+    };
+    supervise(job, choice, &mut in_steps(may_go_on))
+}
+
+/// A [`Supervisor`] that asks after each [`STEP`] whether to go on. The runner does not notice.
+pub(crate) fn in_steps(
+    mut may_go_on: impl FnMut(&dyn World) -> bool,
+) -> impl FnMut(&mut dyn World, Time) -> Option<WorldEvent> {
+    let mut pause = Time::ZERO.after(STEP);
+    move |world, until| loop {
+        if until.0 <= pause.0 {
+            return Some(world.advance(until));
+        }
+        match world.advance(pause) {
+            WorldEvent::Reached if may_go_on(world) => {}
+            WorldEvent::Reached => return None,
+            event => return Some(event),
+        }
+        workers::report_time(world.now());
+        pause = world.now().after(STEP);
+    }
+}
+
+fn execute<T: Default>(
+    job: &Job<'_>,
+    choice: &Choice,
+    keep: Keep,
+    supervisor: &mut Supervisor<'_>,
+    look: impl FnOnce(&dyn Simulation, usize) -> T,
+) -> (RunRecord, T) {
+    let choice = choice.of(&job.scenario.name);
+    let drawn = choice.draw(job.scenario, job.seed);
+    let script = &*choice.accepted.add_to(&drawn.as_deref().unwrap_or(job.scenario).script);
+    let setup = Setup { scenario: &job.scenario.name, script, seed: job.seed };
+    let began = thread_cpu_time();
+    // The world outlives a panic of the harness, so that what its members left is not lost.
+    let mut made = None;
+    let ran = catch_unwind(AssertUnwindSafe(|| {
+        let scenario = drawn.as_ref().map_err(|Usage(what)| WorldError::Harness(what.clone()))?;
+        let world = made.insert(choice.make(scenario, job.seed)?);
+        if let Some(simulation) = world.simulation_mut().filter(|_| keep == Keep::Trace) {
+            simulation.keep_trace();
+        }
+        let record = judged(&setup, world.as_mut(), supervisor);
+        let seen = world.simulation().map(|it| look(it, world.members().len()));
+        Ok::<_, WorldError>((record, seen.unwrap_or_default()))
+    }));
+    let (mut record, seen) = match ran {
+        Ok(Ok(ran)) => ran,
+        Ok(Err(WorldError::Harness(what))) => (broken(&setup, what), T::default()),
+        Ok(Err(lack)) => {
+            let (verdict, reason) = (Verdict::Skipped, lack.to_string());
+            (RunRecord { verdict, reason, ..unrun(&setup) }, T::default())
+        }
+        Err(panic) => {
+            let text = panic.downcast_ref::<String>().cloned();
+            let text = text.or_else(|| panic.downcast_ref::<&str>().map(|it| (*it).to_owned()));
+            let what = format!("the harness panicked: {}", text.unwrap_or_default());
+            (broken(&setup, what), T::default())
+        }
+    };
+    let mut guests = Duration::ZERO;
+    if let Some(mut world) = made {
+        record.evidence = world.evidence();
+        if record.history.members.is_empty() {
+            record.history.members = world.members().to_vec();
+        }
+        guests = world.simulation().map_or(guests, Simulation::guest_cpu_time);
+    }
+    record.cpu_ns = (thread_cpu_time().saturating_sub(began) + guests).as_nanos() as u64;
+    record.remarks.extend(choice.replacement.clone());
+    record.recorded_by = Some(binary::build());
+    record.binary = binary::digest().to_owned();
+    choice.kind().name.clone_into(&mut record.world);
+    record.environment = choice.environment().cloned();
+    record.plan = header::of_run(&record.plan, &record);
+    let files = record.evidence.files.as_deref();
+    if let Some((then, now)) =
+        header::files(&job.scenario.story).zip(files).filter(|it| it.0 != it.1)
+    {
+        record.remarks.push(format!(
+            "the applications have read other files ({now}) than when the plan was recorded \
+             ({then}); a bundle can carry the files"
+        ));
+    }
+    (record, seen)
+}
+
+fn judged(setup: &Setup<'_>, world: &mut dyn World, supervisor: &mut Supervisor<'_>) -> RunRecord {
+    let reason = "the run was abandoned".to_owned();
+    let mut is_abandoned = false;
+    let record = run::record(registry(), setup, world, &mut |world, until| {
+        supervisor(world, until).unwrap_or_else(|| {
+            is_abandoned = true;
+            WorldEvent::Failed(WorldError::Harness(reason.clone()))
+        })
+    });
+    if is_abandoned {
+        return RunRecord { verdict: Verdict::Undecided, reason, ..record };
+    }
+    registry().judge(record)
+}
+
+/// The record of a run in which the harness itself failed.
+fn broken(setup: &Setup<'_>, what: String) -> RunRecord {
+    let finding =
+        Finding::without_evidence(("harness", "broken"), Severity::Harness, what, Time::ZERO);
+    RunRecord {
+        verdict: Verdict::Harness,
+        signature: finding.signature(),
+        findings: vec![finding],
+        ..unrun(setup)
+    }
+}
+
+/// A record with nothing but the script.
+fn unrun(setup: &Setup<'_>) -> RunRecord {
+    RunRecord { plan: setup.script.to_string(), ..RunRecord::of(setup.scenario, setup.seed) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::library::read;
+
+    #[test]
+    fn a_run_is_abandoned_at_its_deadline_and_at_its_limit_of_cpu_time() {
+        let text = "cluster n1\nstart all\nworkload register\nrun 1000h\ncheck all";
+        let job =
+            Job { scenario: &Loaded::new("long", read("long", text).expect("legal")), seed: 1 };
+        for (deadline, cpu_time) in [(Some(Instant::now()), Duration::MAX), (None, Duration::ZERO)]
+        {
+            let record = run_within(&job, &Choice::default(), deadline, cpu_time);
+            assert_eq!(
+                (record.verdict, &*record.reason),
+                (Verdict::Undecided, "the run was abandoned")
+            );
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! How far some work has come, and how long the rest may take.
+
+use std::fmt;
+use std::time::Duration;
+
+use detsim_record::words::counted;
+
+/// Shows progress to a user.
+pub trait Monitor: fmt::Debug + Sync {
+    /// Called after each run, and several times a second while none ends.
+    fn show(&self, progress: &Progress);
+    /// Called when the work has ended.
+    fn clear(&self);
+}
+
+/// The total amount of work.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Goal {
+    /// The number of runs, if known.
+    pub runs: Option<u64>,
+    /// The time budget, if any. No run starts after it.
+    pub time: Option<Duration>,
+    /// The minimum number of runs, regardless of the budget.
+    pub least: u64,
+}
+
+impl Goal {
+    /// As many runs as fit into a budget.
+    pub const fn within(time: Duration) -> Goal {
+        Goal { runs: None, time: Some(time), least: 0 }
+    }
+}
+
+/// The work done so far. It prints as `40 of 500 runs, 2 findings, 3.1 runs/s, 2m 28s left`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    pub(crate) goal: Goal,
+    /// A status to show instead of the number of findings.
+    pub status: Option<String>,
+    runs: u64,
+    findings: u64,
+    /// The real time since the work began.
+    pub elapsed: Duration,
+    /// If no run has ended for a while: the time on the clock of the one that has come farthest.
+    pub(crate) reached: Option<Duration>,
+}
+
+impl Progress {
+    pub(crate) fn new(goal: Goal) -> Progress {
+        Progress { goal, ..Progress::default() }
+    }
+
+    /// Counts a finished run.
+    pub fn count(&mut self, has_failed: bool) {
+        self.runs += 1;
+        self.findings += u64::from(has_failed);
+    }
+
+    /// The elapsed time, in thousandths of the estimated total.
+    pub fn per_mille(&self) -> u64 {
+        let Some(left) = self.left() else { return 0 };
+        let all = (self.elapsed + left).as_millis().max(1);
+        (self.elapsed.as_millis() * 1_000 / all) as u64
+    }
+
+    /// The estimated time left: until all runs finish at the current rate, or until the budget is
+    /// spent and the minimum runs are done, whichever comes first.
+    fn left(&self) -> Option<Duration> {
+        let at_this_rate = |runs: u64| {
+            let nanos = self.elapsed.as_nanos() * u128::from(runs.saturating_sub(self.runs));
+            Some(Duration::from_nanos(nanos.checked_div(self.runs.into())? as u64))
+        };
+        let by_time = self.goal.time.map(|budget| {
+            let least = at_this_rate(self.goal.least).unwrap_or_default();
+            budget.saturating_sub(self.elapsed).max(least)
+        });
+        by_time.into_iter().chain(self.goal.runs.and_then(at_this_rate)).min()
+    }
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let runs = match self.goal.runs {
+            Some(all) => format!("{} of {}", self.runs, counted(all, "runs")),
+            None => counted(self.runs, "runs"),
+        };
+        let findings = self.status.clone().unwrap_or_else(|| counted(self.findings, "findings"));
+        let tenths = self.runs * 10_000 / (self.elapsed.as_millis() as u64).max(1);
+        write!(f, "{runs}, {findings}, {}.{} runs/s", tenths / 10, tenths % 10)?;
+        if let Some(left) = self.left() {
+            write!(f, ", {} left", rough_duration(left))?;
+        }
+        if let Some(reached) = self.reached {
+            write!(f, "; a run has reached {:.1} s", reached.as_secs_f64())?;
+        }
+        Ok(())
+    }
+}
+
+/// An approximate duration: `40s`, `3m 50s`, `7h 59m`.
+pub fn rough_duration(time: Duration) -> String {
+    let seconds = time.as_secs();
+    match (seconds / 3_600, seconds / 60 % 60, seconds % 60) {
+        (0, 0, seconds) => format!("{seconds}s"),
+        (0, minutes, 0) => format!("{minutes}m"),
+        (0, minutes, seconds) => format!("{minutes}m {seconds}s"),
+        (hours, 0, _) => format!("{hours}h"),
+        (hours, minutes, _) => format!("{hours}h {minutes}m"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_shows_rate_findings_and_time_left() {
+        let mut now = Progress::new(Goal { runs: Some(500), ..Goal::default() });
+        assert_eq!(now.to_string(), "0 of 500 runs, 0 findings, 0.0 runs/s");
+        now = Progress { runs: 40, findings: 1, elapsed: Duration::from_secs(20), ..now };
+        assert_eq!(now.to_string(), "40 of 500 runs, 1 finding, 2.0 runs/s, 3m 50s left");
+        now.goal = Goal::within(Duration::from_secs(60));
+        assert_eq!(now.to_string(), "40 runs, 1 finding, 2.0 runs/s, 40s left");
+        assert_eq!(now.per_mille(), 333);
+        now.status = Some("12 lines left".to_owned());
+        assert_eq!(now.to_string(), "40 runs, 12 lines left, 2.0 runs/s, 40s left");
+    }
+
+    #[test]
+    fn the_minimum_runs_count_towards_the_time_left() {
+        let left = |least| {
+            let goal = Goal { runs: Some(1_000), time: Some(Duration::from_secs(60)), least };
+            Progress { runs: 100, elapsed: Duration::from_secs(50), ..Progress::new(goal) }.left()
+        };
+        assert_eq!(left(100), Some(Duration::from_secs(10)));
+        assert_eq!(left(300), Some(Duration::from_secs(100)));
+        assert_eq!(rough_duration(Duration::from_secs(28_799)), "7h 59m");
+    }
+}

@@ -1,0 +1,189 @@
+//! The threads that do runs: each takes the next item, until none is left, the budget is spent, or
+//! a signal arrives.
+#![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
+
+use std::cell::RefCell;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use detsim_record::Time;
+
+use crate::interrupt;
+use crate::progress::{Goal, Monitor, Progress};
+
+/// How often progress is shown while no run ends.
+const TICK: Duration = Duration::from_millis(200);
+/// After this time without a result, progress also shows how far a run has come.
+const LONG_RUN: Duration = Duration::from_secs(2);
+/// A worker that has not stopped this long after a signal may be waiting for another process.
+const GRACE: Duration = Duration::from_secs(1);
+
+thread_local! {
+    /// The time in nanoseconds that this thread's run has reached.
+    static REACHED: RefCell<Arc<AtomicU64>> = RefCell::default();
+}
+
+/// Says how far this thread's run has come.
+pub(crate) fn report_time(now: Time) {
+    REACHED.with_borrow(|reached| reached.store(now.0, Relaxed));
+}
+
+/// Whether a deadline has passed.
+pub(crate) fn is_past(deadline: Option<Instant>) -> bool {
+    deadline.is_some_and(|deadline| Instant::now() >= deadline)
+}
+
+/// Locks what workers share.
+pub fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().expect("nobody panics while holding it")
+}
+
+/// How many runs are done at a time, and who watches. By default: one for each core, and nobody.
+#[derive(Clone, Copy, Debug)]
+pub struct Workers {
+    /// The number of threads, at least 1.
+    pub threads: usize,
+    /// What shows their progress.
+    pub monitor: Option<&'static dyn Monitor>,
+}
+
+impl Default for Workers {
+    fn default() -> Workers {
+        let threads = std::thread::available_parallelism().map_or(1, usize::from);
+        Workers { threads, monitor: None }
+    }
+}
+
+impl Workers {
+    /// Starts the clock of a goal.
+    pub fn begin(self, goal: Goal) -> Pool {
+        assert!(self.threads > 0, "no work is done without a thread");
+        Pool { workers: self, began: Instant::now(), progress: Progress::new(goal) }
+    }
+}
+
+/// Workers on the way to a goal. A search gives them one batch after another.
+#[derive(Debug)]
+pub struct Pool {
+    workers: Workers,
+    began: Instant,
+    /// What they have done.
+    pub progress: Progress,
+}
+
+impl Pool {
+    /// When the budget is spent.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.began.checked_add(self.progress.goal.time?)
+    }
+
+    /// Whether the budget is not yet spent, and no signal has arrived.
+    pub fn has_time(&self) -> bool {
+        !is_past(self.deadline()) && !interrupt::is_requested()
+    }
+
+    /// Does `work` on each item in parallel. `read` gets the results on the calling thread, and
+    /// counts them. It never gets the result of work that a signal has interrupted.
+    pub fn run<I, T: Send>(
+        &mut self,
+        items: impl Iterator<Item = I> + Send,
+        work: impl Fn(I) -> T + Sync,
+        read: impl FnMut(T, &mut Progress),
+    ) {
+        let deadline = self.deadline();
+        let Goal { runs, least, .. } = self.progress.goal;
+        let is_due = |nth: &u64| (*nth < least || !is_past(deadline)) && !interrupt::is_requested();
+        let items = Mutex::new((0..).take_while(is_due).zip(items));
+        let next = || lock(&items).next();
+        let threads = runs.unwrap_or(u64::MAX).clamp(1, self.workers.threads as u64);
+        let clocks: Vec<Arc<AtomicU64>> = (0..threads).map(|_| Arc::default()).collect();
+        let (sender, results) = mpsc::channel();
+        let worker = |clock: Arc<AtomicU64>, sender: mpsc::Sender<T>| {
+            REACHED.set(clock);
+            while let Some((_, item)) = next() {
+                let result = work(item);
+                report_time(Time::ZERO);
+                if interrupt::is_requested() || sender.send(result).is_err() {
+                    break;
+                }
+            }
+        };
+        #[allow(clippy::disallowed_methods, reason = "each run stays on one thread")]
+        std::thread::scope(|scope| {
+            for clock in &clocks {
+                let sender = sender.clone();
+                scope.spawn(|| worker(clock.clone(), sender));
+            }
+            drop(sender);
+            self.follow(results, &clocks, read);
+        });
+    }
+
+    /// Reads results and shows progress until all workers have stopped.
+    fn follow<T>(
+        &mut self,
+        results: Receiver<T>,
+        clocks: &[Arc<AtomicU64>],
+        mut read: impl FnMut(T, &mut Progress),
+    ) {
+        let mut last_result = Instant::now();
+        let mut interrupted = None;
+        loop {
+            let received = results.recv_timeout(TICK);
+            self.progress.elapsed = self.began.elapsed();
+            match received {
+                Ok(result) => {
+                    read(result, &mut self.progress);
+                    last_result = Instant::now();
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+            if interrupt::is_requested()
+                && interrupted.get_or_insert_with(Instant::now).elapsed() >= GRACE
+            {
+                interrupt::kill_descendants();
+            }
+            let farthest = clocks.iter().map(|clock| clock.load(Relaxed)).max();
+            let shown = farthest.filter(|nanos| *nanos > 0 && last_result.elapsed() >= LONG_RUN);
+            self.progress.reached = shown.map(Duration::from_nanos);
+            if let Some(monitor) = self.workers.monitor {
+                monitor.show(&self.progress);
+            }
+        }
+    }
+}
+
+impl Drop for Pool {
+    fn drop(&mut self) {
+        if let Some(monitor) = self.workers.monitor {
+            monitor.clear();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn done(goal: Goal) -> Vec<u64> {
+        let mut pool = Workers { threads: 3, monitor: None }.begin(goal);
+        let mut done = Vec::new();
+        pool.run(1..=100, |seed| seed, |seed, _| done.push(seed));
+        done.sort_unstable();
+        done
+    }
+
+    #[test]
+    fn every_item_is_worked_on_once() {
+        assert_eq!(done(Goal::default()), Vec::from_iter(1..=100));
+    }
+
+    #[test]
+    fn only_the_minimum_starts_after_the_deadline() {
+        assert!(done(Goal::within(Duration::ZERO)).is_empty());
+        assert_eq!(done(Goal { least: 2, ..Goal::within(Duration::ZERO) }), [1, 2]);
+    }
+}

@@ -1,0 +1,153 @@
+//! The options that name a cluster which already runs. They are those of etcdctl.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use detsim_campaign::Usage;
+use detsim_campaign::library::Loaded;
+use detsim_campaign::worlds::Choice;
+use detsim_process::external::Cluster;
+use detsim_servers::tls::{ClientFiles, Tls};
+
+/// The port of etcd's clients.
+const PORT: u16 = 2379;
+
+/// Options that select a running cluster.
+#[derive(Args, Clone, Debug, Default)]
+#[command(next_help_heading = "A cluster that already runs")]
+pub struct EndpointArgs {
+    /// Send the requests to these members, and start none. detsim writes only below a new prefix,
+    /// removes that, and refuses every statement that would change the cluster.
+    #[arg(long, value_name = "URL", value_delimiter = ',', conflicts_with_all = ["world", "server", "tls"])]
+    pub endpoints: Vec<String>,
+    /// Each run's keys are below a random name within this prefix. Default: /detsim.
+    #[arg(long, value_name = "KEY", requires = "endpoints")]
+    prefix: Option<String>,
+    /// Verify the members' certificates with this authority.
+    #[arg(long, value_name = "FILE", requires = "endpoints")]
+    cacert: Option<PathBuf>,
+    /// Present this client certificate.
+    #[arg(long, value_name = "FILE", requires_all = ["endpoints", "key"])]
+    cert: Option<PathBuf>,
+    /// The key of the client certificate.
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+    /// Do not verify the members' certificates.
+    #[arg(long, requires = "endpoints")]
+    insecure_skip_tls_verify: bool,
+    /// Log in as this user.
+    #[arg(long, value_name = "NAME[:PASSWORD]", requires = "endpoints")]
+    user: Option<String>,
+    /// The user's password. Default: the variable ETCDCTL_PASSWORD.
+    #[arg(long, requires = "user")]
+    password: Option<String>,
+}
+
+/// A URL's host and port, and whether it asks for TLS if it has a scheme.
+fn parse(url: &str) -> Result<((String, u16), Option<bool>), Usage> {
+    let wrong = || {
+        Usage(format!(
+            "--endpoints: expected `http://HOST:PORT` or `https://HOST:PORT`, found `{url}`"
+        ))
+    };
+    let (has_tls, address) = match url.trim_end_matches('/').split_once("://") {
+        Some((scheme @ ("http" | "https"), address)) => (Some(scheme == "https"), address),
+        Some(_) => return Err(wrong()),
+        None => (None, url),
+    };
+    let (host, port) = match address.rsplit_once(':').filter(|it| !it.1.ends_with(']')) {
+        Some((host, port)) => (host, port.parse().map_err(|_| wrong())?),
+        None => (address, PORT),
+    };
+    let is_host = !host.is_empty() && !host.contains(['/', '@']);
+    is_host.then(|| ((host.trim_matches(['[', ']']).to_owned(), port), has_tls)).ok_or_else(wrong)
+}
+
+impl EndpointArgs {
+    /// The running cluster as the world of these scenarios; `None` without `--endpoints`.
+    pub fn choose(&self, scenarios: &[Loaded]) -> Result<Option<Choice>, Usage> {
+        self.cluster()?.map(|cluster| Choice::external(cluster, scenarios)).transpose()
+    }
+
+    fn cluster(&self) -> Result<Option<Cluster>, Usage> {
+        let parsed = self.endpoints.iter().map(|url| parse(url)).collect::<Result<Vec<_>, _>>()?;
+        let files = ClientFiles {
+            cacert: self.cacert.clone(),
+            identity: self.cert.clone().zip(self.key.clone()),
+            insecure_skip_tls_verify: self.insecure_skip_tls_verify,
+        };
+        // As in etcdctl, a URL without a scheme has TLS if any option for that is given.
+        let mut have_tls = parsed.iter().map(|it| it.1.unwrap_or(files != ClientFiles::default()));
+        let Some(has_tls) = have_tls.next() else { return Ok(None) };
+        if have_tls.any(|it| it != has_tls) {
+            return Err(Usage("--endpoints: either all have TLS, or none has".to_owned()));
+        }
+        let tls = has_tls.then(|| Tls::of_client(&files)).transpose().map_err(Usage)?;
+        Ok(Some(Cluster {
+            endpoints: parsed.into_iter().map(|it| it.0).collect(),
+            tls: tls.map(|tls| &*Box::leak(Box::new(tls))),
+            login: self.login()?,
+            prefix: self.prefix.clone().unwrap_or_else(|| "/detsim".to_owned()),
+        }))
+    }
+
+    fn login(&self) -> Result<Option<(String, String)>, Usage> {
+        let Some(user) = &self.user else { return Ok(None) };
+        match (&self.password, user.split_once(':'), std::env::var("ETCDCTL_PASSWORD")) {
+            (Some(password), ..) => Ok(Some((user.clone(), password.clone()))),
+            (None, Some((user, password)), _) => Ok(Some((user.to_owned(), password.to_owned()))),
+            (None, None, Ok(password)) => Ok(Some((user.clone(), password))),
+            (None, None, Err(_)) => {
+                Err(Usage("--user needs a password: use --password or ETCDCTL_PASSWORD".to_owned()))
+            }
+        }
+    }
+}
+
+/// This process's command line as a report may show it, which is without passwords.
+pub fn own_command() -> String {
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    let shown = without_passwords(&words);
+    detsim_results::command::line(["detsim"].into_iter().chain(shown.iter().map(String::as_str)))
+}
+
+fn without_passwords(words: &[String]) -> Vec<String> {
+    let hide = |(at, word): (usize, &String)| {
+        let before = at.checked_sub(1).map_or("", |at| &*words[at]);
+        let (option, value) = word
+            .split_once('=')
+            .filter(|_| !["--user", "--password"].contains(&before))
+            .unwrap_or((before, word));
+        let kept = match option {
+            "--password" => 0,
+            "--user" if value.contains(':') => value.find(':').map_or(0, |colon| colon + 1),
+            _ => return word.clone(),
+        };
+        format!("{}PASSWORD", &word[..word.len() - value.len() + kept])
+    };
+    words.iter().enumerate().map(hide).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_read_as_by_etcdctl() {
+        let of = |url| parse(url).ok().map(|((host, port), tls)| format!("{host} {port} {tls:?}"));
+        assert_eq!(of("https://[::1]:22379/").unwrap(), "::1 22379 Some(true)");
+        assert_eq!(of("etcd.test").unwrap(), "etcd.test 2379 None");
+        assert_eq!(["unix://socket", "http://a:b", "http://a/b", ""].map(of), [const { None }; 4]);
+    }
+
+    #[test]
+    fn no_report_shows_a_password() {
+        let words =
+            ["--user", "a:b=c", "--user=a:b", "--password", "x=y", "--password=x", "--user", "a"];
+        let shown = without_passwords(&words.map(str::to_owned)).join(" ");
+        assert_eq!(
+            shown,
+            "--user a:PASSWORD --user=a:PASSWORD --password PASSWORD --password=PASSWORD --user a"
+        );
+    }
+}

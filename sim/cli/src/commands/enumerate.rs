@@ -1,0 +1,588 @@
+//! `detsim enumerate`: crashes a member at each disk operation of a scenario in turn. Operations
+//! are those that modify or sync any of a member's files, in device order. A crash point is one
+//! operation of one member with one kind of crash: a kill after it, a power loss after it, or a
+//! power loss halfway through it, which may tear a write.
+//!
+//! Each point runs the same script with a `kill-at` line added before anything starts, so a failure
+//! is saved as an ordinary plan. Up to the crash, the run is identical to the crash-free run. Data
+//! loss is detected by the script's checkers and by comparison with the crash-free run. A plan
+//! replay lacks that comparison; to reproduce its findings, enumerate the single point.
+#![allow(clippy::disallowed_types, reason = "points per second are of real time")]
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use detsim::check::{self, Uninterrupted};
+use detsim::fault::{CrashPoint, CrashTrigger, Side};
+use detsim::language::Script;
+use detsim::language::ast::{Action, Line, Statement, Target};
+use detsim::language::value::{duration, show_duration};
+use detsim_campaign::folder::Folder;
+use detsim_campaign::job::{Job, Keep, inspect, run_in};
+use detsim_campaign::library::{Library, Loaded};
+use detsim_campaign::paths::shown;
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Series, Usage, interrupt};
+use detsim_record::words::counted;
+use detsim_record::{FaultEvent, FaultKind, MemberIndex, NemesisEvent, RunRecord, Time, Verdict};
+use detsim_results::command;
+use detsim_results::run_summary::{RunSummary, json_line};
+use detsim_results::tally::Tally;
+
+use crate::args::{CampaignArgs, DemandArgs, WorldArgs};
+use crate::console;
+use crate::output::{junit, overruled, own_case, program};
+
+/// Maximum number of points listed per kind of failure.
+const SHOWN_MAX: usize = 10;
+
+/// What to enumerate.
+#[derive(Args, Debug)]
+pub struct Enumerate {
+    /// A scenario's name or file.
+    pub scenario: String,
+    /// The seed.
+    #[arg(long, default_value_t = 1)]
+    pub seed: u64,
+    #[command(flatten)]
+    pub world: WorldArgs,
+    #[command(flatten)]
+    pub demands: DemandArgs,
+    /// Members or applications to crash, each at its own disk operations. A member brings the
+    /// applications on its host. Default: all.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub members: Vec<String>,
+    /// How a member crashes.
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = CrashKind::ALL)]
+    pub ending: Vec<CrashKind>,
+    /// Crash only at every nth operation.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub every: u64,
+    /// Crash only at the operation with this number.
+    #[arg(long, value_name = "N", conflicts_with = "every")]
+    pub at: Option<u32>,
+    /// How long a member stays down.
+    #[arg(long, value_name = "DURATION", default_value = "200ms", value_parser = time)]
+    pub back: Duration,
+    #[command(flatten)]
+    pub campaign: CampaignArgs,
+}
+
+impl Enumerate {
+    /// Every crash point of a scenario, with seed 1.
+    pub fn new(scenario: &str) -> Enumerate {
+        crate::args::defaults(&["--".as_ref(), scenario.as_ref()])
+    }
+}
+
+/// The result of an enumeration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Enumerated {
+    /// How many crash points were run.
+    pub points: usize,
+    /// How many of them failed.
+    pub failed: usize,
+    /// That of the worst run.
+    pub exit_code: u8,
+}
+
+/// How a member crashes at an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum CrashKind {
+    /// The process is killed after the operation.
+    Kill,
+    /// The host loses power after the operation.
+    Power,
+    /// The host loses power halfway through the operation.
+    Torn,
+    /// Only for applications: like `power`, but all names survive, and no unsynced data.
+    Names,
+}
+
+impl CrashKind {
+    const ALL: [CrashKind; 4] =
+        [CrashKind::Kill, CrashKind::Power, CrashKind::Torn, CrashKind::Names];
+
+    fn name(self) -> &'static str {
+        match self {
+            CrashKind::Kill => "kill",
+            CrashKind::Power => "power",
+            CrashKind::Torn => "torn",
+            CrashKind::Names => "names",
+        }
+    }
+
+    /// The crash point that crashes a member at disk operation `count`, counted from 1.
+    fn crash_point(self, count: u32, back: Duration) -> CrashPoint {
+        let side = if self == CrashKind::Torn { Side::Within } else { Side::After };
+        let (power, names_only) = (self != CrashKind::Kill, self == CrashKind::Names);
+        CrashPoint {
+            side,
+            occasion: CrashTrigger::Disk,
+            count,
+            power,
+            names_only,
+            back: Some(back),
+        }
+    }
+}
+
+/// A crash point: a member, a disk operation and a kind of crash.
+struct Point<'a> {
+    member: &'a str,
+    at: u32,
+    ending: CrashKind,
+    /// The scenario with the `kill-at` line added.
+    scenario: Loaded,
+}
+
+impl Point<'_> {
+    /// The command that runs only this point.
+    fn command(&self, command: &Enumerate, choice: &Choice) -> String {
+        let (seed, at) = (command.seed.to_string(), self.at.to_string());
+        let back = show_duration(command.back);
+        let (program, world) = (program(), choice.arguments_for(&self.scenario));
+        let words = [
+            program.as_str(),
+            "enumerate",
+            &command.scenario,
+            "--seed",
+            &seed,
+            "--members",
+            self.member,
+            "--ending",
+            self.ending.name(),
+            "--at",
+            &at,
+            "--back",
+            &back,
+        ];
+        command::line(words.into_iter().chain(world.iter().map(String::as_str)))
+    }
+}
+
+fn time(text: &str) -> Result<Duration, String> {
+    duration(text)
+        .ok_or_else(|| format!("expected a duration like `200ms` or `1s`, found `{text}`"))
+}
+
+/// Runs a scenario once for every point.
+///
+/// # Errors
+///
+/// If the scenario cannot be read or does not pass unmodified, or an option names nothing in it.
+pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
+    let scenario = Library::find().one(&command.scenario)?;
+    if command.every == 0 {
+        return Err(Usage("--every: expected a positive number".to_owned()));
+    }
+    let choice = command.world.choose(&scenario)?;
+    choice.require_deterministic("enumerate")?;
+    let scenario = choice.draw(&scenario, command.seed)?.into_owned();
+    let gate = command.demands.gate(&scenario, &command.world.defects.file)?;
+    let whole = uninterrupted(&scenario, command, &choice)?;
+    let scenario = with_heal(scenario, &whole);
+    let operations = operations(&scenario, command, &choice)?;
+    let listed: Vec<String> =
+        operations.iter().map(|(name, count)| format!("{name} {count}")).collect();
+    let format = command.campaign.format();
+    let name = &scenario.name;
+    format.say(&format!(
+        "{name} with seed {}: disk operations of {}",
+        command.seed,
+        listed.join(", ")
+    ));
+    let points = points(&scenario, &operations, command);
+    if let (Some(at), true) = (command.at, points.is_empty()) {
+        return Err(Usage(format!("--at: there is no disk operation {at}")));
+    }
+    let seeds = Seeds::one(command.seed);
+    let series = Vec::from_iter(points.into_iter().map(|case| Series { case, seeds }));
+    let campaign = command.campaign.open("enumerate", gate)?;
+    let mut results = Results { folder: &campaign.folder, runs: Vec::new(), healed: 0 };
+    let began = Instant::now();
+    let reference = Uninterrupted::new(&whole);
+    let compared = |point: &Point<'_>, seed| {
+        let mut record = run_in(&choice, &point.scenario, seed);
+        compare(&reference, &mut record);
+        record
+    };
+    campaign.run(&series, None, compared, |point, record| {
+        let again = results.add(&record, point.command(command, &choice));
+        if format.json {
+            console::suspend(|| println!("{}", json_line(&record, again)));
+        }
+        record.verdict
+    });
+    let seconds = began.elapsed().as_secs_f64().max(0.001);
+    // What is demanded, is demanded of the scenario and not of each point.
+    let renamed = |run: &RunSummary| RunSummary { scenario: name.clone(), ..run.clone() };
+    let mut judged = Vec::from_iter(results.runs.iter().map(renamed));
+    let worst = campaign.gate.judge(&mut judged, &choice);
+    let nothing = "No crash point was selected.".to_owned();
+    let own = series.is_empty().then(|| own_case(name, Verdict::Undecided, nothing));
+    if format.json {
+        eprint!("{}", overruled(&judged));
+    } else {
+        results.print(&judged, series.len(), seconds);
+    }
+    for (case, run) in judged.iter_mut().zip(&results.runs) {
+        case.scenario.clone_from(&run.scenario);
+    }
+    let code = own.as_ref().map_or(worst, |case| case.verdict).exit_code();
+    let exit_code = format.finish(&campaign, code, || junit(&judged, own.as_slice()));
+    Ok(Enumerated { points: judged.len(), failed: results.failed().count(), exit_code })
+}
+
+fn print_summary(runs: &[RunSummary], seconds: f64) {
+    let (tally, rate) = (Tally::of(runs), runs.len() as f64 / seconds);
+    println!("{}{}", overruled(runs), tally.lines().join("\n"));
+    if let Some(run) = runs.iter().find(|run| run.verdict == Verdict::Skipped) {
+        println!("{} skipped, the first because {}", tally.skipped, run.explanation);
+    }
+    let (all, digits) = (counted(runs.len(), "crash points"), usize::from(rate < 10.0));
+    println!("{} of {all} passed, {rate:.digits$} per second", tally.passed);
+}
+
+/// The nemesis event that ended the point's crash point: the crash, or the heal that disarmed it.
+/// The point's crash point is the first `CrashPoint` fault of the run.
+fn end(record: &RunRecord) -> Option<&NemesisEvent> {
+    let nemesis_events = &record.history.nemesis_events;
+    let crash_point =
+        nemesis_events.iter().flat_map(|event| &event.fault_events).find_map(|fault_event| {
+            match fault_event {
+                FaultEvent::Begins(fault) if fault.kind == FaultKind::CrashPoint => Some(fault.id),
+                _ => None,
+            }
+        })?;
+    let is_end =
+        |it: &FaultEvent| matches!(it, FaultEvent::Ends { fault, .. } if *fault == crash_point);
+    nemesis_events.iter().find(|event| event.fault_events.iter().any(is_end))
+}
+
+/// Whether the point's crash happened.
+fn has_crashed(record: &RunRecord) -> bool {
+    let is_crash = |fault_event: &FaultEvent| {
+        matches!(fault_event, FaultEvent::Ended(_) | FaultEvent::ToolKilled(_))
+    };
+    end(record).is_some_and(|event| event.fault_events.iter().any(is_crash))
+}
+
+/// Compares a point's run with the crash-free run, and adds any findings.
+fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
+    if matches!(record.verdict, Verdict::Harness | Verdict::Skipped) {
+        return;
+    }
+    let until = end(record).map_or(Time::NEVER, |event| event.at);
+    let found = reference.compare(record, until);
+    // The comparison is a check, also of a script that has none.
+    record.is_vacuous = false;
+    record.findings.extend(found);
+    detsim_record::diagnosis::rank(record);
+}
+
+/// Runs the unmodified scenario, which must pass.
+fn uninterrupted(
+    scenario: &Loaded,
+    command: &Enumerate,
+    choice: &Choice,
+) -> Result<RunRecord, Usage> {
+    let record = run_in(choice, scenario, command.seed);
+    if !record.verdict.is_green() {
+        let why = match record.reason.as_str() {
+            "" => record.signature.clone(),
+            reason => reason.to_owned(),
+        };
+        let what =
+            format!("{} with seed {} must pass without a crash", scenario.name, command.seed);
+        return Err(Usage(format!("{what}: {} {why}", record.verdict.name())));
+    }
+    Ok(record)
+}
+
+/// Adds a `heal` before the closing `converge` of a scenario whose run had no fault. It has no use
+/// for one by itself, but a crash point must be disarmed before recovery can be checked.
+fn with_heal(mut scenario: Loaded, whole: &RunRecord) -> Loaded {
+    let heal = Some(Statement::Do(Action::Heal(None)));
+    let mut events = whole.history.nemesis_events.iter().flat_map(|it| &it.fault_events);
+    let lines = &mut scenario.script.lines;
+    let is_step = |line: &Line| {
+        !matches!(line.statement, None | Some(Statement::Check { .. })) || line.repeat.is_some()
+    };
+    if let Some(last) = lines.iter().rposition(is_step)
+        && matches!(lines[last].statement, Some(Statement::Converge { .. }))
+        && lines.iter().all(|line| line.statement != heal)
+        && !events.any(|it| matches!(it, FaultEvent::Begins(_) | FaultEvent::Ended(_)))
+    {
+        lines.insert(last, Line { statement: heal, ..Line::default() });
+    }
+    scenario
+}
+
+/// Counts each member's disk operations up to the first `heal`, which disarms all crash points.
+fn operations(
+    scenario: &Loaded,
+    command: &Enumerate,
+    choice: &Choice,
+) -> Result<Vec<(String, u64)>, Usage> {
+    let lines = &scenario.script.lines;
+    let heals = |line: &Line| line.statement == Some(Statement::Do(Action::Heal(None)));
+    let healed = lines.iter().position(heals).unwrap_or(lines.len());
+    let until_healed = Loaded::new(&scenario.name, Script { lines: lines[..healed].to_vec() });
+    let job = Job { scenario: &until_healed, seed: command.seed };
+    let (record, counts): (_, Vec<u64>) = inspect(&job, choice, Keep::Nothing, |world, members| {
+        (0..members).map(|member| world.disk(MemberIndex(member)).changes).collect()
+    });
+    let names: Vec<String> = record.history.members.into_iter().map(|name| name.0).collect();
+    if let Some(unknown) = command.members.iter().find(|name| !names.contains(name)) {
+        let meant = detsim::language::did_you_mean(unknown, names.iter().map(String::as_str));
+        return Err(Usage(format!("--members: there is no member `{unknown}`{meant}")));
+    }
+    let counted = names.into_iter().zip(counts);
+    let is_named = |name: &str| command.members.iter().any(|it| it == name);
+    // The number of `--at` is that of one process's operation.
+    let is_brought = |app: &String| {
+        command.at.is_none()
+            && scenario.script.statements().any(|(_, it)| {
+                matches!(it, Statement::App { name, settings }
+                if name == app && settings.text("on").is_some_and(is_named))
+            })
+    };
+    let is_selected = |it: &String| command.members.is_empty() || is_named(it) || is_brought(it);
+    Ok(counted.filter(|(name, _)| is_selected(name)).collect())
+}
+
+/// The crash points that the command selects.
+fn points<'a>(
+    scenario: &Loaded,
+    operations: &'a [(String, u64)],
+    command: &Enumerate,
+) -> Vec<Point<'a>> {
+    let mut points = Vec::new();
+    for (member, count) in operations {
+        // A script renames a file once, so a random loss would often miss that. A server does it
+        // again and again.
+        let mut statements = scenario.script.statements();
+        let is_app =
+            statements.any(|it| matches!(it.1, Statement::App { name, .. } if name == member));
+        let endings = command.ending.iter().filter(|it| is_app || **it != CrashKind::Names);
+        let all = (1..=*count as u32).step_by(command.every as usize);
+        for at in all.filter(|at| command.at.is_none_or(|only| only == *at)) {
+            points.extend(endings.clone().map(|&ending| {
+                let scenario = with_end(scenario, member, at, ending, command.back);
+                Point { member, at, ending, scenario }
+            }));
+        }
+    }
+    points
+}
+
+/// The scenario with a point's `kill-at` line.
+fn with_end(scenario: &Loaded, member: &str, at: u32, ending: CrashKind, back: Duration) -> Loaded {
+    let crash_point =
+        Action::KillAt(vec![Target::Name(member.to_owned())], Some(ending.crash_point(at, back)));
+    let mut script = scenario.script.clone();
+    let declares = |line: &Line| {
+        matches!(&line.statement, Some(Statement::App { name, .. } | Statement::Member { name, .. })
+            if name == member)
+    };
+    let declared = script.lines.iter().position(declares).unwrap_or(0);
+    let rest = Script { lines: script.lines.split_off(declared) };
+    script.lines.extend(rest.with(Statement::Do(crash_point), |line| !is_before_all(line)).lines);
+    let base = scenario.name.trim_end_matches(".scenario").trim_end_matches(".plan");
+    let name = format!("{base}@{member}-{at}-{}", ending.name());
+    Loaded { name, script, ..scenario.clone() }
+}
+
+/// Whether a line comes before any process is started.
+fn is_before_all(line: &Line) -> bool {
+    matches!(
+        line.statement,
+        None | Some(
+            Statement::Needs(_)
+                | Statement::Seed(_)
+                | Statement::From(_)
+                | Statement::Option(_)
+                | Statement::Cluster { .. }
+                | Statement::Member { .. }
+                | Statement::App { .. }
+        )
+    )
+}
+
+/// The runs of the points so far.
+struct Results<'a> {
+    folder: &'a Folder,
+    runs: Vec<RunSummary>,
+    /// How many points came after the script had healed all faults.
+    healed: usize,
+}
+
+impl Results<'_> {
+    /// Adds a run, and saves it if it failed. Returns the command that repeats it. `alone` is the
+    /// one that enumerates only its point.
+    fn add(&mut self, record: &RunRecord, alone: String) -> &str {
+        self.healed += usize::from(record.verdict != Verdict::Skipped && !has_crashed(record));
+        let mut summary = RunSummary { command: alone, ..RunSummary::of(record) };
+        if summary.has_failed() {
+            let name = self.folder.name(record);
+            if record.findings.iter().any(|finding| finding.checker != check::UNINTERRUPTED) {
+                let plan = self.folder.path().join(format!("{name}.plan"));
+                summary.command = command::line([program().as_str(), "replay", &shown(&plan)]);
+            }
+            self.folder.note(self.folder.keep(&name, record, &mut summary));
+        }
+        &self.runs.push_mut(summary).command
+    }
+
+    fn failed(&self) -> impl Iterator<Item = &RunSummary> {
+        self.runs.iter().filter(|run| run.has_failed())
+    }
+
+    /// Prints the failures by kind, a summary of the `judged` runs, and a command to replay.
+    fn print(&self, judged: &[RunSummary], points: usize, seconds: f64) {
+        let mut by_kind: BTreeMap<&str, Vec<&RunSummary>> = BTreeMap::new();
+        self.failed().for_each(|run| by_kind.entry(run.failure()).or_default().push(run));
+        for (kind, runs) in by_kind {
+            println!("\n{kind}: {}", counted(runs.len(), "points"));
+            for run in runs.iter().take(SHOWN_MAX) {
+                println!("  {}: {}", run.scenario, run.explanation);
+            }
+        }
+        print_summary(judged, seconds);
+        if interrupt::is_requested() {
+            println!("interrupted: the scenario has {}", counted(points, "points"));
+        }
+        if self.healed > 0 {
+            let why = "the script had healed all faults by then";
+            println!("{} of the crash points had no effect: {why}", self.healed);
+        }
+        let order = |run: &&RunSummary| (std::cmp::Reverse(run.verdict), run.operations);
+        if let Some(first) = self.failed().min_by_key(order) {
+            println!("{}\n{}", shown(self.folder.path()), first.command);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detsim::language::parse;
+    use detsim::run::VOCABULARY;
+    use detsim_campaign::job::simulate;
+
+    fn scenario(text: &str) -> Loaded {
+        let script = parse("a/b", text, VOCABULARY).expect("it is legal");
+        Loaded::new("a/b", script)
+    }
+
+    fn command() -> Enumerate {
+        Enumerate {
+            scenario: "a/b".to_owned(),
+            seed: 1,
+            world: WorldArgs::default(),
+            demands: DemandArgs::default(),
+            members: Vec::new(),
+            ending: CrashKind::ALL.to_vec(),
+            every: 1,
+            at: None,
+            back: Duration::from_millis(200),
+            campaign: CampaignArgs::default(),
+        }
+    }
+
+    const SCRIPT: &str = "# A story.\nworlds loop\ncluster n1\nstart all\n\
+                          workload register clients=2 rate=10/s keys=1\nrun 2s\nheal\n\
+                          converge within=10s\ncheck all\n";
+
+    #[test]
+    fn a_point_is_the_script_with_one_more_line_before_anything_starts() {
+        let back = Duration::from_secs(1);
+        let point = with_end(&scenario(SCRIPT), "n1", 7, CrashKind::Torn, back);
+        assert_eq!(point.name, "a/b@n1-7-torn");
+        let text = point.script.to_string();
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!(
+            lines[2..5],
+            ["cluster n1", "kill-at n1 within=disk count=7 power back=1s", "start all"]
+        );
+    }
+
+    #[test]
+    fn each_operation_of_each_member_is_a_point_for_each_ending() {
+        let (scenario, command) = (scenario(SCRIPT), command());
+        let counted = operations(&scenario, &command, &Choice::default()).expect("it passes");
+        let [(name, count)] = &counted[..] else { panic!("one member: {counted:?}") };
+        assert_eq!(name, "n1");
+        assert!(*count > 10, "a start and a put take more than {count} operations");
+        let points = points(&scenario, &counted, &command);
+        assert_eq!(points.len() as u64, 3 * count);
+        let fewer = Enumerate { every: 4, ending: vec![CrashKind::Kill], ..command };
+        let points = super::points(&scenario, &counted, &fewer);
+        assert_eq!(points.len() as u64, count.div_ceil(4));
+    }
+
+    #[test]
+    fn the_command_of_a_point_selects_only_that_point() {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            enumerate: Enumerate,
+        }
+        let (scenario, command) = (scenario(SCRIPT), command());
+        let counted = vec![("n1".to_owned(), 40)];
+        let all = points(&scenario, &counted, &command);
+        let point = &all[100];
+        let line = point.command(&command, &Choice::default());
+        let Line { enumerate } = clap::Parser::parse_from(line.split(' ').skip(1));
+        let alone = points(&scenario, &counted, &enumerate);
+        let names: Vec<&str> = alone.iter().map(|it| it.scenario.name.as_str()).collect();
+        assert_eq!(names, [point.scenario.name.as_str()]);
+        assert_eq!((enumerate.seed, enumerate.members), (1, vec!["n1".to_owned()]));
+    }
+
+    #[test]
+    #[ignore = "a sweep: .ci/full sweep-tests"]
+    fn members_crash_and_restart_at_every_point() {
+        let (scenario, command) = (scenario(SCRIPT), command());
+        let counted = operations(&scenario, &command, &Choice::default()).expect("it passes");
+        let whole = uninterrupted(&scenario, &command, &Choice::default()).expect("it passes");
+        let reference = Uninterrupted::new(&whole);
+        let mut crashed = 0;
+        for Point { scenario: point, .. } in points(&scenario, &counted, &command) {
+            let mut record = simulate(&point, 1);
+            compare(&reference, &mut record);
+            assert_eq!(record.verdict, Verdict::Passed, "{}: {}", point.name, record.signature);
+            let starts = record.history.nemesis_events.iter();
+            let starts = starts.filter(|event| event.what.starts_with("start")).count();
+            assert_eq!(starts, if has_crashed(&record) { 2 } else { 1 }, "{}", point.name);
+            crashed += usize::from(has_crashed(&record));
+        }
+        assert!(crashed > 100, "only {crashed} points come before healing");
+    }
+
+    #[test]
+    fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_pass() {
+        let (scenario, command) = (scenario(SCRIPT), command());
+        let whole = uninterrupted(&scenario, &command, &Choice::default()).expect("it passes");
+        let point = with_end(&scenario, "n1", 90, CrashKind::Power, Duration::from_millis(200));
+        let mut record = simulate(&point, 1);
+        for sample in &mut record.internals.samples {
+            sample.revision = 1;
+        }
+        assert_eq!(record.verdict, Verdict::Passed);
+        compare(&Uninterrupted::new(&whole), &mut record);
+        assert_eq!(record.verdict, Verdict::Safety, "{:?}", record.findings);
+        assert_eq!(record.signature, "uninterrupted/key-differs");
+    }
+
+    #[test]
+    fn an_unknown_member_is_reported_with_a_suggestion() {
+        let command = Enumerate { members: vec!["n11".to_owned()], ..command() };
+        let Usage(text) = operations(&scenario(SCRIPT), &command, &Choice::default())
+            .expect_err("there is no n11");
+        assert_eq!(text, "--members: there is no member `n11`; did you mean `n1`?");
+    }
+}

@@ -1,0 +1,222 @@
+//! Records a sweep's results in its folder, and reports them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use detsim::language::value::show_duration;
+use detsim::swarm::LONG;
+use detsim_campaign::folder::Folder;
+use detsim_campaign::paths::shown;
+use detsim_campaign::worlds::{Choice, LOOP, WorldKind};
+use detsim_campaign::{Campaign, Usage, header};
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::summary;
+use detsim_reports::sweep::code::{PROFILE, profile};
+use detsim_reports::sweep::results::{Results, SeedResult};
+use detsim_reports::sweep::swarm as report;
+use detsim_reports::sweep::swarm::CoverageGoals;
+use detsim_results::code::CodeCoverage;
+use detsim_results::command;
+
+use super::state::{Head, StateFile};
+use super::{NAME, code, coverage};
+use crate::args::FormatArgs;
+use crate::output::{self, ColourArgs};
+
+/// Of the runs of a scenario that fail alike, so many are saved, and then only shorter ones. One
+/// that fails with every seed would fill the disk in a night.
+const SAVED_MAX: u32 = 100;
+
+/// A sweep's results.
+pub struct SweepRecorder {
+    state: StateFile,
+    /// What is swept.
+    pub head: Head,
+    /// The output folder.
+    pub folder: Arc<Folder>,
+    /// The finished runs.
+    pub results: Results,
+    /// Missing or unfinished shards of a merge.
+    pub gaps: Vec<String>,
+    /// By scenario and failure: how many runs were saved, and the fewest operations among them.
+    saved: BTreeMap<(String, String), (u32, u64)>,
+}
+
+impl SweepRecorder {
+    /// Begins a sweep in the named folder, or in a new one.
+    pub(super) fn begin(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
+        let folder = Folder::open(out, "sweep")?;
+        Ok(SweepRecorder::new(StateFile::begin(&folder, &head)?, head, folder, Results::default()))
+    }
+
+    /// Continues the sweep in the named folder, or the newest.
+    pub(super) fn resume(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
+        let folder = Folder::resume(out, "sweep")?;
+        let (state, mut results) = StateFile::resume(folder.path(), &head)?;
+        results.code = code::saved(folder.path());
+        Ok(SweepRecorder::new(state, head, folder, results))
+    }
+
+    /// Merges compatible sweeps into `folder`, counting each run once.
+    ///
+    /// # Errors
+    ///
+    /// If a folder holds no sweep, or the sweeps have different options.
+    pub fn merged(folders: &[PathBuf], folder: Folder) -> Result<SweepRecorder, Usage> {
+        let (state, head, results, gaps) = StateFile::merge(folders, &folder)?;
+        let mut merged = SweepRecorder { gaps, ..SweepRecorder::new(state, head, folder, results) };
+        folders.iter().for_each(|folder| merged.add_code(code::saved(folder)));
+        Ok(merged)
+    }
+
+    /// Adds the line coverage of some runs, if it was measured.
+    pub(super) fn add_code(&mut self, code: Option<CodeCoverage>) {
+        code.into_iter().for_each(|it| self.results.code.get_or_insert_default().add(it));
+    }
+
+    fn new(state: StateFile, head: Head, folder: Folder, results: Results) -> SweepRecorder {
+        let folder = Arc::new(folder);
+        SweepRecorder { state, head, folder, results, gaps: Vec::new(), saved: BTreeMap::new() }
+    }
+
+    /// All that the runs could reach in their world.
+    pub fn coverage(&self) -> CoverageGoals<'static> {
+        let named = self.head.environment.as_ref().and_then(|it| WorldKind::named(&it.world).ok());
+        let left_out = self.head.left_out.clone();
+        CoverageGoals { left_out, ..coverage(named.unwrap_or(Choice::default().kind())) }
+    }
+
+    /// Writes a file of the report.
+    pub fn put(&self, name: &str, contents: String) {
+        self.folder.note(self.folder.put(name, contents));
+    }
+
+    /// Records a finished run, with its record if it failed. Returns its replay command.
+    pub(super) fn add(&mut self, mut swept: SeedResult, record: Option<&RunRecord>) -> &str {
+        if let Some(record) = record.filter(|_| swept.summary.has_failed()) {
+            let saved = self.save(&mut swept, record);
+            self.folder.note(saved);
+        }
+        let logged = self.state.add(&swept);
+        self.folder.note(logged);
+        self.results.add(swept);
+        self.results.runs.last().map_or("", |run| &run.command)
+    }
+
+    /// Calls `visit` with each run as it was logged. Of two calls for one run, the later wins.
+    ///
+    /// # Errors
+    ///
+    /// If the state file cannot be read.
+    pub fn logged(&self, visit: impl FnMut(SeedResult)) -> Result<(), Usage> {
+        self.state.read(visit)
+    }
+
+    /// Saves a failed run, and its scenario if that was generated.
+    fn save(&mut self, swept: &mut SeedResult, record: &RunRecord) -> io::Result<()> {
+        let (run, is_generated) = (&mut swept.summary, !swept.script.is_empty());
+        // The seed alone reproduces only its own scenario, as it is simulated by default.
+        let needs_file = is_generated
+            && (self.head.faults != show_duration(LONG.faults)
+                || run.branch > 0
+                || self.head.world != LOOP
+                || record.environment.is_some());
+        let alike = (run.scenario.clone(), run.failure().to_owned());
+        let (count, fewest) = self.saved.entry(alike).or_insert((0, u64::MAX));
+        let may_drop = record.scenario != NAME && !needs_file;
+        if may_drop && *count >= SAVED_MAX && run.operations >= *fewest {
+            return Ok(());
+        }
+        (*count, *fewest) = (*count + 1, run.operations.min(*fewest));
+        let name = self.folder.name(record);
+        if is_generated {
+            let script = header::of_run(&swept.script, record);
+            let file = self.folder.put(&format!("{name}.scenario"), script)?;
+            if needs_file {
+                let words = [
+                    vec![output::program(), "replay".to_owned(), shown(&file)],
+                    record.world_arguments(),
+                ];
+                run.command = command::line(words.iter().flatten().map(String::as_str));
+            }
+        }
+        self.folder.keep(&name, record, run)
+    }
+
+    /// Logs shrunk runs again, so that `detsim merge` sees their results.
+    pub(super) fn log_shrunk_runs(&mut self) {
+        let shrunk = self.results.runs.iter().filter(|run| run.small.is_some());
+        let (mut shrunk, mut again) = (Vec::from_iter(shrunk), Vec::new());
+        if shrunk.is_empty() {
+            return;
+        }
+        let read = self.state.read(|run| {
+            if let Some(index) = shrunk.iter().position(|it| it.key() == run.summary.key()) {
+                again.push(SeedResult { summary: shrunk.swap_remove(index).clone(), ..run });
+            }
+        });
+        self.folder.note_other(read);
+        let logged = again.iter().try_for_each(|run| self.state.add(run));
+        self.folder.note(logged);
+    }
+
+    /// Marks the sweep as complete.
+    pub(super) fn finish(&mut self) {
+        let logged = self.state.finish();
+        self.folder.note(logged);
+    }
+
+    /// Writes the statistics, and the page of all runs to `page`. Returns the statistics.
+    pub fn write_reports(&self, title: &str, page: &str) -> String {
+        let coverage = self.coverage();
+        let json = report::json(&self.results, &coverage);
+        self.put(page, report::page(title, &self.results, &coverage));
+        self.put("sweep.json", json.clone());
+        if let Some(lines) = &self.results.code {
+            let saved = serde_json::to_string(lines).expect("coverage is plain data");
+            self.put(PROFILE, profile(lines));
+            self.put(code::NAME, saved);
+        }
+        json
+    }
+
+    /// Writes the reports and prints the summary. Returns the worst run's exit code, or a harness
+    /// error instead of success if reports or shards are missing.
+    pub fn conclude(mut self, campaign: &Campaign, format: &FormatArgs, look: ColourArgs) -> u8 {
+        let test = |scenario: &str| self.head.test(scenario);
+        let mut code = campaign.gate.judge_tests(&mut self.results.runs, test).exit_code();
+        let mut title = "detsim sweep".to_owned();
+        let mut own = Vec::new();
+        if !self.gaps.is_empty() {
+            let explanation = format!("incomplete sweep: {}", self.gaps.join(", "));
+            eprintln!("{explanation}");
+            title = format!("{title}, {explanation}");
+            code = if code == 0 { Verdict::Harness.exit_code() } else { code };
+            own.push(output::own_case("merge", Verdict::Harness, explanation));
+        }
+        let json = self.write_reports(&title, "index.html");
+        let summaries = &self.results.runs;
+        let code = format.finish(campaign, code, || output::junit(summaries, &own));
+        if format.json {
+            eprint!("{}", output::overruled(summaries));
+            println!("{json}");
+            return code;
+        }
+        print!("{}", summary::table(summaries, look.colours()));
+        // The goals are those of generated scenarios. For others they are only on the page.
+        if summaries.iter().any(|run| run.scenario == NAME) {
+            print!("{}", report::summary(&self.results, &self.coverage()));
+        }
+        print!("{}", report::reach(&self.results, &self.coverage()));
+        let failures = summary::failures(summaries, &shown(self.folder.path()));
+        let gap = if failures.is_empty() { "" } else { "\n" };
+        println!("{gap}{failures}\n{}", shown(&self.folder.path().join("index.html")));
+        let groups = summary::groups(summaries);
+        if let Some(first) = groups.first().and_then(|group| group.runs.first()) {
+            println!("{}", first.command);
+        }
+        code
+    }
+}

@@ -1,0 +1,191 @@
+//! Selects a sweep's or nightly run's scenarios (generated, the user's, or both) and their worlds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use clap::Args;
+use detsim::capability::Capability;
+use detsim::run::{Options, planned_seed};
+use detsim::swarm::{Drawn, Swarm};
+use detsim_campaign::Usage;
+use detsim_campaign::demands::Demands;
+use detsim_campaign::job::Job;
+use detsim_campaign::library::{Form, Library, Loaded};
+use detsim_campaign::paths::tidy_path;
+use detsim_campaign::seeds::shard::Shard;
+use detsim_campaign::workers::lock;
+use detsim_campaign::worlds::Choice;
+use detsim_record::Verdict;
+
+use super::code::{CodeArgs, Meter};
+use super::{NAME, branch_share};
+use crate::args::{DemandArgs, WorldArgs, time};
+use crate::commands::shrink::AutoShrinkArgs;
+
+/// A scenario that is skipped with this many seeds, and runs with none, is left as untested. Skips
+/// take no time, so a night of them would fill the disk.
+const SKIPS_MAX: u32 = 1_000;
+
+/// The share of the CPU time that is aimed at a patch, of 10,000.
+const AIMED_PER_10K: u32 = 6_000;
+
+/// The options that sweeps and nights have in common.
+#[derive(Args, Clone, Debug)]
+pub struct SuiteArgs {
+    /// Files, folders, or names of scenarios: each runs with every seed, or once if it names its
+    /// own. For a profile, each seed generates a scenario around it. Default: `swarm`, which
+    /// rotates through the built-in profiles (`detsim list profiles`).
+    pub scenarios: Vec<String>,
+    #[command(flatten)]
+    pub world: WorldArgs,
+    #[command(flatten)]
+    pub demands: DemandArgs,
+    /// Split the seeds among N machines, and run part I here: `3/8`. `auto` takes I and N from a
+    /// Slurm array. `auto/8` also takes I from an indexed Kubernetes job. `detsim merge` combines
+    /// the results.
+    #[arg(long, value_name = "I/N")]
+    pub shard: Option<Shard>,
+    /// How long faults are injected in a generated scenario, unless its profile sets a time.
+    /// Default: 16s, or 8s for real servers in simulated time.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    pub faults: Option<Duration>,
+    /// Let generated scenarios trigger these known defects of etcd, which they otherwise avoid:
+    /// `14370,18667`, or `all`.
+    #[arg(long, value_name = "DEFECTS")]
+    pub reproduce: Option<String>,
+    /// Spend this share of the CPU time on branches. A branch repeats part of a generated scenario,
+    /// and crashes a member during a rare kind of disk work. With etcd in the sandbox, it stalls
+    /// and crashes members in a function that a patch has changed.
+    /// Default: 0%, or 60% with `--diff` or `--base`.
+    #[arg(long, value_name = "SHARE", value_parser = branch_share)]
+    pub branches: Option<u32>,
+    #[command(flatten)]
+    pub code: CodeArgs,
+    #[command(flatten)]
+    pub afterwards: AutoShrinkArgs,
+}
+
+/// The scenarios and their world.
+pub struct Suite {
+    /// Whether each seed generates a scenario.
+    pub generates: bool,
+    /// The other scenarios, sorted by name.
+    pub scenarios: Vec<Loaded>,
+    /// The world.
+    pub choice: Choice,
+    /// What generates scenarios for it.
+    pub swarm: Swarm,
+    /// What is demanded of the runs.
+    pub demands: Demands,
+    /// The line coverage of the server, if that is measured.
+    pub(super) meter: Option<Meter>,
+    /// The share of the CPU time for branches, of 10,000.
+    pub(super) branches: u32,
+    /// What generates scenarios around each of the named profiles, in that profile's world.
+    swarms: BTreeMap<String, Swarm>,
+    /// How often each scenario was skipped; `None` once it has run.
+    skips: Mutex<BTreeMap<String, Option<u32>>>,
+}
+
+impl Suite {
+    /// Loads what the options name.
+    ///
+    /// # Errors
+    ///
+    /// If a scenario cannot be read, or the options do not fit the world.
+    pub fn new(options: &SuiteArgs) -> Result<Suite, Usage> {
+        let named: Vec<String> =
+            options.scenarios.iter().filter(|it| *it != NAME).cloned().collect();
+        let generates = named.is_empty() || named.len() < options.scenarios.len();
+        let mut scenarios =
+            if named.is_empty() { Vec::new() } else { Library::find().select(&named)? };
+        // A failure's name must not depend on how its file's path was typed.
+        scenarios.iter_mut().for_each(|it| it.name = tidy_path(&it.name));
+        scenarios.sort_by(|one, other| one.name.cmp(&other.name));
+        scenarios.dedup_by(|one, other| one.name == other.name);
+        let demands = options.demands.on_selected(&scenarios, &named)?;
+        let choice = options.world.choose_each(&scenarios, generates)?;
+        let swarm_of = |choice: &Choice| {
+            let (swarm, reproduce) = (choice.swarm()?, options.reproduce.clone());
+            Ok::<_, Usage>(Swarm {
+                faults: options.faults.unwrap_or(swarm.faults),
+                reproduce,
+                ..swarm
+            })
+        };
+        let (swarm, mut swarms) = (swarm_of(&choice)?, BTreeMap::new());
+        for profile in scenarios.iter().filter(|it| it.is_profile()) {
+            swarms.insert(profile.name.clone(), swarm_of(choice.of(&profile.name))?);
+        }
+        if let Some(names) = &options.reproduce {
+            require_known(names, &choice, generates || !swarms.is_empty())?;
+        }
+        let meter = Meter::new(&options.code, &choice)?;
+        let is_aimed = generates && meter.as_ref().is_some_and(Meter::has_patch);
+        let branches = options.branches.unwrap_or(if is_aimed { AIMED_PER_10K } else { 0 });
+        let can_branch = swarm.capabilities.has(Capability::Internals) || is_aimed;
+        if branches > 0 && !(generates && can_branch) {
+            let worlds = "in the loop world, or with --diff or --base in the sandbox";
+            return Err(Usage(format!("--branches needs the scenario `swarm` {worlds}")));
+        }
+        let skips = Mutex::default();
+        Ok(Suite { generates, scenarios, choice, swarm, demands, meter, branches, swarms, skips })
+    }
+
+    /// The script that a seed runs for one of the scenarios, with its features if it is a profile.
+    pub fn draw(&self, scenario: &Loaded, seed: u64) -> Drawn {
+        let script = match &scenario.form {
+            Form::Profile(it) => return self.swarms[&scenario.name].draw_around(it, seed),
+            Form::Choices(template) => template.of_seed(seed),
+            Form::Fixed | Form::Drawn => scenario.script.clone(),
+        };
+        Drawn { script, features: Vec::new() }
+    }
+
+    /// The runs of the scenarios that name their seed.
+    pub fn fixed(&self) -> impl Iterator<Item = Job<'_>> + Send {
+        let scenarios = self.scenarios.iter();
+        scenarios
+            .filter_map(|scenario| Some(Job { scenario, seed: planned_seed(&scenario.script)? }))
+    }
+
+    /// The runs of the other scenarios with a seed, unless they are known to be skipped.
+    pub fn with_seed(&self, seed: u64) -> Vec<Job<'_>> {
+        let skips = lock(&self.skips);
+        let may_run = |name: &str| skips.get(name).copied().flatten().unwrap_or(0) < SKIPS_MAX;
+        let is_open = |it: &&Loaded| planned_seed(&it.script).is_none() && may_run(&it.name);
+        self.scenarios.iter().filter(is_open).map(|scenario| Job { scenario, seed }).collect()
+    }
+
+    /// Notes a run's verdict. A seed draws options and flags, so one skip seldom speaks for all.
+    pub fn observe(&self, scenario: &Loaded, verdict: Verdict) {
+        let world = self.choice.of(&scenario.name).kind();
+        let mut skips = lock(&self.skips);
+        let count = skips.entry(scenario.name.clone()).or_insert(Some(0));
+        *count = count.filter(|_| verdict == Verdict::Skipped).map(|count| {
+            let is_certain = scenario.template().is_none()
+                && scenario.needs().into_iter().any(|need| !world.has(need));
+            if is_certain { SKIPS_MAX } else { count + 1 }
+        });
+    }
+}
+
+/// Fails unless `--reproduce` can have an effect with each of its names.
+fn require_known(names: &str, choice: &Choice, generates: bool) -> Result<(), Usage> {
+    let releases: Vec<_> = choice.servers().iter().filter_map(|it| it.release).collect();
+    let defects = detsim::defects::of_releases(&releases).into_iter();
+    let known: BTreeSet<&str> = defects.map(|defect| defect.name).collect();
+    let unknown = names.split(',').find(|name| *name != Options::ALL && !known.contains(name));
+    let what = match unknown {
+        _ if !generates => {
+            "this flag applies only to generated scenarios; in a scenario file, use `option \
+             reproduce=`"
+                .into()
+        }
+        _ if known.is_empty() => "only releases of etcd have known defects".to_owned(),
+        Some(name) => format!("expected all, {}; found `{name}`", Vec::from_iter(known).join(", ")),
+        None => return Ok(()),
+    };
+    Err(Usage(format!("--reproduce: {what}")))
+}

@@ -1,0 +1,174 @@
+//! Tests of the sweep command, with runs of a few simulated seconds.
+
+use std::hash::Hasher;
+use std::path::PathBuf;
+
+use detsim::trace::TraceHasher;
+use detsim_campaign::binary;
+use detsim_campaign::job::simulate;
+use detsim_reports::summary;
+
+use super::*;
+
+/// The result of a seed with a short fault phase.
+pub fn swept(seed: u64) -> SeedResult {
+    let suite = Suite::new(&command(&["--faults", "1s"]).suite).expect("it names nothing");
+    sweep_one(&Task::Generated(Trial::fresh(seed, &suite.swarm)), &suite, 0).0
+}
+
+fn runs_of(arguments: &[&str]) -> Vec<RunSummary> {
+    let command = command(arguments);
+    let suite = Suite::new(&command.suite).expect("it names nothing");
+    execute(&command, &suite).expect("its folder is new").0.results.runs
+}
+
+fn command(arguments: &[&str]) -> Sweep {
+    use clap::Parser;
+    #[derive(Parser)]
+    struct Wrapped {
+        #[command(flatten)]
+        sweep: Sweep,
+    }
+    Wrapped::parse_from(std::iter::once(&"sweep").chain(arguments)).sweep
+}
+
+fn folder(name: &str) -> PathBuf {
+    let process = std::process::id();
+    std::env::temp_dir().join(format!("detsim-sweep-command-{process}-{name}"))
+}
+
+/// It samples the generator, the loop world and, through its pinned plans, the sandbox.
+#[test]
+fn the_simulation_version_rises_when_seeds_give_other_runs() {
+    let mut hasher = TraceHasher::default();
+    let swarm = Choice::default().swarm().unwrap();
+    for seed in 1..=200 {
+        hasher.write(swarm.draw(seed).script.to_string().as_bytes());
+    }
+    for seed in 1..=8 {
+        hasher.write_u64(swept(seed).summary.trace_hash.unwrap());
+    }
+    hasher.write(include_bytes!("../../../../../tests/fixtures/sandbox/hashes.txt"));
+    let hash = hasher.finish();
+    let version = binary::build().simulation;
+    assert!(
+        binary::SIMULATIONS.ends_with(&format!("{version} {hash:016x}\n")),
+        "Seeds give other runs than before. If that is intended, say so in CHANGELOG.md, and add \
+         the line `{} {hash:016x}` to sim/campaign/simulation-versions.txt.",
+        version + 1
+    );
+}
+
+#[test]
+fn check_determinism_takes_a_percentage_and_defaults_to_one_percent() {
+    assert_eq!(command(&[]).check_determinism, 0);
+    assert_eq!(command(&["--check-determinism"]).check_determinism, 100);
+    assert_eq!(command(&["--check-determinism=2.5%"]).check_determinism, 250);
+    assert!(share("5").is_err());
+}
+
+#[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
+fn a_branch_replays_from_its_scenario_and_survives_a_resume() {
+    assert!(branch_share("100%").is_err());
+    let out = folder("branches").display().to_string();
+    let words = ["--seeds", "55..63", "--faults", "3s", "--branches", "30%", "-j1", "--out", &out];
+    let runs = runs_of(&words);
+    // Only the first branch does not depend on CPU times.
+    let branches = runs.iter().filter(|run| run.branch > 0);
+    let branch = branches.min_by_key(|run| run.branch).expect("some disk changes its job");
+    let parent = runs.iter().find(|run| run.key() == (branch.seed, 0, NAME)).unwrap();
+    assert_ne!(branch.trace_hash, parent.trace_hash);
+    let log = std::fs::read_to_string(format!("{out}/sweep.jsonl")).unwrap();
+    let mut logged = log.lines().filter_map(|line| serde_json::from_str::<SeedResult>(line).ok());
+    let script = logged.find(|run| run.summary.key() == branch.key()).unwrap().script;
+    let script = detsim_campaign::library::read(NAME, &script).unwrap();
+    let again = simulate(&Loaded::generated(script), branch.seed);
+    assert_eq!(again.trace_hash, branch.trace_hash);
+    assert_eq!(runs_of(&[&words[..], &["--resume"]].concat()), runs);
+    std::fs::remove_dir_all(out).unwrap();
+}
+
+#[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
+fn a_resumed_sweep_matches_an_uninterrupted_one() {
+    let sweep_into = |out: &PathBuf, seeds: &str, more: &[&str]| {
+        let out = out.display().to_string();
+        let mut words = vec!["--seeds", seeds, "--faults", "1s", "--jobs", "1", "--out", &out];
+        words.extend(more);
+        sweep(&command(&words)).map_err(|usage| usage.0)
+    };
+    let lines = |out: &PathBuf| {
+        let text = std::fs::read_to_string(out.join("sweep.jsonl")).expect("it is there");
+        let text = text.strip_suffix("{\"finished\":true}\n").expect("it came to its end");
+        let lines = text.lines().skip(1).map(|line| {
+            let mut swept: SeedResult = serde_json::from_str(line).expect("a whole line");
+            swept.summary.cpu_ns = 0;
+            swept
+        });
+        lines.collect::<Vec<SeedResult>>()
+    };
+    let (parts, whole) = (folder("parts"), folder("whole"));
+    let first = sweep_into(&parts, "1..2", &[]).unwrap();
+    let kept = lines(&parts);
+    let both = sweep_into(&parts, "1..4", &["--resume"]).unwrap();
+    let resumed = lines(&parts);
+    assert_eq!(resumed[..2], kept);
+    assert_eq!(sweep_into(&whole, "1..4", &[]).unwrap(), both);
+    assert!(first == 0 || both > 0);
+    let page = |swept: &SeedResult| RunSummary {
+        page: None,
+        command: String::new(),
+        ..swept.summary.clone()
+    };
+    let at_once: Vec<RunSummary> = lines(&whole).iter().map(page).collect();
+    assert_eq!(resumed.iter().map(page).collect::<Vec<RunSummary>>(), at_once);
+    let refused = sweep_into(&parts, "1..4", &["--resume", "--check-determinism"]).unwrap_err();
+    assert!(refused.ends_with("--check-determinism 0%, not 1%"), "{refused}");
+    for folder in [parts, whole] {
+        std::fs::remove_dir_all(folder).unwrap();
+    }
+}
+
+#[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
+fn runs_are_grouped_by_signature_with_the_shortest_first() {
+    let swept = |seed, operations, signature: &str| {
+        let mut swept = swept(seed);
+        swept.summary.verdict = Verdict::Safety;
+        signature.clone_into(&mut swept.summary.signature);
+        swept.summary.operations = operations;
+        swept.summary
+    };
+    let runs = [swept(1, 900, "watch/lost"), swept(2, 90, "watch/lost"), swept(3, 9, "raft/two")];
+    let groups = summary::groups(&runs);
+    let found: Vec<(&str, Vec<u64>)> = groups
+        .iter()
+        .map(|group| (group.name, group.runs.iter().map(|run| run.seed).collect()))
+        .collect();
+    assert_eq!(found, [("watch/lost", vec![2, 1]), ("raft/two", vec![3])]);
+    assert!(groups[0].runs[0].command.ends_with(" replay swarm --seed 2"));
+}
+
+#[test]
+fn a_failed_determinism_check_does_not_hide_a_safety_violation() {
+    let checked = |verdict| {
+        let mut record = RunRecord::of(NAME, 1);
+        if verdict == Verdict::Safety {
+            record.findings.push(Finding {
+                checker: "watch".to_owned(),
+                rule: "lost".to_owned(),
+                severity: Severity::Safety,
+                explanation: String::new(),
+                operations: Vec::new(),
+                members: Vec::new(),
+                at: detsim_record::Time::NEVER,
+            });
+        }
+        add_determinism_finding(&mut record, String::new());
+        assert_eq!(record.findings.last().map(|it| it.severity), Some(Severity::Harness));
+        (record.verdict, record.signature)
+    };
+    assert_eq!(checked(Verdict::Safety), (Verdict::Safety, "watch/lost".to_owned()));
+    assert_eq!(checked(Verdict::Passed), (Verdict::Harness, "determinism/trace-hash".to_owned()));
+}

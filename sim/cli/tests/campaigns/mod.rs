@@ -1,0 +1,134 @@
+//! Tests of what all commands that run cases have in common: their formats, signals and resumption.
+#![allow(clippy::disallowed_methods, reason = "they wait for real processes")]
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::os::unix::process::ExitStatusExt;
+use std::process::Child;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Deserializer, Value};
+
+use super::{Workdir, interrupt, text};
+
+const GOOD: &str = "cluster n1\nstart all\nput k v\nget k; expect value=v\ncheck all\n";
+
+fn workdir(name: &str) -> Workdir {
+    let workdir = Workdir::new(name);
+    let bad = GOOD.replace("value=v", "value=w");
+    let endless = "cluster n1 n2 n3\nstart all\nwait 10000h\ncheck all\n";
+    for (name, text) in [("good", GOOD), ("bad", &bad), ("endless", endless)] {
+        fs::write(workdir.0.join(name), text).unwrap();
+    }
+    workdir
+}
+
+fn spawn(workdir: &Workdir, line: &str) -> Child {
+    workdir.detsim(&Vec::from_iter(line.split(' '))).spawn().unwrap()
+}
+
+fn read(workdir: &Workdir, file: &str) -> String {
+    fs::read_to_string(workdir.0.join(file)).unwrap_or_default()
+}
+
+fn wait_until(holds: impl Fn() -> bool) {
+    for _ in 0..6_000 {
+        if holds() {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    panic!("it did not happen within a minute");
+}
+
+#[test]
+fn json_is_all_of_the_output_and_junit_agrees_with_the_exit_code() {
+    let workdir = workdir("formats");
+    for (line, code) in [
+        ("run good --seed 1", 0),
+        ("run bad --seed 1 --check-determinism", 7),
+        ("replay bad --seed 1 --bundle bad.bundle", 7),
+        ("replay good --seed 1 --bundle good.bundle", 0),
+        ("check good.bundle", 0),
+        ("check good.bundle bad.bundle", 7),
+        ("check good.bundle missing", 2),
+        ("sweep good --seeds 1..2 --shard 1/2 --out half", 0),
+        ("merge half", 5),
+        ("nightly bad --seeds 1 --shrink 0s", 7),
+        ("enumerate crash/first-start --members n1 --at 3", 0),
+        ("enumerate good --ending names", 6),
+        ("bench --zones a=1 --load 20/s --time 2s --seeds 1..1 --out base", 0),
+        ("bench --zones a=1 --load 20/s --time 2s --seeds 1..1 --baseline base/figures.json", 6),
+        ("size --zones a=1 --load 20/s --watchers 0 --seeds 1..1 --strict", 0),
+        ("rehearse --backup good", 8),
+    ] {
+        let child = spawn(&workdir, &format!("{line} --json --junit it.xml"));
+        let output = child.wait_with_output().unwrap();
+        let all = format!("{line}\n{}{}", text(&output.stdout), text(&output.stderr));
+        assert_eq!(output.status.code(), Some(code), "{all}");
+        let values: Result<Vec<Value>, _> =
+            Deserializer::from_slice(&output.stdout).into_iter().collect();
+        assert!(values.is_ok_and(|values| !values.is_empty() || code == 6), "{all}");
+        let xml = read(&workdir, "it.xml");
+        assert_eq!(xml.contains("<failure") || xml.contains("<error"), code != 0, "{all}{xml}");
+        fs::remove_file(workdir.0.join("it.xml")).unwrap();
+    }
+}
+
+#[test]
+fn a_long_run_shows_its_progress_and_is_abandoned_at_a_signal() {
+    let workdir = workdir("interrupted");
+    let mut child = spawn(&workdir, "run good endless --seed 1 -j1 --junit it.xml");
+    let mut lines = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let progress = lines.by_ref().take(4).find(|line| line.contains("; a run has reached "));
+    interrupt(&child);
+    let output = child.wait_with_output().unwrap();
+    assert!(progress.unwrap().starts_with("1 of 2 runs, 0 findings"));
+    let table = text(&output.stdout);
+    assert_eq!(output.status.code(), Some(130), "{table}");
+    assert!(table.contains("good") && !table.contains("endless"), "{table}");
+    assert!(table.contains("interrupted: "), "{table}");
+    assert!(read(&workdir, "it.xml").contains("tests=\"2\" failures=\"1\""));
+    assert!(workdir.0.join("detsim-out/run/1/index.html").is_file());
+}
+
+#[test]
+fn a_signal_also_ends_the_programs_that_a_command_waits_for() {
+    let workdir = workdir("descendants");
+    let server = workdir.0.join("slow");
+    fs::write(&server, "#!/bin/sh\nsleep 600 &\necho $! >pid\nwait\n").unwrap();
+    fs::set_permissions(&server, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    let mut child = spawn(&workdir, "run good --world process --server etcd=./slow");
+    wait_until(|| read(&workdir, "pid").ends_with('\n'));
+    kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+    assert_eq!(child.wait().unwrap().signal(), Some(Signal::TERM.as_raw()));
+    // A zombie has no executable.
+    wait_until(|| fs::read_link(format!("/proc/{}/exe", read(&workdir, "pid").trim())).is_err());
+}
+
+#[test]
+fn a_killed_shard_goes_on_with_the_same_command_and_with_no_other() {
+    for command in ["sweep good --seeds 1..600", "nightly good --seeds 600"] {
+        let workdir = workdir("killed-shard");
+        let line = format!("{command} --shard 1/2 -j1 --out out");
+        let lines = || read(&workdir, "out/sweep.jsonl").matches('\n').count();
+        let mut child = spawn(&workdir, &line);
+        wait_until(|| lines() > 3);
+        child.kill().and_then(|()| child.wait()).unwrap();
+        let resumed = format!("resuming after {} runs", lines() - 1);
+        workdir.check(&line.replace("600", "602"), 2, &["already contains files"]);
+        workdir.check(&line.replace("good", "bad"), 2, &["cannot be resumed"]);
+        workdir.check(&line, 0, &[&resumed]);
+        assert_eq!(lines(), 302, "a header, each seed once, and the end");
+        // Old results must not pass for those of a program that has changed since.
+        workdir.check(&line, 2, &["already contains files"]);
+    }
+}
+
+#[test]
+fn the_options_that_test_internals_are_listed_only_on_request() {
+    let workdir = Workdir::new("options");
+    let listed = |line| workdir.check(line, 0, &["client-timeout="]).lines().count();
+    assert_eq!(listed("list options --all"), listed("list options") + 10);
+}

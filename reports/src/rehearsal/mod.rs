@@ -6,6 +6,7 @@ mod backup;
 use std::fmt::Write;
 
 use maud::{Markup, html};
+use serde::Serialize;
 use serde_json::{Map, json};
 
 pub use self::backup::{Content, Flaw};
@@ -98,7 +99,7 @@ pub struct Row {
 }
 
 /// The files of a run, relative to the report, and the command that replays it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 #[allow(missing_docs)]
 pub struct Replay {
     pub scenario: String,
@@ -176,7 +177,6 @@ impl Report {
 
     /// One JSON object. Paths are relative to the report's folder.
     pub fn json(&self) -> String {
-        let run = |Replay { scenario, page, command }: &Replay| json!({"scenario": scenario, "page": page, "command": command});
         let outage = |(nanos, has_ended)| json!({"ns": nanos, "has_ended": has_ended});
         let step = |row: &Row| {
             json!({
@@ -186,7 +186,7 @@ impl Report {
                 "outage": row.outage.map(outage),
                 "lost": row.lost,
                 "advice": row.advice,
-                "runs": Vec::from_iter(row.runs.iter().map(run)),
+                "runs": row.runs,
             })
         };
         let facts = self.facts.iter().map(|(name, value)| ((*name).to_owned(), json!(value)));

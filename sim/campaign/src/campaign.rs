@@ -40,7 +40,7 @@ pub struct Campaign {
 /// The content of [`Campaign::UNFINISHED`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Unfinished {
-    extent: String,
+    key: String,
     spent_seconds: u64,
 }
 
@@ -53,22 +53,22 @@ impl Campaign {
         Campaign { workers, folder: folder.into(), gate, unfinished: None }
     }
 
-    /// Lets a later command with the same `extent` (any text that names the seeds and the budget)
-    /// go on where this one stops. `spent` is the part of the budget that is gone already. The
-    /// command must log its results itself, and leave out the cases that it has logged.
+    /// Lets a later command with the same `key` go on where this one stops. The key is any text
+    /// that names the seeds, budget and demands. `spent` is the part of the budget that is gone.
+    /// The command must log its results itself, and leave out the cases that it has logged.
     #[must_use]
-    pub fn resumable(self, extent: String, spent: Duration) -> Campaign {
-        let unfinished = Some(Unfinished { extent, spent_seconds: spent.as_secs() });
+    pub fn resumable(self, key: String, spent: Duration) -> Campaign {
+        let unfinished = Some(Unfinished { key, spent_seconds: spent.as_secs() });
         let campaign = Campaign { unfinished, ..self };
         campaign.save_time(0);
         campaign
     }
 
-    /// If a folder holds an unfinished campaign of this extent: the time that it has spent.
-    pub fn find_unfinished(folder: &Path, extent: &str) -> Option<Duration> {
+    /// If a folder holds an unfinished campaign with this key: the time that it has spent.
+    pub fn find_unfinished(folder: &Path, key: &str) -> Option<Duration> {
         let saved = std::fs::read(folder.join(Campaign::UNFINISHED)).ok()?;
         let saved: Unfinished = serde_json::from_slice(&saved).ok()?;
-        (saved.extent == extent).then_some(Duration::from_secs(saved.spent_seconds))
+        (saved.key == key).then_some(Duration::from_secs(saved.spent_seconds))
     }
 
     fn save_time(&self, seconds: u64) {
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn a_resumed_campaign_has_only_the_rest_of_its_budget() {
         let campaign = campaign("resumed").resumable("tonight".to_owned(), HOUR);
-        let find = |extent| Campaign::find_unfinished(campaign.folder.path(), extent);
+        let find = |key| Campaign::find_unfinished(campaign.folder.path(), key);
         assert_eq!([find("tonight"), find("tomorrow")], [Some(HOUR), None]);
         assert_eq!(runs(&campaign, HOUR), FIRST);
         assert_eq!(campaign.finish(0), 0);

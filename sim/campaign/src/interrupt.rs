@@ -6,7 +6,7 @@
 #![allow(clippy::disallowed_methods, reason = "it waits for signals, outside of the runs")]
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -25,6 +25,8 @@ const SAME_SIGNAL: Duration = Duration::from_millis(200);
 static IS_REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 static IS_DEFERRED: AtomicBool = AtomicBool::new(false);
 static IGNORES_SIGINT: AtomicBool = AtomicBool::new(false);
+/// Held while a signal ends the process.
+static ENDING: Mutex<()> = Mutex::new(());
 
 /// Handles signals from now on. A broken pipe, as in `detsim list | head`, ends the process
 /// quietly, where Rust would panic.
@@ -44,6 +46,7 @@ fn wait_for(mut signals: Signals) {
             continue;
         }
         if !IS_DEFERRED.load(Relaxed) || IS_REQUESTED.swap(true, Relaxed) {
+            let _ending = ENDING.lock();
             kill_descendants();
             emulate_default_handler(signal).expect("both signals end a process");
         }
@@ -55,6 +58,17 @@ fn wait_for(mut signals: Signals) {
 /// Promises that the command will notice [`is_requested`] soon, and will then end by itself.
 pub fn defer() {
     IS_DEFERRED.store(true, Relaxed);
+}
+
+/// Takes that promise back.
+pub fn stop_deferring() {
+    IS_DEFERRED.store(false, Relaxed);
+}
+
+/// Does not return if a signal is ending the process. The command may have seen its children die,
+/// and must not give that as its result.
+pub fn wait_if_ending() {
+    drop(ENDING.lock());
 }
 
 /// Leaves Ctrl-C to a program that shares the terminal.

@@ -333,6 +333,7 @@ fn execute(cli: Cli) -> ExitCode {
         Some(Command::List(command)) => list::list(&command),
         Some(Command::Fmt(command)) => list::format(&command.files, command.check),
     };
+    interrupt::wait_if_ending();
     match done {
         Ok(code) => ExitCode::from(code),
         Err(Usage(what)) => {

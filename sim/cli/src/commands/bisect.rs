@@ -227,7 +227,11 @@ impl Tester<'_> {
             None => Verdict::Undecided,
         };
         self.cases.borrow_mut().push(own_case(name, verdict, text));
-        format.write_junit(|| junit(&self.cases.borrow(), &[]))
+        let cases = self.cases.borrow();
+        let is_open = self.command.git.is_none() && !cases.iter().any(RunSummary::has_failed);
+        let why = "No build has shown the failure so far.".to_owned();
+        let open = is_open.then(|| own_case("bisect", Verdict::Undecided, why));
+        format.write_junit(|| junit(&cases, open.as_slice()))
     }
 
     /// Runs the first and the last build until a finding tells them apart. Returns that finding and

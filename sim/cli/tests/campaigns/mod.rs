@@ -127,6 +127,24 @@ fn a_killed_shard_goes_on_with_the_same_command_and_with_no_other() {
 }
 
 #[test]
+fn an_interrupted_night_is_red_until_it_is_resumed() {
+    let workdir = workdir("interrupted-night");
+    let line = "nightly good --seeds 300 -j1 --out out";
+    let child = spawn(&workdir, line);
+    wait_until(|| read(&workdir, "out/sweep.jsonl").lines().count() > 3);
+    interrupt(&child);
+    assert_eq!(child.wait_with_output().unwrap().status.code(), Some(130));
+    assert!(read(&workdir, "out/night.md").contains("Night 1: red"));
+    assert!(read(&workdir, "out/night.xml").contains("<failure"));
+    let unfinished = read(&workdir, "out/unfinished.json");
+    workdir.check(&format!("{line} --strict"), 2, &["already contains files"]);
+    workdir.check(line, 0, &["resuming after", "Night 1: green"]);
+    // As if it had been killed after its sweep, while it replayed earlier failures.
+    fs::write(workdir.0.join("out/unfinished.json"), unfinished).unwrap();
+    workdir.check("merge out", 5, &["out was cut short"]);
+}
+
+#[test]
 fn the_options_that_test_internals_are_listed_only_on_request() {
     let workdir = Workdir::new("options");
     let listed = |line| workdir.check(line, 0, &["client-timeout="]).lines().count();

@@ -26,7 +26,10 @@ use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
 use super::load::LoadArgs;
-use super::{ExportArgs, Rendered, bench_process, promtool, subject, summary_of, variant, workers};
+use super::{
+    ExportArgs, Rendered, bench_process, note_interrupt, promtool, subject, summary_of, variant,
+    workers,
+};
 use crate::args::disks::{read_syncs, usual_disks};
 use crate::args::{DemandArgs, EndpointArgs, WorkerArgs, WorldArgs, own_command, time, value};
 use crate::output::{own_case, replay_command};
@@ -321,6 +324,7 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
     let workers = workers(command.workers, cases.iter().map(|case| &case.choice));
     let campaign = Campaign::new(workers, command.export.report.folder("bench")?, gate);
     let mut runs = measure(&campaign, &cases, command.seeds(&cases), &mut subjects)?;
+    note_interrupt(&mut subjects);
     let comparisons = comparisons(command, &cases, &subjects, &stored.unwrap_or_default());
     let report = Report { subjects, comparisons, tally: Tally::of(&runs) };
     let mut text = report.text();

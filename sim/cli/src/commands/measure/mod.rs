@@ -66,6 +66,13 @@ impl ExportArgs {
     }
 }
 
+/// Figures may be kept as a baseline, so they must say themselves that runs are missing.
+fn note_interrupt(subjects: &mut [Subject]) {
+    for subject in subjects.iter_mut().filter(|_| interrupt::is_requested()) {
+        subject.note("The measurement was interrupted, so some runs are missing.".to_owned());
+    }
+}
+
 /// The summary of a run that is there to measure. It is no shortfall if it checks nothing.
 fn summary_of(record: &RunRecord, choice: &Choice) -> RunSummary {
     let mut summary = RunSummary { is_vacuous: false, ..RunSummary::of(record) };

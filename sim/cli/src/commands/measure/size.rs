@@ -21,7 +21,7 @@ use detsim_results::tally::Tally;
 
 use super::cluster::Cluster;
 use super::load::LoadArgs;
-use super::{ExportArgs, Rendered, subject, summary_of, workers};
+use super::{ExportArgs, Rendered, note_interrupt, subject, summary_of, workers};
 use crate::args::{StrictArgs, WorkerArgs, WorldArgs, own_command, time};
 use crate::output::own_case;
 
@@ -277,6 +277,7 @@ pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
     }
     let Experiment { choice, campaign, mut report, mut summaries, .. } = experiment;
     campaign.gate.judge(&mut summaries, &choice);
+    note_interrupt(&mut report.subjects);
     report.tally = Tally::of(&summaries);
     for subject in report.subjects.iter().filter(|subject| subject.shortfall().is_some()) {
         let why = "The cluster does not keep up with the load.".to_owned();

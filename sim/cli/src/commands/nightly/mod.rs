@@ -120,9 +120,6 @@ pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
         replay_known(&suite, &earlier, &recorder, &mut night);
     }
     save_bundles(&suite, &recorder, command.with_files, &mut night);
-    if interrupt::is_requested() {
-        night.remarks.push("the night was interrupted before its budget was spent".to_owned());
-    }
     if shard.is_some() {
         let part = Shard { night: night.clone(), folder: shown(recorder.folder.path()) };
         recorder.put(SHARD, serde_json::to_string(&part).expect("a night is plain data"));
@@ -340,7 +337,12 @@ impl End<'_> {
         night.acknowledged = self.known.reasons();
         night.remarks.extend(self.archive.as_ref().and_then(|it| it.repair.clone()));
         nights.push(night);
-        if let Some(archive) = &self.archive {
+        let exit_code = nights::verdict(&nights).exit_code();
+        if interrupt::is_requested() {
+            // Its seeds stay fresh, for this command to resume or for the next night.
+            let tonight = nights.last_mut().expect("it was just added");
+            tonight.gaps.push("the night was interrupted, and is not archived".to_owned());
+        } else if let Some(archive) = &self.archive {
             let oldest = self.memory.keep_runs.and_then(|it| nights.iter().nth_back(it.get() - 1));
             let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
             recorder.folder.note_other(archive.keep(&nights[nights.len() - 1], runs, oldest));
@@ -371,7 +373,7 @@ impl End<'_> {
             let page = shown(&recorder.folder.path().join("index.html"));
             println!("{}\n{page}", report.text(Format::Plain));
         }
-        format.finish(campaign, nights::verdict(&nights).exit_code(), || report.junit())
+        format.finish(campaign, exit_code, || report.junit())
     }
 
     fn warnings(&self, nights: &[Night]) -> Vec<String> {

@@ -48,6 +48,7 @@ const BAD_BACKUP: u8 = 8;
 const BANDWIDTH: u64 = 125 << 20;
 /// The name of the row about settings without an effect.
 const SETTINGS: &str = "settings";
+const INTERRUPTED: &str = "The rehearsal was interrupted.";
 
 fn names() -> PossibleValuesParser {
     PossibleValuesParser::new(Step::NAMES.iter().chain(&[SETTINGS]))
@@ -248,6 +249,15 @@ impl Rehearsal<'_> {
         self.command.only.is_empty() || self.command.only.iter().any(|it| it == name)
     }
 
+    fn is_allowed(&self, name: &str) -> bool {
+        self.command.allow.iter().any(|allowed| allowed == name)
+    }
+
+    fn seeds(&self, step: Step) -> Seeds {
+        // Runs of a large backup must not take their memory at the same time.
+        if step == Step::Backup { Seeds::one(self.command.seeds.first) } else { self.command.seeds }
+    }
+
     /// The run of a step with the worst verdict, and among those with the longest outage.
     fn worst(&self, step: Step, variant: Variant) -> Option<&Run> {
         let rank = |run: &&Run| {
@@ -300,10 +310,7 @@ impl Rehearsal<'_> {
                 header::write(&self.subject.scenario(step, &deployment), self.choice.environment());
             let path = shown(&folder.put(&format!("{name}.scenario"), &text).map_err(unwritten)?);
             let scenario = Loaded::new(&path, read(&path, &text)?);
-            // Runs of a large backup must not take their memory at the same time.
-            let all = self.command.seeds;
-            let seeds = if step == Step::Backup { Seeds::one(all.first) } else { all };
-            series.push(Series { case: Case { step, name, scenario }, seeds });
+            series.push(Series { case: Case { step, name, scenario }, seeds: self.seeds(step) });
         }
         let mut done = Vec::new();
         let work = |case: &Case, seed| self.run_one(case, seed);
@@ -332,22 +339,32 @@ impl Rehearsal<'_> {
             command,
         };
         let folder = &self.campaign.folder;
-        folder.note(folder.put_run(&replay.page, &record, &replay.command));
+        if !interrupt::is_requested() {
+            folder.note(folder.put_run(&replay.page, &record, &replay.command));
+        }
         Run { summary: RunSummary::of(&record), observed: Observed::of(&record), replay }
     }
 
-    /// The row of a step, which is undecided if it passes but falls short of the demands.
+    /// The row of a step. One that has passed is undecided if some of its seeds were not run, or
+    /// if a run falls short of the demands and the user has not allowed that.
     fn judged_row(&self, step: Step) -> (Row, Verdict) {
         let (mut row, verdict) = self.row(step);
-        let runs = self.runs.get(&(step, Variant::AsConfigured)).into_iter().flatten();
-        let mut runs = Vec::from_iter(runs.map(|run| run.summary.clone()));
+        if !verdict.is_green() {
+            return (row, verdict);
+        }
+        let runs = &self.runs[&(step, Variant::AsConfigured)];
+        let mut runs = Vec::from_iter(runs.iter().map(|run| run.summary.clone()));
         self.campaign.gate.judge(&mut runs, self.choice);
-        let Some(short) = runs.iter().find(|run| run.overruled.is_some() && verdict.is_green())
-        else {
+        let (outcome, why) = if self.seeds(step).count() != Some(runs.len() as u64) {
+            (Outcome::Undecided, INTERRUPTED)
+        } else if let Some(run) = runs.iter().find(|run| run.overruled.is_some()) {
+            let is_allowed = self.is_allowed(row.name);
+            (if is_allowed { Outcome::Warning } else { Outcome::Undecided }, &*run.explanation)
+        } else {
             return (row, verdict);
         };
-        row.seen.insert(0, short.explanation.clone());
-        (Row { outcome: Outcome::Undecided, ..row }, Verdict::Undecided)
+        row.seen.insert(0, why.to_owned());
+        (Row { outcome, ..row }, Verdict::Undecided)
     }
 
     /// The row of a step, and the verdict that it stands for.
@@ -361,7 +378,7 @@ impl Rehearsal<'_> {
             }
             if interrupt::is_requested() {
                 row.outcome = Outcome::Undecided;
-                row.seen.push("The rehearsal was interrupted.".to_owned());
+                row.seen.push(INTERRUPTED.to_owned());
             } else {
                 row.seen.push("The first start failed.".to_owned());
             }
@@ -446,9 +463,7 @@ impl Rehearsal<'_> {
         let (mut rows, mut worst) = (Vec::new(), Verdict::Passed);
         for (mut row, verdict) in steps.map(|step| self.judged_row(*step)).chain(settings) {
             match row.outcome {
-                Outcome::Warning | Outcome::Failed
-                    if self.command.allow.iter().any(|it| it == row.name) =>
-                {
+                Outcome::Warning | Outcome::Failed if self.is_allowed(row.name) => {
                     row.outcome = Outcome::Allowed;
                 }
                 Outcome::Warning if self.command.strictness.strict => {

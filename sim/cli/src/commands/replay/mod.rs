@@ -13,7 +13,7 @@ use detsim_campaign::job::{Job, Keep, run_one};
 use detsim_campaign::paths::{is_bundle, shown};
 use detsim_campaign::progress::Goal;
 use detsim_campaign::worlds::{Choice, LOOP};
-use detsim_campaign::{Named, Usage, binary, evidence, header, inside};
+use detsim_campaign::{Named, Usage, binary, evidence, header, inside, interrupt};
 use detsim_record::words::{counted, seconds};
 use detsim_record::{RunRecord, Time, Verdict};
 use detsim_reports::{story, summary};
@@ -109,7 +109,7 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
     }
     let keep = if command.trace.is_some() { Keep::Trace } else { Keep::Nothing };
     let gate = command.demands.gate(job.scenario, &command.world.defects.file)?;
-    let (mut record, trace) = run_with_progress(&job, choice, keep);
+    let (mut record, trace) = run_with_progress(&job, choice, keep, &command.format)?;
     inside::explain_hang(&job, choice, &mut record);
     if let Some(file) = &command.trace {
         run::write_trace(file, &trace)?;
@@ -151,11 +151,22 @@ pub(crate) fn replay(command: &Replay) -> Result<u8, Usage> {
     Ok(record.verdict.exit_code())
 }
 
-fn run_with_progress(job: &Job<'_>, choice: &Choice, keep: Keep) -> (RunRecord, Vec<String>) {
+/// Does the run, unless a signal arrives. Its world can then still remove its files.
+fn run_with_progress(
+    job: &Job<'_>,
+    choice: &Choice,
+    keep: Keep,
+    format: &FormatArgs,
+) -> Result<(RunRecord, Vec<String>), Usage> {
     let mut pool = WorkerArgs::default().get().begin(Goal { runs: Some(1), ..Goal::default() });
     let mut done = None;
+    interrupt::defer();
     pool.run([job].into_iter(), |job| run_one(job, choice, keep), |run, _| done = Some(run));
-    done.expect("a signal would have ended the process")
+    interrupt::stop_deferring();
+    if done.is_none() {
+        format.write_junit(|| output::junit(&[], &[]))?;
+    }
+    done.ok_or_else(|| Usage("interrupted: the run was abandoned".to_owned()))
 }
 
 /// Keeps a replay with real servers that found something, for their logs, and because in real time

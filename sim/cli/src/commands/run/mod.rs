@@ -71,7 +71,7 @@ pub struct RunArgs {
     #[command(flatten)]
     look: ColourArgs,
     /// Write the event trace of a single run to this file, one event per line.
-    #[arg(long, value_name = "FILE", hide = true)]
+    #[arg(long, value_name = "FILE", hide = true, conflicts_with_all = ["junit", "check_determinism"])]
     trace: Option<PathBuf>,
     #[command(flatten)]
     cluster: EndpointArgs,

@@ -76,7 +76,7 @@ pub struct Sweep {
     )]
     pub check_determinism: u32,
     /// Resume the latest sweep, or the one in `--out`, skipping finished seeds. An unfinished sweep
-    /// in `--out` goes on without this flag too, if the seeds and the budget are the same.
+    /// in `--out` goes on without this flag too, if the options are the same.
     #[arg(long)]
     pub resume: bool,
     /// Print this seed's generated scenario without running it.
@@ -177,7 +177,8 @@ pub fn execute(command: &Sweep, suite: &Suite) -> Result<(SweepRecorder, Campaig
     let gate = suite.demands.clone().less(options.world.defects.file.path())?;
     let out = command.campaign.report.out.as_deref();
     let extent = command.extent();
-    let spent = out.and_then(|out| Campaign::find_unfinished(out, &extent));
+    let key = format!("{extent}; {:?}", suite.demands);
+    let spent = out.and_then(|out| Campaign::find_unfinished(out, &key));
     let mut recorder = if command.resume || spent.is_some() {
         let recorder = SweepRecorder::resume(head, out)?;
         eprintln!("resuming after {}", counted(recorder.results.runs.len(), "runs"));
@@ -190,7 +191,7 @@ pub fn execute(command: &Sweep, suite: &Suite) -> Result<(SweepRecorder, Campaig
     eprintln!("{extent}, {} at a time; reports in {}", workers.threads, shown(folder.path()));
     // With `--resume`, the user grants the budget anew.
     let spent = spent.filter(|_| !command.resume).unwrap_or_default();
-    let campaign = Campaign::new(workers, folder, gate).resumable(extent, spent);
+    let campaign = Campaign::new(workers, folder, gate).resumable(key, spent);
     run(command, suite, &mut recorder, &campaign);
     recorder.add_code(suite.meter.as_ref().map(code::Meter::totals));
     let is_finished = !interrupt::is_requested();

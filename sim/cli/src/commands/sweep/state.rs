@@ -16,7 +16,7 @@ use detsim_campaign::folder::Folder;
 use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::shard::Shard;
 use detsim_campaign::worlds::{LOOP, test_name};
-use detsim_campaign::{Usage, binary};
+use detsim_campaign::{Campaign, Usage, binary};
 use detsim_record::Environment;
 use detsim_reports::sweep::results::{Results, SeedResult};
 use serde::{Deserialize, Serialize};
@@ -222,7 +222,9 @@ impl StateFile {
                 runs.add(run);
             })?;
             parts.push(done.head.shard);
-            gaps.extend((!done.is_finished).then(|| format!("{} was cut short", shown(folder))));
+            // A night has more to do after its sweep.
+            let is_finished = done.is_finished && !folder.join(Campaign::UNFINISHED).exists();
+            gaps.extend((!is_finished).then(|| format!("{} was cut short", shown(folder))));
             let first = head.get_or_insert_with(|| done.head.clone());
             if let Some(difference) = done.head.difference(first) {
                 let path = shown(&path);

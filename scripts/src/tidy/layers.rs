@@ -1,7 +1,8 @@
 //! Module layering within a crate or a folder: a module may use only those listed before it, so no
-//! two of them import each other. Tests are exempt.
+//! two of them import each other. In a crate without such a list, any order will do, but there must
+//! be one. Tests are exempt.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Finding, Tree};
 
@@ -119,32 +120,78 @@ const LAYERS: &[(&str, &[&str])] = &[
 
 /// Reports modules that use a higher layer or are not listed.
 pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
-    let files = tree.ending(".rs").flat_map(|file| LAYERS.iter().map(move |layers| (file, layers)));
-    for ((path, source), (folder, order)) in files {
-        let Some(file) = path.strip_prefix(folder) else { continue };
-        let name = file.split(['/', '.']).next().unwrap_or_default();
-        if matches!(name, "lib" | "main" | "mod") || path.contains("test") {
-            continue;
-        }
-        let mut finding = |line, message| {
+    for (folder, order) in LAYERS {
+        let mut report = |path: &str, line, message| {
             findings.push(Finding { path: path.to_owned(), line, rule: "layer", message });
         };
-        let Some(index) = order.iter().position(|known| *known == name) else {
-            finding(0, format!("`{name}` has no layer: add it to `scripts/src/tidy/layers.rs`"));
-            continue;
-        };
-        let reexported = reexported(tree, folder);
-        for (line, used) in uses(&source.code, &prefixes(folder, file)) {
-            let is_module = order.contains(&used);
-            let module = reexported.get(used).filter(|_| !is_module).unwrap_or(&used);
-            if order[index + 1..].contains(module) {
-                let message = format!(
-                    "`{name}` uses `{module}`, which is in a higher layer: move what both need"
-                );
-                finding(line, message);
+        let layer = |module: &str| order.iter().position(|known| *known == module);
+        for (name, path, _) in files(tree, folder).filter(|(name, ..)| layer(name).is_none()) {
+            report(
+                path,
+                0,
+                format!("`{name}` has no layer: add it to `scripts/src/tidy/layers.rs`"),
+            );
+        }
+        for ((user, used), (path, line)) in imports(tree, folder) {
+            if layer(user).is_some() && layer(user) < layer(used) {
+                let what = format!("`{user}` uses `{used}`, which is in a higher layer");
+                report(path, line, format!("{what}: move what both need"));
             }
         }
     }
+}
+
+/// Reports each use of a crate's top-level module by one that it uses in turn, however indirectly.
+pub fn check_cycles(tree: &Tree, findings: &mut Vec<Finding>) {
+    for (root, _) in tree.ending("/src/lib.rs") {
+        let imports = imports(tree, root.trim_end_matches("lib.rs"));
+        for (&(user, used), &(path, line)) in &imports {
+            let mut reached = BTreeSet::new();
+            let mut pending = vec![used];
+            while let Some(module) = pending.pop() {
+                let next = imports.keys().filter(|(from, _)| *from == module).map(|(_, to)| *to);
+                pending.extend(next.filter(|module| reached.insert(*module)));
+            }
+            if reached.contains(user) {
+                let message =
+                    format!("`{user}` uses `{used}`, which depends on it: move what both need");
+                findings.push(Finding { path: path.to_owned(), line, rule: "cycle", message });
+            }
+        }
+    }
+}
+
+/// For each module of a folder and each other one that it uses: the first file and line that do.
+fn imports<'a>(tree: &'a Tree, folder: &str) -> BTreeMap<(&'a str, &'a str), (&'a str, usize)> {
+    let reexported = reexported(tree, folder);
+    let modules = BTreeSet::from_iter(files(tree, folder).map(|(module, ..)| module));
+    let mut imports = BTreeMap::new();
+    for (module, path, code) in files(tree, folder) {
+        for (line, name) in uses(code, &prefixes(folder, &path[folder.len()..])) {
+            let used = *reexported.get(name).filter(|_| !modules.contains(name)).unwrap_or(&name);
+            if used != module {
+                imports.entry((module, used)).or_insert((path, line));
+            }
+        }
+    }
+    imports
+}
+
+/// The module, path and code of each file below a folder, but for its root and its tests.
+fn files<'a>(tree: &'a Tree, folder: &str) -> impl Iterator<Item = (&'a str, &'a str, &'a str)> {
+    tree.ending(".rs").filter_map(move |(path, source)| {
+        let file = path.strip_prefix(folder)?;
+        let module = file.split(['/', '.']).next()?;
+        let is_exempt = matches!(module, "lib" | "main" | "mod") || file.contains("tests");
+        (!is_exempt).then_some((module, path, source.code.as_str()))
+    })
+}
+
+/// The names of the public items at the top level of some code.
+fn public_items(code: &str) -> impl Iterator<Item = &str> {
+    const KEYWORDS: [&str; 7] = ["const", "enum", "fn", "static", "struct", "trait", "type"];
+    let items = code.lines().filter_map(|line| line.strip_prefix("pub "));
+    items.filter_map(|item| names(item).find(|word| !KEYWORDS.contains(word)))
 }
 
 /// The names that follow one of these prefixes outside of tests, with the prefix's line.
@@ -199,6 +246,9 @@ fn reexported<'a>(tree: &'a Tree, folder: &str) -> BTreeMap<&'a str, &'a str> {
         let mut names = names(paths).filter(|name| !matches!(*name, "self" | "crate"));
         if let Some(module) = names.next() {
             modules.extend(names.map(|name| (name, module)));
+            let all = files(tree, folder).filter(|file| paths.ends_with('*') && file.0 == module);
+            modules
+                .extend(all.flat_map(|(.., code)| public_items(code)).map(|name| (name, module)));
         }
     }
     modules

@@ -55,6 +55,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
         documents::check,
         ignored::check,
         layers::check,
+        layers::check_cycles,
         layout::check,
         paths::check,
         surprises::check,

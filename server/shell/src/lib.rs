@@ -4,6 +4,7 @@
 //! run slow work. This crate has no etcd logic: `detcd::driver` decides how a member's outputs are
 //! carried out, and `detcd_wire` implements the protocols.
 
+mod addresses;
 mod allocator;
 mod arguments;
 mod clock;

@@ -19,11 +19,12 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
 
+use crate::addresses::resolve_all;
 use crate::clock::Clock;
 use crate::files;
 use crate::net::event_sources::{CONNECTIONS, EventSources, LISTENERS, WAKER, served_client_urls};
 use crate::net::resolver::{self, Call, Resolver};
-use crate::net::socket::{KEEP_ALIVE, Security, Stream, resolve_all};
+use crate::net::socket::{KEEP_ALIVE, Security, Stream};
 use crate::net::sockets::Sockets;
 use crate::notify;
 use crate::security::admission::Caller;

@@ -7,7 +7,6 @@ use detcd::api::CallError;
 use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::io::{Credentials, Input, PeerAnswer, PeerCallError, Recipient, StreamItem};
-use detcd::planted::Planted;
 use detcd::time::Monotonic;
 
 use crate::grpc::{
@@ -15,44 +14,14 @@ use crate::grpc::{
     SharedResponses, Traced, UnaryCall,
 };
 use crate::h2::PREFACE;
-pub use crate::http::MetricsRequest;
 use crate::http::{Access, Bridge, HttpConnection};
+pub use crate::http::{ClientSettings, MetricsRequest, PortRole};
 use crate::ids;
+use crate::sizes::OUTPUT_MAX;
 use crate::tally::Tally;
-
-/// Reading from a client pauses while more output than this is buffered for it.
-pub(crate) const OUTPUT_MAX: usize = 1 << 20;
 
 /// Limit on the input buffered behind an unanswered HTTP/1.1 request.
 const BACKLOG_MAX: usize = 1 << 16;
-
-/// Limits and access rules for clients.
-#[derive(Clone, Debug)]
-pub struct ClientSettings {
-    /// gRPC settings.
-    pub grpc: GrpcSettings,
-    /// Shared by all connections.
-    pub compressor: Compressor,
-    /// HTTP access rules.
-    pub access: Arc<Access>,
-    /// The connection's certificate has a common name, and `--client-cert-auth` is on.
-    pub has_common_name: bool,
-    /// See `Config::defect`.
-    pub defect: Planted,
-}
-
-/// The protocols that a port serves (contract-api.md, section 8.1).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PortRole {
-    /// gRPC and HTTP.
-    All,
-    /// gRPC only; HTTP has a separate port.
-    Grpc,
-    /// HTTP only.
-    Http,
-    /// Metrics and health checks.
-    Metrics,
-}
 
 /// Builds the client settings from the server's flags.
 pub fn settings(config: &Config) -> ClientSettings {
@@ -208,7 +177,7 @@ impl ClientConnection {
     fn http_of(&mut self, id: u64) -> Option<&mut HttpConnection> {
         match &mut self.speaks {
             Protocol::Unknown(_) | Protocol::Rejected(_) => None,
-            Protocol::Grpc(grpc) => grpc.bridge.as_mut()?.get(ids::split(id).1),
+            Protocol::Grpc(grpc) => Bridge::of(grpc)?.get(ids::split(id).1),
             Protocol::Http(http) => Some(http),
         }
     }
@@ -217,7 +186,7 @@ impl ClientConnection {
     fn waiting(&mut self, for_profile: bool) -> Option<&mut HttpConnection> {
         match &mut self.speaks {
             Protocol::Unknown(_) | Protocol::Rejected(_) => None,
-            Protocol::Grpc(grpc) => grpc.bridge.as_mut()?.waiting(for_profile),
+            Protocol::Grpc(grpc) => Bridge::of(grpc)?.waiting(for_profile),
             Protocol::Http(http) => Some(http),
         }
     }

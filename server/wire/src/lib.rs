@@ -10,6 +10,7 @@ mod http;
 pub mod ids;
 pub mod node;
 pub mod peer;
+mod sizes;
 mod tally;
 mod target;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use detcd::report::LogLine;
 
-use crate::grpc::PREFIX_BYTES;
+use crate::sizes::PREFIX_BYTES;
 
 /// The API version of a client that states none, or none that is fit for a label.
 pub(crate) const UNKNOWN_VERSION: &str = "unknown";

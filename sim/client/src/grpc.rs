@@ -8,7 +8,7 @@ use detcd::member::io::{CallOptions, Credentials};
 use detcd_wire::grpc::{self, Channel, ChannelEvent};
 use detsim_record::OpId;
 
-use super::codec::{Awaited, Unreadable};
+use super::answers::{Awaited, Unreadable};
 use super::dialect::grpc::Habits;
 use super::{ClientFrame, Dialect, ServerFrame};
 use crate::convert::Shape;

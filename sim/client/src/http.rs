@@ -6,7 +6,7 @@ use detcd_wire::capture::{Capture, Captured, Events};
 use detcd_wire::grpc::{self, Ending, Fields};
 use detsim_record::OpId;
 
-use super::codec::{Awaited, Unreadable};
+use super::answers::{Awaited, Unreadable};
 use super::dialect::http::{Habits, Purpose, Request, unpacked};
 use super::{ClientFrame, Dialect, ServerFrame};
 use crate::convert::Shape;

@@ -7,6 +7,7 @@
 //! A client talks only to the member that it was given, and never retries. An operation has failed
 //! if the member refused it or it was never sent. A write without an answer has an unknown outcome.
 
+mod answers;
 pub mod app;
 mod codec;
 pub mod convert;
@@ -35,7 +36,8 @@ use detsim_record::{
     Body, Call, ConcurrencyCall, Header, Observation, OpId, Outcome, Reply, Time, WatchMessage,
 };
 
-pub use self::codec::{Codec, Unreadable};
+pub use self::answers::Unreadable;
+pub use self::codec::Codec;
 pub use self::dialect::Dialect;
 pub use self::frame::{ClientFrame, ServerFrame};
 use self::kept::KeptResponses;
@@ -162,7 +164,7 @@ impl Pending {
 
     /// The outcome if the member returns `error`.
     fn refused(&self, error: &CallError) -> Outcome {
-        match codec::miscoded(error.code_for(CompatVersion::V3_7), error.text()) {
+        match answers::miscoded(error.code_for(CompatVersion::V3_7), error.text()) {
             Some(text) if !self.is_relayed => self.unanswered(&text),
             _ => refused(self.is_read || self.unsent.is_some(), error),
         }

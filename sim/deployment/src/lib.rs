@@ -15,6 +15,7 @@ mod formats;
 mod member;
 mod pattern;
 mod problems;
+mod stand_ins;
 mod statements;
 #[cfg(test)]
 mod tests;

@@ -9,9 +9,9 @@ use detsim_harness::configuration::{self, Flags, flag_of_key, keys_of, value_of}
 use detsim_language::flags;
 use serde_json::{Map, Value};
 
-use crate::certificates::{Certificate, Trusted};
 use crate::container::{Container, Volatile};
 use crate::files::Text;
+use crate::stand_ins::{Certificate, Trusted};
 use crate::{Place, url};
 
 /// The settings that all members of a cluster share, whatever their names.

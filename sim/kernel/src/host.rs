@@ -10,15 +10,11 @@ use crate::disk::Disk;
 use crate::effects::{EffectCounts, FaultEffect};
 use crate::seed::Stream;
 use crate::storage::Storage;
-use crate::{Event, Kernel, Scheduled};
+use crate::{Event, HostId, Kernel, Scheduled};
 
 /// A slow process takes only as many events at once as it can handle in this time. Otherwise each
 /// batch would be larger than the last, and the process would fall silent for ever longer.
 const BATCH_NS: u64 = 10_000_000;
-
-/// A host, and the process that runs on it. Hosts are numbered from 0 in the order of `add_host`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct HostId(pub usize);
 
 #[derive(Debug)]
 pub(crate) struct Host<M, T> {

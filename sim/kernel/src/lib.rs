@@ -47,12 +47,15 @@ use bytes::Bytes;
 pub use self::clock::{Monotonic, Time};
 use self::disk::{Disk, DiskTimes};
 use self::host::Host;
-pub use self::host::HostId;
 use self::net::{CloseReason, LinkQuality, Network, Segment, SocketId};
 use self::queue::Queue;
 use self::seed::Streams;
 pub use self::storage::{CrashPoint, Side};
 use self::trace::{Trace, TraceHasher};
+
+/// A host, and the process that runs on it. Hosts are numbered from 0 in the order of `add_host`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HostId(pub usize);
 
 /// This many events at one instant indicate a livelock: a guest keeps asking to be woken.
 const EVENTS_AT_ONCE_MAX: u32 = 1_000_000;

@@ -1,7 +1,8 @@
 //! The trace: a hash over all events with their times, and optionally human-readable lines.
 //!
 //! Equal runs have equal hashes. The hash distinguishes runs but is not cryptographic, and is
-//! comparable only between runs of the same binary.
+//! comparable only between builds of one simulation version. It uses Rust's `Hash`, which a new
+//! compiler may change. The test of pinned hashes then fails, and that version must rise.
 
 use std::hash::{Hash, Hasher};
 

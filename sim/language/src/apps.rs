@@ -2,7 +2,6 @@
 //! runs beside the cluster.
 
 use super::ast::{Action, Target};
-use super::statements::actions::ACTION;
 use super::value::{Parameter, ValueType, parameter};
 
 /// The parameters of `app`.
@@ -49,11 +48,6 @@ pub fn split(command: &str) -> Option<Words> {
     let environment: Vec<_> = words.iter().map_while(assignment).collect();
     words.drain(..environment.len());
     (!words.is_empty()).then_some((environment, words))
-}
-
-/// The targets of an action that must be members, and cannot be applications.
-pub fn members_of(action: &Action) -> Vec<&Target> {
-    (ACTION.members)(action)
 }
 
 /// The targets of an action on links, clocks or power. An application that runs on a member's host

@@ -31,5 +31,6 @@ pub use error::{Problem, SyntaxError, did_you_mean, nearest};
 pub use grammar::textmate_grammar;
 pub use idle::refuse_idle;
 pub use needs::{Need, needs, statement_needs};
-pub use parser::{Vocabulary, parse};
+pub use parser::parse;
 pub use statements::actions::{CLASSES, CRASH_TRIGGER_WORDS, CRASH_TRIGGERS, USUAL};
+pub use syntax::Vocabulary;

@@ -4,7 +4,6 @@
 //! `diagnosis` picks a run's primary finding and describes it, using `names` and `words`.
 
 mod api;
-mod app;
 mod blob;
 mod build;
 mod certainty;
@@ -23,10 +22,10 @@ mod run;
 pub mod samples;
 mod shared;
 mod source;
+mod time;
 pub mod words;
 
 pub use api::*;
-pub use app::*;
 pub use blob::*;
 pub use build::Build;
 pub use certainty::*;
@@ -42,3 +41,4 @@ pub use raft::*;
 pub use run::*;
 pub use shared::*;
 pub use source::{Clock, LongestOrder, Source};
+pub use time::{OpId, Time};

@@ -23,7 +23,7 @@ use detcd::report::{Level, LogLine};
 use detcd_wire::h1;
 use serde_json::{Value, json};
 
-use crate::net::socket::resolve;
+use crate::addresses::resolve;
 use crate::security::tls::{BlockingStream, Tls};
 
 /// The polling interval while waiting for other members.

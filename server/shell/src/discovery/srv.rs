@@ -12,7 +12,7 @@ use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 
 use super::DiscoveryError;
-use crate::net::socket::resolve;
+use crate::addresses::resolve;
 
 /// Peer URL schemes and their SRV service names.
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];

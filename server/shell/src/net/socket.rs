@@ -1,7 +1,7 @@
 //! Non-blocking listeners and sockets.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{IpAddr, Ipv6Addr, Shutdown, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv6Addr, Shutdown, SocketAddr, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use mio::{Interest, Registry, Token};
 use rustix::io::Errno;
 use rustix::net::{self, sockopt};
 
+use crate::addresses::resolve;
 use crate::security::admission::Caller;
 
 /// Bytes read from one connection before yielding to the others.
@@ -153,32 +154,6 @@ fn listen(address: SocketAddr, shares_port: bool) -> io::Result<TcpListener> {
     net::bind(&socket, &address)?;
     net::listen(&socket, BACKLOG)?;
     Ok(TcpListener::from_std(socket.into()))
-}
-
-/// Resolves a host to one address, preferring IPv4 as Go does.
-///
-/// # Errors
-///
-/// If the port is not a number, or the host has no address.
-pub fn resolve(host: &str, port: &str) -> io::Result<SocketAddr> {
-    resolve_all(host, port).map(|all| all[0])
-}
-
-/// All addresses of a host, IPv4 first; at least one.
-///
-/// # Errors
-///
-/// If the port is not a number, or the host has no address.
-pub fn resolve_all(host: &str, port: &str) -> io::Result<Vec<SocketAddr>> {
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    let host = &*if host.is_empty() { "0.0.0.0" } else { host }.replace("%25", "%");
-    let port = port.parse().map_err(|_| io::Error::other(format!("invalid port {port}")))?;
-    let mut all: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
-    if all.is_empty() {
-        return Err(io::Error::other(format!("{host} has no address")));
-    }
-    all.sort_by_key(SocketAddr::is_ipv6);
-    Ok(all)
 }
 
 /// A connection of either kind.

@@ -13,10 +13,8 @@ use flate2::write::GzEncoder;
 use super::parts::{Divisible, Parts};
 use super::status::Status;
 use crate::h2::Later;
+pub use crate::sizes::PREFIX_BYTES;
 use detcd::api::Code;
-
-/// The size of the message prefix.
-pub const PREFIX_BYTES: usize = 5;
 
 /// The largest response, as for etcd's clients.
 const MESSAGE_MAX: usize = i32::MAX as usize;

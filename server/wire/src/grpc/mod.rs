@@ -12,6 +12,7 @@ mod large;
 mod message;
 mod methods;
 mod opening;
+mod others;
 mod parts;
 mod paths;
 mod status;
@@ -51,16 +52,16 @@ pub use self::methods::{
 };
 pub(crate) use self::opening::parse_timeout;
 use self::opening::{answer_type, first_fields};
+pub(crate) use self::others::OtherStreams;
 pub(crate) use self::paths::PATHS;
 pub use self::paths::method_for_path;
 pub use self::status::Status;
 pub use self::trace::{Parent, Traced};
 pub use self::unary::{AnswerSize, UnaryCall};
-use crate::client::OUTPUT_MAX;
 pub use crate::h2::Fields;
 use crate::h2::{self, ErrorCode, Event, Head, Limits};
-use crate::http::Bridge;
 use crate::ids;
+use crate::sizes::OUTPUT_MAX;
 use crate::tally::Tally;
 
 /// How far a gRPC message may exceed `--max-request-bytes`.
@@ -148,7 +149,7 @@ pub struct GrpcConnection {
     http: h2::Connection,
     calls: Calls,
     /// Serves requests that are not gRPC; without it they are refused.
-    pub(crate) bridge: Option<Box<Bridge>>,
+    pub(crate) bridge: Option<Box<dyn OtherStreams>>,
     pub(crate) compressor: Compressor,
     /// The bytes that `receive` has decompressed. Beyond a limit, it waits for `tick`.
     inflated: usize,
@@ -238,7 +239,7 @@ impl GrpcConnection {
         if let Some(bridge) = self.bridge.as_mut().filter(|bridge| !bridge.is_empty()) {
             bridge.flush(&mut self.http, &mut events, inputs);
             bridge.sweep(
-                |id| self.http.is_open(id),
+                &|id| self.http.is_open(id),
                 &mut self.started,
                 &mut self.handled,
                 &mut self.tally,
@@ -261,7 +262,7 @@ impl GrpcConnection {
     /// Cancels all open calls after the socket has closed.
     pub fn close(&mut self, inputs: &mut Vec<Input>) {
         if let Some(bridge) = &mut self.bridge {
-            bridge.sweep(|_| false, &mut self.started, &mut self.handled, &mut self.tally, inputs);
+            bridge.sweep(&|_| false, &mut self.started, &mut self.handled, &mut self.tally, inputs);
         }
         while let Some((stream, call)) = self.calls.pop() {
             self.ended(&call, Code::Cancelled);
@@ -296,7 +297,7 @@ impl GrpcConnection {
             }
         }
         if let Some(bridge) = &mut self.bridge {
-            bridge.all().for_each(|http| http.tick(now, inputs));
+            bridge.tick(now, inputs);
         }
         while let Some((stream, call)) = self.calls.pop_late(now) {
             inputs.extend(cancellation(self.id(stream), &call));

@@ -2,15 +2,15 @@
 //! section 8.1). Each stream has its own `HttpConnection`, whose response is translated into
 //! frames.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use detcd::member::io::Input;
 use detcd::time::Monotonic;
 
-use super::{Exchange, HttpConnection, MetricsRequest, TEXT};
-use crate::client::{ClientSettings, PortRole};
-use crate::grpc::Handled;
+use super::{ClientSettings, Exchange, HttpConnection, MetricsRequest, PortRole, TEXT};
+use crate::grpc::{GrpcConnection, Handled, OtherStreams};
 use crate::h1::{HEAD_MAX, Head, Malformed, Message, Reader, Start};
 use crate::h2::{self, ErrorCode, Event};
 use crate::tally::Tally;
@@ -96,9 +96,9 @@ impl Bridge {
         Bridge { number, settings, offer, pages: BTreeMap::new() }
     }
 
-    /// Whether no request is open.
-    pub fn is_empty(&self) -> bool {
-        self.pages.is_empty()
+    /// The bridge that a connection has been given, if any.
+    pub fn of(connection: &mut GrpcConnection) -> Option<&mut Bridge> {
+        (connection.bridge.as_deref_mut()? as &mut dyn Any).downcast_mut()
     }
 
     /// The handler of a stream.
@@ -107,13 +107,8 @@ impl Bridge {
     }
 
     /// The handlers of all streams.
-    pub fn all(&mut self) -> impl Iterator<Item = &mut HttpConnection> {
+    fn all(&mut self) -> impl Iterator<Item = &mut HttpConnection> {
         self.pages.values_mut().map(|page| &mut page.http)
-    }
-
-    /// The earliest request deadline.
-    pub fn next_deadline(&self) -> Option<Monotonic> {
-        self.pages.values().filter_map(|page| page.http.next_deadline()).min()
     }
 
     /// The next request waiting for metrics, or for a profile.
@@ -126,8 +121,37 @@ impl Bridge {
         })
     }
 
-    /// Handles a request event. Returns false if the event is for the gRPC layer.
-    pub fn take(
+    fn serves(&self, head: &h2::Head) -> bool {
+        self.offer != PortRole::All
+            || !head.field("content-type").is_some_and(|it| it.starts_with(b"application/grpc"))
+    }
+
+    fn begin(&mut self, stream: u32, head: &h2::Head) {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        // A stream cannot be upgraded.
+        let fields = head.fields.iter().filter(|field| field.name != "sec-websocket-key");
+        let fields = fields.map(|field| (text(&field.name), text(&field.value))).collect();
+        let path = text(&head.path);
+        let target = target::normalize(&path).map_or_else(|| path.clone(), |(_, target)| target);
+        let start = Start::Request { method: text(&head.method), target };
+        let request = Some((Head { start, is_http_1_0: false, fields }, BytesMut::new()));
+        let mut http = HttpConnection::new(self.number, self.settings.clone(), self.offer, true);
+        http.stream = Some(stream);
+        let (wants_body, response) = (head.method != "HEAD", Reader::of_responses());
+        self.pages.insert(stream, Page { http, request, wants_body, response });
+    }
+}
+
+impl OtherStreams for Bridge {
+    fn is_empty(&self) -> bool {
+        self.pages.is_empty()
+    }
+
+    fn next_deadline(&self) -> Option<Monotonic> {
+        self.pages.values().filter_map(|page| page.http.next_deadline()).min()
+    }
+
+    fn take(
         &mut self,
         event: &Event,
         frames: &mut h2::Connection,
@@ -161,28 +185,7 @@ impl Bridge {
         true
     }
 
-    fn serves(&self, head: &h2::Head) -> bool {
-        self.offer != PortRole::All
-            || !head.field("content-type").is_some_and(|it| it.starts_with(b"application/grpc"))
-    }
-
-    fn begin(&mut self, stream: u32, head: &h2::Head) {
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        // A stream cannot be upgraded.
-        let fields = head.fields.iter().filter(|field| field.name != "sec-websocket-key");
-        let fields = fields.map(|field| (text(&field.name), text(&field.value))).collect();
-        let path = text(&head.path);
-        let target = target::normalize(&path).map_or_else(|| path.clone(), |(_, target)| target);
-        let start = Start::Request { method: text(&head.method), target };
-        let request = Some((Head { start, is_http_1_0: false, fields }, BytesMut::new()));
-        let mut http = HttpConnection::new(self.number, self.settings.clone(), self.offer, true);
-        http.stream = Some(stream);
-        let (wants_body, response) = (head.method != "HEAD", Reader::of_responses());
-        self.pages.insert(stream, Page { http, request, wants_body, response });
-    }
-
-    /// Sends the available parts of all responses.
-    pub fn flush(
+    fn flush(
         &mut self,
         frames: &mut h2::Connection,
         events: &mut Vec<Event>,
@@ -193,10 +196,9 @@ impl Bridge {
         }
     }
 
-    /// Drops requests whose streams have closed, and collects the call counts of all requests.
-    pub(crate) fn sweep(
+    fn sweep(
         &mut self,
-        is_open: impl Fn(u32) -> bool,
+        is_open: &dyn Fn(u32) -> bool,
         started: &mut Vec<&'static str>,
         handled: &mut Vec<Handled>,
         tally: &mut Tally,
@@ -212,5 +214,9 @@ impl Bridge {
             tally.add(&std::mem::take(&mut page.http.counts.tally));
             is_open(*stream)
         });
+    }
+
+    fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
+        self.all().for_each(|http| http.tick(now, inputs));
     }
 }

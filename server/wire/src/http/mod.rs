@@ -9,6 +9,7 @@ mod health;
 mod metrics;
 mod outbox;
 mod routing;
+mod settings;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -37,10 +38,10 @@ use self::gateway::{failure, http_status, stream_failure};
 use self::health::Health;
 pub use self::metrics::MetricsRequest;
 use self::outbox::{Outbox, Text, Wrapping};
+pub use self::settings::{ClientSettings, PortRole};
 use self::socket::WebSocket;
 use self::timers::HEAD_TIMEOUT;
 use self::transcode::PART_BYTES;
-use crate::client::{ClientSettings, OUTPUT_MAX, PortRole};
 use crate::grpc::{
     Answer, Framed, Method, STREAM_WINDOW, Status, Streaming, bearer, find_method, framed_item,
     parse_timeout,
@@ -48,6 +49,7 @@ use crate::grpc::{
 use crate::h1::{self, Framing, Head, Reader, Start};
 use crate::ids;
 use crate::peer;
+use crate::sizes::OUTPUT_MAX;
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 const TEXT: (&str, &str) = ("Content-Type", "text/plain; charset=utf-8");

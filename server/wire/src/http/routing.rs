@@ -5,11 +5,11 @@ use detcd::id::CallId;
 use detcd::member::io::{Input, PeerCall};
 use detcd::time::Monotonic;
 
+use super::PortRole;
 use super::gateway::Gateway;
 use super::health::Health;
 use super::metrics::PROFILES;
 use super::{Exchange, HttpConnection, MetricsRequest, NO_SNIFF, TEXT};
-use crate::client::PortRole;
 use crate::h1::{Framing, Head, Message, Start};
 use crate::target::Detour;
 

@@ -16,7 +16,7 @@ use prost::DecodeError;
 use super::{Open, Recorder};
 use crate::convert;
 use crate::watches::TO_ALL;
-use crate::{codec::error, merge_chunk, refused, unanswered};
+use crate::{answers::error, merge_chunk, refused, unanswered};
 
 #[derive(Debug)]
 pub(super) struct Rpc {

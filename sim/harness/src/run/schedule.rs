@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream};
-use detsim_language::apps::{hosts_of, members_of};
+use detsim_language::apps::hosts_of;
 use detsim_language::ast::{Action, Named, Statement};
 use detsim_language::capability::Capability;
 use detsim_language::fault::End;
+use detsim_language::statements::members_of;
 use detsim_language::value::{Settings, Value};
 use detsim_record::Time;
 

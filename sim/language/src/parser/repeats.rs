@@ -1,6 +1,6 @@
 //! Parses `repeat N`, its `end`, and the statements between them that mention `${round}`.
 
-use super::{Parsed, Parser, invalid};
+use super::{Parsed, Reader, invalid};
 use crate::ast::{Repeat, Statement};
 use crate::statements::script::REPEAT;
 
@@ -18,12 +18,12 @@ pub(super) struct OpenRepeat {
     statements: usize,
 }
 
-impl Parser {
+impl Reader {
     /// Parses `repeat N` or `end`, if the line is one of them.
     pub(super) fn repeat(&mut self, line: u32) -> Parsed<Option<Repeat>> {
-        let (column, statements) = (self.column(), self.statements);
+        let (column, statements) = (self.parser.column(), self.statements);
         let outer: u64 = self.repeats.iter().map(|it| it.rounds).product();
-        let parsed = self.optional(&REPEAT);
+        let parsed = self.parser.optional(&REPEAT);
         match parsed {
             Ok(None) => {}
             Ok(Some(Repeat::End)) => match self.repeats.pop() {
@@ -53,7 +53,7 @@ impl Parser {
             return invalid(text[..at].chars().count() as u32 + 1, what);
         };
         let of_round = |round: u64| {
-            self.begin(&text.replace(ROUND, &round.to_string()))?;
+            self.parser.begin(&text.replace(ROUND, &round.to_string()))?;
             self.statement()
         };
         (1..=rounds).map(of_round).collect()

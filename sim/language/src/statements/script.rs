@@ -250,7 +250,7 @@ const SIZES: Then<Word<Vec<usize>>> = Then(
 
 const SCHEDULED: Custom<Action> = custom(
     |parser| {
-        parser.form("an action", ACTION.forms.iter().chain(REQUEST.forms).collect())?;
+        super::find_form(parser, "an action", ACTION.forms.iter().chain(REQUEST.forms).collect())?;
         ACTION.parse(parser)
     },
     ACTION.print,

@@ -5,14 +5,18 @@
 //! builds a [`Table`] of alternatives. The statements themselves are in `crate::statements`.
 
 mod combinators;
+mod cursor;
+mod state;
 mod values;
 
 pub(crate) use combinators::*;
+pub(crate) use cursor::{Failure, Parsed, invalid};
+pub(crate) use state::Parser;
+pub use state::Vocabulary;
 pub(crate) use values::*;
 
 use crate::ast::Target;
 use crate::capability::Capability;
-pub(crate) use crate::parser::{Failure, Parsed, Parser, invalid};
 
 /// How values of one type are written in a script.
 pub(crate) trait Syntax {

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::call::KeyValue;
+use crate::Time;
 use crate::blob::Blob;
-use crate::history::Time;
 
 /// A lease that contends for a lock or in an election.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
 //! The history: client operations with their times and outcomes, and the harness's actions.
 
+mod app;
 mod load;
 mod process;
 
@@ -7,48 +8,13 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::app::*;
 pub use self::load::Load;
 pub use self::process::{Release, ServerProcess};
 use super::{
-    App, Call, Effect, FaultEvent, FaultKind, MemberIndex, NemesisEvent, Outcome, Reply,
+    Call, Effect, FaultEvent, FaultKind, MemberIndex, NemesisEvent, OpId, Outcome, Reply, Time,
     WatchMessage,
 };
-
-/// Nanoseconds since the run began.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-pub struct Time(pub u64);
-
-impl Time {
-    /// The beginning of a run.
-    pub const ZERO: Time = Time(0);
-    /// Later than everything.
-    pub const NEVER: Time = Time(u64::MAX);
-
-    /// The time `by` later.
-    #[must_use]
-    pub const fn after(self, by: std::time::Duration) -> Time {
-        Time(self.0.saturating_add(by.as_nanos() as u64))
-    }
-
-    /// The time `by` earlier, or the beginning of the run.
-    #[must_use]
-    pub const fn before(self, by: std::time::Duration) -> Time {
-        Time(self.0.saturating_sub(by.as_nanos() as u64))
-    }
-
-    /// How long ago `earlier` was; zero if it is not in the past.
-    pub const fn since(self, earlier: Time) -> std::time::Duration {
-        std::time::Duration::from_nanos(self.0.saturating_sub(earlier.0))
-    }
-}
-
-/// An operation, numbered from 0 in the order of invocation.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-pub struct OpId(pub u32);
 
 /// A logical client: a process in Jepsen's sense, sequential. After an unknown outcome it is
 /// retired, and its successor has a new number.

@@ -9,6 +9,7 @@ pub mod backup;
 pub mod clients;
 pub mod disk;
 pub mod faults;
+mod on_kernel;
 mod testbed;
 mod world;
 
@@ -23,8 +24,8 @@ use detsim_kernel::disk::Disk;
 use detsim_language::fault::End;
 use detsim_record::MemberIndex;
 
+pub use self::on_kernel::{Installation, OnKernel};
 pub use self::testbed::{Host, Testbed};
-pub use self::world::{Installation, OnKernel};
 
 /// The kernel of these worlds.
 pub type Kernel = detsim_kernel::Kernel<Frame, Task>;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClientId, Finding, History, MemberIndex, Operation, ProcessExit, Time};
+use crate::{ClientId, Finding, History, MemberIndex, Operation, ProcessExit, Time};
 
 /// An application whose calls are in the history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

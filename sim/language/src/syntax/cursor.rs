@@ -110,7 +110,7 @@ impl Parser {
     }
 
     /// The column and the reason of the failure that has just ended the parsing of a line.
-    pub(super) fn explain(&self, failure: Failure) -> (u32, Problem) {
+    pub fn explain(&self, failure: Failure) -> (u32, Problem) {
         if let Failure::At(column, problem) = failure {
             return (column, problem);
         }
@@ -284,7 +284,7 @@ impl Parser {
     }
 
     /// Requires the end of the line.
-    pub(super) fn end(&self) -> Parsed<()> {
+    pub fn end(&self) -> Parsed<()> {
         self.peek().map_or(Ok(()), |_| Err(Failure::Mismatch))
     }
 }

@@ -1,0 +1,50 @@
+//! Lets another protocol share an HTTP/2 connection with gRPC.
+
+use std::any::Any;
+use std::fmt::Debug;
+
+use detcd::member::io::Input;
+use detcd::time::Monotonic;
+
+use super::Handled;
+use crate::h2::{self, Event};
+use crate::tally::Tally;
+
+/// Serves the streams of a connection that are not gRPC.
+pub(crate) trait OtherStreams: Any + Debug {
+    /// Whether no request is open.
+    fn is_empty(&self) -> bool;
+
+    /// The earliest request deadline.
+    fn next_deadline(&self) -> Option<Monotonic>;
+
+    /// Handles a request event. Returns false if the event is for the gRPC layer.
+    fn take(
+        &mut self,
+        event: &Event,
+        frames: &mut h2::Connection,
+        now: Monotonic,
+        inputs: &mut Vec<Input>,
+    ) -> bool;
+
+    /// Sends the available parts of all responses.
+    fn flush(
+        &mut self,
+        frames: &mut h2::Connection,
+        events: &mut Vec<Event>,
+        inputs: &mut Vec<Input>,
+    );
+
+    /// Drops requests whose streams have closed, and collects the call counts of all requests.
+    fn sweep(
+        &mut self,
+        is_open: &dyn Fn(u32) -> bool,
+        started: &mut Vec<&'static str>,
+        handled: &mut Vec<Handled>,
+        tally: &mut Tally,
+        inputs: &mut Vec<Input>,
+    );
+
+    /// Ends the requests whose deadlines have passed.
+    fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>);
+}

@@ -1,0 +1,79 @@
+//! What a piece of syntax may know of the script around it.
+
+use super::cursor::{Cursor, Parsed, invalid};
+use crate::lexer;
+use crate::value::{Entry, Parameter};
+
+/// The parts of the harness that a script can name.
+#[derive(Clone, Copy, Debug)]
+pub struct Vocabulary {
+    /// Workloads.
+    pub workloads: &'static [Entry],
+    /// Nemeses.
+    pub nemeses: &'static [Entry],
+    /// Options of a run.
+    pub options: &'static [Parameter],
+    /// Checkers.
+    pub checkers: &'static [&'static str],
+    /// Lists the built-in rules, each as the name of its checker and its own name.
+    pub rules: fn() -> Vec<(&'static str, &'static str)>,
+}
+
+/// The position in the current line, and what the lines above it have declared.
+pub(crate) struct Parser {
+    pub(super) cursor: Cursor,
+    /// The first word of the current statement.
+    pub keyword: &'static str,
+    pub vocabulary: Vocabulary,
+    pub members: Vec<String>,
+    pub apps: Vec<String>,
+    /// `${NAME.host}` for every application, also those below: two may need each other's address.
+    pub app_hosts: Vec<String>,
+    pub bound: Vec<String>,
+    /// Names of saved snapshots.
+    pub backups: Vec<String>,
+    /// Names of certificate authorities.
+    pub authorities: Vec<String>,
+    /// Names of watches that stay open.
+    pub watches: Vec<String>,
+    pub has_cluster: bool,
+}
+
+impl Parser {
+    pub fn new(vocabulary: Vocabulary, app_hosts: Vec<String>) -> Parser {
+        Parser {
+            cursor: Cursor::default(),
+            keyword: "",
+            vocabulary,
+            members: Vec::new(),
+            apps: Vec::new(),
+            app_hosts,
+            bound: Vec::new(),
+            authorities: Vec::new(),
+            backups: Vec::new(),
+            watches: Vec::new(),
+            has_cluster: false,
+        }
+    }
+
+    /// The declared names of members and applications, and the names that `let` has bound.
+    pub fn hosts(&self) -> impl Iterator<Item = &String> {
+        self.members.iter().chain(&self.apps).chain(&self.bound)
+    }
+
+    pub fn is_host(&self, word: &str) -> bool {
+        self.hosts().any(|name| name == word)
+    }
+
+    /// Moves the cursor to the start of a new line. Returns the line's comment.
+    pub fn begin(&mut self, text: &str) -> Parsed<Option<String>> {
+        let lexed = lexer::lex(text).or_else(|(column, what)| invalid(column, what))?;
+        self.cursor = Cursor::new(lexed.tokens, lexed.end);
+        Ok(lexed.comment)
+    }
+
+    /// The column at which the statement of the current line ends.
+    pub fn end_column(&self) -> u32 {
+        self.cursor.end
+    }
+}

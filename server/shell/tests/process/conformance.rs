@@ -66,6 +66,8 @@ const VARYING: &[(&str, &str)] = &[
     (r"stream terminated by RST_STREAM with error code: CANCEL", "context deadline exceeded"),
     (r"(200 \S+ )?grpc-message=context deadline exceeded grpc-status=4(\n  end)?", "LATE"),
     (r"reset CANCEL", "LATE"),
+    // A watch may see that its call was cancelled, and answer before the stream is reset.
+    (r"grpc-message=etcdserver: watch canceled grpc-status=1\b(\n  end)?", "LATE"),
     // etcdctl's log lines on standard error, and table padding.
     (r#"(?m)^\{"level":.*\n"#, ""),
     (r"[-─]{2,}", "-"),

@@ -137,7 +137,8 @@ fn overrule(run: &mut RunSummary, signature: &str, explanation: String) {
 #[derive(Debug)]
 pub struct Gate {
     demands: Demands,
-    known: Acknowledgements,
+    /// What the user has acknowledged.
+    pub known: Acknowledgements,
 }
 
 impl Gate {

@@ -93,11 +93,11 @@ impl Pool {
         read: impl FnMut(T, &mut Progress),
     ) {
         let deadline = self.deadline();
-        let Goal { runs, least, .. } = self.progress.goal;
+        let least = self.progress.goal.least;
         let is_due = |nth: &u64| (*nth < least || !is_past(deadline)) && !interrupt::is_requested();
         let items = Mutex::new((0..).take_while(is_due).zip(items));
         let next = || lock(&items).next();
-        let threads = runs.unwrap_or(u64::MAX).clamp(1, self.workers.threads as u64);
+        let threads = self.workers.threads;
         let clocks: Vec<Arc<AtomicU64>> = (0..threads).map(|_| Arc::default()).collect();
         let (sender, results) = mpsc::channel();
         let worker = |clock: Arc<AtomicU64>, sender: mpsc::Sender<T>| {

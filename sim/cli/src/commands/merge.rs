@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
-use detsim_campaign::accept::acknowledged::Acknowledgements;
 use detsim_campaign::folder::copy_tree;
 use detsim_campaign::paths::shown;
 use detsim_campaign::workers::Workers;
@@ -60,15 +59,7 @@ pub fn merge(command: &Merge) -> Result<u8, Usage> {
     let campaign = Campaign::new(Workers::default(), recorder.folder.clone(), gate);
     let format = &command.report.format;
     if command.folders.iter().any(|folder| nightly::is_shard(folder)) {
-        let known = Acknowledgements::read(command.file.path())?;
-        return nightly::merge(
-            &command.folders,
-            recorder,
-            known,
-            &command.memory,
-            &campaign,
-            format,
-        );
+        return nightly::merge(&command.folders, recorder, &command.memory, &campaign, format);
     }
     Ok(recorder.conclude(&campaign, format, command.look))
 }

@@ -19,7 +19,7 @@ fn workdir(name: &str) -> Workdir {
     let bad = GOOD.replace("value=v", "value=w");
     let endless = "cluster n1 n2 n3\nstart all\nwait 10000h\ncheck all\n";
     for (name, text) in [("good", GOOD), ("bad", &bad), ("endless", endless)] {
-        fs::write(workdir.0.join(name), text).unwrap();
+        workdir.write(name, text);
     }
     workdir
 }
@@ -140,7 +140,7 @@ fn an_interrupted_night_is_red_until_it_is_resumed() {
     workdir.check(&format!("{line} --strict"), 2, &["already contains files"]);
     workdir.check(line, 0, &["resuming after", "Night 1: green"]);
     // As if it had been killed after its sweep, while it replayed earlier failures.
-    fs::write(workdir.0.join("out/unfinished.json"), unfinished).unwrap();
+    workdir.write("out/unfinished.json", &unfinished);
     workdir.check("merge out", 5, &["out was cut short"]);
 }
 

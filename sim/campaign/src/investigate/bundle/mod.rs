@@ -108,7 +108,22 @@ impl Bundle {
 
     /// Describes each program that [`Bundle::unpack`] or a replay would execute.
     pub fn programs(&self) -> Vec<String> {
-        programs(&self.plan, &self.servers, &self.archive.manifest)
+        // The plan decides, since that is what runs.
+        let Bundle { plan, servers, archive: Archive { manifest, .. }, .. } = self;
+        let source = if manifest.carries_files { "from the bundle" } else { "from this machine" };
+        let server = |it: &ServerBinary| {
+            let path = it.path.iter().filter(|_| !manifest.carries_files);
+            let path: String =
+                path.map(|it| format!(" ({} if that exists)", it.display())).collect();
+            format!("{} and its tools, {source}{path}", it.release())
+        };
+        let apps = plan.script.statements().filter(|(_, it)| matches!(it, Statement::App { .. }));
+        let count = manifest.inputs.iter().filter(|it| it.input.sha256.is_some()).count();
+        let runs = !servers.is_empty() || plan.needs().contains(&Capability::Apps);
+        let files =
+            (runs && count > 0).then(|| format!("the programs and libraries among {count} files"));
+        let others = apps.map(|(_, it)| it.to_string()).chain(files);
+        servers.iter().map(server).chain(others.map(|it| format!("{it}, {source}"))).collect()
     }
 
     /// Writes its files into a folder, and returns its run. This executes its servers, so the user
@@ -149,23 +164,6 @@ fn imports(plan: &mut Loaded) -> impl Iterator<Item = &mut String> {
         Some(Statement::Import { file, .. } | Statement::Preload(Origin::File(file))) => Some(file),
         _ => None,
     })
-}
-
-/// It goes by the plan, since that is what runs.
-fn programs(plan: &Loaded, servers: &[ServerBinary], manifest: &Manifest) -> Vec<String> {
-    let source = if manifest.carries_files { "from the bundle" } else { "from this machine" };
-    let server = |it: &ServerBinary| {
-        let path = it.path.iter().filter(|_| !manifest.carries_files);
-        let path: String = path.map(|it| format!(" ({} if that exists)", it.display())).collect();
-        format!("{} and its tools, {source}{path}", it.release())
-    };
-    let apps = plan.script.statements().filter(|(_, it)| matches!(it, Statement::App { .. }));
-    let count = manifest.inputs.iter().filter(|it| it.input.sha256.is_some()).count();
-    let runs = !servers.is_empty() || plan.needs().contains(&Capability::Apps);
-    let files =
-        (runs && count > 0).then(|| format!("the programs and libraries among {count} files"));
-    let others = apps.map(|(_, it)| it.to_string()).chain(files);
-    servers.iter().map(server).chain(others.map(|it| format!("{it}, {source}"))).collect()
 }
 
 /// Writes the carried files into `folder`, and chooses a world that reads no others.

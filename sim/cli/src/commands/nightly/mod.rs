@@ -15,7 +15,6 @@ use std::time::Duration;
 use clap::Args;
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim::run::planned_seed;
-use detsim_campaign::accept::acknowledged::Acknowledgements;
 use detsim_campaign::folder::Folder;
 use detsim_campaign::job::{run_in, simulate};
 use detsim_campaign::library::{Library, Loaded, read};
@@ -101,7 +100,6 @@ struct Shard {
 /// empty.
 pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
     let suite = Suite::new(&command.suite)?;
-    let known = Acknowledgements::read(command.suite.world.defects.file.path())?;
     let (location, shard) = (&command.memory.archive, command.suite.shard);
     let archive = shard.is_none().then(|| Archive::open(location)).transpose()?;
     let earlier =
@@ -124,9 +122,13 @@ pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
         let part = Shard { night: night.clone(), folder: shown(recorder.folder.path()) };
         recorder.put(SHARD, serde_json::to_string(&part).expect("a night is plain data"));
     }
-    let end =
-        End { memory: &command.memory, known, archive, shard: shard.map(|it| it.to_string()) };
-    Ok(end.conclude(earlier, night, recorder, &campaign, &format))
+    let end = End {
+        memory: &command.memory,
+        campaign: &campaign,
+        archive,
+        shard: shard.map(|it| it.to_string()),
+    };
+    Ok(end.conclude(earlier, night, recorder, &format))
 }
 
 /// Whether a folder holds a shard of a night.
@@ -142,7 +144,6 @@ pub fn is_shard(folder: &Path) -> bool {
 pub(super) fn merge(
     folders: &[PathBuf],
     recorder: SweepRecorder,
-    known: Acknowledgements,
     memory: &ArchiveArgs,
     campaign: &Campaign,
     format: &FormatArgs,
@@ -171,8 +172,8 @@ pub(super) fn merge(
             next_night(&earlier).number
         )));
     }
-    let end = End { memory, known, archive: Some(archive), shard: None };
-    Ok(end.conclude(earlier, night, recorder, campaign, format))
+    let end = End { memory, campaign, archive: Some(archive), shard: None };
+    Ok(end.conclude(earlier, night, recorder, format))
 }
 
 /// One night from what its shards left. Their files have been copied `into` a folder.
@@ -314,7 +315,7 @@ fn save_bundles(suite: &Suite, recorder: &SweepRecorder, with_files: bool, night
 /// The second half of a night.
 struct End<'a> {
     memory: &'a ArchiveArgs,
-    known: Acknowledgements,
+    campaign: &'a Campaign,
     /// `None` for a shard, which changes no archive.
     archive: Option<Archive>,
     shard: Option<String>,
@@ -327,14 +328,14 @@ impl End<'_> {
         mut nights: Vec<Night>,
         mut night: Night,
         mut recorder: SweepRecorder,
-        campaign: &Campaign,
         format: &FormatArgs,
     ) -> u8 {
+        let known = &self.campaign.gate.known;
         // A night acknowledges an untested scenario as it does any failure.
         recorder.head.demands.enforce(&mut recorder.results.runs, |_| Some(String::new()));
         tally::add_runs(&mut night, &recorder);
         night.remarks.extend(tally::other_servers(&night, &nights));
-        night.acknowledged = self.known.reasons();
+        night.acknowledged = known.reasons();
         night.remarks.extend(self.archive.as_ref().and_then(|it| it.repair.clone()));
         nights.push(night);
         let exit_code = nights::verdict(&nights).exit_code();
@@ -347,7 +348,7 @@ impl End<'_> {
             let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
             recorder.folder.note_other(archive.keep(&nights[nights.len() - 1], runs, oldest));
         }
-        let (file, goals) = (shown(&self.known.file), recorder.coverage().goals);
+        let (file, goals) = (shown(&known.file), recorder.coverage().goals);
         // A shard has seen too few runs to tell what is stale.
         let warnings = if self.shard.is_some() { Vec::new() } else { self.warnings(&nights) };
         let code = recorder.results.code.clone();
@@ -373,14 +374,13 @@ impl End<'_> {
             let page = shown(&recorder.folder.path().join("index.html"));
             println!("{}\n{page}", report.text(Format::Plain));
         }
-        format.finish(campaign, exit_code, || report.junit())
+        format.finish(self.campaign, exit_code, || report.junit())
     }
 
     fn warnings(&self, nights: &[Night]) -> Vec<String> {
-        let (mut warnings, file) = (self.known.warnings(nights), shown(&self.known.file));
-        if git(&["ls-files", "--", &file]).is_some_and(|it| it.is_empty())
-            && self.known.file.exists()
-        {
+        let known = &self.campaign.gate.known;
+        let (mut warnings, file) = (known.warnings(nights), shown(&known.file));
+        if git(&["ls-files", "--", &file]).is_some_and(|it| it.is_empty()) && known.file.exists() {
             warnings.push(format!("{file} is not under version control: `git add` it"));
         }
         warnings

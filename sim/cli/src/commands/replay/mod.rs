@@ -158,7 +158,8 @@ fn run_with_progress(
     keep: Keep,
     format: &FormatArgs,
 ) -> Result<(RunRecord, Vec<String>), Usage> {
-    let mut pool = WorkerArgs::default().get().begin(Goal { runs: Some(1), ..Goal::default() });
+    let worker = WorkerArgs { jobs: Some(1) }.get();
+    let mut pool = worker.begin(Goal { runs: Some(1), ..Goal::default() });
     let mut done = None;
     interrupt::defer();
     pool.run([job].into_iter(), |job| run_one(job, choice, keep), |run, _| done = Some(run));

@@ -11,7 +11,7 @@ use detsim_results::tally::Tally;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{interval, notes, show};
+use super::{interval, lines, notes, show};
 use crate::cells;
 use crate::render::table::{Cell, Column, Table};
 
@@ -328,7 +328,6 @@ fn estimate_json(estimate: &Estimate) -> Value {
 impl Report {
     /// For a terminal.
     pub fn text(&self) -> String {
-        let lines = |lines: Vec<String>| lines.into_iter().map(|it| it + "\n").collect::<String>();
         let of_subject = |subject: &Subject| {
             // A comparison has the medians already.
             let medians = self.comparisons.is_empty().then(|| medians(subject));

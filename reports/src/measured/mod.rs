@@ -34,3 +34,7 @@ fn notes(subjects: &[Subject]) -> Vec<String> {
     subjects.iter().flat_map(|it| &it.notes).for_each(|note| all.note(note.clone()));
     all.notes
 }
+
+fn lines(lines: Vec<String>) -> String {
+    lines.into_iter().map(|line| line + "\n").collect()
+}

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use detsim_measure::Latencies;
 use detsim_measure::statistics::{self, Difference, Estimate};
+use detsim_measure::{Latencies, SERVED_PERCENT_MIN};
 use maud::{Markup, html};
 use serde_json::{Map, Value, json};
 
@@ -173,10 +173,9 @@ impl Report {
         for (server, name) in self.servers.iter().enumerate() {
             let figures = metrics().map(|metric| load.figure(server, metric));
             table.row([format!("  {name}")].into_iter().chain(figures).map(Cell::from));
-            if load
-                .offered
-                .is_some_and(|it| load.estimate(server, &COMPARED[0]).median < 0.9 * it as f64)
-            {
+            let achieved = load.estimate(server, &COMPARED[0]).median;
+            let share = SERVED_PERCENT_MIN as f64 / 100.0;
+            if load.offered.is_some_and(|offered| achieved < share * offered as f64) {
                 table.note("It did not keep up with the offered rate.");
             }
             if server > 0 {

@@ -14,7 +14,7 @@ use maud::html;
 use serde_json::json;
 
 use super::recovery::{Recovery, cost, elections, is_write, needs_quorum};
-use super::{STYLE, bench, interval, notes, plots, show};
+use super::{STYLE, bench, interval, lines, notes, plots, show};
 use crate::cells;
 use crate::render::html::document;
 use crate::render::table::{Column, Table};
@@ -237,7 +237,6 @@ impl Report {
                 self.table(it).text()
             )
         };
-        let lines = |lines: Vec<String>| lines.into_iter().map(|it| it + "\n").collect::<String>();
         let mut parts: Vec<String> = self.subjects.iter().map(part).collect();
         parts.push(format!("{LEGEND}\n{}", lines(notes(&self.subjects))));
         parts.extend(

@@ -7,10 +7,11 @@ use detcd::api::{AuthResponse, Code, Response};
 use detcd::proto::etcdserverpb::AuthEnableResponse;
 use detsim_harness::world::{Detail, FieldValue, RawResponse};
 use detsim_language::response::{CODES, kebab_case};
-use detsim_record::OpId;
+use detsim_record::{Call, OpId};
 use prost::Message;
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
 
+use crate::convert::{self, Shape};
 use crate::requests::DESCRIPTORS;
 
 /// The responses of the operations for which they are kept.
@@ -20,7 +21,7 @@ pub struct KeptResponses(BTreeMap<OpId, Kept>);
 #[derive(Debug)]
 struct Kept {
     detail: Detail,
-    /// The path of its gRPC method; `None` for a page.
+    /// The path of its gRPC method; `None` for a page, or if only the code is kept.
     method: Option<&'static str>,
     code: Option<Code>,
     /// The page, or the encoded messages one after another, which decode as their merger.
@@ -28,7 +29,9 @@ struct Kept {
 }
 
 impl KeptResponses {
-    pub fn keep(&mut self, op: OpId, method: Option<&'static str>, detail: Detail) {
+    pub fn keep(&mut self, op: OpId, call: &Call, detail: Detail) {
+        // To find the method, the request is encoded again.
+        let method = if detail == Detail::Content { method_of(call) } else { None };
         self.0.insert(op, Kept { detail, method, code: None, content: Vec::new() });
     }
 
@@ -57,6 +60,14 @@ impl KeptResponses {
             }
         }
         raw
+    }
+}
+
+fn method_of(call: &Call) -> Option<&'static str> {
+    match convert::shape(call) {
+        Shape::Unary(request) => Some(detcd_wire::grpc::question(&request).path),
+        Shape::Stream(_, message) => Some(detcd_wire::grpc::encode_message(&message).0.path),
+        Shape::Page(_) => None,
     }
 }
 

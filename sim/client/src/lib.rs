@@ -257,12 +257,7 @@ impl Clients {
 
     /// Keeps the response to the operation that was just invoked with this call.
     pub fn keep_response(&mut self, op: OpId, call: &Call, detail: Detail) {
-        let method = match convert::shape(call) {
-            Shape::Unary(request) => Some(detcd_wire::grpc::question(&request).path),
-            Shape::Stream(_, message) => Some(detcd_wire::grpc::encode_message(&message).0.path),
-            Shape::Page(_) => None,
-        };
-        self.kept.keep(op, method, detail);
+        self.kept.keep(op, call, detail);
     }
 
     /// What was kept of the response to an operation.

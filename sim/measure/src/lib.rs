@@ -15,4 +15,4 @@ pub mod statistics;
 
 pub use arrivals::Arrivals;
 pub use latencies::{Latencies, NEVER, WHOLE};
-pub use requests::{Interval, Measurement, Requests};
+pub use requests::{Interval, Measurement, Requests, SERVED_PERCENT_MIN};

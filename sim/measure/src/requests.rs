@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::latencies::{Latencies, WHOLE};
 
 /// Load falls short if less than this percentage of it is served, as in `etcdctl check perf`.
-const SERVED_PERCENT_MIN: u64 = 90;
+pub const SERVED_PERCENT_MIN: u64 = 90;
 /// So many requests may be in flight at the end of even the shortest period.
 const IN_FLIGHT: u64 = 5;
 /// A ramp has passed its knee once a step of it serves less than this share of its load.

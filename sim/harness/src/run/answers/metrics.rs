@@ -1,6 +1,7 @@
 //! Compares the series on a page of metrics, which is in Prometheus' text format.
 
 use detsim_language::response::Comparison;
+use detsim_record::split_series;
 
 /// A line of the page, or a selector, which has no value.
 struct Series<'a> {
@@ -11,8 +12,8 @@ struct Series<'a> {
 
 impl<'a> Series<'a> {
     fn new(text: &'a str, value: f64) -> Series<'a> {
-        let (name, labels) = text.split_once('{').unwrap_or((text, ""));
-        let labels = labels.trim_end_matches('}').split(',').filter_map(|it| it.split_once('='));
+        let (name, labels) = split_series(text);
+        let labels = labels.filter_map(|label| label.split_once('='));
         let labels = labels.map(|(label, value)| (label, value.trim_matches('"'))).collect();
         Series { name, labels, value }
     }

@@ -118,14 +118,13 @@ impl Workloads {
         });
         let mut events = runner.history.nemesis_events.iter().flat_map(|it| &it.fault_events);
         let has_lost_power = events.any(|it| matches!(it, FaultEvent::PowerLost(_)));
+        let is_avoided = |name| runner.cluster.avoided.iter().any(|defect| defect.name == name);
         let done = defects.iter().filter_map(|defect| {
             let what = match defect.workaround? {
                 Workaround::Avoid(word) if self.avoided.contains(word) => {
                     format!("Workloads had `avoid={word}`")
                 }
-                Workaround::SyncRename(ending)
-                    if has_lost_power && !runner.options.reproduces(defect.name) =>
-                {
+                Workaround::SyncRename(ending) if has_lost_power && is_avoided(defect.name) => {
                     format!("Renames of `*{ending}` were synced for the server")
                 }
                 _ => return None,

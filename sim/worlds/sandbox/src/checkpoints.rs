@@ -15,13 +15,13 @@ use detsim_guest::protocol::{Batch, Call, Event};
 
 use crate::child::{Child, Unavailable, calls};
 
-/// A guest that catches up leaves a checkpoint after this many turns. A checkpoint costs about as
-/// much CPU time as a hundred turns of a busy etcd.
+/// A guest that catches up leaves a checkpoint after this many turns. A checkpoint is estimated to
+/// cost as much CPU time as a hundred turns of a busy etcd.
 const INTERVAL: usize = 1_000;
 /// It leaves one where it has caught up if that took this many turns: other runs often differ at
 /// the same place.
 const LAST_INTERVAL: usize = 100;
-/// The most checkpoints that are kept. One of etcd holds about 10 MB of its own.
+/// The most checkpoints that are kept. One of etcd holds about 15 MB of its own.
 const CHECKPOINTS_MAX: usize = 64;
 /// The most bytes of answers in each of two generations.
 const GENERATION_BYTES: usize = 64 << 20;
@@ -74,6 +74,7 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Checkpoints {
     /// How many processes it keeps.
+    #[cfg(test)]
     pub fn count(&self) -> usize {
         lock(&self.processes).len()
     }

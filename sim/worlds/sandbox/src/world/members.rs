@@ -43,13 +43,20 @@ pub struct Member {
     pub hostname: Option<String>,
     /// The files that the script has put on it, by their paths from the root.
     pub files: BTreeMap<String, Bytes>,
-    /// The parts of those that are in PEM: a certificate, a key, and trusted authorities. One file
-    /// may serve as all three.
-    pub pem_files: BTreeMap<String, [String; 3]>,
+    /// The parts of those that are in PEM.
+    pub pem_files: BTreeMap<String, PemFile>,
     /// The versions of the servers that it has run.
     pub servers: Vec<String>,
     /// The standard output of its last tool.
     pub output: Vec<u8>,
+}
+
+/// The parts of a file in PEM. One file may serve as all three.
+#[derive(Debug, Default)]
+pub struct PemFile {
+    pub certificate: String,
+    pub key: String,
+    pub authorities: String,
 }
 
 #[derive(Debug)]

@@ -10,6 +10,7 @@ use detsim_record::MemberIndex;
 use detsim_servers::tls::{self, pem};
 
 use super::SandboxWorld;
+use super::members::PemFile;
 use crate::process::on_loopback;
 
 /// Where clients reach a member.
@@ -46,12 +47,12 @@ impl SandboxWorld {
             Installed::Addresses(all) => kernel.set_addresses(host_of(member), all.clone()),
             Installed::File { path, text } => self.put(member, path, text.clone()),
             Installed::Trust { path, authorities } => {
-                self.put_pem(member, path, 2, bundle(authorities))
+                self.put_pem(member, path, |file| file.authorities = bundle(authorities))
             }
             Installed::Certificate { path, key_path, certificate } => {
                 let (certificate, key) = pem(certificate, began_s);
-                self.put_pem(member, path, 0, certificate);
-                self.put_pem(member, key_path, 1, key);
+                self.put_pem(member, path, |file| file.certificate = certificate);
+                self.put_pem(member, key_path, |file| file.key = key);
             }
         }
     }
@@ -62,10 +63,10 @@ impl SandboxWorld {
     }
 
     /// Replaces one of the parts in `pem_files`.
-    fn put_pem(&mut self, member: MemberIndex, at: &str, part: usize, text: String) {
-        let parts = self.members[member].pem_files.entry(path(at)).or_default();
-        parts[part] = text;
-        let whole = parts.concat();
+    fn put_pem(&mut self, member: MemberIndex, at: &str, replace: impl FnOnce(&mut PemFile)) {
+        let file = self.members[member].pem_files.entry(path(at)).or_default();
+        replace(file);
+        let whole = format!("{}{}{}", file.certificate, file.key, file.authorities);
         self.put(member, at, whole);
     }
 

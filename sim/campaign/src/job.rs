@@ -163,22 +163,26 @@ fn execute<T: Default>(
         guests = world.simulation().map_or(guests, Simulation::guest_cpu_time);
     }
     record.cpu_ns = (thread_cpu_time().saturating_sub(began) + guests).as_nanos() as u64;
-    record.remarks.extend(choice.replacement.clone());
+    record.remarks.extend(remarks_on_setup(job.scenario, choice, &record));
     record.recorded_by = Some(binary::build());
     record.binary = binary::digest().to_owned();
     choice.kind().name.clone_into(&mut record.world);
     record.environment = choice.environment().cloned();
     record.plan = header::of_run(&record.plan, &record);
-    let files = record.evidence.files.as_deref();
-    if let Some((then, now)) =
-        header::files(&job.scenario.story).zip(files).filter(|it| it.0 != it.1)
-    {
-        record.remarks.push(format!(
+    (record, seen)
+}
+
+/// The remarks that a run gets beside the judge's: how its world and its files differ from those
+/// that its scenario names.
+pub fn remarks_on_setup(scenario: &Loaded, choice: &Choice, record: &RunRecord) -> Vec<String> {
+    let files = header::files(&scenario.story).zip(record.evidence.files.as_deref());
+    let changed = files.filter(|(then, now)| then != now).map(|(then, now)| {
+        format!(
             "the applications have read other files ({now}) than when the plan was recorded \
              ({then}); a bundle can carry the files"
-        ));
-    }
-    (record, seen)
+        )
+    });
+    choice.replacement.iter().cloned().chain(changed).collect()
 }
 
 fn judged(setup: &Setup<'_>, world: &mut dyn World, supervisor: &mut Supervisor<'_>) -> RunRecord {

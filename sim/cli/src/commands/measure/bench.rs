@@ -360,10 +360,10 @@ fn measure(
     let series = Vec::from_iter((0..cases.len()).map(|case| Series { case, seeds }));
     let work = |index: &usize, seed| run_case(&cases[*index], seed);
     campaign.run(&series, None, work, |&index, Done { record, run, requests }| {
-        let choice = &cases[index].choice;
+        let Case { scenario, choice, .. } = &cases[index];
         let subject = &mut subjects[index];
         let command = replay_command(&files[index], &record, choice);
-        let mut summary = RunSummary { command, ..summary_of(&record, choice) };
+        let mut summary = RunSummary { command, ..summary_of(scenario, choice, &record) };
         if matches!(record.verdict, Verdict::Skipped | Verdict::Harness) {
             subject.note(format!("A run measured nothing: {}", summary.explanation));
         } else {

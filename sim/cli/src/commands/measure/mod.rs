@@ -15,6 +15,8 @@ use detsim::capability::Capability;
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::benchmark::Subject;
 use detsim_campaign::folder::write;
+use detsim_campaign::job::remarks_on_setup;
+use detsim_campaign::library::Loaded;
 use detsim_campaign::paths::shown;
 use detsim_campaign::workers::Workers;
 use detsim_campaign::worlds::Choice;
@@ -74,10 +76,11 @@ fn note_interrupt(subjects: &mut [Subject]) {
 }
 
 /// The summary of a run that is there to measure. It is no shortfall if it checks nothing.
-fn summary_of(record: &RunRecord, choice: &Choice) -> RunSummary {
+fn summary_of(scenario: &Loaded, choice: &Choice, record: &RunRecord) -> RunSummary {
     let mut summary = RunSummary { is_vacuous: false, ..RunSummary::of(record) };
     if record.policy.checkers.is_empty() && record.verdict.is_green() {
-        summary.remarks = [&record.execution.omissions, choice.replacement.as_slice()].concat();
+        summary.remarks.clone_from(&record.execution.omissions);
+        summary.remarks.extend(remarks_on_setup(scenario, choice, record));
     }
     summary
 }
@@ -122,5 +125,24 @@ fn subject(scenario: &str, variant: &str, choice: &Choice) -> Subject {
         world: choice.kind().name.to_owned(),
         notes: notes.iter().filter(|it| it.0).map(|it| it.1.to_owned()).collect(),
         ..Subject::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_campaign::job::simulate;
+    use detsim_campaign::library::read;
+
+    use super::*;
+
+    #[test]
+    fn a_measurement_need_check_nothing_but_says_that_files_have_changed() {
+        let text = "# Files read: 1 sha256=aa\ncluster n1\nstart all\n";
+        let scenario = Loaded::new("plan", read("plan", text).unwrap());
+        let mut record = simulate(&scenario, 1);
+        assert!(record.is_vacuous);
+        record.evidence.files = Some("1 sha256=bb".to_owned());
+        let remarks = summary_of(&scenario, &Choice::default(), &record).remarks;
+        assert!(matches!(&remarks[..], [only] if only.contains("other files")), "{remarks:?}");
     }
 }

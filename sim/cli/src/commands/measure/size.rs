@@ -201,7 +201,8 @@ impl Experiment<'_> {
                 .wrapping_add(fault.map_or(0, |it| it as u64 + 1));
             let scenario =
                 plan.scenario(settings[setting], fault.map_or(&[], |it| &scripts[it]), seed);
-            let record = run_in(choice, &scenario.expect("a seed changes only a duration"), seed);
+            let scenario = scenario.expect("a seed changes only a duration");
+            let record = run_in(choice, &scenario, seed);
             let measured = match fault {
                 Some(fault) => (
                     Run { seed, figures: faults[fault].figures(&record), ..Run::default() },
@@ -214,8 +215,9 @@ impl Experiment<'_> {
                     (run, measured.requests)
                 }
             };
+            let summary = summary_of(&scenario, choice, &record);
             // No file holds this scenario, so only the whole command repeats the run.
-            (RunSummary { command: own_command(), ..summary_of(&record, choice) }, measured)
+            (RunSummary { command: own_command(), ..summary }, measured)
         };
         let series = Vec::from_iter(cases.iter().map(|&case| Series { case, seeds }));
         campaign.run(&series, None, work, |&(setting, _), (summary, (run, requests))| {

@@ -242,7 +242,7 @@ pub fn failures(runs: &[RunSummary], folder: &str) -> String {
 
 /// Where the files of a run's real servers are, if it has a page in `folder`.
 pub fn evidence(run: &RunSummary, folder: &str) -> Option<String> {
-    let page = run.page.as_ref().filter(|_| !run.servers.is_empty() && run.world != "external")?;
+    let page = run.page.as_ref().filter(|_| run.has_server_logs)?;
     let (servers, files) = (run.servers.join(" and "), detsim_record::members_folder(page));
     // A deterministic run can make its data directories again, and keeps none.
     let what = if run.trace_hash.is_some() { "logs" } else { "logs and data directories" };

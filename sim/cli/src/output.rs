@@ -100,18 +100,28 @@ pub fn program() -> String {
 
 /// The command that replays a run.
 pub fn replay_command(loaded: &Loaded, record: &RunRecord, choice: &Choice) -> String {
+    command_on_run("replay", loaded, record, choice)
+}
+
+/// The command line that gives a run to the subcommand with this name.
+pub fn command_on_run(name: &str, loaded: &Loaded, record: &RunRecord, choice: &Choice) -> String {
     if choice.endpoints().is_some() {
         // Nothing replays a run on somebody else's cluster. It can only be repeated.
         return crate::args::own_command();
     }
-    let (seed, arguments) = (record.seed.to_string(), choice.arguments_for(loaded));
+    command_with(name, loaded, record, &choice.arguments_for(loaded))
+}
+
+/// The same with these arguments for the world.
+pub fn command_with(name: &str, loaded: &Loaded, record: &RunRecord, world: &[String]) -> String {
+    let seed = record.seed.to_string();
     let program = program();
-    let mut words = vec![program.as_str(), "replay", &loaded.name];
+    let mut words = vec![program.as_str(), name, &loaded.name];
     // A generated scenario contains its seed, but `--seed` is needed to generate it again.
     let is_drawn = matches!(loaded.form, detsim_campaign::library::Form::Drawn);
     if is_drawn || detsim::run::planned_seed(&loaded.script) != Some(record.seed) {
         words.extend(["--seed", &seed]);
     }
-    words.extend(arguments.iter().map(String::as_str));
+    words.extend(world.iter().map(String::as_str));
     command::line(words)
 }

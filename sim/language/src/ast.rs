@@ -210,6 +210,20 @@ pub enum Statement {
     },
 }
 
+impl Statement {
+    /// The flags that it gives to members.
+    pub fn flags(&self) -> &[Flag] {
+        match self {
+            Statement::Cluster { flags, .. }
+            | Statement::Member { flags, .. }
+            | Statement::Configure(_, Configuration::Flags(flags)) => flags,
+            Statement::Do(Action::Start(start) | Action::Restart(start))
+            | Statement::At(_, Action::Start(start) | Action::Restart(start)) => &start.flags,
+            _ => &[],
+        }
+    }
+}
+
 /// What `copy` reads.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CopySource {

@@ -25,6 +25,9 @@ pub struct RunSummary {
     /// The real servers with their versions: `etcd 3.6.18`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<String>,
+    /// Whether it has the logs of real servers. Those of a running cluster are out of reach.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_server_logs: bool,
     /// The `compat-version` of its first member, if it had one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compat_version: Option<String>,
@@ -169,12 +172,14 @@ impl RunSummary {
         let labels = run.labels.iter().filter(|it| Some(&it.finding) == run.primary());
         explanation.extend(labels.map(|label| format!(" {label}")));
         let goals = run.history.app_goals().into_iter();
+        let servers = real_servers(run);
         RunSummary {
             scenario: run.scenario.clone(),
             seed: run.seed,
             branch: 0,
             world: run.world.clone(),
-            servers: real_servers(run),
+            has_server_logs: !servers.is_empty() && !run.evidence.logs.is_empty(),
+            servers,
             compat_version: compat_version(run).map(str::to_owned),
             overruled: None,
             is_vacuous: run.is_vacuous,

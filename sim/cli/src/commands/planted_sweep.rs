@@ -65,8 +65,8 @@ impl Search {
         self.cpu += Duration::from_nanos(record.cpu_ns);
         if is_found && !self.is_found {
             self.is_found = true;
-            let features = trial.drawn.features.iter().filter(|it| it.starts_with("branch "));
-            let branch: String = features.map(|it| format!(", {it}")).collect();
+            let branch = trial.transition.as_ref().map(|name| format!(", branch at {name}"));
+            let branch = branch.unwrap_or_default();
             let (signature, seed, effort) = (&record.signature, trial.seed, self.effort());
             println!("{defect:28} found by {signature} with seed {seed}{branch}, {effort}");
         }

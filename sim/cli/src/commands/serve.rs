@@ -15,7 +15,7 @@ use detsim_reports::{junit, story};
 use detsim_results::run_summary::{RunSummary, json_line};
 
 use crate::args::{AcceptArgs, DemandArgs, ReportArgs, WorldArgs};
-use crate::output::{overruled, replay_command};
+use crate::output::{command_with, overruled};
 
 /// How long the cluster stays after the scenario's last line, unless it is interrupted.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -64,8 +64,11 @@ pub(crate) fn serve(command: Serve) -> Result<u8, Usage> {
     let watched = choice.watched_by(Audience { announce, interrupt: interrupt::flag() });
     let record = run_in(&watched, &scenario, seed);
     format.say(&format!("\n{}", story::render(&record, story::Detail::Brief).trim_end()));
-    let command = replay_command(&scenario, &record, &choice).replacen(" replay ", " serve ", 1);
-    let command = command.replacen(" --world process", "", 1);
+    // This command has only one world, and no option for it.
+    let arguments = choice.arguments();
+    let implied = ["--world", choice.kind().name].map(str::to_owned);
+    let arguments = arguments.strip_prefix(&implied).unwrap_or(&arguments);
+    let command = command_with("serve", &scenario, &record, arguments);
     let mut summary = RunSummary { command, ..RunSummary::of(&record) };
     if record.verdict != Verdict::Skipped {
         format.say(&keep_run(&folder, &record, &mut summary)?);

@@ -45,7 +45,7 @@ use crate::world::World;
 pub use answers::hints::HINTS;
 pub use detsim_judge::Check;
 pub use options::{CpuCosts, OPTIONS, Options, Wire};
-pub use plan::stopped_at;
+pub use plan::{is_plan, stopped_at};
 pub use registry::{Registry, RegistryError, VOCABULARY};
 pub use runner::Advance;
 

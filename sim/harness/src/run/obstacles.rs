@@ -1,6 +1,6 @@
 //! Checks, before a run starts, that the world and its servers support every statement.
 
-use detsim_language::ast::{Action, Configuration, Flag, Statement};
+use detsim_language::ast::{Action, Flag, Statement};
 use detsim_language::flags::SERVER;
 use detsim_language::{Need, Script, needs};
 
@@ -37,7 +37,7 @@ fn lacking_in_servers(script: &Script, options: &Options, world: &dyn World) -> 
         let error = match statement {
             Statement::Do(Action::Stall(_, Some(stall)))
             | Statement::At(_, Action::Stall(_, Some(stall))) => world.check_stall(stall).err(),
-            _ => flags_of(statement).iter().find_map(|flag| refusal(world, &servers, flag)),
+            _ => statement.flags().iter().find_map(|flag| refusal(world, &servers, flag)),
         };
         error.map(|error| located(statement, line, &error))
     })
@@ -46,7 +46,7 @@ fn lacking_in_servers(script: &Script, options: &Options, world: &dyn World) -> 
 /// A launch for each server and version that a member of the script may choose.
 fn servers(script: &Script, options: &Options) -> Vec<Launch> {
     let mut all = vec![Launch { is_translated: options.translates_flags(), ..Launch::default() }];
-    let flags = script.statements().flat_map(|(_, statement)| flags_of(statement));
+    let flags = script.statements().flat_map(|(_, statement)| statement.flags());
     for flag in flags.filter(|it| [SERVER, "compat-version"].contains(&it.name.as_str())) {
         for launch in with_flag(&all, flag) {
             all.extend((!all.contains(&launch)).then_some(launch));
@@ -70,15 +70,4 @@ fn with_flag(launches: &[Launch], flag: &Flag) -> Vec<Launch> {
 fn refusal(world: &dyn World, servers: &[Launch], flag: &Flag) -> Option<WorldError> {
     let errors = with_flag(servers, flag).into_iter().map(|it| world.check_flags(&it).err());
     errors.collect::<Option<Vec<_>>>()?.into_iter().next()
-}
-
-fn flags_of(statement: &Statement) -> &[Flag] {
-    match statement {
-        Statement::Cluster { flags, .. }
-        | Statement::Member { flags, .. }
-        | Statement::Configure(_, Configuration::Flags(flags)) => flags,
-        Statement::Do(Action::Start(start) | Action::Restart(start))
-        | Statement::At(_, Action::Start(start) | Action::Restart(start)) => &start.flags,
-        _ => &[],
-    }
 }

@@ -9,6 +9,13 @@ use super::options::Options;
 
 /// The comment above the statement at which a finding stopped the run.
 const STOPPED: &str = " The run stopped at the next line.";
+/// How the first line of a plan's header begins.
+const ORIGIN: &str = "Plan of ";
+
+/// Whether a script is the plan of a run.
+pub fn is_plan(script: &Script) -> bool {
+    script.story().first().is_some_and(|line| line.starts_with(ORIGIN))
+}
 
 /// The index of the statement at which a finding stopped the run of this plan, if one did.
 pub fn stopped_at(plan: &Script) -> Option<usize> {
@@ -62,12 +69,11 @@ impl Plan {
         let mut comment = |text: String| {
             lines.push(Line { comment: Some(text), ..Line::default() });
         };
-        let origin = format!(" Plan of {} with seed {}.", head.scenario, head.seed);
-        let story = script.story();
-        if story.first().is_none_or(|first| !first.starts_with("Plan of ")) {
+        let origin = format!(" {ORIGIN}{} with seed {}.", head.scenario, head.seed);
+        if !is_plan(script) {
             comment(origin);
         }
-        for line in story {
+        for line in script.story() {
             comment(if line.is_empty() { String::new() } else { format!(" {line}") });
         }
         lines.push(Line::default());

@@ -52,10 +52,11 @@ impl Targets {
         // The profile may be what reaches the line, or else something that the seed has added.
         let choices = if stream.below(2) == 0 { seed } else { stream.below(u64::MAX) };
         let aimed = Swarm { aimed: nemeses(&target.function, &mut stream), ..swarm.clone() };
-        let Drawn { script, mut features } = aimed.draw_variant(seed, &Streams::new(choices));
+        let mut drawn = aimed.draw_variant(seed, &Streams::new(choices));
         let branch = Branch { at: Duration::ZERO, number, of: Vec::new() };
-        features.push(format!("aimed at {}", target.function));
-        Some((seed, Drawn { script: script.before_cluster(Statement::From(branch)), features }))
+        drawn.features.push(format!("aimed at {}", target.function));
+        let script = drawn.script.before_cluster(Statement::From(branch));
+        Some((seed, Drawn { script, ..drawn }))
     }
 }
 

@@ -98,6 +98,8 @@ pub struct Drawn {
     pub script: Script,
     /// Its features, for sweep statistics: `3 members`, `workload mixed`, `nemesis kill`.
     pub features: Vec<String>,
+    /// Whether it was drawn around a profile. A seed loses one that its world cannot run.
+    pub has_profile: bool,
 }
 
 /// What scenarios are drawn for.
@@ -233,7 +235,7 @@ impl Swarm {
         statements.extend(given.options.into_iter().chain(habits).chain(servers));
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
         let spares = if nemeses.iter().any(|it| it.kind == "membership") { SPARE } else { 0 };
-        if flag_features.iter().any(|flag| flag.contains("InitialCorruptCheck=true")) {
+        if flags.iter().any(enables_initial_check) {
             // etcd answers no peer during its own check, so if all start at once, none does.
             let is_detcd = self.capabilities.has(Capability::Detcd);
             let silent = if is_detcd { size / 2 } else { size + spares - 1 };
@@ -264,7 +266,7 @@ impl Swarm {
         features.extend(flag_features);
         features.extend(profile.map(|profile| format!("about {}", profile.name)));
         features.extend(self.features_of(&Options::of(&script, seed).settings));
-        Drawn { script, features }
+        Drawn { script, features, has_profile: profile.is_some() }
     }
 
     /// The features among a run's options.
@@ -460,6 +462,10 @@ impl Swarm {
             }
         }
     }
+}
+
+fn enables_initial_check(flag: &Flag) -> bool {
+    flag.choices.iter().any(|gates| gates.contains("InitialCorruptCheck=true"))
 }
 
 /// Whether members act as etcd 3.5, which has most of the flags that are drawn under other names.

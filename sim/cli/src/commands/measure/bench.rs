@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use detsim::fault::{DiskModel, SyncTime};
+use detsim::language::Script;
+use detsim::language::flags::SERVER;
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::benchmark::{Mark, Run, Subject};
 use detsim::measure::{Requests, alerts};
 use detsim::run::measure::{measurement, period};
 use detsim_campaign::folder::Folder;
 use detsim_campaign::job::run_in;
-use detsim_campaign::library::{Library, Loaded};
+use detsim_campaign::library::{Library, Loaded, parse};
 use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::{self, Seeds};
 use detsim_campaign::worlds::Choice;
@@ -168,7 +170,7 @@ impl Bench {
             return Ok(vec![external]);
         }
         let world = &self.world;
-        if world.server.len() < 2 || scenario.text().contains(" server=") {
+        if world.server.len() < 2 || mixes_servers(scenario)? {
             return Ok(vec![world.choose(scenario)?]);
         }
         let with = |server: &String| WorldArgs { server: vec![server.clone()], ..world.clone() };
@@ -204,6 +206,13 @@ impl Bench {
             };
         self.seeds.unwrap_or(Seeds { first: 1, last: Some(last) })
     }
+}
+
+/// Whether a scenario says which server a member runs, in any of its choices.
+fn mixes_servers(scenario: &Loaded) -> Result<bool, Usage> {
+    let (_, samples) = parse(&scenario.name, &scenario.name, &scenario.text())?;
+    let statements = samples.iter().flat_map(Script::statements);
+    Ok(statements.flat_map(|(_, statement)| statement.flags()).any(|flag| flag.name == SERVER))
 }
 
 /// For each subject, its counterpart in a stored baseline.

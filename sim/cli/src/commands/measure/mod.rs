@@ -109,7 +109,7 @@ fn subject(scenario: &str, variant: &str, choice: &Choice) -> Subject {
     let server = if names.is_empty() { "detcd".to_owned() } else { names.join(" and ") };
     let notes = [
         (
-            server.contains("detcd"),
+            servers.is_empty() || servers.iter().any(|binary| binary.name == "detcd"),
             "These figures are detcd's, and do not predict how etcd behaves on a disk. To measure \
              etcd, add `--server etcd=3.7`.",
         ),

@@ -274,8 +274,7 @@ fn compare(
         },
         None if cause.is_some() => "this run may differ from the recorded one".to_owned(),
         None => {
-            let is_plan = loaded.story.first().is_some_and(|line| line.starts_with("Plan of "));
-            if is_plan && has_passed {
+            if detsim::run::is_plan(&loaded.script) && has_passed {
                 eprintln!(
                     "without this plan's record, detsim cannot tell whether this is the same run"
                 );

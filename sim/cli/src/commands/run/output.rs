@@ -21,7 +21,7 @@ use super::tour;
 use crate::args::FormatArgs;
 use crate::commands::shrink::AutoShrinkArgs;
 use crate::console;
-use crate::output::{at_once, junit, overruled, replay_command, request_table};
+use crate::output::{at_once, command_on_run, junit, overruled, replay_command, request_table};
 
 /// Maximum number of scenarios that get a row each by default.
 const ROWS_MAX: usize = 40;
@@ -108,7 +108,7 @@ impl<'a> Output<'a> {
         self.catalog.scenarios.entry(loaded.name.clone()).or_insert_with(|| Entry {
             description: loaded.description(),
             text: loaded.text(),
-            explain: summary.command.replacen(" replay ", " explain ", 1),
+            explain: command_on_run("explain", loaded, record, self.choice),
         });
         if self.form == OutputFormat::Json {
             console::suspend(|| println!("{}", json_line(record, &summary.command)));

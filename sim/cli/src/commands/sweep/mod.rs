@@ -342,11 +342,12 @@ fn subject(
     lines: &[usize],
 ) -> Option<(String, bool)> {
     let profile = match task {
-        Task::Generated(trial) => profiles::of(trial.seed, suite.swarm.scale)?,
+        Task::Generated(trial) if trial.drawn.has_profile => {
+            profiles::of(trial.seed, suite.swarm.scale)?
+        }
         Task::Given(Job { scenario: Loaded { form: Form::Profile(profile), .. }, .. }) => profile,
-        Task::Given(_) => return None,
+        _ => return None,
     };
-    run.features.contains(&format!("about {}", profile.name)).then_some(())?;
     let by_function = || suite.meter.as_ref()?.has_entered(lines, profile.enters.as_ref()?);
     let by_goal = || {
         let goal = goals::GOALS.iter().find(|it| Some(it.name) == profile.goal)?;

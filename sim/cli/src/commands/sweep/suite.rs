@@ -140,7 +140,7 @@ impl Suite {
             Form::Choices(template) => template.of_seed(seed),
             Form::Fixed | Form::Drawn => scenario.script.clone(),
         };
-        Drawn { script, features: Vec::new() }
+        Drawn { script, features: Vec::new(), has_profile: false }
     }
 
     /// The runs of the scenarios that name their seed.

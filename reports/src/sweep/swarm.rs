@@ -111,8 +111,8 @@ pub fn reach(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     caveats.chain(results.code.as_ref().map(code::summary)).collect()
 }
 
-/// The sweep as one line of JSON: figures, goals with counts, and those that were never reached.
-pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> String {
+/// The sweep as a JSON object: figures, goals with counts, and those that were never reached.
+pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Value {
     let verdicts: BTreeMap<&str, u64> =
         counts(results.runs.iter()).into_iter().map(|(it, count)| (it.name(), count)).collect();
     let mut signatures: BTreeMap<&str, u64> = BTreeMap::new();
@@ -146,7 +146,7 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     if !of_apps.is_empty() {
         line["app_goals"] = serde_json::json!(of_apps);
     }
-    line.to_string()
+    line
 }
 
 /// The page of a sweep.
@@ -287,7 +287,7 @@ mod tests {
                         1 of 4 request outcomes covered\n\
                         no new coverage in the last 2 of 3 seeds\n";
         assert_eq!(text, expected);
-        let line: serde_json::Value = serde_json::from_str(&json(&runs(), &coverage())).unwrap();
+        let line = json(&runs(), &coverage());
         assert_eq!(line["goals"]["split-vote"], 2);
         assert_eq!(line["goals_never_reached"], serde_json::json!(["torn-tail"]));
         assert_eq!(line["signatures"]["linearizability/stale-read"], 1);

@@ -76,6 +76,16 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
+/// Waits for up to a minute until something holds, and returns whether it does.
+#[must_use]
+#[allow(clippy::disallowed_methods, reason = "it waits for real processes")]
+fn eventually(holds: impl Fn() -> bool) -> bool {
+    (0..6_000).any(|_| {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        holds()
+    })
+}
+
 fn interrupt(child: &Child) {
     kill_process(Pid::from_child(child), Signal::INT).expect("the child runs");
 }

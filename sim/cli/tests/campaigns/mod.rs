@@ -1,16 +1,15 @@
 //! Tests of what all commands that run cases have in common: their formats, signals and resumption.
-#![allow(clippy::disallowed_methods, reason = "they wait for real processes")]
 
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::ExitStatusExt;
 use std::process::Child;
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Deserializer, Value};
 
-use super::{Workdir, interrupt, text};
+use super::rehearsals::detcd;
+use super::{Workdir, eventually, interrupt, text};
 
 const GOOD: &str = "cluster n1\nstart all\nput k v\nget k; expect value=v\ncheck all\n";
 
@@ -32,14 +31,18 @@ fn read(workdir: &Workdir, file: &str) -> String {
     fs::read_to_string(workdir.0.join(file)).unwrap_or_default()
 }
 
-fn wait_until(holds: impl Fn() -> bool) {
-    for _ in 0..6_000 {
-        if holds() {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    panic!("it did not happen within a minute");
+fn read_json(workdir: &Workdir, file: &str) -> Value {
+    serde_json::from_str(&read(workdir, file)).unwrap()
+}
+
+/// Interrupts a command once it has come far enough, and returns its standard output.
+fn interrupted(workdir: &Workdir, line: &str, has_begun: impl Fn() -> bool) -> String {
+    let child = spawn(workdir, line);
+    let has_begun = eventually(has_begun);
+    interrupt(&child);
+    let output = child.wait_with_output().unwrap();
+    assert!(has_begun && output.status.code() == Some(130), "{output:?}");
+    text(&output.stdout)
 }
 
 #[test]
@@ -62,6 +65,8 @@ fn json_is_all_of_the_output_and_junit_agrees_with_the_exit_code() {
         ("bench --zones a=1 --load 20/s --time 2s --seeds 1..1 --baseline base/figures.json", 6),
         ("size --zones a=1 --load 20/s --watchers 0 --seeds 1..1 --strict", 0),
         ("rehearse --backup good", 8),
+        ("bisect good --git ./unbuilt --failure-rate 95%", 125),
+        ("serve bad", 7),
     ] {
         let child = spawn(&workdir, &format!("{line} --json --junit it.xml"));
         let output = child.wait_with_output().unwrap();
@@ -91,6 +96,32 @@ fn a_long_run_shows_its_progress_and_is_abandoned_at_a_signal() {
     assert!(table.contains("interrupted: "), "{table}");
     assert!(read(&workdir, "it.xml").contains("tests=\"2\" failures=\"1\""));
     assert!(workdir.0.join("detsim-out/run/1/index.html").is_file());
+    let summary = read_json(&workdir, "detsim-out/run/1/summary.json");
+    assert!(summary["interrupted"] == true && summary["verdict"] == "undecided", "{summary}");
+}
+
+#[test]
+fn the_statistics_of_a_sweep_say_that_it_was_interrupted() {
+    let workdir = workdir("interrupted-sweep");
+    let has_runs = || read(&workdir, "out/sweep.jsonl").lines().count() > 3;
+    interrupted(&workdir, "sweep good -j1 --out out", has_runs);
+    assert_eq!(read_json(&workdir, "out/sweep.json")["interrupted"], true);
+    workdir.check("merge out --out merged", 5, &[]);
+    assert_eq!(read_json(&workdir, "merged/sweep.json")["gaps"][0], "out was cut short");
+    workdir.check("sweep good --seeds 1..2 --out out --resume", 0, &[]);
+    assert_eq!(read_json(&workdir, "out/sweep.json")["interrupted"], false);
+}
+
+#[test]
+fn a_step_of_an_interrupted_rehearsal_is_undecided_though_its_runs_have_passed() {
+    let workdir = workdir("interrupted-rehearsal");
+    let options = "--members 1 --seeds 1..10000 -j1 --out out --json --junit it.xml";
+    let line = format!("rehearse --server {} {options}", detcd());
+    let printed =
+        interrupted(&workdir, &line, || workdir.0.join("out/first-start-2.html").exists());
+    let report: Value = serde_json::from_str(&printed).unwrap();
+    assert_eq!(report["steps"][0]["outcome"], "undecided", "{printed}");
+    assert!(read(&workdir, "it.xml").contains("<failure type=\"first-start\""));
 }
 
 #[test]
@@ -100,11 +131,12 @@ fn a_signal_also_ends_the_programs_that_a_command_waits_for() {
     fs::write(&server, "#!/bin/sh\nsleep 600 &\necho $! >pid\nwait\n").unwrap();
     fs::set_permissions(&server, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     let mut child = spawn(&workdir, "run good --world process --server etcd=./slow");
-    wait_until(|| read(&workdir, "pid").ends_with('\n'));
+    assert!(eventually(|| read(&workdir, "pid").ends_with('\n')));
     kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
     assert_eq!(child.wait().unwrap().signal(), Some(Signal::TERM.as_raw()));
     // A zombie has no executable.
-    wait_until(|| fs::read_link(format!("/proc/{}/exe", read(&workdir, "pid").trim())).is_err());
+    let executable = format!("/proc/{}/exe", read(&workdir, "pid").trim());
+    assert!(eventually(|| fs::read_link(&executable).is_err()));
 }
 
 #[test]
@@ -114,7 +146,7 @@ fn a_killed_shard_goes_on_with_the_same_command_and_with_no_other() {
         let line = format!("{command} --shard 1/2 -j1 --out out");
         let lines = || read(&workdir, "out/sweep.jsonl").matches('\n').count();
         let mut child = spawn(&workdir, &line);
-        wait_until(|| lines() > 3);
+        assert!(eventually(|| lines() > 3));
         child.kill().and_then(|()| child.wait()).unwrap();
         let resumed = format!("resuming after {} runs", lines() - 1);
         workdir.check(&line.replace("600", "602"), 2, &["already contains files"]);
@@ -130,10 +162,7 @@ fn a_killed_shard_goes_on_with_the_same_command_and_with_no_other() {
 fn an_interrupted_night_is_red_until_it_is_resumed() {
     let workdir = workdir("interrupted-night");
     let line = "nightly good --seeds 300 -j1 --out out";
-    let child = spawn(&workdir, line);
-    wait_until(|| read(&workdir, "out/sweep.jsonl").lines().count() > 3);
-    interrupt(&child);
-    assert_eq!(child.wait_with_output().unwrap().status.code(), Some(130));
+    interrupted(&workdir, line, || read(&workdir, "out/sweep.jsonl").lines().count() > 3);
     assert!(read(&workdir, "out/night.md").contains("Night 1: red"));
     assert!(read(&workdir, "out/night.xml").contains("<failure"));
     let unfinished = read(&workdir, "out/unfinished.json");

@@ -10,7 +10,7 @@ mod releases;
 
 use detsim_record::RunRecord;
 
-use super::{Workdir, skip, text};
+use super::{Workdir, eventually, skip, text};
 
 /// Its expectation is wrong, so it fails with any server.
 const SCENARIO: &str = "cluster n1 heartbeat-interval=20 election-timeout=200\nstart all\n\
@@ -118,7 +118,6 @@ fn guests(parent: u32) -> Vec<std::path::PathBuf> {
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "it waits for real processes")]
 #[ignore = "needs etcd: .ci/full etcd-tests"]
 fn no_guest_outlives_a_killed_detsim() {
     let (workdir, world) = failed_in_the_sandbox("killed");
@@ -126,20 +125,13 @@ fn no_guest_outlives_a_killed_detsim() {
         .unwrap();
     let line = format!("run long.scenario --seed 1 {world}");
     let mut detsim = workdir.detsim(&line.split(' ').collect::<Vec<_>>()).spawn().unwrap();
-    let eventually = |holds: &dyn Fn() -> bool| {
-        (0..6_000).any(|_| {
-            std::thread::sleep(std::time::Duration::from_millis(10));
-            holds()
-        })
-    };
-    let has_started = eventually(&|| guests(detsim.id()).len() == 3);
+    let has_started = eventually(|| guests(detsim.id()).len() == 3);
     let started = guests(detsim.id());
     detsim.kill().unwrap();
     detsim.wait().unwrap();
     // A zombie has no executable.
-    assert!(
-        has_started && eventually(&|| started.iter().all(|it| it.join("exe").read_link().is_err()))
-    );
+    let have_ended = || started.iter().all(|guest| guest.join("exe").read_link().is_err());
+    assert!(has_started && eventually(have_ended));
 }
 
 #[test]

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim::requests;
-use detsim_campaign::Campaign;
 use detsim_campaign::library::Loaded;
 use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Campaign, interrupt};
 use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary::{self, Colours};
@@ -136,7 +136,12 @@ impl<'a> Output<'a> {
         let index = folder.index(&self.runs, &self.catalog, &self.requested.section(&table));
         let report = folder.note(index).map(|path| shown(&path)).unwrap_or_default();
         let tally = Tally::of(&self.runs);
-        let json = serde_json::json!({ "verdict": verdict, "tally": tally });
+        let is_interrupted = interrupt::is_requested();
+        let json = serde_json::json!({
+            "verdict": if is_interrupted { verdict.max(Verdict::Undecided) } else { verdict },
+            "interrupted": is_interrupted,
+            "tally": tally,
+        });
         folder.note(folder.put(SUMMARY, format!("{json:#}\n")));
         self.print(&tally, &table, &report);
         format.finish(self.campaign, verdict.exit_code(), || junit(&self.runs, &[]))

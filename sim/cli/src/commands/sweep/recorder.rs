@@ -10,7 +10,7 @@ use detsim::swarm::LONG;
 use detsim_campaign::folder::Folder;
 use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::{Choice, LOOP, WorldKind};
-use detsim_campaign::{Campaign, Usage, header};
+use detsim_campaign::{Campaign, Usage, header, interrupt};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary;
 use detsim_reports::sweep::code::{PROFILE, profile};
@@ -171,7 +171,11 @@ impl SweepRecorder {
     /// Writes the statistics, and the page of all runs to `page`. Returns the statistics.
     pub fn write_reports(&self, title: &str, page: &str) -> String {
         let coverage = self.coverage();
-        let json = report::json(&self.results, &coverage);
+        let mut json = report::json(&self.results, &coverage);
+        // The verdicts of the runs do not show that others are missing.
+        json["interrupted"] = interrupt::is_requested().into();
+        json["gaps"] = self.gaps.clone().into();
+        let json = json.to_string();
         self.put(page, report::page(title, &self.results, &coverage));
         self.put("sweep.json", json.clone());
         if let Some(lines) = &self.results.code {
@@ -188,6 +192,9 @@ impl SweepRecorder {
         let test = |scenario: &str| self.head.test(scenario);
         let mut code = campaign.gate.judge_tests(&mut self.results.runs, test).exit_code();
         let mut title = "detsim sweep".to_owned();
+        if interrupt::is_requested() {
+            title += ", interrupted";
+        }
         let mut own = Vec::new();
         if !self.gaps.is_empty() {
             let explanation = format!("incomplete sweep: {}", self.gaps.join(", "));

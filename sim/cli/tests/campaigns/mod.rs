@@ -82,6 +82,20 @@ fn json_is_all_of_the_output_and_junit_agrees_with_the_exit_code() {
 }
 
 #[test]
+fn a_check_of_determinism_leaves_no_folder() {
+    let workdir = workdir("no-folder");
+    workdir.check("run good --seed 1 --check-determinism", 0, &["identical events"]);
+    assert!(!workdir.0.join("detsim-out").exists());
+}
+
+#[test]
+fn a_baseline_that_the_shell_has_emptied_is_refused_with_that_reason() {
+    let workdir = workdir("emptied");
+    workdir.write("base", "");
+    workdir.check("bench good --baseline base --json", 2, &["A shell empties the file"]);
+}
+
+#[test]
 fn a_long_run_shows_its_progress_and_is_abandoned_at_a_signal() {
     let workdir = workdir("interrupted");
     let mut child = spawn(&workdir, "run good endless --seed 1 -j1 --junit it.xml");

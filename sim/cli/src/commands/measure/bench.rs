@@ -219,6 +219,11 @@ fn mixes_servers(scenario: &Loaded) -> Result<bool, Usage> {
 fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, Usage> {
     let wrong = |why: String| Usage(format!("--baseline: {}: {why}", shown(file)));
     let text = std::fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;
+    if text.is_empty() {
+        let why = "it is empty. A shell empties the file after `>` before detsim can read it, so \
+                   send the new figures to another file";
+        return Err(wrong(why.to_owned()));
+    }
     let stored = report::read_baseline(&text).map_err(wrong)?;
     let counterpart = |now: &Subject| {
         let alike =

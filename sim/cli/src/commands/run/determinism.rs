@@ -7,6 +7,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use detsim::trace::first_difference;
+use detsim_campaign::demands::Gate;
+use detsim_campaign::folder::Folder;
 use detsim_campaign::job::Job;
 use detsim_campaign::library::Loaded;
 use detsim_campaign::worlds::Choice;
@@ -18,7 +20,7 @@ use detsim_results::command;
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
-use crate::args::FormatArgs;
+use crate::args::CampaignArgs;
 use crate::console;
 use crate::output::{junit, overruled, own_case};
 
@@ -35,22 +37,29 @@ struct Twice {
     choice: Choice,
 }
 
-/// Checks all jobs of a campaign.
+/// Checks each scenario with each of its seeds.
 ///
 /// # Errors
 ///
-/// If the world is not deterministic, or this program cannot find its own executable.
+/// If the world is not deterministic, or this program cannot find its own executable or make a
+/// temporary folder.
 pub fn check(
-    campaign: &Campaign,
+    options: &CampaignArgs,
+    gate: Gate,
     series: &[Series<&Loaded>],
     budget: Option<Duration>,
     choice: &Choice,
-    format: &FormatArgs,
 ) -> Result<u8, Usage> {
     choice.require_deterministic("--check-determinism")?;
     let program = std::env::current_exe()
         .map_err(|error| Usage(format!("cannot locate this executable: {error}")))?;
     let twice = Twice { program, choice: choice.hashing_memory() };
+    // No report is written, so the working directory need not be writable.
+    let scratch =
+        Scratch::create().map_err(|error| Usage(format!("no temporary folder: {error}")))?;
+    let folder = Folder::open(Some(scratch.as_ref()), "run")?;
+    let campaign = Campaign::new(options.workers.get(), folder, gate);
+    let format = options.format();
     let mut runs = Vec::new();
     let mut equal = 0;
     let work = |scenario: &&Loaded, seed| (seed, twice.compare(&Job { scenario, seed }));
@@ -82,7 +91,7 @@ pub fn check(
             println!("{}", run.command);
         }
     }
-    Ok(format.finish(campaign, worst.exit_code(), || junit(&runs, &[])))
+    Ok(format.finish(&campaign, worst.exit_code(), || junit(&runs, &[])))
 }
 
 impl Compared {

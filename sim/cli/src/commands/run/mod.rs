@@ -112,10 +112,10 @@ pub(crate) fn run(command: Run) -> Result<u8, Usage> {
     if let Some(file) = &how.trace {
         return trace_only(&series, &choice, &gate, file, format.json);
     }
-    let campaign = how.campaign.open("run", gate)?;
     if how.check_determinism {
-        return determinism::check(&campaign, &series, budget, &choice, format);
+        return determinism::check(&how.campaign, gate, &series, budget, &choice);
     }
+    let campaign = how.campaign.open("run", gate)?;
     if only_job(&series).is_none() && !is_tour {
         eprintln!("{}", announcement(&campaign, series.len(), seeds, budget));
     }

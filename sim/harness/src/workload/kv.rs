@@ -2,20 +2,12 @@
 //! measurements, and is always an open loop.
 
 use detsim_kernel::seed::Draw;
-use detsim_language::value::{Entry, Parameter, Settings, ValueType};
+use detsim_language::value::{Entry, Settings, ValueType};
 use detsim_record::{Blob, Call, Operation, Outcome, Put, Range};
 
 use super::generator::ValueGenerator;
 use super::{Clients, ROUND, Workload};
-
-const fn parameter(
-    name: &'static str,
-    kind: ValueType,
-    default: &'static str,
-    meaning: &'static str,
-) -> Parameter {
-    Parameter { name, kind, default, meaning }
-}
+use crate::faults::nemesis::parameter;
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {

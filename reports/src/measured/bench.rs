@@ -181,6 +181,7 @@ pub(super) fn requests(subject: &Subject) -> Table {
     let numbers = ["count", "offered", "achieved", "p50", "p99", "p99.9", "max", "errors"]
         .map(Column::number);
     let mut table = Table::new([Column::text("request")].into_iter().chain(numbers));
+    let mut outages = Vec::new();
     for (index, (kind, requests)) in subject.requests.iter().enumerate() {
         // `write` and `all` may say nothing new.
         if subject.requests[..index].iter().any(|it| it.1 == *requests) {
@@ -194,6 +195,16 @@ pub(super) fn requests(subject: &Subject) -> Table {
             .map(|it| requests.latencies.at(it).map(measured).unwrap_or_default());
         let errors = show(Unit::Share, f64::from(requests.errors().unwrap_or(0)) / 100.0);
         table.row(cells![*kind, requests.count(), offered, achieved, p50, p99, p999, max, errors]);
+        let longest = subject.samples(&format!("{kind}.outage_ns")).into_iter().reduce(f64::max);
+        outages.extend(longest.map(|nanos| (*kind, nanos)));
+    }
+    if outages.iter().any(|(_, nanos)| *nanos > 0.0) {
+        let shown = outages.iter().map(|&(kind, nanos)| match nanos {
+            0.0 => format!("{kind} none"),
+            f64::INFINITY => format!("{kind} never ended"),
+            _ => format!("{kind} {}", show(Unit::Time, nanos)),
+        });
+        table.note(format!("Longest outages: {}.", Vec::from_iter(shown).join(", ")));
     }
     if subject.requests.is_empty() {
         table.note("No request was measured.");

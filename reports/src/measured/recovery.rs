@@ -1,11 +1,11 @@
 //! What `detsim size` reads from a run: the write outage after a fault, and the cost of a request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_measure::Latencies;
 use detsim_record::{
-    Call, FaultEvent, MemberIndex, NemesisEvent, Operation, Outcome, RaftRole, ResourceSample,
-    RunRecord, Time,
+    Call, MemberIndex, Operation, Outcome, Processes,  ResourceSample, RunRecord, Time,
+    outages,
 };
 
 /// A request is stalled when it has waited this many times the p95 latency of writes.
@@ -14,8 +14,8 @@ const STALLED: u64 = 3;
 /// How a cluster got over a fault; times are in nanoseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// Time from the fault until a write invoked after it first succeeds; `None` if none does. It
-    /// is 0 if no remaining member stalled or failed a request meanwhile.
+    /// The longest outage of writes until one that was invoked after the fault succeeds; `None` if
+    /// none does. It is 0 if no remaining member stalled or failed a request meanwhile.
     pub outage: Option<u64>,
     /// Whether the fault hit the leader, if observable.
     pub hits_leader: bool,
@@ -26,32 +26,45 @@ pub struct Recovery {
 impl Recovery {
     /// Measures a run with one fault; `None` if it has none.
     pub fn of(run: &RunRecord) -> Option<Recovery> {
+        let history = &run.history;
         let fault = first_fault(run)?;
-        let first = |since: Time, counts: &dyn Fn(&Operation) -> bool| {
-            let later =
-                run.history.operations.iter().filter(|it| succeeded(it) && it.invoked >= since);
-            later.filter(|it| counts(it)).map(|it| it.completed.0 - since.0).min()
-        };
-        let recovers = first(fault.at, &is_write);
-        let returns = returned(run, fault.at).and_then(|(member, since)| {
-            first(since, &|it| it.member == member && needs_quorum(it))
+        let writes = history.operations.iter().filter(|request| request.call.is_write());
+        let outage = first_success(writes.clone(), fault.at).map(|recovered| {
+            if !is_interrupted(run, &fault, recovered) {
+                return 0;
+            }
+            let all = outages(writes, &(fault.at..recovered));
+            let longest = all.iter().take_while(|outage| outage.from < recovered).max();
+            longest.map_or(0, |outage| outage.lasts.as_nanos() as u64)
         });
-        let led =
-            run.internals.raft.iter().filter(|it| it.role == RaftRole::Leader && it.at < fault.at);
-        Some(Recovery {
-            outage: recovers.map(|after| if is_interrupted(run, fault, after) { after } else { 0 }),
-            hits_leader: led
-                .max_by_key(|it| it.term)
-                .is_some_and(|it| fault.members.contains(&it.member)),
-            returns,
-        })
+        let restart = history.facts().processes.uptimes.iter().find(|up| fault.at < up.from);
+        let returns = restart.and_then(|up| {
+            let own = history.operations.iter().filter(|request| request.member == up.host);
+            let served =
+                first_success(own.filter(|request| request.call.is_linearizable()), up.from)?;
+            Some(served.0 - up.from.0)
+        });
+        let leaderships = history.facts().leaderships(&run.internals.raft);
+        let leader =
+            leaderships.iter().filter(|led| led.from < fault.at).max_by_key(|led| led.term);
+        let hits_leader = leader.is_some_and(|led| fault.members.contains(&led.member));
+        Some(Recovery { outage, hits_leader, returns })
     }
+}
+
+/// When the first of the requests that were invoked from `since` on succeeded.
+fn first_success<'a>(requests: impl Iterator<Item = &'a Operation>, since: Time) -> Option<Time> {
+    let later = requests.filter(|request| succeeded(request) && since <= request.invoked);
+    later.map(|request| request.completed).min()
 }
 
 /// The elections while a run was measured, by the terms in its replies.
 pub fn elections(run: &RunRecord) -> u64 {
-    let measured =
-        run.history.operations.iter().filter(|it| needs_quorum(it) && it.completed >= begins(run));
+    let measured = run
+        .history
+        .operations
+        .iter()
+        .filter(|it| it.call.is_linearizable() && it.completed >= begins(run));
     let terms = measured.filter_map(|it| it.reply()).map(|it| it.header.raft_term);
     terms.clone().max().zip(terms.min()).map_or(0, |(last, first)| last - first)
 }
@@ -60,27 +73,14 @@ fn begins(run: &RunRecord) -> Time {
     run.history.load.begins.unwrap_or(Time::ZERO)
 }
 
-/// Whether it is a put or a delete.
-pub fn is_write(operation: &Operation) -> bool {
-    matches!(operation.call, Call::Put(_) | Call::DeleteRange(_))
-}
-
-/// Whether it is a write or a linearizable read.
-pub fn needs_quorum(operation: &Operation) -> bool {
-    match &operation.call {
-        Call::Range(range) => !range.serializable,
-        call => is_write(operation) || matches!(call, Call::Txn(_)),
-    }
-}
-
-/// Whether a request that needs a quorum stalled or failed within `recovers` nanoseconds of the
-/// fault. Requests to the members that the fault hit say nothing about the cluster, unless it hit
+/// Whether a request that needs a quorum stalled or failed between the fault and the time
+/// `to`. Requests to the members that the fault hit say nothing about the cluster, unless it hit
 /// all. Writes may be slower after the fault for good, if the new quorum is farther away.
-fn is_interrupted(run: &RunRecord, fault: &NemesisEvent, recovers: u64) -> bool {
-    let (from, to) = (fault.at, Time(fault.at.0 + recovers));
+fn is_interrupted(run: &RunRecord, fault: &Failure, to: Time) -> bool {
+    let from = fault.at;
     let operations = &run.history.operations;
     let p95 = |is_within: &dyn Fn(&Operation) -> bool| {
-        let writes = operations.iter().filter(|it| matches!(it.call, Call::Put(_)));
+        let writes = operations.iter().filter(|request| request.call.is_write());
         let writes = writes.filter(|it| succeeded(it) && is_within(it));
         Latencies::from_iter(writes.map(|it| it.completed.0 - it.invoked.0)).at(9_500).unwrap_or(0)
     };
@@ -89,19 +89,9 @@ fn is_interrupted(run: &RunRecord, fault: &NemesisEvent, recovers: u64) -> bool 
     let pending = operations.iter().filter(|it| it.invoked < to && it.completed > from);
     pending.filter(|it| hits_all || !fault.members.contains(&it.member)).any(|it| {
         let waited = it.completed.min(to).0 - it.invoked.max(from).0;
-        needs_quorum(it) && (waited > STALLED * usual || it.completed <= to && !succeeded(it))
+        it.call.is_linearizable()
+            && (waited > STALLED * usual || it.completed <= to && !succeeded(it))
     })
-}
-
-/// The member that was started after the fault, and when.
-fn returned(run: &RunRecord, fault: Time) -> Option<(MemberIndex, Time)> {
-    let later = run.history.nemesis_events.iter().filter(|event| event.at > fault);
-    later.flat_map(|it| it.fault_events.iter().map(|fault_event| (it.at, fault_event))).find_map(
-        |(at, fault_event)| match fault_event {
-            FaultEvent::Started(member) => Some((*member, at)),
-            _ => None,
-        },
-    )
 }
 
 /// A counter's growth over all members for each request of a kind, extrapolated from its samples
@@ -109,7 +99,7 @@ fn returned(run: &RunRecord, fault: Time) -> Option<(MemberIndex, Time)> {
 pub fn cost(
     run: &RunRecord,
     counted: fn(&ResourceSample) -> u64,
-    is_counted: fn(&Operation) -> bool,
+    is_counted: fn(&Call) -> bool,
 ) -> Option<f64> {
     let period = begins(run)..run.history.load.ends.unwrap_or(run.history.ended);
     let mut ends: BTreeMap<MemberIndex, (&ResourceSample, &ResourceSample)> = BTreeMap::new();
@@ -120,7 +110,7 @@ pub fn cost(
         counted(last).saturating_sub(counted(first)) as f64 / last.at.since(first.at).as_secs_f64()
     });
     let all = rates.reduce(|sum, it| sum + it)? * period.end.since(period.start).as_secs_f64();
-    let requests = run.history.operations.iter().filter(|it| succeeded(it) && is_counted(it));
+    let requests = run.history.operations.iter().filter(|it| succeeded(it) && is_counted(&it.call));
     let requests = requests.filter(|it| period.contains(&it.completed)).count();
     (requests > 0 && all > 0.0).then(|| all / requests as f64)
 }
@@ -129,19 +119,20 @@ fn succeeded(operation: &Operation) -> bool {
     matches!(operation.outcome, Some(Outcome::Ok(_)))
 }
 
-/// The first fault after the warm-up. Earlier faults are part of the setup.
-fn first_fault(run: &RunRecord) -> Option<&NemesisEvent> {
-    let breaks = |fault_event: &FaultEvent| {
-        matches!(
-            fault_event,
-            FaultEvent::Ended(_)
-                | FaultEvent::PowerLost(_)
-                | FaultEvent::Begins(_)
-                | FaultEvent::Happens { .. }
-        )
-    };
-    let mut later = run.history.nemesis_events.iter().filter(|event| event.at >= begins(run));
-    later.find(|event| event.fault_events.iter().any(breaks))
+/// When members were killed, lost power or were asked to stop.
+struct Failure {
+    at: Time,
+    members: BTreeSet<MemberIndex>,
+}
+
+/// The first such fault after the warm-up. Earlier ones are part of the setup.
+fn first_fault(run: &RunRecord) -> Option<Failure> {
+    let Processes { downtimes, shutdowns, .. } = &run.history.facts().processes;
+    let stops = shutdowns.iter().map(|shutdown| (shutdown.from, shutdown.host));
+    let all = stops.chain(downtimes.iter().map(|down| (down.from, down.host)));
+    let at = all.clone().map(|(at, _)| at).filter(|at| begins(run) <= *at).min()?;
+    let members = all.filter(|(when, _)| *when == at).map(|(_, host)| host).collect();
+    Some(Failure { at, members })
 }
 
 #[cfg(test)]
@@ -156,16 +147,9 @@ mod tests {
         history.wrote(before, 1_004, 2);
         let after = history.put(0, 2_500, "k", "after");
         history.wrote(after, 3_000, 3);
-        let mut run = history.run;
-        assert_eq!(Recovery::of(&run), None, "nothing broke");
-        let (at, fault_events) = (ms(2_000), vec![FaultEvent::Ended(MemberIndex(0))]);
-        run.history.nemesis_events.push(NemesisEvent {
-            at,
-            members: vec![MemberIndex(0)],
-            what: String::new(),
-            fault_events,
-        });
-        assert_eq!(Recovery::of(&run).unwrap().outage, Some(1_000_000_000));
+        assert_eq!(Recovery::of(&history.run), None, "nothing broke");
+        history.stops(2_000, &[0], "kill n1");
+        assert_eq!(Recovery::of(&history.run).unwrap().outage, Some(500_000_000));
     }
 
     #[test]
@@ -187,7 +171,7 @@ mod tests {
         };
         assert_eq!(measured(2, 5, 4), (Some(0), false));
         assert_eq!(measured(2, 60, 60), (Some(0), false), "the quorum is farther away");
-        assert_eq!(measured(1, 970, 4), (Some(1_000_000_000), true));
+        assert_eq!(measured(1, 970, 4), (Some(999_000_000), true));
     }
 
     #[test]
@@ -217,7 +201,10 @@ mod tests {
         run.history.load.ends = Some(ms(2_500));
         assert_eq!(Recovery::of(&run).unwrap().returns, Some(320_000_000));
         // 30 messages and 8 syncs a second, for two writes in 2.5 s.
-        let costs = (cost(&run, |it| it.sent, needs_quorum), cost(&run, |it| it.syncs, is_write));
+        let costs = (
+            cost(&run, |it| it.sent, Call::is_linearizable),
+            cost(&run, |it| it.syncs, Call::is_write),
+        );
         assert_eq!(costs, (Some(37.5), Some(10.0)));
     }
 }

@@ -7,13 +7,13 @@ use std::time::Duration;
 use detsim_measure::benchmark::{Subject, Unit};
 use detsim_measure::statistics::{Estimate, is_rarer};
 use detsim_measure::{Latencies, NEVER};
-use detsim_record::RunRecord;
 use detsim_record::words::counted;
+use detsim_record::{Call, RunRecord};
 use detsim_results::tally::Tally;
 use maud::html;
 use serde_json::json;
 
-use super::recovery::{Recovery, cost, elections, is_write, needs_quorum};
+use super::recovery::{Recovery, cost, elections};
 use super::{STYLE, bench, interval, lines, notes, plots, show};
 use crate::cells;
 use crate::render::html::document;
@@ -90,8 +90,8 @@ pub fn fault_free_figures(
     let figures = [
         (ELECTIONS, Some(elections(run) as f64)),
         (OBSERVED, Some(lasts.as_secs_f64())),
-        (COSTS[0], cost(run, |it| it.sent, needs_quorum)),
-        (COSTS[1], cost(run, |it| it.syncs, is_write)),
+        (COSTS[0], cost(run, |it| it.sent, Call::is_linearizable)),
+        (COSTS[1], cost(run, |it| it.syncs, Call::is_write)),
     ];
     figures.into_iter().filter(|it| it.1.is_some()).map(|it| (it.0.to_owned(), it.1))
 }

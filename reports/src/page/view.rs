@@ -11,11 +11,10 @@ use super::lanes::{self, Lanes};
 use super::observed;
 use crate::story::{Band, Segment, Story, versions};
 use detsim_record::names::Names;
-use detsim_record::words;
 use detsim_record::{
-    Blob, Call, Clock, FaultEvent, Finding, LongestOrder, MemberIndex, OpId, Outcome, RunRecord,
-    Time,
+    Blob, Call, Clock, Finding, LongestOrder, MemberIndex, OpId, Outcome, RunRecord, Time,
 };
+use detsim_record::{DataChange, NewData, words};
 
 /// Maximum number of filterable keys per operation.
 const KEYS_PER_OPERATION_MAX: usize = 32;
@@ -211,15 +210,16 @@ impl<'a> BandView<'a> {
 
 /// Disks that were wiped, restored from a snapshot, or copied.
 fn disks(run: &RunRecord) -> Vec<(u64, MemberIndex, &'static str)> {
-    let fault_events = run.history.nemesis_events.iter().flat_map(|event| {
-        event.fault_events.iter().filter_map(|fault_event| match fault_event {
-            FaultEvent::Wiped(member) => Some((event.at.0, *member, "wiped")),
-            FaultEvent::Restored(member) => Some((event.at.0, *member, "restored")),
-            FaultEvent::Copied { to, .. } => Some((event.at.0, *to, "copied")),
-            _ => None,
-        })
-    });
-    fault_events.collect()
+    let shown = |change: &DataChange| {
+        let word = match change.data {
+            NewData::Wiped => "wiped",
+            NewData::Restored => "restored",
+            NewData::CopiedFrom(_) => "copied",
+            NewData::Moved => return None,
+        };
+        Some((change.at.0, change.host, word))
+    };
+    run.history.facts().processes.data_changes.iter().filter_map(shown).collect()
 }
 
 fn operations(

@@ -5,6 +5,7 @@ mod backup;
 
 use std::fmt::Write;
 
+use detsim_record::Outage;
 use maud::{Markup, html};
 use serde::Serialize;
 use serde_json::{Map, json};
@@ -88,8 +89,10 @@ pub struct Row {
     pub outcome: Outcome,
     /// What happened and what clients saw, in sentences; or why it was skipped.
     pub seen: Vec<String>,
-    /// The longest time in which no write succeeded, in nanoseconds, and whether that ended.
-    pub outage: Option<(u64, bool)>,
+    /// The cluster's worst outage.
+    pub outage: Option<Outage>,
+    /// The worst outage of each class of request, by the name of the class.
+    pub outages: Vec<(&'static str, Outage)>,
     /// What was lost; `None` if nothing can be said.
     pub lost: Option<String>,
     /// What to change, in sentences.
@@ -107,13 +110,30 @@ pub struct Replay {
     pub command: String,
 }
 
+fn show_outage(outage: Outage) -> String {
+    match outage.lasts.as_nanos() as u64 {
+        nanos if outage.is_open() => format!("over {} s (never ended)", seconds(nanos, 1)),
+        nanos @ ..1_000_000_000 => format!("{} ms", nanos / 1_000_000),
+        nanos => format!("{} s", seconds(nanos, 1)),
+    }
+}
+
 impl Row {
     fn outage(&self) -> Option<String> {
-        self.outage.map(|outage| match outage {
-            (nanos, false) => format!("over {} s", seconds(nanos, 0)),
-            (nanos @ ..1_000_000_000, true) => format!("{} ms", nanos / 1_000_000),
-            (nanos, true) => format!("{} s", seconds(nanos, 1)),
-        })
+        self.outage.map(show_outage)
+    }
+
+    /// What clients saw. That includes the outage of each class of request, if any had one.
+    fn sentences(&self) -> Vec<String> {
+        let mut sentences = self.seen.clone();
+        if self.outages.iter().any(|(_, outage)| outage.lasts >= Outage::NOTABLE) {
+            let shown = self
+                .outages
+                .iter()
+                .map(|(class, outage)| format!("{class} {}", show_outage(*outage)));
+            sentences.push(format!("Longest outages: {}.", Vec::from_iter(shown).join(", ")));
+        }
+        sentences
     }
 
     /// Its lines below the first one in a terminal.
@@ -125,7 +145,7 @@ impl Row {
             .first()
             .filter(|_| self.outcome > Outcome::Warning)
             .map(|it| it.command.clone());
-        self.seen.iter().cloned().chain(lost).chain(advice).chain(command).collect()
+        self.sentences().into_iter().chain(lost).chain(advice).chain(command).collect()
     }
 
     fn markup(&self) -> Markup {
@@ -139,7 +159,7 @@ impl Row {
                     a href=(address(&run.scenario)) title=(run.command) { "scenario" }
                 } }
             }
-            td { @for sentence in &self.seen { p { (sentence) } } }
+            td { @for sentence in self.sentences() { p { (sentence) } } }
             td { (self.outage().unwrap_or_default()) }
             td { (self.lost.as_deref().unwrap_or_default()) }
             td { @for sentence in &self.advice { p { (sentence) } } }
@@ -177,13 +197,15 @@ impl Report {
 
     /// One JSON object. Paths are relative to the report's folder.
     pub fn json(&self) -> String {
-        let outage = |(nanos, has_ended)| json!({"ns": nanos, "has_ended": has_ended});
+        let outage = |outage: Outage| json!({"ns": outage.lasts.as_nanos() as u64, "has_ended": !outage.is_open()});
         let step = |row: &Row| {
+            let outages = row.outages.iter().map(|(class, worst)| (*class, outage(*worst)));
             json!({
                 "step": row.name,
                 "outcome": row.outcome.words().0,
                 "seen": row.seen,
                 "outage": row.outage.map(outage),
+                "outages": serde_json::Value::from_iter(outages),
                 "lost": row.lost,
                 "advice": row.advice,
                 "runs": row.runs,

@@ -119,7 +119,7 @@ pub fn faults(run: &RunRecord, bands: &[Band], lives: &MemberTimelines) -> Vec<E
 pub fn disks(run: &RunRecord) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     let mut seen = vec![false; run.history.members.len()];
-    for event in &run.history.nemesis_events {
+    for event in run.history.nemesis_events.iter() {
         let (mut first, mut wiped, mut restored) = (Vec::new(), Vec::new(), Vec::new());
         for fault_event in &event.fault_events {
             match fault_event {

@@ -2,11 +2,13 @@
 //! while requests hang. Only requests that need a quorum count, since an isolated member still
 //! serves local reads.
 
-use super::timelines::{MemberState, MemberTimelines};
-use detsim_record::{Call, MemberIndex, Operation, Outcome, PerMember, RunRecord};
+use std::time::Duration;
 
-/// A request that waits this long marks an outage, in nanoseconds.
-const WAITS_NS: u64 = 1_000_000_000;
+use super::timelines::{MemberState, MemberTimelines};
+use detsim_record::{MemberIndex, Operation, PerMember, RunRecord, Time, outages};
+
+/// An outage is drawn from the first request that waits this long in it.
+const HANGS: Duration = Duration::from_secs(1);
 
 /// An interval in which a member's availability is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +24,8 @@ pub struct Service {
 /// Availability by member index. In the gaps between intervals the member is down or not queried.
 pub fn services(run: &RunRecord, lives: &MemberTimelines) -> Vec<Vec<Service>> {
     let mut requested: Vec<Vec<&Operation>> = vec![Vec::new(); run.history.members.len()];
-    for operation in run.history.operations.iter().filter(|it| needs_the_cluster(&it.call)) {
+    for operation in run.history.operations.iter().filter(|request| request.call.is_linearizable())
+    {
         if let Some(of_member) = requested.at_mut(operation.member) {
             of_member.push(operation);
         }
@@ -30,23 +33,13 @@ pub fn services(run: &RunRecord, lives: &MemberTimelines) -> Vec<Vec<Service>> {
     let of_member = |(member, requested): (MemberIndex, &Vec<&Operation>)| {
         let ready = run.internals.ready.iter().filter(|ready| ready.member == member);
         let ready: Vec<u64> = ready.map(|ready| ready.at.0).collect();
-        let answers = answers(requested);
         let mut services = Vec::new();
         for (from, to) in running(lives, member) {
-            of_process((from, to), requested, &answers, &ready, &mut services);
+            of_process((from, to), requested, &ready, &mut services);
         }
         services
     };
     requested.indexed().map(of_member).collect()
-}
-
-/// When requests were answered, ascending.
-fn answers(requested: &[&Operation]) -> Vec<u64> {
-    let is_answered = |it: &&&Operation| matches!(it.outcome, Some(Outcome::Ok(_)));
-    let mut answers: Vec<u64> =
-        requested.iter().filter(is_answered).map(|it| it.completed.0).collect();
-    answers.sort_unstable();
-    answers
 }
 
 /// The intervals in which a member's process runs.
@@ -66,29 +59,34 @@ fn running(lives: &MemberTimelines, member: MemberIndex) -> Vec<(u64, u64)> {
 fn of_process(
     (from, to): (u64, u64),
     requested: &[&Operation],
-    answers: &[u64],
     ready: &[u64],
     services: &mut Vec<Service>,
 ) {
-    let within = |times: &[u64]| times.iter().copied().find(|at| (from..to).contains(at));
-    let ready = within(ready);
+    let is_within = |at: &u64| (from..to).contains(at);
+    let ready = ready.iter().copied().find(is_within);
     let mut at = from;
     if let Some(ready) = ready {
         push(services, (from, ready), false);
         at = ready;
     }
-    let begins = ready.or(within(answers)).unwrap_or(to);
-    for operation in requested.iter().filter(|it| (from..to).contains(&it.invoked.0)) {
-        let invoked = operation.invoked.0;
-        let next = answers.partition_point(|answer| *answer <= invoked);
-        let next = answers.get(next).copied().unwrap_or(to).min(to);
-        let gave_up = operation.completed.0.min(to);
-        if invoked < at || gave_up.min(next) - invoked < WAITS_NS {
+    let answered = requested.iter().filter(|request| request.reply().is_some());
+    let first_answer = answered.map(|request| request.completed.0).filter(is_within).min();
+    let begins = ready.or(first_answer).unwrap_or(to);
+    let sent = requested.iter().copied().take_while(|request| request.invoked.0 < to);
+    let all = outages(sent.clone(), &(Time(from)..Time(to)));
+    for outage in all.iter().filter(|outage| outage.lasts >= HANGS) {
+        let until = if outage.has_ended { outage.until().min(Time(to)) } else { Time(to) };
+        // A member that refuses a request at once does serve.
+        let hangs = |request: &&Operation| {
+            at.max(outage.from.0) <= request.invoked.0
+                && request.completed.min(until).since(request.invoked) >= HANGS
+        };
+        let Some(Time(invoked)) = sent.clone().find(hangs).map(|request| request.invoked) else {
             continue;
-        }
+        };
         push(services, (at.max(begins.min(invoked)), invoked), true);
-        push(services, (invoked, next), false);
-        at = next;
+        push(services, (invoked, until.0), false);
+        at = until.0;
     }
     push(services, (at.max(begins), to), true);
 }
@@ -98,20 +96,6 @@ fn push(services: &mut Vec<Service>, (from, to): (u64, u64), is_served: bool) {
         _ if from >= to => {}
         Some(last) if last.to == from && last.is_served == is_served => last.to = to,
         _ => services.push(Service { from, to, is_served }),
-    }
-}
-
-/// Whether a call needs a quorum.
-fn needs_the_cluster(call: &Call) -> bool {
-    match call {
-        Call::Range(range) => !range.serializable,
-        Call::MemberList { linearizable } => *linearizable,
-        Call::Put(_)
-        | Call::DeleteRange(_)
-        | Call::Txn(_)
-        | Call::LeaseGrant { .. }
-        | Call::LeaseRevoke { .. } => true,
-        _ => false,
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{FaultEvent, MemberIndex, PerMember, RaftRole, RaftState, RunRecord};
+use detsim_record::{History, MemberIndex, PerMember, RaftRole, RaftState, RunRecord, Time};
 
 /// A member's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,14 +61,15 @@ impl MemberTimelines {
         let indices = identities(run);
         let mut members = vec![Member::default(); run.history.members.len()];
         let mut raft = run.raft_states().iter().peekable();
-        for event in &run.history.nemesis_events {
-            while let Some(state) = raft.next_if(|state| state.at < event.at) {
+        for (at, host, is_start) in starts_and_ends(&run.history) {
+            while let Some(state) = raft.next_if(|state| state.at < at) {
                 see(&mut members, &indices, state);
             }
-            event
-                .fault_events
-                .iter()
-                .for_each(|fault_event| happen(&mut members, event.at.0, fault_event));
+            match members.at_mut(host) {
+                Some(member) if is_start => member.come_up(at.0),
+                Some(member) => member.go_down(at.0),
+                None => {}
+            }
         }
         raft.for_each(|state| see(&mut members, &indices, state));
         MemberTimelines(members.into_iter().map(|member| member.end(run.history.ended.0)).collect())
@@ -149,16 +150,17 @@ impl Member {
     }
 }
 
-fn happen(members: &mut [Member], at: u64, fault_event: &FaultEvent) {
-    match fault_event {
-        FaultEvent::Started(member) => {
-            members.at_mut(*member).into_iter().for_each(|it| it.come_up(at))
-        }
-        FaultEvent::Ended(member) => {
-            members.at_mut(*member).into_iter().for_each(|it| it.go_down(at))
-        }
-        _ => {}
+/// When the process of which host started (`true`) or ended, in order.
+fn starts_and_ends(history: &History) -> Vec<(Time, MemberIndex, bool)> {
+    let processes = &history.facts().processes;
+    let first_start = |host| Some((processes.starts(host).next()?, host, true));
+    let mut all: Vec<_> = history.members.indices().filter_map(first_start).collect();
+    for down in &processes.downtimes {
+        all.extend([(down.from, down.host, false), (down.to, down.host, true)]);
     }
+    all.retain(|(at, ..)| *at != Time::NEVER);
+    all.sort_by_key(|(at, ..)| *at);
+    all
 }
 
 fn see(members: &mut [Member], indices: &BTreeMap<u64, MemberIndex>, seen: &RaftState) {

@@ -124,7 +124,24 @@ const BANS: &[Ban] = &[
         words: &["event.what"],
         within: &["sim/judge/", "sim/campaign/search/src/swarm/"],
         except: &[],
-        instead: "a nemesis event's text is for humans: use its fault events, and add one if none fits",
+        instead: "a nemesis event's text is for humans: use `History::facts`, and add one if none fits",
+    },
+    Ban {
+        rule: "facts",
+        words: &["nemesis_events", "fault_events"],
+        within: &["sim/judge/", "sim/campaign/", "sim/cli/src/", "sim/measure/", "reports/"],
+        except: &[
+            // These write events.
+            "sim/judge/src/check/script.rs",
+            "sim/judge/src/invariance.rs",
+            // These show each event with its own text.
+            "reports/src/page/view.rs",
+            "reports/src/story/bands.rs",
+            "reports/src/story/events.rs",
+            "reports/src/story/moments.rs",
+            "sim/cli/src/commands/measure/bench.rs",
+        ],
+        instead: "one place works out what happened: use `History::facts`, and add one if none fits",
     },
     Ban {
         rule: "direction",

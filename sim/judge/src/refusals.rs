@@ -5,7 +5,7 @@
 //! from that failure is no finding either. Violated guarantees and assertions remain findings.
 
 use detsim_record::{
-    Deviation, FaultEvent, Finding, History, MemberIndex, Observed, Refused, RunRecord, Time, words,
+    Deviation, Finding, History, MemberIndex, Observed, Refused, RunRecord, Time, words,
 };
 
 /// The first failure of a run that a refusal may have caused.
@@ -47,9 +47,8 @@ impl Excuse {
 /// Describes a failure by what the latest process of a host had been refused until then, if any.
 fn reason(history: &History, host: MemberIndex, at: Time, failure: &str) -> Option<String> {
     let app = history.app_on(host).filter(|it| !it.refusals.is_empty())?;
-    let mut earlier = history.nemesis_events.iter().filter(|it| it.at < at);
-    let start = earlier.rfind(|it| it.fault_events.contains(&FaultEvent::Started(host)));
-    let life = start.map_or(Time::ZERO, |it| it.at)..=at;
+    let started = history.facts().processes.starts(host).rfind(|started| *started < at);
+    let life = started.unwrap_or(Time::ZERO)..=at;
     let refusals: Vec<&Refused> = app.refusals.iter().filter(|it| life.contains(&it.at)).collect();
     let (name, line) = (history.app_name(app), app.line);
     let last_words = match refusals.last()?.last_words.as_deref() {

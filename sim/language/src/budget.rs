@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+pub use detsim_record::RequestClass;
+
 /// The percentile that `max` stands for, in hundredths of a percent.
 pub const MAX: u32 = 10_000;
 
@@ -28,40 +30,4 @@ pub enum Limit {
     Errors { of: RequestClass, below: u32 },
     /// `throughput put > 500/s`.
     Throughput { of: RequestClass, above: u64 },
-}
-
-/// The requests that a measure is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub enum RequestClass {
-    Put,
-    /// Linearizable ranges.
-    Get,
-    SerializableGet,
-    Delete,
-    Txn,
-    /// Puts, deletes, and transactions that may write.
-    Write,
-    LeaseGrant,
-    LeaseKeepAlive,
-    /// Watch events, each from the invocation of its put to its arrival.
-    Watch,
-    /// All of the above but watch events.
-    All,
-}
-
-impl RequestClass {
-    /// The classes by keyword.
-    pub const WORDS: [(&'static str, RequestClass); 10] = [
-        ("put", RequestClass::Put),
-        ("get", RequestClass::Get),
-        ("serializable-get", RequestClass::SerializableGet),
-        ("delete", RequestClass::Delete),
-        ("txn", RequestClass::Txn),
-        ("write", RequestClass::Write),
-        ("lease-grant", RequestClass::LeaseGrant),
-        ("lease-keep-alive", RequestClass::LeaseKeepAlive),
-        ("watch", RequestClass::Watch),
-        ("all", RequestClass::All),
-    ];
 }

@@ -98,7 +98,6 @@ display! {
     Address: actions::ADDRESS,
     Expect: expectations::EXPECT,
     Budget: expectations::BUDGET,
-    RequestClass: expectations::CLASS,
     Operation: requests::OPERATION,
     Request: requests::REQUEST,
     AlarmOf: requests::ALARM,

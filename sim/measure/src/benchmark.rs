@@ -2,15 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::BudgetResult;
+use detsim_record::{BudgetResult, Outage};
 use serde::{Deserialize, Serialize};
 
 use crate::alerts::Fired;
 use crate::statistics::{self, Difference, Estimate};
 use crate::{Interval, Measurement, NEVER, Requests, WHOLE};
-
-/// A shorter time without a successful write is ordinary latency, in nanoseconds.
-pub const OUTAGE_MIN: u64 = 200_000_000;
 
 /// What a figure counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +64,8 @@ pub struct Mark {
 pub struct Run {
     /// The seed.
     pub seed: u64,
-    /// By names such as `put.p99_ns`. `None` stands for a request that was not served.
+    /// By names such as `put.p99_ns`. `None` stands for a request that was not served, or an outage
+    /// that never ended.
     pub figures: BTreeMap<String, Option<f64>>,
     /// The budgets of its scenario.
     pub budgets: Vec<BudgetResult>,
@@ -79,10 +77,10 @@ pub struct Run {
     /// Whether Prometheus' `promtool` has evaluated them, and not detsim.
     #[serde(skip_deserializing)]
     pub is_by_promtool: bool,
-    /// When its longest outage began and ended, if that was at least [`OUTAGE_MIN`].
+    /// When its longest outage began and ended, if that was at least [`Outage::NOTABLE`].
     #[serde(skip)]
     pub outage: Option<(u64, u64)>,
-    /// Whether that outage went on until the run ended.
+    /// Whether an outage went on until the run ended.
     pub is_outage_open: bool,
     /// When the measured period began, in nanoseconds since the run began.
     #[serde(skip)]
@@ -120,19 +118,32 @@ impl Run {
             ];
             plain.into_iter().filter(|it| it.1.is_some()).for_each(|(name, it)| _ = add(name, it));
         }
-        let lasts = measurement.outage.map(|(from, to)| to - from);
+        let is_notable = |outage: &Outage| outage.lasts >= Outage::NOTABLE;
+        let nanos = |outage| if is_notable(&outage) { outage.lasts.as_nanos() as f64 } else { 0.0 };
+        for (kind, outage) in &measurement.outages {
+            figures
+                .insert(format!("{kind}.outage_ns"), (!outage.is_open()).then(|| nanos(*outage)));
+        }
         let others = [
-            ("outage_ns", lasts.map(|it| if it < OUTAGE_MIN { 0.0 } else { it as f64 })),
+            ("outage_ns", measurement.outage.map(nanos)),
             ("saturation_per_s", measurement.knee()),
         ];
         figures.extend(
             others.into_iter().filter(|it| it.1.is_some()).map(|it| (it.0.to_owned(), it.1)),
         );
-        let outage = measurement.outage.filter(|_| lasts >= Some(OUTAGE_MIN));
-        let (timeline, ramp) = (measurement.timeline.clone(), measurement.ramp.clone());
-        let (is_outage_open, begins) =
-            (outage.is_some() && measurement.is_outage_open, measurement.begins);
-        Run { seed, figures, outage, is_outage_open, begins, timeline, ramp, ..Run::default() }
+        Run {
+            seed,
+            figures,
+            outage: measurement
+                .outage
+                .filter(is_notable)
+                .map(|outage| (outage.from.0, outage.until().0)),
+            is_outage_open: measurement.is_outage_open,
+            begins: measurement.begins,
+            timeline: measurement.timeline.clone(),
+            ramp: measurement.ramp.clone(),
+            ..Run::default()
+        }
     }
 
     /// Whether it had an outage that was over before any alert would have fired.

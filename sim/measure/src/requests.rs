@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use detsim_record::Outage;
+
 use crate::latencies::{Latencies, WHOLE};
 
 /// Load falls short if less than this percentage of it is served, as in `etcdctl check perf`.
@@ -100,12 +102,16 @@ impl Interval {
 pub struct Measurement {
     /// By the name of their kind, such as `put`, `write` or `all`.
     pub requests: Vec<(&'static str, Requests)>,
-    /// When its longest outage began and ended, in nanoseconds since the run began.
-    pub outage: Option<(u64, u64)>,
-    /// Whether no request succeeded after that outage.
+    /// The cluster's longest outage.
+    pub outage: Option<Outage>,
+    /// Whether an outage of the cluster never ended.
     pub is_outage_open: bool,
+    /// The worst outage of each kind of request.
+    pub outages: Vec<(&'static str, Outage)>,
     /// When the measured period began, in nanoseconds since the run began.
     pub begins: u64,
+    /// When it ended.
+    pub ends: u64,
     /// The measured period in equal parts.
     pub timeline: Vec<Interval>,
     /// The same for the time in which a rate ramps, if one does.

@@ -1,6 +1,7 @@
 //! The record of a run: its history of client operations, what the harness did, what the members
 //! were seen to do, and the verdict. Independent of the server: checkers know only these types.
 //!
+//! A record holds events. [`Facts`] says what they amount to, and [`Rule`] what can be violated.
 //! `diagnosis` picks a run's primary finding and describes it, using `names` and `words`.
 
 mod api;
@@ -11,9 +12,9 @@ mod check;
 pub mod diagnosis;
 mod environment;
 mod evidence;
+mod facts;
 mod history;
 mod internal;
-mod latency;
 mod member_index;
 pub mod names;
 mod nemesis_event;
@@ -32,9 +33,9 @@ pub use certainty::*;
 pub use check::*;
 pub use environment::*;
 pub use evidence::*;
+pub use facts::*;
 pub use history::*;
 pub use internal::*;
-pub use latency::event_latencies;
 pub use member_index::*;
 pub use nemesis_event::*;
 pub use raft::*;

@@ -1,5 +1,5 @@
 //! Nemesis events: the harness's actions on the cluster, and their effects. An event's text is only
-//! for display. Code reads its `fault_events` to learn which faults were active when. Each fault
+//! for display. `Facts` reads its `fault_events` to learn which faults were active when. Each fault
 //! has an ID, unique in its run, that links its end to its start.
 
 use std::collections::BTreeMap;
@@ -126,44 +126,6 @@ pub struct Fault {
     pub rate_ppm: Option<i32>,
 }
 
-/// A fault with a duration.
-#[derive(Clone, Copy, Debug)]
-pub struct LastingFault<'a> {
-    /// The fault.
-    pub fault: &'a Fault,
-    /// When it began.
-    pub from: Time,
-    /// When it ended; `Time::NEVER` if it did not.
-    pub to: Time,
-    /// When its after-effects ended; never before `to`.
-    pub felt_until: Time,
-}
-
-/// All faults with a duration, ordered by start time.
-pub fn lasting_faults(nemesis_events: &[NemesisEvent]) -> Vec<LastingFault<'_>> {
-    let mut all: Vec<LastingFault<'_>> = Vec::new();
-    let mut open: BTreeMap<u32, usize> = BTreeMap::new();
-    for event in nemesis_events {
-        for fault_event in &event.fault_events {
-            match fault_event {
-                FaultEvent::Begins(fault) => {
-                    open.insert(fault.id, all.len());
-                    let (from, to) = (event.at, Time::NEVER);
-                    all.push(LastingFault { fault, from, to, felt_until: to });
-                }
-                FaultEvent::Ends { fault, felt_until, .. } => {
-                    if let Some(index) = open.remove(fault) {
-                        all[index].to = event.at;
-                        all[index].felt_until = felt_until.unwrap_or(event.at).max(event.at);
-                    }
-                }
-                _ => {}
-            }
-        }
-    }
-    all
-}
-
 /// A member index, or `None` for all clients.
 pub type LinkEnd = Option<MemberIndex>;
 
@@ -212,6 +174,11 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
+    /// Whether it loses or corrupts data on a disk.
+    pub const fn is_damage(self) -> bool {
+        matches!(self, FaultKind::Damage | FaultKind::BitRot)
+    }
+
     /// The group of faults that this kind is drawn with. A page has a colour for each group.
     pub const fn group(self) -> &'static str {
         match self {

@@ -69,7 +69,7 @@ fn every_exemption_is_needed_and_a_defect_just_outside_it_is_found() {
 /// Edits a defect into the record that misses the exemption's cause, scope or end by a little.
 /// `waived` is what is found without the exemption.
 fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) {
-    let faults = lasting_faults(&record.history.nemesis_events);
+    let faults = record.history.facts().faults.lasting.clone();
     let (began, ended) = faults.last().map_or_else(Default::default, |it| (it.from, it.felt_until));
     let excused = waived.operations.last().map(|op| op.0 as usize);
     let last_event = record.history.nemesis_events.last().map_or(Time::ZERO, |last| last.at);

@@ -246,28 +246,14 @@ fn print_summary(runs: &[RunSummary], seconds: f64) {
     println!("{} of {all} passed, {rate:.digits$} per second", tally.passed);
 }
 
-/// The nemesis event that ended the point's crash point: the crash, or the heal that disarmed it.
-/// The point's crash point is the first `CrashPoint` fault of the run.
-fn end(record: &RunRecord) -> Option<&NemesisEvent> {
-    let nemesis_events = &record.history.nemesis_events;
-    let crash_point =
-        nemesis_events.iter().flat_map(|event| &event.fault_events).find_map(|fault_event| {
-            match fault_event {
-                FaultEvent::Begins(fault) if fault.kind == FaultKind::CrashPoint => Some(fault.id),
-                _ => None,
-            }
-        })?;
-    let is_end =
-        |it: &FaultEvent| matches!(it, FaultEvent::Ends { fault, .. } if *fault == crash_point);
-    nemesis_events.iter().find(|event| event.fault_events.iter().any(is_end))
+/// The enumerated crash point. The scenario's own ones come after it.
+fn crash_point(record: &RunRecord) -> Option<&LastingFault> {
+    record.history.facts().faults.of_kind(FaultKind::CrashPoint).next()
 }
 
 /// Whether the point's crash happened.
 fn has_crashed(record: &RunRecord) -> bool {
-    let is_crash = |fault_event: &FaultEvent| {
-        matches!(fault_event, FaultEvent::Ended(_) | FaultEvent::ToolKilled(_))
-    };
-    end(record).is_some_and(|event| event.fault_events.iter().any(is_crash))
+    crash_point(record).is_some_and(|point| point.ended_in_crash)
 }
 
 /// Compares a point's run with the crash-free run, and adds any findings.
@@ -275,7 +261,7 @@ fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
     if matches!(record.verdict, Verdict::Harness | Verdict::Skipped) {
         return;
     }
-    let until = end(record).map_or(Time::NEVER, |event| event.at);
+    let until = crash_point(record).map_or(Time::NEVER, |point| point.to);
     let found = reference.compare(record, until);
     // The comparison is a check, also of a script that has none.
     record.is_vacuous = false;
@@ -306,7 +292,7 @@ fn uninterrupted(
 /// for one by itself, but a crash point must be disarmed before recovery can be checked.
 fn with_heal(mut scenario: Loaded, whole: &RunRecord) -> Loaded {
     let heal = Some(Statement::Do(Action::Heal(None)));
-    let mut events = whole.history.nemesis_events.iter().flat_map(|it| &it.fault_events);
+    let facts = whole.history.facts();
     let lines = &mut scenario.script.lines;
     let is_step = |line: &Line| {
         !matches!(line.statement, None | Some(Statement::Check { .. })) || line.repeat.is_some()
@@ -314,7 +300,8 @@ fn with_heal(mut scenario: Loaded, whole: &RunRecord) -> Loaded {
     if let Some(last) = lines.iter().rposition(is_step)
         && matches!(lines[last].statement, Some(Statement::Converge { .. }))
         && lines.iter().all(|line| line.statement != heal)
-        && !events.any(|it| matches!(it, FaultEvent::Begins(_) | FaultEvent::Ended(_)))
+        && facts.faults.lasting.is_empty()
+        && facts.processes.downtimes.is_empty()
     {
         lines.insert(last, Line { statement: heal, ..Line::default() });
     }

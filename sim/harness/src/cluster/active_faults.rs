@@ -92,7 +92,7 @@ impl ActiveFault {
 
     /// Whether data is lost or corrupted until the disk is wiped or restored.
     pub const fn is_damage(self) -> bool {
-        matches!(self.kind, FaultKind::Damage | FaultKind::BitRot)
+        self.kind.is_damage()
     }
 }
 

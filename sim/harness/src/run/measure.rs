@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use detsim_judge::model::Refusal;
-use detsim_language::budget::RequestClass;
 use detsim_measure::{Interval, Measurement, NEVER, Requests};
 use detsim_record::{Awaited, Call, History, OpId, Operation, Outcome, Time, event_latencies};
 
@@ -30,23 +29,12 @@ pub struct Sample<'a> {
     outcome: Option<&'a Outcome>,
 }
 
-/// A time in which clients asked for a quorum's answer and got none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Outage {
-    /// Its length.
-    pub lasts: Duration,
-    /// When it began.
-    pub from: Time,
-    /// The first request that it held up.
-    pub first: OpId,
-}
-
 /// The period that is measured at `now`. Requests that wait together for the cluster's first answer
 /// measure its bootstrap, and are left out. So is what the runner asks at the end of a run.
 pub fn period(history: &History, now: Time) -> Range<Time> {
     let answered = history.operations.iter().filter(|it| has_succeeded(it));
     let first =
-        answered.filter(|it| is_of(RequestClass::All, &it.call)).map(|it| it.completed).min();
+        answered.filter(|it| RequestClass::All.contains(&it.call)).map(|it| it.completed).min();
     let is_awaited = |first: &Time| history.operations.get(1).is_some_and(|it| it.invoked < *first);
     let start = first.filter(is_awaited).max(history.load.begins).unwrap_or(Time::ZERO);
     let expiry = history.waits.iter().find(|it| it.what == Awaited::Expiry).map(|it| it.from);
@@ -78,8 +66,9 @@ pub fn samples(history: &History, now: Time) -> Vec<Sample<'_>> {
     let sent = sent.map(|it| (it, load.due(it), it.outcome.as_ref()));
     let unsent =
         load.unsent.iter().map(|(due, like)| (&history.operations[like.0 as usize], *due, None));
-    let all =
-        sent.chain(unsent).filter(|it| is_of(RequestClass::All, &it.0.call) && it.0.call != probe);
+    let all = sent
+        .chain(unsent)
+        .filter(|it| RequestClass::All.contains(&it.0.call) && it.0.call != probe);
     all.map(|(operation, due, outcome)| Sample {
         operation,
         due,
@@ -92,7 +81,7 @@ pub fn samples(history: &History, now: Time) -> Vec<Sample<'_>> {
 impl Sample<'_> {
     /// Whether it is of a class, and was due in a period.
     pub fn is_in(&self, class: RequestClass, period: &Range<Time>) -> bool {
-        (period.start..=period.end).contains(&self.due) && is_of(class, &self.operation.call)
+        (period.start..=period.end).contains(&self.due) && class.contains(&self.operation.call)
     }
 }
 
@@ -109,7 +98,7 @@ pub fn requests(
         requests.latencies = event_latencies(history, period.clone()).into_iter().collect();
         (requests.ended, requests.served) = (requests.count(), requests.count());
     }
-    for sample in samples.iter().filter(|it| is_of(class, &it.operation.call)) {
+    for sample in samples.iter().filter(|it| class.contains(&it.operation.call)) {
         let is_served = sample.outcome.is_some() && sample.latency != NEVER;
         requests.served += u64::from(is_served && period.contains(&sample.operation.completed));
         if sample.is_in(class, period) {
@@ -145,23 +134,19 @@ pub fn measurement(history: &History) -> Measurement {
         // Those that were due before the period can make it serve more than it was offered.
         (name, Requests { served: requests.served.min(requests.count()), ..requests })
     };
-    let outage = longest_outage(history, &(period.start..history.ended));
-    let ends = |it: &Operation, outage: Outage| {
-        has_succeeded(it)
-            && it.completed >= outage.from.after(outage.lasts)
-            && is_of(RequestClass::Write, &it.call)
-    };
-    let has_writes = samples.iter().any(|it| it.is_in(RequestClass::Write, &period));
+    let rest = period.start..history.ended;
+    let of_cluster = cluster_outages(history, &rest);
     Measurement {
         requests: RequestClass::WORDS
             .map(whole)
             .into_iter()
             .filter(|it| it.1.count() > 0)
             .collect(),
-        outage: outage.map(|it| (it.from.0, it.from.after(it.lasts).0)),
-        is_outage_open: has_writes
-            && outage.is_some_and(|it| !history.operations.iter().any(|write| ends(write, it))),
+        outage: of_cluster.iter().map(|(outage, _)| *outage).max(),
+        is_outage_open: of_cluster.iter().any(|(outage, _)| outage.is_open()),
+        outages: outages_by_class(history, &rest),
         begins: period.start.0,
+        ends: period.end.0,
         timeline: steps((period.start, period.end), TIMELINE_STEPS),
         ramp: history.load.ramp.map_or_else(Vec::new, |(from, to)| {
             let count = to.since(from).div_duration_f64(RAMP_STEP_MIN) as u32;
@@ -170,66 +155,44 @@ pub fn measurement(history: &History) -> Measurement {
     }
 }
 
-/// The longest outage that reaches into a period, which ends with the history. It counts from its
-/// true beginning, or a short period could never show a long outage. `None` if no request needed a
-/// quorum. Writes are also judged alone, because a cluster may serve reads and refuse writes.
-pub fn longest_outage(history: &History, measured: &Range<Time>) -> Option<Outage> {
-    use RequestClass::{Get, Txn, Write};
-    let period = &(period(history, measured.end).start.min(measured.start)..measured.end);
-    let of = |classes: &[RequestClass]| {
-        let is_requested = |it: &&Operation| classes.iter().any(|class| is_of(*class, &it.call));
-        let within = history.operations.iter().filter(|it| period.start < it.completed);
-        longest_wait(
-            &within.filter(is_requested).collect::<Vec<&Operation>>(),
-            period,
-            measured.start,
-        )
-    };
-    of(&[Write]).max(of(&[Write, Get, Txn]))
+/// The outages of some requests that reach into a period. Each counts from its true beginning, or
+/// a short period could never show a long outage.
+fn outages_of(
+    history: &History,
+    measured: &Range<Time>,
+    counts: impl Fn(&Call) -> bool,
+) -> Vec<Outage> {
+    let start = period(history, measured.end).start.min(measured.start);
+    let requests = history.operations.iter().filter(|request| counts(&request.call));
+    let mut all = outages(requests, &(start..measured.end));
+    all.retain(|outage| measured.start < outage.until());
+    all
 }
 
-/// The longest time from a request, or from a success while it waited, to the next success, among
-/// those that end after `after`.
-fn longest_wait(requested: &[&Operation], period: &Range<Time>, after: Time) -> Option<Outage> {
-    let mut ends: Vec<Time> =
-        requested.iter().filter(|it| has_succeeded(it)).map(|it| it.completed).collect();
-    ends.push(requested.iter().map(|it| it.completed.min(period.end)).max()?);
-    ends.sort_unstable();
-    // Requests are in the order of invocation, so the first that has not ended only moves on.
-    let mut waiting = requested.iter().peekable();
-    let (mut since, mut longest) = (period.start, None);
-    for end in ends {
-        while waiting.next_if(|it| it.completed <= since).is_some() {}
-        let Some(first) = waiting.peek() else { break };
-        let from = first.invoked.max(since);
-        let outage = Outage { lasts: end.since(from), from, first: first.id };
-        longest = longest.max((after < end).then_some(outage));
-        since = end;
-    }
-    longest
+/// The outages of the cluster that reach into a period, each with a word for what did not succeed.
+/// Writes count alone too, because a cluster may serve reads and refuse writes. So do the writes
+/// with a put, because a full database refuses those and accepts deletes.
+pub fn cluster_outages(history: &History, measured: &Range<Time>) -> Vec<(Outage, &'static str)> {
+    let of = |word, counts: fn(&Call) -> bool| {
+        outages_of(history, measured, counts).into_iter().map(move |outage| (outage, word))
+    };
+    let with_reads = of("read or write", |call| call.is_write() || call.is_linearizable_read());
+    with_reads.chain(of("write", Call::is_write)).chain(of("put", Call::may_put)).collect()
+}
+
+/// For each class of request that clients sent, by its name: the outage that never ended, or else
+/// the longest one.
+pub fn outages_by_class(history: &History, measured: &Range<Time>) -> Vec<(&'static str, Outage)> {
+    let probe = probe_read();
+    let worst = |(name, class): (&'static str, RequestClass)| {
+        let own = outages_of(history, measured, |call| class.contains(call) && *call != probe);
+        Some((name, Outage::worst(own)?))
+    };
+    RequestClass::WORDS.into_iter().filter_map(worst).collect()
 }
 
 fn has_succeeded(operation: &Operation) -> bool {
     matches!(operation.outcome, Some(Outcome::Ok(_)))
-}
-
-fn is_of(class: RequestClass, call: &Call) -> bool {
-    let own = match call {
-        Call::Put(_) => RequestClass::Put,
-        Call::Range(range) if range.serializable => RequestClass::SerializableGet,
-        Call::Range(_) => RequestClass::Get,
-        Call::DeleteRange(_) => RequestClass::Delete,
-        Call::Txn(_) => RequestClass::Txn,
-        Call::LeaseGrant { .. } => RequestClass::LeaseGrant,
-        Call::LeaseKeepAlive { .. } => RequestClass::LeaseKeepAlive,
-        _ => return false,
-    };
-    let may_write = matches!(own, RequestClass::Put | RequestClass::Delete | RequestClass::Txn);
-    match class {
-        RequestClass::All => true,
-        RequestClass::Write => may_write && !call.is_read(),
-        class => class == own,
-    }
 }
 
 #[cfg(test)]
@@ -266,8 +229,8 @@ mod tests {
     #[test]
     fn an_outage_lasts_from_the_first_request_held_up_to_the_next_success() {
         let outage = |puts: &[(u64, u64, char)]| {
-            let outage = longest_outage(&history(puts), &(ms(0)..ms(9_000)));
-            outage.map(|it| (it.from.0 / 1_000_000, it.lasts.as_millis()))
+            let longest = cluster_outages(&history(puts), &(ms(0)..ms(9_000))).into_iter().max();
+            longest.map(|(outage, _)| (outage.from.0 / 1_000_000, outage.lasts.as_millis()))
         };
         assert_eq!(outage(&[]), None);
         assert_eq!(outage(&[(0, 5, '+'), (8_000, 8_003, '+')]), Some((0, 5)), "idle is no outage");
@@ -277,6 +240,32 @@ mod tests {
         assert_eq!(outage(&others_succeed), Some((2_000, 2_500)));
         assert_eq!(outage(&[(0, 5, '+'), (100, 0, ' ')]), Some((100, 8_900)), "it goes on");
         assert_eq!(outage(&[(0, 5, '+'), (100, 600, '?')]), Some((100, 500)), "clients left");
+    }
+
+    #[test]
+    fn deletes_that_succeed_do_not_end_an_outage_of_puts() {
+        let requests = [
+            (0, 5, '+'),
+            (100, 101, '-'),
+            (900, 905, '+'),
+            (3_000, 3_100, '-'),
+            (3_200, 3_205, '+'),
+        ];
+        let mut full = history(&requests);
+        full.ended = ms(4_000);
+        for delete in [2, 4] {
+            full.operations[delete].call = Call::DeleteRange(Default::default());
+        }
+        let measured = measurement(&full);
+        assert_eq!(measured.outage.unwrap().lasts.as_millis(), 3_000);
+        assert!(measured.is_outage_open);
+        let shown =
+            |&(class, outage): &(_, Outage)| (class, outage.lasts.as_millis(), outage.is_open());
+        let by_class: Vec<_> = measured.outages.iter().map(shown).collect();
+        assert_eq!(
+            by_class[..3],
+            [("put", 3_000, true), ("delete", 5, false), ("write", 805, false)]
+        );
     }
 
     /// The writes of the first two seconds.

@@ -7,7 +7,7 @@ use detsim_record::{
 };
 
 use super::safety::{anomalies, headers, set_full};
-use super::support::completion::{Completion, completion, is_linearizable_read};
+use super::support::completion::{Completion, completion};
 use super::support::steps::{Step, list, taken};
 use detsim::seed::{Draw, Stream, Streams};
 use detsim::workload::stage::play;
@@ -124,7 +124,7 @@ fn is_settled(history: &History, kv: &KeyValue, reader: usize) -> bool {
 fn a_stale_read_is_found() {
     for kind in ["append", "wr"] {
         check(kind, anomalies::check, &["G-single-process", "G-single-realtime"], |history, at| {
-            if !is_linearizable_read(&history.operations[at].call) {
+            if !history.operations[at].call.is_linearizable_read() {
                 return false;
             }
             let mut reader = history.operations[at].clone();
@@ -154,7 +154,7 @@ fn swapped_replies_are_found() {
                 })
         });
         let Some(later) = later.map(|later| later + at + 1) else { return false };
-        if !is_linearizable_read(&first.call) {
+        if !first.call.is_linearizable_read() {
             return false;
         }
         let outcome = history.operations[later].outcome.take();
@@ -313,7 +313,7 @@ fn take_key(operation: &mut Operation, key: &Blob) -> bool {
 fn an_element_that_a_read_misses_is_found() {
     let rules = ["stale-element", "lost-element"];
     check("set", set_full::check, &rules, |history, at| {
-        if !is_linearizable_read(&history.operations[at].call) {
+        if !history.operations[at].call.is_linearizable_read() {
             return false;
         }
         let Some(first) = pairs(&mut history.operations[at]).first().map(|kv| (**kv).clone())
@@ -324,7 +324,7 @@ fn an_element_that_a_read_misses_is_found() {
         is_settled && take_key(&mut history.operations[at], &first.key)
     });
     check("set", anomalies::check, &["G-single-realtime", "G-single-process"], |history, at| {
-        if !is_linearizable_read(&history.operations[at].call) {
+        if !history.operations[at].call.is_linearizable_read() {
             return false;
         }
         let Some(last) = pairs(&mut history.operations[at]).last().map(|kv| (**kv).clone()) else {
@@ -346,7 +346,7 @@ fn an_element_that_vanishes_is_found() {
         }
         let mut missing = 0;
         for operation in &mut history.operations {
-            let is_later = operation.invoked > since && is_linearizable_read(&operation.call);
+            let is_later = operation.invoked > since && operation.call.is_linearizable_read();
             missing += usize::from(take_key(operation, &key) && is_later);
         }
         missing > 0

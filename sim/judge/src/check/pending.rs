@@ -10,7 +10,6 @@ use super::Health;
 use super::liveness::recovery::Service;
 pub use super::safety::leases::abandoned_leases;
 use super::safety::watch::{Deliveries, delivered_up_to};
-use super::support::completion::is_linearizable;
 use super::support::steps::{Step, taken};
 use crate::model::Span;
 
@@ -53,7 +52,7 @@ pub fn has_lagging_watch(
 /// Whether a quorum's disks were lost after the last linearizable answer, so that no answer can
 /// have shown the loss.
 pub fn has_unread_loss(history: &History) -> bool {
-    let mut requests = history.operations.iter().filter(|it| is_linearizable(&it.call));
+    let mut requests = history.operations.iter().filter(|it| it.call.is_linearizable());
     let answered = requests.rfind(|it| it.reply().is_some());
     answered.is_some_and(|it| history.has_lost_quorum_data(it.invoked, Time::NEVER))
 }

@@ -7,10 +7,10 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use detsim_record::{Blob, Call, FaultEvent, History, MemberIndex, Moment, Operation, Time};
+use detsim_record::{Blob, Call, History, Leadership, MemberIndex, Moment, Operation, Time};
 
 use super::evidence::{Case, IN_PROGRESS, is_in_progress};
-use crate::check::support::completion::{Completion, completion, is_linearizable, is_write};
+use crate::check::support::completion::{Completion, completion};
 use crate::check::support::real_time::HighestRevisions;
 use crate::check::support::steps::{
     DeletableKeys, Step, attempts, deletions, had_no_effect, is_whole, ranges, taken,
@@ -28,7 +28,7 @@ struct Regression {
     by: usize,
 }
 
-/// What a whole history says about its data. Each part is computed when a finding first needs it,
+/// What a whole history has shown. Each part is computed when a finding first needs it,
 /// and then shared by all findings of the run.
 #[derive(Default)]
 pub(crate) struct Data {
@@ -36,10 +36,13 @@ pub(crate) struct Data {
     regressions: OnceCell<Vec<Regression>>,
     /// The keys whose last value is certain: that value, and when it was acknowledged.
     last_values: OnceCell<BTreeMap<Blob, (Blob, Time)>>,
+    pub(super) leaderships: OnceCell<Vec<Leadership>>,
+    /// The IDs of the voters, from each time on.
+    pub(super) voters: OnceCell<Vec<(Time, Vec<u64>)>>,
 }
 
 fn regressions(history: &History) -> Vec<Regression> {
-    let requests = history.operations.iter().filter(|it| is_linearizable(&it.call));
+    let requests = history.operations.iter().filter(|it| it.call.is_linearizable());
     let answered = requests.filter_map(|it| Some((it, it.reply()?)));
     let returned = answered.clone().map(|(it, reply)| (reply.header.revision, it));
     let (highest, mut found) = (HighestRevisions::of(returned.collect()), Vec::new());
@@ -97,7 +100,7 @@ impl<'a> Case<'a> {
     /// The writes that a member may have been applying or saving at a time.
     fn writes_at(&self, at: Time) -> Vec<&'a Operation> {
         let all = self.run.history.operations.iter().filter(|it| is_in_progress(it, at));
-        all.filter(|it| is_write(&it.call) && !had_no_effect(it)).collect()
+        all.filter(|it| it.call.is_mutation() && !had_no_effect(it)).collect()
     }
 
     /// Whether a write was acknowledged, and the log is known to lack it.
@@ -110,7 +113,7 @@ impl<'a> Case<'a> {
     /// none of the `writes` is about that key.
     fn lacks_older_data(&self, before: Time, writes: &[&Operation]) -> bool {
         let spans: Vec<_> = writes.iter().flat_map(|it| written(&it.call)).collect();
-        let reads = self.cited().filter(|it| it.invoked >= before && is_linearizable(&it.call));
+        let reads = self.cited().filter(|it| it.invoked >= before && it.call.is_linearizable());
         let mut steps = reads.filter_map(|it| Some(taken(&it.call, it.reply()?).steps)).flatten();
         steps.any(|step| {
             let Step::Range { range, reply, .. } = step else { return false };
@@ -149,11 +152,10 @@ impl<'a> Case<'a> {
     pub fn skipped_an_entry_in_a_crash(&self) -> bool {
         self.crashes().filter(|(_, at)| *at <= self.finding.at).any(|(member, at)| {
             let writes = self.writes_at(at);
-            let fits = |it: &Regression| {
-                let ends = self.fault_events().filter(|(ended, event)| {
-                    **event == FaultEvent::Ended(member) && (at..it.at).contains(ended)
-                });
-                it.behind == member && it.by <= ends.count()
+            let fits = |regression: &Regression| {
+                let ends = self.facts().processes.ends(member);
+                let crashes = ends.filter(|ended| (at..regression.at).contains(ended)).count();
+                regression.behind == member && regression.by <= crashes
             };
             self.follows_from(&writes, at, fits)
                 && !writes.iter().any(|it| self.is_missing_from_the_log(it))
@@ -203,7 +205,7 @@ impl<'a> Case<'a> {
         let history = &self.run.history;
         let refused = history.operations.iter().filter(|it| {
             matches!(completion(it), Completion::Refused(Compacted | FutureRevision))
-                && is_write(&it.call)
+                && it.call.is_mutation()
                 && ranges(&it.call).iter().any(|range| range.revision > 0)
         });
         let refused: Vec<&Operation> = refused.collect();

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use detsim_record::{
-    Body, Call, ExitCause, FaultEvent, FaultKind, Finding, KeyValue, LastingFault, MemberIndex,
-    Operation, Outcome, RaftRole, RunRecord, Time, Watch, Watched, lasting_faults,
+    Body, Call, Downtime, ExitCause, Facts, FaultKind, Finding, KeyValue, LastingFault, Leadership,
+    MemberIndex, NewData, Operation, Outcome, RaftRole, RunRecord, Time, Watch, Watched,
 };
 
 use super::Defect;
@@ -55,9 +55,12 @@ impl<'a> Case<'a> {
         self.run.history.operations.iter().take_while(|it| it.invoked <= self.finding.at)
     }
 
-    pub fn fault_events(&self) -> impl Iterator<Item = (Time, &'a FaultEvent)> {
-        let events = self.run.history.nemesis_events.iter();
-        events.flat_map(|event| event.fault_events.iter().map(|it| (event.at, it)))
+    pub fn facts(&self) -> &'a Facts {
+        self.run.history.facts()
+    }
+
+    fn leaderships(&self) -> &'a [Leadership] {
+        self.data.leaderships.get_or_init(|| self.facts().leaderships(&self.run.internals.raft))
     }
 
     /// Whether a member ran a release with the defect just before a time.
@@ -75,9 +78,8 @@ impl<'a> Case<'a> {
                 && let Body::Members { members, .. } = &reply.body
             {
                 let since = update.invoked..list.completed;
-                let start = FaultEvent::Started(list.member);
                 return members.iter().any(|it| (it.id, &it.peer_urls) == (*id, peer_urls))
-                    && self.fault_events().any(|(at, it)| *it == start && since.contains(&at));
+                    && self.facts().processes.starts(list.member).any(|at| since.contains(&at));
             }
             false
         };
@@ -92,16 +94,18 @@ impl<'a> Case<'a> {
     /// Whether wrong data has another explanation: that, a second cluster, or a change to the disk
     /// of one of the finding's members between a time and the finding.
     pub fn has_other_cause(&self, since: Time) -> bool {
-        let (history, is_own) = (&self.run.history, |it| self.finding.members.contains(it));
-        let is_replaced = self.fault_events().any(|(at, event)| {
-            matches!(event, FaultEvent::Wiped(it) | FaultEvent::Elsewhere(it) if is_own(it))
-                && (since..=self.finding.at).contains(&at)
+        let history = &self.run.history;
+        let is_own = |member| self.finding.members.contains(member);
+        let is_replaced = self.facts().processes.data_changes.iter().any(|change| {
+            matches!(change.data, NewData::Wiped | NewData::Moved)
+                && is_own(&change.host)
+                && (since..=self.finding.at).contains(&change.at)
         });
-        let is_damaged = lasting_faults(&history.nemesis_events).iter().any(|it| {
-            matches!(it.fault.kind, FaultKind::Damage | FaultKind::BitRot)
-                && it.fault.members.iter().any(is_own)
-                && it.from <= self.finding.at
-                && since <= it.to
+        let is_damaged = self.facts().faults.lasting.iter().any(|lasting| {
+            lasting.fault.kind.is_damage()
+                && lasting.fault.members.iter().any(is_own)
+                && lasting.from <= self.finding.at
+                && since <= lasting.to
         });
         let is_split = history.restored.is_empty() && !is_one_cluster(history);
         is_replaced || is_damaged || is_split || self.is_data_destroyed(since)
@@ -110,8 +114,8 @@ impl<'a> Case<'a> {
     /// When the finding's members ended other than by an orderly stop, and kept their disks. A
     /// finding of the log has the time of the write that is lost, which is before the crash.
     pub fn crashes(&self) -> impl Iterator<Item = (MemberIndex, Time)> {
-        self.fault_events().filter_map(|(at, event)| {
-            let FaultEvent::Ended(member) = *event else { return None };
+        self.facts().processes.downtimes.iter().filter_map(|downtime| {
+            let Downtime { host: member, from: at, .. } = *downtime;
             let mut exits = self.run.history.exits.iter();
             let is_crash = self.finding.members.contains(&member)
                 && at <= self.finding.at.after(IN_PROGRESS)
@@ -159,7 +163,7 @@ impl<'a> Case<'a> {
         let installs = &self.run.internals.installs;
         self.run.policy.reproduces(self.defect.name)
             && self.crashes().any(|(member, at)| {
-                self.fault_events().any(|it| it == (at, &FaultEvent::PowerLost(member)))
+                self.facts().processes.power_losses.contains(&(at, member))
                     && installs.iter().any(|it| it.0 == member && it.1 <= at)
             })
     }
@@ -168,11 +172,13 @@ impl<'a> Case<'a> {
     /// and the finding.
     fn was_leader_replaced(&self, since: Time) -> bool {
         use FaultKind::{Disk, Hang, Pause, Stall};
-        let mut faults = lasting_faults(&self.run.history.nemesis_events);
-        faults.retain(|it| matches!(it.fault.kind, Pause | Hang | Disk | Stall));
-        faults.retain(|it| it.from <= self.finding.at && since <= it.felt_until);
+        let mut faults = self.facts().faults.lasting.iter().filter(|lasting| {
+            matches!(lasting.fault.kind, Pause | Hang | Disk | Stall)
+                && lasting.from <= self.finding.at
+                && since <= lasting.felt_until
+        });
         !self.is_data_destroyed(since)
-            && faults.iter().any(|fault| {
+            && faults.any(|fault| {
                 let mut members = fault.fault.members.iter();
                 members.any(|it| self.is_affected(*it, fault.to) && self.was_replaced(*it, fault))
             })
@@ -180,23 +186,18 @@ impl<'a> Case<'a> {
 
     /// Whether another leader was elected during a fault while a member still took itself for one.
     /// Where roles are not recorded, the term in other members' replies must have risen meanwhile.
-    fn was_replaced(&self, member: MemberIndex, fault: &LastingFault<'_>) -> bool {
-        let (states, until) = (&self.run.internals.raft, fault.felt_until.min(self.finding.at));
-        if states.is_empty() {
+    fn was_replaced(&self, member: MemberIndex, fault: &LastingFault) -> bool {
+        let until = fault.felt_until.min(self.finding.at);
+        if self.run.internals.raft.is_empty() {
             let term_by = |at: Time| {
                 let others = self.earlier().filter(|it| it.member != member && it.completed <= at);
                 others.filter_map(|it| Some(it.reply()?.header.raft_term)).max()
             };
             return term_by(fault.from) < term_by(until);
         }
-        let own = || states.iter().filter(|it| it.member == member);
-        let before = own().rfind(|it| it.at <= fault.from);
-        let during = |at: Time| (fault.from..=until).contains(&at);
-        let mut led = before.into_iter().chain(own().filter(|it| during(it.at)));
-        led.find(|it| it.role == RaftRole::Leader).is_some_and(|old| {
-            let mut leaders = states.iter().filter(|it| it.role == RaftRole::Leader);
-            leaders.any(|new| new.member != member && new.term > old.term && new.at <= until)
-        })
+        let begun = || self.leaderships().iter().filter(|led| led.from <= until);
+        let old = begun().find(|led| led.member == member && fault.from < led.until);
+        old.is_some_and(|old| begun().any(|new| new.member != member && new.term > old.term))
     }
 
     pub fn leader_was_replaced_during_the_lease(&self) -> bool {
@@ -226,20 +227,18 @@ impl<'a> Case<'a> {
     /// over from another leader.
     pub fn last_voter_took_over_at_the_read(&self) -> bool {
         let RunRecord { history, internals, .. } = self.run;
-        let voters = voters(history, internals);
+        let voters = self.data.voters.get_or_init(|| voters(history, internals));
         let mut reads = self.cited().filter(|it| matches!(it.call, Call::Range(_) | Call::Txn(_)));
         reads.any(|read| {
-            let earlier = internals.raft.iter().filter(|it| it.at <= read.completed);
-            let mut leaders = Vec::from_iter(earlier.filter(|it| it.role == RaftRole::Leader));
-            leaders.dedup_by_key(|it| it.term);
-            let [.., old, new] = leaders[..] else { return false };
+            let begun = self.leaderships().partition_point(|led| led.from <= read.completed);
+            let [.., old, new] = self.leaderships()[..begun] else { return false };
             let known = voters.iter().rfind(|it| it.0 <= read.completed && !it.1.is_empty());
             new.member == read.member
                 && old.member != read.member
-                && read.invoked <= new.at.after(IN_PROGRESS)
+                && read.invoked <= new.from.after(IN_PROGRESS)
                 && known.is_some_and(|it| it.1 == [new.identity])
                 && self.is_affected(read.member, read.completed)
-                && !self.has_other_cause(new.at)
+                && !self.has_other_cause(new.from)
         })
     }
 
@@ -360,11 +359,13 @@ impl<'a> Case<'a> {
     fn was_watch_disturbed(&self) -> bool {
         let Some((operation, _)) = self.watch() else { return false };
         let end = Some(operation.member);
-        lasting_faults(&self.run.history.nemesis_events).iter().any(|it| {
-            let is_hit = it.fault.members.contains(&operation.member)
-                || it.fault.links.iter().any(|link| link.0 == end || link.1 == end);
-            is_hit && it.from <= self.finding.at && operation.invoked <= it.felt_until
-        })
+        self.facts().faults.lasting.iter().any(
+            |LastingFault { fault, from, felt_until, .. }| {
+                let is_hit = fault.members.contains(&operation.member)
+                    || fault.links.iter().any(|link| link.0 == end || link.1 == end);
+                is_hit && *from <= self.finding.at && operation.invoked <= *felt_until
+            },
+        )
     }
 
     /// Whether the watch's member installed a snapshot while it was open. A member logs that when

@@ -28,7 +28,6 @@ pub use range::{by_target, has_ties};
 pub use refusal::{NOT_PRIMARY, Refusal, with_code};
 pub use span::Span;
 pub use store::Change;
-pub use txn::{is_read_only, is_serializable};
 
 use lease::Leases;
 use store::Store;
@@ -188,7 +187,7 @@ impl Model {
                 let (deleted, prev_kvs) = self.delete_range(delete);
                 Body::DeleteRange { deleted, prev_kvs }
             }
-            Call::Txn(txn) if !is_read_only(txn) => self.execute_txn(txn),
+            Call::Txn(txn) if !txn.has_only_ranges() => self.execute_txn(txn),
             &Call::Compact { revision, .. } => {
                 self.compact_revision = revision;
                 Body::Compact

@@ -16,17 +16,6 @@ struct Path {
     nested: Vec<Path>,
 }
 
-/// Whether a transaction writes nothing on any path and may be served without the log.
-pub fn is_read_only(txn: &Txn) -> bool {
-    txn.success.iter().chain(&txn.failure).all(|op| matches!(op, TxnOp::Range(_)))
-}
-
-/// Whether a transaction is read-only and asks for nothing but local reads.
-pub fn is_serializable(txn: &Txn) -> bool {
-    let mut ops = txn.success.iter().chain(&txn.failure);
-    ops.all(|op| matches!(op, TxnOp::Range(range) if range.serializable))
-}
-
 impl Model {
     /// Every reason to refuse the transaction on the path it would take, in order.
     pub(super) fn txn_refusals(&self, txn: &Txn) -> Vec<Refusal> {

@@ -88,9 +88,7 @@ pub fn members(history: &History, members: impl Iterator<Item = MemberIndex>) ->
 /// The gravest fault of a nemesis event, if it has one, as seen from the time `now`.
 fn struck<'a>(history: &History, event: &'a NemesisEvent, now: Time) -> Option<Struck<'a>> {
     let is_back = |member: &MemberIndex| {
-        let mut since =
-            history.nemesis_events.iter().filter(|it| (event.at..=now).contains(&it.at));
-        since.any(|it| it.fault_events.contains(&FaultEvent::Started(*member)))
+        history.facts().processes.starts(*member).any(|at| (event.at..=now).contains(&at))
     };
     let one =
         |phrase, member: &MemberIndex| Struck { phrase, members: [*member].into(), links: &[] };

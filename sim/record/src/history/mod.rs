@@ -12,8 +12,7 @@ pub use self::app::*;
 pub use self::load::Load;
 pub use self::process::{Release, ServerProcess};
 use super::{
-    Call, Effect, FaultEvent, FaultKind, MemberIndex, NemesisEvent, OpId, Outcome, Reply, Time,
-    WatchMessage,
+    Call, Effect, Facts, MemberIndex, NemesisLog, OpId, Outcome, Reply, Time, WatchMessage,
 };
 
 /// A logical client: a process in Jepsen's sense, sequential. After an unknown outcome it is
@@ -294,7 +293,7 @@ pub struct History {
     pub watched: Vec<Watched>,
     /// What happened to the cluster, in order.
     #[serde(rename = "incidents")]
-    pub nemesis_events: Vec<NemesisEvent>,
+    pub nemesis_events: NemesisLog,
     /// The servers that were started, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub processes: Vec<ServerProcess>,
@@ -344,6 +343,11 @@ pub struct History {
 }
 
 impl History {
+    /// What the nemesis events amount to. It is computed once, so asking again costs nothing.
+    pub fn facts(&self) -> &Facts {
+        self.nemesis_events.facts()
+    }
+
     /// How long recovery may take, by the deadline that is in force at a time. What delays a later
     /// recovery excuses no earlier one.
     pub fn recovery_within(&self, at: Time) -> std::time::Duration {
@@ -404,27 +408,11 @@ impl History {
     /// This holds after `--force-new-cluster`, or if most members that had run lost synced data or
     /// got another data directory (wiped, restored, copied or moved).
     pub fn has_lost_quorum_data(&self, from: Time, to: Time) -> bool {
-        let (mut started, mut lost) =
-            (BTreeSet::<MemberIndex>::new(), BTreeSet::<MemberIndex>::new());
-        for event in self.nemesis_events.iter().take_while(|it| it.at <= to) {
-            for fault_event in &event.fault_events {
-                match fault_event {
-                    FaultEvent::Started(member) if event.at <= from => started.extend([member]),
-                    _ if event.at < from => {}
-                    FaultEvent::Forced(_) => return true,
-                    FaultEvent::Wiped(member)
-                    | FaultEvent::Restored(member)
-                    | FaultEvent::Elsewhere(member)
-                    | FaultEvent::Copied { to: member, .. } => lost.extend([member]),
-                    FaultEvent::Begins(fault) if fault.kind == FaultKind::Damage => {
-                        lost.extend(&fault.members);
-                    }
-                    _ => {}
-                }
-            }
-        }
-        started.retain(|host| self.app_on(*host).is_none());
-        2 * lost.intersection(&started).count() > started.len()
+        let processes = &self.facts().processes;
+        let hosts = processes.uptimes.iter().filter(|up| up.from <= from.min(to)).map(|up| up.host);
+        let started: BTreeSet<_> = hosts.filter(|host| self.app_on(*host).is_none()).collect();
+        processes.forced().any(|process| (from..=to).contains(&process.from))
+            || 2 * self.facts().lost_data(from, to).intersection(&started).count() > started.len()
     }
 
     /// Reads a history as it stands in a record. The error names line and column.

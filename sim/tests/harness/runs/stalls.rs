@@ -15,7 +15,7 @@ fn with_stalls(text: &str, seed: u64) -> RunRecord {
 
 /// From when to when threads were stalled, in milliseconds after the first stall began.
 fn stalled(record: &RunRecord) -> Vec<(u128, u128)> {
-    let mut faults = lasting_faults(&record.history.nemesis_events);
+    let mut faults = record.history.facts().faults.lasting.clone();
     faults.retain(|it| it.fault.kind == FaultKind::Stall);
     let since = |at: detsim_record::Time| at.since(faults[0].from).as_millis();
     faults.iter().map(|it| (since(it.from), since(it.to))).collect()

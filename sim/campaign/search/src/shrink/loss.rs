@@ -34,15 +34,10 @@ pub enum Loss {
 impl Loss {
     /// The worst loss up to the run's failure.
     pub fn of(record: &RunRecord, plan: &Script) -> Loss {
-        let losses = losses(record, plan);
+        let losses = losses(&record.history);
         let failed = record.findings.first().map_or(Time::NEVER, |finding| finding.at);
-        let earlier = record.history.nemesis_events.iter().filter(|it| it.at <= failed);
-        let forced =
-            earlier.flat_map(|it| &it.fault_events).find_map(|fault_event| match fault_event {
-                FaultEvent::Forced(member) => Some(*member),
-                _ => None,
-            });
-        if let Some(forced) = forced {
+        let forced = record.history.facts().processes.forced().find(|up| up.from <= failed);
+        if let Some(forced) = forced.map(|process| process.host) {
             let is_intact = losses.iter().all(|(at, member)| *member != forced || *at > failed);
             return if is_intact { Loss::Forced } else { Loss::Everything };
         }
@@ -68,13 +63,14 @@ impl Loss {
                 |(it, whose): &(Time, MemberIndex)| *whose == member && at < *it && *it <= until;
             copies.contains(&member) && !losses.iter().any(is_lost)
         };
+        let survivors = record.history.facts().processes.running(Time::NEVER);
         if copies.is_empty() {
             Loss::Everything
         } else if voters.saturating_sub(copies.len()) <= voters / 2 {
             Loss::Minority
         } else if in_quorum(record).any(|(when, member)| at < when && is_intact(member, when)) {
             Loss::Rejoined
-        } else if running(record, Time::NEVER).iter().any(|it| is_intact(*it, Time::NEVER)) {
+        } else if survivors.iter().any(|member| is_intact(*member, Time::NEVER)) {
             Loss::Apart
         } else {
             Loss::Stranded
@@ -84,64 +80,45 @@ impl Loss {
 
 /// When which member lost data. One that is added anew before its wipe has nothing to remember, and
 /// a restore begins another cluster.
-fn losses(record: &RunRecord, plan: &Script) -> Vec<(Time, MemberIndex)> {
-    let never_syncs = plan.to_string().contains("unsafe-no-fsync=true");
-    let mut losses = Vec::new();
-    for event in &record.history.nemesis_events {
-        let mut lose = |member: &MemberIndex| losses.push((event.at, *member));
-        for fault_event in &event.fault_events {
-            match fault_event {
-                FaultEvent::Wiped(member) if is_added_anew(*member, event, record) => {}
-                FaultEvent::Wiped(member) | FaultEvent::Elsewhere(member) => lose(member),
-                FaultEvent::PowerLost(member) if never_syncs => lose(member),
-                _ => {}
-            }
-        }
-        let damage =
-            event.faults().filter(|it| matches!(it.kind, FaultKind::Damage | FaultKind::BitRot));
-        damage.flat_map(|fault| &fault.members).for_each(lose);
-    }
-    losses
+fn losses(history: &History) -> Vec<(Time, MemberIndex)> {
+    let Facts { processes, faults, .. } = history.facts();
+    let emptied = processes.data_changes.iter().filter(|change| match change.data {
+        NewData::Wiped => !is_added_anew(change, history),
+        NewData::Moved => true,
+        NewData::Restored | NewData::CopiedFrom(_) => false,
+    });
+    let unsynced = processes.power_losses.iter().copied().filter(|(at, host)| {
+        let earlier = history.processes.iter().filter(|process| process.started < *at);
+        let mut own = earlier.filter(|process| process.member == *host);
+        own.any(|process| process.flag("unsafe-no-fsync") == Some("true"))
+    });
+    let damages = faults.all().filter(|(_, fault)| fault.kind.is_damage());
+    let damaged = damages.flat_map(|(at, fault)| fault.members.iter().map(move |host| (at, *host)));
+    emptied.map(|change| (change.at, change.host)).chain(unsynced).chain(damaged).collect()
 }
 
 /// Whether a member was added between this one's previous start and its wipe.
-fn is_added_anew(member: MemberIndex, wipe: &NemesisEvent, record: &RunRecord) -> bool {
-    let mut earlier = record.history.nemesis_events.iter().filter(|it| it.at < wipe.at);
-    let started = earlier.rfind(|it| it.fault_events.contains(&FaultEvent::Started(member)));
-    let since = started.map_or(Time::ZERO, |it| it.at);
-    record.history.operations.iter().any(|it| {
-        matches!(it.call, Call::MemberAdd { .. })
-            && !matches!(it.outcome, Some(Outcome::Fail(_)))
-            && (since..=wipe.at).contains(&it.invoked)
+fn is_added_anew(wipe: &DataChange, history: &History) -> bool {
+    let started = history.facts().processes.starts(wipe.host).rfind(|at| *at < wipe.at);
+    history.operations.iter().any(|operation| {
+        matches!(operation.call, Call::MemberAdd { .. })
+            && !matches!(operation.outcome, Some(Outcome::Fail(_)))
+            && (started.unwrap_or(Time::ZERO)..=wipe.at).contains(&operation.invoked)
     })
 }
 
 /// The members that a write reached, as far as the history tells: those that ran, and were neither
 /// paused nor cut off from the member that acknowledged it.
 fn reached_by(write: &Operation, record: &RunRecord) -> BTreeSet<MemberIndex> {
-    let mut members = running(record, write.completed);
-    for it in lasting_faults(&record.history.nemesis_events) {
-        let is_active = it.from <= write.invoked && write.completed <= it.to;
-        let is_out = |member: &MemberIndex| match it.fault.kind {
-            FaultKind::Cut => it.fault.links.contains(&(Some(write.member), Some(*member))),
-            FaultKind::Pause | FaultKind::Hang => it.fault.members.contains(member),
+    let mut members = record.history.facts().processes.running(write.completed);
+    for &LastingFault { ref fault, from, to, .. } in &record.history.facts().faults.lasting {
+        let is_active = from <= write.invoked && write.completed <= to;
+        let is_out = |member: &MemberIndex| match fault.kind {
+            FaultKind::Cut => fault.links.contains(&(Some(write.member), Some(*member))),
+            FaultKind::Pause | FaultKind::Hang => fault.members.contains(member),
             _ => false,
         };
         members.retain(|member| !(is_active && is_out(member)));
-    }
-    members
-}
-
-/// The members whose processes run just before a time.
-pub fn running(record: &RunRecord, at: Time) -> BTreeSet<MemberIndex> {
-    let mut members = BTreeSet::new();
-    let earlier = record.history.nemesis_events.iter().filter(|event| event.at < at);
-    for fault_event in earlier.flat_map(|event| &event.fault_events) {
-        match fault_event {
-            FaultEvent::Started(member) => members.insert(*member),
-            FaultEvent::Ended(member) => members.remove(member),
-            _ => false,
-        };
     }
     members
 }
@@ -168,11 +145,11 @@ fn voters(at: Time, record: &RunRecord, plan: &Script) -> usize {
 /// When which member showed that a quorum accepts it: it became ready, or served a request that
 /// needs one.
 fn in_quorum(record: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex)> {
-    let served = record.history.operations.iter().filter(|it| match &it.call {
-        Call::Range(range) => has_succeeded(it) && !range.serializable,
-        Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_) => has_succeeded(it),
-        _ => false,
-    });
+    let served = record
+        .history
+        .operations
+        .iter()
+        .filter(|request| request.call.is_linearizable() && has_succeeded(request));
     let ready = record.internals.ready.iter().map(|it| (it.at, it.member));
     served.map(|it| (it.invoked, it.member)).chain(ready)
 }

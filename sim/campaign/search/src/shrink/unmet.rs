@@ -16,8 +16,6 @@ use detsim_record::{
     lasting_faults,
 };
 
-use super::loss::running;
-
 /// A cluster that has had this long since its last fault gains nothing from more time.
 const RECOVERED: Duration = Duration::from_secs(10);
 /// A smaller run may give the cluster this much less time: that of the requests left out.
@@ -196,25 +194,24 @@ impl Strain {
         let history = &record.history;
         let name =
             |end: LinkEnd| end.map_or("clients", |member| history.members[member].0.as_str());
-        let up = running(record, at);
+        let facts = history.facts();
+        let up = facts.processes.running(at);
         let down = history.members.indices().filter(|member| !up.contains(member));
         let mut faults: BTreeSet<_> = down.map(|it| (None, name(Some(it)).to_owned())).collect();
-        for it in
-            lasting_faults(&history.nemesis_events).iter().filter(|it| it.from < at && at <= it.to)
-        {
-            let members = it.fault.members.iter().map(|member| name(Some(*member)).to_owned());
-            let links = it.fault.links.iter().map(|it| format!("{} {}", name(it.0), name(it.1)));
-            faults.extend(members.chain(links).map(|target| (Some(it.fault.kind), target)));
+        let active = facts.faults.lasting.iter().filter(|fault| fault.from < at && at <= fault.to);
+        for LastingFault { fault, .. } in active {
+            let members = fault.members.iter().map(|member| name(Some(*member)).to_owned());
+            let links =
+                fault.links.iter().map(|(from, to)| format!("{} {}", name(*from), name(*to)));
+            faults.extend(members.chain(links).map(|target| (Some(fault.kind), target)));
         }
-        let mut changes =
-            history.nemesis_events.iter().filter(|it| it.at < at && !it.fault_events.is_empty());
-        let mut fault_events = changes.clone().flat_map(|event| &event.fault_events);
+        let disturbed = facts.disturbances().filter(|when| *when < at).max();
+        let started = facts.processes.uptimes.iter().map(|up| up.from).rfind(|when| *when < at);
         Strain {
             members: history.members.len(),
             faults,
-            is_recovering: fault_events
-                .any(|fault_event| !matches!(fault_event, FaultEvent::Started(_))),
-            undisturbed: at.since(changes.next_back().map_or(Time::ZERO, |event| event.at)),
+            is_recovering: disturbed.is_some(),
+            undisturbed: at.since(disturbed.max(started).unwrap_or(Time::ZERO)),
             has_served: record.internals.ready.iter().any(|ready| ready.at < at),
         }
     }

@@ -297,7 +297,7 @@ fn stale_leader_requested(it: &Evidence<'_>) -> Option<Time> {
 }
 
 fn stale_write(it: &Evidence<'_>) -> Option<Time> {
-    it.invocation(|operation| evidence::is_write(&operation.call) && stale(it, operation))
+    it.invocation(|operation| operation.call.is_write() && stale(it, operation))
 }
 
 fn split_vote(it: &Evidence<'_>) -> Option<Time> {
@@ -331,11 +331,10 @@ fn overwritten(it: &Evidence<'_>) -> Option<Time> {
     it.raft_step(|before, after| after.last_index < before.last_index)
 }
 
-fn power_loss_of_all(it: &Evidence<'_>) -> Option<Time> {
-    let all = it.run.history.members.len();
-    let is_one = |fault_event: &&FaultEvent| matches!(fault_event, FaultEvent::PowerLost(_));
-    let mut nemesis_events = it.run.history.nemesis_events.iter();
-    Some(nemesis_events.find(|event| event.fault_events.iter().filter(is_one).count() == all)?.at)
+fn power_loss_of_all(evidence: &Evidence<'_>) -> Option<Time> {
+    let losses = &evidence.facts().processes.power_losses;
+    let mut instants = losses.chunk_by(|(at, _), (next, _)| at == next);
+    Some(instants.find(|hosts| hosts.len() == evidence.run.history.members.len())?[0].0)
 }
 
 fn lost_at_restart(it: &Evidence<'_>) -> Option<Time> {
@@ -447,7 +446,7 @@ fn unknown_applied(it: &Evidence<'_>) -> Option<Time> {
 
 fn unknown_lost(it: &Evidence<'_>) -> Option<Time> {
     it.invocation(|operation| {
-        let is_write = evidence::is_write(&operation.call);
+        let is_write = operation.call.is_write();
         is_write && is_unknown(operation) && it.committed_at(operation.id).is_none()
     })
 }
@@ -559,7 +558,7 @@ fn stale_serializable(it: &Evidence<'_>) -> Option<Time> {
     let mut seen: Vec<(Time, i64)> = Vec::new();
     for operation in it.operations() {
         if let Some(Outcome::Ok(reply)) = &operation.outcome
-            && evidence::is_write(&operation.call)
+            && operation.call.is_write()
         {
             seen.push((operation.completed, reply.header.revision));
         }

@@ -12,7 +12,7 @@ use detsim::language::flags::SERVER;
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::benchmark::{Mark, Run, Subject};
 use detsim::measure::{Requests, alerts};
-use detsim::run::measure::{measurement, period};
+use detsim::run::measure::measurement;
 use detsim_campaign::folder::Folder;
 use detsim_campaign::job::run_in;
 use detsim_campaign::library::{Library, Loaded, parse};
@@ -245,9 +245,9 @@ struct Done {
 fn run_case(case: &Case, seed: u64) -> Done {
     let record = run_in(&case.choice, &case.scenario, seed);
     let history = &record.history;
-    let (measured, period) = (measurement(history), period(history, history.ended));
-    let events =
-        history.nemesis_events.iter().filter(|it| (period.start..=period.end).contains(&it.at));
+    let measured = measurement(history);
+    let period = measured.begins..=measured.ends;
+    let events = history.nemesis_events.iter().filter(|event| period.contains(&event.at.0));
     let fired = alerts::Series::of(history).map(|series| promtool::fired(&series));
     let run = Run {
         budgets: record.execution.budgets.clone(),

@@ -261,7 +261,8 @@ impl Rehearsal<'_> {
     /// The run of a step with the worst verdict, and among those with the longest outage.
     fn worst(&self, step: Step, variant: Variant) -> Option<&Run> {
         let rank = |run: &&Run| {
-            (!run.summary.verdict.is_green(), run.summary.verdict, run.observed.outage)
+            let outage = run.observed.outage.map(|outage| (outage.is_open(), outage.lasts));
+            (!run.summary.verdict.is_green(), run.summary.verdict, outage)
         };
         self.runs.get(&(step, variant))?.iter().rev().max_by_key(rank)
     }
@@ -385,8 +386,10 @@ impl Rehearsal<'_> {
             return (row, Verdict::Undecided);
         };
         let has_passed = summary.verdict.is_green();
-        (row.seen, row.outage, row.lost) =
-            (observed.seen.clone(), observed.outage, observed.lost.clone());
+        row.seen.clone_from(&observed.seen);
+        row.outage = observed.outage;
+        row.outages.clone_from(&observed.outages);
+        row.lost.clone_from(&observed.lost);
         row.runs.push(replay.clone());
         if let Some((remedied, (_, sentences))) =
             self.worst(step, Variant::Remedied).zip(self.subject.remedy(step))

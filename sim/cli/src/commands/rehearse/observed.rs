@@ -22,7 +22,9 @@ pub struct Observed {
     /// What clients saw, and which members exited, in sentences.
     pub seen: Vec<String>,
     /// See `Row::outage`.
-    pub outage: Option<(u64, bool)>,
+    pub outage: Option<Outage>,
+    /// See `Row::outages`.
+    pub outages: Vec<(&'static str, Outage)>,
     /// See `Row::lost`.
     pub lost: Option<String>,
     /// A member exited without being asked to.
@@ -38,13 +40,20 @@ impl Observed {
         seen.extend(exits.clone().or_else(|| complaint(run)));
         seen.extend(errors(run).into_iter().chain(recovery(run)));
         let is_bumped = run.history.restored.iter().any(|it| it.bumped > 0);
-        Observed {
+        let mut observed = Observed {
             is_bumped,
             seen,
-            outage: outage(run),
             lost: lost(run),
             has_exits: exits.is_some(),
+            ..Observed::default()
+        };
+        if run.execution.has_workloads {
+            let period = measure::period(&run.history, run.history.ended);
+            let of_cluster = measure::cluster_outages(&run.history, &period);
+            observed.outage = Outage::worst(of_cluster.into_iter().map(|(outage, _)| outage));
+            observed.outages = measure::outages_by_class(&run.history, &period);
         }
+        observed
     }
 }
 
@@ -60,16 +69,6 @@ fn failure(run: &RunRecord) -> Option<String> {
         ("expect/ready", _) => Some("A member did not come to serve clients.".to_owned()),
         (_, diagnosis) => diagnosis.map(|it| cut(&it.sentence, 2 * QUOTED_MAX)),
     }
-}
-
-/// The longest outage while the clients were sending, and whether a write succeeded after it.
-fn outage(run: &RunRecord) -> Option<(u64, bool)> {
-    let history = Some(&run.history).filter(|_| run.execution.has_workloads)?;
-    let outage = measure::longest_outage(history, &measure::period(history, history.ended))?;
-    let ends = |it: &Operation| is_acknowledged_write(it) && it.completed > outage.from;
-    // A short pause at the end of a run is only the time between two writes.
-    let has_ended = outage.lasts.as_secs() == 0 || history.operations.iter().any(ends);
-    Some((outage.lasts.as_nanos() as u64, has_ended))
 }
 
 /// The `error` fields of the warnings and errors among some lines.
@@ -142,15 +141,10 @@ fn errors(run: &RunRecord) -> Option<String> {
     })
 }
 
-fn is_acknowledged_write(operation: &Operation) -> bool {
-    let may_write = matches!(operation.call, Call::Put(_) | Call::Txn(_) | Call::DeleteRange(_));
-    may_write && !operation.call.is_read() && operation.reply().is_some()
-}
-
 /// When the first restore began.
 fn restore_began(run: &RunRecord) -> Option<Time> {
-    let is_restore = |it: &FaultEvent| matches!(it, FaultEvent::Restored(_));
-    Some(run.history.nemesis_events.iter().find(|it| it.fault_events.iter().any(is_restore))?.at)
+    let mut changes = run.history.facts().processes.data_changes.iter();
+    Some(changes.find(|change| change.data == NewData::Restored)?.at)
 }
 
 /// How long it took from the beginning of a restore until all members served.
@@ -181,7 +175,12 @@ fn lost(run: &RunRecord) -> Option<String> {
     if !run.verdict.is_green() {
         return None;
     }
-    let writes = || run.history.operations.iter().filter(|it| is_acknowledged_write(it));
+    let writes = || {
+        run.history
+            .operations
+            .iter()
+            .filter(|request| request.call.is_write() && request.reply().is_some())
+    };
     if let (Some(began), Some(restored)) = (restore_began(run), run.history.restored.first()) {
         let saved = run.history.operations[restored.saved.0 as usize].invoked;
         let later = writes().filter(|it| (saved..began).contains(&it.completed)).count();

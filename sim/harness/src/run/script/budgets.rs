@@ -9,7 +9,7 @@ use detsim_measure::{NEVER, Requests, WHOLE};
 use detsim_record::words::measured as show;
 use detsim_record::{BudgetResult, History, Observed, OpId, Time};
 
-use crate::run::measure::{Outage, Sample, longest_outage, period, requests, samples};
+use crate::run::measure::{Sample, cluster_outages, period, requests, samples};
 use crate::run::runner::Runner;
 use crate::stop::Stop;
 
@@ -75,26 +75,32 @@ fn measure(limit: Limit, history: &History, period: &Range<Time>, now: Time) -> 
     let requests =
         |class| Some(requests(history, &samples, class, period)).filter(|it| it.ended > 0);
     // Only the writers are offered a rate, not the watchers.
-    let load =
-        |class| requests(if class == RequestClass::Watch { RequestClass::Write } else { class });
+    let load = |class, own| {
+        if class == RequestClass::Watch { requests(RequestClass::Write) } else { Some(own) }
+    };
     Some(match limit {
         Limit::Latency { percentile, of, below } => {
             let own = Vec::from_iter(samples.iter().filter(|it| it.is_in(of, period)));
-            latency(&requests(of)?, &own, percentile, below)?.under(&load(of)?)
+            let measured = requests(of)?;
+            latency(&measured, &own, percentile, below)?.under(&load(of, measured)?)
         }
         Limit::Deviation { of, below } => {
-            let deviation = requests(of)?.latencies.deviation()?;
+            let measured = requests(of)?;
+            let deviation = measured.latencies.deviation()?;
             let text = match deviation {
                 NEVER => "a request got no answer".to_owned(),
                 _ => format!("the standard deviation was {}", show(deviation)),
             };
             Measured::new("latency", u128::from(deviation) < below.as_nanos(), text)
-                .under(&load(of)?)
+                .under(&load(of, measured)?)
         }
         Limit::Outage { below } => {
-            let Outage { lasts, from, first } = longest_outage(history, &(period.start..now))?;
-            let (long, began) = (show(lasts.as_nanos() as u64), show(from.0));
-            let text = format!("no write succeeded for {long}, from {began} on");
+            let (outage, what) =
+                cluster_outages(history, &(period.start..now)).into_iter().max()?;
+            let Outage { lasts, from, first, .. } = outage;
+            let long = show(lasts.as_nanos() as u64);
+            let open = if outage.is_open() { ", and none has since" } else { "" };
+            let text = format!("no {what} succeeded for {long}, from {} on{open}", show(from.0));
             let evidence = Some((first, from.after(below)));
             Measured { evidence, ..Measured::new("outage", lasts < below, text) }
         }

@@ -116,8 +116,7 @@ impl Workloads {
                 "etcd {release} is taken to have the defects that 3.{NEWEST_MINOR} has not fixed."
             )
         });
-        let mut events = runner.history.nemesis_events.iter().flat_map(|it| &it.fault_events);
-        let has_lost_power = events.any(|it| matches!(it, FaultEvent::PowerLost(_)));
+        let has_lost_power = !runner.history.facts().processes.power_losses.is_empty();
         let is_avoided = |name| runner.cluster.avoided.iter().any(|defect| defect.name == name);
         let done = defects.iter().filter_map(|defect| {
             let what = match defect.workaround? {

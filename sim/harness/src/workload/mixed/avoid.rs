@@ -1,7 +1,6 @@
 //! Lets a scenario exclude requests that trigger a known server bug, which would mask other bugs.
 //! Such a request is generated and then rewritten, so all other random choices stay the same.
 
-use detsim_judge::model::is_read_only;
 use detsim_record::{Blob, Call, DeleteRange, Range, Txn, TxnOp};
 
 /// The values of `avoid=`.
@@ -54,7 +53,7 @@ impl Avoid {
             Call::DeleteRange(delete) => self.delete(delete),
             Call::Compact { revision: revision @ 0, .. } if self.compact_zero => *revision = 1,
             Call::Txn(txn) => {
-                let is_writing = !is_read_only(txn);
+                let is_writing = !txn.has_only_ranges();
                 self.txn(txn, is_writing);
             }
             _ => {}

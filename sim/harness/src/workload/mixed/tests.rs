@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_judge::model::{Model, Refusal, is_read_only, is_serializable};
+use detsim_judge::model::{Model, Refusal};
 use detsim_record::{
     Blob, Call, Compare, History, Operation, Operator, Outcome, Put, Range, SortOrder, SortTarget,
     Target, Txn, TxnOp,
@@ -145,8 +145,8 @@ fn every_kind_of_transaction_occurs() {
         assert!(found >= 8, "{what} occurs {found} times");
     };
     let has = |txn: &Txn, test: fn(&TxnOp) -> bool| ops(txn).into_iter().any(test);
-    some("read-only", &|txn| is_read_only(txn) && !is_serializable(txn));
-    some("serializable", &|txn| is_serializable(txn) && !ops(txn).is_empty());
+    some("read-only", &|txn| txn.has_only_ranges() && !txn.is_serializable());
+    some("serializable", &|txn| txn.is_serializable() && !ops(txn).is_empty());
     some("nested", &|txn| has(txn, |op| matches!(op, TxnOp::Txn(_))));
     some("nested twice", &|txn| {
         has(txn, |op| match op {
@@ -160,7 +160,8 @@ fn every_kind_of_transaction_occurs() {
             && has(txn, |op| matches!(op, TxnOp::Range(_)))
     });
     some("range at a past revision in a writing one", &|txn| {
-        !is_read_only(txn) && has(txn, |op| matches!(op, TxnOp::Range(range) if range.revision > 0))
+        !txn.has_only_ranges()
+            && has(txn, |op| matches!(op, TxnOp::Range(range) if range.revision > 0))
     });
     let compare = |what: &str, test: &dyn Fn(&Compare) -> bool| {
         let found = count(&history, |call| compares(call).into_iter().any(test));
@@ -247,7 +248,7 @@ fn valid_requests_get_only_state_dependent_refusals() {
 
 #[test]
 fn avoided_options_are_never_used() {
-    let beside_writes = |call: &Call| matches!(call, Call::Txn(txn) if !is_read_only(txn));
+    let beside_writes = |call: &Call| matches!(call, Call::Txn(txn) if !txn.has_only_ranges());
     let met = |avoid: &str| {
         let history = play("mixed", &[("avoid", avoid)], 4_000, 0).history;
         let calls = || history.operations.iter().map(|operation| &operation.call);
@@ -277,7 +278,7 @@ fn operation_shares_match_the_parameters() {
     let compactions = count(&history, |call| matches!(call, Call::Compact { .. }));
     let reads = count(&history, |call| match call {
         Call::Range(_) => true,
-        Call::Txn(txn) => is_read_only(txn),
+        Call::Txn(txn) => txn.has_only_ranges(),
         _ => false,
     });
     // Without the puts that attach keys.

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_judge::model::is_read_only;
 use detsim_record::{Blob, Body, Call, History, Operator, Outcome, Put, Range, Target, Txn, TxnOp};
 
 use crate::workload::stage::{Play, play};
@@ -43,7 +42,7 @@ fn ranges(call: &Call) -> Vec<&Range> {
 fn writing(history: &History) -> Vec<&Txn> {
     fn txn(call: &Call) -> Option<&Txn> {
         match call {
-            Call::Txn(txn) if !is_read_only(txn) => Some(txn),
+            Call::Txn(txn) if !txn.has_only_ranges() => Some(txn),
             _ => None,
         }
     }
@@ -144,7 +143,7 @@ fn only_the_configured_forms_are_used() {
         history
             .operations
             .iter()
-            .filter(|op| matches!(&op.call, Call::Txn(txn) if !is_read_only(txn)))
+            .filter(|op| matches!(&op.call, Call::Txn(txn) if !txn.has_only_ranges()))
             .all(|writer| {
                 let before = of_client(writer.client).filter(|op| op.id < writer.id).last();
                 before.is_some_and(|read| read.completed == writer.invoked)

@@ -10,7 +10,7 @@ mod windows;
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    FaultEvent, History, Internals, MemberIndex, Operation, PerMember, QuietPeriod, RaftRole, Time,
+    History, Internals, Leadership, MemberIndex, Operation, PerMember, QuietPeriod, RaftRole, Time,
 };
 
 pub(super) use self::service::Span;
@@ -24,6 +24,8 @@ pub struct Health<'a> {
     pub(super) internals: Option<&'a Internals>,
     /// The time bounds that hold where no exemption does.
     pub(super) bounds: Bounds,
+    /// In the order of their beginnings; none without internals.
+    pub(super) leaderships: Vec<Leadership>,
     /// The exemptions that the run does without.
     withheld: &'a [Exemption],
     /// Ordered by their beginnings.
@@ -59,6 +61,7 @@ impl<'a> Health<'a> {
             history,
             internals,
             bounds: Bounds::of(history, internals),
+            leaderships: history.facts().leaderships(internals.map_or(&[], |seen| &seen.raft)),
             withheld,
             disconnections: disconnections.collect(),
             rotten: windows
@@ -172,21 +175,18 @@ impl<'a> Health<'a> {
 
     /// When the last member was started, in a run without any fault since its first request.
     fn faultless_since(&self) -> Option<Time> {
-        let History { nemesis_events, operations, healed, .. } = self.history;
+        let History { operations, healed, .. } = self.history;
+        let facts = self.history.facts();
         let first = operations.first().map_or(Time::ZERO, |first| first.invoked);
-        let later = nemesis_events.iter().filter(|event| event.at >= first);
-        let mut fault_events = later.flat_map(|event| &event.fault_events);
         let has_lasted = |it: &Window| {
             it.operation.is_none()
                 && it.until > first
                 && (it.exemption != Exemption::MemberDown || it.from > Time::ZERO)
         };
         let is_faultless = healed.is_none_or(|healed| healed < first)
-            && fault_events.all(|it| {
-                matches!(it, FaultEvent::Started(_) | FaultEvent::Wiped(_) | FaultEvent::Narrows(_))
-            })
+            && facts.disturbances().all(|at| at < first)
             && !self.windows.iter().any(has_lasted);
-        is_faultless.then(|| nemesis_events.last().map_or(Time::ZERO, |last| last.at))
+        is_faultless.then_some(facts.last_event)
     }
 
     /// Whether any configuration is known.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    FaultEvent, History, Internals, MemberIndex, PerMember, RaftEvent, RaftFact, RaftRole,
+    History, Internals, MemberIndex, PerMember, Processes, RaftEvent, RaftFact, RaftRole,
     RaftState, Time,
 };
 
@@ -97,13 +97,9 @@ fn changes<'a>(health: &'a Health<'_>, internals: &'a Internals) -> Vec<(Time, C
     changes.extend(windows().map(|window| (window.from, Change::Begins(window))));
     // A process's last raft state has the same timestamp as its exit, and must sort first.
     changes.extend(internals.raft.iter().map(|state| (state.at, Change::Raft(state))));
-    for event in &health.history.nemesis_events {
-        changes.extend(event.fault_events.iter().filter_map(|fault_event| match fault_event {
-            FaultEvent::Ended(member) => Some((event.at, Change::Exited(*member))),
-            FaultEvent::PowerLost(member) => Some((event.at, Change::PowerLost(*member))),
-            _ => None,
-        }));
-    }
+    let Processes { downtimes, power_losses, .. } = &health.history.facts().processes;
+    changes.extend(power_losses.iter().map(|&(at, host)| (at, Change::PowerLost(host))));
+    changes.extend(downtimes.iter().map(|down| (down.from, Change::Exited(down.host))));
     let voters = |it: &'a Voters| (it.since, Change::Voters(it.member, &it.voters));
     changes.extend(health.configurations.iter().map(voters));
     changes.extend(windows().map(|window| (window.until, Change::Ends(window))));

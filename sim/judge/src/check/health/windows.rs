@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use detsim_record::{
-    Call, FaultEvent, FaultKind, History, Internals, LastingFault, LinkEnd, MemberIndex,
-    NemesisEvent, OpId, Outcome, PerMember, Time, lasting_faults,
+    Call, Facts, FaultKind, History, InstantFault, Internals, LastingFault, LinkEnd, MemberIndex,
+    OpId, Outcome, PerMember, Time,
 };
 
 use crate::check::bounds::{IN_FLIGHT, REDIAL, RETRANSMISSION, stop};
@@ -73,7 +73,7 @@ pub(super) fn all(history: &History, internals: Option<&Internals>) -> Vec<Windo
         downtimes(history, internals, member, &mut windows);
     }
     lasting(history, &mut windows);
-    history.nemesis_events.iter().for_each(|event| instantaneous(event, &mut windows));
+    instantaneous(history.facts(), &mut windows);
     requests(history, &mut windows);
     windows.sort_by_key(|window| window.from);
     windows
@@ -90,44 +90,25 @@ fn downtimes(
     let mut add = |from, until| {
         windows.push(Window::new(Exemption::MemberDown, Scope::Member(member), from, until));
     };
-    // Several things may happen at one time, so their order decides.
-    let fault_events = history
-        .nemesis_events
-        .iter()
-        .flat_map(|it| it.fault_events.iter().map(move |fault_event| (it, fault_event)));
-    let fault_events: Vec<(&NemesisEvent, &FaultEvent)> = fault_events.collect();
-    let next = |expected: FaultEvent, position: usize| {
-        let found =
-            fault_events[position..].iter().find(|(_, fault_event)| **fault_event == expected);
-        found.map_or(Time::NEVER, |(event, _)| event.at)
-    };
-    let up = |position: usize| {
-        let started = next(FaultEvent::Started(member), position);
+    let ready = |started: Time| {
         let Some(internals) = internals else { return started };
-        let ready = internals.ready.iter().find(|it| it.member == member && it.at >= started);
-        ready.map_or(Time::NEVER, |ready| ready.at)
+        let mut own = internals.ready.iter().filter(|ready| ready.member == member);
+        own.find(|ready| started <= ready.at).map_or(Time::NEVER, |ready| ready.at)
     };
+    let processes = &history.facts().processes;
+    add(Time::ZERO, ready(processes.starts(member).next().unwrap_or(Time::NEVER)));
     let stop = stop(Duration::from_millis(history.settings.election_timeout_ms));
-    add(Time::ZERO, up(0));
-    for (position, (event, fault_event)) in fault_events.iter().enumerate() {
-        match fault_event {
-            FaultEvent::Ended(ended) if *ended == member => add(event.at, up(position)),
-            // `restart` only starts a member that is down.
-            FaultEvent::Happens { fault, .. }
-                if fault.kind == FaultKind::Stop
-                    && fault.members.contains(&member)
-                    && !event.fault_events.contains(&FaultEvent::Started(member)) =>
-            {
-                add(event.at, next(FaultEvent::Ended(member), position).min(event.at.after(stop)));
-            }
-            _ => {}
-        }
+    for shutdown in processes.shutdowns.iter().filter(|shutdown| shutdown.host == member) {
+        add(shutdown.from, shutdown.to.min(shutdown.from.after(stop)));
+    }
+    for downtime in processes.downtimes.iter().filter(|downtime| downtime.host == member) {
+        add(downtime.from, ready(downtime.to));
     }
 }
 
 fn lasting(history: &History, windows: &mut Vec<Window>) {
     let mut cuts: Vec<(Time, Time)> = Vec::new();
-    for LastingFault { fault, from, to, felt_until } in lasting_faults(&history.nemesis_events) {
+    for &LastingFault { ref fault, from, to, felt_until, .. } in &history.facts().faults.lasting {
         let (exemption, until) = match fault.kind {
             // The backoff goes on over cuts that overlap.
             FaultKind::Cut | FaultKind::Certificate => {
@@ -161,27 +142,25 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
     }
 }
 
-fn instantaneous(event: &NemesisEvent, windows: &mut Vec<Window>) {
-    let mut add = |exemption, (one, other), lingers: Duration| {
-        let window = Window::new(exemption, Scope::link(one, other), event.at, event.at);
-        windows.push(Window { until: event.at.after(lingers), ..window });
+fn instantaneous(facts: &Facts, windows: &mut Vec<Window>) {
+    let mut add = |exemption, (one, other), at: Time, lingers: Duration| {
+        let window = Window::new(exemption, Scope::link(one, other), at, at);
+        windows.push(Window { until: at.after(lingers), ..window });
     };
-    for fault_event in &event.fault_events {
-        if let FaultEvent::PowerLost(member) = fault_event {
-            add(Exemption::DeadConnection, (None, Some(*member)), Duration::ZERO);
-        }
+    for &(at, member) in &facts.processes.power_losses {
+        add(Exemption::DeadConnection, (None, Some(member)), at, Duration::ZERO);
     }
-    for fault in event.faults() {
+    for &InstantFault { ref fault, at } in &facts.faults.instant {
         for &link in &fault.links {
             match (fault.kind, link) {
                 (FaultKind::Connection, (Some(_), Some(_))) => {
-                    add(Exemption::ConnectionLoss, link, Duration::ZERO);
+                    add(Exemption::ConnectionLoss, link, at, Duration::ZERO);
                 }
                 (FaultKind::HalfOpen, (Some(_), Some(_))) => {
-                    add(Exemption::ConnectionLoss, link, REDIAL);
+                    add(Exemption::ConnectionLoss, link, at, REDIAL);
                 }
                 (FaultKind::HalfOpen, (None, Some(_))) => {
-                    add(Exemption::DeadConnection, link, Duration::ZERO);
+                    add(Exemption::DeadConnection, link, at, Duration::ZERO);
                 }
                 // A client that sees its connection close ends its requests, and dials again.
                 _ => {}

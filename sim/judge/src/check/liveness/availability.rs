@@ -1,15 +1,15 @@
 //! `expect reads-succeed`: a linearizable read fails only around an election, or around a restart
 //! of the member it was sent to. This is not guaranteed under faults, so it is not a checker.
 
-use detsim_record::{FaultEvent, History, Operation, Outcome};
+use detsim_record::{History, Operation, Outcome};
 
-use crate::check::support::completion::{Completion, completion, is_linearizable_read};
+use crate::check::support::completion::{Completion, completion};
 use crate::check::support::describe;
 
 /// Describes the first linearizable read that failed for no such reason. Reads that are still
 /// open, or that precede their member's first successful one, do not count.
 pub fn unexplained_failure(history: &History) -> Option<String> {
-    let reads = || history.operations.iter().filter(|it| is_linearizable_read(&it.call));
+    let reads = || history.operations.iter().filter(|it| it.call.is_linearizable_read());
     let is_explained = |failed: &Operation| {
         let served = || {
             reads().filter(|it| it.member == failed.member).filter_map(|it| match &it.outcome {
@@ -22,10 +22,8 @@ pub fn unexplained_failure(history: &History) -> Option<String> {
         let after = served().find(|(it, _)| it.invoked >= failed.completed);
         let Some((after, new_term)) = after else { return false };
         let outage = before.invoked..=after.completed;
-        let mut nemesis_events = history.nemesis_events.iter().filter(|it| outage.contains(&it.at));
-        old_term < new_term
-            || nemesis_events
-                .any(|it| it.fault_events.contains(&FaultEvent::Started(failed.member)))
+        let mut starts = history.facts().processes.starts(failed.member);
+        old_term < new_term || starts.any(|at| outage.contains(&at))
     };
     let has_failed = |it: &&Operation| {
         it.outcome.is_some() && matches!(completion(it), Completion::Failed | Completion::Unknown)

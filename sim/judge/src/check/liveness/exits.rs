@@ -2,7 +2,7 @@
 //! scenario expects it, or if its error matches something that the harness did, such as an injected
 //! disk error. A panic is never allowed.
 
-use detsim_record::{CheckReport, ExitCause, FaultEvent, History, ProcessExit, Severity};
+use detsim_record::{CheckReport, ExitCause, History, ProcessExit, Severity};
 
 use crate::check::Checker;
 use crate::check::exemptions::Exemption;
@@ -49,9 +49,7 @@ const EARLIER_ERROR: &str = "an earlier write or sync failed";
 /// Checks every exit.
 pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> CheckReport {
     let mut report = Report::new(Checker::Process);
-    let fault_events = history.nemesis_events.iter().flat_map(|event| &event.fault_events);
-    let started =
-        fault_events.filter(|fault_event| matches!(fault_event, FaultEvent::Started(_))).count();
+    let started = history.facts().processes.uptimes.len();
     report.count(&["panic"], started);
     report.count(&["unexpected-exit"], started.saturating_sub(history.own_exits().count()));
     for exit in history.own_exits().filter(|exit| history.app_on(exit.member).is_none()) {

@@ -13,7 +13,7 @@ use detsim_record::{
 };
 
 use super::agreement::disagreement;
-use super::completion::{Completion, completion, is_write};
+use super::completion::{Completion, completion};
 use super::concurrency;
 use super::generations::{Owners, origin};
 use super::replay::Replay;
@@ -117,7 +117,7 @@ pub(in crate::check) fn is_same_request(logged: &Call, requested: &Call) -> bool
 
 /// Whether a request's entry shows the request.
 fn is_logged(call: &Call) -> bool {
-    is_write(call)
+    call.is_mutation()
         || matches!(call, Call::AlarmRaise(_) | Call::AlarmDisarm(_))
         || matches!(call, Call::Auth(it) if !it.is_read())
 }
@@ -156,7 +156,7 @@ impl Matching<'_> {
             Command::Client(Call::Auth(it)) => {
                 self.replay.access.accepts(it, entry.caller.as_deref())
             }
-            Command::Client(call) => !is_write(call),
+            Command::Client(call) => !call.is_mutation(),
             _ => true,
         };
         let result = self.replay.apply(&mut self.model, entry);

@@ -1,8 +1,8 @@
-//! Classifies operations: whether they took effect, and whether they must be linearizable.
+//! Classifies the outcomes of operations: whether they took effect, and why they failed.
 
 use detsim_record::{AuthCall, Body, Call, History, Operation, Outcome, Reply};
 
-use crate::model::{Refusal, is_read_only, is_serializable};
+use crate::model::Refusal;
 
 /// A write at the limit of its quota is applied and then refused with this text.
 pub(crate) const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
@@ -30,16 +30,6 @@ pub(crate) fn is_timeout(outcome: &Outcome) -> bool {
     is_client_timeout(outcome)
         || matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text)
             if text.starts_with("etcdserver: request timed out"))
-}
-
-/// Whether the request goes through the raft log.
-pub(crate) fn is_proposal(call: &Call) -> bool {
-    match call {
-        Call::Authenticate { .. } | Call::Auth(_) | Call::AlarmList => true,
-        Call::LeaseKeepAlive { .. } | Call::Defragment | Call::MoveLeader { .. } => false,
-        Call::Txn(txn) => !is_read_only(txn),
-        call => !call.is_read(),
-    }
 }
 
 /// Whether the operation failed with the quota error.
@@ -70,42 +60,6 @@ pub(crate) fn completion(operation: &Operation) -> Completion<'_> {
             None => Completion::Failed,
         },
         Some(Outcome::Unknown(_)) | None => Completion::Unknown,
-    }
-}
-
-/// Whether the request may change keys or leases.
-pub(crate) fn is_write(call: &Call) -> bool {
-    match call {
-        Call::Put(_)
-        | Call::DeleteRange(_)
-        | Call::Compact { .. }
-        | Call::LeaseGrant { .. }
-        | Call::LeaseRevoke { .. } => true,
-        Call::Txn(txn) => !is_read_only(txn),
-        _ => false,
-    }
-}
-
-/// Whether the request is a linearizable read: neither a write nor served from local state.
-pub(crate) fn is_linearizable_read(call: &Call) -> bool {
-    match call {
-        Call::Range(range) => !range.serializable,
-        Call::Txn(txn) => is_read_only(txn) && !is_serializable(txn),
-        _ => false,
-    }
-}
-
-/// Whether the request has a place in the linear order.
-pub(crate) fn is_linearizable(call: &Call) -> bool {
-    is_write(call) || is_linearizable_read(call)
-}
-
-/// Whether the request is answered from whatever state the member has.
-pub(crate) fn is_serializable_read(call: &Call) -> bool {
-    match call {
-        Call::Range(range) => range.serializable,
-        Call::Txn(txn) => is_serializable(txn),
-        _ => false,
     }
 }
 

@@ -12,7 +12,6 @@ pub(super) mod generations;
 pub(super) mod limits;
 pub(crate) mod lock_queue;
 pub(super) mod probes;
-pub(super) mod processes;
 pub(super) mod progress;
 pub(crate) mod real_time;
 pub(super) mod replay;

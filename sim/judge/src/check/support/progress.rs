@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use detsim_record::{Committed, History, Internals, MemberIndex, Operation, Release, Time};
 
-use super::completion::is_linearizable;
 use crate::model::Change;
 
 /// Before this release, a lone voter applies an entry while it writes it.
@@ -53,7 +52,7 @@ impl<'a> Progress<'a> {
             progress.note(status.member, sent, (status.at, status.applied));
         }
         for it in
-            history.operations.iter().filter(|it| it.reply().is_some() && is_linearizable(&it.call))
+            history.operations.iter().filter(|it| it.reply().is_some() && it.call.is_linearizable())
         {
             progress.note(it.member, it.invoked, (it.completed, progress.committed(it.invoked)));
         }

@@ -19,7 +19,7 @@ use detsim_record::{
 };
 
 use super::ascending::Ascending;
-use super::completion::{Completion, completion, is_write};
+use super::completion::{Completion, completion};
 use crate::model::{Access, Answer, Model, Refusal};
 
 /// Replays a log, using the revision that members reported after each entry.
@@ -118,7 +118,7 @@ impl<'a> Replay<'a> {
         match &entry.command {
             Command::LeaseExpired { .. } => is_active(Alarm::Corrupt),
             Command::Client(call) => {
-                is_write(call) && is_active(Alarm::Corrupt)
+                call.is_mutation() && is_active(Alarm::Corrupt)
                     || takes_space(call) && is_active(Alarm::NoSpace)
             }
             _ => false,

@@ -9,7 +9,7 @@ use detsim_record::{
     Outcome, RaftEvent, RaftRole, ResourceSample, Time,
 };
 
-use super::evidence::{Evidence, is_write};
+use super::evidence::Evidence;
 
 fn is_ok(operation: &Operation) -> bool {
     matches!(operation.outcome, Some(Outcome::Ok(_)))
@@ -83,13 +83,10 @@ pub(super) fn term_raised_alone(it: &Evidence<'_>) -> Option<Time> {
     })
 }
 
-pub(super) fn messages_reordered(it: &Evidence<'_>) -> Option<Time> {
-    let mut events = it.run.history.nemesis_events.iter();
-    let found = events.find(|event| {
-        let mut effects = event.fault_events.iter().filter_map(|it| it.effect());
-        effects.any(|effect| effect.contains_key(FaultEffect::MessageOvertaken.name()))
-    });
-    Some(found?.at)
+pub(super) fn messages_reordered(evidence: &Evidence<'_>) -> Option<Time> {
+    let faults = evidence.facts().faults.lasting.iter();
+    let overtaken = FaultEffect::MessageOvertaken.name();
+    faults.filter(|fault| fault.effect.contains_key(overtaken)).map(|fault| fault.to).min()
 }
 
 pub(super) fn watched_across_snapshot(it: &Evidence<'_>) -> Option<Time> {
@@ -167,11 +164,9 @@ pub(super) fn downgraded(it: &Evidence<'_>) -> Option<Time> {
     it.commit(|entry| entry.at > enabled && matches!(entry.command, Command::Attributes { .. }))
 }
 
-pub(super) fn forced(it: &Evidence<'_>) -> Option<Time> {
-    let is_forced = |event: &FaultEvent| matches!(event, FaultEvent::Forced(_));
-    let forced =
-        it.run.history.nemesis_events.iter().find(|it| it.fault_events.iter().any(is_forced))?;
-    it.invocation(|operation| operation.invoked > forced.at && is_ok(operation))
+pub(super) fn forced(evidence: &Evidence<'_>) -> Option<Time> {
+    let forced = evidence.facts().processes.forced().next()?;
+    evidence.invocation(|operation| operation.invoked > forced.from && is_ok(operation))
 }
 
 pub(super) fn hash_after_compaction(it: &Evidence<'_>) -> Option<Time> {
@@ -182,7 +177,7 @@ pub(super) fn hash_beside_write(it: &Evidence<'_>) -> Option<Time> {
     it.success(|operation, reply| {
         let later = it.operations().skip(operation.id.0 as usize);
         matches!(reply.body, Body::HashKv { .. })
-            && later.take_while(|it| it.invoked < operation.completed).any(|it| is_write(&it.call))
+            && later.take_while(|it| it.invoked < operation.completed).any(|it| it.call.is_write())
     })
 }
 

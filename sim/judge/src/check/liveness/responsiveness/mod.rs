@@ -18,9 +18,7 @@ use crate::check::Checker;
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::completion::{
-    TOO_LARGE, is_client_timeout, is_no_space_error, is_proposal,
-};
+use crate::check::support::completion::{TOO_LARGE, is_client_timeout, is_no_space_error};
 use crate::check::support::describe;
 use crate::check::support::replay::takes_space;
 use crate::model::Model;
@@ -118,7 +116,7 @@ fn deadline(
         if span.since > *completed {
             break;
         }
-        let may_be_lost = *invoked < span.reliable_since && is_proposal(call);
+        let may_be_lost = *invoked < span.reliable_since && call.is_proposal();
         // Only its client ends a membership change that was lost.
         let is_endless = may_be_lost && call.is_membership_change();
         if let Some(exemption) = health.grant(Exemption::MembershipChange).filter(|_| is_endless) {

@@ -1,8 +1,6 @@
 //! On a graceful stop, a leader must transfer leadership before it exits if all voters follow it.
 
-use detsim_record::{
-    FaultEvent, FaultKind, History, Internals, MemberIndex, RaftRole, Severity, Time,
-};
+use detsim_record::{History, Internals, RaftRole, Severity, Shutdown, Time};
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::{Health, Scope, Window};
@@ -16,16 +14,19 @@ pub(super) fn check(
     health: &Health<'_>,
     report: &mut Report,
 ) {
-    for (member, requested) in stops(history) {
+    for &Shutdown { host: member, from: requested, to: ended } in
+        &history.facts().processes.shutdowns
+    {
         let voters = health.voters(member, requested);
-        let Some(ended) = end_of(history, member, requested).filter(|_| voters.len() > 1) else {
+        if ended == Time::NEVER || voters.len() <= 1 {
             continue;
-        };
+        }
         let states = || internals.raft.iter().filter(|state| state.at <= ended);
         let Some(led) = states().rfind(|it| it.member == member && it.at < requested) else {
             continue;
         };
-        let has_successor = states().any(|it| it.role == RaftRole::Leader && it.term > led.term);
+        let has_successor =
+            health.leaderships.iter().any(|next| next.from <= ended && next.term > led.term);
         let mut own = states().filter(|it| it.member == member && it.at >= requested);
         let is_deposed = own.any(|state| state.role != RaftRole::Leader);
         // An event in the meantime may have aborted the transfer.
@@ -68,19 +69,4 @@ fn obstacle(
     since.sort_unstable();
     let caught_up = leader.max(since[since.len() / 2]).after(health.bounds.catch_up());
     (caught_up > requested).then_some(Exemption::NoQuorum)
-}
-
-/// Who was asked to stop, and when.
-fn stops(history: &History) -> impl Iterator<Item = (MemberIndex, Time)> {
-    history.nemesis_events.iter().flat_map(|event| {
-        let stops = event.faults().filter(|fault| fault.kind == FaultKind::Stop);
-        stops.flat_map(|fault| &fault.members).map(|member| (*member, event.at))
-    })
-}
-
-/// When the member's process first exited at or after `requested`.
-fn end_of(history: &History, member: MemberIndex, requested: Time) -> Option<Time> {
-    let later = history.nemesis_events.iter().filter(|event| event.at >= requested);
-    let ended = later.filter(|event| event.fault_events.contains(&FaultEvent::Ended(member)));
-    ended.map(|event| event.at).next()
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use detsim_record::{Blob, Call, History, KeyValue, Operation, Range, RangeReply};
 
 use crate::check::report::{Evidence, Violation};
-use crate::check::support::completion::{Completion, completion, is_serializable_read};
+use crate::check::support::completion::{Completion, completion};
 use crate::check::support::describe;
 use crate::check::support::steps::{Step, Taken, compared_version, is_whole, taken};
 use crate::model::Span;
@@ -118,7 +118,7 @@ impl<'a> Memory<'a> {
                 scans: Vec::new(),
                 writes: Vec::new(),
                 is_over: false,
-                is_current: !is_historic && !is_serializable_read(&operation.call),
+                is_current: !is_historic && !operation.call.is_serializable_read(),
             },
             is_historic,
             memory: self,

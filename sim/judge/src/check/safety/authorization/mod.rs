@@ -16,8 +16,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    AuthCall, Blob, Body, Call, CheckReport, FaultEvent, History, Internals, MemberIndex,
-    Operation, Outcome, Time, Txn, TxnOp, Watched,
+    AuthCall, Blob, Body, Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome,
+    Time, Txn, TxnOp, Watched,
 };
 
 use self::explain::Case;
@@ -27,9 +27,7 @@ use crate::check::Checker;
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::completion::{
-    DENIED, OLD, is_linearizable_read, is_serializable_read, is_write,
-};
+use crate::check::support::completion::{DENIED, OLD};
 use crate::check::support::describe;
 use crate::model::users::{NO_END, Need, Users, key_needs};
 
@@ -113,15 +111,8 @@ impl<'a> Authorization<'a> {
             known: BTreeMap::new(),
             created: BTreeMap::new(),
         };
-        let starts = history.nemesis_events.iter().flat_map(|event| {
-            let started = |fault_event: &FaultEvent| match fault_event {
-                FaultEvent::Started(member) => Some((*member, (event.at, Time::ZERO))),
-                _ => None,
-            };
-            event.fault_events.iter().filter_map(started)
-        });
-        for (member, start) in starts {
-            authorization.known.entry(member).or_default().push(start);
+        for process in &history.facts().processes.uptimes {
+            authorization.known.entry(process.host).or_default().push((process.from, Time::ZERO));
         }
         for operation in &history.operations {
             authorization.note(operation);
@@ -368,18 +359,18 @@ impl<'a> Authorization<'a> {
 /// Whether serving the call proves that a member has applied all previously acknowledged writes.
 fn is_up_to_date(call: &Call) -> bool {
     let is_logged = matches!(call, Call::Authenticate { .. } | Call::Auth(_));
-    is_logged || is_write(call) || is_linearizable_read(call)
+    is_logged || call.is_mutation() || call.is_linearizable_read()
 }
 
 /// Whether every member, even a lagging one, must refuse this call from an invalidated login.
 fn is_dated(call: &Call) -> bool {
     matches!(call, Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_) | Call::Range(_))
-        && !is_serializable_read(call)
+        && !call.is_serializable_read()
 }
 
 /// Whether a member authorizes this call from its local state.
 fn is_local(call: &Call) -> bool {
-    is_serializable_read(call) || !is_up_to_date(call) || matches!(call, Call::Compact { .. })
+    call.is_serializable_read() || !is_up_to_date(call) || matches!(call, Call::Compact { .. })
 }
 
 /// Whether `needs` returns every permission that the call requires.

@@ -13,17 +13,14 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, CheckReport, FaultEvent, Header, History, MemberIndex, Operation, Outcome, PerMember,
-    Time,
+    Call, CheckReport, Header, History, MemberIndex, Operation, Outcome, PerMember, Time,
 };
 
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
 use crate::check::support::ascending::Ascending;
-use crate::check::support::completion::{is_linearizable_read, is_write};
 use crate::check::support::describe;
-use crate::check::support::processes::{Processes, is_new_past, moments};
 use crate::check::support::steps::{Step, is_recorded, taken};
 use crate::model::{NOT_PRIMARY, Refusal, with_code};
 
@@ -42,7 +39,7 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
     let answered: Vec<Answered<'_>> = history.operations.iter().filter_map(answered).collect();
     for member in history.members.indices() {
         let of_member = answered.iter().copied().filter(|(op, _)| op.member == member);
-        let lives = lives(history, member, of_member.collect());
+        let lives = lives(history, of_member.collect());
         for life in &lives {
             never_back(history, life, &mut report);
         }
@@ -93,12 +90,9 @@ fn answered(operation: &Operation) -> Option<Answered<'_>> {
 }
 
 /// A member's replies, grouped by process lifetime. Operations that span lifetimes are dropped.
-fn lives<'a>(
-    history: &History,
-    member: MemberIndex,
-    answered: Vec<Answered<'a>>,
-) -> Vec<Vec<Answered<'a>>> {
-    let (processes, mut lives) = (Processes::of(history, member), BTreeMap::<_, Vec<_>>::new());
+fn lives<'a>(history: &History, answered: Vec<Answered<'a>>) -> Vec<Vec<Answered<'a>>> {
+    let processes = &history.facts().processes;
+    let mut lives = BTreeMap::<_, Vec<_>>::new();
     for (operation, header) in answered {
         if let Some(began) = processes.serving(operation) {
             lives.entry(began).or_default().push((operation, header));
@@ -109,8 +103,9 @@ fn lives<'a>(
 
 /// Checks that a member's ids are unique and stay the same as long as it keeps its data.
 fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report) {
+    let processes = &history.facts().processes;
     let pasts: Vec<Vec<Time>> =
-        history.members.indices().map(|member| moments(history, member, is_new_past)).collect();
+        history.members.indices().map(|member| processes.data_changed(member).collect()).collect();
     let mut reported: BTreeMap<(MemberIndex, usize), Answered<'_>> = BTreeMap::new();
     let mut owners: BTreeMap<(u64, u64), (MemberIndex, &Operation)> = BTreeMap::new();
     for &(operation, header) in answered {
@@ -139,7 +134,7 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
             continue;
         }
         let (owner, by) = *owners.entry(identity).or_insert((member, operation));
-        if owner != member && moved(history, owner, operation.invoked) == member {
+        if owner != member && processes.host_of_data(owner, operation.invoked) == member {
             owners.insert(identity, (member, operation));
         } else if owner != member {
             let text = format!(
@@ -153,16 +148,6 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
             report.safety("shared-identity", Evidence::of(&[by, operation]), text);
         }
     }
-}
-
-/// The host of a member at time `by`, following copies of its data directory.
-fn moved(history: &History, member: MemberIndex, by: Time) -> MemberIndex {
-    let before = history.nemesis_events.iter().take_while(|event| event.at <= by);
-    let fault_events = before.flat_map(|event| &event.fault_events);
-    fault_events.fold(member, |host, fault_event| match fault_event {
-        FaultEvent::Copied { from, to } if *from == host => *to,
-        _ => host,
-    })
 }
 
 /// Checks that a reply's revision and term are at least those of every reply received before its
@@ -238,7 +223,7 @@ fn never_behind(answered: &[Answered<'_>], report: &mut Report) {
             }
         }
         Moment::Requested((operation, header)) => {
-            if !is_write(&operation.call) && !is_linearizable_read(&operation.call) {
+            if !operation.call.is_mutation() && !operation.call.is_linearizable_read() {
                 return;
             }
             held += 1;

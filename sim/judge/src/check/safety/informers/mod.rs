@@ -26,7 +26,7 @@ use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
-use crate::check::support::completion::{Completion, completion, is_one_cluster, is_write};
+use crate::check::support::completion::{Completion, completion, is_one_cluster};
 use crate::check::support::describe;
 use crate::model::Span;
 
@@ -70,7 +70,7 @@ pub(in crate::check) fn check(
 fn is_certain(timeline: &Timeline, history: &History) -> bool {
     let is_open = |operation: &Operation| {
         matches!(operation.call, Call::LeaseGrant { .. })
-            || (is_write(&operation.call) && completion(operation) == Completion::Unknown)
+            || (operation.call.is_mutation() && completion(operation) == Completion::Unknown)
     };
     match timeline.basis {
         Basis::Witness => true,

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use detsim_record::{History, Time, lasting_faults};
+use detsim_record::{History, Time};
 
 use crate::check::bounds::CLOCK_RESOLUTION;
 
@@ -21,9 +21,9 @@ struct FastPeriod {
 
 impl Clocks {
     pub fn of(history: &History) -> Clocks {
-        let fast = lasting_faults(&history.nemesis_events).into_iter().filter_map(|it| {
-            let ppm = u64::try_from(it.fault.rate_ppm?).ok().filter(|ppm| *ppm > 0)?;
-            Some(FastPeriod { from: it.from, to: it.to, ppm })
+        let fast = history.facts().faults.lasting.iter().filter_map(|drift| {
+            let ppm = u64::try_from(drift.fault.rate_ppm?).ok().filter(|ppm| *ppm > 0)?;
+            Some(FastPeriod { from: drift.from, to: drift.to, ppm })
         });
         Clocks(fast.collect())
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use detsim_record::{Body, Call, History, KeyValue, Operation, Outcome, Time, TxnOp, TxnOpReply};
 
 use super::{Signs, is_refused};
-use crate::check::support::completion::{Completion, completion, is_linearizable_read};
+use crate::check::support::completion::{Completion, completion};
 use crate::model::{Refusal, leases_of};
 
 /// A reply that shows that a lease exists.
@@ -296,7 +296,7 @@ fn attached<'a>(operation: &'a Operation, signs: &mut Signs<'a>) {
 /// keys.
 fn seen<'a>(operation: &'a Operation, signs: &mut Signs<'a>) {
     let Completion::Answered(reply) = completion(operation) else { return };
-    if !is_linearizable_read(&operation.call) {
+    if !operation.call.is_linearizable_read() {
         return;
     }
     let mut note = |kvs: &[KeyValue]| {

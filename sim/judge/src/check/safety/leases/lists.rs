@@ -4,7 +4,6 @@
 use detsim_record::{Body, History, Operation};
 
 use super::life::{End, Life};
-use crate::check::support::completion::is_linearizable;
 
 /// Adds to each lease the first list that shows its end.
 pub(super) fn add_ends<'a>(history: &'a History, lives: &mut [Life<'a>]) {
@@ -34,7 +33,7 @@ fn last_agreement<'a>(history: &'a History, list: &Operation) -> Option<&'a Oper
     let earlier = history.operations[..list.id.0 as usize].iter().rev();
     earlier.take_while(|it| it.invoked >= started).find(|it| {
         it.member == list.member
-            && is_linearizable(&it.call)
+            && it.call.is_linearizable()
             && it.reply().is_some()
             && it.precedes(list)
     })

@@ -21,9 +21,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{
-    Blob, Body, Call, CheckReport, FaultKind, History, Operation, Outcome, Time, lasting_faults,
-};
+use detsim_record::{Blob, Body, Call, CheckReport, FaultKind, History, Operation, Outcome, Time};
 
 use self::clocks::Clocks;
 pub use self::expiry::abandoned_leases;
@@ -38,7 +36,6 @@ use crate::check::rules;
 use crate::check::support::completion::{Completion, completion, is_one_cluster};
 use crate::check::support::describe;
 use crate::check::support::limits::may_have_ttl;
-use crate::check::support::processes::Processes;
 use crate::check::support::progress::Progress;
 use crate::model::Refusal;
 
@@ -97,12 +94,10 @@ fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
         grants.partition(|it| is_refused(it, Refusal::LeaseExists));
     report.count(&["id-taken"], others.len());
     for grant in refused {
-        let started =
-            Processes::of(history, grant.member).serving(grant).unwrap_or(grant.completed);
-        let is_repeated = lasting_faults(&history.nemesis_events).iter().any(|it| {
-            let is_own = it.fault.members.contains(&grant.member);
-            it.fault.kind == FaultKind::Clock && is_own && it.from <= started
-        });
+        let started = history.facts().processes.serving(grant).unwrap_or(grant.completed);
+        let mut skews = history.facts().faults.of_kind(FaultKind::Clock);
+        let is_repeated =
+            skews.any(|skew| skew.fault.members.contains(&grant.member) && skew.from <= started);
         let exemption = health.grant(Exemption::RepeatedWallTime).filter(|_| is_repeated);
         if report.is_owed("id-taken", exemption) {
             let grant_text = describe::operation(grant);

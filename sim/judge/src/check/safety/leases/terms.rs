@@ -7,12 +7,11 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, Command, History, Internals, OpId, Operation, Outcome, RaftRole, RaftState, Time,
+    Call, Command, History, Internals, Leadership, OpId, Operation, Outcome, Time,
 };
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
-use crate::check::support::completion::{is_linearizable_read, is_write};
 
 /// The terms that clients observed.
 pub(super) struct Terms {
@@ -43,14 +42,14 @@ fn term(operation: &Operation) -> u64 {
 }
 
 /// See `Terms::restarts`.
-fn restarts(history: &History, internals: &Internals) -> BTreeMap<u64, (Time, Time)> {
-    let restart = |led: &RaftState| {
-        let mut processes = history.processes.iter().filter(|it| it.member == led.member);
-        let started = processes.find(|it| it.started > led.at)?.started;
+fn restarts(health: &Health<'_>, internals: &Internals) -> BTreeMap<u64, (Time, Time)> {
+    let restart = |led: &Leadership| {
+        let started =
+            health.history.facts().processes.starts(led.member).find(|at| led.from < *at)?;
         let ready = internals.ready.iter().find(|it| it.member == led.member && it.at >= started);
         Some((led.term, (started, ready.map_or(Time::NEVER, |it| it.at))))
     };
-    internals.raft.iter().filter(|it| it.role == RaftRole::Leader).filter_map(restart).collect()
+    health.leaderships.iter().filter_map(restart).collect()
 }
 
 impl Terms {
@@ -58,26 +57,23 @@ impl Terms {
         let stale = health.grant(Exemption::StaleLeader);
         let (agreed, written) = Default::default();
         let allows_deposed = health.grant(Exemption::DeposedRenewal).is_some();
-        let elected = health.internals.map(|internals| {
-            let leaders = internals.raft.iter().rev().filter(|it| it.role == RaftRole::Leader);
-            leaders.map(|it| (it.term, it.at)).collect()
-        });
+        let elections = health.leaderships.iter().rev().map(|led| (led.term, led.from));
+        let elected = health.internals.map(|_| elections.collect());
         let log = health.internals.iter().filter(|it| !it.is_inferred).flat_map(|it| &it.committed);
         let revokes =
             log.filter(|it| matches!(it.command, Command::Client(Call::LeaseRevoke { .. })));
         let applied = revokes.filter_map(|it| Some((it.op?, it.at))).collect();
-        let restarts = health.internals.map(|it| restarts(history, it)).unwrap_or_default();
+        let restarts = health.internals.map(|seen| restarts(health, seen)).unwrap_or_default();
         let mut terms =
             Terms { agreed, written, elected, restarts, applied, allows_deposed, newest: 0, stale };
         for operation in &history.operations {
             let term = term(operation);
             terms.newest = terms.newest.max(term);
-            let needs_quorum = is_write(&operation.call) || is_linearizable_read(&operation.call);
-            if term > 0 && needs_quorum {
+            if term > 0 && operation.call.is_linearizable() {
                 let last = terms.agreed.entry(term).or_default();
                 *last = operation.invoked.max(*last);
             }
-            if term > 0 && is_write(&operation.call) {
+            if term > 0 && operation.call.is_mutation() {
                 let last = terms.written.entry(term).or_default();
                 *last = operation.invoked.max(*last);
             }

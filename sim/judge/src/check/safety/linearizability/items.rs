@@ -8,9 +8,7 @@ use detsim_record::{Body, Call, History, Moment, Operation, Put, Reply, Time, Tx
 
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::agreement::Disagreement;
-use crate::check::support::completion::{
-    Completion, completion, is_linearizable_read, is_write, resolved,
-};
+use crate::check::support::completion::{Completion, completion, resolved};
 use crate::check::support::describe;
 use crate::check::support::steps::has_changes;
 use crate::check::support::steps::ranges;
@@ -100,7 +98,7 @@ pub(super) fn items(history: &History) -> Items<'_> {
     let empty = Model::new(&history.settings);
     let kept = kept_alive(history);
     for operation in &history.operations {
-        if !is_write(&operation.call) && !is_linearizable_read(&operation.call) {
+        if !operation.call.is_mutation() && !operation.call.is_linearizable_read() {
             continue;
         }
         let stateless = empty.refusals(&operation.call).into_iter().find(|r| r.is_static());
@@ -125,7 +123,7 @@ pub(super) fn items(history: &History) -> Items<'_> {
                 items.required.push(required(operation, claim, (i64::MIN, i64::MAX)));
             }
             (Completion::Unknown, None) => {
-                if is_write(&operation.call)
+                if operation.call.is_mutation()
                     && let Some(call) = resolved(operation)
                 {
                     items.expiry(operation, &kept);

@@ -26,7 +26,6 @@ use self::search::{Found, Obstacle, search};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report, Violation};
 use crate::check::rules;
-use crate::check::support::completion::is_linearizable;
 use crate::check::support::unrecorded::has_imported_watches;
 use crate::model::Model;
 
@@ -110,7 +109,7 @@ pub fn longest_order(history: &History) -> Option<LongestOrder> {
 
 /// Reports the operations that linearizability does not cover.
 fn uncovered(history: &History, report: &mut Report) {
-    let others = history.operations.iter().filter(|it| !is_linearizable(&it.call)).count();
+    let others = history.operations.iter().filter(|it| !it.call.is_linearizable()).count();
     if history.processes.iter().any(|it| it.settings.max_txn_ops < history.settings.max_txn_ops) {
         report.not_checked("each member's own --max-txn-ops: only the largest limit was checked");
     }

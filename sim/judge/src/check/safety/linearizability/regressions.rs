@@ -6,7 +6,6 @@ use detsim_record::{History, words};
 
 use super::items::{Claim, Item};
 use crate::check::report::{Evidence, Violation};
-use crate::check::support::completion::is_write;
 use crate::check::support::describe;
 use crate::check::support::real_time::HighestRevisions;
 
@@ -21,7 +20,7 @@ pub(super) fn find(history: &History, required: &[Item<'_>]) -> Vec<Violation> {
             && item.met.1 < revision
         {
             // A read is merely stale as long as the cluster still has what it missed.
-            let is_lost = is_write(&later.call)
+            let is_lost = later.call.is_mutation()
                 || history.has_lost_quorum_data(earlier.invoked, later.completed);
             found.push(Violation {
                 rule: if is_lost { "lost-write" } else { "stale-read" },

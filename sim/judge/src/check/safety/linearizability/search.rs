@@ -20,7 +20,6 @@ use detsim_record::{Blob, LongestOrder, Moment};
 use super::items::{Claim, Item, Items, puts, resource, touches};
 use super::observed::Observed;
 use crate::check::support::agreement::{Disagreement, disagreement};
-use crate::check::support::completion::is_linearizable_read;
 use crate::check::support::steps::ranges;
 use crate::model::{Checkpoint, Model};
 use crate::objects::Calls;
@@ -215,7 +214,7 @@ impl<'a> Search<'a> {
     fn passed_over(&self, item: usize) -> Disagreement {
         let Item { call, claim, met: (_, high), .. } = &self.items.required[item];
         if let Claim::Reply(reply) = claim
-            && is_linearizable_read(call)
+            && call.is_linearizable_read()
             && self.model.refusals(call).is_empty()
             && *high > 0
             && let Some(found) = disagreement(call, &self.model.read_at(call, *high), reply)

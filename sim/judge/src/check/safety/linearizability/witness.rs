@@ -18,7 +18,7 @@ use super::timeline::{Basis, Timeline};
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::agreement::{Disagreement, disagreement};
 use crate::check::support::attribution::{doubt, is_same_request};
-use crate::check::support::completion::{Completion, completion, is_linearizable_read, is_write};
+use crate::check::support::completion::{Completion, completion};
 use crate::check::support::describe;
 use crate::check::support::progress::Effect;
 use crate::check::support::replay::Replay;
@@ -201,7 +201,7 @@ impl<'a> Pass<'a> {
         }
         for operation in &self.history.operations {
             if self.entry_of[operation.id.0 as usize].is_none()
-                && is_write(&operation.call)
+                && operation.call.is_mutation()
                 && matches!(completion(operation), Completion::Answered(_))
             {
                 let text = format!(
@@ -219,13 +219,13 @@ impl<'a> Pass<'a> {
             if self.entry_of[operation.id.0 as usize].is_some() {
                 continue;
             }
-            let is_read = is_linearizable_read(&operation.call);
+            let is_read = operation.call.is_linearizable_read();
             match completion(operation) {
                 Completion::Answered(reply) if is_read => {
                     self.reads.push(UnloggedOp { operation, claim: Claim::Reply(reply) });
                     self.by_return.push(operation);
                 }
-                Completion::Refused(refusal) if is_read || is_write(&operation.call) => {
+                Completion::Refused(refusal) if is_read || operation.call.is_mutation() => {
                     if !refusal.is_static() {
                         self.refused.push(UnloggedOp { operation, claim: Claim::Refusal(refusal) });
                         self.by_return.push(operation);
@@ -280,7 +280,7 @@ impl<'a> Pass<'a> {
             self.push(operation, position, true);
             self.outcome_fits(operation, entry, result);
         } else if let Command::Client(call) = &entry.command
-            && is_write(call)
+            && call.is_mutation()
             && !matches!(call, Call::Compact { .. })
         {
             let explanation =
@@ -298,7 +298,8 @@ impl<'a> Pass<'a> {
         result: Option<Result<crate::model::Answer, Refusal>>,
     ) {
         let Some(result) = result else {
-            if matches!(completion(operation), Completion::Answered(_)) && is_write(&operation.call)
+            if matches!(completion(operation), Completion::Answered(_))
+                && operation.call.is_mutation()
             {
                 let text = format!(
                     "{} was acknowledged, but its log entry {} had no effect",
@@ -509,7 +510,7 @@ impl<'a> Pass<'a> {
     fn out_of_time(&mut self, first: Placed, second: Placed) {
         let (early, late) = (self.operation(first.op), self.operation(second.op));
         let is_read = |it: &Operation| {
-            self.entry_of[it.id.0 as usize].is_none() && is_linearizable_read(&it.call)
+            self.entry_of[it.id.0 as usize].is_none() && it.call.is_linearizable_read()
         };
         let gap = words::duration(first.invoked.at.0 - second.returned.at.0);
         let late_text = describe::operation(late);

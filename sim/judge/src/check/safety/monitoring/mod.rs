@@ -12,7 +12,7 @@ mod tests;
 
 use detsim_record::{
     Body, Call, CheckReport, History, Internals, Metrics, Operation, PerMember, RaftRole,
-    RaftState, Time, lasting_faults,
+    RaftState, Time,
 };
 
 use self::tallies::Tallies;
@@ -21,7 +21,6 @@ use crate::check::bounds::TIMER_DELAY;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
 use crate::check::support::probes::Probe;
-use crate::check::support::processes::Processes;
 
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
 const REVISION: &str = "etcd_debugging_mvcc_current_revision";
@@ -33,13 +32,14 @@ type Scrape<'a> = (&'a Operation, &'a Metrics);
 pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     let mut report = Report::new(Checker::Monitoring);
     let is_simulated = internals.is_some_and(|it| !it.is_inferred);
+    let processes = &history.facts().processes;
     for member in history.members.indices() {
-        let processes = Processes::of(history, member);
         let own = || history.operations.iter().filter(|it| it.member == member);
         if !own().any(|it| matches!(it.call, Call::Http { .. })) {
             continue;
         }
-        let calls: Vec<&Operation> = own().filter(|it| has_revision(&it.call)).collect();
+        let calls = own().filter(|operation| has_revision(&operation.call));
+        let calls: Vec<_> = calls.map(|call| (call, processes.serving(call))).collect();
         let tallies = Tallies::of(history, member);
         let mut last: Option<Scrape<'_>> = None;
         for page in own().filter(|it| matches!(it.call, Call::Http { .. })) {
@@ -62,8 +62,8 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
                 renewals::check(history, scrape, (began, state.at), &mut report);
             }
             not_negative(scrape, &mut report);
-            let answered = calls.iter().filter(|it| processes.serving(it) == Some(began));
-            revision(scrape, answered.copied(), &mut report);
+            let answered = calls.iter().filter(|(_, process)| *process == Some(began));
+            revision(scrape, answered.map(|(call, _)| *call), &mut report);
             leadership(scrape, &roles, &mut report);
             // A real server changes while it writes the page.
             if let Some(state) = roles.last().filter(|it| is_simulated && it.at < page.invoked) {
@@ -165,9 +165,9 @@ fn roles<'a>(
     let (member, mut from) = (operation.member, operation.invoked);
     if internals.is_inferred {
         from = from.before(TIMER_DELAY);
-        for it in lasting_faults(&history.nemesis_events).iter().rev() {
-            if it.fault.members.contains(&member) && from <= it.felt_until {
-                from = from.min(it.from.before(TIMER_DELAY));
+        for lasting in history.facts().faults.lasting.iter().rev() {
+            if lasting.fault.members.contains(&member) && from <= lasting.felt_until {
+                from = from.min(lasting.from.before(TIMER_DELAY));
             }
         }
     }

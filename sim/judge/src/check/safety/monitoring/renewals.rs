@@ -21,10 +21,10 @@ pub(super) fn check(
 ) {
     let Some(counted) = metrics.sum(UNAVAILABLE) else { return };
     // A fault can keep a cancellation from the member, or the member's error from its client.
-    let events = history.nemesis_events.iter().take_while(|it| it.at <= page.completed);
-    let is_disturbed = events.flat_map(|it| it.faults()).any(|it| {
-        it.members.contains(&page.member)
-            || it.links.iter().any(|it| it.0.is_none() || it.1.is_none())
+    let mut faults = history.facts().faults.all().filter(|(at, _)| *at <= page.completed);
+    let is_disturbed = faults.any(|(_, fault)| {
+        fault.members.contains(&page.member)
+            || fault.links.iter().any(|(from, to)| from.is_none() || to.is_none())
     });
     let unanswered = history.operations.iter().filter(|it| {
         matches!(it.call, Call::LeaseKeepAlive { .. })

@@ -4,7 +4,7 @@
 use detsim_record::{Blob, Body, ConcurrencyCall, History, Operation, Time};
 
 use super::facts::{Facts, Vacancy};
-use crate::check::support::completion::{Completion, completion, is_linearizable_read, is_write};
+use crate::check::support::completion::{Completion, completion};
 use crate::check::support::concurrency::{Entrants, requested};
 
 /// The revisions in responses.
@@ -21,7 +21,7 @@ impl Revisions {
         for operation in &history.operations {
             let Completion::Answered(reply) = completion(operation) else { continue };
             before.push((operation.completed, reply.header.revision));
-            if is_write(&operation.call) || is_linearizable_read(&operation.call) {
+            if operation.call.is_mutation() || operation.call.is_linearizable_read() {
                 after.push((operation.invoked, reply.header.revision));
             }
         }

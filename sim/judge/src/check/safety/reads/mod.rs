@@ -13,7 +13,6 @@ use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
 use crate::check::support::agreement::disagreement;
-use crate::check::support::completion::is_serializable_read;
 use crate::check::support::describe;
 use crate::model::Refusal;
 
@@ -23,7 +22,7 @@ pub(in crate::check) fn check(history: &History, timeline: Option<&Timeline>) ->
     let reads: Vec<&Operation> = history
         .operations
         .iter()
-        .filter(|operation| is_serializable_read(&operation.call))
+        .filter(|operation| operation.call.is_serializable_read())
         .collect();
     match timeline {
         Some(timeline) => {

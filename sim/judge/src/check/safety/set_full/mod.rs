@@ -18,9 +18,7 @@ use detsim_record::{Blob, CheckReport, History, KeyValue, Operation, Range};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
-use crate::check::support::completion::{
-    Completion, completion, is_one_cluster, is_serializable_read,
-};
+use crate::check::support::completion::{Completion, completion, is_one_cluster};
 use crate::check::support::describe;
 use crate::check::support::steps::{
     DeletableKeys, Step, each_attempt, growing_lists, is_whole, items, list, repeated, taken,
@@ -155,7 +153,7 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
                     if !shown.is_sorted_by(usize::lt) || repeated(&reply.kvs).is_some() {
                         twice(operation, &reply.kvs, &elements, &mut report);
                     }
-                    if is_whole(range, reply) && !is_serializable_read(&operation.call) {
+                    if is_whole(range, reply) && !operation.call.is_serializable_read() {
                         looks.push(SetRead { operation, range, elements: shown.clone() });
                     }
                 }

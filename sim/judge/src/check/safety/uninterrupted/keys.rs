@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{Blob, FaultEvent, History, KeyValue, MemberIndex, RunRecord, Sample};
+use detsim_record::{Blob, History, KeyValue, MemberIndex, RunRecord, Sample, Time};
 
 use crate::check::support::completion::{Completion, completion};
 use crate::check::support::steps::{Attempt, deletions, each_attempt};
@@ -50,18 +50,7 @@ impl<'a> Touched<'a> {
 
 /// The final sample of each member of a cluster that is still running at the end.
 pub(super) fn last_of_each(record: &RunRecord, generation: usize) -> impl Iterator<Item = &Sample> {
-    let mut runs: BTreeSet<MemberIndex> = BTreeSet::new();
-    for fault_event in record.history.nemesis_events.iter().flat_map(|event| &event.fault_events) {
-        match fault_event {
-            FaultEvent::Started(member) => {
-                runs.insert(*member);
-            }
-            FaultEvent::Ended(member) => {
-                runs.remove(member);
-            }
-            _ => {}
-        }
-    }
+    let runs = record.history.facts().processes.running(Time::NEVER);
     let mut last: BTreeMap<MemberIndex, &Sample> = BTreeMap::new();
     for sample in &record.internals.samples {
         last.insert(sample.member, sample);

@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use detsim_record::{
-    Body, Call, CheckReport, FaultEvent, History, Internals, MemberIndex, OpId, Operation, Outcome,
+    Body, Call, CheckReport, History, Internals, MemberIndex, OpId, Operation, Outcome,
     ProcessFlags, RaftEvent, RaftRole, Reply, ResourceSample, Severity, Time, Watched,
 };
 
@@ -241,14 +241,7 @@ impl Promises<'_> {
         let Some(state) = self.internals.raft.iter().find(|it| it.identity == id) else {
             return false;
         };
-        let events = self.history.nemesis_events.iter().rev().filter(|event| event.at <= to);
-        let mut events =
-            events.flat_map(|event| event.fault_events.iter().rev().map(|it| (event.at, it)));
-        events.find_map(|(at, event)| match event {
-            FaultEvent::Ended(member) if *member == state.member => Some(at <= from),
-            FaultEvent::Started(member) if *member == state.member => Some(false),
-            _ => None,
-        }) == Some(true)
+        self.history.facts().processes.is_down(state.member, from, to)
     }
 
     /// `--watch-progress-notify-interval`: a watch that asked for it hears of progress at the

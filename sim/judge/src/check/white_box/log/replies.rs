@@ -7,11 +7,10 @@ use std::collections::BTreeSet;
 
 use detsim_record::{
     Alarm, Blob, Body, Call, Command, ConcurrencyCall, DowngradeAction, KeyValue, MemberIndex,
-    Operation, Outcome, RaftRole, Release, Reply,
+    Operation, Outcome, Release, Reply,
 };
 
 use crate::check::report::{Evidence, Report};
-use crate::check::support::completion::is_write;
 use crate::check::support::concurrency::oldest;
 use crate::check::support::describe;
 use crate::check::support::probes::Probe;
@@ -50,8 +49,8 @@ fn claim<'a>(
 
 pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     let Progress { history, internals, .. } = *log;
-    let leaders = internals.raft.iter().filter(|it| it.role == RaftRole::Leader);
-    let claims = Claims { log, leaders: leaders.map(|it| it.member).collect() };
+    let leaders = history.facts().leaderships(&internals.raft);
+    let claims = Claims { log, leaders: leaders.iter().map(|led| led.member).collect() };
     let mut coming: Vec<_> = history
         .operations
         .iter()
@@ -103,7 +102,7 @@ impl<'a> Claims<'a> {
             (Call::Range(_) | Call::Put(_) | Call::Txn(_), Outcome::Ok(_)) => None,
             (_, Outcome::Ok(reply)) => self.of_reply(operation, reply),
             (call, Outcome::Fail(text) | Outcome::Unknown(text)) => match text.as_str() {
-                CORRUPT if is_write(call) => {
+                CORRUPT if call.is_mutation() => {
                     claim("wrong-alarms", local(), |it| it.has(Alarm::Corrupt))
                 }
                 DOWNGRADING => {

@@ -1,11 +1,10 @@
 //! Checks that `--force-new-cluster` leaves its member alone in the cluster. The flag rewrites the
 //! log, so this rule reads only the history.
 
-use detsim_record::{Body, Call, FaultEvent, History, Operation, Time};
+use detsim_record::{Body, Call, History, Operation, Time, Uptime};
 
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
-use crate::check::support::processes::{is_new_past, moments};
 
 pub(super) fn check(history: &History, report: &mut Report) {
     for operation in &history.operations {
@@ -37,24 +36,18 @@ pub(super) fn check(history: &History, report: &mut Report) {
 /// without a log, and its effect may be lost if its process crashes before it serves.
 fn forced_at(history: &History, operation: &Operation) -> Option<Time> {
     let member = operation.member;
-    let mut events = history.nemesis_events.iter().filter(|it| it.at <= operation.invoked);
-    let forced = events.rfind(|it| it.fault_events.contains(&FaultEvent::Forced(member)))?.at;
+    let processes = &history.facts().processes;
+    let &Uptime { from: forced, to: ended, .. } =
+        processes.forced().rfind(|up| up.host == member && up.from <= operation.invoked)?;
     let earlier =
         history.processes.iter().rfind(|it| it.member == member && it.started < forced)?;
-    let is_replaced = moments(history, member, is_new_past)
-        .iter()
-        .any(|at| earlier.started < *at && *at <= operation.completed);
-    let mut events =
-        history.nemesis_events.iter().filter(|it| forced < it.at && it.at <= operation.completed);
-    let ended = events.find(|it| it.fault_events.contains(&FaultEvent::Ended(member)));
-    let has_served = ended.is_none_or(|ended| {
-        let mut answered =
-            history.operations.iter().filter(|it| it.member == member && it.reply().is_some());
-        answered.any(|it| forced <= it.invoked && it.completed <= ended.at)
-            || history
-                .exits
-                .iter()
-                .any(|it| (it.member, it.at) == (member, ended.at) && it.is_orderly_stop())
-    });
+    let is_replaced =
+        processes.data_changed(member).any(|at| earlier.started < at && at <= operation.completed);
+    let own = history.operations.iter().filter(|other| other.member == member);
+    let mut answered = own.filter(|other| other.reply().is_some());
+    let mut stops = history.exits.iter().filter(|exit| exit.is_orderly_stop());
+    let has_served = operation.completed < ended
+        || answered.any(|other| forced <= other.invoked && other.completed <= ended)
+        || stops.any(|stop| stop.member == member && stop.at == ended);
     (has_served && !is_replaced).then_some(forced)
 }

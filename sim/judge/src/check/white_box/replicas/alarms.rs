@@ -1,7 +1,7 @@
 //! The alarms that members raise by themselves. CORRUPT needs members that differ; `space` checks
 //! NOSPACE.
 
-use detsim_record::{Alarm, Call, Command, Committed, FaultKind, History, Internals};
+use detsim_record::{Alarm, Call, Command, Committed, History, Internals};
 
 use crate::check::report::{Evidence, Report};
 
@@ -15,8 +15,7 @@ pub(super) fn raised(log: &[Committed], alarm: Alarm) -> impl Iterator<Item = (&
 
 /// Whether a fault can have made correct members differ.
 pub(super) fn may_differ(history: &History) -> bool {
-    let mut faults = history.nemesis_events.iter().flat_map(|it| it.faults());
-    faults.any(|it| matches!(it.kind, FaultKind::Damage | FaultKind::BitRot))
+    history.facts().faults.all().any(|(_, fault)| fault.kind.is_damage())
 }
 
 pub(super) fn corrupt(internals: &Internals, may_differ: bool, report: &mut Report) {

@@ -1,7 +1,7 @@
 //! Checks that members apply each committed lease expiry. They may refuse one only if the leader
 //! proposed it before applying the entry that enabled authentication.
 
-use detsim_record::{Command, Committed, History, Internals, RaftRole, Time};
+use detsim_record::{Command, Committed, History, Internals, Time};
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::{Health, Window};
@@ -57,9 +57,9 @@ fn is_in_flight(
     let Some([enable, between @ .., expiry]) = enabled.map(|position| &log[position..]) else {
         return false;
     };
-    let leader = internals.raft.iter().find(|state| {
-        (state.cluster, state.term, state.role) == (expiry.cluster, expiry.term, RaftRole::Leader)
-    });
+    let leaderships = history.facts().leaderships(&internals.raft);
+    let leader =
+        leaderships.iter().find(|led| led.cluster == expiry.cluster && led.term == expiry.term);
     let applied = internals.applied.iter().map(|it| (it.cluster, it.member, it.index, it.at));
     let told = internals.statuses.iter().map(|it| (it.cluster, it.member, it.applied, it.at));
     let applied = applied.chain(told).find(|&(cluster, member, index, _)| {

@@ -6,7 +6,6 @@ use detsim_record::{Blob, Body, Call, Operation, Range, RangeReply, Reply, TxnOp
 
 use super::changes::{Change, Changes};
 use super::{Server, Wrong};
-use crate::check::support::completion::is_linearizable;
 use crate::check::support::steps::{Step, compared_version, is_whole, taken};
 use crate::model::Span;
 
@@ -43,7 +42,7 @@ pub(super) fn learn<'a>(
 /// Checks that an answer misses none of the changes that precede it.
 pub(super) fn check(server: &Server<'_>, call: &Operation, reply: &Reply) -> Result<(), Wrong> {
     let (taken, revision) = (taken(&call.call, reply), reply.header.revision);
-    let floor = if is_linearizable(&call.call) { server.floor(call) } else { 0 };
+    let floor = if call.call.is_linearizable() { server.floor(call) } else { 0 };
     let has_written = taken.steps.iter().any(Step::is_change) || has_put(&call.call, reply);
     if has_written && revision <= floor {
         let text = format!("wrote revision {revision}, after revision {floor} was acknowledged");

@@ -22,7 +22,6 @@ use self::changes::Changes;
 use self::proxy::Upstream;
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::{Basis, Timeline};
-use crate::check::support::completion::is_linearizable;
 use crate::check::support::describe;
 use crate::check::support::real_time::HighestRevisions;
 use crate::check::support::steps::DeletableKeys;
@@ -79,7 +78,7 @@ pub(super) fn check(history: &History, timeline: Option<&Timeline>, report: &mut
 }
 
 fn highest<'a>(operations: impl Iterator<Item = &'a Operation>) -> HighestRevisions<'a> {
-    let linearizable = operations.filter(|it| is_linearizable(&it.call));
+    let linearizable = operations.filter(|it| it.call.is_linearizable());
     let revisions = linearizable.filter_map(|it| Some((it.reply()?.header.revision, it)));
     HighestRevisions::of(revisions.collect())
 }

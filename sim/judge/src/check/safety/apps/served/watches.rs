@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{
-    Blob, Call, Event, FaultEvent, History, MemberIndex, Operation, Time, Watch, Watched,
-};
+use detsim_record::{Blob, Call, Event, History, MemberIndex, Operation, Time, Watch, Watched};
 
 use super::changes::{Change, Changes};
 use super::{Server, Wrong};
@@ -112,25 +110,12 @@ impl<'a> Received<'a> {
 /// since a proxy may know only one, and its callees. Unlike for `Health`, clients may come and go.
 fn undisturbed_since(history: &History, server: MemberIndex, until: Time) -> Option<Time> {
     let callees = &history.app_on(server)?.callees;
-    let is_needed = |host: &MemberIndex| history.app_on(*host).is_none() || callees.contains(host);
-    let (mut since, mut faults, mut down) = (Time::ZERO, BTreeSet::new(), BTreeSet::new());
-    for event in history.nemesis_events.iter().take_while(|it| it.at < until) {
-        for it in &event.fault_events {
-            match it {
-                FaultEvent::Started(host) | FaultEvent::Ended(host) if !is_needed(host) => continue,
-                FaultEvent::Started(host) => _ = down.remove(host),
-                FaultEvent::Ended(host) => _ = down.insert(*host),
-                FaultEvent::Begins(fault) => _ = faults.insert(fault.id),
-                FaultEvent::Ends { fault, felt_until, .. } => {
-                    faults.remove(fault);
-                    since = since.max(felt_until.unwrap_or_default());
-                }
-                // A watch may never learn that its connection is gone.
-                FaultEvent::PowerLost(_) | FaultEvent::Happens { .. } => return None,
-                _ => {}
-            }
-            since = since.max(event.at);
-        }
+    let facts = history.facts();
+    // After these, a watch may never learn that its connection is gone.
+    if facts.processes.power_losses.iter().any(|(at, _)| *at < until)
+        || facts.faults.instant.iter().any(|fault| fault.at < until)
+    {
+        return None;
     }
-    (faults.is_empty() && down.is_empty()).then_some(since)
+    facts.undisturbed_since(until, |host| history.app_on(host).is_none() || callees.contains(&host))
 }

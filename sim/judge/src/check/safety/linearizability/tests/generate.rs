@@ -8,7 +8,6 @@ use detsim_record::{
 };
 
 use crate::check::script::Script;
-use crate::check::support::completion::is_write;
 use crate::model::{Answer, Model, Refusal};
 use detsim::seed::{Draw, Stream, Streams};
 
@@ -67,7 +66,7 @@ pub fn run(seed: u64, clients: u64, operations: u64, defect: Option<Defect>) -> 
             let writes: Vec<usize> = (0..planned.len())
                 .filter(|&at| {
                     let call = &script.history.operations[planned[at].op.0 as usize].call;
-                    is_write(call) && !planned[at].is_unknown
+                    call.is_mutation() && !planned[at].is_unknown
                 })
                 .collect();
             if writes.is_empty() {
@@ -221,7 +220,7 @@ fn execute(planned: &Planned, model: &mut Model, script: &mut Script, defect: Op
     };
     let mark = model.mark();
     let result = model.apply(&call);
-    let is_logged = is_write(&call) && !matches!(&result, Err(refusal) if refusal.is_static());
+    let is_logged = call.is_mutation() && !matches!(&result, Err(refusal) if refusal.is_static());
     match defect {
         Some(Defect::DroppedWrite) => model.undo(mark),
         Some(Defect::DoubledWrite) if is_logged => {

@@ -1,0 +1,90 @@
+//! When each fault was active, and what it did.
+
+use crate::{Effect, Fault, FaultEvent, FaultKind, NemesisEvent, Time};
+
+/// The faults of a run, each list ordered by their beginnings.
+#[derive(Clone, Debug, Default)]
+pub struct Faults {
+    /// Those with a duration.
+    pub lasting: Vec<LastingFault>,
+    /// Those without, such as a reset of connections.
+    pub instant: Vec<InstantFault>,
+    /// When a fault ended for only some of its members or links.
+    pub(super) narrowed: Vec<Time>,
+}
+
+/// A fault with a duration.
+#[derive(Clone, Debug)]
+pub struct LastingFault {
+    /// The fault, with all the members and links that it began on.
+    pub fault: Fault,
+    /// When it began.
+    pub from: Time,
+    /// When it ended for all of them; `Time::NEVER` if it did not.
+    pub to: Time,
+    /// When its after-effects ended; never before `to`.
+    pub felt_until: Time,
+    /// What it did; empty until it has ended.
+    pub effect: Effect,
+    /// Whether a process or a tool ended with it, as at a crash point.
+    pub ended_in_crash: bool,
+}
+
+/// A fault without a duration.
+#[derive(Clone, Debug)]
+pub struct InstantFault {
+    /// The fault.
+    pub fault: Fault,
+    /// When it happened.
+    pub at: Time,
+}
+
+impl LastingFault {
+    /// Whether it had begun and not ended at this time.
+    pub fn is_active(&self, at: Time) -> bool {
+        (self.from..self.to).contains(&at)
+    }
+}
+
+impl Faults {
+    /// The lasting faults of a kind.
+    pub fn of_kind(&self, kind: FaultKind) -> impl Iterator<Item = &LastingFault> {
+        self.lasting.iter().filter(move |lasting| lasting.fault.kind == kind)
+    }
+
+    /// All faults with their beginnings, the lasting ones first.
+    pub fn all(&self) -> impl Iterator<Item = (Time, &Fault)> {
+        let lasting = self.lasting.iter().map(|lasting| (lasting.from, &lasting.fault));
+        lasting.chain(self.instant.iter().map(|instant| (instant.at, &instant.fault)))
+    }
+
+    pub(super) fn follow(&mut self, event: &NemesisEvent, change: &FaultEvent) {
+        let at = event.at;
+        match change {
+            FaultEvent::Begins(fault) => self.lasting.push(LastingFault {
+                fault: fault.clone(),
+                from: at,
+                to: Time::NEVER,
+                felt_until: Time::NEVER,
+                effect: Effect::new(),
+                ended_in_crash: false,
+            }),
+            FaultEvent::Narrows(_) => self.narrowed.push(at),
+            FaultEvent::Ends { fault: id, felt_until, effect } => {
+                let ended = self.lasting.iter_mut().rfind(|lasting| lasting.fault.id == *id);
+                let Some(ended) = ended else { return };
+                ended.to = at;
+                ended.felt_until = felt_until.unwrap_or(at).max(at);
+                ended.effect.clone_from(effect);
+                ended.ended_in_crash = event
+                    .fault_events
+                    .iter()
+                    .any(|other| matches!(other, FaultEvent::Ended(_) | FaultEvent::ToolKilled(_)));
+            }
+            FaultEvent::Happens { fault, .. } => {
+                self.instant.push(InstantFault { fault: fault.clone(), at });
+            }
+            _ => {}
+        }
+    }
+}

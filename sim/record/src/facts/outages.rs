@@ -1,0 +1,69 @@
+//! When clients sent requests and none of them succeeded.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::{OpId, Operation, Time};
+
+/// A time in which requests of some class waited or failed, and none of them succeeded. It begins
+/// with the first such request, or with the last success if a request was already waiting. Outages
+/// are ordered by their lengths.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Outage {
+    /// Its length. If it has not ended, this is how long clients kept trying.
+    pub lasts: Duration,
+    /// When it began.
+    pub from: Time,
+    /// The first request that it held up.
+    pub first: OpId,
+    /// Whether a request of the class succeeded afterwards.
+    pub has_ended: bool,
+}
+
+impl Outage {
+    /// A shorter wait is latency, and reports do not call it an outage.
+    pub const NOTABLE: Duration = Duration::from_millis(200);
+
+    /// When it ended, or when clients stopped trying.
+    pub fn until(&self) -> Time {
+        self.from.after(self.lasts)
+    }
+
+    /// Whether it never ended, and is more than a request in flight at the end of the run.
+    pub fn is_open(&self) -> bool {
+        !self.has_ended && self.lasts >= Outage::NOTABLE
+    }
+
+    /// The longest one that is open, or else the longest of all.
+    pub fn worst(outages: impl IntoIterator<Item = Outage>) -> Option<Outage> {
+        outages.into_iter().max_by_key(|outage| (outage.is_open(), outage.lasts))
+    }
+}
+
+/// The outages of some requests from the start of a period on, in order and however short. The
+/// requests must be in the order of invocation. Pending ones wait until the period ends.
+pub fn outages<'a>(
+    requests: impl IntoIterator<Item = &'a Operation>,
+    period: &Range<Time>,
+) -> Vec<Outage> {
+    let requests: Vec<&Operation> =
+        requests.into_iter().filter(|request| period.start < request.completed).collect();
+    let successes = requests.iter().filter(|request| request.reply().is_some());
+    let mut ends: Vec<Time> = successes.map(|request| request.completed).collect();
+    let last_success = ends.iter().copied().max();
+    ends.extend(requests.iter().map(|request| request.completed.min(period.end)).max());
+    ends.sort_unstable();
+    ends.dedup();
+    let mut waiting = requests.iter().peekable();
+    let mut since = period.start;
+    let mut outages = Vec::new();
+    for end in ends {
+        while waiting.next_if(|request| request.completed <= since).is_some() {}
+        let Some(first) = waiting.peek() else { break };
+        let from = first.invoked.max(since);
+        let has_ended = Some(end) <= last_success;
+        outages.push(Outage { lasts: end.since(from), from, first: first.id, has_ended });
+        since = end;
+    }
+    outages
+}

@@ -1,0 +1,174 @@
+//! When the process on each host ran, and when the host's data was replaced.
+//!
+//! A process can end and its successor start at the same instant. So starts and ends are paired by
+//! the order of their events, never by their times.
+
+use std::collections::BTreeSet;
+
+use crate::{FaultEvent, FaultKind, MemberIndex, NemesisEvent, Operation, Time};
+
+/// The processes of members and applications. Each list is in the order of its beginnings.
+#[derive(Clone, Debug, Default)]
+pub struct Processes {
+    /// One for each start of a process.
+    pub uptimes: Vec<Uptime>,
+    /// One for each end of a process. The time before a host's first start is not listed.
+    pub downtimes: Vec<Downtime>,
+    /// One for each request to stop.
+    pub shutdowns: Vec<Shutdown>,
+    /// When which host lost power.
+    pub power_losses: Vec<(Time, MemberIndex)>,
+    /// When hosts got other data.
+    pub data_changes: Vec<DataChange>,
+}
+
+/// The life of one process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Uptime {
+    /// Where it ran.
+    pub host: MemberIndex,
+    /// When it started.
+    pub from: Time,
+    /// When it ended; `Time::NEVER` if it did not.
+    pub to: Time,
+    /// Whether it started with `--force-new-cluster`.
+    pub is_forced: bool,
+}
+
+/// The time between two processes of a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Downtime {
+    /// The host.
+    pub host: MemberIndex,
+    /// When its process ended.
+    pub from: Time,
+    /// When the next one started; `Time::NEVER` if none did.
+    pub to: Time,
+}
+
+/// A graceful shutdown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shutdown {
+    /// The host.
+    pub host: MemberIndex,
+    /// When its process was asked to stop.
+    pub from: Time,
+    /// When the process ended; `Time::NEVER` if it did not.
+    pub to: Time,
+}
+
+/// A host's data directory was replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DataChange {
+    /// The host.
+    pub host: MemberIndex,
+    /// When.
+    pub at: Time,
+    /// What it has now.
+    pub data: NewData,
+}
+
+/// What has replaced a host's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NewData {
+    /// An empty disk.
+    Wiped,
+    /// A restored snapshot.
+    Restored,
+    /// Another data directory on the same disk.
+    Moved,
+    /// A copy of this host's disk.
+    CopiedFrom(MemberIndex),
+}
+
+impl Processes {
+    /// When a host's processes started.
+    pub fn starts(&self, host: MemberIndex) -> impl DoubleEndedIterator<Item = Time> {
+        self.uptimes.iter().filter(move |up| up.host == host).map(|up| up.from)
+    }
+
+    /// When a host's processes ended.
+    pub fn ends(&self, host: MemberIndex) -> impl Iterator<Item = Time> {
+        self.downtimes.iter().filter(move |down| down.host == host).map(|down| down.from)
+    }
+
+    /// When a host got other data.
+    pub fn data_changed(&self, host: MemberIndex) -> impl Iterator<Item = Time> {
+        self.data_changes.iter().filter(move |change| change.host == host).map(|change| change.at)
+    }
+
+    /// The processes that started with `--force-new-cluster`.
+    pub fn forced(&self) -> impl DoubleEndedIterator<Item = &Uptime> {
+        self.uptimes.iter().filter(|up| up.is_forced)
+    }
+
+    /// The hosts whose processes run just before a time. `Time::NEVER` is the end of the run.
+    pub fn running(&self, at: Time) -> BTreeSet<MemberIndex> {
+        self.uptimes.iter().filter(|up| up.from < at && at <= up.to).map(|up| up.host).collect()
+    }
+
+    /// Whether a host's process had ended by `from`, and none started until after `to`.
+    pub fn is_down(&self, host: MemberIndex, from: Time, to: Time) -> bool {
+        let lasts = |down: &Downtime| to < down.to || down.to == Time::NEVER;
+        self.downtimes.iter().any(|down| down.host == host && down.from <= from && lasts(down))
+    }
+
+    /// Since when an operation's member has had the process and the data that served it. That time
+    /// names the process. `None` if either changed during the operation.
+    pub fn serving(&self, operation: &Operation) -> Option<Time> {
+        let host = operation.member;
+        let changes = self.starts(host).chain(self.ends(host)).chain(self.data_changed(host));
+        let last = changes.filter(|at| *at <= operation.completed).max().unwrap_or(Time::ZERO);
+        (last <= operation.invoked).then_some(last)
+    }
+
+    /// The host that has a member's data at a time, if one follows the copies of its disk.
+    pub fn host_of_data(&self, member: MemberIndex, at: Time) -> MemberIndex {
+        let earlier = self.data_changes.iter().take_while(|change| change.at <= at);
+        earlier.fold(member, |host, change| {
+            if change.data == NewData::CopiedFrom(host) { change.host } else { host }
+        })
+    }
+
+    pub(super) fn follow(&mut self, event: &NemesisEvent, change: &FaultEvent) {
+        let at = event.at;
+        let mut replace = |host, data| self.data_changes.push(DataChange { host, at, data });
+        match *change {
+            FaultEvent::Wiped(host) => replace(host, NewData::Wiped),
+            FaultEvent::Restored(host) => replace(host, NewData::Restored),
+            FaultEvent::Elsewhere(host) => replace(host, NewData::Moved),
+            FaultEvent::Copied { from, to } => replace(to, NewData::CopiedFrom(from)),
+            FaultEvent::PowerLost(host) => self.power_losses.push((at, host)),
+            FaultEvent::Started(host) => {
+                let own = self.downtimes.iter_mut().filter(|down| down.host == host);
+                close(own.map(|down| &mut down.to), at);
+                let is_forced = event.fault_events.contains(&FaultEvent::Forced(host));
+                self.uptimes.push(Uptime { host, from: at, to: Time::NEVER, is_forced });
+            }
+            FaultEvent::Ended(host) => {
+                let own = self.uptimes.iter_mut().filter(|up| up.host == host);
+                close(own.map(|up| &mut up.to), at);
+                let own = self.shutdowns.iter_mut().filter(|shutdown| shutdown.host == host);
+                close(own.map(|shutdown| &mut shutdown.to), at);
+                self.downtimes.push(Downtime { host, from: at, to: Time::NEVER });
+            }
+            FaultEvent::Happens { ref fault, .. } if fault.kind == FaultKind::Stop => {
+                for &host in &fault.members {
+                    // `restart` only starts a member that is down.
+                    if !event.fault_events.contains(&FaultEvent::Started(host)) {
+                        // Within one event, the end of a process is listed before its cause.
+                        let has_ended = event.fault_events.contains(&FaultEvent::Ended(host));
+                        let to = if has_ended { at } else { Time::NEVER };
+                        self.shutdowns.push(Shutdown { host, from: at, to });
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Ends the intervals that are still open. They are the last ones.
+fn close<'a>(ends: impl DoubleEndedIterator<Item = &'a mut Time>, at: Time) {
+    ends.rev().take_while(|end| **end == Time::NEVER).for_each(|end| *end = at);
+}

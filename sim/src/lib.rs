@@ -32,9 +32,10 @@
 
 pub use detcd::planted::IS_BUILT_IN as HAS_PLANTED_DEFECTS;
 pub use detsim_client::{self as client, app, convert, requests};
+pub use detsim_foreign::{import, objects};
 pub use detsim_harness::{run, workload, world};
 pub use detsim_hosts::{self as hosts, backup, disk};
-pub use detsim_judge::{check, defects, import, invariance, judge, model, objects};
+pub use detsim_judge::{check, defects, invariance, judge, model};
 pub use detsim_kernel::{seed, trace};
 pub use detsim_language::{self as language, capability, fault};
 #[cfg(feature = "allocator")]

@@ -34,6 +34,8 @@ mod pins;
 mod process_world;
 
 #[cfg(test)]
+mod reference;
+#[cfg(test)]
 mod save;
 
 #[cfg(test)]

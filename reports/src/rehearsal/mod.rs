@@ -13,7 +13,7 @@ use serde_json::{Map, json};
 pub use self::backup::{Content, Flaw};
 use crate::junit::{self, Case, CaseResult};
 use crate::render::html::{address, document, measurements};
-use detsim_record::words::seconds;
+use detsim_record::words::{counted, seconds};
 use detsim_results::tally::Tally;
 
 const STYLE: &str = concat!(
@@ -94,11 +94,35 @@ pub struct Row {
     /// The worst outage of each class of request, by the name of the class.
     pub outages: Vec<(&'static str, Outage)>,
     /// What was lost; `None` if nothing can be said.
-    pub lost: Option<String>,
+    pub lost: Option<Lost>,
     /// What to change, in sentences.
     pub advice: Vec<String>,
     /// Its run, and then the run with the advised change, if there are such.
     pub runs: Vec<Replay>,
+}
+
+/// The writes that a step has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lost {
+    /// None.
+    Nothing,
+    /// Those between a backup and its restore, of which clients made this many.
+    SinceBackup(usize),
+    /// Some that should have been kept.
+    Acknowledged,
+}
+
+impl Lost {
+    fn words(self) -> String {
+        match self {
+            Lost::Nothing => "nothing".to_owned(),
+            Lost::SinceBackup(0) => "all writes since the backup".to_owned(),
+            Lost::SinceBackup(count) => {
+                format!("the {} since the backup", counted(count, "writes"))
+            }
+            Lost::Acknowledged => "acknowledged writes".to_owned(),
+        }
+    }
 }
 
 /// The files of a run, relative to the report, and the command that replays it.
@@ -138,7 +162,8 @@ impl Row {
 
     /// Its lines below the first one in a terminal.
     fn details(&self) -> Vec<String> {
-        let lost = self.lost.iter().filter(|it| *it != "nothing").map(|it| format!("lost: {it}"));
+        let lost = self.lost.filter(|lost| *lost != Lost::Nothing);
+        let lost = lost.map(|lost| format!("lost: {}", lost.words()));
         let advice = self.advice.iter().map(|it| format!("advice: {it}"));
         let command = self
             .runs
@@ -161,7 +186,7 @@ impl Row {
             }
             td { @for sentence in self.sentences() { p { (sentence) } } }
             td { (self.outage().unwrap_or_default()) }
-            td { (self.lost.as_deref().unwrap_or_default()) }
+            td { (self.lost.map(Lost::words).unwrap_or_default()) }
             td { @for sentence in &self.advice { p { (sentence) } } }
         } }
     }
@@ -206,7 +231,7 @@ impl Report {
                 "seen": row.seen,
                 "outage": row.outage.map(outage),
                 "outages": serde_json::Value::from_iter(outages),
-                "lost": row.lost,
+                "lost": row.lost.map(Lost::words),
                 "advice": row.advice,
                 "runs": row.runs,
             })

@@ -9,7 +9,7 @@ struct Ban {
     words: &'static [&'static str],
     /// Path prefixes where the ban applies.
     within: &'static [&'static str],
-    /// Paths that are exempt.
+    /// The beginnings or ends of paths that are exempt.
     except: &'static [&'static str],
     instead: &'static str,
 }
@@ -95,6 +95,7 @@ const BANS: &[Ban] = &[
         rule: "independence",
         words: &["detcd"],
         within: &[
+            "sim/foreign/",
             "sim/judge/",
             "sim/language/",
             "sim/harness/",
@@ -132,6 +133,7 @@ const BANS: &[Ban] = &[
         within: &["sim/judge/", "sim/campaign/", "sim/cli/src/", "sim/measure/", "reports/"],
         except: &[
             // These write events.
+            "/tests.rs",
             "sim/judge/src/check/script.rs",
             "sim/judge/src/invariance.rs",
             // These show each event with its own text.
@@ -201,7 +203,9 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
 impl Ban {
     fn applies(&self, path: &str) -> bool {
         let begins = |folders: &[&str]| folders.iter().any(|folder| path.starts_with(folder));
-        begins(self.within) && !begins(self.except)
+        begins(self.within)
+            && !begins(self.except)
+            && !self.except.iter().any(|name| path.ends_with(name))
     }
 }
 

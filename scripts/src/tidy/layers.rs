@@ -56,10 +56,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "stats",
         ],
     ),
-    (
-        "sim/judge/src/",
-        &["model", "objects", "check", "defects", "refusals", "verdict", "invariance", "import"],
-    ),
+    ("sim/judge/src/", &["model", "check", "defects", "refusals", "verdict", "invariance"]),
     (
         "sim/harness/src/",
         &[

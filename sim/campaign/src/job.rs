@@ -202,8 +202,7 @@ fn judged(setup: &Setup<'_>, world: &mut dyn World, supervisor: &mut Supervisor<
 
 /// The record of a run in which the harness itself failed.
 fn broken(setup: &Setup<'_>, what: String) -> RunRecord {
-    let finding =
-        Finding::without_evidence(("harness", "broken"), Severity::Harness, what, Time::ZERO);
+    let finding = Finding::of(Rule::HarnessBroken, what, Time::ZERO);
     RunRecord {
         verdict: Verdict::Harness,
         signature: finding.signature(),

@@ -100,14 +100,11 @@ fn increments(history: &History, _: Option<&Internals>, report: &mut CheckReport
             && put.key == Blob::text(KEY)
             && let Some(earlier) = writers.insert(&put.value, operation.id)
         {
+            let rule = (report.checker.as_str(), "duplicate-number");
+            let text = "two increments were acknowledged with the same number".to_owned();
             report.add(Finding {
-                checker: report.checker.clone(),
-                rule: "duplicate-number".to_owned(),
-                severity: Severity::Safety,
-                explanation: "two increments were acknowledged with the same number".to_owned(),
                 operations: vec![earlier, operation.id],
-                members: Vec::new(),
-                at: operation.completed,
+                ..Finding::without_evidence(rule, Severity::Safety, text, operation.completed)
             });
         }
     }

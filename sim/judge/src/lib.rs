@@ -3,10 +3,8 @@
 
 pub mod check;
 pub mod defects;
-pub mod import;
 pub mod invariance;
 pub mod model;
-pub mod objects;
 mod refusals;
 mod verdict;
 

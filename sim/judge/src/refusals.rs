@@ -5,7 +5,7 @@
 //! from that failure is no finding either. Violated guarantees and assertions remain findings.
 
 use detsim_record::{
-    Deviation, Finding, History, MemberIndex, Observed, Refused, RunRecord, Time, words,
+    Deviation, Finding, History, MemberIndex, Observed, Refused, Rule, RunRecord, Time, words,
 };
 
 /// The first failure of a run that a refusal may have caused.
@@ -33,14 +33,15 @@ impl Excuse {
 
     /// Whether a finding is an application's exit that may follow from the failure.
     pub fn covers_exit(&self, finding: &Finding) -> bool {
-        finding.is_named("app/exit") && self.since <= finding.at
+        finding.is(Rule::AppExit) && self.since <= finding.at
     }
 
     /// Whether an unmet expectation may follow from the failure: it is about an application, or
     /// about data that one may have had to write.
     pub fn covers(&self, deviation: &Deviation) -> bool {
         let Observed::Unmet(kind) = &deviation.event else { return false };
-        self.since <= deviation.at && (!deviation.apps.is_empty() || kind == "answer")
+        self.since <= deviation.at
+            && (!deviation.apps.is_empty() || kind == Rule::ExpectAnswer.name())
     }
 }
 

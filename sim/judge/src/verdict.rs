@@ -5,8 +5,8 @@
 //! early, the part that ran is checked, and without a violation its verdict is undecided.
 
 use detsim_record::{
-    CheckReport, Deviation, Ending, Finding, History, Internals, Label, Observed, Policy,
-    RunRecord, Severity, Time, Verdict, diagnosis,
+    CheckReport, Deviation, Ending, Finding, History, Internals, Label, Observed, Policy, Rule,
+    RunRecord, Time, Verdict, diagnosis,
 };
 
 use crate::check::{self, Checker, Exemption, Selection};
@@ -17,30 +17,18 @@ use crate::refusals::Excuse;
 /// report, which has its name, and says there what it has checked.
 pub type Check = fn(&History, Option<&Internals>, &mut CheckReport);
 
-const EXPECT: &str = "expect";
-/// The kinds of conditions that a script can state.
-const EXPECTATIONS: &[&[&str]] = &[
-    &["answer", "exits", "exit-code", "exit-log", "running", "ready", "log", "no-log"],
-    &["leader", "no-leader", "same-data", "different-data", "cluster-id", "members", "term"],
-    &["reads", "latency", "outage", "errors", "throughput", "shortfall", "unmeasured"],
-    &["restore", "backup", "defragment", "possible"],
-];
-const STUCK: (&str, &str) = ("converge", "stuck");
-const DOES_NOT_STOP: (&str, &str) = ("process", "does-not-stop");
-const DAMAGE_ACCEPTED: (&str, &str) = ("disk", "damage-accepted");
-const RESTORE_REFUSAL: (&str, &str) = ("restore", "refusal");
-const FAILED: (&str, &str) = ("application", "failed");
-const UNFINISHED: (&str, &str) = ("application", "unfinished");
-
 /// How many accepted findings of one defect a record keeps.
 const ACCEPTED_KEPT_MAX: usize = 5;
 
 /// Every built-in rule that a script can expect or allow, as `(checker, rule)`.
 pub fn rules() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let of_checkers = Checker::ALL.iter().flat_map(|it| it.rules().map(|rule| (it.name(), rule)));
-    let expectations = EXPECTATIONS.iter().copied().flatten().map(|rule| (EXPECT, *rule));
-    let others = [STUCK, DOES_NOT_STOP, DAMAGE_ACCEPTED, RESTORE_REFUSAL, FAILED, UNFINISHED];
-    of_checkers.chain(expectations).chain(others)
+    const OF_THE_RUNNER: [&str; 5] = ["expect", "converge", "disk", "restore", "application"];
+    let checkers = Checker::ALL.iter().map(|checker| checker.name()).chain(OF_THE_RUNNER);
+    let all = checkers.flat_map(|name| Rule::of_checker(name).map(move |rule| (name, rule)));
+    all.filter(|(_, rule)| {
+        !rule.is_foreign() && !matches!(rule, Rule::ExpectFinding | Rule::ExpectChecked)
+    })
+    .map(|(checker, rule)| (checker, rule.name()))
 }
 
 /// Returns the record with its findings, labels, reports and verdict. These depend only on its
@@ -66,7 +54,7 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     (run.expected, run.findings) = observed.chain(found).partition(|it| is_meant(&run.policy, it));
     let of_ending = findings_of_ending(&run, excuse.is_some());
     run.findings.extend(of_ending);
-    (run.verdict, run.reason) = best_verdict(&run, excuse);
+    (run.verdict, run.reason) = verdict_before_findings(&run, excuse);
     diagnosis::rank(&mut run);
 
     let labels = run.findings.iter().flat_map(|it| defects::labels(&run, &data, it));
@@ -146,31 +134,29 @@ fn is_meant(policy: &Policy, finding: &Finding) -> bool {
 /// The finding that a deviation of the runner amounts to.
 fn finding(deviation: &Deviation) -> Finding {
     let Deviation { at, event, what, operations, .. } = deviation;
-    let (rule, severity, members) = match event {
-        Observed::Unmet(kind) => ((EXPECT, kind.as_str()), Severity::Unmet, Vec::new()),
-        Observed::NoRecovery(survivors) => (STUCK, Severity::Liveness, survivors.clone()),
-        Observed::StillRunning(it) => (DOES_NOT_STOP, Severity::Liveness, vec![*it]),
-        Observed::ServedFromDamagedLog(it) => (DAMAGE_ACCEPTED, Severity::Safety, vec![*it]),
-        Observed::RestoreFailedAgain(it) => (RESTORE_REFUSAL, Severity::Safety, vec![*it]),
-        Observed::ApplicationFailed => (FAILED, Severity::Safety, Vec::new()),
-        Observed::ApplicationUnfinished => (UNFINISHED, Severity::Unmet, Vec::new()),
+    let (rule, members) = match event {
+        Observed::Unmet(kind) => {
+            (Rule::named("expect", kind).expect("each kind has a rule"), Vec::new())
+        }
+        Observed::NoRecovery(survivors) => (Rule::Stuck, survivors.clone()),
+        Observed::StillRunning(member) => (Rule::DoesNotStop, vec![*member]),
+        Observed::ServedFromDamagedLog(member) => (Rule::DamageAccepted, vec![*member]),
+        Observed::RestoreFailedAgain(member) => (Rule::RestoreRefusal, vec![*member]),
+        Observed::ApplicationFailed => (Rule::ApplicationFailed, Vec::new()),
+        Observed::ApplicationUnfinished => (Rule::ApplicationUnfinished, Vec::new()),
     };
-    assert!(rules().any(|known| known == rule), "{rule:?} is not among the rules");
-    let finding = Finding::without_evidence(rule, severity, what.clone(), *at);
-    Finding { operations: operations.clone(), members, ..finding }
+    Finding { operations: operations.clone(), members, ..Finding::of(rule, what.clone(), *at) }
 }
 
 /// The harness's error, or what a completed script expected of the judge in vain. No script can
 /// allow these.
 fn findings_of_ending(run: &RunRecord, is_excused: bool) -> Vec<Finding> {
     let at = run.history.ended;
-    let unmet = |rule, text| Finding::without_evidence((EXPECT, rule), Severity::Unmet, text, at);
     let mut findings = Vec::new();
     match &run.execution.ending {
         Ending::NotBegun(_) | Ending::CutShort(_) => {}
         Ending::HarnessError(what) => {
-            let rule = ("harness", "script");
-            findings.push(Finding::without_evidence(rule, Severity::Harness, what.clone(), at));
+            findings.push(Finding::of(Rule::HarnessScript, what.clone(), at));
         }
         Ending::Completed if is_excused => {}
         Ending::Completed => {
@@ -179,7 +165,7 @@ fn findings_of_ending(run: &RunRecord, is_excused: bool) -> Vec<Finding> {
                     let text = format!(
                         "the scenario expects the finding {name}, but no checker reported it"
                     );
-                    findings.push(unmet("finding", text));
+                    findings.push(Finding::of(Rule::ExpectFinding, text, at));
                 }
             }
             for what in &run.policy.expected_checks {
@@ -187,7 +173,7 @@ fn findings_of_ending(run: &RunRecord, is_excused: bool) -> Vec<Finding> {
                     let text = format!(
                         "the scenario expects a check of {what:?}, but no checker made one"
                     );
-                    findings.push(unmet("checked", text));
+                    findings.push(Finding::of(Rule::ExpectChecked, text, at));
                 }
             }
         }
@@ -196,7 +182,7 @@ fn findings_of_ending(run: &RunRecord, is_excused: bool) -> Vec<Finding> {
 }
 
 /// The verdict unless a finding makes it worse, and the reason if that is skipped or undecided.
-fn best_verdict(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict, String) {
+fn verdict_before_findings(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict, String) {
     match (&run.execution.ending, run.checks.iter().find(|report| report.undecided)) {
         _ if !run.findings.is_empty() => (Verdict::Undecided, String::new()),
         _ if let Some(excuse) = excuse => (Verdict::Undecided, excuse.reason),

@@ -7,7 +7,7 @@
 use std::fmt::{self, Write};
 
 use crate::ast::*;
-use crate::budget::{Budget, RequestClass};
+use crate::budget::Budget;
 use crate::fault::Stall;
 use crate::statements::{actions, answers, expectations, names, requests, script};
 use crate::syntax::Syntax;

@@ -1,11 +1,13 @@
 //! Maps each server flag to the rule or the scenarios that test its effect. `detsim list flags`
 //! shows this map.
 
+use detsim_record::Rule;
+
 /// Where a flag's effect is tested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
     /// In every run, as a finding of one of these rules.
-    Rules(&'static [&'static str]),
+    Rules(&'static [Rule]),
     /// In the scenarios of this folder.
     Scenarios(&'static str),
     /// In no simulation: it is about the process, whose own tests compare it with etcd.
@@ -18,31 +20,25 @@ use Check::{Process, Rules, Scenarios, Tuning};
 
 /// Flags, separated by spaces, and their check.
 pub const PROMISES: &[(&str, Check)] = &[
-    ("auth-token-ttl", Rules(&["flags/token-kept", "flags/token-dropped"])),
+    ("auth-token-ttl", Rules(&[Rule::TokenKept, Rule::TokenDropped])),
     (
         "auto-compaction-mode auto-compaction-retention",
-        Rules(&["flags/compacted-early", "flags/compaction-missed"]),
+        Rules(&[Rule::CompactedEarly, Rule::CompactionMissed]),
     ),
-    ("compact-hash-check-time corrupt-check-time", Rules(&["replicas/false-alarm"])),
-    ("compaction-batch-limit compaction-sleep-interval", Rules(&["responsiveness/hangs"])),
-    (
-        "election-timeout heartbeat-interval",
-        Rules(&["recovery/no-leader", "recovery/election-storm"]),
-    ),
-    ("max-learners", Rules(&["membership/void-change"])),
-    ("max-request-bytes", Rules(&["flags/too-large", "responsiveness/not-too-large"])),
-    ("max-snapshots max-wals", Rules(&["resources/files-kept", "resources/purge-missed"])),
-    ("max-txn-ops", Rules(&["linearizability/wrong-reply"])),
-    ("pre-vote", Rules(&["flags/no-pre-vote"])),
-    (
-        "quota-backend-bytes",
-        Rules(&["resources/quota-exceeded", "replicas/needless-alarm", "recovery/not-serving"]),
-    ),
-    ("snapshot-catchup-entries", Rules(&["flags/catchup-cut", "resources/log-kept"])),
-    ("snapshot-count", Rules(&["flags/snapshot-missed"])),
-    ("strict-reconfig-check", Rules(&["flags/unsafe-change", "responsiveness/cannot-grow"])),
-    ("watch-progress-notify-interval", Rules(&["flags/progress-missed"])),
-    ("advertise-client-urls initial-advertise-peer-urls name", Rules(&["membership/wrong-list"])),
+    ("compact-hash-check-time corrupt-check-time", Rules(&[Rule::FalseAlarm])),
+    ("compaction-batch-limit compaction-sleep-interval", Rules(&[Rule::Hangs])),
+    ("election-timeout heartbeat-interval", Rules(&[Rule::NoLeader, Rule::ElectionStorm])),
+    ("max-learners", Rules(&[Rule::VoidChange])),
+    ("max-request-bytes", Rules(&[Rule::TooLarge, Rule::NotTooLarge])),
+    ("max-snapshots max-wals", Rules(&[Rule::FilesKept, Rule::PurgeMissed])),
+    ("max-txn-ops", Rules(&[Rule::WrongReply])),
+    ("pre-vote", Rules(&[Rule::NoPreVote])),
+    ("quota-backend-bytes", Rules(&[Rule::QuotaExceeded, Rule::NeedlessAlarm, Rule::NotServing])),
+    ("snapshot-catchup-entries", Rules(&[Rule::CatchupCut, Rule::LogKept])),
+    ("snapshot-count", Rules(&[Rule::SnapshotMissed])),
+    ("strict-reconfig-check", Rules(&[Rule::UnsafeChange, Rule::CannotGrow])),
+    ("watch-progress-notify-interval", Rules(&[Rule::ProgressMissed])),
+    ("advertise-client-urls initial-advertise-peer-urls name", Rules(&[Rule::WrongList])),
     (
         "data-dir wal-dir initial-cluster initial-cluster-state initial-cluster-token \
          listen-client-urls listen-peer-urls",
@@ -105,7 +101,10 @@ pub fn check_of(flag: &str) -> Option<Check> {
 impl std::fmt::Display for Check {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Rules(rules) => write!(f, "checked by {}", rules.join(", ")),
+            Rules(rules) => {
+                let names: Vec<String> = rules.iter().map(Rule::to_string).collect();
+                write!(f, "checked by {}", names.join(", "))
+            }
             Scenarios(folder) => write!(f, "checked by the scenarios in {folder}/"),
             Process => f.write_str("not simulated"),
             Tuning => f.write_str("affects only performance"),

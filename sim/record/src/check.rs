@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{MemberIndex, OpId, Time};
+use super::{MemberIndex, OpId, Rule, Time};
 
 /// How bad a finding is; decides the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,19 +40,45 @@ pub struct Finding {
     pub members: Vec<MemberIndex>,
     /// When the violation became visible.
     pub at: Time,
+    /// The message of an application's assertion, if the finding is about one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub assertion: Option<String>,
 }
 
 impl Finding {
-    /// A finding that cites no operation and no member.
+    /// A violation of a built-in rule that cites no operation and no member.
+    pub fn of(rule: Rule, explanation: String, at: Time) -> Finding {
+        let entry = rule.entry();
+        Finding::without_evidence((entry.checkers[0], entry.name), entry.severity, explanation, at)
+    }
+
+    /// The same for a rule of any name, as a checker of your own has them.
     pub fn without_evidence(
         (checker, rule): (&str, &str),
         severity: Severity,
         explanation: String,
         at: Time,
     ) -> Finding {
-        let (checker, rule) = (checker.to_owned(), rule.to_owned());
-        let (operations, members) = Default::default();
-        Finding { checker, rule, severity, explanation, operations, members, at }
+        Finding {
+            checker: checker.to_owned(),
+            rule: rule.to_owned(),
+            severity,
+            explanation,
+            operations: Vec::new(),
+            members: Vec::new(),
+            at,
+            assertion: None,
+        }
+    }
+
+    /// Its rule, if that is built in.
+    pub fn known_rule(&self) -> Option<Rule> {
+        Rule::named(&self.checker, &self.rule)
+    }
+
+    /// Whether one of a rule's checkers has reported it under that rule.
+    pub fn is(&self, rule: Rule) -> bool {
+        self.rule == rule.name() && rule.entry().checkers.contains(&self.checker.as_str())
     }
 
     /// Whether `name` matches this finding's checker, its rule, or `checker/rule`.

@@ -62,7 +62,9 @@ fn every_rule_reaches_its_floor_in_a_sweep() {
         scripts.push(script.to_string());
     }
     let checkers = Checker::ALL.iter().filter(|it| **it != Checker::App);
-    let rules = checkers.flat_map(|it| it.rules().map(|rule| format!("{}/{rule}", it.name())));
+    let rules = checkers.flat_map(|checker| {
+        checker.rules().map(|rule| format!("{}/{}", checker.name(), rule.name()))
+    });
     let idle = rules.filter(|rule| !checking.contains_key(rule) && !IDLE.contains(&rule.as_str()));
     assert_eq!(idle.collect::<Vec<_>>(), [""; 0]);
     for (rule, words) in USUAL {

@@ -66,13 +66,13 @@ const VARYING: &[(&str, &str)] = &[
     (r"stream terminated by RST_STREAM with error code: CANCEL", "context deadline exceeded"),
     (r"(200 \S+ )?grpc-message=context deadline exceeded grpc-status=4(\n  end)?", "LATE"),
     (r"reset CANCEL", "LATE"),
-    // A watch may see that its call was cancelled, and answer before the stream is reset.
-    (r"grpc-message=etcdserver: watch canceled grpc-status=1\b(\n  end)?", "LATE"),
     // etcdctl's log lines on standard error, and table padding.
     (r#"(?m)^\{"level":.*\n"#, ""),
     (r"[-─]{2,}", "-"),
     (r" {2,}", " "),
 ];
+
+const WATCH_CANCELED: &str = "grpc-message=etcdserver: watch canceled grpc-status=1";
 
 /// Expands the choices in a line.
 fn expand(line: &str) -> Vec<String> {
@@ -393,7 +393,11 @@ fn compare(name: &str, way: Way, text: &str) {
             Some(start) => line.starts_with(start),
             None => line == expected,
         });
-        if theirs != ours && !is_expected {
+        // If gRPC's timer wins at a deadline, it cancels the call. etcd's watch handler turns that
+        // into an error of its own, which may be sent before the stream is reset.
+        let is_late =
+            line.contains("grpc-timeout=") && theirs.replace(WATCH_CANCELED, "LATE") == *ours;
+        if theirs != ours && !is_late && !is_expected {
             wrong += &format!("{line}\n  etcd   {}\n  detcd  {}\n", theirs.trim(), ours.trim());
         }
     }

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
-use detsim::check::{Checker, Definition, Exemption};
+use detsim::check::{Checker, Exemption};
 use detsim::language::flags::FLAGS;
 use detsim::language::promises::check_of;
 use detsim::language::statements::examples;
@@ -53,6 +53,8 @@ pub enum ListTopic {
     Flags,
     /// The available checkers, with their rules.
     Checkers,
+    /// Every rule, with its severity, what it finds, its source and its exemptions.
+    Rules,
     /// The situations in which a checker does not apply a rule, such as during a fault.
     Exemptions,
     /// A TextMate grammar in JSON, with which editors highlight scenario files.
@@ -89,40 +91,62 @@ pub(crate) fn list(command: &List) -> Result<u8, Usage> {
         }
         ListTopic::Checkers => {
             for checker in Checker::ALL {
-                let (name, rules) = (checker.name(), checker.rules().collect::<Vec<_>>());
-                let meaning = checker.description();
-                match is_json {
-                    true => {
-                        println!("{}", json!({"name": name, "meaning": meaning, "rules": rules}))
-                    }
-                    false => println!("{name:16} {meaning}\n{:16} rules: {}", "", rules.join(", ")),
-                }
+                let rules: Vec<&str> = checker.rules().map(Rule::name).collect();
+                list_checker(checker.name(), checker.description(), &rules, is_json);
             }
             for name in registry().checkers() {
-                let meaning = "registered by this program";
-                match is_json {
-                    true => println!("{}", json!({"name": name, "meaning": meaning, "rules": []})),
-                    false => println!("{name:16} {meaning}"),
-                }
+                list_checker(name, "registered by this program", &[], is_json);
             }
         }
+        ListTopic::Rules => Rule::all().for_each(|rule| list_rule(rule, is_json)),
         ListTopic::Exemptions => {
-            for exemption in Exemption::ALL {
-                let Definition { name, rules, cause, scope, end } = exemption.definition();
-                let line = json!({
-                    "name": name, "rules": rules, "cause": cause, "scope": scope, "end": end,
-                });
-                let rules = rules.join(", ");
-                match is_json {
-                    true => println!("{line}"),
-                    false => println!(
-                        "{name}\n  cause  {cause}\n  scope  {scope}\n  end    {end}\n  rules  {rules}"
-                    ),
-                }
-            }
+            Exemption::ALL.iter().for_each(|exemption| list_exemption(*exemption, is_json))
         }
     }
     Ok(0)
+}
+
+fn list_checker(name: &str, meaning: &str, rules: &[&str], is_json: bool) {
+    if is_json {
+        return println!("{}", json!({"name": name, "meaning": meaning, "rules": rules}));
+    }
+    println!("{name:16} {meaning}");
+    if !rules.is_empty() {
+        println!("{:16} rules: {}", "", rules.join(", "));
+    }
+}
+
+fn list_rule(rule: Rule, is_json: bool) {
+    let entry = rule.entry();
+    let severity = Verdict::from(entry.severity).name();
+    let exemptions: Vec<&str> = rule.exemptions().map(Exemption::name).collect();
+    for checker in entry.checkers {
+        let name = format!("{checker}/{}", entry.name);
+        if is_json {
+            let line = json!({
+                "name": name, "severity": severity, "meaning": entry.summary,
+                "source": entry.source.to_string(), "exemptions": exemptions,
+            });
+            println!("{line}");
+            continue;
+        }
+        println!("{name} ({severity}; {})\n  {}", entry.source, entry.summary);
+        if !exemptions.is_empty() {
+            println!("  Exemptions: {}.", exemptions.join(", "));
+        }
+    }
+}
+
+fn list_exemption(exemption: Exemption, is_json: bool) {
+    let Definition { name, cause, scope, end } = exemption.definition();
+    let rules: Vec<&str> = exemption.rules().map(Rule::name).collect();
+    if is_json {
+        let line =
+            json!({"name": name, "rules": rules, "cause": cause, "scope": scope, "end": end});
+        return println!("{line}");
+    }
+    let rules = rules.join(", ");
+    println!("{name}\n  cause  {cause}\n  scope  {scope}\n  end    {end}\n  rules  {rules}");
 }
 
 /// Lists all scenarios, or those that a world can run.
@@ -138,9 +162,10 @@ fn list_scenarios(all: Vec<Loaded>, world: Option<&str>, is_json: bool) -> Resul
         }
         let story = scenario.description();
         let line = json!({"name": scenario.name, "story": story, "worlds": worlds});
-        match is_json {
-            true => println!("{line}"),
-            false => println!("{:32} {story}", scenario.name),
+        if is_json {
+            println!("{line}");
+        } else {
+            println!("{:32} {story}", scenario.name);
         }
     }
     Ok(())
@@ -155,9 +180,10 @@ pub(crate) fn show(named: &str) -> Result<u8, Usage> {
 /// Names with an example and what it means.
 fn list_examples<'a>(rows: impl Iterator<Item = (&'a str, String, &'a str)>, is_json: bool) {
     for (name, example, meaning) in rows {
-        match is_json {
-            true => println!("{}", json!({"name": name, "example": example, "meaning": meaning})),
-            false => println!("{example:44} {meaning}"),
+        if is_json {
+            println!("{}", json!({"name": name, "example": example, "meaning": meaning}));
+        } else {
+            println!("{example:44} {meaning}");
         }
     }
 }

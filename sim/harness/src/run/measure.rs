@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use detsim_judge::model::Refusal;
 use detsim_measure::{Interval, Measurement, NEVER, Requests};
-use detsim_record::{Awaited, Call, History, OpId, Operation, Outcome, Time, event_latencies};
+use detsim_record::{
+    Awaited, Call, History,  Operation, Outage, Outcome, RequestClass, Time, event_latencies,
+    outages,
+};
 
 use super::script::converge::probe_read;
 

@@ -406,7 +406,14 @@ impl<'w> Runner<'w> {
     ) -> Stop {
         let at = shown.map_or(self.world.now(), |(_, at)| at);
         let operations = shown.iter().map(|(op, _)| *op).collect();
-        self.execution.deviations.push(Deviation { at, event, what, operations, apps: Vec::new() });
+        self.execution.deviations.push(Deviation {
+            at,
+            event,
+            what,
+            operations,
+            apps: Vec::new(),
+            response: None,
+        });
         Stop::Failed
     }
 }

@@ -11,14 +11,13 @@
 //! report counts the obligations that it checked and those that it waived.
 
 pub mod bounds;
-mod exemptions;
 mod health;
 mod liveness;
 #[cfg(test)]
 mod mutants;
+mod obligations;
 pub mod pending;
 mod report;
-mod rules;
 mod safety;
 #[cfg(test)]
 pub(crate) mod script;
@@ -43,16 +42,17 @@ use self::support::progress::Progress;
 use self::support::{generations, limits};
 use self::white_box::{flags, log, membership, raft, replicas, resources};
 
-pub use exemptions::{Definition, Exemption};
+pub use detsim_record::Exemption;
 pub use health::Health;
 pub use liveness::availability;
 pub use liveness::exits;
+pub use safety::linearizability::calls::Calls;
 pub use safety::linearizability::longest_order;
 pub use safety::uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
 pub use selection::{Checker, Selection, UnknownChecker};
 pub use support::attribution::attribute_entries;
 pub use support::completion::is_no_space_error;
-pub(crate) use support::unrecorded::{CREATED_EARLIER, ENDLESS_TTL_S};
+pub use support::unrecorded::{CREATED_EARLIER, ENDLESS_TTL_S};
 pub(crate) use white_box::membership::voters;
 
 /// Runs the selected checkers, each once, in the order of `Checker::ALL`. A report has the first
@@ -79,7 +79,7 @@ pub(crate) fn unabridged(
     {
         let mut reports = unabridged(history, None, selection);
         let mut raft = Report::new(Checker::Raft);
-        exemption.definition().rules.iter().for_each(|rule| raft.exempt(rule, exemption));
+        exemption.rules().for_each(|rule| raft.exempt(rule, exemption));
         if let Some(report) = reports.iter_mut().find(|it| it.checker == Checker::Raft.name()) {
             report.append(raft.finish());
         }

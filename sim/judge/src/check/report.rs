@@ -3,18 +3,17 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    CheckReport, Finding, MemberIndex, Obligations, OpId, Operation, Severity, Time,
+    CheckReport, Exemption, Finding, MemberIndex, Obligations, OpId, Operation, Rule, Time,
 };
 
 use super::Checker;
-use super::exemptions::Exemption;
 
 /// A report under construction.
 pub(super) struct Report {
     checker: Checker,
     report: CheckReport,
     /// By rule, the obligations that were checked (`None`) and exempted.
-    obligations: BTreeMap<(&'static str, Option<Exemption>), u64>,
+    obligations: BTreeMap<(Rule, Option<Exemption>), u64>,
 }
 
 /// The operations, members and time of a finding.
@@ -54,8 +53,8 @@ impl Evidence {
 /// A safety violation not yet assigned to a report.
 #[derive(Clone, Debug)]
 pub(super) struct Violation {
-    /// The rule that is broken: `stale-read`.
-    pub rule: &'static str,
+    /// The rule that is broken.
+    pub rule: Rule,
     /// The operations and members involved.
     pub evidence: Evidence,
     /// One or two sentences with values.
@@ -68,14 +67,9 @@ impl Report {
         Report { checker, report, obligations: BTreeMap::new() }
     }
 
-    /// Records a safety finding.
-    pub fn safety(&mut self, rule: &str, evidence: Evidence, explanation: String) {
-        self.find(Severity::Safety, rule, evidence, explanation);
-    }
-
     /// Records a violation.
     pub fn violation(&mut self, violation: Violation) {
-        self.safety(violation.rule, violation.evidence, violation.explanation);
+        self.find(violation.rule, violation.evidence, violation.explanation);
     }
 
     /// Marks the report as undecided, with the reason.
@@ -85,51 +79,49 @@ impl Report {
     }
 
     /// Records a finding.
-    pub fn find(
-        &mut self,
-        severity: Severity,
-        rule: &str,
-        evidence: Evidence,
-        explanation: String,
-    ) {
+    pub fn find(&mut self, rule: Rule, evidence: Evidence, explanation: String) {
         assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);
-        self.report.findings.push(Finding {
+        let finding = Finding {
             checker: self.checker.name().to_owned(),
-            rule: rule.to_owned(),
-            severity,
-            explanation,
             operations: evidence.operations,
             members: evidence.members,
-            at: evidence.at,
-        });
+            ..Finding::of(rule, explanation, evidence.at)
+        };
+        self.report.findings.push(finding);
+    }
+
+    /// Says which assertion of an application the last finding is about.
+    pub fn name_assertion(&mut self, message: &str) {
+        let last = self.report.findings.last_mut().expect("the finding comes first");
+        last.assertion = Some(message.to_owned());
     }
 
     /// Counts obligations that each of the rules checked.
-    pub fn count(&mut self, rules: &[&'static str], count: usize) {
-        for rule in rules.iter().filter(|_| count > 0) {
+    pub fn count(&mut self, rules: &[Rule], count: usize) {
+        for &rule in rules.iter().filter(|_| count > 0) {
             *self.obligations.entry((rule, None)).or_default() += count as u64;
         }
     }
 
     /// Counts an obligation that is waived.
-    pub fn exempt(&mut self, rule: &'static str, exemption: Exemption) {
+    pub fn exempt(&mut self, rule: Rule, exemption: Exemption) {
         *self.obligations.entry((rule, Some(exemption))).or_default() += 1;
     }
 
     /// Counts one obligation. Returns true if it has no exemption, so the caller must check it.
-    pub fn is_owed(&mut self, rule: &'static str, exemption: Option<Exemption>) -> bool {
+    pub fn is_owed(&mut self, rule: Rule, exemption: Option<Exemption>) -> bool {
         *self.obligations.entry((rule, exemption)).or_default() += 1;
         exemption.is_none()
     }
 
     /// Counts obligations that each of the rules checked, and says what they are: `12 leases`.
-    pub fn checked(&mut self, rules: &[&'static str], count: usize, what: &str) {
+    pub fn checked(&mut self, rules: &[Rule], count: usize, what: &str) {
         self.count(rules, count);
         self.note(count, what);
     }
 
     /// Says what the obligations are that a rule has checked so far.
-    pub fn summarize(&mut self, rule: &'static str, what: &str) {
+    pub fn summarize(&mut self, rule: Rule, what: &str) {
         self.note(self.obligations.get(&(rule, None)).map_or(0, |count| *count as usize), what);
     }
 
@@ -144,15 +136,15 @@ impl Report {
     }
 
     /// Whether a finding of a rule cites the operation.
-    pub fn cites(&self, rule: &str, operation: &Operation) -> bool {
+    pub fn cites(&self, rule: Rule, operation: &Operation) -> bool {
         self.report
             .findings
             .iter()
-            .any(|it| it.rule == rule && it.operations.contains(&operation.id))
+            .any(|finding| finding.is(rule) && finding.operations.contains(&operation.id))
     }
 
-    fn has_rule(&self, rule: &str) -> bool {
-        self.checker.rules().any(|known| known == rule)
+    fn has_rule(&self, rule: Rule) -> bool {
+        rule.entry().checkers.contains(&self.checker.name())
     }
 
     /// Records what was not checked, and why.
@@ -165,12 +157,15 @@ impl Report {
         for (&(rule, exemption), &count) in &self.obligations {
             assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);
             let counts: &mut Obligations =
-                self.report.obligations.entry(rule.to_owned()).or_default();
-            match exemption.map(Exemption::definition) {
+                self.report.obligations.entry(rule.name().to_owned()).or_default();
+            match exemption {
                 None => counts.checked = count,
                 Some(exemption) => {
-                    assert!(exemption.rules.contains(&rule), "{exemption:?} is not for {rule}");
-                    counts.exempted.insert(exemption.name.to_owned(), count);
+                    assert!(
+                        rule.exemptions().any(|own| own == exemption),
+                        "{exemption:?} is not for {rule}"
+                    );
+                    counts.exempted.insert(exemption.name().to_owned(), count);
                 }
             }
         }

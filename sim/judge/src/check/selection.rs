@@ -2,9 +2,8 @@
 
 use std::str::FromStr;
 
+use detsim_record::{Exemption, Rule};
 use thiserror::Error;
-
-use super::exemptions::Exemption;
 
 /// The default search budget: decides all but the most ambiguous histories in a few seconds.
 const SEARCH_STEPS: u64 = 20_000_000;
@@ -82,6 +81,13 @@ checkers! {
 }
 
 impl Checker {
+    /// The rules that it checks in a run.
+    pub fn rules(self) -> impl Iterator<Item = Rule> {
+        // Only the runner can wait for a process to stop.
+        Rule::of_checker(self.name())
+            .filter(|rule| *rule != Rule::DoesNotStop && !rule.is_foreign())
+    }
+
     /// Whether it checks nothing without the members' internals.
     pub fn is_white_box(self) -> bool {
         use Checker::{Flags, Log, Membership, Raft, Resources, Responsiveness};
@@ -89,9 +95,8 @@ impl Checker {
     }
 
     /// Whether one of its rules checks nothing without them.
-    pub fn needs_internals_for(self, rule: &str) -> bool {
-        let compares_digests = matches!(rule, "model-divergence" | "replica-divergence");
-        self.is_white_box() || self == Checker::Replicas && compares_digests
+    pub fn needs_internals_for(self, rule: Rule) -> bool {
+        self.is_white_box() || matches!(rule, Rule::ModelDivergence | Rule::ReplicaDivergence)
     }
 
     /// Whether it holds for a cluster whose processes, users and faults are unknown.

@@ -3,11 +3,13 @@
 //! The fixed releases come from etcd's `CHANGELOG/CHANGELOG-3.*.md`, and the first affected ones
 //! from its `tests/robustness/README.md`. Releases before 3.4 are left out.
 
-use detsim_record::{ExitCause, Release};
+use detsim_record::{ExitCause, Release, Rule};
 
+use super::Symptoms::{self, Rules};
 use super::Workaround::{Avoid, OnlyRoot, Restart, SyncRename};
 use super::evidence::SNAPSHOT_ASSERTION;
 use super::{Affected, Defect};
+use crate::check::Checker;
 
 /// The newest minor version of etcd whose defects are known.
 pub const NEWEST_MINOR: u32 = 7;
@@ -21,34 +23,36 @@ const fn unfixed(minor: u32) -> Affected {
 }
 
 /// The checkers that see a member's data go wrong, each for the workloads that it reads.
-const WRONG_DATA: &[&str] =
-    &["linearizability", "log", "reads", "anomalies", "set-full", "headers", "replicas"];
-const STALE_READS: &[&str] = &[
-    "linearizability/stale-read",
-    "log/stale-read",
-    "headers/revision-behind",
-    "set-full/stale-element",
-    "anomalies/G-single-realtime",
-    "anomalies/G-single-process",
-];
-const LOST_EVENTS: &[&str] = &[
-    "watch/resumable",
-    "watch/reliable",
+const WRONG_DATA: Symptoms = Symptoms::Checkers(&[
+    Checker::Linearizability,
+    Checker::Log,
+    Checker::Reads,
+    Checker::Anomalies,
+    Checker::SetFull,
+    Checker::Headers,
+    Checker::Replicas,
+]);
+const STALE_READS: Symptoms = Rules(&[
+    Rule::StaleRead,
+    Rule::StaleReadInLog,
+    Rule::RevisionBehind,
+    Rule::StaleElement,
+    Rule::GSingleRealtime,
+    Rule::GSingleProcess,
+]);
+const LOST_EVENTS: Symptoms = Rules(&[
+    Rule::Resumable,
+    Rule::Reliable,
     // The rest of a transaction's events seem to come too early.
-    "watch/ordered",
-    "watch/bookmarkable",
-    "watch/undelivered",
-    "informers/missed-event",
-    "informers/caches-differ",
-    "informers/diverged",
-];
-const REPEATED_EVENTS: &[&str] = &[
-    "watch/ordered",
-    "watch/unique",
-    "watch/resumable",
-    "watch/bookmarkable",
-    "informers/went-back",
-];
+    Rule::Ordered,
+    Rule::Bookmarkable,
+    Rule::Undelivered,
+    Rule::MissedEvent,
+    Rule::CachesDiffer,
+    Rule::CacheDiverged,
+]);
+const REPEATED_EVENTS: Symptoms =
+    Rules(&[Rule::Ordered, Rule::Unique, Rule::Resumable, Rule::Bookmarkable, Rule::CacheWentBack]);
 
 /// The known defects.
 pub const DEFECTS: &[Defect] = &[
@@ -59,7 +63,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6)],
         fix: "",
         workaround: None,
-        symptoms: &["monitoring/calls-miscounted"],
+        symptoms: Rules(&[Rule::CallsMiscounted]),
         evidence: |it| it.renewal_was_cancelled(),
     },
     Defect {
@@ -98,7 +102,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 25), fixed(5, 0, 8)],
         fix: "#15697, #15695",
         workaround: Some(Avoid("progress-requests")),
-        symptoms: &["watch/bookmarkable", "watch/overtaken-progress"],
+        symptoms: Rules(&[Rule::Bookmarkable, Rule::OvertakenProgress]),
         evidence: |it| it.stream_requests_progress(),
     },
     Defect {
@@ -108,7 +112,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "#17465 and #17425, only for leaders whose raft timer has not ticked again",
         workaround: None,
-        symptoms: &["leases/expired-early"],
+        symptoms: Rules(&[Rule::ExpiredEarly]),
         evidence: |it| it.leader_was_replaced_during_the_lease(),
     },
     Defect {
@@ -128,7 +132,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 32), fixed(5, 0, 14)],
         fix: "#17705, #17704",
         workaround: None,
-        symptoms: &["leases/ttl-too-long"],
+        symptoms: Rules(&[Rule::TtlTooLong]),
         evidence: |it| it.ttl_is_endless(),
     },
     Defect {
@@ -188,7 +192,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 38), fixed(5, 0, 22), fixed(6, 0, 2)],
         fix: "#20291, #20290, #20286",
         workaround: None,
-        symptoms: &["watch/bookmarkable", "watch/resumable", "informers/went-back"],
+        symptoms: Rules(&[Rule::Bookmarkable, Rule::Resumable, Rule::CacheWentBack]),
         evidence: |it| it.future_watch_began_early(),
     },
     Defect {
@@ -206,7 +210,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), fixed(5, 0, 24), fixed(6, 0, 6)],
         fix: "#20709, #20707; for 3.4 unconfirmed",
         workaround: Some(Avoid("negative-revision")),
-        symptoms: &["watch/not-refused"],
+        symptoms: Rules(&[Rule::NotRefused]),
         evidence: |it| it.watch().is_some(),
     },
     Defect {
@@ -216,7 +220,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: &["headers/status-code"],
+        symptoms: Rules(&[Rule::StatusCode]),
         evidence: |it| it.lessor_was_not_primary(),
     },
     Defect {
@@ -225,7 +229,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(7)],
         fix: "",
         workaround: Some(Avoid("keys-only")),
-        symptoms: &["wrong-reply", "wrong-local-read", "headers/pair-changed"],
+        symptoms: Rules(&[Rule::WrongReply, Rule::WrongLocalRead, Rule::PairChanged]),
         evidence: |it| it.keys_only_range_lacks_a_lease(),
     },
     Defect {
@@ -245,7 +249,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: &["watch/overtaken-progress"],
+        symptoms: Rules(&[Rule::OvertakenProgress]),
         evidence: |it| it.stream_requests_progress(),
     },
     Defect {
@@ -255,7 +259,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "",
         workaround: Some(Avoid("compact-zero")),
         // Nothing in a finding tells this from real corruption.
-        symptoms: &[],
+        symptoms: Rules(&[]),
         evidence: |_| false,
     },
     Defect {
@@ -265,7 +269,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: &["watch/cancel-reason"],
+        symptoms: Rules(&[Rule::CancelReason]),
         evidence: |it| it.watch_was_cancelled_as_compacted() && it.watch_saw_a_snapshot(),
     },
     Defect {
@@ -276,7 +280,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "",
         workaround: Some(Avoid("empty-store")),
         // Nothing in a finding tells this from real corruption.
-        symptoms: &[],
+        symptoms: Rules(&[]),
         evidence: |_| false,
     },
     Defect {
@@ -286,7 +290,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: &["leases/grant-unseen"],
+        symptoms: Rules(&[Rule::GrantUnseen]),
         // The rule itself requires an election right after the grant, or a restart of the leader.
         evidence: |_| true,
     },
@@ -306,7 +310,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: &["membership/wrong-list", "membership/wrong-local-list"],
+        symptoms: Rules(&[Rule::WrongList, Rule::WrongLocalList]),
         evidence: |it| it.lists_urls_refused_before_a_restart(),
     },
     Defect {
@@ -315,13 +319,13 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(7)],
         fix: "",
         workaround: Some(Avoid("negative-stream")),
-        symptoms: &[
-            "wrong-reply",
-            "wrong-local-read",
-            "impossible-pair",
-            "G-single",
-            "G-single-realtime",
-        ],
+        symptoms: Rules(&[
+            Rule::WrongReply,
+            Rule::WrongLocalRead,
+            Rule::ImpossiblePair,
+            Rule::GSingle,
+            Rule::GSingleRealtime,
+        ]),
         evidence: |it| it.streamed_at_a_negative_revision(),
     },
     Defect {
@@ -331,7 +335,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: &["log/wrong-owner"],
+        symptoms: Rules(&[Rule::WrongOwner]),
         evidence: |it| it.lock_was_won_with_a_newer_key(),
     },
     Defect {
@@ -341,7 +345,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "",
         workaround: Some(OnlyRoot),
         // A run that meets it fails, like any other with a divergence.
-        symptoms: &[],
+        symptoms: Rules(&[]),
         evidence: |_| false,
     },
     Defect {
@@ -351,7 +355,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: Some(Avoid("previous")),
-        symptoms: &["watch/prev-kv", "informers/wrong-previous"],
+        symptoms: Rules(&[Rule::PrevKv, Rule::WrongPrevious]),
         evidence: |it| it.first_events_lack_previous_values(),
     },
     Defect {
@@ -360,7 +364,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,
-        symptoms: &["process/unexpected-exit"],
+        symptoms: Rules(&[Rule::UnexpectedExit]),
         evidence: |it| {
             it.exited_with(None, "failed to find local ID in cluster members")
                 || it.exited_with(Some(ExitCause::Removal), "nil pointer dereference, in bbolt")
@@ -372,7 +376,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(6), unfixed(7)],
         fix: "",
         workaround: Some(Restart(SNAPSHOT_ASSERTION)),
-        symptoms: &["process/unexpected-exit"],
+        symptoms: Rules(&[Rule::UnexpectedExit]),
         evidence: |it| it.database_was_ahead_of_its_snapshot(),
     },
     Defect {
@@ -381,7 +385,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), fixed(5, 0, 8)],
         fix: "#15222, which brings bbolt 1.3.7; for 3.4 unconfirmed",
         workaround: None,
-        symptoms: &["process/unexpected-exit"],
+        symptoms: Rules(&[Rule::UnexpectedExit]),
         evidence: |it| it.exited_with(Some(ExitCause::IoError), "invalid database"),
     },
 ];

@@ -9,11 +9,12 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Finding, Label, Policy, Release, RunRecord};
+use detsim_record::{Finding, Label, Policy, Release, Rule, RunRecord};
 
 pub use self::catalog::{DEFECTS, NEWEST_MINOR};
 pub(crate) use self::divergence::Data;
 use self::evidence::Case;
+use crate::check::Checker;
 
 /// A bug of some releases.
 #[derive(Clone, Copy, Debug)]
@@ -28,10 +29,16 @@ pub struct Defect {
     pub fix: &'static str,
     /// How runs keep clear of it, so that it does not mask other bugs.
     pub workaround: Option<Workaround>,
-    /// The checkers and rules whose findings it can cause.
-    symptoms: &'static [&'static str],
+    symptoms: Symptoms,
     /// Whether one such finding has its evidence.
     evidence: fn(&Case<'_>) -> bool,
+}
+
+/// The findings that a defect can cause.
+#[derive(Clone, Copy, Debug)]
+enum Symptoms {
+    Rules(&'static [Rule]),
+    Checkers(&'static [Checker]),
 }
 
 /// The patches of one minor version that have a bug.
@@ -95,7 +102,10 @@ pub(crate) fn labels(run: &RunRecord, data: &Data, finding: &Finding) -> Vec<Lab
     let releases: BTreeSet<Release> = started.filter_map(|it| it.release).collect();
     let label = |defect: &Defect| {
         let release = *releases.iter().find(|it| defect.range_of(**it).is_some())?;
-        let is_symptom = defect.symptoms.iter().any(|name| finding.is_named(name));
+        let is_symptom = match defect.symptoms {
+            Symptoms::Rules(rules) => rules.iter().any(|rule| finding.is(*rule)),
+            Symptoms::Checkers(all) => all.iter().any(|checker| checker.name() == finding.checker),
+        };
         if !is_symptom || !(defect.evidence)(&Case { run, finding, defect, data }) {
             return None;
         }

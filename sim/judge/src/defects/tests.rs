@@ -209,16 +209,6 @@ fn the_fix_may_be_in_a_later_minor_version() {
 }
 
 #[test]
-fn symptoms_name_rules_that_exist() {
-    for name in DEFECTS.iter().flat_map(|defect| defect.symptoms) {
-        let is_it = |(checker, rule): (&str, &str)| {
-            [checker, rule, &format!("{checker}/{rule}")].contains(name)
-        };
-        assert!(crate::rules().any(is_it), "{name}");
-    }
-}
-
-#[test]
 fn the_guide_has_the_table() {
     let span = |it: &Affected| match it.fixed {
         Some(fixed) => format!("{} to 3.{}.{}", it.first, it.first.minor, fixed - 1),

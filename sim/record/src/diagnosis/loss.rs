@@ -2,7 +2,7 @@
 //! goes backwards does not prove such a loss, since a member may be stale or misnumber revisions.
 //! It counts as proof only after a majority of the members have lost data.
 
-use crate::{Body, Finding, History, Operation, Time, TxnOpReply, TxnReply, UNRECORDED};
+use crate::{Body, Finding, History, Operation, Rule, Time, TxnOpReply, TxnReply, UNRECORDED};
 
 /// The first and the last operation of a finding's evidence.
 pub fn ends<'a>(history: &'a History, finding: &Finding) -> [Option<&'a Operation>; 2] {
@@ -29,13 +29,11 @@ pub struct Lost {
 pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
     let [Some(earlier), Some(later)] = ends(history, finding) else { return None };
     let seen = || revision(history, later, finding.at).map(|it| it - i64::from(is_change(later)));
-    let (span, kept) = match (finding.checker.as_str(), finding.rule.as_str()) {
-        ("linearizability", "lost-write")
-            if history.has_lost_quorum_data(earlier.invoked, later.completed) =>
-        {
+    let (span, kept) = match finding.known_rule()? {
+        Rule::LostWrite if history.has_lost_quorum_data(earlier.invoked, later.completed) => {
             (Time::ZERO..=later.invoked, seen()?)
         }
-        ("restores", "revision-decreased") => {
+        Rule::RevisionDecreased => {
             let begun = history.restored.iter().filter_map(|restored| {
                 Some((restored.entered.iter().map(|(_, at)| *at).min()?, restored.saved))
             });

@@ -1,7 +1,6 @@
 //! Summarizes a failed run. One bug usually violates many rules, so `rank` picks one finding as the
 //! primary one. A `Diagnosis` gives it the name and the one-sentence description that reports use.
 
-mod catalog;
 mod faults;
 mod loss;
 mod sentence;
@@ -13,14 +12,12 @@ use std::cmp::Reverse;
 
 use crate::names::Names;
 use crate::words;
-use crate::{Finding, History, RunRecord, Verdict};
+use crate::{Finding, History, Rule, RunRecord, Verdict};
 
-pub use catalog::precedence;
 pub use signature::signature;
 
 /// Rules whose two operations show histories that cannot both be true.
-const FORKS: [&str; 2] = ["headers/shared-revision", "headers/version-order"];
-const DIVERGENCE: (&str, &str) = ("replicas", "replica-divergence");
+const FORKS: [Rule; 2] = [Rule::SharedRevision, Rule::VersionOrder];
 
 /// A run's failure, as reports show it. Members are named, not given by ID.
 #[derive(Clone, Debug, PartialEq)]
@@ -75,12 +72,12 @@ impl<'a> Diagnosis<'a> {
 ///
 /// The primary finding has the worst severity. Among those, it is the loss of acknowledged writes
 /// with the disks of a majority, since raft promises nothing from then on; otherwise it is the
-/// earliest finding of the rule that comes first in `rules.txt`.
+/// earliest finding of the rule with the first precedence.
 pub fn rank(run: &mut RunRecord) {
     for findings in [&mut run.findings, &mut run.expected] {
         findings.extend(divergence(&run.history, findings));
         findings.sort_by_cached_key(|it| {
-            let precedence = precedence(&it.checker, &it.rule).unwrap_or(usize::MAX);
+            let precedence = it.known_rule().map_or(usize::MAX, Rule::precedence);
             let is_loss = loss::lost_writes(&run.history, it).is_some();
             (Reverse(Verdict::from(it.severity)), Reverse(is_loss), precedence, it.at)
         });
@@ -95,18 +92,18 @@ pub fn rank(run: &mut RunRecord) {
 /// members contradict each other, and none contradict itself. Which rules that breaks depends on
 /// the requests that followed, so none of them would name the bug in every run.
 fn divergence(history: &History, findings: &[Finding]) -> Option<Finding> {
-    let forks = || findings.iter().filter(|it| FORKS.contains(&it.signature().as_str()));
-    let is_named = findings.iter().any(|it| (&*it.checker, &*it.rule) == DIVERGENCE);
+    let forks = || findings.iter().filter(|finding| FORKS.iter().any(|rule| finding.is(*rule)));
+    let is_named = findings.iter().any(|finding| finding.is(Rule::ReplicaDivergence));
     if is_named || forks().any(|it| it.members.len() < 2) {
         return None;
     }
     let first = forks().min_by_key(|it| it.at)?;
     let who = faults::members(history, first.members.iter().copied());
+    let text = format!("the answers of {who} contradict each other: {}", first.explanation);
     Some(Finding {
-        checker: DIVERGENCE.0.to_owned(),
-        rule: DIVERGENCE.1.to_owned(),
-        explanation: format!("the answers of {who} contradict each other: {}", first.explanation),
-        ..first.clone()
+        operations: first.operations.clone(),
+        members: first.members.clone(),
+        ..Finding::of(Rule::ReplicaDivergence, text, first.at)
     })
 }
 

@@ -1,19 +1,17 @@
-//! Fills a rule's template with what the record says about a finding. `rules.txt` documents the
-//! placeholders.
+//! Fills a rule's template with what the record says about a finding. `Entry::sentence` documents
+//! the placeholders.
 
-use super::{catalog, faults, loss};
+use super::{faults, loss};
 use crate::words;
-use crate::{Finding, Operation, RunRecord};
+use crate::{Finding, Operation, Rule, RunRecord};
 
 /// The sentence for writes that were lost with disks, whichever rule showed it.
 const LOST: &str = "[An acknowledged write was|# acknowledged writes were] lost: {revisions}";
+/// The sentence for a rule that is not built in.
+const UNKNOWN: &str = "A check failed{after}: {why}";
 /// Rules that show a risk to have become harm, the gravest first.
-const HARMS: [&str; 4] = [
-    "log/lost-write",
-    "linearizability/lost-write",
-    "replicas/replica-divergence",
-    "linearizability/stale-read",
-];
+const HARMS: [Rule; 4] =
+    [Rule::LostWriteInLog, Rule::LostWrite, Rule::ReplicaDivergence, Rule::StaleRead];
 /// Maximum number of characters shown of a request.
 const CALL_CHARS_MAX: usize = 40;
 /// Maximum number of characters shown of an explanation or a process's last words.
@@ -22,7 +20,7 @@ const QUOTE_CHARS_MAX: usize = 240;
 /// The sentence for a finding, given the other findings of its run.
 pub fn of(run: &RunRecord, finding: &Finding, others: &[Finding]) -> String {
     let mut template = template(run, finding);
-    let harm = HARMS.iter().find_map(|name| others.iter().find(|it| it.signature() == *name));
+    let harm = HARMS.iter().find_map(|rule| others.iter().find(|other| other.is(*rule)));
     if let (Some((_, cause)), Some(harm)) = (template.split_once(" at risk:"), harm) {
         let harm = self::template(run, harm);
         template = format!("{}:{cause}", harm.split(':').next().unwrap_or_default());
@@ -48,7 +46,9 @@ pub fn of(run: &RunRecord, finding: &Finding, others: &[Finding]) -> String {
 fn template(run: &RunRecord, finding: &Finding) -> String {
     let (template, count) = match loss::lost_writes(&run.history, finding) {
         Some(lost) => (LOST, lost.count),
-        None => (catalog::template(&finding.checker, &finding.rule), run.count(finding)),
+        None => {
+            (finding.known_rule().map_or(UNKNOWN, |rule| rule.entry().sentence), run.count(finding))
+        }
     };
     let forms = template.strip_prefix('[').and_then(|it| it.split_once(']'));
     match forms.and_then(|(forms, rest)| Some((forms.split_once('|')?, rest))) {
@@ -94,6 +94,6 @@ fn value(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
         "why" => quote(&finding.explanation),
         "after" => faults::before(run, finding),
         ", after" => faults::before(run, finding).replacen(" after ", ", after ", 1),
-        other => unreachable!("rules.txt has no placeholder {other}"),
+        other => unreachable!("sentences have no placeholder {other}"),
     }
 }

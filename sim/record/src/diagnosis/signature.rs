@@ -1,20 +1,18 @@
 //! Computes a failure's signature, the name by which failed runs are grouped: `checker/rule`. If
 //! many bugs violate one rule, a detail that tells them apart is added, such as a panic's message.
 
-use crate::{Call, Claim, Finding, History, Internals, ProcessExit, RaftEvent, RunRecord};
+use crate::{Call, Claim, Finding, History, Internals, ProcessExit, RaftEvent, Rule, RunRecord};
 
 /// `checker/rule` and, in parentheses: for a crash the shape of its message, for divergence whether
 /// it began with loaded data, for a missing permission check the kind of request, and for an
 /// application what it has claimed.
 pub fn signature(run: &RunRecord, finding: &Finding) -> String {
     let name = finding.signature();
-    let detail = match name.as_str() {
-        "replicas/replica-divergence" => onset(&run.internals, finding).map(str::to_owned),
-        "authorization/not-allowed" => request(&run.history, finding).map(str::to_owned),
-        "app/two-holders" => held(&run.history, finding),
-        _ if finding.is_assertion() => {
-            run.history.assertion_of(finding).map(|it| it.message.clone())
-        }
+    let detail = match finding.known_rule() {
+        Some(Rule::ReplicaDivergence) => onset(&run.internals, finding).map(str::to_owned),
+        Some(Rule::NotAllowed) => request(&run.history, finding).map(str::to_owned),
+        Some(Rule::AppTwoHolders) => held(&run.history, finding),
+        _ if finding.is_assertion() => finding.assertion.clone(),
         _ => exit(&run.history, finding).map(|exit| shape(&exit.reason)),
     };
     match detail.filter(|it| !it.is_empty()) {

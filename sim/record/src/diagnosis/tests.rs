@@ -9,6 +9,7 @@ use crate::{
 fn finding(signature: &str, at: u64, operations: &[OpId]) -> Finding {
     let (checker, rule) = signature.split_once('/').unwrap();
     Finding {
+assertion: None,
         checker: checker.to_owned(),
         rule: rule.to_owned(),
         severity: Severity::Safety,
@@ -129,14 +130,14 @@ fn members_that_contradict_only_each_other_have_diverged() {
     };
     for rule in FORKS {
         let symptom = finding("linearizability/wrong-reply", 50, &[]);
-        let mut run = ranked(stale_read(), vec![symptom.clone(), fork(rule, &[2, 0])]);
+        let mut run = ranked(stale_read(), vec![symptom.clone(), fork(&rule.to_string(), &[2, 0])]);
         rank(&mut run);
         assert_eq!(
             (run.signature.as_str(), run.findings.len()),
             ("replicas/replica-divergence", 3)
         );
         assert!(sentence(&run).ends_with("on n1 and n3, without any fault."), "{}", sentence(&run));
-        let run = ranked(stale_read(), vec![symptom, fork(rule, &[2, 0]), fork(rule, &[1])]);
+        let run = ranked(stale_read(), vec![symptom, fork(&rule.to_string(), &[2, 0]), fork(&rule.to_string(), &[1])]);
         assert_eq!(run.signature, "linearizability/wrong-reply");
     }
 }
@@ -184,15 +185,11 @@ fn only_earlier_faults_are_named() {
 
 #[test]
 fn every_template_makes_one_sentence_with_or_without_evidence() {
-    for (index, (name, _)) in catalog::all().iter().enumerate() {
-        let name = if name.contains('/') { (*name).to_owned() } else { format!("{name}/{name}") };
+    for rule in Rule::all() {
+        let name = rule.to_string();
         for operations in [&[][..], &[OpId(2), OpId(4)]] {
             let finding = finding(&name, 6_004, operations);
-            assert_eq!(
-                precedence(&finding.checker, &finding.rule),
-                Some(index),
-                "{name} is hidden"
-            );
+            assert_eq!(finding.known_rule(), Some(rule), "two rules are called {name}");
             let text = sentence(&ranked(stale_read(), vec![finding]));
             assert!(text.ends_with('.') && !text.contains(['{', '[', '#', '|', '\n']), "{text}");
             assert!(text.starts_with("n1") || text.starts_with(char::is_uppercase), "{text}");

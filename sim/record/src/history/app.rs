@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::Rule;
 use crate::{ClientId, Finding, History, MemberIndex, Operation, ProcessExit, Time};
 
 /// An application whose calls are in the history.
@@ -138,7 +139,7 @@ impl Finding {
     /// Whether it is a violated assertion of an application. Each of those is a failure of its own,
     /// and neither a repetition nor a consequence of another.
     pub fn is_assertion(&self) -> bool {
-        self.checker == "app" && matches!(&*self.rule, "always" | "unreachable")
+        self.is(Rule::Always) || self.is(Rule::Unreachable)
     }
 }
 
@@ -219,15 +220,6 @@ impl History {
     /// The operations of the harness's own clients, whose deadlines, links and logins are known.
     pub fn own_operations(&self) -> impl Iterator<Item = &Operation> + Clone {
         self.operations.iter().filter(|it| self.app_of(it.client).is_none())
-    }
-
-    /// The assertion that a finding is about. Several may have been violated at one instant.
-    pub fn assertion_of(&self, finding: &Finding) -> Option<&Assertion> {
-        let app = self.app_on(*finding.members.first()?)?;
-        let then = app.assertions().filter(|(at, it)| *at == finding.at && it.is_violated());
-        let is_meant =
-            |it: &&Assertion| finding.explanation.starts_with(&it.violation(self.app_name(app)));
-        then.map(|(_, it)| it).find(is_meant)
     }
 
     /// The assertions that some run must satisfy, by message, and whether this run has.

@@ -2,6 +2,7 @@
 
 mod app;
 mod load;
+mod nemesis_event;
 mod process;
 
 use std::collections::BTreeSet;
@@ -10,10 +11,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::app::*;
 pub use self::load::Load;
+pub use self::nemesis_event::*;
 pub use self::process::{Release, ServerProcess};
-use super::{
-    Call, Effect, Facts, MemberIndex, NemesisLog, OpId, Outcome, Reply, Time, WatchMessage,
-};
+use super::{Call, Facts, MemberIndex, NemesisLog, OpId, Outcome, Reply, Time, WatchMessage};
 
 /// A logical client: a process in Jepsen's sense, sequential. After an unknown outcome it is
 /// retired, and its successor has a new number.

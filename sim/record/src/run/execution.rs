@@ -105,6 +105,10 @@ pub struct Deviation {
     /// The hosts of the applications that did not do what was expected of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<MemberIndex>,
+    /// The response that a request got instead of the expected one, as the conditions that it meets
+    /// in the scenario language: `value=v count=1`. It has a revision only if one was expected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub response: Option<String>,
 }
 
 /// The kinds of deviations.

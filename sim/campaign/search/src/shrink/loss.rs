@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use detsim_language::Script;
 use detsim_language::ast::Statement;
 use detsim_record::{
-    Call, FaultEvent, FaultKind, MemberIndex, NemesisEvent, Operation, Outcome, RunRecord, Time,
-    lasting_faults,
+    Call, DataChange, Facts, FaultKind, History, LastingFault, MemberIndex, NewData, Operation,
+    Outcome, RunRecord, Time,
 };
 
 /// What is left of an acknowledged write, from the best case to the worst.

@@ -12,8 +12,7 @@ use detsim_language::ast::{
     Answer, Expect, Extent, Operation, Request, Statement, Target, WatchEnd,
 };
 use detsim_record::{
-    Call, FaultEvent, FaultKind, LinkEnd, Outcome, PerMember, RunRecord, Time, Verdict,
-    lasting_faults,
+    Call, FaultKind, LastingFault, LinkEnd, Outcome, PerMember, RunRecord, Time, Verdict,
 };
 
 /// A cluster that has had this long since its last fault gains nothing from more time.
@@ -164,17 +163,12 @@ impl Unmet {
             let may_lag = may_lag || matches!(it.call, Call::Watch(_));
             is_request && !may_lag && matches!(it.outcome, Some(Outcome::Ok(_)))
         });
-        let answer = finding.explanation.split_once("`: ").filter(|_| is_request);
-        // Every write that is left out lowers the revision, which matters only if it is expected.
-        let gist = |(_, answer): (&str, &str)| {
-            let is_about_revision = answer.starts_with("expected revision=");
-            let words =
-                answer.split(' ').filter(|it| is_about_revision || !it.starts_with("revision="));
-            words.collect::<Vec<&str>>().join(" ")
-        };
+        let mut deviations = record.execution.deviations.iter().filter(|_| is_request);
+        let deviation =
+            deviations.find(|own| own.at == finding.at && own.operations == finding.operations);
         Some(Unmet {
             statement,
-            answer: answer.map(gist),
+            answer: deviation.and_then(|own| own.response.clone()),
             strain: (!is_wrong).then(|| Strain::of(record, finding.at)),
         })
     }

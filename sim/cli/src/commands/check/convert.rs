@@ -44,12 +44,8 @@ fn with_locations(text: &str, locations: &[String]) -> String {
 pub fn finding(violation: objects::Violation) -> Finding {
     Finding {
         checker: Checker::Linearizability.name().to_owned(),
-        rule: violation.rule.to_owned(),
-        severity: Severity::Safety,
-        explanation: violation.text,
-        at: Time::ZERO,
         operations: violation.operations.into_iter().map(|index| OpId(index as u32)).collect(),
-        members: Vec::new(),
+        ..Finding::of(violation.rule, violation.text, Time::ZERO)
     }
 }
 

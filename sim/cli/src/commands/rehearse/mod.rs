@@ -389,7 +389,7 @@ impl Rehearsal<'_> {
         row.seen.clone_from(&observed.seen);
         row.outage = observed.outage;
         row.outages.clone_from(&observed.outages);
-        row.lost.clone_from(&observed.lost);
+        row.lost = observed.lost;
         row.runs.push(replay.clone());
         if let Some((remedied, (_, sentences))) =
             self.worst(step, Variant::Remedied).zip(self.subject.remedy(step))

@@ -9,12 +9,20 @@ use detsim_record::{
     Call, FaultEvent, LogEvent, LogLevel, Operation, Outcome, ProcessExit, RunRecord, Severity,
     Time,
 };
+use detsim_reports::rehearsal::Lost;
 
 /// The most characters of a message from etcd that a row shows.
 const QUOTED_MAX: usize = 240;
 
 /// The findings that say that acknowledged data is gone.
-const LOSSES: [&str; 2] = ["lost", "diverge"];
+const LOSSES: [Rule; 6] = [
+    Rule::LostWrite,
+    Rule::LostWriteInLog,
+    Rule::LostElement,
+    Rule::LostUpdate,
+    Rule::ReplicaDivergence,
+    Rule::ModelDivergence,
+];
 
 /// What a run showed.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +34,7 @@ pub struct Observed {
     /// See `Row::outages`.
     pub outages: Vec<(&'static str, Outage)>,
     /// See `Row::lost`.
-    pub lost: Option<String>,
+    pub lost: Option<Lost>,
     /// A member exited without being asked to.
     pub has_exits: bool,
     /// A restore has raised the revision.
@@ -64,9 +72,9 @@ fn failure(run: &RunRecord) -> Option<String> {
             .then(|| format!("The step could not be judged: {}.", run.reason));
     };
     let is_told = primary.severity == Severity::Crash && exits(run).is_some();
-    match (primary.signature().as_str(), Diagnosis::of(run)) {
+    match (primary.known_rule(), Diagnosis::of(run)) {
         _ if is_told => None,
-        ("expect/ready", _) => Some("A member did not come to serve clients.".to_owned()),
+        (Some(Rule::ExpectReady), _) => Some("A member did not come to serve clients.".to_owned()),
         (_, diagnosis) => diagnosis.map(|it| cut(&it.sentence, 2 * QUOTED_MAX)),
     }
 }
@@ -166,11 +174,10 @@ fn recovery(run: &RunRecord) -> Option<String> {
     })
 }
 
-fn lost(run: &RunRecord) -> Option<String> {
-    let is_loss = |signature: String| LOSSES.iter().any(|it| signature.contains(it));
+fn lost(run: &RunRecord) -> Option<Lost> {
     let mut findings = run.findings.iter().chain(&run.expected);
-    if findings.any(|it| it.severity == Severity::Safety && is_loss(it.signature())) {
-        return Some("acknowledged writes".to_owned());
+    if findings.any(|finding| LOSSES.iter().any(|rule| finding.is(*rule))) {
+        return Some(Lost::Acknowledged);
     }
     if !run.verdict.is_green() {
         return None;
@@ -184,10 +191,7 @@ fn lost(run: &RunRecord) -> Option<String> {
     if let (Some(began), Some(restored)) = (restore_began(run), run.history.restored.first()) {
         let saved = run.history.operations[restored.saved.0 as usize].invoked;
         let later = writes().filter(|it| (saved..began).contains(&it.completed)).count();
-        return Some(match later {
-            0 => "all writes since the backup".to_owned(),
-            later => format!("the {} since the backup", counted(later, "writes")),
-        });
+        return Some(Lost::SinceBackup(later));
     }
-    writes().next().map(|_| "nothing".to_owned())
+    writes().next().map(|_| Lost::Nothing)
 }

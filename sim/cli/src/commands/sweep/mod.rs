@@ -366,8 +366,10 @@ fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
         // No generated scenario has an application.
         .filter(|checker| **checker != Checker::App)
         .flat_map(|checker| checker.rules().map(move |rule| (checker, rule)))
-        .filter(|(it, rule)| world.has(Capability::Internals) || !it.needs_internals_for(rule))
-        .map(|(checker, rule)| format!("{}/{rule}", checker.name()));
+        .filter(|(checker, rule)| {
+            world.has(Capability::Internals) || !checker.needs_internals_for(*rule)
+        })
+        .map(|(checker, rule)| format!("{}/{}", checker.name(), rule.name()));
     CoverageGoals {
         goals: goals.collect(),
         requested: output::request_table(),
@@ -389,12 +391,8 @@ fn compare(record: &mut RunRecord, scenario: &Loaded, choice: &Choice) {
 
 /// Records a failed determinism check. More severe findings keep the verdict and the signature.
 fn add_determinism_finding(record: &mut RunRecord, explanation: String) {
-    let finding = Finding::without_evidence(
-        ("determinism", "trace-hash"),
-        Severity::Harness,
-        explanation,
-        detsim_record::Time(record.simulated_ns),
-    );
+    let finding =
+        Finding::of(Rule::TraceHash, explanation, detsim_record::Time(record.simulated_ns));
     record.findings.push(finding);
     detsim_record::diagnosis::rank(record);
 }

@@ -70,7 +70,14 @@ pub fn require(
     };
     let what = format!("`{operation}`: expected {answer}, found {found}{code}{}", hint(&found));
     let shown = op.map(|op| (op, runner.world.now()));
-    Err(runner.observe_in(Observed::Unmet("answer".to_owned()), what, shown))
+    let stop = runner.observe_in(Observed::Unmet("answer".to_owned()), what, shown);
+    // Shrinking keeps the response, and each write that it leaves out lowers the revision.
+    let matters =
+        |word: &&str| matches!(answer, Answer::Revision(_)) || !word.starts_with("revision=");
+    let conditions: Vec<&str> = found.split(' ').filter(matters).collect();
+    let deviation = runner.execution.deviations.last_mut().expect("it was just recorded");
+    deviation.response = Some(conditions.join(" ") + &code);
+    Err(stop)
 }
 
 /// The ID of the member with this name, as far as it is known without a request.

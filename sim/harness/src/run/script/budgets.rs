@@ -7,7 +7,7 @@ use detsim_language::budget::{Budget, Limit, RequestClass};
 use detsim_language::value::{Value, show_duration};
 use detsim_measure::{NEVER, Requests, WHOLE};
 use detsim_record::words::measured as show;
-use detsim_record::{BudgetResult, History, Observed, OpId, Time};
+use detsim_record::{BudgetResult, History, Observed, OpId, Outage, Time};
 
 use crate::run::measure::{Sample, cluster_outages, period, requests, samples};
 use crate::run::runner::Runner;

@@ -7,7 +7,6 @@ use detsim_judge::defects::{NEWEST_MINOR, Workaround};
 use detsim_language::ast::Named;
 use detsim_language::capability::Capability;
 use detsim_language::value::{Entry, Settings, Value, ValueType};
-use detsim_record::FaultEvent;
 
 use crate::run::options::Options;
 use crate::run::registry::Registry;

@@ -10,13 +10,13 @@ mod windows;
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    History, Internals, Leadership, MemberIndex, Operation, PerMember, QuietPeriod, RaftRole, Time,
+    Exemption, History, Internals, Leadership, MemberIndex, Operation, PerMember, QuietPeriod,
+    RaftRole, Time,
 };
 
 pub(super) use self::service::Span;
 pub(super) use self::windows::{Scope, Window};
 use super::bounds::Bounds;
-use super::exemptions::Exemption;
 
 /// The health of one cluster.
 pub struct Health<'a> {

@@ -6,14 +6,13 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    History, Internals, MemberIndex, PerMember, Processes, RaftEvent, RaftFact, RaftRole,
-    RaftState, Time,
+    Exemption, History, Internals, MemberIndex, PerMember, Processes, RaftEvent, RaftFact,
+    RaftRole, RaftState, Time,
 };
 
 use super::Health;
 use super::windows::{Scope, Window};
 use crate::check::bounds::REDIAL;
-use crate::check::exemptions::Exemption;
 use crate::check::white_box::membership;
 
 /// An interval in which a member has the same working leader, or the same reason to have none.

@@ -4,12 +4,11 @@
 use std::time::Duration;
 
 use detsim_record::{
-    Call, Facts, FaultKind, History, InstantFault, Internals, LastingFault, LinkEnd, MemberIndex,
-    OpId, Outcome, PerMember, Time,
+    Call, Exemption, Facts, FaultKind, History, InstantFault, Internals, LastingFault, LinkEnd,
+    MemberIndex, OpId, Outcome, PerMember, Time,
 };
 
 use crate::check::bounds::{IN_FLIGHT, REDIAL, RETRANSMISSION, stop};
-use crate::check::exemptions::Exemption;
 
 /// What a window covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

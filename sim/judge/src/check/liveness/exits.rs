@@ -2,10 +2,9 @@
 //! scenario expects it, or if its error matches something that the harness did, such as an injected
 //! disk error. A panic is never allowed.
 
-use detsim_record::{CheckReport, ExitCause, History, ProcessExit, Severity};
+use detsim_record::{CheckReport, Exemption, ExitCause, History, ProcessExit, Rule};
 
 use crate::check::Checker;
-use crate::check::exemptions::Exemption;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
 
@@ -50,21 +49,21 @@ const EARLIER_ERROR: &str = "an earlier write or sync failed";
 pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> CheckReport {
     let mut report = Report::new(Checker::Process);
     let started = history.facts().processes.uptimes.len();
-    report.count(&["panic"], started);
-    report.count(&["unexpected-exit"], started.saturating_sub(history.own_exits().count()));
+    report.count(&[Rule::Panic], started);
+    report.count(&[Rule::UnexpectedExit], started.saturating_sub(history.own_exits().count()));
     for exit in history.own_exits().filter(|exit| history.app_on(exit.member).is_none()) {
         let exemption = exemption(exit).filter(|it| !withheld.contains(it) && !exit.panicked);
-        let (rule, how) = match report.is_owed("unexpected-exit", exemption) {
-            _ if exit.panicked => ("panic", "panics"),
+        let (rule, how) = match report.is_owed(Rule::UnexpectedExit, exemption) {
+            _ if exit.panicked => (Rule::Panic, "panics"),
             true if !exit.expected && exit.requested => {
-                ("unexpected-exit", "fails while it stops,")
+                (Rule::UnexpectedExit, "fails while it stops,")
             }
-            true if !exit.expected => ("unexpected-exit", "exits by itself"),
+            true if !exit.expected => (Rule::UnexpectedExit, "exits by itself"),
             _ => continue,
         };
         let name = describe::member(history, exit.member);
         let text = format!("{name} {how} with code {}: \"{}\"", exit.code, exit.reason);
-        report.find(Severity::Crash, rule, Evidence::internal(vec![exit.member], exit.at), text);
+        report.find(rule, Evidence::internal(vec![exit.member], exit.at), text);
     }
     report.finish()
 }

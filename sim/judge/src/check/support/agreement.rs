@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Body, Call, KeyValue, Range, RangeReply, Reply, SortTarget, Txn, TxnOp, TxnOpReply, TxnReply,
-    UNRECORDED,
+    Body, Call, KeyValue, Range, RangeReply, Reply, Rule, SortTarget, Txn, TxnOp, TxnOpReply,
+    TxnReply, UNRECORDED,
 };
 
 use super::contrast::contrast;
@@ -19,7 +19,7 @@ use crate::model::{Answer, by_target, has_ties};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::check) struct Disagreement {
     /// `wrong-revision`, `wrong-prev-kv` or `wrong-reply`.
-    pub rule: &'static str,
+    pub rule: Rule,
     /// Describes the actual and the expected content.
     pub text: String,
 }
@@ -35,7 +35,7 @@ pub(in crate::check) fn disagreement(
     let is_later = matches!(call, Call::Compact { .. }) && (given > right || given == UNRECORDED);
     if given != right && !is_later {
         let text = format!("its header says revision {given} instead of {right}");
-        return Some(Disagreement { rule: "wrong-revision", text });
+        return Some(Disagreement { rule: Rule::WrongRevision, text });
     }
     let agrees = match unrecorded::is_partial(&got.body) {
         false => bodies_agree(call, &expected.body, &got.body),
@@ -48,13 +48,13 @@ pub(in crate::check) fn disagreement(
     Some(Disagreement { rule: rule(&expected.body, &got.body), text })
 }
 
-fn rule(expected: &Body, got: &Body) -> &'static str {
+fn rule(expected: &Body, got: &Body) -> Rule {
     match (expected, got) {
-        (Body::Put { .. }, Body::Put { .. }) => "wrong-prev-kv",
+        (Body::Put { .. }, Body::Put { .. }) => Rule::WrongPrevKv,
         (Body::DeleteRange { deleted: a, .. }, Body::DeleteRange { deleted: b, .. }) if a == b => {
-            "wrong-prev-kv"
+            Rule::WrongPrevKv
         }
-        _ => "wrong-reply",
+        _ => Rule::WrongReply,
     }
 }
 
@@ -178,7 +178,7 @@ mod tests {
             header: Header { revision, ..Header::default() },
             body: Body::Put { prev_kv },
         };
-        let rule = |reply| disagreement(&call, &expected, &reply).map(|found| found.rule);
+        let rule = |reply| disagreement(&call, &expected, &reply).map(|found| found.rule.name());
         assert_eq!(rule(reply(3, None)), None);
         assert_eq!(rule(reply(4, None)), Some("wrong-revision"));
         assert_eq!(rule(reply(3, Some(kv("a", 1)))), Some("wrong-prev-kv"));

@@ -4,10 +4,10 @@
 use detsim_record::{Body, History, KeyValue, TxnOpReply, TxnReply, UNRECORDED};
 
 /// The create revision of a put of which it is known only that its key existed before.
-pub(crate) const CREATED_EARLIER: i64 = UNRECORDED + 1;
+pub const CREATED_EARLIER: i64 = UNRECORDED + 1;
 
 /// The TTL of a lease that is known to outlast its history: a hundred years.
-pub(crate) const ENDLESS_TTL_S: i64 = 3_155_760_000;
+pub const ENDLESS_TTL_S: i64 = 3_155_760_000;
 
 /// Whether the watches were imported, which shows in their first message. Such a history has every
 /// cause of a change, and no log will settle what a search leaves open.

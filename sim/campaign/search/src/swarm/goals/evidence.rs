@@ -1,10 +1,10 @@
 //! The searches in a record that many goals share.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use detsim_record::{
-    Applied, Call, Committed, FaultEvent, FaultKind, LastingFault, MemberIndex, OpId, Operation,
-    Outcome, RaftRole, RaftState, Reply, RunRecord, Time, Txn, TxnOp, WatchMessage, lasting_faults,
+    Applied, Committed, Facts, FaultKind, Leadership, MemberIndex, OpId, Operation, Outcome,
+    RaftState, Reply, RunRecord, Time, WatchMessage,
 };
 
 /// A record with the facts derived from it.

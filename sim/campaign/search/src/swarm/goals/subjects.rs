@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use detsim_kernel::effects::FaultEffect;
 use detsim_record::{
-    AuthCall, Body, Call, Command, ConcurrencyCall, DowngradeAction, FaultEvent, Operation,
-    Outcome, RaftEvent, RaftRole, ResourceSample, Time,
+    AuthCall, Body, Call, Command, ConcurrencyCall, DowngradeAction, Operation, Outcome, RaftEvent,
+    RaftRole, ResourceSample, Time,
 };
 
 use super::evidence::Evidence;

@@ -1,8 +1,8 @@
 //! Tests on small hand-written records: each goal is reached by its condition, not by near misses.
 
 use detsim_record::{
-    Blob, ClientId, Committed, Effect, Fault, FaultKind, Header, History, MemberIndex, MemberName,
-    NemesisEvent, OpId, Put, RaftState, Reply, TxnReply, VoteSent, Watch,
+    Blob, ClientId, Committed, Effect, Fault, FaultEvent, FaultKind, Header, History, MemberIndex,
+    MemberName, NemesisEvent, OpId, Put, RaftState, Reply, TxnReply, VoteSent, Watch,
 };
 
 use super::*;

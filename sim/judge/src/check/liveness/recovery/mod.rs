@@ -17,14 +17,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
-    Awaited, Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome, QuietPeriod,
-    RaftRole, RaftState, Severity, StatusSample, Time, Wait,
+    Awaited, Call, CheckReport, Exemption, History, Internals, MemberIndex, Operation, Outcome,
+    QuietPeriod, RaftRole, RaftState, Rule, StatusSample, Time, Wait,
 };
 
 use self::space::SpaceEstimate;
 use crate::check::Checker;
 use crate::check::bounds::TERMS_MAX;
-use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::completion::{
@@ -35,7 +34,7 @@ use crate::check::support::describe;
 use crate::model::Model;
 
 /// The rules about a quiet period as a whole.
-const OF_PERIODS: [&str; 3] = ["no-leader", "election-storm", "lagging"];
+const OF_PERIODS: [Rule; 3] = [Rule::NoLeader, Rule::ElectionStorm, Rule::Lagging];
 
 /// Checks what happens after healing.
 pub(in crate::check) fn check(
@@ -46,7 +45,7 @@ pub(in crate::check) fn check(
     let mut report = Report::new(Checker::Recovery);
     operations(history, internals.filter(|it| !it.is_inferred), health, &mut report);
     if health.quiet_periods().is_empty() {
-        OF_PERIODS.iter().for_each(|rule| report.exempt(rule, Exemption::Unhealed));
+        OF_PERIODS.into_iter().for_each(|rule| report.exempt(rule, Exemption::Unhealed));
         report.not_checked(
             "recovery: the run did not end with all faults healed and a quorum that must recover",
         );
@@ -59,7 +58,7 @@ pub(in crate::check) fn check(
                 recovery.early(steady, internals, &mut report);
                 continue;
             }
-            OF_PERIODS.iter().for_each(|rule| report.exempt(rule, Exemption::Unhealed));
+            OF_PERIODS.into_iter().for_each(|rule| report.exempt(rule, Exemption::Unhealed));
             report.not_checked(format!(
                 "recovery: the run ended {} ms after healing, before the recovery deadline of {} \
                  ms",
@@ -84,9 +83,9 @@ pub(in crate::check) fn check(
             ),
         }
     }
-    report.summarize("not-serving", "operations required to succeed after recovery");
-    report.summarize("no-leader", "fault-free periods required to have a leader");
-    report.summarize("lagging", "surviving members required to reach the committed index");
+    report.summarize(Rule::NotServing, "operations required to succeed after recovery");
+    report.summarize(Rule::NoLeader, "fault-free periods required to have a leader");
+    report.summarize(Rule::Lagging, "surviving members required to reach the committed index");
     report.finish()
 }
 
@@ -111,11 +110,11 @@ fn operations(
                     && failure(operation, health).is_none()
         });
         let Some(period) = period else {
-            report.exempt("not-serving", Exemption::Unhealed);
+            report.exempt(Rule::NotServing, Exemption::Unhealed);
             continue;
         };
         let failure = service.failure(operation);
-        if report.is_owed("not-serving", failure.and_then(|(_, exemption)| exemption))
+        if report.is_owed(Rule::NotServing, failure.and_then(|(_, exemption)| exemption))
             && let Some((reason, _)) = failure
         {
             let text = format!(
@@ -124,7 +123,7 @@ fn operations(
                 describe::member(history, operation.member),
                 invoked.since(period.healed).as_millis()
             );
-            report.find(Severity::Liveness, "not-serving", Evidence::of(&[operation]), text);
+            report.find(Rule::NotServing, Evidence::of(&[operation]), text);
         }
     }
 }
@@ -246,7 +245,7 @@ impl Recovery<'_> {
         let furthest = survivors().filter_map(|it| applied_by(it, steady.from)).max();
         for member in survivors() {
             let has_caught_up = applied_by(member, self.period.until) >= furthest.or(Some(1));
-            report.is_owed("lagging", (!has_caught_up).then_some(Exemption::Unhealed));
+            report.is_owed(Rule::Lagging, (!has_caught_up).then_some(Exemption::Unhealed));
         }
     }
 
@@ -266,7 +265,7 @@ impl Recovery<'_> {
                 .or_else(|| self.health.grant(Exemption::MembershipChange).filter(|_| may_be_lost));
             let waited = (*completed).min(*until).since(*invoked.max(healed));
             let allowed = self.within() + bound - bounds.round();
-            if report.is_owed("unanswered", exemption) && waited > allowed {
+            if report.is_owed(Rule::Unanswered, exemption) && waited > allowed {
                 let text = format!(
                     "{} on {} has no answer after {} ms without a fault",
                     describe::operation(operation),
@@ -275,7 +274,7 @@ impl Recovery<'_> {
                 );
                 let at = (*completed).min(*until);
                 let evidence = Evidence { at, ..Evidence::of(&[operation]) };
-                report.find(Severity::Liveness, "unanswered", evidence, text);
+                report.find(Rule::Unanswered, evidence, text);
             }
         }
     }
@@ -318,7 +317,7 @@ impl Recovery<'_> {
             }
         }
         has_led |= !led.is_empty();
-        report.count(&["no-leader", "election-storm"], 1);
+        report.count(&[Rule::NoLeader, Rule::ElectionStorm], 1);
         let evidence = || Evidence::internal(self.period.survivors.clone(), self.period.until);
         if !has_led {
             let text = format!(
@@ -326,7 +325,7 @@ impl Recovery<'_> {
                  fault-free period",
                 self.within().as_millis()
             );
-            report.find(Severity::Liveness, "no-leader", evidence(), text);
+            report.find(Rule::NoLeader, evidence(), text);
         }
         if terms.len() > TERMS_MAX {
             let text = format!(
@@ -334,7 +333,7 @@ impl Recovery<'_> {
                 terms.len(),
                 terms.last().copied().unwrap_or(0)
             );
-            report.find(Severity::Liveness, "election-storm", evidence(), text);
+            report.find(Rule::ElectionStorm, evidence(), text);
         }
     }
 
@@ -357,7 +356,7 @@ impl Recovery<'_> {
                 self.lags(member, reached, (last.index, last.at), report);
             }
         }
-        report.count(&["lagging"], self.period.survivors.len());
+        report.count(&[Rule::Lagging], self.period.survivors.len());
     }
 
     /// Like `lag`, by the survivors' answers to Status. Those come only while a member writes, so
@@ -386,7 +385,7 @@ impl Recovery<'_> {
                     continue;
                 }
             }
-            report.count(&["lagging"], 1);
+            report.count(&[Rule::Lagging], 1);
         }
     }
 
@@ -398,6 +397,6 @@ impl Recovery<'_> {
             describe::member(self.history, member),
             until.since(at).as_millis()
         );
-        to.find(Severity::Liveness, "lagging", Evidence::internal(vec![member], until), text);
+        to.find(Rule::Lagging, Evidence::internal(vec![member], until), text);
     }
 }

@@ -1,9 +1,8 @@
 //! A leader must accept a new member once it has been connected long enough to a majority of the
 //! enlarged voter set, even if other voters are down.
 
-use detsim_record::{Call, History, Operation, Outcome, Severity, Time};
+use detsim_record::{Call, Exemption, History, Operation, Outcome, Rule, Time};
 
-use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
@@ -18,7 +17,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
         let Some(since) = may_grow_since(operation, health) else { continue };
         let is_refused =
             matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == UNHEALTHY);
-        if report.is_owed("cannot-grow", since.err())
+        if report.is_owed(Rule::CannotGrow, since.err())
             && let (true, Ok(since)) = (is_refused, since)
         {
             let text = format!(
@@ -27,7 +26,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
                 describe::member(history, operation.member),
                 operation.invoked.since(since).as_millis()
             );
-            report.find(Severity::Liveness, "cannot-grow", Evidence::of(&[operation]), text);
+            report.find(Rule::CannotGrow, Evidence::of(&[operation]), text);
         }
     }
 }

@@ -12,10 +12,9 @@ mod transfers;
 
 use std::time::Duration;
 
-use detsim_record::{CheckReport, History, Internals, Operation, Outcome, Severity, Time};
+use detsim_record::{CheckReport, Exemption, History, Internals, Operation, Outcome, Rule, Time};
 
 use crate::check::Checker;
-use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::completion::{TOO_LARGE, is_client_timeout, is_no_space_error};
@@ -57,13 +56,13 @@ pub(in crate::check) fn check(
             Some(_) => cause.filter(|_| ended > operation.invoked.after(usual)),
             None => cause,
         };
-        if report.is_owed("hangs", exemption)
+        if report.is_owed(Rule::Hangs, exemption)
             && let Some(due) = due.filter(|due| ended > *due || has_given_up)
         {
             hangs(history, operation, due, &mut report);
         }
     }
-    report.summarize("hangs", "requests that a member with a working leader had to answer");
+    report.summarize(Rule::Hangs, "requests that a member with a working leader had to answer");
     growth::check(history, health, &mut report);
     transfers::check(history, internals, health, &mut report);
     report.finish()
@@ -75,12 +74,14 @@ fn refusals(history: &History, health: &Health<'_>, report: &mut Report) {
     for operation in &history.operations {
         let call = &operation.call;
         let (rule, is_justified, what) = match &operation.outcome {
-            Some(outcome) if is_no_space_error(outcome) && Model::covers(call) => {
-                ("needs-no-space", takes_space(call), "for lack of space, though it needs no space")
-            }
+            Some(outcome) if is_no_space_error(outcome) && Model::covers(call) => (
+                Rule::NeedsNoSpace,
+                takes_space(call),
+                "for lack of space, though it needs no space",
+            ),
             Some(Outcome::Fail(text)) if text == TOO_LARGE => {
                 let is_large = health.bounds.may_be_too_large(call);
-                ("not-too-large", is_large, "as too large, though it is below the size limit")
+                (Rule::NotTooLarge, is_large, "as too large, though it is below the size limit")
             }
             _ => continue,
         };
@@ -88,7 +89,7 @@ fn refusals(history: &History, health: &Health<'_>, report: &mut Report) {
         if !is_justified {
             let member = describe::member(history, operation.member);
             let text = format!("{} on {member} is refused {what}", describe::operation(operation));
-            report.find(Severity::Liveness, rule, Evidence::of(&[operation]), text);
+            report.find(rule, Evidence::of(&[operation]), text);
         }
     }
 }
@@ -145,5 +146,5 @@ fn hangs(history: &History, operation: &Operation, due: Time, report: &mut Repor
         due.min(operation.completed).since(operation.invoked).as_millis()
     );
     let evidence = Evidence { at: due, ..Evidence::of(&[operation]) };
-    report.find(Severity::Liveness, "hangs", evidence, text);
+    report.find(Rule::Hangs, evidence, text);
 }

@@ -1,8 +1,7 @@
 //! On a graceful stop, a leader must transfer leadership before it exits if all voters follow it.
 
-use detsim_record::{History, Internals, RaftRole, Severity, Shutdown, Time};
+use detsim_record::{Exemption, History, Internals, RaftRole, Rule, Shutdown, Time};
 
-use crate::check::exemptions::Exemption;
 use crate::check::health::{Health, Scope, Window};
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
@@ -40,7 +39,7 @@ pub(super) fn check(
         let aborted = health.during(requested, ended).find(intervenes).map(|it| it.exemption);
         let aborted = aborted.or(is_deposed.then_some(Exemption::NoLeader));
         let exemption = obstacle(voters, requested, health).or(aborted).filter(|_| !has_successor);
-        if report.is_owed("no-successor", exemption) && !has_successor {
+        if report.is_owed(Rule::NoSuccessor, exemption) && !has_successor {
             let text = format!(
                 "{} was the leader when it was asked to stop, and exited {} ms later without \
                  transferring leadership, though all voters followed it",
@@ -48,10 +47,10 @@ pub(super) fn check(
                 ended.since(requested).as_millis()
             );
             let evidence = Evidence::internal(vec![member], ended);
-            report.find(Severity::Liveness, "no-successor", evidence, text);
+            report.find(Rule::NoSuccessor, evidence, text);
         }
     }
-    report.summarize("no-successor", "leadership transfers before a graceful stop");
+    report.summarize(Rule::NoSuccessor, "leadership transfers before a graceful stop");
 }
 
 /// Why the transferee may be unable to take over: the leader picks the voter that has been

@@ -18,16 +18,16 @@ mod versions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use detsim_record::words;
 use detsim_record::{Blob, CheckReport, ClientId, History, Moment, Operation};
+use detsim_record::{Rule, words};
 
 use self::graph::{EdgeReason, Graph, Kinds, OutEdge};
 use self::nodes::{Read, Vertex, nodes, version_name};
 use self::order::Order;
 use self::versions::{Versions, versions};
 use crate::check::Checker;
+use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::rules;
 use crate::check::support::completion::is_one_cluster;
 use crate::check::support::describe;
 use crate::check::support::steps::{DeletableKeys, is_recorded};
@@ -37,19 +37,19 @@ const DATA: Kinds = Kinds::WW.and(Kinds::WR);
 
 /// Kinds of cycles, the simplest first: the name, the edges besides anti-dependencies, and how many
 /// anti-dependencies.
-const LEVELS: [(&str, Kinds, AntiDependencies); 12] = [
-    ("G0", Kinds::WW, AntiDependencies::None),
-    ("G1c", DATA, AntiDependencies::None),
-    ("G-single", DATA, AntiDependencies::One),
-    ("G2-item", DATA, AntiDependencies::Several),
-    ("G0-process", Kinds::WW.and(Kinds::PROCESS), AntiDependencies::None),
-    ("G1c-process", DATA.and(Kinds::PROCESS), AntiDependencies::None),
-    ("G-single-process", DATA.and(Kinds::PROCESS), AntiDependencies::One),
-    ("G2-item-process", DATA.and(Kinds::PROCESS), AntiDependencies::Several),
-    ("G0-realtime", Kinds::WW.and(Kinds::REAL_TIME), AntiDependencies::None),
-    ("G1c-realtime", DATA.and(Kinds::REAL_TIME), AntiDependencies::None),
-    ("G-single-realtime", DATA.and(Kinds::REAL_TIME), AntiDependencies::One),
-    ("G2-item-realtime", Kinds::ALL, AntiDependencies::Several),
+const LEVELS: [(Rule, Kinds, AntiDependencies); 12] = [
+    (Rule::G0, Kinds::WW, AntiDependencies::None),
+    (Rule::G1c, DATA, AntiDependencies::None),
+    (Rule::GSingle, DATA, AntiDependencies::One),
+    (Rule::G2Item, DATA, AntiDependencies::Several),
+    (Rule::G0Process, Kinds::WW.and(Kinds::PROCESS), AntiDependencies::None),
+    (Rule::G1cProcess, DATA.and(Kinds::PROCESS), AntiDependencies::None),
+    (Rule::GSingleProcess, DATA.and(Kinds::PROCESS), AntiDependencies::One),
+    (Rule::G2ItemProcess, DATA.and(Kinds::PROCESS), AntiDependencies::Several),
+    (Rule::G0Realtime, Kinds::WW.and(Kinds::REAL_TIME), AntiDependencies::None),
+    (Rule::G1cRealtime, DATA.and(Kinds::REAL_TIME), AntiDependencies::None),
+    (Rule::GSingleRealtime, DATA.and(Kinds::REAL_TIME), AntiDependencies::One),
+    (Rule::G2ItemRealtime, Kinds::ALL, AntiDependencies::Several),
 ];
 
 /// How many anti-dependencies a cycle has.
@@ -95,7 +95,7 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
     }
     let known = nodes.iter().filter(|node| node.is_known()).count();
     report.checked(
-        rules::DEPENDENCIES,
+        obligations::DEPENDENCIES,
         known,
         &format!("operations with {}", words::counted(order.dependencies(), "dependencies")),
     );
@@ -140,7 +140,7 @@ fn lost_updates(
             describe::operation(other),
             version_name(read)
         );
-        report.safety("lost-update", Evidence::of(&[one, other]), text);
+        report.find(Rule::LostUpdate, Evidence::of(&[one, other]), text);
         pairs.push(BTreeSet::from([a, b]));
     }
     pairs
@@ -275,22 +275,19 @@ fn cycles(dependencies: &Dependencies<'_, '_>, lost: &[BTreeSet<usize>], report:
     dependencies.each(|from, to, why| graph.add(from, to, why));
     graph.order(&dependencies.returned(), &dependencies.invoked());
     for component in graph.components(&graph.nodes(), Kinds::ALL) {
-        if let Some((name, cycle)) = shortest(&graph, &component) {
+        if let Some((rule, cycle)) = shortest(&graph, &component) {
             let members: BTreeSet<usize> = cycle.iter().map(|edge| edge.from).collect();
             if !lost.iter().any(|pair| members.is_subset(pair)) {
-                report_cycle(dependencies.nodes, name, &cycle, report);
+                report_cycle(dependencies.nodes, rule, &cycle, report);
             }
         }
     }
 }
 
 /// The shortest cycle of a component. Ties go to the simplest kind.
-fn shortest<'a>(
-    graph: &Graph<'a>,
-    component: &[usize],
-) -> Option<(&'static str, Vec<OutEdge<'a>>)> {
-    let mut best: Option<(&str, Vec<OutEdge<'_>>)> = None;
-    for (name, kinds, anti) in LEVELS {
+fn shortest<'a>(graph: &Graph<'a>, component: &[usize]) -> Option<(Rule, Vec<OutEdge<'a>>)> {
+    let mut best: Option<(Rule, Vec<OutEdge<'_>>)> = None;
+    for (rule, kinds, anti) in LEVELS {
         let all = if anti == AntiDependencies::None { kinds } else { kinds.and(Kinds::RW) };
         for part in graph.components(component, all) {
             let cycle = match anti {
@@ -300,14 +297,14 @@ fn shortest<'a>(
             if let Some(cycle) = cycle
                 && best.as_ref().is_none_or(|(_, best)| cycle.len() < best.len())
             {
-                best = Some((name, cycle));
+                best = Some((rule, cycle));
             }
         }
     }
     best
 }
 
-fn report_cycle(nodes: &[Vertex<'_>], name: &str, cycle: &[OutEdge<'_>], report: &mut Report) {
+fn report_cycle(nodes: &[Vertex<'_>], rule: Rule, cycle: &[OutEdge<'_>], report: &mut Report) {
     let operation = |index: usize| nodes[index].operation;
     let steps = cycle.iter().enumerate().map(|(at, edge)| {
         let to = operation(cycle[(at + 1) % cycle.len()].from);
@@ -341,5 +338,5 @@ fn report_cycle(nodes: &[Vertex<'_>], name: &str, cycle: &[OutEdge<'_>], report:
     let steps: Vec<String> = steps.collect();
     let text = format!("dependency cycle: {}", steps.join("; "));
     let operations: Vec<&Operation> = cycle.iter().map(|edge| operation(edge.from)).collect();
-    report.safety(name, Evidence::of(&operations), text);
+    report.find(rule, Evidence::of(&operations), text);
 }

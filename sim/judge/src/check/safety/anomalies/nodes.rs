@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Blob, Call, History, KeyValue, Operation, Range, RangeReply};
+use detsim_record::{Blob, Call, History, KeyValue, Operation, Range, RangeReply, Rule};
 
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::completion::{Completion, completion};
@@ -131,7 +131,7 @@ impl<'a> Memory<'a> {
         if let Some(text) = reader.mismatch {
             let explanation = format!("{}: {text}", describe::operation(operation));
             let evidence = Evidence::of(&[operation]);
-            violations.push(Violation { rule: "internal", evidence, explanation });
+            violations.push(Violation { rule: Rule::Internal, evidence, explanation });
         }
         reader.node
     }

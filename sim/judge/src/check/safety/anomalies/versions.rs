@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{Blob, History, KeyValue, Operation};
+use detsim_record::{Blob, History, KeyValue, Operation, Rule};
 
 use super::nodes::{Read, Vertex, Write};
 use crate::check::report::{Evidence, Violation};
@@ -84,7 +84,7 @@ impl<'a> Table<'a, '_> {
         &self.history.operations[index]
     }
 
-    fn violation(&mut self, rule: &'static str, indices: &[usize], explanation: String) {
+    fn violation(&mut self, rule: Rule, indices: &[usize], explanation: String) {
         let operations: Vec<&Operation> =
             indices.iter().map(|index| self.operation(*index)).collect();
         let evidence = Evidence::of(&operations);
@@ -108,7 +108,7 @@ impl<'a> Table<'a, '_> {
                     self.named(other),
                     self.named(index)
                 );
-                self.violation("two-writers", &[other, index], text);
+                self.violation(Rule::TwoWriters, &[other, index], text);
             }
             Some(_) => {}
         }
@@ -133,9 +133,9 @@ impl<'a> Table<'a, '_> {
         let before = of_key.range(..kv.mod_revision).next_back().and_then(|(_, last)| last.value);
         let (rule, what) = match (&known, writer) {
             (Some(written), Some(_)) if is_between(before, &kv.value, written) => {
-                ("G1b", "a list with only some of one transaction's appends")
+                (Rule::G1b, "a list with only some of one transaction's appends")
             }
-            _ => ("wrong-value", "a conflicting value"),
+            _ => (Rule::WrongValue, "a conflicting value"),
         };
         let text = format!(
             "{} reads {:?}={:?} as of revision {}, which is {what}: {} {} {}",
@@ -255,7 +255,7 @@ impl<'a> Table<'a, '_> {
             seen.map_or_else(String::new, |seen| self.named(seen))
         );
         let indices: Vec<usize> = seen.into_iter().chain([index]).collect();
-        self.violation("duplicate-write", &indices, text);
+        self.violation(Rule::DuplicateWrite, &indices, text);
     }
 
     /// Reports a read of a version that no operation can have written.
@@ -283,7 +283,7 @@ impl<'a> Table<'a, '_> {
         match candidates.first() {
             None => {
                 let text = format!("{read}, which was never written");
-                self.violation("garbage-read", &[reader], text);
+                self.violation(Rule::GarbageRead, &[reader], text);
             }
             Some(&(index, _)) => {
                 let why = match had_no_effect(self.operation(index)) {
@@ -291,7 +291,7 @@ impl<'a> Table<'a, '_> {
                     false => "which took its other branch",
                 };
                 let text = format!("{read}; that value comes from {}, {why}", self.named(index));
-                self.violation("G1a", &[index, reader], text);
+                self.violation(Rule::G1a, &[index, reader], text);
             }
         }
     }
@@ -320,7 +320,7 @@ impl<'a> Table<'a, '_> {
             );
             let who = |version: Version<'_>| version.writer.or(version.seen_by);
             let indices: Vec<usize> = who(older).into_iter().chain(who(newer)).collect();
-            self.violation("incompatible-order", &indices, text);
+            self.violation(Rule::IncompatibleOrder, &indices, text);
         }
     }
 }

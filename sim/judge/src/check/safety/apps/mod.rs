@@ -10,7 +10,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{App, AssertionKind, CheckReport, History, Severity, Tenure, Time};
+use detsim_record::{App, AssertionKind, CheckReport, History, Rule, Tenure, Time};
 
 use super::linearizability::Timeline;
 use crate::check::Checker;
@@ -25,13 +25,13 @@ pub(in crate::check) fn check(history: &History, timeline: Option<&Timeline>) ->
     holders(history, &mut report);
     for exit in history.own_exits() {
         let Some(app) = history.app_on(exit.member) else { continue };
-        report.count(&["exit"], 1);
+        report.count(&[Rule::AppExit], 1);
         if exit.code != 0 && !exit.expected {
             let (name, line, code) = (history.app_name(app), app.line, exit.code);
             let last = if exit.reason.is_empty() { "no output" } else { &exit.reason };
             let when = if exit.requested { " after SIGTERM" } else { "" };
             let text = format!("{name} (line {line}) exits with code {code}{when}: {last}");
-            report.find(Severity::Crash, "exit", evidence(&[app], exit.at), text);
+            report.find(Rule::AppExit, evidence(&[app], exit.at), text);
         }
     }
     report.finish()
@@ -65,8 +65,8 @@ fn assertions(history: &History, report: &mut Report) {
     let (mut evaluated, mut violated) = (BTreeSet::new(), BTreeSet::new());
     for ((at, assertion), app) in all {
         let rule = match assertion.kind {
-            AssertionKind::Always | AssertionKind::AlwaysOrUnreachable => "always",
-            AssertionKind::Unreachable => "unreachable",
+            AssertionKind::Always | AssertionKind::AlwaysOrUnreachable => Rule::Always,
+            AssertionKind::Unreachable => Rule::Unreachable,
             AssertionKind::Sometimes | AssertionKind::Reachable => continue,
         };
         if assertion.holds.is_some() && evaluated.insert((rule, &assertion.message)) {
@@ -74,7 +74,8 @@ fn assertions(history: &History, report: &mut Report) {
         }
         if assertion.is_violated() && violated.insert((rule, &assertion.message)) {
             let text = assertion.violation(history.app_name(app));
-            report.safety(rule, evidence(&[app], at), text);
+            report.find(rule, evidence(&[app], at), text);
+            report.name_assertion(&assertion.message);
         }
     }
     report.note(evaluated.len(), "assertions of applications");
@@ -85,7 +86,7 @@ fn assertions(history: &History, report: &mut Report) {
 
 fn holders(history: &History, report: &mut Report) {
     let mut all: Vec<_> = history.apps.iter().flat_map(|it| it.tenures(history.ended)).collect();
-    report.checked(&["two-holders"], all.len(), "acquisitions of exclusive resources");
+    report.checked(&[Rule::AppTwoHolders], all.len(), "acquisitions of exclusive resources");
     all.retain(|it| it.from <= it.until);
     all.sort_by_key(|it| it.from);
     let who = |Tenure { app, holding, .. }: &Tenure<'_>| match &*holding.holder {
@@ -104,7 +105,7 @@ fn holders(history: &History, report: &mut Report) {
             who(earlier),
             next.until.min(earlier.until).since(next.from).as_millis()
         );
-        report.safety("two-holders", evidence(&[next.app, earlier.app], next.from), text);
+        report.find(Rule::AppTwoHolders, evidence(&[next.app, earlier.app], next.from), text);
         if earlier.until > next.until {
             longest.insert(&next.holding.name, earlier);
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Call, Operation, Outcome, Time};
+use detsim_record::{Call, Operation, Outcome, Rule, Time};
 
 use super::{Authorization, needs};
 use crate::check::report::{Evidence, Report};
@@ -23,7 +23,7 @@ pub(super) struct Case<'a> {
 
 impl Case<'_> {
     /// Reports that its caller `what`, after this change.
-    pub fn find(self, rule: &str, what: &str, change: Option<&Operation>, report: &mut Report) {
+    pub fn find(self, rule: Rule, what: &str, change: Option<&Operation>, report: &mut Report) {
         let caller = match &self.operation.call {
             Call::Authenticate { user, .. } => user,
             _ => self.caller.unwrap_or("an unauthenticated client"),
@@ -32,7 +32,7 @@ impl Case<'_> {
         let operations = change.into_iter().chain([self.operation]).map(|it| it.id).collect();
         let evidence =
             Evidence { operations, members: vec![self.operation.member], at: self.ended };
-        report.safety(rule, evidence, text);
+        report.find(rule, evidence, text);
     }
 }
 

@@ -16,15 +16,14 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    AuthCall, Blob, Body, Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome,
-    Time, Txn, TxnOp, Watched,
+    AuthCall, Blob, Body, Call, CheckReport, Exemption, History, Internals, MemberIndex, Operation,
+    Outcome, Rule, Time, Txn, TxnOp, Watched,
 };
 
 use self::explain::Case;
 use self::phases::{AuthState, Phase};
 use self::replies::Claim;
 use crate::check::Checker;
-use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::completion::{DENIED, OLD};
@@ -59,8 +58,9 @@ pub(in crate::check) fn check(
     if !history.apps.is_empty() {
         report.not_checked("permissions of applications: the history does not have their tokens");
     }
-    report.summarize("not-allowed", "served operations checked against their users' permissions");
-    report.summarize("denied", "denials checked against their users' permissions");
+    report
+        .summarize(Rule::NotAllowed, "served operations checked against their users' permissions");
+    report.summarize(Rule::Denied, "denials checked against their users' permissions");
     if authorization.until() != Time::NEVER {
         let at = authorization.until().0 / 1_000_000;
         report.undecided(format!(
@@ -211,14 +211,14 @@ impl<'a> Authorization<'a> {
         match refusal {
             None if !needs.is_empty() => {
                 let holds = |users: &Users| callers.iter().any(|caller| may(users, *caller));
-                let rule = ("not-allowed", "was served without permission");
+                let rule = (Rule::NotAllowed, "was served without permission");
                 if self.verify(case, rule, &holds, report) {
                     self.judge_login(case, &needs, report);
                 }
             }
             Some(DENIED) if is_known_in_full(&operation.call) => {
                 let holds = |users: &Users| callers.iter().any(|caller| !may(users, *caller));
-                let rule = ("denied", "was denied despite having permission");
+                let rule = (Rule::Denied, "was denied despite having permission");
                 self.verify(case, rule, &holds, report);
             }
             Some(OLD) => self.judge_outdated(case, report),
@@ -233,10 +233,10 @@ impl<'a> Authorization<'a> {
             |phase: &Phase| phase.states.iter().filter(|it| !it.is_doubtful).count() > 1;
         let is_certain = phases.len() > 1 || phases.iter().any(is_changing);
         let exemption = self.doubt.filter(|_| self.doubtful_since <= case.ended && !is_certain);
-        if report.is_owed("outdated", exemption) && !is_certain {
+        if report.is_owed(Rule::Outdated, exemption) && !is_certain {
             let what =
                 "was refused for an old auth store revision, though no user or role had changed";
-            case.find("outdated", what, None, report);
+            case.find(Rule::Outdated, what, None, report);
         }
     }
 
@@ -245,10 +245,10 @@ impl<'a> Authorization<'a> {
         let mut states = self.phases_in(case.from, case.ended).iter().flat_map(|it| &it.states);
         let is_open = |state: &AuthState| needs.iter().any(|need| state.users.may(None, *need));
         if is_dated(&case.operation.call) && !states.any(is_open) {
-            report.count(&["logged-out"], 1);
+            report.count(&[Rule::LoggedOut], 1);
             if self.is_logged_out(case.operation, case.ended) {
                 let what = "was served although its password changed after login";
-                case.find("logged-out", what, None, report);
+                case.find(Rule::LoggedOut, what, None, report);
             }
         }
     }
@@ -258,7 +258,7 @@ impl<'a> Authorization<'a> {
     fn verify(
         &self,
         case: Case<'_>,
-        (rule, what): (&'static str, &str),
+        (rule, what): (Rule, &str),
         holds: &dyn Fn(&Users) -> bool,
         report: &mut Report,
     ) -> bool {
@@ -292,10 +292,10 @@ impl<'a> Authorization<'a> {
         let fitting: Vec<&AuthState> = states.filter(fits).collect();
         let is_certain = fitting.iter().any(|state| !state.is_doubtful);
         let exemption = self.doubt.filter(|_| !fitting.is_empty() && !is_certain);
-        if report.is_owed("denied", exemption) && !is_certain {
+        if report.is_owed(Rule::Denied, exemption) && !is_certain {
             let what = describe::operation(operation);
             let text = format!("{what}: it was canceled despite having permission");
-            report.safety("denied", Evidence { at: *at, ..Evidence::of(&[operation]) }, text);
+            report.find(Rule::Denied, Evidence { at: *at, ..Evidence::of(&[operation]) }, text);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Turns `Auth` responses into conditions that some possible state of users and roles must meet.
 
-use detsim_record::{AuthCall, Body, Call, Operation, Outcome};
+use detsim_record::{AuthCall, Body, Call, Operation, Outcome, Rule};
 
 use crate::model::users::{REFUSALS, ROOT, Users};
 
@@ -8,14 +8,14 @@ const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID
 
 /// A statement about users and roles that some state of them must bear out.
 pub(super) struct Claim<'a> {
-    pub rule: &'static str,
+    pub rule: Rule,
     /// What is wrong if none does.
     pub what: &'static str,
     pub holds: Box<dyn Fn(&Users) -> bool + 'a>,
 }
 
 fn claim<'a>(
-    rule: &'static str,
+    rule: Rule,
     what: &'static str,
     holds: impl Fn(&Users) -> bool + 'a,
 ) -> Option<Claim<'a>> {
@@ -26,13 +26,17 @@ fn claim<'a>(
 pub(super) fn of<'a>(operation: &'a Operation, callers: &'a [Option<&str>]) -> Option<Claim<'a>> {
     match (&operation.call, operation.outcome.as_ref()?) {
         (Call::Authenticate { user, password }, Outcome::Ok(_)) => {
-            claim("not-allowed", "logged in with a wrong password", |it| it.accepts(user, password))
+            claim(Rule::NotAllowed, "logged in with a wrong password", |it| {
+                it.accepts(user, password)
+            })
         }
         (Call::Authenticate { user, password }, Outcome::Fail(text)) if text == WRONG_PASSWORD => {
-            claim("denied", "was refused with the right password", |it| !it.accepts(user, password))
+            claim(Rule::Denied, "was refused with the right password", |it| {
+                !it.accepts(user, password)
+            })
         }
         (Call::Auth(call), Outcome::Fail(text)) if REFUSALS.contains(&text.as_str()) => claim(
-            "wrong-reply",
+            Rule::WrongAuthReply,
             "got an error that contradicts the current users and roles",
             |it| {
                 let of_callers = callers.iter().filter_map(|user| it.refusal_of_caller((*user)?));
@@ -51,7 +55,7 @@ pub(super) fn of<'a>(operation: &'a Operation, callers: &'a [Option<&str>]) -> O
             let holds = move |it: &Users| {
                 it.refusal(call).is_none() && it.listing(call).is_none_or(|listed| listed == body)
             };
-            claim("wrong-reply", "got a response that contradicts the auth state", holds)
+            claim(Rule::WrongAuthReply, "got a response that contradicts the auth state", holds)
         }
         _ => None,
     }

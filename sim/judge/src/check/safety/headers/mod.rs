@@ -13,12 +13,12 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, CheckReport, Header, History, MemberIndex, Operation, Outcome, PerMember, Time,
+    Call, CheckReport, Header, History, MemberIndex, Operation, Outcome, PerMember, Rule, Time,
 };
 
 use crate::check::Checker;
+use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::rules;
 use crate::check::support::ascending::Ascending;
 use crate::check::support::describe;
 use crate::check::support::steps::{Step, is_recorded, taken};
@@ -45,7 +45,7 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
         }
         let headers = lives.iter().map(Vec::len).sum();
         report.checked(
-            rules::HEADERS,
+            obligations::HEADERS,
             headers,
             &format!("headers of {}", describe::member(history, member)),
         );
@@ -76,10 +76,10 @@ fn status_codes(history: &History, report: &mut Report) {
         if let Some((due, code)) = miscoded.filter(|_| !is_relayed) {
             let what = describe::operation(operation);
             let text = format!("{what} is refused with the status code {code} instead of {due}");
-            report.safety("status-code", Evidence::of(&[operation]), text);
+            report.find(Rule::StatusCode, Evidence::of(&[operation]), text);
         }
     }
-    report.checked(rules::STATUS_CODES, refusals, "status codes of refusals");
+    report.checked(obligations::STATUS_CODES, refusals, "status codes of refusals");
 }
 
 fn answered(operation: &Operation) -> Option<Answered<'_>> {
@@ -130,7 +130,7 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
                 header.cluster_id,
                 describe::member(history, member)
             );
-            report.safety("header-identity", Evidence::of(&[first, operation]), text);
+            report.find(Rule::HeaderIdentity, Evidence::of(&[first, operation]), text);
             continue;
         }
         let (owner, by) = *owners.entry(identity).or_insert((member, operation));
@@ -145,7 +145,7 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
                 describe::operation(by),
                 describe::operation(operation)
             );
-            report.safety("shared-identity", Evidence::of(&[by, operation]), text);
+            report.find(Rule::SharedIdentity, Evidence::of(&[by, operation]), text);
         }
     }
 }
@@ -179,12 +179,12 @@ fn never_back(history: &History, life: &[Answered<'_>], report: &mut Report) {
             if let Some((earlier, revision)) = newest.filter(|(_, seen)| header.revision < *seen) {
                 let (from, to) = (revision.to_string(), header.revision.to_string());
                 let text = went_back("revision", from, to, earlier);
-                report.safety("revision-went-back", Evidence::of(&[earlier, operation]), text);
+                report.find(Rule::RevisionWentBack, Evidence::of(&[earlier, operation]), text);
             }
             if let Some((earlier, term)) = latest.filter(|(_, seen)| header.raft_term < *seen) {
                 let (from, to) = (term.to_string(), header.raft_term.to_string());
                 let text = went_back("term", from, to, earlier);
-                report.safety("term-went-back", Evidence::of(&[earlier, operation]), text);
+                report.find(Rule::TermWentBack, Evidence::of(&[earlier, operation]), text);
             }
         }
     });
@@ -237,12 +237,12 @@ fn never_behind(answered: &[Answered<'_>], report: &mut Report) {
                     header.revision,
                     describe::operation(earlier)
                 );
-                report.safety("revision-behind", Evidence::of(&[earlier, operation]), text);
+                report.find(Rule::RevisionBehind, Evidence::of(&[earlier, operation]), text);
             }
         }
     });
     report.checked(
-        rules::REVISIONS,
+        obligations::REVISIONS,
         held,
         "linearizable answers checked against the newest revision returned earlier",
     );
@@ -274,7 +274,7 @@ fn revisions(answered: &[Answered<'_>], report: &mut Report) {
                     describe::operation(operation),
                     header.revision
                 );
-                report.safety("shared-revision", Evidence::of(&[taker, operation]), text);
+                report.find(Rule::SharedRevision, Evidence::of(&[taker, operation]), text);
             }
         }
         for (at, step) in steps.iter().enumerate() {
@@ -287,7 +287,7 @@ fn revisions(answered: &[Answered<'_>], report: &mut Report) {
                     at + 1,
                     step.revision()
                 );
-                report.safety("step-revision", Evidence::of(&[operation]), text);
+                report.find(Rule::StepRevision, Evidence::of(&[operation]), text);
                 break;
             }
         }

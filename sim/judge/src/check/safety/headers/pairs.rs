@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Blob, Event, History, KeyValue, Operation, Outcome};
+use detsim_record::{Blob, Event, History, KeyValue, Operation, Outcome, Rule};
 
 use crate::check::report::{Evidence, Report};
 use crate::check::support::completion::is_one_cluster;
@@ -32,7 +32,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
         let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
         for step in taken(&operation.call, reply).steps {
             if let Some(text) = wrong_range(&step) {
-                report_violation("impossible-range", operation, &text, report);
+                report_violation(Rule::ImpossibleRange, operation, &text, report);
             }
             for kv in step.kvs().0 {
                 pairs += 1;
@@ -47,7 +47,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
         for event in &watched.message.events {
             pairs += 1;
             if let Some(text) = wrong_event(event, watched.message.revision) {
-                report_violation("impossible-event", operation, &text, report);
+                report_violation(Rule::ImpossibleEvent, operation, &text, report);
             }
             if !event.is_delete {
                 check_pair(operation, &event.kv, watched.message.revision, report);
@@ -64,12 +64,12 @@ pub(super) fn check(history: &History, report: &mut Report) {
     } else {
         report.not_checked("the order of each key's versions: replies come from several clusters");
     }
-    report.checked(crate::check::rules::KEY_VALUES, pairs, "key-value pairs");
+    report.checked(crate::check::obligations::KEY_VALUES, pairs, "key-value pairs");
 }
 
-fn report_violation(rule: &str, operation: &Operation, text: &str, report: &mut Report) {
+fn report_violation(rule: Rule, operation: &Operation, text: &str, report: &mut Report) {
     let text = format!("{}: {text}", describe::operation(operation));
-    report.safety(rule, Evidence::of(&[operation]), text);
+    report.find(rule, Evidence::of(&[operation]), text);
 }
 
 /// The highest mod revision that a pair returned by this step can have.
@@ -128,7 +128,7 @@ fn check_pair(operation: &Operation, kv: &KeyValue, newest: i64, report: &mut Re
         && (version == 1) == (created == modified);
     if !is_possible {
         let text = format!("{} is impossible at revision {newest}", describe::key_value(kv));
-        report_violation("impossible-pair", operation, &text, report);
+        report_violation(Rule::ImpossiblePair, operation, &text, report);
     }
 }
 
@@ -151,7 +151,7 @@ fn check_against_first<'a>(
             describe::operation(operation),
             describe::key_value(kv)
         );
-        report.safety("pair-changed", Evidence::of(&[by, operation]), text);
+        report.find(Rule::PairChanged, Evidence::of(&[by, operation]), text);
     }
 }
 
@@ -175,7 +175,7 @@ fn check_version_order(shown: &Shown<'_>, report: &mut Report) {
                     describe::key_value(older),
                     describe::operation(by)
                 );
-                report.safety("version-order", Evidence::of(&[by, operation]), text);
+                report.find(Rule::VersionOrder, Evidence::of(&[by, operation]), text);
             }
             before = after;
         }

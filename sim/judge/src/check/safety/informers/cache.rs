@@ -3,18 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Blob, Event, KeyValue, Operation, Range, WatchMessage};
+use detsim_record::{Blob, Event, KeyValue, Operation, Range, Rule, WatchMessage};
 
 use crate::check::support::describe;
 
 /// A violation found in a page or a watch message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CacheViolation {
-    pub rule: &'static str,
+    pub rule: Rule,
     pub text: String,
 }
 
-fn mismatch<T>(rule: &'static str, text: String) -> Result<T, CacheViolation> {
+fn mismatch<T>(rule: Rule, text: String) -> Result<T, CacheViolation> {
     Err(CacheViolation { rule, text })
 }
 
@@ -79,11 +79,11 @@ impl<'a> Listing<'a> {
                     self.revision,
                     describe::key_value(kv)
                 );
-                return mismatch("page-from-future", text);
+                return mismatch(Rule::PageFromFuture, text);
             }
             if self.content.keys().next_back().is_some_and(|last| *last >= kv.key) {
                 let text = format!("the pages of a list are out of key order at {:?}", kv.key);
-                return mismatch("pages-out-of-order", text);
+                return mismatch(Rule::PagesOutOfOrder, text);
             }
             self.content.insert(kv.key.clone(), kv.clone());
         }
@@ -127,7 +127,7 @@ impl<'a> Cache<'a> {
                      already at {newest}",
                     event.kv.key
                 );
-                return mismatch("went-back", text);
+                return mismatch(Rule::CacheWentBack, text);
             }
             newest = revision;
             self.apply(event)?;
@@ -141,7 +141,7 @@ impl<'a> Cache<'a> {
                      already at {}",
                     message.revision, self.known
                 );
-                return mismatch("went-back", text);
+                return mismatch(Rule::CacheWentBack, text);
             }
             self.known = message.revision;
         }
@@ -170,7 +170,7 @@ impl<'a> Cache<'a> {
                 kv.mod_revision,
                 show(cached)
             );
-            return mismatch("missed-event", text);
+            return mismatch(Rule::MissedEvent, text);
         }
         if event.prev_kv.is_some() && event.prev_kv.as_ref() != cached {
             let text = format!(
@@ -178,7 +178,7 @@ impl<'a> Cache<'a> {
                 show(event.prev_kv.as_ref()),
                 show(cached)
             );
-            return mismatch("wrong-previous", text);
+            return mismatch(Rule::WrongPrevious, text);
         }
         if event.is_delete {
             self.content.remove(&kv.key);

@@ -14,18 +14,17 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, ClientId, History, KeyValue, OpId, Operation, Outcome, Range,
-    Severity, Watch, Watched,
+    Blob, Body, Call, CheckReport, ClientId, Exemption, History, KeyValue, OpId, Operation,
+    Outcome, Range, Rule, Watch, Watched,
 };
 
 use self::cache::{Cache, CacheViolation, Keys, Listing};
 use super::linearizability::{Basis, Timeline};
 use super::watch::{Deliveries, Due};
 use crate::check::Checker;
-use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
+use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::rules;
 use crate::check::support::completion::{Completion, completion, is_one_cluster};
 use crate::check::support::describe;
 use crate::model::Span;
@@ -138,7 +137,7 @@ impl<'a> Judge<'a> {
 
     fn report_violation(&mut self, operation: &Operation, mismatch: CacheViolation) {
         let text = format!("{}: {}", describe::operation(operation), mismatch.text);
-        self.report.safety(mismatch.rule, Evidence::of(&[operation]), text);
+        self.report.find(mismatch.rule, Evidence::of(&[operation]), text);
     }
 
     fn page(&mut self, range: &Range, operation: &'a Operation, listing: &mut Option<Listing<'a>>) {
@@ -168,7 +167,10 @@ impl<'a> Judge<'a> {
                 "a list is at revision {} after its client's cache was at {}",
                 listing.revision, before.known
             );
-            self.report_violation(listing.operation, CacheViolation { rule: "went-back", text });
+            self.report_violation(
+                listing.operation,
+                CacheViolation { rule: Rule::CacheWentBack, text },
+            );
         }
         let cache = Cache::of(listing);
         self.compare(&cache).then_some(cache)
@@ -220,7 +222,7 @@ impl<'a> Judge<'a> {
                 cache.known
             );
             let evidence = Evidence::of(&[other.1, cache.operation]);
-            self.report.safety("caches-differ", evidence, text);
+            self.report.find(Rule::CachesDiffer, evidence, text);
             return false;
         }
         let Some(timeline) = self.timeline else { return true };
@@ -228,7 +230,7 @@ impl<'a> Judge<'a> {
         self.tally.compared += 1;
         let Some(difference) = difference(&cache.content, &store) else { return true };
         let text = format!("the cache is wrong at revision {}: {difference}", cache.known);
-        self.report_violation(cache.operation, CacheViolation { rule: "diverged", text });
+        self.report_violation(cache.operation, CacheViolation { rule: Rule::CacheDiverged, text });
         false
     }
 
@@ -240,7 +242,7 @@ impl<'a> Judge<'a> {
             let changes = timeline.model.changes_between(cache.known + 1, due.revision);
             changes.iter().find(|change| span.holds(&change.kv.key))
         });
-        if self.report.is_owed("not-converged", Due::exemption(due, missing.is_some()))
+        if self.report.is_owed(Rule::NotConverged, Due::exemption(due, missing.is_some()))
             && let (Ok(due), Some(change)) = (due, missing)
         {
             let text = format!(
@@ -252,21 +254,22 @@ impl<'a> Judge<'a> {
                 change.kv.mod_revision
             );
             let evidence = Evidence { at: due.until, ..Evidence::of(&[operation]) };
-            self.report.find(Severity::Liveness, "not-converged", evidence, text);
+            self.report.find(Rule::NotConverged, evidence, text);
         }
     }
 
     fn finish(mut self) -> CheckReport {
         let tally = self.tally;
-        self.report.checked(rules::LISTS, tally.caches, "informer caches");
+        self.report.checked(obligations::LISTS, tally.caches, "informer caches");
         self.report.note(tally.watches, "watches of informers");
-        self.report.checked(rules::CACHE_EVENTS, tally.events, "events applied to caches");
+        self.report.checked(obligations::CACHE_EVENTS, tally.events, "events applied to caches");
         self.report.checked(
-            &["diverged"],
+            &[Rule::CacheDiverged],
             tally.compared,
             "comparisons of a cache with the cluster's data",
         );
-        self.report.summarize("not-converged", "caches required to have every acknowledged change");
+        self.report
+            .summarize(Rule::NotConverged, "caches required to have every acknowledged change");
         if self.timeline.is_none() && tally.caches > 0 {
             self.report.not_checked(
                 "whether caches match the cluster's data: no linearization is certain, so caches \

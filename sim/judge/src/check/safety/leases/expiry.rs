@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use detsim_record::{Awaited, Body, History, Operation, Severity, Time};
+use detsim_record::{Awaited, Body, History, Operation, Rule, Time};
 
 use super::life::{self, LeaseObservation, Life};
 use crate::check::bounds::{Bounds, CLOCK_RESOLUTION};
@@ -66,7 +66,7 @@ pub(super) fn check(
     for life in lives.iter().filter(|life| is_awaited(life, history, from)) {
         match listed.contains(&life.id) {
             true => check_sign(life, &sign, health, report),
-            false => report.count(&["expired-late"], 1),
+            false => report.count(&[Rule::ExpiredLate], 1),
         }
     }
 }
@@ -81,7 +81,7 @@ fn check_sign(
     let bounds = &health.bounds;
     let requested = sign.operation.invoked;
     let stable = health.stable_since(sign.operation.completed);
-    let (true, Ok((healed, stable))) = (report.is_owed("expired-late", stable.err()), stable)
+    let (true, Ok((healed, stable))) = (report.is_owed(Rule::ExpiredLate, stable.err()), stable)
     else {
         return;
     };
@@ -100,6 +100,6 @@ fn check_sign(
             requested.since(by).as_millis()
         );
         let evidence = Evidence::of(&[sign.operation]);
-        report.find(Severity::Liveness, "expired-late", evidence, text);
+        report.find(Rule::ExpiredLate, evidence, text);
     }
 }

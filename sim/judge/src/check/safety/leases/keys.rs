@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Blob, Body, Call, Event, History, KeyValue, OpId, Operation, Time, TxnOpReply, TxnReply,
+    Blob, Body, Call, Event, History, KeyValue, OpId, Operation, Rule, Time, TxnOpReply, TxnReply,
 };
 
 use super::life::Life;
+use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::rules;
 use crate::check::support::completion::{Completion, completion};
 use crate::check::support::describe;
 use crate::check::support::steps::{deletions, each_attempt};
@@ -118,7 +118,7 @@ impl<'a> Keys<'a> {
                     life.id, first.revision, last.revision, first.how, last.how
                 );
                 let evidence = Evidence::of(&[first.operation, last.operation]);
-                report.safety("partial-revoke", evidence, text);
+                report.find(Rule::PartialRevoke, evidence, text);
             }
             let present = self.present.get(&life.id).map_or(&[][..], Vec::as_slice);
             let after = first.revision..life.revisions.end;
@@ -133,11 +133,11 @@ impl<'a> Keys<'a> {
                     present.revision
                 );
                 let evidence = Evidence::of(&[first.operation, present.operation]);
-                report.safety("keys-outlive-lease", evidence, text);
+                report.find(Rule::KeysOutliveLease, evidence, text);
             }
         }
         report.checked(
-            rules::LEASE_KEYS,
+            obligations::LEASE_KEYS,
             ends,
             "expired or revoked leases checked for the deletion of their keys",
         );

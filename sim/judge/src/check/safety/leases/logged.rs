@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_record::{Body, Call, Command, Committed, OpId, Operation, Time};
+use detsim_record::{Body, Call, Command, Committed, OpId, Operation, Rule, Time};
 
 use super::clocks::Clocks;
 use super::life::Life;
@@ -59,10 +59,10 @@ impl Logged<'_> {
     }
 
     fn expiry(&self, life: &Life<'_>, entry: &Committed, report: &mut Report) {
-        report.count(&["expired-early"], 1);
+        report.count(&[Rule::ExpiredEarly], 1);
         let Some(last) = self.promise(life, entry.at, entry.at) else { return };
         // A client may have seen the same expiry.
-        if !life.renewals.iter().any(|it| report.cites("expired-early", it)) {
+        if !life.renewals.iter().any(|it| report.cites(Rule::ExpiredEarly, it)) {
             let text = format!(
                 "entry {} revokes lease {} as expired {} ms after {} was invoked, which gave it a \
                  TTL of {} s",
@@ -72,8 +72,8 @@ impl Logged<'_> {
                 describe::operation(last),
                 life.ttl.as_secs()
             );
-            report.safety(
-                "expired-early",
+            report.find(
+                Rule::ExpiredEarly,
                 Evidence { at: entry.at, ..Evidence::of(&[last]) },
                 text,
             );
@@ -89,10 +89,10 @@ impl Logged<'_> {
     }
 
     fn checkpoint(&self, life: &Life<'_>, entry: &Committed, left: Duration, report: &mut Report) {
-        report.count(&["ttl-too-short", "ttl-too-long"], 1);
+        report.count(&[Rule::TtlTooShort, Rule::TtlTooLong], 1);
         let (rule, last) = match self.promise(life, self.proposed(entry), entry.at.after(left)) {
-            Some(last) => ("ttl-too-short", last),
-            None if left > life.ttl => ("ttl-too-long", life.renewals[0]),
+            Some(last) => (Rule::TtlTooShort, last),
+            None if left > life.ttl => (Rule::TtlTooLong, life.renewals[0]),
             None => return,
         };
         let text = format!(
@@ -104,7 +104,7 @@ impl Logged<'_> {
             describe::operation(last),
             life.ttl.as_secs()
         );
-        report.safety(rule, Evidence { at: entry.at, ..Evidence::of(&[last]) }, text);
+        report.find(rule, Evidence { at: entry.at, ..Evidence::of(&[last]) }, text);
     }
 
     /// Until the next renewal, no leader gives a lease more than its checkpoint.
@@ -129,7 +129,7 @@ impl Logged<'_> {
                     entry.index,
                     left.as_secs()
                 );
-                return report.safety("ttl-too-long", Evidence::of(&[answer]), text);
+                return report.find(Rule::TtlTooLong, Evidence::of(&[answer]), text);
             }
         }
     }

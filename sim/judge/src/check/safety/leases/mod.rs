@@ -21,7 +21,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{Blob, Body, Call, CheckReport, FaultKind, History, Operation, Outcome, Time};
+use detsim_record::{
+    Blob, Body, Call, CheckReport, Exemption, FaultKind, History, Operation, Outcome, Rule, Time,
+};
 
 use self::clocks::Clocks;
 pub use self::expiry::abandoned_leases;
@@ -29,10 +31,9 @@ use self::keys::Keys;
 use self::life::{End, LeaseObservation, Life};
 use self::terms::Terms;
 use crate::check::Checker;
-use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
+use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::rules;
 use crate::check::support::completion::{Completion, completion, is_one_cluster};
 use crate::check::support::describe;
 use crate::check::support::limits::may_have_ttl;
@@ -73,7 +74,8 @@ pub(in crate::check) fn check(
     report.note(lives.len(), "leases");
     report.note(renewals, "acknowledged grants and renewals checked for early expiry");
     report.note(ends, "answers that a lease is gone");
-    report.summarize("expired-late", "answers about a lease, checked against its expiry deadline");
+    report
+        .summarize(Rule::ExpiredLate, "answers about a lease, checked against its expiry deadline");
     if health.stable_since(history.ended).is_err() && health.quiet_periods().is_empty() {
         report.not_checked(
             "whether leases expire on time: the run did not end with all faults healed and a \
@@ -92,17 +94,17 @@ fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
     let grants = history.operations.iter().filter(is_chosen);
     let (refused, others): (Vec<_>, Vec<_>) =
         grants.partition(|it| is_refused(it, Refusal::LeaseExists));
-    report.count(&["id-taken"], others.len());
+    report.count(&[Rule::IdTaken], others.len());
     for grant in refused {
         let started = history.facts().processes.serving(grant).unwrap_or(grant.completed);
         let mut skews = history.facts().faults.of_kind(FaultKind::Clock);
         let is_repeated =
             skews.any(|skew| skew.fault.members.contains(&grant.member) && skew.from <= started);
         let exemption = health.grant(Exemption::RepeatedWallTime).filter(|_| is_repeated);
-        if report.is_owed("id-taken", exemption) {
+        if report.is_owed(Rule::IdTaken, exemption) {
             let grant_text = describe::operation(grant);
             let text = format!("{grant_text} failed: the member chose a lease ID already in use");
-            return report.safety("id-taken", Evidence::of(&[grant]), text);
+            return report.find(Rule::IdTaken, Evidence::of(&[grant]), text);
         }
     }
 }
@@ -112,7 +114,7 @@ fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
     let may_lack_grant = |answer: &Operation| terms.may_lack_grant(life.renewals[0], answer);
     let answers = life.signs.iter().map(|it| it.operation);
     let answers = answers.chain(life.ends.iter().map(|it| it.operation));
-    report.count(&["grant-unseen"], answers.filter(|it| may_lack_grant(it)).count());
+    report.count(&[Rule::GrantUnseen], answers.filter(|it| may_lack_grant(it)).count());
     for end in &life.ends {
         let operation = end.operation;
         if life
@@ -143,7 +145,7 @@ fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
                 life.id
             ));
         }
-        if report.is_owed("expired-early", exemption)
+        if report.is_owed(Rule::ExpiredEarly, exemption)
             && let Some(last) = broken
         {
             let text = format!(
@@ -159,8 +161,8 @@ fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
             let is_unknown = matches!(&operation.outcome, Some(Outcome::Ok(reply))
                 if matches!(reply.body, Body::LeaseTimeToLive { granted_ttl_s: 0, .. }));
             let is_unseen = is_unknown && may_lack_grant(operation);
-            let rule = if is_unseen { "grant-unseen" } else { "expired-early" };
-            report.safety(rule, Evidence::of(&[last, operation]), text);
+            let rule = if is_unseen { Rule::GrantUnseen } else { Rule::ExpiredEarly };
+            report.find(rule, Evidence::of(&[last, operation]), text);
         }
     }
 }
@@ -188,9 +190,9 @@ fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut
     };
     let definite = life.ends.iter().filter(|end| end.is_definite).filter(knows_all);
     let Some(end) = definite.min_by_key(|end| end.operation.completed) else { return };
-    report.count(&["resurrected"], 1);
+    report.count(&[Rule::Resurrected], 1);
     for sign in life.signs.iter().filter(|it| end.operation.precedes(it.operation)) {
-        let rule = if sign.is_of_key { "keys-outlive-lease" } else { "resurrected" };
+        let rule = if sign.is_of_key { Rule::KeysOutliveLease } else { Rule::Resurrected };
         if !report.is_owed(rule, unaware(sign.operation, end.operation, terms, health)) {
             continue;
         }
@@ -202,7 +204,7 @@ fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut
             describe::operation(sign.operation),
             sign.what
         );
-        report.safety(rule, Evidence::of(&[end.operation, sign.operation]), text);
+        report.find(rule, Evidence::of(&[end.operation, sign.operation]), text);
     }
 }
 
@@ -228,17 +230,17 @@ fn check_replies(
             && life.earlier_ttls_s.contains(&reported)
             && let Some(exemption) = unaware(operation, life.renewals[0], terms, health)
         {
-            report.is_owed("wrong-ttl", Some(exemption));
+            report.is_owed(Rule::WrongTtl, Some(exemption));
             continue;
         }
-        report.count(rules::TTLS, 1);
+        report.count(obligations::TTLS, 1);
         let wrong = match &reply.body {
             Body::LeaseKeepAlive { .. } if !is_right => Some((
-                "wrong-ttl",
+                Rule::WrongTtl,
                 format!("it reports a TTL of {reported} s instead of {granted} s"),
             )),
             Body::LeaseTimeToLive { .. } if !is_right => Some((
-                "wrong-ttl",
+                Rule::WrongTtl,
                 format!("it reports a granted TTL of {reported} s instead of {granted} s"),
             )),
             Body::LeaseTimeToLive { ttl_s, .. } => remaining(life, known, operation, *ttl_s),
@@ -246,7 +248,7 @@ fn check_replies(
         };
         if let Some((rule, text)) = wrong {
             let text = format!("{} says {text}", describe::operation(operation));
-            report.safety(rule, Evidence::of(&[operation]), text);
+            report.find(rule, Evidence::of(&[operation]), text);
         }
         if let Body::LeaseTimeToLive { keys, .. } = &reply.body {
             for key in keys.iter().filter(|key| !attachments.contains(&(life.id, *key))) {
@@ -254,7 +256,7 @@ fn check_replies(
                     "{} lists the key {key:?}, which was never attached to the lease",
                     describe::operation(operation)
                 );
-                report.safety("foreign-key", Evidence::of(&[operation]), text);
+                report.find(Rule::ForeignKey, Evidence::of(&[operation]), text);
             }
         }
     }
@@ -267,11 +269,11 @@ fn remaining(
     (clocks, terms, health): (&Clocks, &Terms, &Health<'_>),
     operation: &Operation,
     ttl_s: i64,
-) -> Option<(&'static str, String)> {
+) -> Option<(Rule, String)> {
     let most = life.ttl + health.bounds.lease_extension();
     if ttl_s > most.as_secs() as i64 {
         return Some((
-            "ttl-too-long",
+            Rule::TtlTooLong,
             format!("it reports {ttl_s} s left of a {} s TTL", life.ttl.as_secs()),
         ));
     }
@@ -287,7 +289,7 @@ fn remaining(
             describe::operation(last),
             least.as_millis()
         );
-        ("ttl-too-short", text)
+        (Rule::TtlTooShort, text)
     })
 }
 

@@ -7,10 +7,9 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, Command, History, Internals, Leadership, OpId, Operation, Outcome, Time,
+    Call, Command, Exemption, History, Internals, Leadership, OpId, Operation, Outcome, Time,
 };
 
-use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 
 /// The terms that clients observed.

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use detsim_record::{Body, Call, History, Moment, Operation, Put, Reply, Time, TxnOp, UNRECORDED};
+use detsim_record::{
+    Body, Call, History, Moment, Operation, Put, Reply, Rule, Time, TxnOp, UNRECORDED,
+};
 
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::agreement::Disagreement;
@@ -61,7 +63,7 @@ impl Item<'_> {
         model: &Model,
         result: &Result<crate::model::Answer, Refusal>,
     ) -> Option<Disagreement> {
-        let wrong = |text| Some(Disagreement { rule: "wrong-reply", text });
+        let wrong = |text| Some(Disagreement { rule: Rule::WrongReply, text });
         match (self.claim, result) {
             (Claim::Reply(reply), Ok(answer)) => {
                 crate::check::support::agreement::disagreement(&self.call, answer, reply)
@@ -207,7 +209,7 @@ fn optional(operation: Option<&Operation>, call: Call, invoked: Moment) -> Item<
 
 fn impossible(operation: &Operation, text: &str) -> Violation {
     Violation {
-        rule: "wrong-reply",
+        rule: Rule::WrongReply,
         evidence: Evidence::of(&[operation]),
         explanation: format!("{}: {text}", describe::operation(operation)),
     }

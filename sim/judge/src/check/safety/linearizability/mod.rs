@@ -6,6 +6,7 @@
 //! decides; if the search exhausts its step budget, the verdict is undecided. Contradictions of the
 //! log itself are white-box findings and get their own report.
 
+pub(in crate::check) mod calls;
 mod items;
 mod observed;
 mod regressions;
@@ -24,8 +25,8 @@ use self::items::{Claim, Items, items};
 use self::observed::Observed;
 use self::search::{Found, Obstacle, search};
 use crate::check::Checker;
+use crate::check::obligations;
 use crate::check::report::{Evidence, Report, Violation};
-use crate::check::rules;
 use crate::check::support::unrecorded::has_imported_watches;
 use crate::model::Model;
 
@@ -57,16 +58,16 @@ pub(in crate::check) fn check(
         None => Err("this world records no internal state".to_owned()),
         Some(witness_result) => witness_result,
     };
-    log.count(rules::ORDER, witness_result.as_ref().map_or(0, |result| result.placed));
+    log.count(obligations::LOG_ORDER, witness_result.as_ref().map_or(0, |result| result.placed));
     let timeline = match witness_result {
         Ok(witness_result) if witness_result.violations.is_empty() => {
             report.checked(
-                rules::ORDER,
+                obligations::ORDER,
                 witness_result.placed,
                 "operations linearizable in the order of the raft log",
             );
             log.checked(
-                rules::WITNESS,
+                obligations::WITNESS,
                 witness_result.entries,
                 "log entries consistent with every reply",
             );
@@ -74,7 +75,7 @@ pub(in crate::check) fn check(
         }
         Ok(witness_result) => {
             log.checked(
-                rules::WITNESS,
+                obligations::WITNESS,
                 witness_result.entries,
                 "log entries checked against replies",
             );
@@ -144,7 +145,7 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
     }
     match decide(history, &items, steps) {
         Decision::Linearizable(timeline) => {
-            report.checked(rules::ORDER, count, "operations linearizable by search");
+            report.checked(obligations::ORDER, count, "operations linearizable by search");
             let open = format!(
                 "which of several possible linearizations the watches and serializable reads saw: \
                  {steps} search steps were not enough to decide"
@@ -157,7 +158,7 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
             timeline.map(|timeline| *timeline)
         }
         Decision::Violated(violations) => {
-            report.checked(rules::ORDER, count, "operations checked for linearizability");
+            report.checked(obligations::ORDER, count, "operations checked for linearizability");
             for violation in violations {
                 report.violation(violation);
             }

@@ -2,7 +2,7 @@
 //! began. Each violates linearizability by itself. The general search would report only the first
 //! of them, and might exhaust its budget before reaching it.
 
-use detsim_record::{History, words};
+use detsim_record::{History, Rule, words};
 
 use super::items::{Claim, Item};
 use crate::check::report::{Evidence, Violation};
@@ -23,7 +23,7 @@ pub(super) fn find(history: &History, required: &[Item<'_>]) -> Vec<Violation> {
             let is_lost = later.call.is_mutation()
                 || history.has_lost_quorum_data(earlier.invoked, later.completed);
             found.push(Violation {
-                rule: if is_lost { "lost-write" } else { "stale-read" },
+                rule: if is_lost { Rule::LostWrite } else { Rule::StaleRead },
                 evidence: Evidence::of(&[earlier, later]),
                 explanation: format!(
                     "{} returned revision {}, though {} had reached revision {revision} and \

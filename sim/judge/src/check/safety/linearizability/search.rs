@@ -15,14 +15,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use detsim_record::{Blob, LongestOrder, Moment};
+use detsim_record::{Blob, LongestOrder, Moment, Rule};
 
+use super::calls::Calls;
 use super::items::{Claim, Item, Items, puts, resource, touches};
 use super::observed::Observed;
 use crate::check::support::agreement::{Disagreement, disagreement};
 use crate::check::support::steps::ranges;
 use crate::model::{Checkpoint, Model};
-use crate::objects::Calls;
 
 /// How a search ended.
 pub(super) enum Found {
@@ -223,7 +223,7 @@ impl<'a> Search<'a> {
         }
         let revision = self.model.revision();
         let text = format!("it ran at revision {high}, but the store was already at {revision}");
-        Disagreement { rule: "wrong-revision", text }
+        Disagreement { rule: Rule::WrongRevision, text }
     }
 
     /// The highest revision that the state may reach before more required items are placed.
@@ -494,7 +494,7 @@ impl<'a> Search<'a> {
         let urgent = callable.iter().min_by_key(|&&item| self.items.required[item].returned);
         let Some(&item) = urgent else {
             let text = "a client saw a revision that no write explains".to_owned();
-            self.note_obstacle(None, Disagreement { rule: "wrong-revision", text });
+            self.note_obstacle(None, Disagreement { rule: Rule::WrongRevision, text });
             return;
         };
         let revision = self.model.revision();
@@ -507,13 +507,13 @@ impl<'a> Search<'a> {
                  write explains revision {}",
                 revision + 1
             );
-            Disagreement { rule: "wrong-revision", text }
+            Disagreement { rule: Rule::WrongRevision, text }
         } else {
             let mark = self.model.mark();
             let mismatch = self.try_apply(item);
             self.model.undo(mark);
             mismatch.unwrap_or(Disagreement {
-                rule: "wrong-reply",
+                rule: Rule::WrongReply,
                 text: "it can be linearized here, but the remaining operations then cannot"
                     .to_owned(),
             })

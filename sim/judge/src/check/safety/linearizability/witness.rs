@@ -9,10 +9,10 @@
 
 use std::cmp::Reverse;
 
-use detsim_record::words;
 use detsim_record::{
     Body, Call, Command, Committed, History, Internals, Moment, OpId, Operation, Reply,
 };
+use detsim_record::{Rule, words};
 
 use super::timeline::{Basis, Timeline};
 use crate::check::report::{Evidence, Violation};
@@ -172,7 +172,7 @@ impl<'a> Pass<'a> {
         &self.history.operations[op.0 as usize]
     }
 
-    fn violate(&mut self, rule: &'static str, operations: &[&Operation], explanation: String) {
+    fn violate(&mut self, rule: Rule, operations: &[&Operation], explanation: String) {
         self.violations.push(Violation { rule, evidence: Evidence::of(operations), explanation });
     }
 
@@ -188,7 +188,7 @@ impl<'a> Pass<'a> {
                     describe::operation(operation),
                     entry.index
                 );
-                self.violate("double-write", &[operation], text);
+                self.violate(Rule::DoubleWrite, &[operation], text);
             }
             if operation.invoked > entry.at {
                 let text = format!(
@@ -196,7 +196,7 @@ impl<'a> Pass<'a> {
                     describe::operation(operation),
                     entry.index
                 );
-                self.violate("future-write", &[operation], text);
+                self.violate(Rule::FutureWrite, &[operation], text);
             }
         }
         for operation in &self.history.operations {
@@ -208,7 +208,7 @@ impl<'a> Pass<'a> {
                     "{} was acknowledged but is not in the log",
                     describe::operation(operation)
                 );
-                self.violate("lost-write", &[operation], text);
+                self.violate(Rule::LostWriteInLog, &[operation], text);
             }
         }
     }
@@ -250,7 +250,7 @@ impl<'a> Pass<'a> {
             describe::operation(operation),
             refusal.text()
         );
-        self.violate("wrong-reply", &[operation], text);
+        self.violate(Rule::WrongReply, &[operation], text);
     }
 
     fn push(&mut self, operation: &Operation, gap: usize, is_entry: bool) {
@@ -286,7 +286,7 @@ impl<'a> Pass<'a> {
             let explanation =
                 format!("no client sent log entry {} ({})", entry.index, describe::call(call));
             let evidence = Evidence::internal(Vec::new(), entry.at);
-            self.violations.push(Violation { rule: "unowed-write", evidence, explanation });
+            self.violations.push(Violation { rule: Rule::UnowedWrite, evidence, explanation });
         }
         self.timeline.note(self.earliest.at, self.earliest.at);
     }
@@ -306,7 +306,7 @@ impl<'a> Pass<'a> {
                     describe::operation(operation),
                     entry.index
                 );
-                self.violate("lost-write", &[operation], text);
+                self.violate(Rule::LostWriteInLog, &[operation], text);
             }
             return;
         };
@@ -318,13 +318,13 @@ impl<'a> Pass<'a> {
                 entry.index,
                 describe::call(call)
             );
-            self.violate("altered-write", &[operation], text);
+            self.violate(Rule::AlteredWrite, &[operation], text);
         }
         let found = match (completion(operation), result) {
             (Completion::Unknown, _) => None,
             (Completion::Answered(reply), Ok(answer)) => disagreement(call, &answer, reply),
             (Completion::Answered(_), Err(refusal)) => Some(Disagreement {
-                rule: "wrong-reply",
+                rule: Rule::WrongReply,
                 text: format!("it succeeded, but should have failed with: {}", refusal.text()),
             }),
             (Completion::Refused(refusal), Err(expected)) if refusal == expected => None,
@@ -334,12 +334,12 @@ impl<'a> Pass<'a> {
                 None
             }
             (Completion::Refused(refusal), Err(expected)) => Some(Disagreement {
-                rule: "wrong-reply",
+                rule: Rule::WrongReply,
                 text: format!("it got {:?} instead of {:?}", refusal.text(), expected.text()),
             }),
             (Completion::Failed, Ok(answer)) if is_without_effect(&answer.body) => None,
             (Completion::Refused(_) | Completion::Failed, Ok(_)) => Some(Disagreement {
-                rule: "failed-write-applied",
+                rule: Rule::FailedWriteApplied,
                 text: "the client received an error, but the write took effect".to_owned(),
             }),
             (Completion::Failed, Err(_)) => None,
@@ -424,7 +424,7 @@ impl<'a> Pass<'a> {
                 format!("it failed with an error that does not apply: {}", refusal.text())
             }
         };
-        Some(Disagreement { rule: "wrong-reply", text })
+        Some(Disagreement { rule: Rule::WrongReply, text })
     }
 
     /// The entry at `position` has advanced the revision. Unplaced reads of the old revision go
@@ -469,7 +469,7 @@ impl<'a> Pass<'a> {
         }
         for (unlogged, _) in std::mem::take(&mut self.open) {
             let found = Disagreement {
-                rule: "real-time-order",
+                rule: Rule::RealTimeOrder,
                 text: "it must follow another operation that could not be linearized".to_owned(),
             };
             self.give_up(unlogged.operation, &found);
@@ -481,7 +481,7 @@ impl<'a> Pass<'a> {
                 describe::operation(unlogged.operation),
                 unlogged.revision()
             );
-            self.violate("wrong-revision", &[unlogged.operation], text);
+            self.violate(Rule::WrongRevision, &[unlogged.operation], text);
         }
     }
 
@@ -517,21 +517,21 @@ impl<'a> Pass<'a> {
         let early_text = describe::operation(early);
         let (rule, text) = match (is_read(early), is_read(late)) {
             (true, _) => (
-                "stale-read",
+                Rule::StaleReadInLog,
                 format!(
                     "{early_text} does not see {late_text}, which had returned {gap} before the \
                      read was invoked"
                 ),
             ),
             (false, true) => (
-                "future-read",
+                Rule::FutureRead,
                 format!(
                     "{late_text} sees {early_text}, which was invoked {gap} after the read had \
                      returned"
                 ),
             ),
             (false, false) => (
-                "real-time-order",
+                Rule::RealTimeOrder,
                 format!(
                     "{early_text} takes effect before {late_text}, which had returned {gap} before \
                      the former was invoked"

@@ -12,7 +12,7 @@ mod tests;
 
 use detsim_record::{
     Body, Call, CheckReport, History, Internals, Metrics, Operation, PerMember, RaftRole,
-    RaftState, Time,
+    RaftState, Rule, Time,
 };
 
 use self::tallies::Tallies;
@@ -71,9 +71,9 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
             }
         }
     }
-    report.summarize("calls-miscounted", "scrapes of metrics");
+    report.summarize(Rule::CallsMiscounted, "scrapes of metrics");
     report.summarize(
-        "healthy-without-leader",
+        Rule::HealthyWithoutLeader,
         "successful health checks verified against the member having a leader",
     );
     if internals.is_none() {
@@ -94,11 +94,11 @@ fn has_revision(call: &Call) -> bool {
 /// A health check does not fail for an alarm that it was told to exclude.
 fn exclusions(page: &Operation, report: &mut Report) {
     let Some(Probe { heeded, blamed: Some(alarm) }) = Probe::of(page) else { return };
-    report.count(&["wrong-page"], 1);
+    report.count(&[Rule::WrongPage], 1);
     if !heeded.contains(&alarm) {
         let text =
             format!("{} failed for the excluded alarm {}", describe::operation(page), alarm.name());
-        report.safety("wrong-page", Evidence::of(&[page]), text);
+        report.find(Rule::WrongPage, Evidence::of(&[page]), text);
     }
 }
 
@@ -107,15 +107,15 @@ fn not_negative((page, metrics): Scrape<'_>, report: &mut Report) {
     for name in
         [WATCHERS, "etcd_debugging_mvcc_watch_stream_total", "etcd_server_proposals_pending"]
     {
-        report.count(&["wrong-gauge"], 1);
+        report.count(&[Rule::WrongGauge], 1);
         if let Some(value @ ..0) = metrics.gauges.get(name) {
-            report.safety("wrong-gauge", Evidence::of(&[page]), format!("{name} is {value}"));
+            report.find(Rule::WrongGauge, Evidence::of(&[page]), format!("{name} is {value}"));
         }
     }
 }
 
 fn counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, report: &mut Report) {
-    report.count(&["counter-decreased"], before.counters.len());
+    report.count(&[Rule::CounterDecreased], before.counters.len());
     for (series, was) in &before.counters {
         // A series may end, as those of a removed peer do. One of gRPC's is left out while it is 0.
         let is = after.counters.get(series).unwrap_or(if series.starts_with("grpc_") {
@@ -125,7 +125,7 @@ fn counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, report: &m
         });
         if is < was {
             let text = format!("{series} fell from {was} to {is} within one process");
-            return report.safety("counter-decreased", Evidence::of(&[first, second]), text);
+            return report.find(Rule::CounterDecreased, Evidence::of(&[first, second]), text);
         }
     }
 }
@@ -138,7 +138,7 @@ fn revision<'a>(
 ) {
     // etcd's `debugging` metrics are not promised to exist.
     let Some(shown) = metrics.sum(REVISION) else { return };
-    report.count(&["revision-gauge"], 1);
+    report.count(&[Rule::RevisionGauge], 1);
     let contradicts = |it: &'a Operation| {
         let told = it.reply()?.header.revision;
         (it.precedes(page) && told > shown || page.precedes(it) && told < shown)
@@ -150,7 +150,7 @@ fn revision<'a>(
         let text = format!(
             "{REVISION} is {shown}, but {call} {order} the scrape returned revision {told}"
         );
-        report.safety("revision-gauge", Evidence::of(&[page, operation]), text);
+        report.find(Rule::RevisionGauge, Evidence::of(&[page, operation]), text);
     }
 }
 
@@ -188,7 +188,7 @@ fn leadership((page, metrics): Scrape<'_>, roles: &[&RaftState], report: &mut Re
         ("etcd_server_is_leader", |it| it.role == RaftRole::Leader),
     ];
     for (name, holds) in gauges.into_iter().filter(|_| !roles.is_empty()) {
-        report.count(&["leader-gauge"], 1);
+        report.count(&[Rule::LeaderGauge], 1);
         let shown = metrics.sum(name);
         if roles.iter().all(|it| shown != Some(holds(it).into())) {
             let RaftState { role, leader, term, .. } = roles[0];
@@ -197,7 +197,7 @@ fn leadership((page, metrics): Scrape<'_>, roles: &[&RaftState], report: &mut Re
                 "{name} is {shown}, but the member is a {role:?} in term {term} with leader \
                  {leader:x}"
             );
-            report.safety("leader-gauge", Evidence::of(&[page]), text);
+            report.find(Rule::LeaderGauge, Evidence::of(&[page]), text);
         }
     }
 }
@@ -228,10 +228,10 @@ fn gauges((page, metrics): Scrape<'_>, state: &RaftState, report: &mut Report) {
             shown(&format!("etcd_network_peer_received_bytes_total{{From={:x}}}", state.leader)),
         ),
     ];
-    report.count(&["wrong-gauge"], ascending.len());
+    report.count(&[Rule::WrongGauge], ascending.len());
     if let Some(((low, least), (high, value))) = ascending.iter().find(|it| it.0.1 > it.1.1) {
         let text = format!("{high} is {value}, but {low} is {least}");
-        report.safety("wrong-gauge", Evidence::of(&[page]), text);
+        report.find(Rule::WrongGauge, Evidence::of(&[page]), text);
     }
 }
 
@@ -257,20 +257,20 @@ fn health(page: &Operation, roles: &[&RaftState], report: &mut Report) {
     else {
         return;
     };
-    report.count(&["wrong-page"], 1);
+    report.count(&[Rule::WrongPage], 1);
     if !is_passing(path, body) {
         let text = format!("{path} has status 200 and the body {body:?}");
-        report.safety("wrong-page", Evidence::of(&[page]), text);
+        report.find(Rule::WrongPage, Evidence::of(&[page]), text);
     }
     if !needs_leader(path) || roles.is_empty() {
         return;
     }
-    report.count(&["healthy-without-leader"], 1);
+    report.count(&[Rule::HealthyWithoutLeader], 1);
     if roles.iter().all(|it| it.leader == 0) {
         let text = format!(
             "{path} passed, though the member had no leader at any time during the request"
         );
-        report.safety("healthy-without-leader", Evidence::of(&[page]), text);
+        report.find(Rule::HealthyWithoutLeader, Evidence::of(&[page]), text);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Checks that a keep-alive which its client has cancelled is not counted as `Unavailable`. etcd's
 //! alerts take that code for a failure of the cluster.
 
-use detsim_record::{Call, History, Operation, Time};
+use detsim_record::{Call, History, Operation, Rule, Time};
 
 use super::Scrape;
 use crate::check::bounds::REQUEST_TIMEOUT_MIN;
@@ -49,6 +49,6 @@ pub(super) fn check(
             failed.len(),
             describe::operation(first)
         );
-        report.safety("calls-miscounted", Evidence::of(&[first, page]), text);
+        report.find(Rule::CallsMiscounted, Evidence::of(&[first, page]), text);
     }
 }

@@ -1,7 +1,7 @@
 //! Checks a process's request counters. A scraped value must include the requests that completed
 //! before the scrape, and cannot include more than clients had sent by its end.
 
-use detsim_record::{Body, Call, History, MemberIndex, Operation, Time};
+use detsim_record::{Body, Call, History, MemberIndex, Operation, Rule, Time};
 
 use super::Scrape;
 use crate::check::report::{Evidence, Report};
@@ -117,7 +117,7 @@ impl<'a> Tallies<'a> {
         is_whole: bool,
         report: &mut Report,
     ) {
-        report.count(&["calls-miscounted"], 1);
+        report.count(&[Rule::CallsMiscounted], 1);
         let (mut least, mut most) = ([0; TALLIES.len()], [0; TALLIES.len()]);
         for (it, adds) in self.added.iter().filter(|it| it.0.completed >= began) {
             let is_certain = it.invoked >= began && it.precedes(page) && it.reply().is_some();
@@ -140,7 +140,7 @@ impl<'a> Tallies<'a> {
                 _ => continue,
             };
             let text = format!("{selector} is {counted}, but {text}");
-            return report.safety("calls-miscounted", Evidence::of(&[page]), text);
+            return report.find(Rule::CallsMiscounted, Evidence::of(&[page]), text);
         }
     }
 }

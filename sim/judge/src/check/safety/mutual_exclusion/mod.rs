@@ -18,7 +18,7 @@ mod services;
 mod tests;
 
 use detsim_record::words::counted;
-use detsim_record::{Blob, CheckReport, History, Operation};
+use detsim_record::{Blob, CheckReport, History, Operation, Rule};
 
 use self::facts::{Facts, Tenure, Vacancy};
 use crate::check::Checker;
@@ -62,9 +62,9 @@ fn token(tenure: Tenure<'_>) -> Option<Token<'_>> {
 /// Rule names for one kind of contest.
 struct Rules {
     /// A write fenced by an ended token succeeded.
-    stale: &'static str,
+    stale: Rule,
     /// There are two owners at one revision.
-    two: &'static str,
+    two: Rule,
     contest: &'static str,
 }
 
@@ -72,10 +72,10 @@ impl ContestKind {
     fn rules(self) -> Rules {
         match self {
             ContestKind::Lock => {
-                Rules { stale: "stale-fenced-write", two: "two-holders", contest: "lock" }
+                Rules { stale: Rule::StaleFencedWrite, two: Rule::TwoHolders, contest: "lock" }
             }
             ContestKind::Election => {
-                Rules { stale: "stale-proclaim", two: "two-leaders", contest: "election" }
+                Rules { stale: Rule::StaleProclaim, two: Rule::TwoLeaders, contest: "election" }
             }
         }
     }
@@ -111,7 +111,7 @@ pub(in crate::check) fn check(
     }
     let fenced: usize = facts.tenures.iter().map(|tenure| tenure.fenced.len()).sum();
     report.checked(
-        crate::check::rules::TOKENS,
+        crate::check::obligations::TOKENS,
         facts.tenures.len(),
         &format!("tokens of {}s", rules.contest),
     );
@@ -146,7 +146,7 @@ fn ended(tenure: &Tenure<'_>, facts: &Facts<'_>, rules: &Rules, report: &mut Rep
             tenure.create_revision,
             describe::operation(shown_by)
         );
-        report.safety(rules.stale, Evidence::of(&[shown_by, operation]), text);
+        report.find(rules.stale, Evidence::of(&[shown_by, operation]), text);
     }
     if let Some((revision, operation)) = tenure.present.iter().find(late) {
         let text = format!(
@@ -157,7 +157,7 @@ fn ended(tenure: &Tenure<'_>, facts: &Facts<'_>, rules: &Rules, report: &mut Rep
             tenure.create_revision,
             describe::operation(shown_by)
         );
-        report.safety("came-back", Evidence::of(&[shown_by, operation]), text);
+        report.find(Rule::CameBack, Evidence::of(&[shown_by, operation]), text);
     }
 }
 
@@ -183,7 +183,7 @@ fn alone(tenure: &Tenure<'_>, facts: &Facts<'_>, rules: &Rules, report: &mut Rep
             vacancy.revision,
             describe::operation(vacancy.operation)
         );
-        report.safety(rules.stale, evidence(operation), text);
+        report.find(rules.stale, evidence(operation), text);
     }
     if let Some((revision, operation)) = tenure.present.iter().find(late) {
         let text = format!(
@@ -196,7 +196,7 @@ fn alone(tenure: &Tenure<'_>, facts: &Facts<'_>, rules: &Rules, report: &mut Rep
             describe::operation(operation),
             tenure.key
         );
-        report.safety(rules.two, evidence(operation), text);
+        report.find(rules.two, evidence(operation), text);
     }
 }
 
@@ -213,7 +213,7 @@ fn shared(facts: &Facts<'_>, rules: &Rules, report: &mut Report) {
                 "{:?} and {:?} contend for one {} with the same token {}",
                 one.key, other.key, rules.contest, one.create_revision
             );
-            report.safety("shared-token", Evidence::of(&operations), text);
+            report.find(Rule::SharedToken, Evidence::of(&operations), text);
         }
     }
 }
@@ -232,7 +232,7 @@ fn grows(facts: &Facts<'_>, rules: &Rules, report: &mut Report) {
                 rules.contest,
                 describe::operation(by)
             );
-            report.safety("token-went-back", Evidence::of(&[by, operation]), text);
+            report.find(Rule::TokenWentBack, Evidence::of(&[by, operation]), text);
         }
     }
 }

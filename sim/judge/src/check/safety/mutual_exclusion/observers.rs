@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Blob, Body, ConcurrencyCall, History, MemberIndex, Observation, Operation, Outcome, Reply,
-    Severity,
+    Blob, Body, ConcurrencyCall, History, MemberIndex, Observation, Operation, Outcome, Reply, Rule,
 };
 
 use crate::check::health::Health;
@@ -51,7 +50,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
         }
     }
     for (operation, name, all) in observers {
-        report.count(&["wrong-observation"], all.len());
+        report.count(&[Rule::WrongObservation], all.len());
         let unwritten = all.iter().find(|it| !written.contains(&(&it.kv.key, &it.kv.value)));
         let repeated =
             all.windows(2).find(|it| position(&it[0]) >= position(&it[1])).map(|it| &it[1]);
@@ -64,8 +63,8 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
                 "{what} is told {:?} = {:?} at revision {}, {why}",
                 kv.key, kv.value, kv.mod_revision
             );
-            report.safety(
-                "wrong-observation",
+            report.find(
+                Rule::WrongObservation,
                 Evidence { at: it.at, ..Evidence::of(&[operation]) },
                 text,
             );
@@ -77,7 +76,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
             }
             let exemption = (health.delay(operation.member, by.invoked, due))
                 .or_else(|| health.dead_connection(operation, due));
-            if report.is_owed("unobserved", exemption)
+            if report.is_owed(Rule::Unobserved, exemption)
                 && !all.iter().any(|it| it.at <= due && position(it) >= *own)
             {
                 let (what, change) = (describe::operation(operation), describe::operation(by));
@@ -85,7 +84,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
                     "{what} has not been notified of {change}, which the same member has \
                      acknowledged"
                 );
-                report.find(Severity::Liveness, "unobserved", Evidence::of(&[by, operation]), text);
+                report.find(Rule::Unobserved, Evidence::of(&[by, operation]), text);
             }
         }
     }

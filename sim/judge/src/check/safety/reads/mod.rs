@@ -6,12 +6,14 @@
 #[cfg(test)]
 mod tests;
 
-use detsim_record::{Body, Call, CheckReport, History, Operation, Outcome, Reply, Txn, TxnOp};
+use detsim_record::{
+    Body, Call, CheckReport, History, Operation, Outcome, Reply, Rule, Txn, TxnOp,
+};
 
 use super::linearizability::Timeline;
 use crate::check::Checker;
+use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::rules;
 use crate::check::support::agreement::disagreement;
 use crate::check::support::describe;
 use crate::model::Refusal;
@@ -30,7 +32,7 @@ pub(in crate::check) fn check(history: &History, timeline: Option<&Timeline>) ->
                 local_read(operation, timeline, &mut report);
             }
             let what = format!("serializable reads checked against {}", timeline.basis.name());
-            report.checked(rules::LOCAL_READS, reads.len(), &what);
+            report.checked(obligations::LOCAL_READS, reads.len(), &what);
         }
         None if !reads.is_empty() => report.not_checked(format!(
             "the results of serializable reads ({}): no linearization is known",
@@ -47,29 +49,25 @@ fn local_read(operation: &Operation, timeline: &Timeline, report: &mut Report) {
         Some(Outcome::Ok(reply)) => answered(operation, reply, timeline),
         Some(Outcome::Fail(text)) => Refusal::from_text(text)
             .and_then(|refusal| refused(operation, refusal, timeline))
-            .map(|text| ("wrong-refusal", text)),
+            .map(|text| (Rule::WrongRefusal, text)),
         _ => None,
     };
     if let Some((rule, text)) = mismatch {
         let text = format!("{}: {text}", describe::operation(operation));
-        report.safety(rule, Evidence::of(&[operation]), text);
+        report.find(rule, Evidence::of(&[operation]), text);
     }
 }
 
-fn answered(
-    operation: &Operation,
-    reply: &Reply,
-    timeline: &Timeline,
-) -> Option<(&'static str, String)> {
+fn answered(operation: &Operation, reply: &Reply, timeline: &Timeline) -> Option<(Rule, String)> {
     let revision = reply.header.revision;
     match timeline.earliest_time(revision) {
-        None => return Some(("uncommitted-read", format!("revision {revision} never existed"))),
+        None => return Some((Rule::UncommittedRead, format!("revision {revision} never existed"))),
         Some(earliest_time) if earliest_time > operation.completed => {
             let text = format!(
                 "it returned revision {revision} at least {} before that revision existed",
                 detsim_record::words::duration(earliest_time.0 - operation.completed.0)
             );
-            return Some(("uncommitted-read", text));
+            return Some((Rule::UncommittedRead, text));
         }
         Some(_) => {}
     }
@@ -82,12 +80,12 @@ fn answered(
         let text = format!(
             "it was answered from revision {revision}, below the requested revision {requested}"
         );
-        return Some(("wrong-local-read", text));
+        return Some((Rule::WrongLocalRead, text));
     }
     let expected = timeline.model.read_at(&operation.call, revision);
     let found = disagreement(&operation.call, &expected, reply)
         .filter(|_| timeline.is_certain_at(revision))?;
-    Some(("wrong-local-read", found.text))
+    Some((Rule::WrongLocalRead, found.text))
 }
 
 /// Why a refusal is unjustified, if it is. The member's applied index is not visible from outside,

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Blob, Body, Call, CheckReport, ClientId, History, Internals, OpId, Operation, Outcome, Reply,
-    Time,
+    Rule, Time,
 };
 
 use super::mutual_exclusion::{self, ContestKind, Token};
@@ -96,10 +96,10 @@ fn stale(
             describe::member(history, save.member),
             describe::operation(earlier)
         );
-        report.safety("stale-snapshot", Evidence::of(&[earlier, save]), text);
+        report.find(Rule::StaleSnapshot, Evidence::of(&[earlier, save]), text);
     }
     report.checked(
-        &["stale-snapshot"],
+        &[Rule::StaleSnapshot],
         1,
         "snapshots checked against the newest revision that their member had returned",
     );
@@ -143,7 +143,7 @@ fn held(
         let _ = replay.apply(&mut model, entry);
     }
     report.checked(
-        &["wrong-snapshot"],
+        &[Rule::WrongSnapshot],
         1,
         "restored snapshots checked against the model at their index",
     );
@@ -156,7 +156,7 @@ fn held(
             entries.len(),
             model.revision()
         );
-        report.safety("wrong-snapshot", Evidence::of(&[save]), text);
+        report.find(Rule::WrongSnapshot, Evidence::of(&[save]), text);
     }
 }
 
@@ -183,10 +183,10 @@ fn shared(history: &History, owners: &Owners<'_>, report: &mut Report) {
                 describe::member(history, old.member),
                 describe::member(history, by.member)
             );
-            report.safety("shared-cluster", Evidence::of(&[by, old]), text);
+            report.find(Rule::SharedCluster, Evidence::of(&[by, old]), text);
         }
         report.checked(
-            &["shared-cluster"],
+            &[Rule::SharedCluster],
             1,
             "restored clusters checked against members that were not restored",
         );
@@ -231,12 +231,12 @@ fn hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
                     describe::operation(first),
                     describe::operation(by)
                 );
-                report.safety("hash-changed", Evidence::of(&[first, by]), text);
+                report.find(Rule::HashChanged, Evidence::of(&[first, by]), text);
             }
         }
     }
     report.checked(
-        &["hash-changed"],
+        &[Rule::HashChanged],
         compared,
         "HashKV results compared before and after a restore",
     );
@@ -289,14 +289,14 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
                 describe::operation(reported.operation)
             );
             let evidence = Evidence::of(&[before.operation, reported.operation]);
-            report.safety("revision-decreased", evidence, text);
+            report.find(Rule::RevisionDecreased, evidence, text);
         }
         if reported.revision > before.revision {
             *before = reported;
         }
     }
     report.checked(
-        &["revision-decreased"],
+        &[Rule::RevisionDecreased],
         carrying.len(),
         "clients that continued with a restored cluster",
     );
@@ -322,12 +322,12 @@ fn given_again(generations: &[Generation], report: &mut Report) {
                     token.create_revision, token.contest, first.key, token.key
                 );
                 let evidence = Evidence::of(&[first.shown_by, token.shown_by]);
-                report.safety("token-given-again", evidence, text);
+                report.find(Rule::TokenGivenAgain, evidence, text);
             }
         }
     }
     report.checked(
-        &["token-given-again"],
+        &[Rule::TokenGivenAgain],
         tokens,
         "fencing tokens checked for reuse after a restore",
     );

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Blob, Call, ClientId, History, OpId, Operation, Watch, WatchMessage};
+use detsim_record::{Blob, Call, ClientId, History, OpId, Operation, Rule, Watch, WatchMessage};
 
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::watch::delivered_up_to;
@@ -49,13 +49,13 @@ pub(super) fn check(history: &History, owners: &Owners<'_>, report: &mut Report)
                     created.revision
                 );
                 let evidence = Evidence::of(&[before.operation, operation]);
-                report.safety("watch-ahead-of-cluster", evidence, text);
+                report.find(Rule::WatchAheadOfCluster, evidence, text);
             }
         }
         cursors.insert(who, Cursor { known: reached(watch, messages), generation, operation });
     }
     report.checked(
-        &["watch-ahead-of-cluster"],
+        &[Rule::WatchAheadOfCluster],
         carried,
         "watches that resumed in a restored cluster",
     );

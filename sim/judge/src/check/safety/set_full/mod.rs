@@ -13,11 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use detsim_record::words::counted;
-use detsim_record::{Blob, CheckReport, History, KeyValue, Operation, Range};
+use detsim_record::{Blob, CheckReport, History, KeyValue, Operation, Range, Rule};
 
 use crate::check::Checker;
+use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::rules;
 use crate::check::support::completion::{Completion, completion, is_one_cluster};
 use crate::check::support::describe;
 use crate::check::support::steps::{
@@ -165,7 +165,7 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
     let known = follow(&looks, &elements);
     judge(&known, &mut report);
     report.checked(
-        rules::SET_READS,
+        obligations::SET_READS,
         looks.len(),
         &format!("reads of {}", counted(known.len(), "elements")),
     );
@@ -185,7 +185,7 @@ fn twice(operation: &Operation, kvs: &[KeyValue], elements: &Elements<'_>, repor
             None => continue,
         };
         let text = format!("{} shows {what} twice", describe::operation(operation));
-        report.safety("duplicated-element", Evidence::of(&[operation]), text);
+        report.find(Rule::DuplicatedElement, Evidence::of(&[operation]), text);
     }
 }
 
@@ -246,9 +246,9 @@ fn judge(known: &[(Element<'_>, Observations<'_>)], report: &mut Report) {
                         None => "no later read shows it".to_owned(),
                     }
                 );
-                let rule = if found.is_some() { "stale-element" } else { "lost-element" };
+                let rule = if found.is_some() { Rule::StaleElement } else { Rule::LostElement };
                 latest = latest.max(absent.invoked.since(known.by.completed));
-                report.safety(rule, Evidence::of(&[known.by, absent]), text);
+                report.find(rule, Evidence::of(&[known.by, absent]), text);
             }
         }
     }

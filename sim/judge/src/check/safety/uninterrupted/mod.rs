@@ -14,11 +14,10 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use detsim_record::words;
 use detsim_record::{
-    Applied, Call, Finding, Internals, MemberIndex, OpId, Operation, Outcome, RaftEvent, RunRecord,
-    Severity, Time,
+    Applied, Call, Finding, Internals, MemberIndex, Operation, Outcome, RaftEvent, RunRecord, Time,
 };
+use detsim_record::{Rule, words};
 
 use self::keys::Touched;
 use crate::check::support::describe;
@@ -67,17 +66,17 @@ impl<'a> Uninterrupted<'a> {
         let mut findings = Vec::new();
         findings.extend(self.before(other, until).map(|what| {
             let what = format!("{what}; the two runs must be identical until the crash");
-            finding("another-run", Severity::Harness, what, Vec::new(), until)
+            finding(Rule::AnotherRun, what, Vec::new(), until)
         }));
         let after = [
-            ("state-differs", self.states(other, until)),
-            ("key-differs", self.keys(other, until)),
-            ("members-differ", self.members(other, until)),
+            (Rule::StateDiffers, self.states(other, until)),
+            (Rule::KeyDiffers, self.keys(other, until)),
+            (Rule::MembersDiffer, self.members(other, until)),
         ];
         let at = other.history.ended;
         findings.extend(after.into_iter().filter_map(|(rule, differs)| {
             let (what, members) = differs?;
-            Some(finding(rule, Severity::Safety, what, members, at))
+            Some(finding(rule, what, members, at))
         }));
         findings
     }
@@ -248,23 +247,8 @@ impl<'a> Uninterrupted<'a> {
     }
 }
 
-fn finding(
-    rule: &str,
-    severity: Severity,
-    explanation: String,
-    members: Vec<MemberIndex>,
-    at: Time,
-) -> Finding {
-    let operations: Vec<OpId> = Vec::new();
-    Finding {
-        checker: NAME.to_owned(),
-        rule: rule.to_owned(),
-        severity,
-        explanation,
-        operations,
-        members,
-        at,
-    }
+fn finding(rule: Rule, explanation: String, members: Vec<MemberIndex>, at: Time) -> Finding {
+    Finding { members, ..Finding::of(rule, explanation, at) }
 }
 
 /// Whether two operations have the same request and, if either ended before `until`, outcome.

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Awaited, History, MemberIndex, Operation, Outcome, QuietPeriod, Time, Watch};
+use detsim_record::{
+    Awaited, Exemption, History, MemberIndex, Operation, Outcome, QuietPeriod, Time, Watch,
+};
 
 use super::watches;
-use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 
 /// One deadline of a watch.

@@ -14,7 +14,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, CheckReport, History, Internals, OpId, Operation, Severity, Watch, WatchMessage, Watched,
+    Call, CheckReport, Exemption, History, Internals, OpId, Operation, Rule, Watch, WatchMessage,
+    Watched,
 };
 
 pub(in crate::check) use self::delivery::{Deliveries, Due};
@@ -22,10 +23,9 @@ use self::require_leader::Leaders;
 use self::state::WatchState;
 use super::linearizability::Timeline;
 use crate::check::Checker;
-use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
+use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::rules;
 use crate::check::support::describe;
 use crate::model::Change;
 
@@ -69,7 +69,7 @@ pub(in crate::check) fn check(
                 continue;
             }
             if timeline.is_some()
-                && report.is_owed("undelivered", Due::exemption(due, missing.is_some()))
+                && report.is_owed(Rule::Undelivered, Due::exemption(due, missing.is_some()))
                 && let (Ok(due), Some(missing)) = (due, missing)
             {
                 undelivered(history, operation, (missing, due), &mut report);
@@ -80,18 +80,18 @@ pub(in crate::check) fn check(
             }
         }
         let reports = received.iter().filter(|it| it.message.progress).count();
-        report.count(&["bookmarkable", "overtaken-progress"], reports);
+        report.count(&[Rule::Bookmarkable, Rule::OvertakenProgress], reports);
         let slow = deliveries.slow_reader(operation, watch);
         let has_ended =
             |leaders: &Leaders<'_>| leaders.check((operation, watch), received, slow, &mut report);
         let is_own = history.app_of(operation.client).is_none();
         ended += usize::from(is_own && leaders.as_ref().is_some_and(has_ended));
     }
-    report.checked(rules::WATCHES, watches.len(), "watches");
+    report.checked(obligations::WATCHES, watches.len(), "watches");
     let basis = timeline.map(|it| format!(", against {}", it.basis.name())).unwrap_or_default();
-    report.checked(rules::EVENTS, events, &format!("events of watches{basis}"));
-    report.count(rules::EVENT_CONTENTS, timeline.map_or(0, |_| events));
-    report.summarize("undelivered", "watches required to deliver every acknowledged event");
+    report.checked(obligations::EVENTS, events, &format!("events of watches{basis}"));
+    report.count(obligations::EVENT_CONTENTS, timeline.map_or(0, |_| events));
+    report.summarize(Rule::Undelivered, "watches required to deliver every acknowledged event");
     report.note(ended, "watches ended for lack of a leader");
     not_checked(timeline, health, &mut report);
     report.finish()
@@ -136,8 +136,7 @@ fn undelivered(
     report: &mut Report,
 ) {
     report.find(
-        Severity::Liveness,
-        "undelivered",
+        Rule::Undelivered,
         Evidence { at: due.until, ..Evidence::of(&[operation]) },
         format!(
             "{} on {} has not received the change of {:?} at revision {}, which was acknowledged \
@@ -161,13 +160,12 @@ fn progress(
 ) {
     let is_unanswered =
         due.is_ok_and(|due| !received.iter().any(|it| (due.since..=due.until).contains(&it.at)));
-    if report.is_owed("progress-unanswered", Due::exemption(due, is_unanswered))
+    if report.is_owed(Rule::ProgressUnanswered, Due::exemption(due, is_unanswered))
         && is_unanswered
         && let Ok(due) = due
     {
         report.find(
-            Severity::Liveness,
-            "progress-unanswered",
+            Rule::ProgressUnanswered,
             Evidence { at: due.until, ..Evidence::of(&[operation]) },
             format!(
                 "{} asks for progress every {} ms and has received nothing for the last {} ms of \

@@ -6,11 +6,10 @@
 //! recovery time limit, and applies only if no fault delayed its timers or responses in that time.
 
 use detsim_record::{
-    History, Internals, MemberIndex, Operation, Outcome, RaftState, StatusSample, Time, Watch,
-    Watched,
+    Exemption, History, Internals, MemberIndex, Operation, Outcome, RaftState, Rule, StatusSample,
+    Time, Watch, Watched,
 };
 
-use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
@@ -87,10 +86,10 @@ impl<'a> Leaders<'a> {
             let is_needless =
                 !watch.require_leader || self.had_one(member, from, operation.completed);
             let exemption = exemption.filter(|_| watch.require_leader);
-            if report.is_owed("needless-end", exemption) && is_needless {
+            if report.is_owed(Rule::NeedlessEnd, exemption) && is_needless {
                 let text = "ended for lack of a leader, though its member had a leader or the \
                             watch did not require one";
-                self.find("needless-end", operation, operation.completed, text, report);
+                self.find(Rule::NeedlessEnd, operation, operation.completed, text, report);
             }
             return true;
         }
@@ -103,19 +102,19 @@ impl<'a> Leaders<'a> {
         let overdue = received.iter().map(|message| message.at).filter(is_overdue);
         // A message without an exemption comes first.
         let kept = overdue.map(|at| (delay(at), at)).min();
-        if report.is_owed("kept-without-leader", kept.map_or(slow, |(exemption, _)| exemption))
+        if report.is_owed(Rule::KeptWithoutLeader, kept.map_or(slow, |(exemption, _)| exemption))
             && let Some((_, at)) = kept
         {
             let text = "requires a leader and stays open, though its member has had no leader for \
                         longer than allowed";
-            self.find("kept-without-leader", operation, at, text, report);
+            self.find(Rule::KeptWithoutLeader, operation, at, text, report);
         }
         false
     }
 
-    fn find(&self, rule: &str, operation: &Operation, at: Time, what: &str, report: &mut Report) {
+    fn find(&self, rule: Rule, operation: &Operation, at: Time, what: &str, report: &mut Report) {
         let name = describe::member(self.history, operation.member);
         let text = format!("{} through {name} {what}", describe::operation(operation));
-        report.safety(rule, Evidence { at, ..Evidence::of(&[operation]) }, text);
+        report.find(rule, Evidence { at, ..Evidence::of(&[operation]) }, text);
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Blob, Call, Event, History, KeyValue, Operation, Outcome, Time, Watch, WatchMessage, Watched,
+    Blob, Call, Event, History, KeyValue, Operation, Outcome, Rule, Time, Watch, WatchMessage,
+    Watched,
 };
 
 use crate::check::report::{Evidence, Report};
@@ -143,22 +144,26 @@ impl<'a, 'r> WatchState<'a, 'r> {
         match (self.stage, message.created) {
             (WatchPhase::Requested, true) => self.create(watched),
             (WatchPhase::Requested, false) => {
-                self.violate("created-first", watched.at, "its first message is not `created`");
+                self.violate(Rule::CreatedFirst, watched.at, "its first message is not `created`");
                 self.stage = WatchPhase::Open;
             }
             (WatchPhase::Open, true) => {
-                self.violate("created-first", watched.at, "it was created twice");
+                self.violate(Rule::CreatedFirst, watched.at, "it was created twice");
             }
             (WatchPhase::Open, false) => {}
             (WatchPhase::Cancelled, _) => {
                 let text = format!("after its cancellation it received {}", show(message));
-                self.violate("after-cancel", watched.at, &text);
+                self.violate(Rule::AfterCancel, watched.at, &text);
                 return;
             }
         }
         self.header(watched);
         if message.fragment && !self.watch.fragment {
-            self.violate("atomic", watched.at, "it received a fragment that it did not ask for");
+            self.violate(
+                Rule::Atomic,
+                watched.at,
+                "it received a fragment that it did not ask for",
+            );
         }
         for event in &message.events {
             self.event(event, watched);
@@ -174,17 +179,17 @@ impl<'a, 'r> WatchState<'a, 'r> {
         }
     }
 
-    fn violate(&mut self, rule: &str, at: Time, fact: &str) {
+    fn violate(&mut self, rule: Rule, at: Time, fact: &str) {
         let evidence = Evidence { at, ..Evidence::of(&[self.operation]) };
         let text = format!("{}: {fact}", describe::operation(self.operation));
-        self.report.safety(rule, evidence, text);
+        self.report.find(rule, evidence, text);
     }
 
     fn create(&mut self, watched: &Watched) {
         self.stage = WatchPhase::Open;
         self.created = watched.message.revision;
         if self.watch.start_revision < 0 && !watched.message.canceled {
-            self.violate("not-refused", watched.at, "its negative start revision was accepted");
+            self.violate(Rule::NotRefused, watched.at, "its negative start revision was accepted");
         }
         if self.watch.start_revision == 0 {
             self.first = watched.message.revision + 1;
@@ -219,14 +224,14 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if message.canceled && message.compact_revision != 0 {
             if message.revision != 0 || !message.events.is_empty() {
                 let text = format!("its compaction response is malformed: {}", show(message));
-                self.violate("cancel-reason", watched.at, &text);
+                self.violate(Rule::CancelReason, watched.at, &text);
             }
             return;
         }
         let newest_event = message.events.iter().map(|event| event.kv.mod_revision).max();
         if newest_event.is_some_and(|newest| newest > message.revision) {
             let text = format!("a header's revision is below an event's: {}", show(message));
-            self.violate("header", watched.at, &text);
+            self.violate(Rule::WatchHeader, watched.at, &text);
         }
         // A watcher that is far behind gets its events in batches. One that had to wait for room
         // has the last revision that it covers, and the others have the store's.
@@ -236,7 +241,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if message.revision < self.header && !message.created && !is_batch {
             let text =
                 format!("the header revision fell to {} from {}", message.revision, self.header);
-            self.violate("header", watched.at, &text);
+            self.violate(Rule::WatchHeader, watched.at, &text);
         }
         // The `created` revision is read concurrently with the events, whose headers may be older.
         if is_batch {
@@ -251,7 +256,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
                     "a header says revision {}, which cannot have existed then",
                     message.revision
                 );
-                self.violate("header", watched.at, &text);
+                self.violate(Rule::WatchHeader, watched.at, &text);
             }
         }
     }
@@ -267,7 +272,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 "which its filter excludes"
             };
             let text = format!("it received {}, {why}", describe_event(event));
-            self.violate("filter", watched.at, &text);
+            self.violate(Rule::Filter, watched.at, &text);
             return;
         }
         self.begins_earlier(revision);
@@ -288,19 +293,22 @@ impl<'a, 'r> WatchState<'a, 'r> {
     fn position(&mut self, event: &Event, watched: &Watched) {
         let revision = event.kv.mod_revision;
         let (rule, instead) = if revision < self.first {
-            ("resumable", format!("though it must receive changes from revision {} on", self.first))
+            (
+                Rule::Resumable,
+                format!("though it must receive changes from revision {} on", self.first),
+            )
         } else if revision <= self.progress {
-            ("bookmarkable", format!("after a progress notification at {}", self.progress))
+            (Rule::Bookmarkable, format!("after a progress notification at {}", self.progress))
         } else {
             let Some((last, is_complete)) = self.last else { return };
             if revision < last {
-                ("ordered", format!("after revision {last}"))
+                (Rule::Ordered, format!("after revision {last}"))
             } else if revision == last
                 && self.of_last.contains(&(event.kv.key.clone(), event.is_delete))
             {
-                ("unique", "twice".to_owned())
+                (Rule::Unique, "twice".to_owned())
             } else if revision == last && is_complete {
-                ("atomic", format!("separately from the other events of revision {last}"))
+                (Rule::Atomic, format!("separately from the other events of revision {last}"))
             } else {
                 return;
             }
@@ -324,7 +332,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         };
         if !fits {
             self.violate(
-                "is-create",
+                Rule::IsCreate,
                 watched.at,
                 &format!("it received an impossible event: {}", describe_event(event)),
             );
@@ -332,7 +340,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if event.prev_kv.is_some() && !self.watch.prev_kv {
             let text =
                 format!("{} has a previous value that was not requested", describe_event(event));
-            self.violate("prev-kv", watched.at, &text);
+            self.violate(Rule::PrevKv, watched.at, &text);
         }
     }
 
@@ -355,7 +363,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 skipped.kv.key,
                 skipped.kv.mod_revision
             );
-            let rule = if self.events == 1 { "resumable" } else { "reliable" };
+            let rule = if self.events == 1 { Rule::Resumable } else { Rule::Reliable };
             self.violate(rule, watched.at, &text);
         }
         if revision > self.next {
@@ -379,11 +387,12 @@ impl<'a, 'r> WatchState<'a, 'r> {
             let all = timeline.model.changes_at(revision);
             let instead = expected.map_or_else(|| "nothing".to_owned(), describe_change);
             let (rule, text) = match all.iter().any(is_same) {
-                true => {
-                    ("ordered", format!("it received {} before {instead}", describe_event(event)))
-                }
+                true => (
+                    Rule::Ordered,
+                    format!("it received {} before {instead}", describe_event(event)),
+                ),
                 false => (
-                    "wrong-event",
+                    Rule::WrongEvent,
                     format!("it received {} instead of {instead}", describe_event(event)),
                 ),
             };
@@ -393,7 +402,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
             && !self.has_diverged
         {
             let text = format!("it received {} before that write happened", describe_event(event));
-            self.violate("wrong-event", watched.at, &text);
+            self.violate(Rule::WrongEvent, watched.at, &text);
         }
         self.previous(event, watched, timeline);
     }
@@ -440,7 +449,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 show(event.prev_kv.as_ref()),
                 show(before)
             );
-            self.violate("prev-kv", watched.at, &text);
+            self.violate(Rule::PrevKv, watched.at, &text);
         }
     }
 
@@ -457,7 +466,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 "a response ended in the middle of revision {revision}, without {:?}",
                 left.kv.key
             );
-            self.violate("atomic", watched.at, &text);
+            self.violate(Rule::Atomic, watched.at, &text);
         }
     }
 
@@ -465,11 +474,11 @@ impl<'a, 'r> WatchState<'a, 'r> {
     fn progress(&mut self, watched: &Watched) {
         let reported = watched.message.revision;
         if !watched.message.events.is_empty() {
-            self.violate("bookmarkable", watched.at, "a progress notification contains events");
+            self.violate(Rule::Bookmarkable, watched.at, "a progress notification contains events");
         }
         if self.last.is_some_and(|(last, _)| reported < last) {
             let text = format!("a progress notification at {reported} followed a later event");
-            self.violate("bookmarkable", watched.at, &text);
+            self.violate(Rule::Bookmarkable, watched.at, &text);
         }
         // It may have been meant for the stream's older watches (contract-api.md, section 3.8).
         let may_be_overtaken = self.watch.stream != 0 && reported <= self.created;
@@ -479,7 +488,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
                  {}",
                 self.first
             );
-            self.violate("bookmarkable", watched.at, &text);
+            self.violate(Rule::Bookmarkable, watched.at, &text);
         }
         if !self.has_diverged
             && let Some(missing) = self.owed_before(reported + 1)
@@ -491,10 +500,10 @@ impl<'a, 'r> WatchState<'a, 'r> {
             );
             if may_be_overtaken && self.last.is_none() {
                 // The events may still follow, and are checked as if it had not come.
-                return self.violate("overtaken-progress", watched.at, &text);
+                return self.violate(Rule::OvertakenProgress, watched.at, &text);
             }
             self.has_diverged = true;
-            self.violate("bookmarkable", watched.at, &text);
+            self.violate(Rule::Bookmarkable, watched.at, &text);
         }
         self.progress = self.progress.max(reported);
         if reported >= self.next {
@@ -522,7 +531,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
         };
         if !fits {
             let text = format!("it was cancelled without a valid reason: {}", show(message));
-            self.violate("cancel-reason", watched.at, &text);
+            self.violate(Rule::CancelReason, watched.at, &text);
         }
     }
 
@@ -545,13 +554,13 @@ impl<'a, 'r> WatchState<'a, 'r> {
                  {} on",
                 self.next
             );
-            self.violate("cancel-reason", watched.at, &text);
+            self.violate(Rule::CancelReason, watched.at, &text);
         }
         let happened = self.timeline.map(|timeline| timeline.compacted(compacted));
         if happened.is_some_and(|happened| happened.is_none_or(|happened| happened > watched.at)) {
             let text =
                 format!("it was cancelled for compaction up to {compacted}, which never happened");
-            self.violate("cancel-reason", watched.at, &text);
+            self.violate(Rule::CancelReason, watched.at, &text);
         }
     }
 }

@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
-use detsim_record::{Call, Command, Committed, PerMember, Retention, Severity, Time};
+use detsim_record::{Call, Command, Committed, Exemption, PerMember, Retention, Rule, Time};
 
 use super::Promises;
 use crate::check::bounds::CLOCK_RESOLUTION;
-use crate::check::exemptions::Exemption;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::progress::Progress;
 
@@ -61,14 +60,14 @@ impl Promises<'_> {
         };
         let mut exemptions = self.health.during(since, at).map(|window| window.exemption);
         let drift = exemptions.find(|it| *it == Exemption::ClockDrift);
-        if report.is_owed("compacted-early", drift) && revision > allowed {
+        if report.is_owed(Rule::CompactedEarly, drift) && revision > allowed {
             let text = format!(
                 "at {} ms the leader compacts revision {revision} automatically; with {}, it may \
                  compact only up to {allowed}",
                 at.0 / 1_000_000,
                 shown(retention)
             );
-            report.safety("compacted-early", Evidence::internal(Vec::new(), at), text);
+            report.find(Rule::CompactedEarly, Evidence::internal(Vec::new(), at), text);
         }
     }
 
@@ -89,19 +88,14 @@ impl Promises<'_> {
                 let by_then =
                     by_then.filter(|it| it.op.is_none() || log.effect(it.index).has_succeeded);
                 let compacted = by_then.filter_map(compacts).max().unwrap_or(0);
-                if report.is_owed("compaction-missed", span.term.err()) && compacted < due {
+                if report.is_owed(Rule::CompactionMissed, span.term.err()) && compacted < due {
                     let text = format!(
                         "has had a working leader for {} ms, but history is compacted only up to \
                          revision {compacted}; with {}, it should be compacted up to {due}",
                         end.since(span.since).as_millis(),
                         shown(retention)
                     );
-                    return self.find(
-                        (Severity::Liveness, "compaction-missed"),
-                        (member, end),
-                        &text,
-                        report,
-                    );
+                    return self.find(Rule::CompactionMissed, (member, end), &text, report);
                 }
             }
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use detsim_record::{
     Body, Call, CheckReport, History, Internals, MemberIndex, OpId, Operation, Outcome,
-    ProcessFlags, RaftEvent, RaftRole, Reply, ResourceSample, Severity, Time, Watched,
+    ProcessFlags, RaftEvent, RaftRole, Reply, ResourceSample, Rule, Time, Watched,
 };
 
 use super::resources::by_process;
@@ -86,16 +86,10 @@ impl Promises<'_> {
             .any(|(who, during)| *who == member && *during.start() <= to && from <= *during.end())
     }
 
-    fn find(
-        &self,
-        (severity, rule): (Severity, &str),
-        (member, at): (MemberIndex, Time),
-        what: &str,
-        report: &mut Report,
-    ) {
+    fn find(&self, rule: Rule, (member, at): (MemberIndex, Time), what: &str, report: &mut Report) {
         let text =
             format!("at {} ms {} {what}", at.0 / 1_000_000, describe::member(self.history, member));
-        report.find(severity, rule, Evidence::internal(vec![member], at), text);
+        report.find(rule, Evidence::internal(vec![member], at), text);
     }
 
     /// `--snapshot-count`: no more applied entries than that stay without a snapshot for long.
@@ -109,8 +103,10 @@ impl Promises<'_> {
             };
             let (count, applied) = (flags.snapshot_count, then.log.applied);
             if applied > count
-                && report
-                    .is_owed("snapshot-missed", self.health.impairment(now.member, then.at, now.at))
+                && report.is_owed(
+                    Rule::SnapshotMissed,
+                    self.health.impairment(now.member, then.at, now.at),
+                )
                 && now.log.snapshot.saturating_add(count) < applied
             {
                 let text = format!(
@@ -119,12 +115,7 @@ impl Promises<'_> {
                     now.log.snapshot,
                     now.at.since(then.at).as_millis()
                 );
-                return self.find(
-                    (Severity::Liveness, "snapshot-missed"),
-                    (now.member, now.at),
-                    &text,
-                    report,
-                );
+                return self.find(Rule::SnapshotMissed, (now.member, now.at), &text, report);
             }
         }
     }
@@ -137,19 +128,14 @@ impl Promises<'_> {
             {
                 continue;
             }
-            report.count(&["catchup-cut"], 1);
+            report.count(&[Rule::CatchupCut], 1);
             let (kept, promised) =
                 (now.log.applied.saturating_sub(now.log.base), now.log.catchup_entries);
             if kept < promised {
                 let text = format!(
                     "has kept {kept} applied entries; --snapshot-catchup-entries is {promised}"
                 );
-                return self.find(
-                    (Severity::Safety, "catchup-cut"),
-                    (now.member, now.at),
-                    &text,
-                    report,
-                );
+                return self.find(Rule::CatchupCut, (now.member, now.at), &text, report);
             }
         }
     }
@@ -165,15 +151,10 @@ impl Promises<'_> {
             if before.role == RaftRole::Candidate
                 && self.flags(state.member, state.at).is_some_and(|it| it.pre_vote)
             {
-                report.count(&["no-pre-vote"], 1);
+                report.count(&[Rule::NoPreVote], 1);
                 if state.role == RaftRole::Candidate && state.term > before.term {
                     let text = format!("campaigns in term {} without a pre-vote", state.term);
-                    self.find(
-                        (Severity::Safety, "no-pre-vote"),
-                        (state.member, state.at),
-                        &text,
-                        report,
-                    );
+                    self.find(Rule::NoPreVote, (state.member, state.at), &text, report);
                 }
             }
         }
@@ -191,14 +172,14 @@ impl Promises<'_> {
         else {
             return;
         };
-        report.count(&["too-large"], 1);
+        report.count(&[Rule::TooLarge], 1);
         let bytes = steps::payloads(&operation.call).into_iter().sum::<usize>() as u64;
         if bytes > flags.max_request_bytes {
             let (what, limit) = (describe::operation(operation), flags.max_request_bytes);
             let text = format!(
                 "{what} has {bytes} bytes of keys and values; --max-request-bytes is {limit}"
             );
-            report.safety("too-large", Evidence::of(&[operation]), text);
+            report.find(Rule::TooLarge, Evidence::of(&[operation]), text);
         }
     }
 
@@ -226,13 +207,13 @@ impl Promises<'_> {
             .or_else(|| self.health.competing_change(operation));
         let is_running = |id: &&u64| Some(**id) != *added && !self.is_down(**id, since, completed);
         let running = voters.iter().filter(is_running).count();
-        if report.is_owed("unsafe-change", exemption) && running <= voters.len() / 2 {
+        if report.is_owed(Rule::UnsafeChange, exemption) && running <= voters.len() / 2 {
             let (what, voters) = (describe::operation(operation), voters.len());
             let text = format!(
                 "{what} leaves {voters} voters, of which only {running} are running; \
                  --strict-reconfig-check is on"
             );
-            report.safety("unsafe-change", Evidence::of(&[operation]), text);
+            report.find(Rule::UnsafeChange, Evidence::of(&[operation]), text);
         }
     }
 
@@ -278,13 +259,13 @@ impl Promises<'_> {
                     && !last.message.canceled
                     && watch.start_revision <= last.message.revision + 1;
                 if !is_due {
-                    report.count(&["progress-missed"], usize::from(last.message.progress));
+                    report.count(&[Rule::ProgressMissed], usize::from(last.message.progress));
                     continue;
                 }
                 let exemption = (self.health.impairment(operation.member, last.at, due))
                     .or_else(|| self.health.dead_connection(operation, due))
                     .or_else(|| deliveries.as_ref()?.slow_reader(operation, watch));
-                if report.is_owed("progress-missed", exemption) {
+                if report.is_owed(Rule::ProgressMissed, exemption) {
                     let text = format!(
                         "{} has received nothing for {} ms; --watch-progress-notify-interval is {} ms",
                         describe::operation(operation),
@@ -292,8 +273,7 @@ impl Promises<'_> {
                         flags.progress_interval_ms
                     );
                     report.find(
-                        Severity::Liveness,
-                        "progress-missed",
+                        Rule::ProgressMissed,
                         Evidence { at: due, ..Evidence::of(&[operation]) },
                         text,
                     );

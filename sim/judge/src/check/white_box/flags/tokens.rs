@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_record::{AuthCall, Call, Operation, Outcome, Time};
+use detsim_record::{AuthCall, Call, Operation, Outcome, Rule, Time};
 
 use super::Promises;
 use crate::check::bounds::{CLOCK_RESOLUTION, TIMER_DELAY};
@@ -69,14 +69,14 @@ impl Promises<'_> {
             login.completed.after(bounds.round()).max(last.map_or(Time::ZERO, |it| it.completed));
         let oldest = operation.invoked.before(ttl + TIMER_DELAY);
         if oldest <= used {
-            return report.count(&["token-kept"], 1);
+            return report.count(&[Rule::TokenKept], 1);
         }
         let exemption = self.health.impairment(
             operation.member,
             oldest.before(bounds.catch_up()),
             operation.completed,
         );
-        if report.is_owed("token-kept", exemption) {
+        if report.is_owed(Rule::TokenKept, exemption) {
             let text = format!(
                 "{} was served with a token that this member has not seen for {} ms; \
                  --auth-token-ttl is {} s",
@@ -84,7 +84,7 @@ impl Promises<'_> {
                 operation.invoked.since(used).as_millis(),
                 ttl.as_secs()
             );
-            report.safety("token-kept", Evidence::of(&[operation]), text);
+            report.find(Rule::TokenKept, Evidence::of(&[operation]), text);
         }
     }
 
@@ -93,7 +93,7 @@ impl Promises<'_> {
         let (member, from, to) = (operation.member, last.invoked, operation.completed);
         let is_refused =
             matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == INVALID_TOKEN);
-        if report.is_owed("token-dropped", self.health.impairment(member, from, to))
+        if report.is_owed(Rule::TokenDropped, self.health.impairment(member, from, to))
             && is_refused
             && !self.has_loaded(member, from, to)
         {
@@ -102,7 +102,7 @@ impl Promises<'_> {
                 "{what} was refused for an invalid token, though this member had accepted the \
                  token {since} ms earlier"
             );
-            report.safety("token-dropped", Evidence::of(&[last, operation]), text);
+            report.find(Rule::TokenDropped, Evidence::of(&[last, operation]), text);
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Call, Command, Committed, DowngradeAction, History, MembershipChange, Operation, Release,
+    Call, Command, Committed, DowngradeAction, History, MembershipChange, Operation, Release, Rule,
     ServerProcess,
 };
 
@@ -23,14 +23,14 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     let mut reasons = Reasons { history, unused, names: BTreeMap::new(), version: 0, target: None };
     for entry in log.own() {
         if let Some((is_allowed, why)) = reasons.judge(entry) {
-            report.count(&["unowed-entry"], 1);
+            report.count(&[Rule::UnowedEntry], 1);
             if !is_allowed {
                 let text = format!(
                     "the log has entry {} ({}), though {why}",
                     entry.index,
                     describe::command(&entry.command)
                 );
-                report.safety("unowed-entry", Evidence::internal(Vec::new(), entry.at), text);
+                report.find(Rule::UnowedEntry, Evidence::internal(Vec::new(), entry.at), text);
             }
         }
         reasons.note(&entry.command);

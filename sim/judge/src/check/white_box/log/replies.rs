@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use detsim_record::{
     Alarm, Blob, Body, Call, Command, ConcurrencyCall, DowngradeAction, KeyValue, MemberIndex,
-    Operation, Outcome, Release, Reply,
+    Operation, Outcome, Release, Reply, Rule,
 };
 
 use crate::check::report::{Evidence, Report};
@@ -33,17 +33,13 @@ struct State<'a> {
 
 /// What a reply says about the state.
 struct Claim<'a> {
-    rule: &'static str,
+    rule: Rule,
     /// The lowest index whose state it may show.
     from: u64,
     holds: Box<dyn Fn(&State<'_>) -> bool + 'a>,
 }
 
-fn claim<'a>(
-    rule: &'static str,
-    from: u64,
-    holds: impl Fn(&State<'_>) -> bool + 'a,
-) -> Option<Claim<'a>> {
+fn claim<'a>(rule: Rule, from: u64, holds: impl Fn(&State<'_>) -> bool + 'a) -> Option<Claim<'a>> {
     Some(Claim { rule, from, holds: Box::new(holds) })
 }
 
@@ -71,7 +67,7 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
                 describe::operation(operation),
                 state.words(rule, &operation.call)
             );
-            report.safety(rule, Evidence::of(&[operation]), text);
+            report.find(rule, Evidence::of(&[operation]), text);
         }
         let next = internals.committed.get(index as usize);
         let Some(entry) = next.filter(|_| coming.len() + open.len() > 0) else { return };
@@ -97,16 +93,16 @@ impl<'a> Claims<'a> {
         match (&operation.call, operation.outcome.as_ref()?) {
             (Call::Http { .. }, _) => {
                 let probe = Probe::of(operation)?;
-                claim("wrong-alarms", local(), move |it| probe.fits(|alarm| it.has(alarm)))
+                claim(Rule::WrongAlarms, local(), move |it| probe.fits(|alarm| it.has(alarm)))
             }
             (Call::Range(_) | Call::Put(_) | Call::Txn(_), Outcome::Ok(_)) => None,
             (_, Outcome::Ok(reply)) => self.of_reply(operation, reply),
             (call, Outcome::Fail(text) | Outcome::Unknown(text)) => match text.as_str() {
                 CORRUPT if call.is_mutation() => {
-                    claim("wrong-alarms", local(), |it| it.has(Alarm::Corrupt))
+                    claim(Rule::WrongAlarms, local(), |it| it.has(Alarm::Corrupt))
                 }
                 DOWNGRADING => {
-                    claim("wrong-status", local(), |it| it.is_downgrading != Some(false))
+                    claim(Rule::WrongStatus, local(), |it| it.is_downgrading != Some(false))
                 }
                 _ => None,
             },
@@ -117,7 +113,7 @@ impl<'a> Claims<'a> {
         let (local, current) =
             (self.log.reached(operation.member, operation), self.log.committed(operation.invoked));
         match (&operation.call, &reply.body) {
-            (call, Body::Alarms(listed)) => claim("wrong-alarms", current, move |it| {
+            (call, Body::Alarms(listed)) => claim(Rule::WrongAlarms, current, move |it| {
                 let active = &it.replay.alarms;
                 match call {
                     Call::AlarmRaise(alarm) => *listed == [*alarm] && active.contains(alarm),
@@ -132,7 +128,7 @@ impl<'a> Claims<'a> {
             (_, Body::LeaseLeases { ids }) => {
                 let mut ids = ids.clone();
                 ids.sort_unstable();
-                claim("wrong-leases", local, move |it| {
+                claim(Rule::WrongLeases, local, move |it| {
                     it.model.leases().map(|it| it.0).eq(ids.iter().copied())
                 })
             }
@@ -141,30 +137,30 @@ impl<'a> Claims<'a> {
                 Body::LeaseTimeToLive { granted_ttl_s: 1.., keys, .. },
             ) => self.of_lease(operation, id, keys),
             (_, Body::Status { .. }) => {
-                claim("wrong-status", local, |it| it.model.revision() == reply.header.revision)
+                claim(Rule::WrongStatus, local, |it| it.model.revision() == reply.header.revision)
             }
             // The hash of an earlier revision may be one that was kept from a compaction.
             (Call::HashKv { revision: 0 }, &Body::HashKv { compact_revision, .. }) => {
-                claim("wrong-status", local, move |it| {
+                claim(Rule::WrongStatus, local, move |it| {
                     it.model.compact_revision().max(0) == compact_revision.max(0)
                 })
             }
             (_, &Body::AuthStatus { is_enabled, revision }) if self.log.history.imported == 0 => {
-                claim("wrong-status", current, move |it| {
+                claim(Rule::WrongStatus, current, move |it| {
                     it.replay.access.status() == (is_enabled, revision)
                 })
             }
             (
                 Call::Downgrade { action: DowngradeAction::Validate, .. },
                 Body::Downgrade { version },
-            ) => claim("wrong-status", local, |it| {
+            ) => claim(Rule::WrongStatus, local, |it| {
                 it.is_downgrading != Some(true)
                     && it.version.is_none_or(|it| Some(it) == Release::minor_of(version))
             }),
             (Call::Concurrency(call), body) => {
                 let process = self.log.history.process_of(operation);
                 let is_etcd = process.is_none_or(|process| process.release.is_some());
-                claim("wrong-owner", current, move |state| state.bears_out(call, body, is_etcd))
+                claim(Rule::WrongOwner, current, move |state| state.bears_out(call, body, is_etcd))
             }
             _ => None,
         }
@@ -177,7 +173,7 @@ impl<'a> Claims<'a> {
         let first = self.leaders.iter().map(|it| self.log.reached(*it, operation)).min()?.min(last);
         let since = self.log.effect(first).revision + 1;
         let listed: BTreeSet<Blob> = keys.iter().cloned().collect();
-        claim("wrong-leases", last, move |State { model, .. }| {
+        claim(Rule::WrongLeases, last, move |State { model, .. }| {
             let attached = model.lease(id).map(|it| it.keys.clone()).unwrap_or_default();
             let changes = model.changes_between(since, i64::MAX);
             attached
@@ -226,11 +222,11 @@ impl State<'_> {
     }
 
     /// Describes the part of the state that a call is about.
-    fn words(&self, rule: &str, call: &Call) -> String {
+    fn words(&self, rule: Rule, call: &Call) -> String {
         let State { model, replay, .. } = self;
         let switch = |is_on| if is_on { "enabled" } else { "not enabled" };
         match call {
-            _ if rule == "wrong-alarms" => {
+            _ if rule == Rule::WrongAlarms => {
                 let each = replay
                     .alarms
                     .iter()

@@ -1,7 +1,7 @@
 //! Checks that `--force-new-cluster` leaves its member alone in the cluster. The flag rewrites the
 //! log, so this rule reads only the history.
 
-use detsim_record::{Body, Call, History, Operation, Time, Uptime};
+use detsim_record::{Body, Call, History, Operation, Rule, Time, Uptime};
 
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
@@ -18,7 +18,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
                 && it.invoked <= operation.completed
         };
         let most = 1 + history.operations.iter().filter(may_have_added).count();
-        report.count(&["wrong-list"], 1);
+        report.count(&[Rule::WrongList], 1);
         if members.len() > most {
             let text = format!(
                 "{} returned the members {}; after --force-new-cluster at {} ms, there can be at \
@@ -27,7 +27,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
                 super::log::words(members),
                 forced.0 / 1_000_000
             );
-            report.safety("wrong-list", Evidence::of(&[operation]), text);
+            report.find(Rule::WrongList, Evidence::of(&[operation]), text);
         }
     }
 }

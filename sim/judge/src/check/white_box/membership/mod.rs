@@ -18,13 +18,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
     Body, Call, CheckReport, Committed, History, Internals, MemberEntry, MemberIndex, Operation,
-    Outcome, RaftEvent, Time,
+    Outcome, RaftEvent, Rule, Time,
 };
 
 use self::log::{Change, Configuration, Log, Rules};
 use crate::check::Checker;
+use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::rules;
 use crate::check::support::attribution::is_unattributed;
 use crate::check::support::describe::{self, identities};
 
@@ -50,7 +50,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     } else {
         for log in logs.values() {
             let changes = log.changes().count();
-            report.checked(&["ignored-change"], changes, "configuration changes replayed");
+            report.checked(&[Rule::IgnoredChange], changes, "configuration changes replayed");
         }
         configurations(history, internals, &logs, &mut report);
         ignored(history, internals, &logs, &mut report);
@@ -68,7 +68,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         let is_unlinked = is_unattributed(history, internals, operation);
         listed((log, local(), is_unlinked), operation, (*added, members), &mut report);
     }
-    report.checked(rules::MEMBER_LISTS, judged, "member lists checked against the log");
+    report.checked(obligations::MEMBER_LISTS, judged, "member lists checked against the log");
     report.finish()
 }
 
@@ -142,7 +142,7 @@ fn configurations(history: &History, internals: &Internals, logs: &Logs, report:
                 identities(&due.1),
                 state.index
             );
-            report.safety("wrong-configuration", evidence(), text);
+            report.find(Rule::WrongConfiguration, evidence(), text);
         } else if matches!(fact.event, RaftEvent::Configured { .. }) && state.index != index {
             let text = format!(
                 "{} applies the membership change at index {index}, which it should have rejected: \
@@ -150,11 +150,11 @@ fn configurations(history: &History, internals: &Internals, logs: &Logs, report:
                 describe::member(history, fact.member),
                 state.index
             );
-            report.safety("void-change", evidence(), text);
+            report.find(Rule::VoidChange, evidence(), text);
         }
     }
     report.checked(
-        rules::MEMBER_CONFIGURATIONS,
+        obligations::MEMBER_CONFIGURATIONS,
         compared,
         "configurations of members checked against the log",
     );
@@ -193,7 +193,7 @@ fn ignored(history: &History, internals: &Internals, logs: &Logs, report: &mut R
             describe::member(history, applied.member)
         );
         let evidence = Evidence::internal(vec![applied.member], applied.at);
-        report.safety("ignored-change", evidence, text);
+        report.find(Rule::IgnoredChange, evidence, text);
     }
 }
 
@@ -226,7 +226,7 @@ fn role(
             "{} says that the member is {role}, but the log implies the opposite",
             describe::operation(status)
         );
-        report.safety("wrong-local-list", Evidence::of(&[status]), text);
+        report.find(Rule::WrongLocalList, Evidence::of(&[status]), text);
     }
 }
 
@@ -240,10 +240,10 @@ fn listed(
     let until = operation.completed;
     let (rule, states): (_, Vec<&Configuration>) = match &operation.call {
         Call::MemberList { linearizable: true } => {
-            ("wrong-list", log.between(operation.invoked, until).iter().collect())
+            (Rule::WrongList, log.between(operation.invoked, until).iter().collect())
         }
-        Call::MemberList { linearizable: false } => ("wrong-local-list", local.iter().collect()),
-        _ => ("wrong-reply", after_its_change(log, operation, is_unlinked)),
+        Call::MemberList { linearizable: false } => (Rule::WrongLocalList, local.iter().collect()),
+        _ => (Rule::WrongMembershipReply, after_its_change(log, operation, is_unlinked)),
     };
     let is_own = match (&operation.call, added) {
         (Call::MemberAdd { .. }, Some(id)) => {
@@ -273,7 +273,7 @@ fn listed(
         describe::operation(operation),
         log::words(members)
     );
-    report.safety(rule, Evidence::of(&[operation]), text);
+    report.find(rule, Evidence::of(&[operation]), text);
 }
 
 /// The states that the reply to a change may show. A promotion forwarded to the leader has no entry

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{MemberIndex, RaftEvent, RaftFact, Time};
+use detsim_record::{MemberIndex, RaftEvent, RaftFact, Rule, Time};
 
 use super::Raft;
 
@@ -50,7 +50,7 @@ impl Raft<'_> {
                      {before}",
                     self.name(fact.member)
                 );
-                self.violate("log-matching", vec![fact.member], fact.at, text);
+                self.violate(Rule::LogMatching, vec![fact.member], fact.at, text);
             }
             let key = (fact.cluster, term);
             let (index, other, by) = *known.entry(key).or_insert((first, before, fact.member));
@@ -64,7 +64,7 @@ impl Raft<'_> {
                      at {index} after term {other} in {earlier}",
                     self.name(fact.member),
                 );
-                self.violate("log-matching", vec![by, fact.member], fact.at, text);
+                self.violate(Rule::LogMatching, vec![by, fact.member], fact.at, text);
             }
         }
     }
@@ -79,12 +79,12 @@ impl Raft<'_> {
                     "{who} overwrites its log from index {first}, though its commit index is \
                      {commit}"
                 );
-                self.violate("committed-replaced", vec![fact.member], fact.at, text);
+                self.violate(Rule::CommittedReplaced, vec![fact.member], fact.at, text);
             }
             if leads {
                 let text =
                     format!("{who} replaces entries {first} to {last} of its log while it leads");
-                self.violate("leader-append-only", vec![fact.member], fact.at, text);
+                self.violate(Rule::LeaderAppendOnly, vec![fact.member], fact.at, text);
             }
         }
     }
@@ -144,6 +144,6 @@ impl Raft<'_> {
              term {before} committed up to {committed}",
             self.name(member)
         );
-        self.violate("leader-completeness", vec![member], at, text);
+        self.violate(Rule::LeaderCompleteness, vec![member], at, text);
     }
 }

@@ -18,12 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
     Applied, CheckReport, Command, History, Internals, MemberIndex, MembershipChange, RaftEvent,
-    RaftFact, RaftRole, RaftState, Time,
+    RaftFact, RaftRole, RaftState, Rule, Time,
 };
 
 use crate::check::Checker;
+use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::rules;
 use crate::check::support::ascending::Ascending;
 use crate::check::support::describe;
 
@@ -41,9 +41,13 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     if internals.is_inferred {
         raft.synced(internals);
         let mut report = raft.report;
-        report.checked(&["election-safety", "term-monotone"], internals.raft.len(), "role changes");
-        report.summarize("election-quorum", "elections checked against the WALs of a quorum");
-        report.summarize("commit-quorum", "puts checked against the WALs of a quorum");
+        report.checked(
+            &[Rule::ElectionSafety, Rule::TermMonotone],
+            internals.raft.len(),
+            "role changes",
+        );
+        report.summarize(Rule::ElectionQuorum, "elections checked against the WALs of a quorum");
+        report.summarize(Rule::CommitQuorum, "puts checked against the WALs of a quorum");
         report.not_checked(
             "votes, commit indices and raft logs, except what the founding members have synced: \
              the messages of real servers are not decoded",
@@ -65,9 +69,9 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     raft.leaders_complete(&internals.facts);
     raft.quorums(internals);
     let mut report = raft.report;
-    report.checked(rules::RAFT_STATES, internals.raft.len(), "raft states");
-    report.checked(rules::VOTES, internals.votes.len(), "votes that were sent");
-    report.checked(&["applied-order"], internals.applied.len(), "applied entries");
+    report.checked(obligations::RAFT_STATES, internals.raft.len(), "raft states");
+    report.checked(obligations::VOTES, internals.votes.len(), "votes that were sent");
+    report.checked(&[Rule::AppliedOrder], internals.applied.len(), "applied entries");
     count_facts(&internals.facts, &mut report);
     if internals.facts.is_empty() {
         report.not_checked(
@@ -83,17 +87,20 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
 
 /// Counts the facts of each kind that the rules check.
 fn count_facts(facts: &[RaftFact], report: &mut Report) {
-    const KINDS: [(rules::Rules, &str); 10] = [
-        (&["ack-durable"], "append acknowledgements checked against the follower's disk"),
-        (rules::COMMITS, "commits checked against the disks of a quorum"),
-        (rules::ELECTED, "elections checked for a quorum of votes and a complete log"),
-        (rules::CONFIGURATIONS, "configurations"),
-        (&["read-index"], "read indices"),
-        (&["log-matching"], "first entries of terms compared between logs"),
-        (rules::RESUMED_LOGS, "raft logs at startup checked for the loss of synced writes"),
-        (rules::DATABASES, "databases at startup checked against the log and what had been synced"),
-        (rules::REPLACEMENTS, "replacements of log entries"),
-        (rules::APPENDED_CHANGES, "configuration changes that leaders appended"),
+    const KINDS: [(obligations::Rules, &str); 10] = [
+        (&[Rule::AckDurable], "append acknowledgements checked against the follower's disk"),
+        (obligations::COMMITS, "commits checked against the disks of a quorum"),
+        (obligations::ELECTED, "elections checked for a quorum of votes and a complete log"),
+        (obligations::CONFIGURATIONS, "configurations"),
+        (&[Rule::ReadIndex], "read indices"),
+        (&[Rule::LogMatching], "first entries of terms compared between logs"),
+        (obligations::RESUMED_LOGS, "raft logs at startup checked for the loss of synced writes"),
+        (
+            obligations::DATABASES,
+            "databases at startup checked against the log and what had been synced",
+        ),
+        (obligations::REPLACEMENTS, "replacements of log entries"),
+        (obligations::APPENDED_CHANGES, "configuration changes that leaders appended"),
     ];
     let mut counts = [0; KINDS.len()];
     for fact in facts {
@@ -121,8 +128,8 @@ struct Raft<'a> {
 }
 
 impl Raft<'_> {
-    fn violate(&mut self, rule: &str, members: Vec<MemberIndex>, at: Time, text: String) {
-        self.report.safety(rule, Evidence::internal(members, at), text);
+    fn violate(&mut self, rule: Rule, members: Vec<MemberIndex>, at: Time, text: String) {
+        self.report.find(rule, Evidence::internal(members, at), text);
     }
 
     fn name(&self, member: MemberIndex) -> String {
@@ -148,7 +155,7 @@ impl Raft<'_> {
                     self.name(state.member),
                     self.name(by)
                 );
-                self.violate("election-safety", vec![by, state.member], state.at, text);
+                self.violate(Rule::ElectionSafety, vec![by, state.member], state.at, text);
             }
         }
     }
@@ -166,7 +173,7 @@ impl Raft<'_> {
                     vote.candidate,
                     vote.term
                 );
-                self.violate("vote-once", vec![vote.member], vote.at, text);
+                self.violate(Rule::VoteOnce, vec![vote.member], vote.at, text);
             }
         }
     }
@@ -177,8 +184,8 @@ impl Raft<'_> {
         for state in states {
             if let Some(before) = last.insert((state.member, state.incarnation), state) {
                 for (rule, what, from, to) in [
-                    ("term-monotone", "term", before.term, state.term),
-                    ("commit-monotone", "commit index", before.commit, state.commit),
+                    (Rule::TermMonotone, "term", before.term, state.term),
+                    (Rule::CommitMonotone, "commit index", before.commit, state.commit),
                 ] {
                     if to < from {
                         let who = self.name(state.member);
@@ -196,7 +203,7 @@ impl Raft<'_> {
                         before.vote,
                         state.vote
                     );
-                    self.violate("vote-once", vec![state.member], state.at, text);
+                    self.violate(Rule::VoteOnce, vec![state.member], state.at, text);
                 }
             }
             if state.commit > state.last_index {
@@ -206,7 +213,7 @@ impl Raft<'_> {
                     state.commit,
                     state.last_index
                 );
-                self.violate("commit-beyond-log", vec![state.member], state.at, text);
+                self.violate(Rule::CommitBeyondLog, vec![state.member], state.at, text);
             }
         }
     }
@@ -226,7 +233,7 @@ impl Raft<'_> {
                     applied.term,
                     self.name(by)
                 );
-                self.violate("log-matching", vec![by, applied.member], applied.at, text);
+                self.violate(Rule::LogMatching, vec![by, applied.member], applied.at, text);
             }
         }
         let mut before: Option<((u64, u64), u64)> = None;
@@ -239,7 +246,7 @@ impl Raft<'_> {
                     "term {term} of index {} is below term {earlier_term} of index {}",
                     key.1, earlier.1
                 );
-                self.violate("log-matching", vec![member], Time::ZERO, text);
+                self.violate(Rule::LogMatching, vec![member], Time::ZERO, text);
             }
             before = Some((key, term));
         }
@@ -252,7 +259,7 @@ impl Raft<'_> {
                     "index {} was committed in term {} and applied in term {term}",
                     entry.index, entry.term
                 );
-                self.violate("log-matching", vec![member], entry.at, text);
+                self.violate(Rule::LogMatching, vec![member], entry.at, text);
             }
         }
     }
@@ -269,7 +276,7 @@ impl Raft<'_> {
                     self.name(applied.member),
                     applied.index
                 );
-                self.violate("applied-order", vec![applied.member], applied.at, text);
+                self.violate(Rule::AppliedOrder, vec![applied.member], applied.at, text);
             }
         }
     }
@@ -301,7 +308,7 @@ impl Raft<'_> {
                     state.term,
                     state.last_index
                 );
-                self.violate("leader-completeness", vec![state.member], state.at, text);
+                self.violate(Rule::LeaderCompleteness, vec![state.member], state.at, text);
             }
         }
     }
@@ -319,7 +326,7 @@ impl Raft<'_> {
                 MembershipChange::Promote(id) if learners.remove(&(entry.cluster, *id)) => *id,
                 _ => continue,
             };
-            self.report.count(&["promoted-unready"], 1);
+            self.report.count(&[Rule::PromotedUnready], 1);
             let held = internals.raft.iter().filter(|state| {
                 state.cluster == entry.cluster && state.at <= entry.at && state.identity == voter
             });
@@ -328,7 +335,7 @@ impl Raft<'_> {
                     "the learner {voter:x} is promoted at index {}, though its log is still empty",
                     entry.index
                 );
-                self.violate("promoted-unready", Vec::new(), entry.at, text);
+                self.violate(Rule::PromotedUnready, Vec::new(), entry.at, text);
             }
         }
     }

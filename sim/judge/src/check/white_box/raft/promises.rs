@@ -2,7 +2,7 @@
 //! covers everything committed when it was requested. At startup, the log and the database hold
 //! everything that was synced, and are consistent with each other.
 
-use detsim_record::{RaftEvent, RaftFact, VoteSent};
+use detsim_record::{RaftEvent, RaftFact, Rule, VoteSent};
 
 use super::Raft;
 
@@ -21,7 +21,7 @@ impl Raft<'_> {
                 vote.candidate,
                 vote.term
             );
-            self.violate("vote-durable", vec![vote.member], vote.at, text);
+            self.violate(Rule::VoteDurable, vec![vote.member], vote.at, text);
         }
     }
 
@@ -37,7 +37,7 @@ impl Raft<'_> {
                          disk holds it up to {durable}",
                         self.name(fact.member)
                     );
-                    self.violate("ack-durable", vec![fact.member], fact.at, text);
+                    self.violate(Rule::AckDurable, vec![fact.member], fact.at, text);
                 }
                 RaftEvent::ReadIndex { index, floor } if index < floor => {
                     let text = format!(
@@ -45,7 +45,7 @@ impl Raft<'_> {
                          was already committed when it requested the read index",
                         self.name(fact.member)
                     );
-                    self.violate("read-index", vec![fact.member], fact.at, text);
+                    self.violate(Rule::ReadIndex, vec![fact.member], fact.at, text);
                 }
                 _ => {}
             }
@@ -76,7 +76,7 @@ impl Raft<'_> {
                     "the disk of {who} synced the entry of term {promised_term} at index \
                      {promised}; the log that it starts from {found}"
                 );
-                self.violate("log-lost", vec![fact.member], fact.at, text);
+                self.violate(Rule::LogLost, vec![fact.member], fact.at, text);
             }
             let is_other_vote = promised_vote.1 != 0 && found_vote != promised_vote;
             if found_vote.0 < promised_vote.0 || found_vote.0 == promised_vote.0 && is_other_vote {
@@ -85,7 +85,7 @@ impl Raft<'_> {
                      with a vote for {:x}",
                     promised_vote.0, promised_vote.1, found_vote.0, found_vote.1
                 );
-                self.violate("vote-lost", vec![fact.member], fact.at, text);
+                self.violate(Rule::VoteLost, vec![fact.member], fact.at, text);
             }
         }
     }
@@ -99,33 +99,33 @@ impl Raft<'_> {
                 continue;
             };
             let who = self.name(fact.member);
-            let mut broken = |rule: &str, text: String| {
+            let mut broken = |rule: Rule, text: String| {
                 self.violate(rule, vec![fact.member], fact.at, text);
             };
             if let Some(first) = damage.first() {
                 let text = format!("{who} starts from a damaged database: {first}");
-                broken("database-damaged", text);
+                broken(Rule::DatabaseDamaged, text);
             }
             if consistent < snapshot {
                 let text = format!(
                     "{who} starts with a raft snapshot at index {snapshot}, but its database's \
                      consistent index is only {consistent}"
                 );
-                broken("database-behind-snapshot", text);
+                broken(Rule::DatabaseBehindSnapshot, text);
             }
             if consistent > last {
                 let text = format!(
                     "{who} starts from a database with consistent index {consistent}, but its log \
                      ends at index {last}"
                 );
-                broken("database-ahead-of-log", text);
+                broken(Rule::DatabaseAheadOfLog, text);
             }
             if consistent < promised {
                 let text = format!(
                     "{who} starts from a database with consistent index {consistent}, though it \
                      had synced one with index {promised}"
                 );
-                broken("database-lost", text);
+                broken(Rule::DatabaseLost, text);
             }
         }
     }

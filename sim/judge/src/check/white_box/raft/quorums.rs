@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Internals, MemberIndex, RaftEvent, RaftFact, Time};
+use detsim_record::{Internals, MemberIndex, RaftEvent, RaftFact, Rule, Time};
 
 use super::Raft;
 use crate::check::support::describe::identities;
@@ -94,7 +94,7 @@ impl Raft<'_> {
                          only up to index {applied} and the previous change is at {before}",
                         self.name(fact.member)
                     );
-                    self.violate("one-change", vec![fact.member], fact.at, text);
+                    self.violate(Rule::OneChange, vec![fact.member], fact.at, text);
                 }
                 RaftEvent::Elected { term, .. } => {
                     let configured = known.configured.get(&process).copied().unwrap_or_default();
@@ -121,7 +121,7 @@ impl Raft<'_> {
                              though the entry there is of term {entry_term}",
                             self.name(fact.member)
                         );
-                        self.violate("commit-old-term", vec![fact.member], fact.at, text);
+                        self.violate(Rule::CommitOldTerm, vec![fact.member], fact.at, text);
                     }
                 }
                 _ => {}
@@ -147,7 +147,7 @@ impl Raft<'_> {
                 identities(before),
                 identities(voters)
             );
-            self.violate("quorum-overlap", vec![fact.member], fact.at, text);
+            self.violate(Rule::QuorumOverlap, vec![fact.member], fact.at, text);
         }
         let key = (fact.cluster, index);
         let given = (voters, learners, fact.member);
@@ -187,7 +187,7 @@ impl Raft<'_> {
                 identities(others),
                 identities(other_learners)
             );
-            self.violate("configuration-agreement", vec![by, fact.member], fact.at, text);
+            self.violate(Rule::ConfigurationAgreement, vec![by, fact.member], fact.at, text);
         }
     }
 
@@ -209,7 +209,7 @@ impl Raft<'_> {
                 identities(configured.voters),
                 identities(configured.learners)
             );
-            self.violate("election-quorum", vec![fact.member], at, text);
+            self.violate(Rule::ElectionQuorum, vec![fact.member], at, text);
         }
         let was_voter = at == configured.until && configured.before.contains(&fact.identity);
         if !was_voter && !configured.voters.contains(&fact.identity) {
@@ -217,7 +217,7 @@ impl Raft<'_> {
                 "{who} becomes leader of term {term}, and is not among the voters {}",
                 identities(configured.voters)
             );
-            self.violate("leader-not-voter", vec![fact.member], at, text);
+            self.violate(Rule::LeaderNotVoter, vec![fact.member], at, text);
         }
     }
 
@@ -238,7 +238,7 @@ impl Raft<'_> {
             identities(&held),
             identities(configured.learners)
         );
-        self.violate("commit-quorum", vec![fact.member], fact.at, text);
+        self.violate(Rule::CommitQuorum, vec![fact.member], fact.at, text);
     }
 }
 

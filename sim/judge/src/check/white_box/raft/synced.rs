@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Call, Command, Committed, Internals, MemberIndex, Outcome, RaftRole, Time, WalSync,
+    Call, Command, Committed, Internals, MemberIndex, Outcome, RaftRole, Rule, Time, WalSync,
 };
 
 use super::Raft;
@@ -39,7 +39,7 @@ impl Raft<'_> {
             let before = syncs.iter().take_while(|it| it.at <= state.at);
             let voted = before.filter(|it| it.vote == (state.term, state.identity));
             let count = BTreeSet::from_iter(voted.map(|it| it.member)).len();
-            self.report.count(&["election-quorum"], 1);
+            self.report.count(&[Rule::ElectionQuorum], 1);
             if count <= voters / 2 {
                 let text = format!(
                     "{} becomes leader of term {}, but only {count} of {voters} voters have synced \
@@ -47,7 +47,7 @@ impl Raft<'_> {
                     self.name(state.member),
                     state.term
                 );
-                self.violate("election-quorum", vec![state.member], state.at, text);
+                self.violate(Rule::ElectionQuorum, vec![state.member], state.at, text);
             }
         }
     }
@@ -78,7 +78,7 @@ impl Raft<'_> {
                 own.get(own.partition_point(|it| it.0 < (entry.term, entry.index)))
             });
             let count = firsts.filter(|it| it.1 <= put.completed).count();
-            self.report.count(&["commit-quorum"], 1);
+            self.report.count(&[Rule::CommitQuorum], 1);
             if count <= voters / 2 {
                 let text = format!(
                     "{} was acknowledged when only {count} of {voters} voters had synced its entry, \
@@ -86,7 +86,7 @@ impl Raft<'_> {
                     describe::operation(put),
                     entry.index
                 );
-                self.report.safety("commit-quorum", Evidence::of(&[put]), text);
+                self.report.find(Rule::CommitQuorum, Evidence::of(&[put]), text);
             }
         }
     }

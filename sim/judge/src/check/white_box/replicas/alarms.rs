@@ -1,7 +1,7 @@
 //! The alarms that members raise by themselves. CORRUPT needs members that differ; `space` checks
 //! NOSPACE.
 
-use detsim_record::{Alarm, Call, Command, Committed, History, Internals};
+use detsim_record::{Alarm, Call, Command, Committed, History, Internals, Rule};
 
 use crate::check::report::{Evidence, Report};
 
@@ -24,13 +24,13 @@ pub(super) fn corrupt(internals: &Internals, may_differ: bool, report: &mut Repo
         false => "no two members ever differed",
     };
     for (entry, member) in raised(&internals.committed, Alarm::Corrupt) {
-        report.count(&["false-alarm"], 1);
+        report.count(&[Rule::FalseAlarm], 1);
         if !may_differ {
             let text = format!(
                 "entry {} raises a CORRUPT alarm for member {member:x}, though {why}",
                 entry.index
             );
-            report.safety("false-alarm", Evidence::internal(Vec::new(), entry.at), text);
+            report.find(Rule::FalseAlarm, Evidence::internal(Vec::new(), entry.at), text);
         }
     }
 }

@@ -1,9 +1,8 @@
 //! Checks that members apply each committed lease expiry. They may refuse one only if the leader
 //! proposed it before applying the entry that enabled authentication.
 
-use detsim_record::{Command, Committed, History, Internals, Time};
+use detsim_record::{Command, Committed, Exemption, History, Internals, Rule, Time};
 
-use crate::check::exemptions::Exemption;
 use crate::check::health::{Health, Window};
 use crate::check::report::{Evidence, Report};
 use crate::check::support::attribution::uses_authentication;
@@ -35,13 +34,13 @@ pub(super) fn check(
         let is_in_flight =
             is_refused && is_in_flight(history, internals, &log[..=position], health);
         let exemption = health.grant(Exemption::ExpiryInFlight).filter(|_| is_in_flight);
-        if report.is_owed("expiry-refused", exemption) && is_refused {
+        if report.is_owed(Rule::ExpiryRefused, exemption) && is_refused {
             let text = format!(
                 "the expiry of lease {id} at index {} has no effect, though its leader knew by \
                  then that authentication is enabled",
                 entry.index
             );
-            report.safety("expiry-refused", Evidence::internal(Vec::new(), entry.at), text);
+            report.find(Rule::ExpiryRefused, Evidence::internal(Vec::new(), entry.at), text);
         }
     }
 }

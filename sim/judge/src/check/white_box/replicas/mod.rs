@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Applied, Body, Call, CheckReport, Committed, History, Internals, MemberIndex, OpId, Outcome,
-    Sample,
+    Rule, Sample,
 };
 
 use crate::check::Checker;
@@ -95,7 +95,7 @@ fn hashes(history: &History, health: &Health<'_>, report: &mut Report) {
         if let Some(exemption) =
             health.bit_rot(operation.member, operation.invoked, operation.completed)
         {
-            report.exempt("hash-mismatch", exemption);
+            report.exempt(Rule::HashMismatch, exemption);
             continue;
         }
         let key = (reply.header.cluster_id, hash_revision, compact_revision);
@@ -108,8 +108,8 @@ fn hashes(history: &History, health: &Health<'_>, report: &mut Report) {
                 members: vec![member, operation.member],
                 at: operation.completed,
             };
-            report.safety(
-                "hash-mismatch",
+            report.find(
+                Rule::HashMismatch,
                 evidence,
                 format!(
                     "at revision {hash_revision}, compacted at {compact_revision}, {} hashes to \
@@ -120,7 +120,7 @@ fn hashes(history: &History, health: &Health<'_>, report: &mut Report) {
             );
         }
     }
-    report.checked(&["hash-mismatch"], compared, "HashKV answers compared with an earlier one");
+    report.checked(&[Rule::HashMismatch], compared, "HashKV answers compared with an earlier one");
 }
 
 /// Checks that the state after each entry is the same in every process. Returns whether any
@@ -137,7 +137,7 @@ fn digests(
     let (mut rotten, mut compared) = (false, 0);
     for applied in &internals.applied {
         if let Some(exemption) = health.bit_rot(applied.member, applied.at, applied.at) {
-            report.exempt("replica-divergence", exemption);
+            report.exempt(Rule::ReplicaDivergence, exemption);
             rotten = true;
             continue;
         }
@@ -157,10 +157,10 @@ fn digests(
             at: applied.at,
         };
         let text = differences::explain(history, internals, differences, (known, applied));
-        report.safety("replica-divergence", evidence, text);
+        report.find(Rule::ReplicaDivergence, evidence, text);
     }
     report.checked(
-        &["replica-divergence"],
+        &[Rule::ReplicaDivergence],
         compared - first.len(),
         "state digests compared after applying an entry",
     );
@@ -180,14 +180,14 @@ impl FromModel {
         self.revisions.into_iter().for_each(|violation| report.violation(violation));
         for Difference { member, index, at, what, is_one_bit, .. } in self.differences {
             let exemption = health.bit_rot(member, at, at).filter(|_| is_one_bit);
-            if !report.is_owed("model-divergence", exemption) {
+            if !report.is_owed(Rule::ModelDivergence, exemption) {
                 continue;
             }
             let who = describe::member(history, member);
             let text =
                 format!("after entry {index} {who} differs from what the log implies in {what}");
             let evidence = Evidence::internal(vec![member], at);
-            report.safety("model-divergence", evidence, text);
+            report.find(Rule::ModelDivergence, evidence, text);
         }
     }
 }
@@ -232,12 +232,12 @@ fn against_model(
         revisions += compare_revisions(history, internals, cluster, &after, &mut found.revisions);
     }
     report.checked(
-        &["model-divergence"],
+        &[Rule::ModelDivergence],
         revisions,
         "members' revisions after a raft entry compared with a reference model",
     );
     // Those that differ are counted when they are reported.
-    report.count(&["model-divergence"], samples - found.differences.len());
+    report.count(&[Rule::ModelDivergence], samples - found.differences.len());
     report.note(samples, "members' full states compared with a reference model");
     found
 }
@@ -266,7 +266,7 @@ fn compare_revisions(
             describe::member(history, applied.member),
             applied.revision
         );
-        found.push(Violation { rule: "model-divergence", evidence, explanation });
+        found.push(Violation { rule: Rule::ModelDivergence, evidence, explanation });
     }
     compared
 }

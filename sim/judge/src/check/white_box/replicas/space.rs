@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use detsim_record::{Alarm, Blob, Call, Command, Committed, History, ServerProcess, Time};
+use detsim_record::{Alarm, Blob, Call, Command, Committed, History, Rule, ServerProcess, Time};
 
 use super::alarms::raised;
 use crate::check::bounds::{COPIED_BYTES, row_bytes};
@@ -139,14 +139,14 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
         // A commit writes the last rows again, and frees their old pages only afterwards.
         let most = 3 * rows + alarm.index * COPIED_BYTES;
         let quota = log.history.settings.quota_bytes;
-        report.count(&["false-alarm"], 1);
+        report.count(&[Rule::FalseAlarm], 1);
         if most < quota {
             let text = format!(
                 "entry {} raises a NOSPACE alarm for member {member:x}, though its database can \
                  have at most {most} bytes of a quota of {quota}",
                 alarm.index
             );
-            return report.safety("false-alarm", Evidence::internal(Vec::new(), alarm.at), text);
+            return report.find(Rule::FalseAlarm, Evidence::internal(Vec::new(), alarm.at), text);
         }
     }
     check_reuse(log, report);
@@ -172,14 +172,18 @@ fn check_reuse(log: &Progress<'_>, report: &mut Report) {
                 "NOSPACE alarms: etcd may grow during a snapshot or a long compaction",
             );
         }
-        report.count(&["needless-alarm"], 1);
+        report.count(&[Rule::NeedlessAlarm], 1);
         if most < quota {
             let text = format!(
                 "entry {} raises a NOSPACE alarm for member {member:x}, though with its \
                  compactions the database needs at most {most} bytes of a quota of {quota}",
                 alarm.index
             );
-            return report.safety("needless-alarm", Evidence::internal(Vec::new(), alarm.at), text);
+            return report.find(
+                Rule::NeedlessAlarm,
+                Evidence::internal(Vec::new(), alarm.at),
+                text,
+            );
         }
     }
 }

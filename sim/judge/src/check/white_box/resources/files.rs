@@ -1,12 +1,12 @@
 //! Checks file purging. Every 30 s by its own clock, a member deletes old files beyond
 //! `--max-snapshots` and `--max-wals`, except log segments that a snapshot still needs.
 
-use detsim_record::{FileStats, ResourceSample};
+use detsim_record::{FileStats, ResourceSample, Rule};
 
 use super::Process;
 use crate::check::bounds::{PURGE_INTERVAL, TIMER_DELAY};
+use crate::check::obligations;
 use crate::check::report::Report;
-use crate::check::rules;
 
 impl Process<'_> {
     /// Checks that purges are requested on time and leave no excess files.
@@ -20,7 +20,7 @@ impl Process<'_> {
                 return;
             }
             let files = measurements.files;
-            report.count(rules::FILES, 1);
+            report.count(obligations::FILES, 1);
             match requested {
                 Some((since, before)) if files.requested == before.requested => {
                     let waited = measurements.clock_ms.saturating_sub(since.clock_ms);
@@ -29,7 +29,7 @@ impl Process<'_> {
                             "has not purged its files for {waited} ms; the purge interval is {} ms",
                             PURGE_INTERVAL.as_millis()
                         );
-                        return self.find("purge-missed", measurements, &text, report);
+                        return self.find(Rule::PurgeMissed, measurements, &text, report);
                     }
                 }
                 _ => requested = Some((measurements, files)),
@@ -39,7 +39,7 @@ impl Process<'_> {
                 if let Some(text) =
                     excess(measurements, files, snapshot.map(|(_, snapshot)| *snapshot))
                 {
-                    return self.find("files-kept", measurements, &text, report);
+                    return self.find(Rule::FilesKept, measurements, &text, report);
                 }
             }
             match known.last_mut() {

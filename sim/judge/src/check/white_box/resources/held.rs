@@ -2,7 +2,7 @@
 //! database states, partly received databases and temporary files must be gone by the end of a
 //! fault-free period.
 
-use detsim_record::{Call, Held, Operation};
+use detsim_record::{Call, Held, Operation, Rule};
 
 use super::Process;
 use crate::check::health::Health;
@@ -38,7 +38,7 @@ impl Process<'_> {
             {
                 continue;
             }
-            report.count(&["left-behind"], 1);
+            report.count(&[Rule::LeftBehind], 1);
             for (what, count) in KINDS {
                 if samples.iter().all(|it| count(&it.held) > 0) {
                     let quiet = last.at.since(period.healed).as_millis();
@@ -46,7 +46,7 @@ impl Process<'_> {
                         "still has {what}, {quiet} ms after the last fault: {}",
                         count(&last.held)
                     );
-                    return self.find("left-behind", last, &text, report);
+                    return self.find(Rule::LeftBehind, last, &text, report);
                 }
             }
         }

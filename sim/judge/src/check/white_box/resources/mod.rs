@@ -17,14 +17,14 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Call, CheckReport, History, Internals, LogStats, MemberIndex, Operation, Outcome,
-    ResourceSample, Severity,
+    ResourceSample, Rule,
 };
 
 use crate::check::Checker;
 use crate::check::bounds::TIMER_DELAY;
 use crate::check::health::Health;
+use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::rules;
 use crate::check::support::describe;
 use crate::check::support::steps::{Step, taken};
 
@@ -70,7 +70,7 @@ pub(in crate::check) fn check(
         process.held(health, &mut report);
     }
     report.checked(
-        rules::RESOURCES,
+        obligations::RESOURCES,
         internals.measured.len(),
         "samples of members' resource usage checked against limits",
     );
@@ -84,12 +84,12 @@ struct Process<'a> {
 }
 
 impl Process<'_> {
-    fn find(&self, rule: &str, measurements: &ResourceSample, what: &str, report: &mut Report) {
+    fn find(&self, rule: Rule, measurements: &ResourceSample, what: &str, report: &mut Report) {
         let name = describe::member(self.history, measurements.member);
         let at = measurements.at.0 / 1_000_000;
         let text = format!("at {at} ms {name} {what}");
         let evidence = Evidence::internal(vec![measurements.member], measurements.at);
-        report.find(Severity::Safety, rule, evidence, text);
+        report.find(rule, evidence, text);
     }
 
     /// The in-memory log keeps only the configured catch-up entries below the database's index.
@@ -108,7 +108,7 @@ impl Process<'_> {
             };
             let Some(covered) = cut_behind(before, log) else { continue };
             since = Some(log);
-            report.count(&["log-kept"], 1);
+            report.count(&[Rule::LogKept], 1);
             let due = covered.saturating_sub(log.catchup_entries);
             if log.base < due {
                 let text = format!(
@@ -118,7 +118,7 @@ impl Process<'_> {
                     log.last,
                     log.catchup_entries
                 );
-                return self.find("log-kept", measurements, &text, report);
+                return self.find(Rule::LogKept, measurements, &text, report);
             }
         }
     }
@@ -129,7 +129,7 @@ impl Process<'_> {
             let (streams, open) = measurements.streams;
             if streams > open {
                 let text = format!("has {streams} streams, but clients have only {open} open");
-                return self.find("streams-kept", measurements, &text, report);
+                return self.find(Rule::StreamsKept, measurements, &text, report);
             }
             let (watchers, reported) = measurements.watchers;
             if watchers > reported + measurements.queued_answers {
@@ -137,14 +137,14 @@ impl Process<'_> {
                     "has {watchers} watchers; clients know of {reported}, and {} responses are queued",
                     measurements.queued_answers
                 );
-                return self.find("watchers-kept", measurements, &text, report);
+                return self.find(Rule::WatchersKept, measurements, &text, report);
             }
             if measurements.without_room > 0 {
                 let text = format!(
                     "has sent {} responses on streams whose flow-control window was full",
                     measurements.without_room
                 );
-                return self.find("sent-without-room", measurements, &text, report);
+                return self.find(Rule::SentWithoutRoom, measurements, &text, report);
             }
         }
     }
@@ -158,7 +158,7 @@ impl Process<'_> {
                      writes above {BEHIND_MAX}",
                     measurements.taken_behind
                 );
-                return self.find("backlog-exceeded", measurements, &text, report);
+                return self.find(Rule::BacklogExceeded, measurements, &text, report);
             }
             if measurements.longest_wait_ms
                 > measurements.wait_limit_ms + TIMER_DELAY.as_millis() as u64
@@ -167,7 +167,7 @@ impl Process<'_> {
                     "has a proposal that has waited {} ms; {} ms is the limit",
                     measurements.longest_wait_ms, measurements.wait_limit_ms
                 );
-                return self.find("proposal-kept", measurements, &text, report);
+                return self.find(Rule::ProposalKept, measurements, &text, report);
             }
         }
     }
@@ -181,18 +181,18 @@ impl Process<'_> {
                     "has {} appends in flight to one peer; {INFLIGHT_MAX} is the limit",
                     measurements.appends_in_flight
                 );
-                return self.find("inflight-exceeded", measurements, &text, report);
+                return self.find(Rule::InflightExceeded, measurements, &text, report);
             }
             let (kept, awaited) = measurements.requests;
             if kept > awaited {
                 let text =
                     format!("keeps {kept} pending requests, but clients wait for only {awaited}");
-                return self.find("requests-kept", measurements, &text, report);
+                return self.find(Rule::RequestsKept, measurements, &text, report);
             }
             let (leases, times) = measurements.leases;
             if times > leases {
                 let text = format!("has {times} expiry timers for {leases} leases");
-                return self.find("lease-times-kept", measurements, &text, report);
+                return self.find(Rule::LeaseTimesKept, measurements, &text, report);
             }
         }
     }
@@ -217,7 +217,7 @@ impl Process<'_> {
         }
         let until = smaller.map_or(last.at, |at| at.min(last.at));
         for operation in of_member().filter(|it| it.invoked > above.at && it.completed <= until) {
-            report.count(&["quota-exceeded"], 1);
+            report.count(&[Rule::QuotaExceeded], 1);
             if has_put(operation) {
                 let text = format!(
                     "has a database of {} bytes, above its quota of {}, and acknowledges {}",
@@ -225,7 +225,7 @@ impl Process<'_> {
                     above.quota_bytes.unwrap_or_default(),
                     describe::operation(operation)
                 );
-                return self.find("quota-exceeded", above, &text, report);
+                return self.find(Rule::QuotaExceeded, above, &text, report);
             }
         }
     }

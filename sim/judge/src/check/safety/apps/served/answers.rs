@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Blob, Body, Call, Operation, Range, RangeReply, Reply, TxnOp};
+use detsim_record::{Blob, Body, Call, Operation, Range, RangeReply, Reply, Rule, TxnOp};
 
 use super::changes::{Change, Changes};
 use super::{Server, Wrong};
@@ -28,12 +28,14 @@ pub(super) fn learn<'a>(
         if let Some((key, change)) = written {
             changes
                 .learn(key, reply.header.revision, change)
-                .map_err(|it| ("write-not-kept", it))?;
+                .map_err(|it| (Rule::WriteNotKept, it))?;
         }
         let (kvs, lacks_values) = step.kvs();
         for kv in kvs {
             let change = Change::Put((!lacks_values).then_some(&kv.value));
-            changes.learn(&kv.key, kv.mod_revision, change).map_err(|it| ("wrong-answer", it))?;
+            changes
+                .learn(&kv.key, kv.mod_revision, change)
+                .map_err(|it| (Rule::WrongAnswer, it))?;
         }
     }
     Ok(())
@@ -46,7 +48,7 @@ pub(super) fn check(server: &Server<'_>, call: &Operation, reply: &Reply) -> Res
     let has_written = taken.steps.iter().any(Step::is_change) || has_put(&call.call, reply);
     if has_written && revision <= floor {
         let text = format!("wrote revision {revision}, after revision {floor} was acknowledged");
-        return Err(("write-not-kept", text));
+        return Err((Rule::WriteNotKept, text));
     }
     // A cache may answer with an old header, as long as the keys have not changed since.
     let after = revision.max(floor);
@@ -58,7 +60,7 @@ pub(super) fn check(server: &Server<'_>, call: &Operation, reply: &Reply) -> Res
         && let Some(upstream) = &server.changes.upstream
         && upstream.holds(&txn.compare, view.before) == Some(!reply.succeeded)
     {
-        return Err(("wrong-answer", format!("took the wrong branch at revision {after}")));
+        return Err((Rule::WrongAnswer, format!("took the wrong branch at revision {after}")));
     }
     for step in taken.steps {
         if let Step::Range { range, reply, .. } = step {
@@ -70,7 +72,7 @@ pub(super) fn check(server: &Server<'_>, call: &Operation, reply: &Reply) -> Res
         if let Step::Delete { delete, .. } = step {
             let mut keys = server.changes.within(Span::new(&delete.key, &delete.range_end));
             let left = keys.try_for_each(|(key, _)| view.shows(key, 0));
-            left.map_err(|(_, text)| ("write-not-kept", text))?;
+            left.map_err(|(_, text)| (Rule::WriteNotKept, text))?;
         }
     }
     Ok(())
@@ -94,7 +96,10 @@ impl View<'_> {
     fn range(&self, range: &Range, reply: &RangeReply) -> Result<(), Wrong> {
         let span = Span::new(&range.key, &range.range_end);
         if let Some(kv) = reply.kvs.iter().find(|kv| !span.holds(&kv.key)) {
-            return Err(("wrong-answer", format!("shows {:?}, which it did not ask for", kv.key)));
+            return Err((
+                Rule::WrongAnswer,
+                format!("shows {:?}, which it did not ask for", kv.key),
+            ));
         }
         let mut dated = reply.kvs.iter().filter(|kv| kv.mod_revision != 0);
         dated.try_for_each(|kv| self.shows(&kv.key, kv.mod_revision))?;
@@ -111,7 +116,7 @@ impl View<'_> {
         let (Server { changes, deletable, .. }, after) = (self.server, self.after);
         if modified > after {
             let text = format!("shows {key:?} as of revision {modified} in the state of {after}");
-            return Err(("wrong-answer", text));
+            return Err((Rule::WrongAnswer, text));
         }
         let Some(of_key) = changes.of_key(key) else { return Ok(()) };
         let Some((&last, change)) = of_key.range(..=self.before).next_back() else { return Ok(()) };
@@ -125,6 +130,6 @@ impl View<'_> {
             _ => return Ok(()),
         };
         let text = format!("shows {key:?} {shown}, though it was {change} at revision {last}");
-        Err(("stale-answer", text))
+        Err((Rule::StaleAnswer, text))
     }
 }

@@ -16,7 +16,7 @@ mod watches;
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Call, History, MemberIndex, Operation, Sequence, Severity, Time, words};
+use detsim_record::{Call, History, MemberIndex, Operation, Rule, Sequence, Time, words};
 
 use self::changes::Changes;
 use self::proxy::Upstream;
@@ -27,7 +27,7 @@ use crate::check::support::real_time::HighestRevisions;
 use crate::check::support::steps::DeletableKeys;
 
 /// A violated rule, and what is wrong with the call.
-type Wrong = (&'static str, String);
+type Wrong = (Rule, String);
 
 /// What is known of one application that serves the API.
 struct Server<'a> {
@@ -67,14 +67,15 @@ pub(super) fn check(history: &History, timeline: Option<&Timeline>, report: &mut
             deletable: (!is_proxy && !is_unread).then(|| DeletableKeys::of(all)),
         };
         let (answers, events) = server.check(all, &calls, report);
-        let rules = ["write-not-kept", "stale-answer", "wrong-answer"];
+        let rules = [Rule::WriteNotKept, Rule::StaleAnswer, Rule::WrongAnswer];
         report.checked(&rules, answers, &format!("answers of {name}, against {basis}"));
-        report.checked(&["wrong-events"], events, &format!("events of {name}, against {basis}"));
+        report.checked(&[Rule::WrongEvents], events, &format!("events of {name}, against {basis}"));
         report.not_checked(format!(
             "what {name} answered other than keys, values and revisions, such as leases and errors"
         ));
     }
-    report.summarize(watches::WITHHELD, "watches on applications required to deliver every event");
+    report
+        .summarize(Rule::EventsWithheld, "watches on applications required to deliver every event");
 }
 
 fn highest<'a>(operations: impl Iterator<Item = &'a Operation>) -> HighestRevisions<'a> {
@@ -137,8 +138,6 @@ impl<'a> Server<'a> {
         let request = describe::call(&call.call);
         let text = format!("the call of {from} to {to} ({}) {fact}", words::cut(&request, 70));
         let hosts = std::iter::once(call.member).chain(caller.host).collect();
-        let severity =
-            if rule == watches::WITHHELD { Severity::Liveness } else { Severity::Safety };
-        report.find(severity, rule, Evidence::internal(hosts, at), text);
+        report.find(rule, Evidence::internal(hosts, at), text);
     }
 }

@@ -2,16 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{Blob, Call, Event, History, MemberIndex, Operation, Time, Watch, Watched};
+use detsim_record::{
+    Blob, Call, Event, History, MemberIndex, Operation, Rule, Time, Watch, Watched,
+};
 
 use super::changes::{Change, Changes};
 use super::{Server, Wrong};
 use crate::check::report::Report;
 use crate::check::safety::watch::delivered_up_to;
 use crate::model::Span;
-
-const WRONG: &str = "wrong-events";
-pub(super) const WITHHELD: &str = "events-withheld";
 
 /// A watch with its messages.
 pub(super) struct Received<'a> {
@@ -41,14 +40,14 @@ impl<'a> Received<'a> {
         self.events().try_for_each(|(at, Event { is_delete, kv, .. })| {
             let learned =
                 changes.learn(&kv.key, kv.mod_revision, Change::of(*is_delete, &kv.value));
-            learned.map_err(|text| (at, (WRONG, text)))
+            learned.map_err(|text| (at, (Rule::WrongEvents, text)))
         })
     }
 
     pub fn check(&self, server: &Server<'_>, report: &mut Report) -> Result<(), (Time, Wrong)> {
         let mut owed = self.owed(&server.changes);
         for Watched { at, message, .. } in &self.messages {
-            let wrong = |text| Err((*at, (WRONG, text)));
+            let wrong = |text| Err((*at, (Rule::WrongEvents, text)));
             let missed = |owed: &BTreeSet<(i64, &Blob)>, up_to| match owed.first() {
                 Some((revision, key)) if *revision <= up_to => {
                     wrong(format!("skips the change of {key:?} at revision {revision}"))
@@ -70,10 +69,10 @@ impl<'a> Received<'a> {
             }
         }
         let Some((until, due)) = self.due(server) else { return Ok(()) };
-        report.count(&[WITHHELD], 1);
+        report.count(&[Rule::EventsWithheld], 1);
         owed.first().filter(|(revision, _)| *revision <= due).map_or(Ok(()), |(revision, key)| {
             let text = format!("never delivers the change of {key:?} at revision {revision}");
-            Err((until, (WITHHELD, text)))
+            Err((until, (Rule::EventsWithheld, text)))
         })
     }
 

@@ -10,16 +10,15 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Body, Call, CheckReport, ClientId, History, OpId, Operation, Outcome, Range, Severity, Time,
-    Watch, WatchMessage, Watched,
+    Body, Call, CheckReport, ClientId, Exemption, History, OpId, Operation, Outcome, Range, Rule,
+    Time, Watch, WatchMessage, Watched,
 };
 
 use super::cache::{Cache, Listing};
 use super::{begins, difference, due, goes_on, informers, is_certain};
 use crate::check::Checker;
-use crate::check::exemptions::Exemption;
+use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
-use crate::check::rules;
 use crate::check::safety::linearizability::Timeline;
 use crate::check::support::describe;
 use crate::check::support::generations::{Owners, begun_at};
@@ -191,7 +190,7 @@ impl<'a> Judge<'a> {
             describe::operation(operation),
             created.revision
         );
-        self.report.safety("ahead-of-cluster", Evidence::of(&[operation]), text);
+        self.report.find(Rule::AheadOfCluster, Evidence::of(&[operation]), text);
         true
     }
 
@@ -221,7 +220,7 @@ impl<'a> Judge<'a> {
             describe::operation(operation),
             watch.start_revision
         );
-        self.report.safety("not-refused", Evidence::of(&[operation]), text);
+        self.report.find(Rule::InformerNotRefused, Evidence::of(&[operation]), text);
         true
     }
 
@@ -251,7 +250,7 @@ impl<'a> Judge<'a> {
             describe::operation(operation),
             known.cache.known
         );
-        self.report.safety("stale-cache", Evidence::of(&[operation]), text);
+        self.report.find(Rule::StaleCache, Evidence::of(&[operation]), text);
     }
 
     /// Checks that a refused informer relists once the cluster has healed.
@@ -265,7 +264,7 @@ impl<'a> Judge<'a> {
         let within = self.history.recovery_within(Time::NEVER);
         let due = self.history.healed.map(|healed| at.max(healed).after(within));
         let is_due = due.is_some_and(|due| operations.iter().any(|it| it.invoked >= due));
-        if !self.report.is_owed("not-listed-again", (!is_due).then_some(Exemption::Unhealed)) {
+        if !self.report.is_owed(Rule::NotListedAgain, (!is_due).then_some(Exemption::Unhealed)) {
             return;
         }
         let text = format!(
@@ -275,13 +274,13 @@ impl<'a> Judge<'a> {
             client.0,
             within.as_millis()
         );
-        self.report.find(Severity::Liveness, "not-listed-again", Evidence::of(&[operation]), text);
+        self.report.find(Rule::NotListedAgain, Evidence::of(&[operation]), text);
     }
 
     fn finish(mut self) -> CheckReport {
         let tally = self.tally;
         self.report.checked(
-            rules::CARRIED_CACHES,
+            obligations::CARRIED_CACHES,
             tally.carried,
             "client caches kept across a snapshot restore",
         );
@@ -289,9 +288,9 @@ impl<'a> Judge<'a> {
             tally.refused,
             "client caches whose watch the restored cluster refused as compacted",
         );
-        self.report.checked(&["not-listed-again"], tally.listed, "lists after a refusal");
+        self.report.checked(&[Rule::NotListedAgain], tally.listed, "lists after a refusal");
         self.report.checked(
-            &["stale-cache"],
+            &[Rule::StaleCache],
             tally.compared,
             "comparisons of a cache from before a restore with the restored data",
         );

@@ -8,8 +8,8 @@ mod jepsen;
 mod porcupine;
 
 use super::*;
-use crate::check::{self, Selection};
 use crate::objects::{Judgement, Violation};
+use detsim_judge::check::{self, Selection};
 
 fn imported(text: &str) -> Imported {
     parse(Path::new("history"), text, &Assumptions::default()).expect("it is a history")
@@ -40,7 +40,7 @@ fn rules(imported: &Imported) -> Vec<(String, Vec<String>)> {
                 findings.map(|finding| finding.rule).collect()
             }
             Evidence::Values(history) => {
-                broken(history).into_iter().map(|violation| violation.rule.to_owned()).collect()
+                broken(history).into_iter().map(|violation| violation.rule.name().to_owned()).collect()
             }
         };
         (part.of.clone(), rules)

@@ -6,6 +6,8 @@
 
 use std::collections::VecDeque;
 
+use detsim_record::Rule;
+
 use super::{Operation, Violation};
 
 /// An operation, or a barrier between groups of operations on one object.
@@ -210,10 +212,10 @@ impl Order {
         let misses = kinds.iter().filter(|kind| kind.misses).count();
         let finds = kinds.iter().any(|kind| kind.finds);
         let rules = match (misses, finds) {
-            (0, false) => ["G0", "G0-realtime"],
-            (0, true) => ["G1c", "G1c-realtime"],
-            (1, _) => ["G-single", "G-single-realtime"],
-            _ => ["G2-item", "G2-item-realtime"],
+            (0, false) => [Rule::G0, Rule::G0Realtime],
+            (0, true) => [Rule::G1c, Rule::G1cRealtime],
+            (1, _) => [Rule::GSingle, Rule::GSingleRealtime],
+            _ => [Rule::G2Item, Rule::G2ItemRealtime],
         };
         let rule = match closed {
             Closed::ByOrder => {

@@ -26,7 +26,7 @@ fn ten_thousand_register_operations_are_decided_despite_unknown_outcomes() {
             let Judgement::NotLinearizable(violations) = judged(&history) else {
                 panic!("seed {seed}: a read from the past is found");
             };
-            assert_eq!(violations[0].rule, "no-order", "seed {seed}");
+            assert_eq!(violations[0].rule.name(), "no-order", "seed {seed}");
         }
     }
 }
@@ -50,5 +50,5 @@ fn the_appends_of_one_transaction_are_read_in_order() {
     };
     assert_eq!(read(["1", "2"]), Judgement::Linearizable);
     let Judgement::NotLinearizable(violations) = read(["2", "1"]) else { panic!("no violation") };
-    assert_eq!(violations[0].rule, "incompatible-order");
+    assert_eq!(violations[0].rule.name(), "incompatible-order");
 }

@@ -1,6 +1,6 @@
 //! A serial store of registers, strings, lists and sets, and the workloads that use it.
 
-use detsim::seed::{Draw, Stream};
+use detsim_kernel::seed::{Draw, Stream};
 
 use super::{End, Model, Operation, Run, agree, writers};
 use crate::import::Imported;

@@ -19,7 +19,7 @@ use super::json::{Record, records};
 use super::porcupine::Envelope;
 use super::unsupported::Unsupported;
 use super::{Assumptions, Evidence, ImportError, Imported, Part, text};
-use crate::check::Checker;
+use detsim_judge::check::Checker;
 
 const FORMAT: &str = "etcd's robustness tests";
 const OPERATIONS: &str = "operations.json";

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detsim_record::Rule;
+
 use super::order::{Order, Version};
 use super::{End, Judgement, Operation, Violation};
 
@@ -119,7 +121,7 @@ fn objects<'a>(
 /// Reports a read that contradicts the other accesses of its own operation.
 fn internal(operations: &[Operation], reader: usize, key: &str, fact: &str) -> Violation {
     let text = format!("{}: what it read of {key} {fact}", operations[reader].name());
-    Violation { rule: "internal", operations: vec![reader], text }
+    Violation { rule: Rule::Internal, operations: vec![reader], text }
 }
 
 /// Whether each operation took effect: it was acknowledged, or one of its elements was read.
@@ -172,7 +174,7 @@ impl Judge<'_> {
                     self.key
                 );
                 let operations = vec![read.operation, other];
-                flaws.push(Violation { rule: "incompatible-order", operations, text });
+                flaws.push(Violation { rule: Rule::IncompatibleOrder, operations, text });
             }
         }
         if !flaws.is_empty() {
@@ -248,7 +250,7 @@ impl Judge<'_> {
             self.key
         );
         let operations = vec![writer, read.operation];
-        Some(Violation { rule: "incompatible-order", operations, text })
+        Some(Violation { rule: Rule::IncompatibleOrder, operations, text })
     }
 
     /// The operations that took effect and added an element that was never read.
@@ -273,12 +275,15 @@ impl Judge<'_> {
             let adds = |operation: &usize| self.added_by(*operation).any(|added| added == *element);
             let failed = (0..self.operations.len()).find(adds);
             let (rule, why) = match failed {
-                _ if is_twice => ("duplicate-element", format!("{element} appears twice")),
+                _ if is_twice => (Rule::DuplicateElement, format!("{element} appears twice")),
                 Some(failed) => {
                     let failed = self.name(failed);
-                    ("aborted-read", format!("{element} was added only by {failed}, which failed"))
+                    (
+                        Rule::AbortedRead,
+                        format!("{element} was added only by {failed}, which failed"),
+                    )
                 }
-                None => ("unwritten-value", format!("no operation added {element}")),
+                None => (Rule::UnwrittenValue, format!("no operation added {element}")),
             };
             let text = format!("{}: {why}", self.name(reader));
             flaws.push(Violation { rule, operations: vec![reader], text });
@@ -293,7 +298,7 @@ impl Judge<'_> {
             self.name(maker),
             self.key
         );
-        Violation { rule: "intermediate-read", operations: vec![maker, read.operation], text }
+        Violation { rule: Rule::IntermediateRead, operations: vec![maker, read.operation], text }
     }
 
     /// The versions of a set. Every read must contain all smaller ones. An element added by several
@@ -321,7 +326,7 @@ impl Judge<'_> {
         }
         let lost = self.lost();
         if !lost.is_empty() || !flaws.is_empty() {
-            flaws.retain(|flaw| lost.is_empty() || flaw.rule != "incompatible-order");
+            flaws.retain(|flaw| lost.is_empty() || flaw.rule != Rule::IncompatibleOrder);
             flaws.extend(lost);
             return Err(flaws);
         }
@@ -355,7 +360,7 @@ impl Judge<'_> {
             self.name(other.operation)
         );
         let operations = vec![other.operation, read.operation];
-        Violation { rule: "incompatible-order", operations, text }
+        Violation { rule: Rule::IncompatibleOrder, operations, text }
     }
 
     /// Reports reads that lack an element acknowledged before their invocation.
@@ -385,7 +390,7 @@ impl Judge<'_> {
                 self.name(*adder)
             );
             let operations = vec![*adder, read.operation];
-            lost.push(Violation { rule: "lost-element", operations, text });
+            lost.push(Violation { rule: Rule::LostElement, operations, text });
         }
         lost
     }

@@ -32,8 +32,8 @@ use serde::de::IgnoredAny;
 use thiserror::Error;
 
 pub use self::conventions::{Convention, Dissent, dissent};
-use crate::check::Checker;
 use crate::objects::{self, Effects, End};
+use detsim_judge::check::Checker;
 
 /// A file cannot be read as a history.
 #[derive(Debug, Error)]

@@ -3,7 +3,7 @@
 //! all.
 
 use crate::objects::{Access, CellAccess, Effects, End, History, Operation};
-use detsim::seed::{Draw, Stream, Streams};
+use detsim_kernel::seed::{Draw, Stream, Streams};
 
 const CLIENTS: u64 = 10;
 

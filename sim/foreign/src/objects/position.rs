@@ -1,9 +1,9 @@
 //! The state of the linearizability search: the operations linearized so far, the resulting values,
 //! and the values still to be read and written. Every step can be undone.
 
-use super::calls::Calls;
 use super::states::{CellEffect, Machine, Precondition, Step};
 use super::values::{UNOBSERVED, Value};
+use detsim_judge::check::Calls;
 
 /// How often an operation of unknown outcome may be placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use detsim::seed::{Draw, Stream};
+use detsim_kernel::seed::{Draw, Stream};
 use serde_json::{Value, json};
 
 use super::writers::go_json;

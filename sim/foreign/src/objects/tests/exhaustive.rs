@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::objects::*;
-use detsim::seed::{Draw, Stream, Streams};
+use detsim_kernel::seed::{Draw, Stream, Streams};
 
 /// What every object holds, by key: elements of a list or a set, or one value.
 type Contents = BTreeMap<String, Vec<String>>;

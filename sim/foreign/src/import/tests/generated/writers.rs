@@ -1,6 +1,6 @@
 //! Writes histories of `objects` as Jepsen and Porcupine do, in a layout that is drawn at random.
 
-use detsim::seed::{Draw, Stream};
+use detsim_kernel::seed::{Draw, Stream};
 use serde_json::{Value, json};
 
 use super::objects::{Action, Objects, Seen, Workload};

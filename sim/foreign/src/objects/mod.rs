@@ -12,19 +12,19 @@
 //! This module is independent of file formats. The importer (`crate::import`) supplies the
 //! operations' effects, and describes them in the format's own terms.
 
-mod calls;
 mod growing;
 mod longest;
 mod order;
 mod position;
 mod search;
 mod states;
+use detsim_record::Rule;
+
 #[cfg(test)]
 mod tests;
 mod unknown;
 mod values;
 
-pub(crate) use calls::Calls;
 pub use growing::{Growth, Shape};
 pub use longest::longest_order;
 pub use states::{Access, CellAccess};
@@ -96,7 +96,7 @@ pub struct History {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The violated rule: `unwritten-value`, `G-single-realtime`.
-    pub rule: &'static str,
+    pub rule: Rule,
     /// The operations involved, as indexes into the history.
     pub operations: Vec<usize>,
     /// One or two sentences with values.

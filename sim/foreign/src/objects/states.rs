@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::LongestOrder;
+use detsim_record::{LongestOrder, Rule};
 
 use super::search::{Attempt, Found, Obstacle, longest, search};
 use super::values::{Content, UNOBSERVED, Value, Values};
@@ -178,7 +178,11 @@ impl<'a> Draft<'a> {
             for touch in touches {
                 if let Err(text) = draft.touch(&mut steps, touch, operation.end) {
                     let text = format!("{}: {text}", operation.name());
-                    draft.flaws.push(Violation { rule: "internal", operations: vec![index], text });
+                    draft.flaws.push(Violation {
+                        rule: Rule::Internal,
+                        operations: vec![index],
+                        text,
+                    });
                 }
                 if has_versions {
                     draft.count(&mut steps, touch);
@@ -384,14 +388,14 @@ fn no_writer(
     let writer = touches.iter().position(|touches| touches.iter().any(writes));
     let (rule, why) = match writer.map(|writer| &operations[writer]) {
         Some(writer) if writer.end == End::Failed => (
-            "aborted-read",
+            Rule::AbortedRead,
             format!("only {} wrote {value}, and that operation failed", writer.name()),
         ),
         Some(writer) => (
-            "intermediate-read",
+            Rule::IntermediateRead,
             format!("only {} wrote {value}, and then overwrote it itself", writer.name()),
         ),
-        None => ("unwritten-value", format!("no write of {value} was ever invoked")),
+        None => (Rule::UnwrittenValue, format!("no write of {value} was ever invoked")),
     };
     let text = format!("{}: {why}", operations[reader].name());
     Violation { rule, operations: writer.into_iter().chain([reader]).collect(), text }
@@ -412,5 +416,5 @@ fn violation(machine: &Machine, operations: &[Operation], obstacle: &Obstacle) -
         machine.required.len(),
     );
     let operations = obstacle.after.into_iter().chain([blocked]).collect();
-    Violation { rule: "no-order", operations, text }
+    Violation { rule: Rule::NoOrder, operations, text }
 }

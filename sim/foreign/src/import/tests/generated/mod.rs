@@ -8,7 +8,7 @@ mod etcd;
 mod objects;
 mod writers;
 
-use detsim::seed::{Draw, Stream, Streams};
+use detsim_kernel::seed::{Draw, Stream, Streams};
 
 use super::rules;
 use crate::import::Imported;

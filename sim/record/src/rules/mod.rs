@@ -1,0 +1,144 @@
+//! The rules that a run can violate, and the exemptions that can waive them. Each is one entry of a
+//! table. Checkers, diagnoses, `detsim list` and the reference read those entries.
+
+mod exemptions;
+mod table;
+
+use std::fmt;
+
+pub use self::exemptions::{Definition, Exemption};
+use self::table::ENTRIES;
+pub use self::table::Rule;
+use crate::Severity;
+
+/// All that is known of a rule.
+#[derive(Debug)]
+pub struct Entry {
+    rule: Rule,
+    /// The checkers that report it. Most rules have one.
+    pub checkers: &'static [&'static str],
+    /// Its name, which is unique within a checker: `stale-read`.
+    pub name: &'static str,
+    /// The severity of its findings.
+    pub severity: Severity,
+    /// What it finds, in whole sentences.
+    pub summary: &'static str,
+    /// Who says that it must hold.
+    pub source: Authority,
+    exemptions: &'static [&'static [Exemption]],
+    /// What a violation means to the user, with these placeholders:
+    ///
+    /// * `[one|# many]`: by the number of findings, if there is one for each such thing.
+    /// * `{who}`: the members concerned.
+    /// * `{first}`, `{last}`: the first and the last operation of the evidence.
+    /// * `{revisions}`: how the revision changed from the first to the last.
+    /// * `{exit}`: the error message with which the process exited.
+    /// * `{why}`: the checker's explanation.
+    /// * `{after}`: the faults that preceded the finding. They come last unless they are placed.
+    ///
+    /// If the run also shows actual harm, such as a lost write, that replaces the words up to
+    /// `at risk:`.
+    pub sentence: &'static str,
+}
+
+/// The source of a rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Authority {
+    /// A section of `docs/contract-api.md`.
+    Api(&'static str),
+    /// A section of `docs/contract-cluster.md`.
+    Cluster(&'static str),
+    /// A part of the Raft paper (Ongaro and Ousterhout 2014).
+    Raft(&'static str),
+    /// A part of Ongaro's thesis (2014).
+    Thesis(&'static str),
+    /// The definition of linearizability.
+    Linearizability,
+    /// The phenomena of Adya's thesis.
+    Adya,
+    /// The anomalies that Jepsen's Elle adds to those.
+    Elle,
+    /// Jepsen's checker of sets.
+    SetFull,
+    /// The user's scenario or application.
+    User,
+    /// Our own requirement, which etcd does not promise.
+    Detsim,
+}
+
+impl fmt::Display for Authority {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Authority::Api(section) => write!(out, "API contract, section {section}"),
+            Authority::Cluster(section) => write!(out, "cluster contract, section {section}"),
+            Authority::Raft(part) => write!(out, "Raft paper, {part}"),
+            Authority::Thesis(part) => write!(out, "Ongaro's thesis, {part}"),
+            Authority::Linearizability => out.write_str("Herlihy and Wing 1990"),
+            Authority::Adya => out.write_str("Adya 1999"),
+            Authority::Elle => out.write_str("Kingsbury and Alvaro 2020"),
+            Authority::SetFull => out.write_str("Jepsen's set-full"),
+            Authority::User => out.write_str("your test"),
+            Authority::Detsim => out.write_str("detsim"),
+        }
+    }
+}
+
+impl Rule {
+    /// All rules, in order of precedence.
+    pub fn all() -> impl Iterator<Item = Rule> {
+        ENTRIES.iter().map(|entry| entry.rule)
+    }
+
+    /// The rules of the checker with this name.
+    pub fn of_checker(checker: &str) -> impl Iterator<Item = Rule> {
+        Rule::all().filter(move |rule| rule.entry().checkers.contains(&checker))
+    }
+
+    /// The rule that a finding names. `None` for one of a user's checker or of a later version.
+    pub fn named(checker: &str, name: &str) -> Option<Rule> {
+        // Jepsen's names mean the same in every checker, and in the histories of other tools.
+        let checkers = [checker, "anomalies", "set-full"];
+        checkers.into_iter().flat_map(Rule::of_checker).find(|rule| rule.name() == name)
+    }
+
+    /// Its entry in the table.
+    pub fn entry(self) -> &'static Entry {
+        &ENTRIES[self as usize]
+    }
+
+    /// Its name without its checker's: `stale-read`.
+    pub fn name(self) -> &'static str {
+        self.entry().name
+    }
+
+    /// The exemptions that may waive it.
+    pub fn exemptions(self) -> impl Iterator<Item = Exemption> {
+        self.entry().exemptions.iter().copied().flatten().copied()
+    }
+
+    /// Whether it is checked only in the histories of other tools.
+    pub fn is_foreign(self) -> bool {
+        use Rule::{AbortedRead, DuplicateElement, IntermediateRead, NoOrder, UnwrittenValue};
+        matches!(self, NoOrder | DuplicateElement | AbortedRead | IntermediateRead | UnwrittenValue)
+    }
+
+    /// Its place in the order of precedence; the lowest comes first. All rules of unmet expectations
+    /// share one place, so that the earliest finding is primary. So do a member's crashes, and the
+    /// failures of the harness.
+    pub fn precedence(self) -> usize {
+        let first_alike = match (self.entry().checkers, self.entry().severity) {
+            ([checker @ ("expect" | "process" | "harness")], severity) => {
+                Rule::of_checker(checker).find(|rule| rule.entry().severity == severity)
+            }
+            _ => None,
+        };
+        first_alike.unwrap_or(self) as usize
+    }
+}
+
+/// Its name with that of its first checker: `linearizability/stale-read`.
+impl fmt::Display for Rule {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}/{}", self.entry().checkers[0], self.name())
+    }
+}

@@ -1,0 +1,1040 @@
+//! Every rule, in order of precedence. Among a run's findings of the worst severity, the one whose
+//! rule comes first is primary. So causes come before symptoms: a cause shows in every run that a
+//! bug spoils, while the symptoms depend on what the clients happened to ask next.
+//!
+//! An entry says what the rule finds. Then come its checker and name, its severity, its source, and
+//! the exemptions that may waive it. `=>` gives the [sentence](super::Entry::sentence) for the rules
+//! above it.
+
+use super::Exemption::{self, *};
+use super::{Authority, Entry};
+use crate::Severity;
+
+/// What keeps a member from having a working leader.
+const UNAVAILABLE: [Exemption; 5] = [MemberDown, SlowDisk, ConnectionLoss, NoLeader, NoQuorum];
+/// What makes a member's timers or responses late.
+const DELAYED: [Exemption; 5] = [Paused, SlowProcessor, ClockDrift, Partition, DegradedLink];
+
+macro_rules! rules {
+    ($($($(#[doc = $summary:literal])+
+         $rule:ident $($checker:literal)|+ / $name:literal, $severity:ident,
+         $source:ident $(($part:literal))? $(, unless $($exemptions:expr),+)?;)+
+       => $sentence:literal)*) => {
+        /// Something that must hold in a run. Each is described by what violates it.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Rule { $($($(#[doc = $summary])+ $rule,)+)* }
+
+        pub(super) static ENTRIES: &[Entry] = &[$($(Entry {
+            rule: Rule::$rule,
+            checkers: &[$($checker),+],
+            name: $name,
+            severity: Severity::$severity,
+            summary: concat!($($summary),+).trim_ascii(),
+            source: Authority::$source $(($part))?,
+            exemptions: &[$($(&$exemptions),+)?],
+            sentence: $sentence,
+        },)+)*];
+    };
+}
+
+rules! {
+    // Backups and restores
+
+    /// A member serves although its log is damaged.
+    DamageAccepted "disk" / "damage-accepted", Safety, Cluster("6.3");
+    => "Clients may have been served corrupt data{after}: {why}"
+
+    /// A restore that was interrupted does not end as it must when it is repeated.
+    RestoreRefusal "restore" / "refusal", Safety, Cluster("7.5");
+    => "An interrupted restore could not be repeated{after}: {why}"
+
+    /// A saved snapshot does not hold the state at its own index.
+    WrongSnapshot "restores" / "wrong-snapshot", Safety, Cluster("7.1");
+    => "A backup is wrong: the snapshot of {who} does not hold the state at its own index"
+
+    /// A saved snapshot is older than its member's earlier answers allow.
+    StaleSnapshot "restores" / "stale-snapshot", Safety, Cluster("7.1");
+    => "A backup lacks writes: the snapshot of {who} is older than an answer that it had already \
+        given"
+
+    /// One revision has different hashes before and after a restore.
+    HashChanged "restores" / "hash-changed", Safety, Cluster("7.5");
+    => "A restore changed the history of keys: the same revision has a different hash than \
+        before"
+
+    /// A restored cluster and the old one answer with the same cluster ID.
+    SharedCluster "restores" / "shared-cluster", Safety, Cluster("7.5");
+    => "A restored cluster and the old one cannot be told apart: {who} answered with the same \
+        cluster ID"
+
+    /// A client sees a lower revision in the restored cluster than it saw in the old one.
+    RevisionDecreased "restores" / "revision-decreased", Safety, Cluster("7.5");
+    => "[A client|# clients] saw the cluster go back in time: {revisions}"
+
+    /// A lock or an election issues a fencing token that the old cluster had issued.
+    TokenGivenAgain "restores" / "token-given-again", Safety, Cluster("7.5");
+    => "Fencing no longer protects a lock: the same token was given to two holders"
+
+    /// An informer resumes from a revision that the restored cluster has not reached.
+    AheadOfCluster "informers" / "ahead-of-cluster", Safety, Cluster("7.5");
+    /// A watch resumes from a revision that the restored cluster has not reached.
+    WatchAheadOfCluster "restores" / "watch-ahead-of-cluster", Safety, Cluster("7.5");
+    => "A watcher will silently miss changes: {who} accepted {last} from a revision that its \
+        cluster has not reached"
+
+    /// An informer resumes from a revision that the restore has marked as compacted.
+    InformerNotRefused "informers" / "not-refused", Safety, Cluster("7.5");
+    => "A cache was not forced to list again: {who} served {last} from a revision before the \
+        restore"
+
+    /// A cache keeps data that the restored cluster does not hold.
+    StaleCache "informers" / "stale-cache", Safety, Cluster("7.5");
+    => "A cache kept data of the old cluster that the restored one does not hold"
+
+    // What raft promises about disks
+
+    /// A member starts from a database whose structure is damaged.
+    DatabaseDamaged "raft" / "database-damaged", Safety, Cluster("6.5");
+    => "Stored data is at risk: {who} started from a damaged database"
+
+    /// A member starts from a database that has entries which its log lacks.
+    DatabaseAheadOfLog "raft" / "database-ahead-of-log", Safety, Cluster("6.5");
+    => "Stored data is at risk: {who} started from a database that is ahead of its log"
+
+    /// A member starts from a database that is older than its Raft snapshot.
+    DatabaseBehindSnapshot "raft" / "database-behind-snapshot", Safety, Cluster("6.5");
+    => "Stored data is at risk: {who} started from a database that is older than its raft \
+        snapshot"
+
+    /// A member starts from an older database than its disk had synced.
+    DatabaseLost "raft" / "database-lost", Safety, Cluster("6.5");
+    => "Stored data is at risk: {who} started from an older database than its disk had synced"
+
+    /// A member sends a vote before it has synced it.
+    VoteDurable "raft" / "vote-durable", Safety, Raft("figure 2");
+    => "Acknowledged writes are at risk: {who} sent a vote before it was on disk"
+
+    /// A follower acknowledges entries before it has synced them.
+    AckDurable "raft" / "ack-durable", Safety, Raft("figure 2");
+    => "Acknowledged writes are at risk: {who} acknowledged log entries before they were on disk"
+
+    /// A member starts without entries that its disk had synced.
+    LogLost "raft" / "log-lost", Safety, Raft("figure 2");
+    => "Acknowledged writes are at risk: {who} started without log entries that its disk had \
+        synced"
+
+    /// A member starts without the term or the vote that its disk had synced.
+    VoteLost "raft" / "vote-lost", Safety, Raft("figure 2");
+    => "Acknowledged writes are at risk: {who} started without the term or vote that its disk had \
+        synced"
+
+    // Membership
+
+    /// A leader appends a configuration change before it has applied the previous one.
+    OneChange "raft" / "one-change", Safety, Thesis("section 4.1");
+    => "The quorum is at risk: {who} began a membership change before the previous one was \
+        applied"
+
+    /// A learner without any log entry is promoted.
+    PromotedUnready "raft" / "promoted-unready", Safety, Cluster("2.9");
+    => "The quorum is at risk: a learner without any log entry was promoted to a voter"
+
+    /// A member ignores a valid configuration change.
+    IgnoredChange "membership" / "ignored-change", Safety, Cluster("2.9");
+    => "The quorum is at risk: {who} ignored a committed membership change"
+
+    /// A member carries out a configuration change that should have had no effect.
+    VoidChange "membership" / "void-change", Safety, Cluster("2.9");
+    => "The quorum is at risk: {who} carried out a membership change that it should have \
+        rejected"
+
+    /// A member's voters or learners differ from what the log implies.
+    WrongConfiguration "membership" / "wrong-configuration", Safety, Cluster("2.9");
+    => "The quorum is at risk: {who} had other voters or learners than the log implies"
+
+    /// Two members have different voters or learners at one log index.
+    ConfigurationAgreement "raft" / "configuration-agreement", Safety, Thesis("section 4.1");
+    => "The quorum is at risk: {who} had different voters or learners at the same log index"
+
+    /// The voters change so much at once that two majorities need not overlap.
+    QuorumOverlap "raft" / "quorum-overlap", Safety, Thesis("section 4.1");
+    => "The quorum is at risk: {who} changed its voters so that two majorities need not overlap"
+
+    // Elections and commits
+
+    /// A member that is not a voter becomes leader.
+    LeaderNotVoter "raft" / "leader-not-voter", Safety, Cluster("2.9");
+    => "Acknowledged writes are at risk: {who} became leader without being a voter"
+
+    /// A member becomes leader without the votes of a quorum.
+    ElectionQuorum "raft" / "election-quorum", Safety, Raft("figure 2");
+    => "Acknowledged writes are at risk: {who} became leader without the votes of a quorum"
+
+    /// A member votes for two candidates in one term.
+    VoteOnce "raft" / "vote-once", Safety, Raft("figure 2");
+    => "Acknowledged writes are at risk: {who} voted twice in one term"
+
+    /// Members name different leaders for one term.
+    ElectionSafety "raft" / "election-safety", Safety, Raft("figure 3");
+    => "Acknowledged writes are at risk: one term had two leaders"
+
+    /// A leader commits an entry of an earlier term by counting replicas.
+    CommitOldTerm "raft" / "commit-old-term", Safety, Raft("section 5.4.2");
+    => "Acknowledged writes are at risk: {who} committed an entry of an earlier term by counting \
+        replicas"
+
+    /// A leader commits an entry that no quorum has synced.
+    CommitQuorum "raft" / "commit-quorum", Safety, Raft("figure 2");
+    => "Acknowledged writes are at risk: {who} committed entries that no quorum had on disk"
+
+    /// A member's commit index is beyond the end of its log.
+    CommitBeyondLog "raft" / "commit-beyond-log", Safety, Raft("figure 2");
+    => "Acknowledged writes are at risk: {who} committed entries that its log does not hold"
+
+    /// A new leader lacks an entry that was committed in an earlier term.
+    LeaderCompleteness "raft" / "leader-completeness", Safety, Raft("figure 3"),
+        unless [ForcedNewCluster];
+    => "Acknowledged writes are at risk: a member became leader without all committed entries"
+
+    /// A leader overwrites its own log.
+    LeaderAppendOnly "raft" / "leader-append-only", Safety, Raft("figure 3");
+    => "Acknowledged writes are at risk: {who} overwrote its own log while it was leader"
+
+    /// A member overwrites a committed entry.
+    CommittedReplaced "raft" / "committed-replaced", Safety, Raft("figure 3");
+    => "Acknowledged writes are at risk: {who} overwrote committed log entries"
+
+    /// Logs that agree in an entry's index and term differ there or earlier.
+    LogMatching "raft" / "log-matching", Safety, Raft("figure 3"),
+        unless [ForcedNewCluster];
+    => "Acknowledged writes are at risk: the log of {who} broke raft's log matching property"
+
+    /// A member's term decreases.
+    TermMonotone "raft" / "term-monotone", Safety, Raft("figure 2");
+    => "Acknowledged writes are at risk: the term of {who} went back"
+
+    /// A member's commit index decreases.
+    CommitMonotone "raft" / "commit-monotone", Safety, Raft("figure 2");
+    => "Acknowledged writes are at risk: the commit index of {who} went back"
+
+    /// A member does not apply entries in the order of the log.
+    AppliedOrder "raft" / "applied-order", Safety, Raft("figure 2");
+    => "Stored data is at risk: {who} applied log entries out of order"
+
+    /// A read index is below what was committed when it was requested.
+    ReadIndex "raft" / "read-index", Safety, Thesis("section 6.4");
+    => "Linearizable reads are at risk: {who} was given a read index below the commit index"
+
+    // The replicated state
+
+    /// The revocation of an expired lease is refused.
+    ExpiryRefused "replicas" / "expiry-refused", Safety, Api("4"),
+        unless [ExpiryInFlight];
+    => "The keys of an expired lease were not deleted: its revocation was refused"
+
+    /// Two members hold different states after the same entries.
+    ReplicaDivergence "replicas" / "replica-divergence", Safety, Raft("figure 3"),
+        unless [BitRot];
+    => "The data diverged: the same writes led to different contents on {who}"
+
+    /// A member's state is not what the model computes from the committed entries.
+    ModelDivergence "replicas" / "model-divergence", Safety, Cluster("4.9"),
+        unless [BitRot];
+    => "Stored data is wrong: the state of {who} is not what the committed writes imply"
+
+    /// `HashKV` gives different hashes for the same revisions.
+    HashMismatch "replicas" / "hash-mismatch", Safety, Cluster("8.6"),
+        unless [BitRot];
+    => "A consistency check would fail: {who} gave different hashes for the same revision"
+
+    /// A member raises CORRUPT without a cause, or NOSPACE far below its quota.
+    FalseAlarm "replicas" / "false-alarm", Safety, Cluster("8.2");
+    /// A member raises NOSPACE, though compactions have always left it room.
+    NeedlessAlarm "replicas" / "needless-alarm", Safety, Cluster("8.2");
+    => "Writes were blocked for no reason{after}: {why}"
+
+    // Permissions
+
+    /// A request succeeds although its user lacks permission, or a login succeeds with a wrong
+    /// password.
+    NotAllowed "authorization" / "not-allowed", Safety, Api("6.5"),
+        unless [UnknownAuthChange];
+    => "A client got access without permission: {who} served {last}"
+
+    /// A request is served although its user's password changed after the login.
+    LoggedOut "authorization" / "logged-out", Safety, Api("6.4");
+    => "A client kept its access after its password had changed: {who} served {last}"
+
+    /// A permitted request is denied, or a login fails with the right password.
+    Denied "authorization" / "denied", Safety, Api("6.5"),
+        unless [UnknownAuthChange];
+    => "A client was denied access despite having permission: {who} refused {last}"
+
+    /// A response about users, roles or permissions contradicts those that exist.
+    WrongAuthReply "authorization" / "wrong-reply", Safety, Api("6.3"),
+        unless [UnknownAuthChange];
+    => "A client got a wrong answer about users or roles: {last} on {who}"
+
+    /// A member accepts a token that it has not seen for longer than `--auth-token-ttl`.
+    TokenKept "flags" / "token-kept", Safety, Api("6.4"),
+        unless UNAVAILABLE, DELAYED, [DeadConnection, LeaderTransfer];
+    => "A client kept its access with a token that had expired: {who} served {last}"
+
+    /// A member refuses a token that it has seen within `--auth-token-ttl`.
+    TokenDropped "flags" / "token-dropped", Safety, Api("6.4"),
+        unless UNAVAILABLE, DELAYED, [DeadConnection, LeaderTransfer];
+    => "A client's token was refused before it had expired: {last} on {who}"
+
+    /// The leader compacts revisions within `--auto-compaction-retention`.
+    CompactedEarly "flags" / "compacted-early", Safety, Cluster("8.5"),
+        unless DELAYED;
+    => "Automatic compaction removed revisions that were still within the retention{after}: \
+        {why}"
+
+    /// Despite `--strict-reconfig-check`, a member is added or removed although the running voters
+    /// are not a quorum afterwards.
+    UnsafeChange "flags" / "unsafe-change", Safety, Cluster("2.9"),
+        unless UNAVAILABLE, DELAYED, [DeadConnection, LeaderTransfer, MembershipChange];
+    => "The quorum is at risk: {who} accepted {last}, although too few voters were running"
+
+    /// A write above `--max-request-bytes` is acknowledged.
+    TooLarge "flags" / "too-large", Safety, Api("2.10");
+    => "The request size limit was not enforced: {who} acknowledged {last}"
+
+    /// Despite `--pre-vote`, a candidate raises its term again without a pre-vote.
+    NoPreVote "flags" / "no-pre-vote", Safety, Thesis("section 9.6");
+    => "A member can depose a working leader: {who} raised its term without a pre-vote"
+
+    /// A member keeps fewer than `--snapshot-catchup-entries` when it compacts its log.
+    CatchupCut "flags" / "catchup-cut", Safety, Cluster("4.5");
+    => "Followers will need snapshots too soon: {who} compacted log entries that it should have \
+        kept"
+
+    /// A request is refused because users or roles have changed, although they have not.
+    Outdated "authorization" / "outdated", Safety, Api("6.4"),
+        unless [UnknownAuthChange];
+    => "A client was told that the auth store had changed, though it had not: {who} refused \
+        {last}"
+
+    // Keys, as clients see them
+
+    /// An acknowledged write has no effect in the committed log.
+    LostWriteInLog "log" / "lost-write", Safety, Linearizability;
+    => "[An acknowledged write was|# acknowledged writes were] lost: {first} has no effect in the \
+        committed log"
+
+    /// The cluster goes on from a revision before one that it had acknowledged.
+    LostWrite "linearizability" / "lost-write", Safety, Linearizability;
+    => "The cluster forgot changes that it had acknowledged: {revisions}"
+
+    /// A linearizable read returns an older revision than an operation that preceded it.
+    StaleRead "linearizability" / "stale-read", Safety, Linearizability;
+    => "[A linearizable read|# linearizable reads] returned stale data: {revisions}"
+
+    /// A linearizable read returns a state from before an operation that preceded it.
+    StaleReadInLog "log" / "stale-read", Safety, Linearizability;
+    => "A linearizable read returned stale data: {last} did not see what {first} had written or \
+        read"
+
+    /// One write is in the log more than once.
+    DoubleWrite "log" / "double-write", Safety, Linearizability;
+    => "A write took effect twice: {first} is in the log more than once"
+
+    /// A write takes effect although it was reported as failed.
+    FailedWriteApplied "log" / "failed-write-applied", Safety, Linearizability;
+    => "A write that was reported as failed took effect: {first}"
+
+    /// An entry differs from the request that it was made for.
+    AlteredWrite "log" / "altered-write", Safety, Linearizability;
+    => "A write was altered before it was committed: the log holds something other than {first}"
+
+    /// The log has a write that no client has sent.
+    UnowedWrite "log" / "unowed-write", Safety, Linearizability;
+    => "Data was written that no client had sent"
+
+    /// A write is applied before it was sent.
+    FutureWrite "log" / "future-write", Safety, Linearizability;
+    => "A write was applied before its client had sent it: {first}"
+
+    /// A response is not the one that the model gives at its place in the order.
+    WrongReply "linearizability" | "log" / "wrong-reply", Safety, Api("2");
+    => "The answer to {last} contradicts the writes before it"
+
+    /// A response has a wrong previous value.
+    WrongPrevKv "linearizability" | "log" / "wrong-prev-kv", Safety, Api("2");
+    => "A client was told a wrong previous value, in the answer to {last}"
+
+    /// A response has a revision that the writes before it do not explain.
+    WrongRevision "linearizability" | "log" / "wrong-revision", Safety, Api("2");
+    => "A client saw a revision that the writes before it do not explain"
+
+    /// A read sees a write that was sent after it had returned.
+    FutureRead "log" / "future-read", Safety, Linearizability;
+    => "A read saw a write that had not been sent yet: {first} saw {last}"
+
+    /// The order of the log contradicts the order of requests and responses.
+    RealTimeOrder "log" / "real-time-order", Safety, Linearizability;
+    => "Operations took effect in an order that contradicts when they were sent and answered"
+
+    /// In another tool's history, no order of the operations explains their results.
+    NoOrder "linearizability" / "no-order", Safety, Linearizability;
+    => "The history is not linearizable: no order of the operations explains what clients saw"
+
+    // Leases
+
+    /// A lease ends before its TTL has passed since its grant or renewal.
+    ExpiredEarly "leases" / "expired-early", Safety, Api("4"),
+        unless [StaleLeader, DeposedRenewal];
+    => "A client lost its lease before its TTL had passed"
+
+    /// A new leader reports a lease as gone before it has applied its grant.
+    GrantUnseen "leases" / "grant-unseen", Safety, Api("4");
+    => "A new leader told a client that its lease was gone, before it had applied the grant"
+
+    /// A member chooses a lease ID that is in use.
+    IdTaken "leases" / "id-taken", Safety, Api("4"),
+        unless [RepeatedWallTime];
+    => "A member chose an ID for a new lease that was already in use"
+
+    /// A lease exists after it was reported as gone.
+    Resurrected "leases" / "resurrected", Safety, Api("4"),
+        unless [StaleLeader];
+    => "A lease came back after clients had been told that it was gone"
+
+    /// The keys of one lease are deleted at different revisions.
+    PartialRevoke "leases" / "partial-revoke", Safety, Api("4");
+    => "The keys of one lease were deleted at two different revisions"
+
+    /// A key exists after its lease has ended.
+    KeysOutliveLease "leases" / "keys-outlive-lease", Safety, Api("4");
+    => "A key outlived the lease that it was attached to"
+
+    /// A response names another TTL than was granted.
+    WrongTtl "leases" / "wrong-ttl", Safety, Api("4"),
+        unless [StaleLeader];
+    /// A response or a checkpoint leaves a lease more time than it can have.
+    TtlTooLong "leases" / "ttl-too-long", Safety, Api("4");
+    /// A response or a checkpoint leaves a lease less time than it must have.
+    TtlTooShort "leases" / "ttl-too-short", Safety, Api("4");
+    => "A client was told a wrong TTL for its lease, in the answer to {last}"
+
+    /// A lease lists a key that was never attached to it.
+    ForeignKey "leases" / "foreign-key", Safety, Api("4");
+    => "A lease listed a key that was never attached to it, in the answer to {last}"
+
+    // Headers, serializable reads, sets and transactions
+
+    /// Two members answer with the same member ID.
+    SharedIdentity "headers" / "shared-identity", Safety, Cluster("3.1");
+    => "Clients cannot tell two members apart: {who} answered with the same member ID"
+
+    /// A member's ID or cluster ID changes although it has kept its data.
+    HeaderIdentity "headers" / "header-identity", Safety, Cluster("3.1");
+    => "{who} changed its member ID or cluster ID though it had kept its data"
+
+    /// Two writes are acknowledged with the same revision.
+    SharedRevision "headers" / "shared-revision", Safety, Api("2.1");
+    => "Two acknowledged writes were given the same revision: {first} and {last}"
+
+    /// A linearizable response has a lower revision than a response that preceded it.
+    RevisionBehind "headers" / "revision-behind", Safety, Api("2.2");
+    /// The revision in the responses of one process decreases.
+    RevisionWentBack "headers" / "revision-went-back", Safety, Api("2.2");
+    => "A client saw the cluster go back in time: {revisions}"
+
+    /// The term in the responses of one process decreases.
+    TermWentBack "headers" / "term-went-back", Safety, Api("2.2");
+    => "A client saw the raft term of {who} go back"
+
+    /// A transaction reports a wrong revision for one of its operations.
+    StepRevision "headers" / "step-revision", Safety, Api("2.2");
+    => "A transaction reported a wrong revision for one of its operations: {last}"
+
+    /// One revision of a key has two different contents.
+    PairChanged "headers" / "pair-changed", Safety, Api("2.1");
+    => "Clients saw two different contents for one revision of a key"
+
+    /// A key has versions that cannot follow each other.
+    VersionOrder "headers" / "version-order", Safety, Api("2.1");
+    => "Clients saw versions of a key that cannot follow each other"
+
+    /// A refusal has the right message and the wrong gRPC status code.
+    StatusCode "headers" / "status-code", Safety, Api("7");
+    => "A client was refused with the right message, but with the wrong gRPC status code"
+
+    /// A range's response is impossible in any state of the store.
+    ImpossibleRange "headers" / "impossible-range", Safety, Api("2.1");
+    /// A key-value pair is impossible in any state of the store.
+    ImpossiblePair "headers" / "impossible-pair", Safety, Api("2.1");
+    /// A watch event is impossible in any state of the store.
+    ImpossibleEvent "headers" / "impossible-event", Safety, Api("2.1");
+    => "The answer to {last} on {who} is impossible in any state of the store"
+
+    /// A serializable read returns a revision that was not committed.
+    UncommittedRead "reads" / "uncommitted-read", Safety, Api("9.1");
+    => "A serializable read returned a revision that was not committed: {last} on {who}"
+
+    /// A serializable read returns data that is wrong for its revision.
+    WrongLocalRead "reads" / "wrong-local-read", Safety, Api("9.1");
+    => "A serializable read returned data that is wrong for its revision: {last} on {who}"
+
+    /// A valid serializable read is refused.
+    WrongRefusal "reads" / "wrong-refusal", Safety, Api("9.1");
+    => "A valid read was refused: {last} on {who}"
+
+    /// An element that was added is missing from a read, and never returns.
+    LostElement "set-full" / "lost-element", Safety, SetFull;
+    => "Data was lost: an element that had been added is missing from later reads"
+
+    /// An element that was added is missing from a read, and returns later.
+    StaleElement "set-full" / "stale-element", Safety, SetFull;
+    => "A read returned stale data: it lacks an element that existed both before and after the \
+        read"
+
+    /// A read of a set returns one element twice.
+    DuplicatedElement "set-full" / "duplicated-element", Safety, SetFull;
+    /// In another tool's history, a read returns one element twice.
+    DuplicateElement "linearizability" / "duplicate-element", Safety, Elle;
+    => "A read returned the same element twice"
+
+    /// Two transactions read the same version of a key, and both change it.
+    LostUpdate "anomalies" / "lost-update", Safety, Adya;
+    => "An update was lost: two transactions changed the same version of a key"
+
+    /// A transaction reads a value whose write has failed.
+    G1a "anomalies" / "G1a", Safety, Adya;
+    /// In another tool's history, a read returns a value that only a failed operation has written.
+    AbortedRead "linearizability" / "aborted-read", Safety, Elle;
+    => "A client read a value whose write had not taken effect"
+
+    /// A transaction reads a value from the middle of another one.
+    G1b "anomalies" / "G1b", Safety, Adya;
+    /// In another tool's history, a read returns a value from the middle of another transaction.
+    IntermediateRead "linearizability" / "intermediate-read", Safety, Elle;
+    => "A client read a value from the middle of another transaction"
+
+    /// A transaction reads a value that nobody has written.
+    GarbageRead "anomalies" / "garbage-read", Safety, Elle;
+    /// In another tool's history, a read returns a value that no operation has written.
+    UnwrittenValue "linearizability" / "unwritten-value", Safety, Elle;
+    => "A client read a value that nobody had written"
+
+    /// Transactions see two values for one revision of a key.
+    WrongValue "anomalies" / "wrong-value", Safety, Elle;
+    => "Clients saw two different values for one revision of a key"
+
+    /// One write appears at two revisions.
+    DuplicateWrite "anomalies" / "duplicate-write", Safety, Elle;
+    => "One write appeared at two different revisions"
+
+    /// Two writes are acknowledged as the same revision of one key.
+    TwoWriters "anomalies" / "two-writers", Safety, Elle;
+    => "Two writes were acknowledged as the same revision of one key"
+
+    /// Reads show the same writes in incompatible orders.
+    IncompatibleOrder "anomalies" / "incompatible-order", Safety, Elle;
+    => "Clients saw the same writes in incompatible orders"
+
+    /// A transaction contradicts its own earlier reads or writes.
+    Internal "anomalies" / "internal", Safety, Elle;
+    => "A transaction contradicted its own earlier reads or writes"
+
+    /// Write dependencies form a cycle.
+    G0 "anomalies" / "G0", Safety, Adya;
+    /// Write and read dependencies form a cycle.
+    G1c "anomalies" / "G1c", Safety, Adya;
+    /// Dependencies form a cycle with exactly one anti-dependency.
+    GSingle "anomalies" / "G-single", Safety, Adya;
+    /// Dependencies form a cycle with several anti-dependencies.
+    G2Item "anomalies" / "G2-item", Safety, Adya;
+    => "Transactions were not serializable: their reads and writes depend on each other in a \
+        cycle"
+
+    /// Like `G0`, where the order of each client's requests closes the cycle.
+    G0Process "anomalies" / "G0-process", Safety, Elle;
+    /// Like `G1c`, where the order of each client's requests closes the cycle.
+    G1cProcess "anomalies" / "G1c-process", Safety, Elle;
+    /// Like `G-single`, where the order of each client's requests closes the cycle.
+    GSingleProcess "anomalies" / "G-single-process", Safety, Elle;
+    /// Like `G2-item`, where the order of each client's requests closes the cycle.
+    G2ItemProcess "anomalies" / "G2-item-process", Safety, Elle;
+    => "Transactions took effect in a different order than their client had sent them"
+
+    /// Like `G0`, where the order in real time closes the cycle.
+    G0Realtime "anomalies" / "G0-realtime", Safety, Elle;
+    /// Like `G1c`, where the order in real time closes the cycle.
+    G1cRealtime "anomalies" / "G1c-realtime", Safety, Elle;
+    /// Like `G-single`, where the order in real time closes the cycle.
+    GSingleRealtime "anomalies" / "G-single-realtime", Safety, Elle;
+    /// Like `G2-item`, where the order in real time closes the cycle.
+    G2ItemRealtime "anomalies" / "G2-item-realtime", Safety, Elle;
+    => "Transactions were not strictly serializable: one took effect before another that had \
+        already returned"
+
+    /// A linearizable member list matches no membership that existed during the request.
+    WrongList "membership" / "wrong-list", Safety, Api("5.1");
+    /// A local member list, or the role in a status, matches no membership that its member can have
+    /// had.
+    WrongLocalList "membership" / "wrong-local-list", Safety, Api("5.1");
+    /// The response to a membership change does not list the members as they are after it.
+    WrongMembershipReply "membership" / "wrong-reply", Safety, Api("5.1");
+    => "A client got a wrong list of members from {who}"
+
+    /// Members, users or a downgrade change, or an alarm ends, more often than clients asked; or
+    /// the cluster version or a member's attributes contradict the servers' releases and flags.
+    UnowedEntry "log" / "unowed-entry", Safety, Cluster("4.6");
+    => "The cluster changed its own state without a reason{after}: {why}"
+
+    /// A list of alarms, a health check or a refusal for corruption contradicts the active alarms.
+    WrongAlarms "log" / "wrong-alarms", Safety, Api("5.3");
+    => "A client was told of other alarms than the cluster had, by {who}"
+
+    /// A list of leases, or of a lease's keys, has too many or too few.
+    WrongLeases "log" / "wrong-leases", Safety, Api("4");
+    => "A client got a wrong list of leases, or of a lease's keys, from {who}"
+
+    /// A member reports a wrong revision, compact revision, auth status, cluster version or
+    /// downgrade.
+    WrongStatus "log" / "wrong-status", Safety, Api("5.2");
+    => "A client got a wrong status from {who}{after}: {why}"
+
+    // Watches, and what is built on them
+
+    /// A watch does not begin with exactly one `created` response.
+    CreatedFirst "watch" / "created-first", Safety, Api("3.2");
+    => "A watch did not begin with exactly one `created` response: {last} on {who}"
+
+    /// An invalid watch is accepted.
+    NotRefused "watch" / "not-refused", Safety, Api("3.2");
+    => "An invalid watch was accepted: {last} on {who}"
+
+    /// A watch does not begin with the first change from its start revision on.
+    Resumable "watch" / "resumable", Safety, Api("3.10");
+    => "A watcher did not get the events from its start revision on: {last} on {who}"
+
+    /// Events arrive out of order.
+    Ordered "watch" / "ordered", Safety, Api("3.10");
+    => "A watcher got events out of order: {last} on {who}"
+
+    /// A progress notification names a revision that does not match the delivered events.
+    Bookmarkable "watch" / "bookmarkable", Safety, Api("3.10");
+    => "A watcher that resumes from a progress notification may miss or repeat events: {who} sent \
+        a wrong one to {last}"
+
+    /// A progress notification for the older watches of a stream arrives before the events of a new
+    /// one.
+    OvertakenProgress "watch" / "overtaken-progress", Safety, Api("3.8");
+    => "A watcher that resumes from a progress notification may miss events: {who} sent {last} \
+        one that was meant for the older watches of its stream"
+
+    /// A watch skips an event.
+    Reliable "watch" / "reliable", Safety, Api("3.10");
+    => "A watcher missed an event: {last} on {who}"
+
+    /// An event arrives twice.
+    Unique "watch" / "unique", Safety, Api("3.10");
+    => "A watcher got an event twice: {last} on {who}"
+
+    /// The events of one revision arrive in separate responses.
+    Atomic "watch" / "atomic", Safety, Api("3.10");
+    => "A watcher got the events of one revision in separate responses: {last} on {who}"
+
+    /// An event does not match its write.
+    WrongEvent "watch" / "wrong-event", Safety, Api("3.4");
+    /// An event is wrong about whether it creates its key.
+    IsCreate "watch" / "is-create", Safety, Api("3.4");
+    => "A watcher got an event that does not match the write: {last} on {who}"
+
+    /// An event has a wrong previous value, or lacks one.
+    PrevKv "watch" / "prev-kv", Safety, Api("3.4");
+    => "A watcher got a wrong previous value with an event: {last} on {who}"
+
+    /// An event is of a key or a type that the watch did not ask for.
+    Filter "watch" / "filter", Safety, Api("3.4");
+    => "A watcher got an event that it did not ask for: {last} on {who}"
+
+    /// A watch response has an impossible revision in its header.
+    WatchHeader "watch" / "header", Safety, Api("3.7");
+    => "A watcher got a response with a wrong revision in its header: {last} on {who}"
+
+    /// A response arrives after the watch was canceled.
+    AfterCancel "watch" / "after-cancel", Safety, Api("3.3");
+    => "A watcher got a response after its watch was canceled: {last} on {who}"
+
+    /// A member cancels a watch without a valid reason.
+    CancelReason "watch" / "cancel-reason", Safety, Api("3.3");
+    /// A watch ends for lack of a leader, although its member has one or it requires none.
+    NeedlessEnd "watch" / "needless-end", Safety, Api("9.2"),
+        unless DELAYED, [SlowReader];
+    => "A watch was canceled without a valid reason: {last} on {who}"
+
+    /// A watch that requires a leader stays open although its member has none.
+    KeptWithoutLeader "watch" / "kept-without-leader", Safety, Api("9.2"),
+        unless DELAYED, [SlowReader];
+    => "A watcher that requires a leader was not told that {who} had none"
+
+    /// Two clients hold one lock at the same revision.
+    TwoHolders "locks" / "two-holders", Safety, Api("10.2");
+    => "Two clients held the same lock at once"
+
+    /// Two clients lead one election at the same revision.
+    TwoLeaders "elections" / "two-leaders", Safety, Api("10.2");
+    => "Two clients led the same election at once"
+
+    /// A write that is fenced by a lock succeeds after that lock was lost.
+    StaleFencedWrite "locks" / "stale-fenced-write", Safety, Api("10.2");
+    => "A client wrote under a lock that it no longer held"
+
+    /// An observer receives a value that no leader has proclaimed, or values out of order.
+    WrongObservation "elections" / "wrong-observation", Safety, Api("10.3");
+    => "An observer was told of a wrong leader: {last} on {who}"
+
+    /// A client proclaims a value after it has lost the leadership.
+    StaleProclaim "elections" / "stale-proclaim", Safety, Api("10.3");
+    => "A client proclaimed a value in an election that it no longer led"
+
+    /// A client owns a lock or an election again with a key that was deleted.
+    CameBack "locks" | "elections" / "came-back", Safety, Api("10.1");
+    => "A client held a lock or led an election again with a key that had been deleted"
+
+    /// Two owners have the same fencing token.
+    SharedToken "locks" | "elections" / "shared-token", Safety, Api("10.1");
+    /// An owner's fencing token is lower than that of an earlier owner.
+    TokenWentBack "locks" | "elections" / "token-went-back", Safety, Api("10.1");
+    => "Fencing no longer protects a lock or an election: a new holder's token was not higher \
+        than the previous one"
+
+    /// A page of a list has data from after the revision of the list.
+    PageFromFuture "informers" / "page-from-future", Safety, Api("12");
+    /// The keys on the pages of a list do not ascend.
+    PagesOutOfOrder "informers" / "pages-out-of-order", Safety, Api("12");
+    => "A paginated list was not one consistent state: {last} on {who}"
+
+    /// An event implies an earlier change that the cache has not received.
+    MissedEvent "informers" / "missed-event", Safety, Api("12");
+    /// An event's previous value is not the cached one.
+    WrongPrevious "informers" / "wrong-previous", Safety, Api("12");
+    => "A cache missed a change: an event of {last} on {who} does not follow from the cached \
+        value"
+
+    /// A list or an event takes a cache back to an older revision.
+    CacheWentBack "informers" / "went-back", Safety, Api("12");
+    => "A cache went back to an older revision"
+
+    /// A cache differs from the store at the same revision.
+    CacheDiverged "informers" / "diverged", Safety, Api("12");
+    /// Two caches differ at the same revision.
+    CachesDiffer "informers" / "caches-differ", Safety, Api("12");
+    => "A cache that follows a watch holds wrong data"
+
+    /// The `Lock` or `Election` service names an owner whose key is not the oldest, or leaves a key
+    /// that it has released.
+    WrongOwner "log" / "wrong-owner", Safety, Api("10.2");
+    => "The lock or election service gave an answer that its keys contradict, to {last}"
+
+    // Crash enumeration and resources
+
+    /// A crash leads to another state than the same entries do without it.
+    StateDiffers "uninterrupted" / "state-differs", Safety, Detsim;
+    /// A key that nobody wrote afterwards differs from the run without the crash.
+    KeyDiffers "uninterrupted" / "key-differs", Safety, Detsim;
+    => "A crash changed the data: it differs from that of the same run without the crash"
+
+    /// The membership differs from that of the run without the crash.
+    MembersDiffer "uninterrupted" / "members-differ", Safety, Detsim;
+    => "A crash changed the membership: it differs from that of the same run without the crash"
+
+    /// A member whose database is above its quota acknowledges a put.
+    QuotaExceeded "resources" / "quota-exceeded", Safety, Cluster("8.2");
+    => "The quota was not enforced: {who} acknowledged a write while its database exceeded the \
+        quota"
+
+    /// A purge of old files does not start on time.
+    PurgeMissed "resources" / "purge-missed", Safety, Cluster("1.2");
+    /// A purge leaves more snapshot files or obsolete log segments than the flags allow.
+    FilesKept "resources" / "files-kept", Safety, Cluster("1.2");
+    => "The disk of {who} will fill up: it kept files that it should have purged"
+
+    /// After the cluster has recovered, a member still holds a pinned database, a partly received
+    /// database or a temporary file.
+    LeftBehind "resources" / "left-behind", Safety, Detsim;
+    => "The disk or the memory of {who} will fill up{after}: {why}"
+
+    /// A member keeps entries in memory that its database includes and no peer needs.
+    LogKept "resources" / "log-kept", Safety, Cluster("4.5");
+    => "The memory of {who} will fill up: it kept log entries that it should have compacted"
+
+    /// A member keeps watch streams that no client has open.
+    StreamsKept "resources" / "streams-kept", Safety, Detsim;
+    /// A member keeps watchers that no client has open.
+    WatchersKept "resources" / "watchers-kept", Safety, Detsim;
+    => "The memory of {who} will fill up: it kept streams or watchers that no client has open"
+
+    /// A member holds more pending requests than clients are waiting for.
+    RequestsKept "resources" / "requests-kept", Safety, Detsim;
+    /// A proposal waits beyond the request timeout.
+    ProposalKept "resources" / "proposal-kept", Safety, Cluster("4.6");
+    => "The memory of {who} will fill up: it kept requests that had ended or timed out"
+
+    /// A leader has far more expiry timers than leases.
+    LeaseTimesKept "resources" / "lease-times-kept", Safety, Detsim;
+    => "The memory of {who} will fill up: it kept far more expiry timers than leases"
+
+    /// Events are sent to a client whose flow-control window is full.
+    SentWithoutRoom "resources" / "sent-without-room", Safety, Detsim;
+    /// A leader has more than 512 appends in flight to one peer.
+    InflightExceeded "resources" / "inflight-exceeded", Safety, Cluster("4.1");
+    /// A member accepts a write while more than 5000 committed entries wait to be applied.
+    BacklogExceeded "resources" / "backlog-exceeded", Safety, Cluster("4.6");
+    => "The memory of {who} will fill up under load: it ignored a limit of flow control"
+
+    // Monitoring
+
+    /// A member without a leader passes a health check that needs a quorum.
+    HealthyWithoutLeader "monitoring" / "healthy-without-leader", Safety, Api("8.3");
+    => "A load balancer would send clients to {who}, which could not serve them{after}: {why}"
+
+    /// A health check fails for an excluded alarm, or its body contradicts its status.
+    WrongPage "monitoring" / "wrong-page", Safety, Api("8.3");
+    => "A health check of {who} gave a wrong answer{after}: {why}"
+
+    /// A member's metrics are wrong about whether it has a leader, or is one.
+    LeaderGauge "monitoring" / "leader-gauge", Safety, Api("8.5");
+    /// The revision in the metrics contradicts the responses before or after the scrape.
+    RevisionGauge "monitoring" / "revision-gauge", Safety, Api("8.5");
+    /// A gauge is negative, or contradicts another one or the member's Raft state.
+    WrongGauge "monitoring" / "wrong-gauge", Safety, Api("8.5");
+    /// A counter of calls, bytes, events or leases contradicts what clients saw.
+    CallsMiscounted "monitoring" / "calls-miscounted", Safety, Api("8.5");
+    /// A counter decreases while its process runs.
+    CounterDecreased "monitoring" / "counter-decreased", Safety, Api("8.5");
+    => "The metrics of {who} were wrong{after}: {why}"
+
+    // Applications. What the cluster did wrong comes first, since it may be the cause.
+
+    /// A proxy or a store loses a write that it has acknowledged.
+    WriteNotKept "app" / "write-not-kept", Safety, Api("2");
+    => "An application that serves etcd's API lost an acknowledged write{after}: {why}"
+
+    /// A proxy or a store answers a linearizable request from an old state.
+    StaleAnswer "app" / "stale-answer", Safety, Api("2");
+    => "An application that serves etcd's API answered from an old state{after}: {why}"
+
+    /// A proxy or a store gives an answer that is wrong for its revision.
+    WrongAnswer "app" / "wrong-answer", Safety, Api("2");
+    => "An application that serves etcd's API gave a wrong answer{after}: {why}"
+
+    /// A proxy or a store skips, repeats or invents a watch event.
+    WrongEvents "app" / "wrong-events", Safety, Api("3.10");
+    /// A proxy or a store has not delivered an event long after the last fault.
+    EventsWithheld "app" / "events-withheld", Liveness, Api("3.10");
+    => "An application that serves etcd's API broke the guarantees of a watch{after}: {why}"
+
+    /// Two applications claim to hold the same exclusive resource at once.
+    AppTwoHolders "app" / "two-holders", Safety, User;
+    => "An exclusive resource had two holders at once{after}: {why}"
+
+    /// An assertion that must always hold is false.
+    Always "app" / "always", Safety, User;
+    /// An application reaches code that it has marked as unreachable.
+    Unreachable "app" / "unreachable", Safety, User;
+    => "An assertion of the application was violated{after}: {why}"
+
+    /// An application fails, and the scenario does not expect that.
+    AppExit "app" / "exit", Crash, User;
+    => "The application failed{after}: {why}"
+
+    // Liveness
+
+    /// A process still runs when the time for a graceful stop has passed.
+    DoesNotStop "process" / "does-not-stop", Liveness, Cluster("9.2");
+    => "A graceful shutdown hung{after}: {why}"
+
+    /// The cluster does not recover in time, although a quorum is intact and connected.
+    Stuck "converge" / "stuck", Liveness, Raft("section 2");
+    => "The cluster did not recover{after}, though a quorum was intact and connected"
+
+    /// No surviving member has a leader after the recovery deadline.
+    NoLeader "recovery" / "no-leader", Liveness, Raft("section 2"),
+        unless [Unhealed];
+    => "The cluster stayed unavailable once the faults had ended: it elected no leader"
+
+    /// The members go through many terms after the recovery deadline.
+    ElectionStorm "recovery" / "election-storm", Liveness, Raft("section 2"),
+        unless [Unhealed];
+    => "The cluster stayed unstable once the faults had ended: it kept electing leaders"
+
+    /// A surviving member does not catch up with the committed index.
+    Lagging "recovery" / "lagging", Liveness, Raft("section 2"),
+        unless [Unhealed];
+    => "{who} kept serving old data once the faults had ended: it did not catch up"
+
+    /// A healthy member takes longer than two seconds plus three election timeouts to answer. Calls
+    /// that copy, hash or compact the database get extra time for its size.
+    Hangs "responsiveness" / "hangs", Liveness, Raft("section 2"),
+        unless UNAVAILABLE, DELAYED, [DeadConnection, LeaderTransfer, MembershipChange,
+            ClientTimeout];
+    => "A request hung though its member had a working leader: {last} on {who}"
+
+    /// A request to a surviving member fails after the recovery deadline.
+    NotServing "recovery" / "not-serving", Liveness, Raft("section 2"),
+        unless [LeaderTransfer, MembershipChange, ClientTimeout, Unhealed, Quota];
+    /// A request to a surviving member gets no answer, although the cluster has recovered.
+    Unanswered "recovery" / "unanswered", Liveness, Raft("section 2"),
+        unless [DeadConnection, MembershipChange];
+    => "Clients were not served though no fault was active: {last} on {who} did not succeed"
+
+    /// The leader of a healthy cluster refuses to add a member, claiming that the cluster is
+    /// unhealthy.
+    CannotGrow "responsiveness" / "cannot-grow", Liveness, Cluster("2.9"),
+        unless UNAVAILABLE, DELAYED;
+    => "A healthy cluster refused to add a member"
+
+    /// A leader stops gracefully without a transfer, although all voters follow it.
+    NoSuccessor "responsiveness" / "no-successor", Liveness, Cluster("4.8"),
+        unless UNAVAILABLE, DELAYED, [LeaderTransfer];
+    => "Clients had to wait for an election: {who} stopped without transferring its leadership"
+
+    /// A request that needs no space is refused for lack of space.
+    NeedsNoSpace "responsiveness" / "needs-no-space", Liveness, Cluster("8.3");
+    => "A request that needs no space was refused with \"database space exceeded\": {last} on \
+        {who}"
+
+    /// A request within the size limit is refused as too large.
+    NotTooLarge "responsiveness" / "not-too-large", Liveness, Api("2.10");
+    => "A request within the size limit was refused as too large: {last} on {who}"
+
+    /// A lease that nobody renews exists long after its TTL has passed.
+    ExpiredLate "leases" / "expired-late", Liveness, Api("4"),
+        unless [LeaderTransfer, MembershipChange, Unhealed];
+    => "A lease and its keys stayed long after the TTL had passed"
+
+    /// A watch still lacks an acknowledged change when the cluster has recovered.
+    Undelivered "watch" / "undelivered", Liveness, Api("3.10"),
+        unless [DeadConnection, Unhealed, SlowReader];
+    => "A watcher never got an acknowledged change: {last} on {who}"
+
+    /// An observer does not receive a value that the leader has proclaimed.
+    Unobserved "elections" / "unobserved", Liveness, Api("10.3"),
+        unless DELAYED, [DeadConnection];
+    => "An election's observer did not receive a value that the leader had proclaimed: {last} on \
+        {who}"
+
+    /// A working leader does not compact revisions beyond `--auto-compaction-retention`.
+    CompactionMissed "flags" / "compaction-missed", Liveness, Cluster("8.5"),
+        unless UNAVAILABLE, DELAYED, [DeadConnection, LeaderTransfer];
+    => "The database will fill up: the leader did not compact history that is older than the \
+        retention"
+
+    /// A member applies more than `--snapshot-count` entries without taking a snapshot.
+    SnapshotMissed "flags" / "snapshot-missed", Liveness, Cluster("4.5"),
+        unless UNAVAILABLE, DELAYED, [DeadConnection, LeaderTransfer];
+    => "The log of {who} will fill up its disk: it did not take a snapshot that was due"
+
+    /// An idle watch that asked for progress notifications gets none.
+    ProgressMissed "flags" / "progress-missed", Liveness, Api("3.8"),
+        unless UNAVAILABLE, DELAYED, [DeadConnection, LeaderTransfer, SlowReader];
+    => "A watcher got no progress notifications: {last} on {who}"
+
+    /// Progress requests go unanswered when the cluster has recovered.
+    ProgressUnanswered "watch" / "progress-unanswered", Liveness, Api("3.8"),
+        unless [DeadConnection, Unhealed, SlowReader, FutureRevision];
+    => "A watcher's progress requests were not answered: {last} on {who}"
+
+    /// An informer does not list again after the restored cluster has refused its watch.
+    NotListedAgain "informers" / "not-listed-again", Liveness, Cluster("7.5"),
+        unless [Unhealed];
+    => "A cache stayed out of date: its client did not list again when its watch was refused"
+
+    /// A cache still lacks an acknowledged change when the cluster has recovered.
+    NotConverged "informers" / "not-converged", Liveness, Api("12"),
+        unless [DeadConnection, Unhealed, SlowReader];
+    => "A cache stayed out of date: it never got an acknowledged change"
+
+    // Applications on another simulator
+
+    /// The test of an application on turmoil or madsim fails.
+    ApplicationFailed "application" / "failed", Safety, User;
+    => "The application's test failed{after}: {why}"
+
+    /// The test of an application on turmoil or madsim does not finish.
+    ApplicationUnfinished "application" / "unfinished", Unmet, User;
+    => "The application's test did not finish{after}: {why}"
+
+    // Crashes, expectations and the harness
+
+    /// A member panics.
+    Panic "process" / "panic", Crash, Cluster("9.3");
+    /// A member exits without a cause that its message matches.
+    UnexpectedExit "process" / "unexpected-exit", Crash, Cluster("9.3"),
+        unless [DiskError, DamagedFiles, Removed, FailedJoin];
+    => "{who} crashed{after}: {exit}"
+
+    /// A response does not meet its `; expect`, or a request without one fails.
+    ExpectAnswer "expect" / "answer", Unmet, User;
+    /// A process does not exit.
+    ExpectExits "expect" / "exits", Unmet, User;
+    /// A process exits with another code.
+    ExpectExitCode "expect" / "exit-code", Unmet, User;
+    /// A process exits without the text in its log.
+    ExpectExitLog "expect" / "exit-log", Unmet, User;
+    /// A process does not keep running.
+    ExpectRunning "expect" / "running", Unmet, User;
+    /// A member does not come to serve clients.
+    ExpectReady "expect" / "ready", Unmet, User;
+    /// A log lacks the text.
+    ExpectLog "expect" / "log", Unmet, User;
+    /// A log has the text.
+    ExpectNoLog "expect" / "no-log", Unmet, User;
+    /// The members do not agree on one of the named leaders.
+    ExpectLeader "expect" / "leader", Unmet, User;
+    /// A member knows a leader.
+    ExpectNoLeader "expect" / "no-leader", Unmet, User;
+    /// The members hold different data.
+    ExpectSameData "expect" / "same-data", Unmet, User;
+    /// The members hold the same data.
+    ExpectDifferentData "expect" / "different-data", Unmet, User;
+    /// The members' cluster IDs are not the same, or not different.
+    ExpectClusterId "expect" / "cluster-id", Unmet, User;
+    /// The member list has other members.
+    ExpectMembers "expect" / "members", Unmet, User;
+    /// A member has reached the term.
+    ExpectTerm "expect" / "term", Unmet, User;
+    /// A linearizable read fails without an election or a restart.
+    ExpectReads "expect" / "reads", Unmet, User;
+    /// A budget for latency is exceeded.
+    ExpectLatency "expect" / "latency", Unmet, User;
+    /// A budget for outages is exceeded.
+    ExpectOutage "expect" / "outage", Unmet, User;
+    /// A budget for errors is exceeded.
+    ExpectErrors "expect" / "errors", Unmet, User;
+    /// The throughput is below its budget.
+    ExpectThroughput "expect" / "throughput", Unmet, User;
+    /// The cluster does not keep up with the load that a budget is about.
+    ExpectShortfall "expect" / "shortfall", Unmet, User;
+    /// A budget has no requests to measure.
+    ExpectUnmeasured "expect" / "unmeasured", Unmet, User;
+    /// A restore has another result.
+    ExpectRestore "expect" / "restore", Unmet, User;
+    /// The inspection of a snapshot has another result.
+    ExpectBackup "expect" / "backup", Unmet, User;
+    /// An offline defragmentation has another result.
+    ExpectDefragment "expect" / "defragment", Unmet, User;
+    /// A statement cannot be carried out.
+    ExpectPossible "expect" / "possible", Unmet, User;
+    /// No checker reports the expected finding.
+    ExpectFinding "expect" / "finding", Unmet, User;
+    /// No checker has checked the expected item.
+    ExpectChecked "expect" / "checked", Unmet, User;
+    => "The scenario's expectation was not met{after}: {why}"
+
+    /// The harness fails while it runs the scenario.
+    HarnessScript "harness" / "script", Harness, Detsim;
+    /// The harness cannot complete a run.
+    HarnessBroken "harness" / "broken", Harness, Detsim;
+    /// Two runs of one seed differ.
+    TraceHash "determinism" / "trace-hash", Harness, Detsim;
+    /// The runs with and without the crash differ before it.
+    AnotherRun "uninterrupted" / "another-run", Harness, Detsim;
+    => "The run says nothing about the cluster, because the harness failed: {why}"
+}

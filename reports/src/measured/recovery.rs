@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_measure::Latencies;
 use detsim_record::{
-    Call, MemberIndex, Operation, Outcome, Processes,  ResourceSample, RunRecord, Time,
-    outages,
+    Call, MemberIndex, Operation, Outcome, Processes, ResourceSample, RunRecord, Time, outages,
 };
 
 /// A request is stalled when it has waited this many times the p95 latency of writes.

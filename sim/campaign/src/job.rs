@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use detcd_os::usage::thread_cpu_time;
-use detsim_record::{Finding, RunRecord, Severity, Time, Verdict};
+use detsim_record::{Finding, Rule, RunRecord, Time, Verdict};
 
 use crate::library::{Loaded, registry};
 use crate::worlds::Choice;

@@ -26,7 +26,7 @@ use detsim_campaign::seeds::Seeds;
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Series, Usage, interrupt};
 use detsim_record::words::counted;
-use detsim_record::{FaultEvent, FaultKind, MemberIndex, NemesisEvent, RunRecord, Time, Verdict};
+use detsim_record::{FaultKind, LastingFault, MemberIndex, RunRecord, Time, Verdict};
 use detsim_results::command;
 use detsim_results::run_summary::{RunSummary, json_line};
 use detsim_results::tally::Tally;

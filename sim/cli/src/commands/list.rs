@@ -16,6 +16,7 @@ use detsim_campaign::library::{Library, Loaded, canonical, registry};
 use detsim_campaign::paths::shown;
 use detsim_campaign::worlds::{WORLDS, WorldKind};
 use detsim_campaign::{USAGE, Usage};
+use detsim_record::{Definition, Rule, Verdict};
 use serde_json::json;
 
 use crate::List;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use detsim_judge::model::Refusal;
 use detsim_measure::{Interval, Measurement, NEVER, Requests};
 use detsim_record::{
-    Awaited, Call, History,  Operation, Outage, Outcome, RequestClass, Time, event_latencies,
+    Awaited, Call, History, Operation, Outage, Outcome, RequestClass, Time, event_latencies,
     outages,
 };
 

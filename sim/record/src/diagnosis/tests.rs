@@ -9,7 +9,7 @@ use crate::{
 fn finding(signature: &str, at: u64, operations: &[OpId]) -> Finding {
     let (checker, rule) = signature.split_once('/').unwrap();
     Finding {
-assertion: None,
+        assertion: None,
         checker: checker.to_owned(),
         rule: rule.to_owned(),
         severity: Severity::Safety,
@@ -137,7 +137,10 @@ fn members_that_contradict_only_each_other_have_diverged() {
             ("replicas/replica-divergence", 3)
         );
         assert!(sentence(&run).ends_with("on n1 and n3, without any fault."), "{}", sentence(&run));
-        let run = ranked(stale_read(), vec![symptom, fork(&rule.to_string(), &[2, 0]), fork(&rule.to_string(), &[1])]);
+        let run = ranked(
+            stale_read(),
+            vec![symptom, fork(&rule.to_string(), &[2, 0]), fork(&rule.to_string(), &[1])],
+        );
         assert_eq!(run.signature, "linearizability/wrong-reply");
     }
 }

@@ -3,8 +3,8 @@
 //! record, a scope and an end. Reports count how often each was used.
 //!
 //! Each exemption has a scenario in `scenarios/exemptions` that fails without it, and a test that
-//! finds a defect just outside it. The judge's `health` decides when a fault's exemption is in force,
-//! and its `bounds` how long a member may take otherwise.
+//! finds a defect just outside it. The judge's `health` decides when a fault's exemption is in
+//! force, and its `bounds` how long a member may take otherwise.
 
 use super::Rule;
 

@@ -122,9 +122,8 @@ impl Rule {
         matches!(self, NoOrder | DuplicateElement | AbortedRead | IntermediateRead | UnwrittenValue)
     }
 
-    /// Its place in the order of precedence; the lowest comes first. All rules of unmet expectations
-    /// share one place, so that the earliest finding is primary. So do a member's crashes, and the
-    /// failures of the harness.
+    /// Its place in the order of precedence; the lowest comes first. All unmet expectations share
+    /// one place, so that the earliest is primary. So do crashes, and failures of the harness.
     pub fn precedence(self) -> usize {
         let first_alike = match (self.entry().checkers, self.entry().severity) {
             ([checker @ ("expect" | "process" | "harness")], severity) => {

@@ -3,8 +3,8 @@
 //! bug spoils, while the symptoms depend on what the clients happened to ask next.
 //!
 //! An entry says what the rule finds. Then come its checker and name, its severity, its source, and
-//! the exemptions that may waive it. `=>` gives the [sentence](super::Entry::sentence) for the rules
-//! above it.
+//! the exemptions that may waive it. `=>` gives the [sentence](super::Entry::sentence) for the
+//! rules above it.
 
 use super::Exemption::{self, *};
 use super::{Authority, Entry};

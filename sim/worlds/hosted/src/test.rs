@@ -178,6 +178,7 @@ impl<S: Simulator> Test<S> {
                     what,
                     operations: Vec::new(),
                     apps: Vec::new(),
+                    response: None,
                 });
                 record = detsim::judge(record, &[]);
             }

@@ -15,7 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_judge::check::exits;
 use detsim_language::capability::Capability;
-use detsim_record::{Leadership, Body, Call, Command, Operation, Outcome, RaftRole, RunRecord, Time};
+use detsim_record::{
+    Body, Call, Command, Leadership, Operation, Outcome, RaftRole, RunRecord, Time,
+};
 
 use self::evidence::Evidence;
 
@@ -282,9 +284,8 @@ fn two_leaders(it: &Evidence<'_>) -> Option<Time> {
 
 fn stale(it: &Evidence<'_>, operation: &Operation) -> bool {
     let at = operation.invoked;
-    let is_led = |leadership: &&Leadership| {
-        leadership.member == operation.member && leadership.holds(at)
-    };
+    let is_led =
+        |leadership: &&Leadership| leadership.member == operation.member && leadership.holds(at);
     it.leaderships.iter().filter(is_led).any(|leadership| {
         it.leaderships.iter().any(|other| other.term > leadership.term && other.from <= at)
     })

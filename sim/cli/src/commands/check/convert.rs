@@ -3,7 +3,7 @@
 
 use detsim_record::{
     Body, Call, CheckReport, ClientId, Clock, Finding, Header, History, MemberIndex, OpId,
-    Operation, Outcome, Reply, Severity, Source, Time, UNRECORDED,
+    Operation, Outcome, Reply, Source, Time, UNRECORDED,
 };
 
 use detsim::check::{self, Checker};

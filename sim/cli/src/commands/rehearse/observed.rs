@@ -6,8 +6,7 @@ use detsim::run::measure::{self, Sample};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::words::{counted, cut, seconds};
 use detsim_record::{
-    Call, FaultEvent, LogEvent, LogLevel, Operation, Outcome, ProcessExit, RunRecord, Severity,
-    Time,
+    LogEvent, LogLevel, NewData, Outage, Outcome, ProcessExit, Rule, RunRecord, Severity, Time,
 };
 use detsim_reports::rehearsal::Lost;
 

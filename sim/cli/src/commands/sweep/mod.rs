@@ -30,7 +30,7 @@ use detsim_campaign::workers::lock;
 use detsim_campaign::worlds::{Choice, WorldKind};
 use detsim_campaign::{Campaign, Usage, interrupt};
 use detsim_record::words::counted;
-use detsim_record::{Finding, RunRecord, Severity, Verdict};
+use detsim_record::{Finding, Rule, RunRecord, Verdict};
 use detsim_reports::obligations::Counts;
 use detsim_reports::sweep::code::PROFILE;
 use detsim_reports::sweep::results::SeedResult;

@@ -39,9 +39,10 @@ fn rules(imported: &Imported) -> Vec<(String, Vec<String>)> {
                 let findings = reports.into_iter().flat_map(|report| report.findings);
                 findings.map(|finding| finding.rule).collect()
             }
-            Evidence::Values(history) => {
-                broken(history).into_iter().map(|violation| violation.rule.name().to_owned()).collect()
-            }
+            Evidence::Values(history) => broken(history)
+                .into_iter()
+                .map(|violation| violation.rule.name().to_owned())
+                .collect(),
         };
         (part.of.clone(), rules)
     });

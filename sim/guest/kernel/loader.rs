@@ -9,7 +9,7 @@ use crate::Kernel;
 use crate::abi::{MAP_ANONYMOUS, MAP_FIXED, MAP_PRIVATE, PROT_EXEC, PROT_RW, PROT_RWX, sys};
 use crate::calls::{Memory, STACK_BYTES};
 use crate::layout::{INTERPRETER, PAGE, PROGRAM, STUBS};
-use crate::machine::entry::{DEFAULT_CONTROL, Frame, register};
+use crate::machine::frame::{DEFAULT_CONTROL, Frame, register};
 use crate::machine::{host, patch, user};
 use crate::protocol::Executable;
 use crate::world::give_up;

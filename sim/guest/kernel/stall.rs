@@ -4,25 +4,14 @@
 use alloc::vec::Vec;
 
 use crate::Kernel;
-use crate::machine::entry::register::{RBP, RIP, RSP};
+use crate::machine::frame::backtrace;
+use crate::machine::frame::register::{RIP, RSP};
 use crate::machine::{patch, user};
 use crate::protocol::{Call, Stalls};
 use crate::random::mix;
 
 /// A call site is this many return addresses. Go's own wrappers of a call take up to five.
 const SITE_DEPTH: usize = 8;
-const STACK_DEPTH: usize = 24;
-
-/// The code addresses of a thread's frames, the innermost first, by the chain of frame pointers.
-/// Go always keeps one. In other programs it may lead anywhere, but to the same place in each run.
-pub fn stack(registers: &[u64]) -> impl Iterator<Item = u64> + use<> {
-    let is_plausible = |frame: &u64| frame.is_multiple_of(8) && (1 << 32..1 << 47).contains(frame);
-    let first = Some(registers[RBP]).filter(is_plausible);
-    let frames =
-        core::iter::successors(first, move |it| Some(user::load_or_zero(*it)).filter(is_plausible));
-    let callers = frames.map(|frame| user::load_or_zero(frame + 8));
-    core::iter::once(registers[RIP]).chain(callers).take(STACK_DEPTH)
-}
 
 impl Kernel {
     pub fn set_stalls(&mut self, mut stalls: Stalls) {
@@ -47,9 +36,9 @@ impl Kernel {
         }
         // Not the innermost address, which depends on whether the call is patched.
         let registers = self.threads.current().frame.general;
-        let site = stack(&registers).skip(1).take(SITE_DEPTH).fold(self.stalls.salt, mix);
+        let site = backtrace(&registers).skip(1).take(SITE_DEPTH).fold(self.stalls.salt, mix);
         if site.is_multiple_of(self.stalls.sites_one_in.into()) {
-            self.stall(stack(&registers).skip(1).collect());
+            self.stall(backtrace(&registers).skip(1).collect());
         }
     }
 
@@ -60,14 +49,14 @@ impl Kernel {
         if self.stalls.functions.binary_search(&function).is_ok() && self.is_struck() {
             // It has no frame yet.
             let innermost = [function + 1, user::read(registers[RSP])];
-            self.stall(innermost.into_iter().chain(stack(&registers).skip(1)).collect());
+            self.stall(innermost.into_iter().chain(backtrace(&registers).skip(1)).collect());
         }
     }
 
     /// Perhaps stalls the current thread, which has hit a breakpoint.
     pub fn stall_at_breakpoint(&mut self) {
         let registers = self.threads.current().frame.general;
-        let stack = [registers[RIP] + 1].into_iter().chain(stack(&registers).skip(1));
+        let stack = [registers[RIP] + 1].into_iter().chain(backtrace(&registers).skip(1));
         let span = if self.is_struck() { self.stall(stack.collect()) } else { 0 };
         self.breakpoints.rest(registers[RIP], self.clock.now, span);
     }

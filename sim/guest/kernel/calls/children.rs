@@ -11,7 +11,7 @@ use super::descriptors::Descriptor;
 use super::process::Settings;
 use super::signals::{Signal, Signals};
 use crate::abi::*;
-use crate::machine::entry::register::{RAX, RSP};
+use crate::machine::frame::register::{RAX, RSP};
 use crate::machine::user;
 use crate::protocol::FileOperation;
 use crate::scheduler::{Channel, Pending};

@@ -47,7 +47,7 @@ impl Kernel {
         if self.process.has_executed {
             what += &format!(" (in {})", self.process.name);
         }
-        let stack = crate::stall::stack(&self.threads.current().frame.general);
+        let stack = crate::machine::frame::backtrace(&self.threads.current().frame.general);
         crate::world::give_up(what, stack.collect())
     }
 

@@ -11,6 +11,7 @@ use core::arch::global_asm;
 use core::sync::atomic::Ordering::Relaxed;
 use core::sync::atomic::{AtomicI64, AtomicPtr, AtomicU64};
 
+use super::frame::{Frame, backtrace, register};
 use super::{baton, host, runtime, user};
 use crate::Kernel;
 use crate::abi::{
@@ -26,43 +27,12 @@ const SPIN_SECONDS: u64 = 5;
 
 const STACK_BYTES: usize = 256 << 10;
 
-/// A thread's registers: the general ones in the order of Linux's `sigcontext`.
-#[derive(Clone, Default)]
-#[repr(C, align(16))]
-pub struct Frame {
-    /// MXCSR and the x87 control word, which hold the rounding modes.
-    pub control: [u64; 2],
-    pub xmm: [u64; 32],
-    pub general: [u64; 18],
-}
-
-/// `Frame::control` at the start of a program or of a signal handler.
-pub const DEFAULT_CONTROL: [u64; 2] = [0x1f80, 0x37f];
-
 /// What runs when the kernel is done.
 pub enum Next {
     /// The thread with these registers.
     Thread(*mut Frame),
     /// The kernel again, in the real process with this ID.
     Space(u64),
-}
-
-/// Indices into `Frame::general`.
-pub mod register {
-    pub const R8: usize = 0;
-    pub const R9: usize = 1;
-    pub const R10: usize = 2;
-    pub const R11: usize = 3;
-    pub const RDI: usize = 8;
-    pub const RSI: usize = 9;
-    pub const RBP: usize = 10;
-    pub const RBX: usize = 11;
-    pub const RDX: usize = 12;
-    pub const RAX: usize = 13;
-    pub const RCX: usize = 14;
-    pub const RSP: usize = 15;
-    pub const RIP: usize = 16;
-    pub const FLAGS: usize = 17;
 }
 
 /// Why a thread has entered the kernel.
@@ -193,7 +163,7 @@ fn resume(first: impl FnOnce(&mut Kernel) -> Next) -> *mut Frame {
 
 extern "C" fn on_entry() -> *mut Frame {
     QUIET_SECONDS.store(0, Relaxed);
-    let [code, address] = [&GATE.fault[0], &GATE.fault[1]].map(|it| it.load(Relaxed));
+    let [code, address] = [&GATE.fault[0], &GATE.fault[1]].map(|word| word.load(Relaxed));
     let cause = match GATE.cause.load(Relaxed) as u32 {
         CALL => Cause::Call,
         CLOCK => Cause::Clock,
@@ -213,7 +183,7 @@ extern "C" fn on_signal(signal: u32, info: &[u64; 3], context: &mut [u64; 23]) {
     if u64::from(signal) == SIGVTALRM {
         if QUIET_SECONDS.fetch_add(1, Relaxed) >= SPIN_SECONDS {
             let what = "preempt a thread that spins without a system call or a clock read";
-            give_up(what.into(), crate::stall::stack(registers).collect());
+            give_up(what.into(), backtrace(registers).collect());
         }
     } else if at == user::load_or_zero as *const () as u64 {
         // Past its one load, which is three bytes long.
@@ -226,7 +196,7 @@ extern "C" fn on_signal(signal: u32, info: &[u64; 3], context: &mut [u64; 23]) {
             sys::name(caller[register::RAX]),
             info[2]
         );
-        give_up(what, crate::stall::stack(&caller).collect());
+        give_up(what, backtrace(&caller).collect());
     } else {
         GATE.rip.store(at, Relaxed);
         GATE.cause.store(signal.into(), Relaxed);
@@ -243,8 +213,14 @@ const fn bpf(code: u64, if_true: u64, if_false: u64, constant: u64) -> u64 {
 
 /// Allows a system call if its instruction is the kernel's, and raises `SIGSYS` otherwise.
 static FILTER: [u64; 7] = {
-    let (load, equal, at_least, give) = (0x20, 0x15, 0x35, 0x06);
-    let (pointer_low, pointer_high, allow, trap) = (8, 12, 0x7fff_0000, 0x3_0000);
+    let load = 0x20;
+    let equal = 0x15;
+    let at_least = 0x35;
+    let give = 0x06;
+    let pointer_low = 8;
+    let pointer_high = 12;
+    let allow = 0x7fff_0000;
+    let trap = 0x3_0000;
     [
         bpf(load, 0, 0, pointer_high),
         bpf(equal, 0, 4, 0),
@@ -302,7 +278,8 @@ pub fn take_control() {
     must("name a process", sys::PRCTL, [15, c"detsim-guest".as_ptr() as u64]);
     let stack = [&raw mut SIGNAL_STACK as u64, 0, STACK_BYTES as u64];
     must("handle signals", sys::SIGALTSTACK, [stack.as_ptr() as u64]);
-    let (handler, restorer) = (on_signal as *const (), return_from_signal as *const ());
+    let handler = on_signal as *const ();
+    let restorer = return_from_signal as *const ();
     // It may be interrupted: its own `load_or_zero` can fault.
     let action =
         [handler as u64, SA_SIGINFO | SA_ONSTACK | SA_RESTORER | SA_NODEFER, restorer as u64, 0];
@@ -315,6 +292,7 @@ pub fn take_control() {
     const PR_SET_PTRACER: u64 = 0x5961_6d61;
     // SAFETY: neither call touches memory.
     let _ = unsafe {
-        host::call(sys::GETPPID, []).and_then(|it| host::call(sys::PRCTL, [PR_SET_PTRACER, it]))
+        host::call(sys::GETPPID, [])
+            .and_then(|parent| host::call(sys::PRCTL, [PR_SET_PTRACER, parent]))
     };
 }

@@ -7,6 +7,7 @@
 pub mod baton;
 pub mod cpu;
 pub mod entry;
+pub mod frame;
 pub mod host;
 pub mod patch;
 mod runtime;

@@ -3,6 +3,9 @@
 //!
 //! `machine` has all assembly and all `unsafe`. The rest is a state machine: a call that must wait
 //! returns `Stop::Blocked`, and is tried again when its thread is woken.
+//!
+//! The state is in `parts`. `Kernel` runs threads (`run`), takes turns with the world (`turns`),
+//! and hands each system call to the parts that it concerns (`calls`).
 #![no_std]
 #![no_main]
 #![deny(unsafe_code, clippy::undocumented_unsafe_blocks)]
@@ -15,86 +18,107 @@ extern crate alloc;
 #[allow(dead_code, reason = "the table of calls is complete")]
 #[path = "../src/abi.rs"]
 mod abi;
-mod breakpoints;
+mod buffers;
 mod calls;
-mod clock;
-mod compute;
 mod layout;
-mod loader;
 #[allow(unsafe_code)]
 mod machine;
+mod names;
+mod outcome;
+mod parts;
 #[allow(dead_code, reason = "the world's half is not used here")]
 #[path = "../src/protocol.rs"]
 mod protocol;
 mod random;
-mod scheduler;
+mod run;
 mod slots;
-mod space;
-mod stall;
-mod world;
+mod turns;
 
-use alloc::collections::BTreeSet;
-use alloc::string::String;
-use alloc::vec::Vec;
-
-use self::abi::Errno;
-use self::breakpoints::Breakpoints;
-use self::calls::{Description, Files, Pipe, Process, Sockets, Timer};
-use self::clock::Clock;
-use self::compute::Cores;
 use self::machine::cpu::Cpu;
-use self::protocol::{Batch, Program, Stalls};
-use self::random::Randomness;
-use self::scheduler::Threads;
-use self::slots::{Selected, Slots};
-use self::space::Space;
-
-/// Why a call has no result.
-enum Stop {
-    /// It has failed.
-    Errno(Errno),
-    /// Its thread waits, and will try again.
-    Blocked,
-}
-
-impl From<Errno> for Stop {
-    fn from(errno: Errno) -> Stop {
-        Stop::Errno(errno)
-    }
-}
-
-type Outcome<T = u64> = Result<T, Stop>;
+use self::parts::breakpoints::Breakpoints;
+use self::parts::cores::Cores;
+use self::parts::descriptors::Descriptions;
+use self::parts::files::{FileCalls, Files};
+use self::parts::locks::Locks;
+use self::parts::paths::{Machine, PathCalls};
+use self::parts::pipes::Pipes;
+use self::parts::pollers::Pollers;
+use self::parts::processes::Processes;
+use self::parts::processes::delivery::SignalCalls;
+use self::parts::readiness::PollCalls;
+use self::parts::scheduler::Scheduler;
+use self::parts::sockets::{SocketCalls, Sockets};
+use self::parts::spaces::Spaces;
+use self::parts::stalls::Stalls;
+use self::parts::timers::Timers;
+use self::parts::world::World;
+use self::protocol::Program;
+use self::random::Entropy;
 
 #[derive(Default)]
 struct Kernel {
     program: Program,
     cpu: Cpu,
-    clock: Clock,
+    entropy: Entropy,
+    world: World,
+    scheduler: Scheduler,
     cores: Cores,
-    random: Randomness,
-    threads: Threads,
-    /// The process of the current thread, among all processes.
-    process: Selected<Process>,
-    /// The address space of this real process, among all address spaces.
-    space: Selected<Space>,
-    /// Some process is about to end.
-    has_dying: bool,
-    /// Some address space may have lost its last process.
-    has_idle_spaces: bool,
-    timers: Vec<Timer>,
-    descriptions: Slots<Description>,
-    pipes: Slots<Pipe>,
-    files: Files,
-    sockets: Sockets,
     stalls: Stalls,
     breakpoints: Breakpoints,
-    /// The refusals that the world has been told of.
-    refused: BTreeSet<String>,
-    /// The calls of this turn.
-    outbox: Batch,
-    inbox: Vec<u8>,
-    /// A hash of all entries so far.
-    hash: u64,
+    processes: Processes,
+    spaces: Spaces,
+    timers: Timers,
+    descriptions: Descriptions,
+    pollers: Pollers,
+    files: Files,
+    locks: Locks,
+    pipes: Pipes,
+    sockets: Sockets,
+}
+
+/// Lends each group of calls the parts that it needs.
+impl Kernel {
+    fn file_calls(&mut self) -> FileCalls<'_> {
+        let Kernel { files, descriptions, scheduler, world, program, .. } = self;
+        FileCalls { files, descriptions, scheduler, world, program }
+    }
+
+    fn path_calls(&mut self) -> PathCalls<'_> {
+        let Kernel { entropy, spaces, cores, .. } = self;
+        let machine = Machine { entropy, spaces, cores: cores.count() };
+        let Kernel { files, descriptions, processes, scheduler, world, program, .. } = self;
+        PathCalls { files, descriptions, processes, scheduler, world, program, machine }
+    }
+
+    fn poll_calls(&mut self) -> PollCalls<'_> {
+        let is_minimal = self.program.is_minimal;
+        let Kernel { pollers, scheduler, descriptions, pipes, processes, sockets, timers, .. } =
+            self;
+        PollCalls {
+            pollers,
+            scheduler,
+            descriptions,
+            pipes,
+            processes,
+            sockets,
+            timers,
+            is_minimal,
+        }
+    }
+
+    fn signal_calls(&mut self) -> SignalCalls<'_> {
+        let memory = self.spaces.current().memory();
+        let is_go = self.spaces.current().is_go();
+        let Kernel { processes, scheduler, pollers, descriptions, .. } = self;
+        SignalCalls { processes, scheduler, pollers, descriptions, memory, is_go }
+    }
+
+    fn socket_calls(&mut self) -> SocketCalls<'_> {
+        let is_go = self.spaces.current().is_go();
+        let Kernel { sockets, descriptions, pollers, scheduler, world, processes, program, .. } =
+            self;
+        SocketCalls { sockets, descriptions, pollers, scheduler, world, processes, program, is_go }
+    }
 }
 
 /// Loads the program that the world names. With any argument, only says whether that would work on

@@ -8,10 +8,21 @@ pub const fn mix(hash: u64, word: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
+/// What a stream decides.
+pub enum Purpose {
+    Scheduler = 1,
+    Stalls = 2,
+    Entropy = 3,
+}
+
 #[derive(Default)]
 pub struct Stream(u64);
 
 impl Stream {
+    pub fn new(seed: u64, purpose: Purpose) -> Stream {
+        Stream(mix(seed, purpose as u64))
+    }
+
     pub fn word(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(0, self.0)
@@ -29,19 +40,16 @@ impl Stream {
     }
 }
 
+/// The randomness that the program gets to see.
 #[derive(Default)]
-pub struct Randomness {
-    pub scheduler: Stream,
-    pub stalls: Stream,
-    /// What the program gets.
-    pub entropy: Stream,
+pub struct Entropy {
+    pub stream: Stream,
     /// What the time stamp counter read when the host started.
     pub ticks_at_boot: u64,
 }
 
-impl Randomness {
-    pub fn new(seed: u64) -> Randomness {
-        let [scheduler, stalls, entropy] = [1, 2, 3].map(|number| Stream(mix(seed, number)));
-        Randomness { scheduler, stalls, entropy, ticks_at_boot: mix(seed, 4) >> 24 }
+impl Entropy {
+    pub fn new(seed: u64) -> Entropy {
+        Entropy { stream: Stream::new(seed, Purpose::Entropy), ticks_at_boot: mix(seed, 4) >> 24 }
     }
 }

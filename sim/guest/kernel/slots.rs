@@ -1,7 +1,7 @@
 //! Tables whose entries keep their indices.
 
 use alloc::vec::Vec;
-use core::ops::{Deref, DerefMut, Index, IndexMut};
+use core::ops::{Index, IndexMut};
 
 #[derive(Clone)]
 pub struct Slots<T> {
@@ -43,8 +43,12 @@ impl<T> Slots<T> {
         self.slots.get(index)?.as_ref()
     }
 
+    pub fn get_mut(&mut self, index: usize) -> Option<&mut T> {
+        self.slots.get_mut(index)?.as_mut()
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
-        self.slots.iter().enumerate().filter_map(|(index, it)| Some((index, it.as_ref()?)))
+        self.slots.iter().enumerate().filter_map(|(index, slot)| Some((index, slot.as_ref()?)))
     }
 
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
@@ -52,11 +56,11 @@ impl<T> Slots<T> {
     }
 
     pub fn position(&self, is_meant: impl Fn(&T) -> bool) -> Option<usize> {
-        self.iter().find(|it| is_meant(it.1)).map(|it| it.0)
+        self.iter().find(|(_, value)| is_meant(value)).map(|(index, _)| index)
     }
 
     pub fn select(&self, is_meant: impl Fn(&T) -> bool) -> Vec<usize> {
-        self.iter().filter(|it| is_meant(it.1)).map(|it| it.0).collect()
+        self.iter().filter(|(_, value)| is_meant(value)).map(|(index, _)| index).collect()
     }
 }
 
@@ -71,26 +75,5 @@ impl<T> Index<usize> for Slots<T> {
 impl<T> IndexMut<usize> for Slots<T> {
     fn index_mut(&mut self, index: usize) -> &mut T {
         self.slots[index].as_mut().expect("the slot is in use")
-    }
-}
-
-/// A table that also stands for one of its entries.
-#[derive(Default)]
-pub struct Selected<T> {
-    pub all: Slots<T>,
-    pub index: usize,
-}
-
-impl<T> Deref for Selected<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.all[self.index]
-    }
-}
-
-impl<T> DerefMut for Selected<T> {
-    fn deref_mut(&mut self) -> &mut T {
-        &mut self.all[self.index]
     }
 }

@@ -1,69 +1,76 @@
-//! `fcntl` and `ioctl`.
+//! `fcntl`, `ioctl` and `flock`.
 
 use alloc::format;
 
-use super::descriptors::Object;
-use super::locks::Owner;
-use super::{done, names};
 use crate::abi::*;
 use crate::machine::user;
-use crate::{Kernel, Outcome};
+use crate::outcome::{Channel, DescriptionId, ERESTART, Outcome, Stop, Wait, done, refuse};
+use crate::parts::descriptors::Object;
+use crate::parts::locks::{F_UNLCK, F_WRLCK, Lock, Owner, kind_of_flock};
+use crate::parts::sockets::interfaces;
+use crate::protocol::{Call, FileOperation, Status};
+use crate::{Kernel, names};
 
 const O_ASYNC: u64 = 0o20000;
 
 impl Kernel {
-    fn closes_on_exec(&mut self, descriptor: u64) -> &mut bool {
-        &mut self.process.descriptors[descriptor as u32 as usize].closes_on_exec
-    }
-
     pub fn fcntl(&mut self, descriptor: u64, command: u32, argument: u64) -> Outcome {
         use names::fcntl::*;
         const SETTABLE: u64 = O_APPEND | O_NONBLOCK;
-        let (id, process) = (self.hold(descriptor)?, Owner::Process(self.process.id));
-        let flags = &mut self.descriptions[id].flags;
+        let id = self.hold(descriptor)?;
+        let table = &mut self.processes.current_mut().descriptors;
         match command {
             F_DUPFD => self.duplicate(descriptor, argument, 0),
             F_DUPFD_CLOEXEC => self.duplicate(descriptor, argument, O_CLOEXEC),
-            F_GETFD => Ok((*self.closes_on_exec(descriptor)).into()),
-            F_SETFD => done(*self.closes_on_exec(descriptor) = argument & 1 != 0),
-            F_GETFL => Ok(*flags),
-            F_SETFL if argument & O_ASYNC != 0 => self.refuse("send SIGIO for O_ASYNC", EINVAL),
-            F_SETFL => done(*flags = *flags & !SETTABLE | argument & SETTABLE),
-            F_GETLK => self.test_lock(id, process, argument),
-            F_OFD_GETLK => self.test_lock(id, Owner::Description(id), argument),
-            F_SETLK | F_SETLKW => self.set_lock(id, process, argument, command == F_SETLKW),
-            F_OFD_SETLK | F_OFD_SETLKW => {
-                self.set_lock(id, Owner::Description(id), argument, command == F_OFD_SETLKW)
+            F_GETFD => Ok(table.get_mut(descriptor).closes_on_exec.into()),
+            F_SETFD => done(table.get_mut(descriptor).closes_on_exec = argument & 1 != 0),
+            F_GETFL => Ok(self.descriptions[id].flags()),
+            F_SETFL if argument & O_ASYNC != 0 => refuse("send SIGIO for O_ASYNC", EINVAL),
+            F_SETFL => done(self.descriptions[id].set_flags(SETTABLE, argument)),
+            F_GETLK | F_SETLK | F_SETLKW | F_OFD_GETLK | F_OFD_SETLK | F_OFD_SETLKW => {
+                self.record_lock(id, command, argument)
             }
-            F_GETPIPE_SZ => self.pipe_capacity(id, None),
-            F_SETPIPE_SZ => self.pipe_capacity(id, Some(argument as u32 as usize)),
+            F_GETPIPE_SZ | F_SETPIPE_SZ => {
+                let Object::Pipe(inode) = self.descriptions[id].object else {
+                    return Err(EBADF.into());
+                };
+                let pipe = self.pipes.get_mut(inode);
+                if command == F_GETPIPE_SZ {
+                    return Ok(pipe.capacity());
+                }
+                pipe.resize(&mut self.pollers, &mut self.scheduler, argument as u32)
+            }
             // nginx insists on this and on FIOASYNC, but does without the signal.
-            F_SETOWN => done(self.note_refusal("send SIGIO")),
+            F_SETOWN => done(self.world.note_refusal(self.scheduler.now(), "send SIGIO")),
             F_GETOWN | F_GETSIG => Ok(0),
-            _ => self.refuse(format!("serve `fcntl` with {}", name(command)), EINVAL),
+            _ => refuse(format!("serve `fcntl` with {}", name(command)), EINVAL),
         }
     }
 
     pub fn ioctl(&mut self, descriptor: u64, request: u32, argument: u64) -> Outcome {
         use names::ioctl::*;
         let id = self.find(descriptor)?;
+        let table = &mut self.processes.current_mut().descriptors;
         let description = &mut self.descriptions[id];
         let answer = |count: usize| done(user::write(argument, count as u32));
         match (request, &description.object) {
-            (FIONREAD, Object::Socket(socket)) => answer(socket.unread()),
-            (FIONREAD, Object::Pipe(pipe)) => answer(self.pipes[*pipe].buffer.len()),
-            (FIONREAD, Object::File(file)) => {
-                answer(self.files.status(file).length.saturating_sub(file.offset) as usize)
+            (FIONREAD, Object::Socket) => answer(self.sockets.unread(id)),
+            (FIONREAD, Object::Pipe(inode)) => answer(self.pipes.get(*inode).unread()),
+            (FIONREAD, Object::File) => {
+                let offset = self.files.get(id)?.offset;
+                answer(self.known_status(id).length.saturating_sub(offset) as usize)
             }
-            (FIONBIO, _) if user::read::<u32>(argument) == 0 => {
-                done(description.flags &= !O_NONBLOCK)
+            (FIONBIO, _) => {
+                let flags = if user::read::<u32>(argument) == 0 { 0 } else { O_NONBLOCK };
+                done(description.set_flags(O_NONBLOCK, flags))
             }
-            (FIONBIO, _) => done(description.flags |= O_NONBLOCK),
-            (FIOASYNC, _) => done(self.note_refusal("send SIGIO")),
-            (FIOCLEX | FIONCLEX, _) => done(*self.closes_on_exec(descriptor) = request == FIOCLEX),
-            (SIOCOUTQ | SIOCATMARK, Object::Socket(_)) => answer(0),
-            (SIOCGIFNAME..=SIOCGIFINDEX, Object::Socket(_)) => {
-                self.interface_ioctl(request, argument)
+            (FIOASYNC, _) => done(self.world.note_refusal(self.scheduler.now(), "send SIGIO")),
+            (FIOCLEX | FIONCLEX, _) => {
+                done(table.get_mut(descriptor).closes_on_exec = request == FIOCLEX)
+            }
+            (SIOCOUTQ | SIOCATMARK, Object::Socket) => answer(0),
+            (SIOCGIFNAME..=SIOCGIFINDEX, Object::Socket) => {
+                interfaces::ioctl(self.program.ip, request, argument)
             }
             // Many file systems lack these.
             (FICLONE | FICLONERANGE | FIDEDUPERANGE | FS_IOC_FIEMAP | FS_IOC_GETFLAGS, _) => {
@@ -73,7 +80,87 @@ impl Kernel {
             _ if request != FIOQSIZE && b"Tm".contains(&((request >> 8) as u8)) => {
                 Err(ENOTTY.into())
             }
-            _ => self.refuse(format!("serve `ioctl` with {}", name(request)), ENOTTY),
+            _ => refuse(format!("serve `ioctl` with {}", name(request)), ENOTTY),
+        }
+    }
+
+    fn known_status(&self, id: DescriptionId) -> Status {
+        self.files.known_status(&self.descriptions, id, self.program.user)
+    }
+}
+
+/// Locks. Those of a server and its sidecars concern the world too.
+impl Kernel {
+    pub fn flock(&mut self, descriptor: u64, operation: u32) -> Outcome {
+        const LOCK_NB: u32 = 4;
+        let kind = kind_of_flock(operation & !LOCK_NB)?;
+        let id = self.hold(descriptor)?;
+        let wanted = Lock::of_flock(id, self.known_status(id).inode, kind);
+        self.lock(id, wanted, operation & LOCK_NB == 0)
+    }
+
+    /// The commands of `fcntl` that take a `struct flock`.
+    fn record_lock(&mut self, id: DescriptionId, command: u32, at: u64) -> Outcome {
+        use names::fcntl::*;
+        let owner = match command {
+            F_GETLK | F_SETLK | F_SETLKW => Owner::Process(self.processes.current().id()),
+            _ => Owner::Description(id),
+        };
+        let offset = self.files.get(id).map_or(0, |file| file.offset);
+        let wanted = Lock::read(at, owner, self.known_status(id), offset)?;
+        match command {
+            F_GETLK | F_OFD_GETLK => done(self.locks.write_conflict(&wanted, at)),
+            _ => self.lock(id, wanted, matches!(command, F_SETLKW | F_OFD_SETLKW)),
+        }
+    }
+
+    fn lock(&mut self, id: DescriptionId, wanted: Lock, waits: bool) -> Outcome {
+        // etcd and bbolt take no locks that belong to a process.
+        let on_host = self.files.handle(id).filter(|_| !matches!(wanted.owner, Owner::Process(_)));
+        if let Some(handle) = on_host
+            && self.program.is_sidecar()
+        {
+            self.lock_on_host(handle, wanted.kind, waits)?;
+        }
+        if self.locks.conflict(&wanted).is_some() {
+            return if waits {
+                Err(Wait::restartable(Channel::Lock, None).into())
+            } else {
+                Err(EAGAIN.into())
+            };
+        }
+        if let Some(handle) = on_host
+            && wanted.kind == F_WRLCK
+            && self.program.is_minimal
+        {
+            self.world.tell(self.scheduler.now(), &Call::Locked { handle });
+        }
+        self.locks.grant(wanted);
+        self.scheduler.wake(Channel::Lock, u64::MAX);
+        Ok(0)
+    }
+
+    /// Takes or releases a lock that the other guests of this host see.
+    fn lock_on_host(&mut self, handle: u32, kind: u16, waits: bool) -> Outcome {
+        const POLL_NS: u64 = 10_000_000;
+        let is_exclusive = (kind != F_UNLCK).then_some(kind == F_WRLCK);
+        let lock = || FileOperation::Lock { handle, is_exclusive };
+        match self.world.on_disk(&mut self.scheduler, lock) {
+            Err(Stop::Errno(EAGAIN)) if waits => {
+                if self.signal_calls().next_signal()?.is_some() {
+                    return Err(ERESTART.into());
+                }
+                self.scheduler.retry_after(POLL_NS)
+            }
+            outcome => outcome.and(Ok(0)),
+        }
+    }
+
+    /// Releases all locks of an owner on the file of a description.
+    pub fn unlock_file(&mut self, id: DescriptionId, owner: Owner) {
+        if self.locks.has_any_of(owner) {
+            self.locks.release(owner, self.known_status(id).inode);
+            self.scheduler.wake(Channel::Lock, u64::MAX);
         }
     }
 }

@@ -1,128 +1,86 @@
-//! The system call table. Each call follows its Linux manual page. `other_call` says what happens
-//! to those that are not implemented.
+//! The system call table. Each call follows its Linux manual page. Each section of the table passes
+//! the calls that it lacks on to the next, and `decline` has those that are not implemented.
+//!
+//! Most calls go straight to a part. The other modules here have those that coordinate several.
 
 mod children;
 mod control;
 mod descriptors;
-mod files;
-mod locks;
-mod memory;
-mod names;
-mod paths;
-mod pipes;
-mod poll;
-mod process;
-mod signals;
-mod sockets;
-mod special;
-mod time;
-mod timers;
+mod mappings;
+mod transfers;
+mod waits;
 
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 
-pub use self::children::{PROCESS, Process};
-use self::descriptors::{Buffers, Object};
-pub use self::descriptors::{Description, DescriptionId};
-pub use self::files::Files;
-pub use self::memory::{Memory, STACK_BYTES};
-use self::paths::{new_mode, new_owner, write_file_system};
-pub use self::pipes::Pipe;
-pub use self::signals::{ERESTART, ThreadSignals};
-pub use self::sockets::Sockets;
-pub use self::time::Futex;
-use self::time::{CLOCK_MONOTONIC, SECOND, milliseconds, timespec};
-pub use self::timers::Timer;
-use self::timers::TimerId;
+use crate::Kernel;
 use crate::abi::sys::*;
 use crate::abi::*;
+use crate::buffers::Buffers;
 use crate::machine::user;
-use crate::protocol::Call;
-use crate::{Kernel, Outcome};
+use crate::outcome::{Outcome, done, privileged, refuse, unsupported};
+use crate::parts::clock::{milliseconds, timespec};
+use crate::parts::descriptors::{Counter, Object};
+use crate::parts::paths::changes::{new_mode, new_owner};
+use crate::parts::paths::reading::write_file_system;
+use crate::parts::timers::{TIMER_ABSTIME, TimerId};
+use crate::parts::{futexes, memory, system};
 
 impl Kernel {
-    /// Ends the guest, because the current thread needs what the sandbox lacks.
-    pub fn unsupported(&mut self, mut what: String) -> ! {
-        if self.process.has_executed {
-            what += &format!(" (in {})", self.process.name);
-        }
-        let stack = crate::machine::frame::backtrace(&self.threads.current().frame.general);
-        crate::world::give_up(what, stack.collect())
-    }
-
-    /// Fails a call that Linux would have served, and tells the world that it "cannot `what`".
-    pub fn refuse<T>(&mut self, what: impl Into<String>, errno: Errno) -> Outcome<T> {
-        self.note_refusal(what);
-        Err(errno.into())
-    }
-
-    /// Only tells the world, for a call that does a part of its work.
-    pub fn note_refusal(&mut self, what: impl Into<String>) {
-        let what = what.into();
-        if self.refused.insert(what.clone()) {
-            self.tell(&Call::Refused { what });
-        }
-    }
-
-    /// Fails a call that Linux serves only for root.
-    pub fn privileged<T>(&mut self) -> Outcome<T> {
-        let name = name(self.threads.call().number);
-        self.refuse(format!("serve `{name}` with the privileges of root"), EPERM)
-    }
-
-    pub fn system_call(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
+    /// Tries a call of the current thread. The first section has time, signals and memory.
+    pub fn dispatch(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
         let [a, b, c, d, ..] = arguments;
-        let timer = TimerId::Posix(self.process.index, a as u32);
+        let clock = self.scheduler.clock();
+        let process = self.processes.current_index();
+        let timer = TimerId::Posix(process, a as u32);
         match number {
-            FUTEX => self.futex(arguments),
-            CLOCK_GETTIME => self.clock_gettime(a, b),
+            FUTEX => futexes::futex(&mut self.scheduler, &self.spaces, arguments),
+            CLOCK_GETTIME => clock.clock_gettime(a, b),
             CLOCK_GETRES => done(user::write_optional(b, [0_u64, 1])),
-            GETTIMEOFDAY => self.gettimeofday(a),
-            TIME => self.time(a),
+            GETTIMEOFDAY => clock.gettimeofday(a),
+            TIME => clock.time(a),
             NANOSLEEP => self.sleep(timespec(a), b),
-            CLOCK_NANOSLEEP => self.clock_nanosleep(a, b, c, d),
-            SCHED_YIELD => self.sched_yield(),
-            ALARM => self.alarm(a as u32),
-            SETITIMER => self.setitimer(a, b, c),
-            GETITIMER => self.setitimer(a, 0, b),
-            TIMER_CREATE => self.timer_create(a, b, c),
-            TIMER_SETTIME => self.set_timer(timer, b, c, d),
-            TIMER_GETTIME => self.set_timer(timer, 0, 0, b),
-            TIMER_DELETE => done(_ = self.timers.remove(self.find_timer(timer)?)),
-            TIMERFD_CREATE => self.timerfd_create(a, b),
-            TIMERFD_SETTIME => self.set_timer(TimerId::File(self.find(a)?), b, c, d),
-            TIMERFD_GETTIME => self.set_timer(TimerId::File(self.find(a)?), 0, 0, b),
-            RT_SIGACTION => self.sigaction(a, b, c),
-            RT_SIGPROCMASK => self.sigprocmask(a, b, c),
-            RT_SIGRETURN => self.sigreturn(),
-            RT_SIGPENDING => done(user::write(a, self.pending_signals(self.process.index))),
+            CLOCK_NANOSLEEP if b & TIMER_ABSTIME != 0 => self.sleep(clock.until(a, c), 0),
+            CLOCK_NANOSLEEP => self.sleep(timespec(c), d),
+            SCHED_YIELD => self.scheduler.sched_yield(),
+            ALARM => self.timers.alarm(clock, process, a as u32),
+            SETITIMER => self.timers.setitimer(clock, process, a as u32, b, c),
+            GETITIMER => self.timers.setitimer(clock, process, a as u32, 0, b),
+            TIMER_CREATE => self.timers.timer_create(process, a, b, c),
+            TIMER_SETTIME => self.timers.exchange(clock, timer, b, c, d),
+            TIMER_GETTIME => self.timers.exchange(clock, timer, 0, 0, b),
+            TIMER_DELETE => self.timers.timer_delete(timer),
+            TIMERFD_SETTIME => self.timers.exchange(clock, TimerId::File(self.find(a)?), b, c, d),
+            TIMERFD_GETTIME => self.timers.exchange(clock, TimerId::File(self.find(a)?), 0, 0, b),
+            RT_SIGACTION => self.signal_calls().sigaction(a, b, c),
+            RT_SIGPROCMASK => self.signal_calls().sigprocmask(a, b, c),
+            RT_SIGRETURN => self.scheduler.current().sigreturn(),
+            RT_SIGPENDING => self.signal_calls().sigpending(a),
             RT_SIGSUSPEND => self.with_mask(a).sleep(None, 0),
-            RT_SIGTIMEDWAIT => self.sigtimedwait(a, b, c),
+            RT_SIGTIMEDWAIT => self.signal_calls().sigtimedwait(a, b, c),
             PAUSE => self.sleep(None, 0),
-            SIGALTSTACK => self.sigaltstack(a, b),
-            SIGNALFD => self.signalfd(a, b, 0),
-            SIGNALFD4 => self.signalfd(a, b, d),
-            KILL => self.kill(a, b, 0),
-            TKILL => self.kill_thread(a, b, 0),
-            TGKILL => self.kill_thread(b, c, 0),
-            RT_SIGQUEUEINFO => self.kill(a, b, c),
-            RT_TGSIGQUEUEINFO => self.kill_thread(b, c, d),
+            SIGALTSTACK => self.scheduler.current().sigaltstack(a, b),
+            KILL => self.signal_calls().kill(a, b, 0),
+            TKILL => self.signal_calls().kill_thread(a, b, 0),
+            TGKILL => self.signal_calls().kill_thread(b, c, 0),
+            RT_SIGQUEUEINFO => self.signal_calls().kill(a, b, c),
+            RT_TGSIGQUEUEINFO => self.signal_calls().kill_thread(b, c, d),
             MMAP => self.mmap(arguments),
             MUNMAP => self.munmap(a, b),
-            MPROTECT | PKEY_MPROTECT => self.mprotect(a, b, c),
-            MADVISE => self.madvise(a, b, c),
+            MPROTECT | PKEY_MPROTECT => self.spaces.current_mut().mprotect(&self.files, a, b, c),
+            MADVISE => memory::madvise(a, b, c),
             MREMAP => self.mremap(arguments),
             MSYNC => self.msync(a, c),
-            MINCORE => self.mincore(a, b, c),
-            _ => self.descriptor_call(number, arguments),
+            MINCORE => self.spaces.current().memory().mincore(a, b, c),
+            _ => self.dispatch_transfer(number, arguments),
         }
     }
 
-    fn descriptor_call(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
+    /// Reading, writing, waiting for readiness, and sockets.
+    fn dispatch_transfer(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
         const RWF_NOWAIT: u32 = 8;
         let [a, b, c, d, e, f] = arguments;
-        let offset = Some(d).filter(|it| *it != u64::MAX);
+        let offset = Some(d).filter(|offset| *offset != u64::MAX);
         match number {
             READ => self.read(a, Buffers::One(b, c), None),
             WRITE => self.write(a, Buffers::One(b, c), None),
@@ -131,16 +89,51 @@ impl Kernel {
             PREAD64 => self.read(a, Buffers::One(b, c), Some(d)),
             PWRITE64 => self.write(a, Buffers::One(b, c), Some(d)),
             PREADV2 | PWRITEV2 if f as u32 & !RWF_NOWAIT != 0 => {
-                self.refuse("serve the flags of `preadv2` and `pwritev2`", EOPNOTSUPP)
+                refuse("serve the flags of `preadv2` and `pwritev2`", EOPNOTSUPP)
             }
             PREADV | PREADV2 => self.read(a, Buffers::Many(b, c), offset),
             PWRITEV | PWRITEV2 => self.write(a, Buffers::Many(b, c), offset),
             SENDFILE => self.sendfile(a, b, c, d),
             RECVFROM => self.recvfrom(arguments),
-            SENDTO => self.sendto(arguments),
+            SENDTO => self.socket_calls().sendto(arguments),
             RECVMSG => self.recvmsg(a, b, c),
-            SENDMSG => self.sendmsg(a, b, c),
-            RECVMMSG | SENDMMSG => self.one_of_many(number == SENDMMSG, arguments),
+            SENDMSG => self.socket_calls().sendmsg(a, b, c),
+            RECVMMSG | SENDMMSG => self.transfer_first_message(number, arguments),
+            SOCKET => self.socket_calls().open(a, b, c).and_then(|id| self.install(id, 0, b)),
+            SOCKETPAIR => {
+                let ends = self.socket_calls().open_pair(a, b)?;
+                self.install_pair(ends, b, d)
+            }
+            BIND => self.socket_calls().bind(a, b, c),
+            LISTEN => self.socket_calls().listen(a),
+            ACCEPT | ACCEPT4 => {
+                let flags = if number == ACCEPT4 { d } else { 0 };
+                let id = self.socket_calls().accept(a, b, c, flags)?;
+                self.install(id, 0, flags)
+            }
+            CONNECT => self.connect(a, b, c),
+            SHUTDOWN => self.socket_calls().shutdown(a, b as u32),
+            GETSOCKNAME => self.socket_calls().getsockname(a, b, c),
+            GETPEERNAME => self.socket_calls().getpeername(a, b, c),
+            SETSOCKOPT => self.socket_calls().setsockopt(a, (b as u32, c as u32), d, e as u32),
+            GETSOCKOPT => self.socket_calls().getsockopt(a, (b as u32, c as u32), d, e),
+            EPOLL_CTL => self.poll_calls().epoll_ctl(a, b as u32, c, d),
+            EPOLL_WAIT => self.epoll_wait(a, b, c, milliseconds(d)),
+            EPOLL_PWAIT => self.with_mask(e).epoll_wait(a, b, c, milliseconds(d)),
+            EPOLL_PWAIT2 => self.with_mask(e).epoll_wait(a, b, c, timespec(d)),
+            POLL => self.poll_calls().poll(a, b, milliseconds(c)),
+            PPOLL => self.with_mask(d).poll_calls().poll(a, b, timespec(c)),
+            SELECT => self.select(arguments, 1_000),
+            PSELECT6 => self.with_mask(if f == 0 { 0 } else { user::read(f) }).select(arguments, 1),
+            _ => self.dispatch_descriptor(number, arguments),
+        }
+    }
+
+    /// The other calls that make or take descriptors.
+    fn dispatch_descriptor(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
+        const MFD_CLOEXEC: u64 = 1;
+        let [a, b, c, d, ..] = arguments;
+        match number {
             CLOSE => self.close(a),
             CLOSE_RANGE => self.close_range(a as u32, b as u32, c as u32),
             DUP => self.duplicate(a, 0, 0),
@@ -149,99 +142,105 @@ impl Kernel {
             DUP3 => self.duplicate_to(a, b, c),
             FCNTL => self.fcntl(a, b as u32, c),
             IOCTL => self.ioctl(a, b as u32, c),
-            EVENTFD => self.eventfd(a, 0),
-            EVENTFD2 => self.eventfd(a, b),
             PIPE => self.pipe(a, 0),
             PIPE2 => self.pipe(a, b),
-            SOCKETPAIR => self.socketpair(a, b, d),
-            SOCKET => self.open_socket(a, b, c),
-            BIND => self.bind(a, b, c),
-            LISTEN => self.listen(a),
-            ACCEPT => self.accept(a, b, c, 0),
-            ACCEPT4 => self.accept(a, b, c, d),
-            CONNECT => self.connect(a, b, c),
-            SHUTDOWN => self.shutdown(a, b as u32),
-            GETSOCKNAME | GETPEERNAME => self.socket_name(a, number == GETPEERNAME, b, c),
-            SETSOCKOPT => self.setsockopt(a, (b as u32, c as u32), d, e as u32),
-            GETSOCKOPT => self.getsockopt(a, (b as u32, c as u32), d, e),
-            EPOLL_CREATE => self.epoll_create(0),
-            EPOLL_CREATE1 => self.epoll_create(a),
-            EPOLL_CTL => self.epoll_ctl(a, b, c, d),
-            EPOLL_WAIT => self.epoll_wait(a, b, c, milliseconds(d)),
-            EPOLL_PWAIT => self.with_mask(e).epoll_wait(a, b, c, milliseconds(d)),
-            EPOLL_PWAIT2 => self.with_mask(e).epoll_wait(a, b, c, timespec(d)),
-            POLL => self.poll(a, b, milliseconds(c)),
-            PPOLL => self.with_mask(d).poll(a, b, timespec(c)),
-            SELECT => self.select(arguments, 1_000),
-            PSELECT6 => self.with_mask(if f == 0 { 0 } else { user::read(f) }).select(arguments, 1),
-            _ => self.file_call(number, arguments),
+            SIGNALFD => self.signalfd(a, b, 0),
+            SIGNALFD4 => self.signalfd(a, b, d),
+            EVENTFD | EVENTFD2 => {
+                let flags = if number == EVENTFD2 { b } else { 0 };
+                let counter = Object::Counter(Counter::new(a as u32, flags));
+                self.open_object(counter, flags & !O_ACCMODE | O_RDWR)
+            }
+            EPOLL_CREATE | EPOLL_CREATE1 => {
+                let flags = if number == EPOLL_CREATE1 { a } else { 0 };
+                let id = self.descriptions.add(Object::Epoll, flags | O_RDWR);
+                self.pollers.add_epoll(id);
+                self.install(id, 0, flags)
+            }
+            TIMERFD_CREATE => {
+                let id = self.descriptions.add(Object::Timer, b | O_RDWR);
+                self.timers.open_timerfd(id, a);
+                self.install(id, 0, b)
+            }
+            MEMFD_CREATE => {
+                let id = self.path_calls().memfd_create(a)?;
+                self.install(id, 0, if b & MFD_CLOEXEC != 0 { O_CLOEXEC } else { 0 })
+            }
+            INOTIFY_INIT => self.open_object(Object::Watches(Vec::new()), 0),
+            INOTIFY_INIT1 => self.open_object(Object::Watches(Vec::new()), a),
+            FSTATFS => self.find(a).and_then(|_| write_file_system(b)),
+            GETDENTS64 => self.hold(a).and_then(|id| self.path_calls().getdents(id, b, c)),
+            LSEEK => self.hold(a).and_then(|id| self.file_calls().lseek(id, b as i64, c as u32)),
+            FSYNC | FDATASYNC => self.hold(a).and_then(|id| self.file_calls().fsync(id)),
+            SYNC | SYNCFS => self.file_calls().sync_all(),
+            FTRUNCATE => self.hold(a).and_then(|id| self.file_calls().truncate(id, b)),
+            FALLOCATE => {
+                self.hold(a).and_then(|id| self.file_calls().fallocate(id, b, c.saturating_add(d)))
+            }
+            FLOCK => self.flock(a, b as u32),
+            _ => self.dispatch_path(number, arguments),
         }
     }
 
-    fn file_call(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
+    fn dispatch_path(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
         let [a, b, c, d, e, _] = arguments;
-        let (named, open, at) = ((AT_FDCWD, a), (a, 0), (a, b));
+        // The three ways in which the first arguments name a file.
+        let named = (AT_FDCWD, a);
+        let open = (a, 0);
+        let at = (a, b);
+        let mut paths = self.path_calls();
         match number {
             OPEN => self.open(named, b, c),
             CREAT => self.open(named, O_WRONLY | O_CREAT | O_TRUNC, b),
             OPENAT => self.open(at, c, d),
-            MEMFD_CREATE => self.memfd_create(a, b),
-            STAT => self.stat(named, b, 0),
-            LSTAT => self.stat(named, b, AT_SYMLINK_NOFOLLOW),
-            FSTAT => self.stat(open, b, AT_EMPTY_PATH),
-            NEWFSTATAT => self.stat(at, c, d),
-            STATFS => self.look_up(named, 0).and_then(|_| write_file_system(b)),
-            FSTATFS => self.find(a).and_then(|_| write_file_system(b)),
-            ACCESS => self.access(named, b, 0),
-            FACCESSAT => self.access(at, c, 0),
-            FACCESSAT2 => self.access(at, c, d),
-            READLINK => self.readlink(named, b, c),
-            READLINKAT => self.readlink(at, c, d),
-            GETCWD => self.getcwd(a, b),
-            CHDIR => self.chdir(named, 0),
-            FCHDIR => self.chdir(open, AT_EMPTY_PATH),
-            MKDIR => self.make(named, b & 0o1777 | S_IFDIR),
-            MKDIRAT => self.make(at, c & 0o1777 | S_IFDIR),
-            MKNOD => self.make(named, b),
-            MKNODAT => self.make(at, c),
-            SYMLINK => self.symlink(a, (AT_FDCWD, b)),
-            SYMLINKAT => self.symlink(a, (b, c)),
-            LINK => self.link(named, (AT_FDCWD, b), 0),
-            LINKAT => self.link(at, (c, d), e),
-            UNLINK | RMDIR => self.remove(named, number == RMDIR),
-            UNLINKAT => self.remove(at, c as u32 != 0),
-            RENAME => self.rename(named, (AT_FDCWD, b), 0),
-            RENAMEAT => self.rename(at, (c, d), 0),
-            RENAMEAT2 => self.rename(at, (c, d), e as u32),
-            CHMOD => self.change(named, new_mode(b), 0),
-            FCHMOD => self.change(open, new_mode(b), AT_EMPTY_PATH),
-            FCHMODAT => self.change(at, new_mode(c), 0),
-            FCHMODAT2 => self.change(at, new_mode(c), d),
-            CHOWN => self.change(named, new_owner(b, c), 0),
-            LCHOWN => self.change(named, new_owner(b, c), AT_SYMLINK_NOFOLLOW),
-            FCHOWN => self.change(open, new_owner(b, c), AT_EMPTY_PATH),
-            FCHOWNAT => self.change(at, new_owner(c, d), e),
-            UTIME => self.set_times(named, b, 0, 0),
-            UTIMES => self.set_times(named, b, 1_000, 0),
-            FUTIMESAT => self.set_times(at, c, 1_000, 0),
-            UTIMENSAT => self.set_times(at, c, 1, d),
-            GETDENTS64 => self.getdents(a, b, c),
-            LSEEK => self.lseek(a, b as i64, c as u32),
-            FSYNC | FDATASYNC => self.sync(a),
-            SYNC | SYNCFS => self.sync_all(),
-            TRUNCATE => self.truncate_path(a, b),
-            FTRUNCATE => self.truncate(a, b),
-            FALLOCATE => self.fallocate(a, b, c.saturating_add(d)),
-            FLOCK => self.flock(a, b as u32),
-            INOTIFY_INIT => self.open_object(Object::Watches(Vec::new()), 0),
-            INOTIFY_INIT1 => self.open_object(Object::Watches(Vec::new()), a),
-            INOTIFY_ADD_WATCH => self.add_watch(a, b),
-            _ => self.process_call(number, arguments),
+            STAT => paths.stat(named, b, 0),
+            LSTAT => paths.stat(named, b, AT_SYMLINK_NOFOLLOW),
+            FSTAT => paths.stat(open, b, AT_EMPTY_PATH),
+            NEWFSTATAT => paths.stat(at, c, d),
+            STATFS => paths.statfs(named, b),
+            ACCESS => paths.access(named, b, 0),
+            FACCESSAT => paths.access(at, c, 0),
+            FACCESSAT2 => paths.access(at, c, d),
+            READLINK => paths.readlink(named, b, c),
+            READLINKAT => paths.readlink(at, c, d),
+            GETCWD => self.processes.current().getcwd(a, b),
+            CHDIR => paths.chdir(named, 0),
+            FCHDIR => paths.chdir(open, AT_EMPTY_PATH),
+            MKDIR => paths.make(named, b & 0o1777 | S_IFDIR),
+            MKDIRAT => paths.make(at, c & 0o1777 | S_IFDIR),
+            MKNOD => paths.make(named, b),
+            MKNODAT => paths.make(at, c),
+            SYMLINK => paths.symlink(a, (AT_FDCWD, b)),
+            SYMLINKAT => paths.symlink(a, (b, c)),
+            LINK => paths.link(named, (AT_FDCWD, b), 0),
+            LINKAT => paths.link(at, (c, d), e),
+            UNLINK | RMDIR => paths.remove(named, number == RMDIR),
+            UNLINKAT => paths.remove(at, c as u32 != 0),
+            RENAME => paths.rename(named, (AT_FDCWD, b), 0),
+            RENAMEAT => paths.rename(at, (c, d), 0),
+            RENAMEAT2 => paths.rename(at, (c, d), e as u32),
+            CHMOD => paths.change(named, new_mode(b), 0),
+            FCHMOD => paths.change(open, new_mode(b), AT_EMPTY_PATH),
+            FCHMODAT => paths.change(at, new_mode(c), 0),
+            FCHMODAT2 => paths.change(at, new_mode(c), d),
+            CHOWN => paths.change(named, new_owner(b, c), 0),
+            LCHOWN => paths.change(named, new_owner(b, c), AT_SYMLINK_NOFOLLOW),
+            FCHOWN => paths.change(open, new_owner(b, c), AT_EMPTY_PATH),
+            FCHOWNAT => paths.change(at, new_owner(c, d), e),
+            UTIME => paths.set_times(named, b, 0, 0),
+            UTIMES => paths.set_times(named, b, 1_000, 0),
+            FUTIMESAT => paths.set_times(at, c, 1_000, 0),
+            UTIMENSAT => paths.set_times(at, c, 1, d),
+            TRUNCATE => paths.truncate(a, b),
+            INOTIFY_ADD_WATCH => paths.add_watch(a, b),
+            _ => self.dispatch_process(number, arguments),
         }
     }
 
-    fn process_call(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
-        let ([a, b, c, d, e, _], [user, group]) = (arguments, self.process.credentials);
+    fn dispatch_process(&mut self, number: u64, arguments: [u64; 6]) -> Outcome {
+        let [a, b, c, d, e, _] = arguments;
+        let process = self.processes.current_mut();
+        let thread = self.scheduler.current();
         match number {
             CLONE => self.clone_task(arguments),
             FORK => self.clone_task([SIGCHLD, 0, 0, 0, 0, 0]),
@@ -249,41 +248,40 @@ impl Kernel {
             EXECVE => self.execve((AT_FDCWD, a), [b, c], 0),
             EXECVEAT => self.execve((a, b), [c, d], e),
             EXIT => self.exit_thread(a),
-            EXIT_GROUP => self.exit_group(a),
-            WAIT4 => self.wait4(a, b, c, d),
-            WAITID => self.waitid(arguments),
-            SET_TID_ADDRESS => self.set_tid_address(a),
-            ARCH_PRCTL => self.arch_prctl(a, b),
-            PRCTL => self.prctl(a as u32, b, c),
-            GETTID => Ok(self.threads.current().id.into()),
-            GETPID => Ok(self.process.id.into()),
-            GETPPID => Ok(self.process.parent.into()),
-            GETPGRP => Ok(self.process.group.into()),
-            GETPGID => Ok(self.process.all[self.find_process(a)?].group.into()),
-            GETSID => Ok(self.process.all[self.find_process(a)?].session.into()),
-            SETPGID => self.setpgid(a, b as u32),
-            SETSID => self.setsid(),
-            GETUID | GETEUID | SETFSUID => Ok(user.into()),
-            GETGID | GETEGID | SETFSGID => Ok(group.into()),
-            GETRESUID => done([a, b, c].into_iter().for_each(|at| user::write(at, user))),
-            GETRESGID => done([a, b, c].into_iter().for_each(|at| user::write(at, group))),
-            SETUID | SETGID => self.set_credentials((number == SETGID).into(), &[a]),
-            SETREUID | SETREGID => self.set_credentials((number == SETREGID).into(), &[a, b]),
-            SETRESUID | SETRESGID => self.set_credentials((number == SETRESGID).into(), &[a, b, c]),
-            CAPGET => self.capget(a, b),
-            UMASK => Ok(core::mem::replace(&mut self.process.settings.umask, a & 0o777)),
-            UNAME => self.uname(a),
-            SYSINFO => self.sysinfo(a),
-            GETRLIMIT => self.limit(0, a, 0, b),
-            SETRLIMIT => self.limit(0, a, b, 0),
-            PRLIMIT64 => self.limit(a, b, c, d),
-            GETPRIORITY => Ok((20 - self.process.settings.nice) as u64),
-            SETPRIORITY => done(self.process.settings.nice = (c as i32).clamp(-20, 19)),
+            EXIT_GROUP => self.signal_calls().exit_group(a),
+            WAIT4 => self.processes.wait4(a, b, c, d),
+            WAITID => self.processes.waitid(arguments),
+            SET_TID_ADDRESS => thread.set_tid_address(a),
+            ARCH_PRCTL => thread.arch_prctl(a, b),
+            PRCTL => process.prctl(thread, self.spaces.current().auxiliary(), a as u32, b, c),
+            GETTID => Ok(thread.id.into()),
+            GETPID => Ok(process.id().into()),
+            GETPPID => Ok(process.parent().into()),
+            GETPGRP => Ok(process.group().into()),
+            GETPGID => Ok(self.processes[self.processes.find(a)?].group().into()),
+            GETSID => Ok(self.processes[self.processes.find(a)?].session().into()),
+            SETPGID => self.processes.setpgid(a, b as u32),
+            SETSID => self.processes.setsid(),
+            GETUID | GETEUID | SETFSUID | GETGID | GETEGID | SETFSGID => Ok(process.user().into()),
+            GETRESUID | GETRESGID => {
+                done([a, b, c].into_iter().for_each(|at| user::write(at, process.user())))
+            }
+            SETUID | SETGID => process.set_credentials(&[a]),
+            SETREUID | SETREGID => process.set_credentials(&[a, b]),
+            SETRESUID | SETRESGID => process.set_credentials(&[a, b, c]),
+            CAPGET => system::capget(a, b),
+            UMASK => Ok(core::mem::replace(&mut process.settings.umask, a & 0o777)),
+            UNAME => system::uname(&self.program.hostname, a),
+            SYSINFO => system::sysinfo(self.scheduler.clock(), a),
+            GETRLIMIT => self.processes.prlimit(0, a, 0, b),
+            SETRLIMIT => self.processes.prlimit(0, a, b, 0),
+            PRLIMIT64 => self.processes.prlimit(a, b, c, d),
+            GETPRIORITY => Ok((20 - process.settings.nice) as u64),
+            SETPRIORITY => done(process.settings.nice = (c as i32).clamp(-20, 19)),
             // Computing takes no time.
             GETRUSAGE => done(user::write(b, [0_u64; 18])),
-            TIMES => done(user::write_optional(a, [0_u64; 4]))
-                .and(Ok(self.reading(CLOCK_MONOTONIC) / (SECOND / 100))),
-            SCHED_GETAFFINITY => self.affinity(b, c),
+            TIMES => system::times(self.scheduler.clock(), a),
+            SCHED_GETAFFINITY => system::sched_getaffinity(self.cores.count(), b, c),
             SCHED_RR_GET_INTERVAL => done(user::write(b, [0_u64; 2])),
             SCHED_GETPARAM => done(user::write(b, 0_u32)),
             // No further groups, the default policies, and the default execution domain.
@@ -292,13 +290,13 @@ impl Kernel {
             SCHED_GET_PRIORITY_MIN => Ok(matches!(a as u32, 1 | 2).into()),
             SCHED_GET_PRIORITY_MAX => Ok(if matches!(a as u32, 1 | 2) { 99 } else { 0 }),
             GETCPU => done([a, b].into_iter().for_each(|at| user::write_optional(at, 0_u32))),
-            GETRANDOM => done(self.random.entropy.fill(user::bytes(a, b))).and(Ok(b)),
-            _ => self.other_call(number),
+            GETRANDOM => done(self.entropy.stream.fill(user::bytes(a, b))).and(Ok(b)),
+            _ => self.decline(number),
         }
     }
 
     /// The calls that are not implemented. `docs/applications/linux.md` has the same lists.
-    fn other_call(&mut self, number: u64) -> Outcome {
+    fn decline(&self, number: u64) -> Outcome {
         match number {
             // Harmless: these tune caching, paging and scheduling, and promise nothing else.
             FADVISE64 | READAHEAD | SYNC_FILE_RANGE | MLOCK | MLOCK2 | MUNLOCK | MLOCKALL
@@ -330,8 +328,8 @@ impl Kernel {
             | LISTMOUNT
             | SETXATTRAT..=REMOVEXATTRAT => Err(ENOSYS.into()),
             // So do some file systems.
-            SPLICE if self.space.is_go => Err(EINVAL.into()),
-            SPLICE => self.refuse("serve the system call `splice`", EINVAL),
+            SPLICE if self.spaces.current().is_go() => Err(EINVAL.into()),
+            SPLICE => refuse("serve the system call `splice`", EINVAL),
             SETXATTR..=FREMOVEXATTR => Err(EOPNOTSUPP.into()),
             // Linux itself no longer has these, or never had them.
             USELIB
@@ -367,13 +365,8 @@ impl Kernel {
             | FANOTIFY_INIT
             | OPEN_BY_HANDLE_AT
             | OPEN_TREE..=FSPICK
-            | MOUNT_SETATTR => self.privileged(),
-            _ => self.unsupported(format!("serve the system call `{}`", name(number))),
+            | MOUNT_SETATTR => privileged(),
+            _ => unsupported(format!("serve the system call `{}`", name(number))),
         }
     }
-}
-
-/// The outcome of a call that returns nothing.
-fn done((): ()) -> Outcome {
-    Ok(0)
 }

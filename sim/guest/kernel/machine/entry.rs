@@ -19,8 +19,8 @@ use crate::abi::{
     SIGSYS, SIGTRAP, SIGVTALRM, sys,
 };
 use crate::layout::KERNEL;
+use crate::parts::world::give_up;
 use crate::protocol::{CPUID, RDTSC, SYSCALL};
-use crate::world::give_up;
 
 /// A thread that computes for this many seconds without entering the kernel is taken to spin.
 const SPIN_SECONDS: u64 = 5;
@@ -187,7 +187,8 @@ extern "C" fn on_signal(signal: u32, info: &[u64; 3], context: &mut [u64; 23]) {
         }
     } else if at == user::load_or_zero as *const () as u64 {
         // Past its one load, which is three bytes long.
-        (registers[register::RAX], registers[register::RIP]) = (0, at + 3);
+        registers[register::RIP] = at + 3;
+        registers[register::RAX] = 0;
     } else if KERNEL.contains(&at) {
         let frame = GATE.frame.load(Relaxed);
         let caller: [u64; 18] = if frame == 0 { [0; 18] } else { user::read(frame - 18 * 8) };

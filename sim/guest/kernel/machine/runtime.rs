@@ -110,7 +110,10 @@ unsafe impl GlobalAlloc for Heap {
 
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
-    crate::world::give_up(format!("go on after a bug in its guest kernel: {info}"), Vec::new())
+    crate::parts::world::give_up(
+        format!("go on after a bug in its guest kernel: {info}"),
+        Vec::new(),
+    )
 }
 
 // In assembly, because the compiler turns such loops into calls of these very functions. The last

@@ -1,0 +1,160 @@
+//! Reads and writes, which go to the part that has the description, and messages, which may bring
+//! descriptors.
+
+use crate::Kernel;
+use crate::abi::*;
+use crate::buffers::Buffers;
+use crate::machine::user;
+use crate::outcome::{DescriptionId, Outcome, Stop, or_progress, refuse};
+use crate::parts::descriptors::{Device, Object};
+use crate::parts::sockets::{MSG_WAITFORONE, Message, ReceiveHeader};
+use crate::protocol::Call;
+
+impl Kernel {
+    pub fn read(&mut self, descriptor: u64, to: Buffers, offset: Option<u64>) -> Outcome {
+        let id = self.hold(descriptor)?;
+        if !self.descriptions[id].is_readable() {
+            return Err(EBADF.into());
+        }
+        let attempt = match &mut self.descriptions[id].object {
+            Object::File => return self.file_calls().read(id, to, offset),
+            Object::Node(_) => Err(EISDIR.into()),
+            Object::Device(Device::Null | Device::Output(_)) => Ok(0),
+            Object::Device(device) => {
+                to.slices().for_each(|slice| match device {
+                    Device::Random => self.entropy.stream.fill(slice),
+                    _ => slice.fill(0),
+                });
+                Ok(to.length())
+            }
+            _ if offset.is_some() => Err(ESPIPE.into()),
+            Object::Socket => {
+                let (count, message) = self.receive(id, to, 0)?;
+                message.rights.into_iter().for_each(|right| self.release(right));
+                return Ok(count);
+            }
+            Object::Pipe(inode) => {
+                self.pipes.get_mut(*inode).read(&mut self.pollers, &mut self.scheduler, to)
+            }
+            &mut Object::Signals { set, .. } => self.signal_calls().read_signalfd(set, to),
+            Object::Epoll => Err(EINVAL.into()),
+            _ if to.length() < 8 => Err(EINVAL.into()),
+            Object::Counter(counter) => counter.read(to),
+            Object::Timer => self.timers.read_timerfd(id, to),
+            Object::Watches(_) => Err(EAGAIN.into()),
+        };
+        self.descriptions.or_await_change(id, attempt)
+    }
+
+    pub fn write(&mut self, descriptor: u64, from: Buffers, offset: Option<u64>) -> Outcome {
+        let id = self.hold(descriptor)?;
+        if !self.descriptions[id].is_writable() {
+            return Err(EBADF.into());
+        }
+        match &mut self.descriptions[id].object {
+            Object::File => self.file_calls().write(id, from, offset),
+            Object::Device(Device::Null | Device::Zero | Device::Random) => Ok(from.length()),
+            Object::Device(Device::Full) => Err(ENOSPC.into()),
+            _ if offset.is_some() => Err(ESPIPE.into()),
+            &mut Object::Device(Device::Output(stream)) => {
+                let bytes = from.gather(0, usize::MAX);
+                self.world.tell(self.scheduler.now(), &Call::Print { stream, bytes });
+                Ok(from.length())
+            }
+            Object::Socket => self.socket_calls().send(id, from, 0, None),
+            Object::Pipe(inode) => {
+                let pipe = self.pipes.get_mut(*inode);
+                let attempt = pipe.write(&mut self.pollers, &mut self.scheduler, from);
+                let outcome = self.settle(self.descriptions.or_await_change(id, attempt));
+                or_progress(outcome, self.scheduler.call().progress)
+            }
+            Object::Counter(counter) => {
+                let count = counter.write(from)?;
+                self.pollers.changed(&mut self.scheduler, id, counter.readiness());
+                Ok(count)
+            }
+            _ => Err(EINVAL.into()),
+        }
+    }
+
+    /// Reads into a temporary mapping, and writes from there.
+    pub fn sendfile(&mut self, to: u64, from: u64, place: u64, count: u64) -> Outcome {
+        const BYTES_MAX: u64 = 64 << 10;
+        let source = self.find(from)?;
+        let own = self.files.get(source)?.offset;
+        let offset = if place == 0 { own } else { user::read(place) };
+        if self.scheduler.call().staging_buffer == 0 {
+            self.scheduler.call().staging_buffer =
+                self.mmap([0, BYTES_MAX, PROT_RW, MAP_PRIVATE | MAP_ANONYMOUS, 0, 0])?;
+        }
+        let buffer = self.scheduler.call().staging_buffer;
+        let room = Buffers::One(buffer, count.min(BYTES_MAX));
+        let staged = match self.scheduler.call().staged_bytes {
+            0 => self.file_calls().read(source, room, Some(offset)),
+            count => Ok(count),
+        };
+        let attempt = staged.and_then(|count| {
+            self.scheduler.call().staged_bytes = count;
+            self.write(to, Buffers::One(buffer, count), None)
+        });
+        let outcome = self.settle(attempt);
+        match outcome {
+            Err(Stop::Blocked) => return outcome,
+            Ok(sent) if place == 0 => self.files.set_offset(source, offset + sent),
+            Ok(sent) => user::write(place, offset + sent),
+            Err(_) => {}
+        }
+        self.munmap(buffer, BYTES_MAX).and(outcome)
+    }
+
+    /// Returns how many bytes have come, and what came with them. The caller owns its rights.
+    fn receive(&mut self, id: DescriptionId, to: Buffers, flags: u64) -> Outcome<(u64, Message)> {
+        let mut message = Message::default();
+        let attempt = self.socket_calls().receive(id, to, flags, &mut message);
+        Ok((self.settle(attempt)?, message))
+    }
+
+    pub fn recvfrom(&mut self, [descriptor, to, room, flags, name, length]: [u64; 6]) -> Outcome {
+        let id = self.socket_calls().hold_socket(descriptor)?;
+        let (count, message) = self.receive(id, Buffers::One(to, room), flags)?;
+        self.socket_calls().write_sender(id, &message, name, length);
+        message.rights.into_iter().for_each(|right| self.release(right));
+        Ok(count)
+    }
+
+    pub fn recvmsg(&mut self, descriptor: u64, header: u64, flags: u64) -> Outcome {
+        let mut header = ReceiveHeader::read(header, flags);
+        let id = self.socket_calls().hold_socket(descriptor)?;
+        let (count, mut message) = self.receive(id, header.buffers, flags)?;
+        for lost in header.cut_rights(&mut message) {
+            self.release(lost);
+        }
+        let installed =
+            message.rights.iter().flat_map(|right| self.install(*right, 0, header.open_flags()));
+        let descriptors = installed.map(|descriptor| descriptor as u32).collect();
+        self.socket_calls().write_header(id, &header, &message, descriptors);
+        Ok(count)
+    }
+
+    /// `recvmmsg` and `sendmmsg`, which may move fewer messages than they are given: here only one.
+    pub fn transfer_first_message(
+        &mut self,
+        number: u64,
+        [descriptor, array, count, flags, ..]: [u64; 6],
+    ) -> Outcome {
+        let id = self.socket_calls().hold_socket(descriptor)?;
+        let moved = match count as u32 {
+            0 => return Ok(0),
+            _ if number == sys::SENDMMSG => {
+                let attempt = self.socket_calls().sendmsg(descriptor, array, flags);
+                self.settle(attempt)?
+            }
+            2.. if flags & MSG_WAITFORONE == 0 && self.descriptions[id].may_block(flags) => {
+                return refuse("wait for several messages in `recvmmsg`", ENOSYS);
+            }
+            _ => self.recvmsg(descriptor, array, flags)?,
+        };
+        user::write(array + 56, moved as u32);
+        Ok(1)
+    }
+}

@@ -1,0 +1,55 @@
+//! The calls that have something to do before or after a wait.
+
+use crate::Kernel;
+use crate::abi::EINTR;
+use crate::machine::user;
+use crate::outcome::{Channel, Outcome, Stop, Wait};
+use crate::parts::clock::SECOND;
+use crate::parts::readiness::count_or_wait;
+
+impl Kernel {
+    /// Uses the mask at this address, if any, until the current call returns.
+    pub fn with_mask(&mut self, mask: u64) -> &mut Kernel {
+        self.scheduler.current().signals.mask_during_call(mask);
+        self
+    }
+
+    pub fn sleep(&mut self, span: Option<u64>, remainder: u64) -> Outcome {
+        let wait = Wait::interruptible(Channel::Sleep, span).timing_out_with(Ok(0));
+        let outcome = self.settle(Err(wait.into()));
+        if let Err(Stop::Errno(EINTR)) = outcome {
+            let left = self.scheduler.time_left();
+            user::write_optional(remainder, [left / SECOND, left % SECOND]);
+        }
+        outcome
+    }
+
+    pub fn epoll_wait(&mut self, epoll: u64, to: u64, room: u64, timeout: Option<u64>) -> Outcome {
+        let epoll = self.hold(epoll)?;
+        self.poll_calls().epoll_wait(epoll, to, room as u32, timeout)
+    }
+
+    /// The second field of the timeout counts in `unit` nanoseconds.
+    pub fn select(
+        &mut self,
+        [limit, input, output, urgent, timeout, _]: [u64; 6],
+        unit: u64,
+    ) -> Outcome {
+        let limit = u64::from(limit as u32);
+        let selection = self.poll_calls().select(limit, [input, output, urgent])?;
+        let span = (timeout != 0).then(|| user::read::<[u64; 2]>(timeout));
+        let span =
+            span.map(|[seconds, part]| seconds.saturating_mul(SECOND).saturating_add(part * unit));
+        let outcome = self.settle(count_or_wait(selection.count(), Channel::Poll, span));
+        if !matches!(outcome, Err(Stop::Blocked))
+            && (selection.count() == 0 || self.scheduler.call().is_woken)
+        {
+            let left = self.scheduler.time_left();
+            user::write_optional(timeout, [left / SECOND, left % SECOND / unit]);
+        }
+        if outcome.is_ok() {
+            selection.write();
+        }
+        outcome
+    }
+}

@@ -1,0 +1,152 @@
+//! How an attempt at a system call ends.
+//!
+//! A part cannot see whether a signal interrupts a wait, and cannot end the guest. For such things
+//! it returns an `Action`, which decides the result of the call when the kernel performs it.
+
+use alloc::string::String;
+
+use crate::abi::{EINTR, ETIMEDOUT, Errno};
+
+/// The error of a call that begins again after a handler with `SA_RESTART`. Otherwise it is EINTR.
+pub const ERESTART: Errno = Errno(512);
+
+pub type Outcome<T = u64> = Result<T, Stop>;
+
+/// Names an open file description, in all parts that keep something about it.
+pub type DescriptionId = usize;
+
+/// What identifies a futex: an address space or a shared file, and a place in it.
+pub type Futex = (u64, u64);
+
+/// Why a call has no result.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Stop {
+    /// It has failed.
+    Errno(Errno),
+    /// Its thread waits, and will try again.
+    Blocked,
+    /// The result depends on this action. No caller may drop it.
+    Action(Action),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Action {
+    Wait(Wait),
+    /// Sends the thread `SIGPIPE`, and fails the call with EPIPE.
+    BrokenPipe,
+    Refuse {
+        what: String,
+        errno: Errno,
+    },
+    RefusePrivilege,
+    Unsupported {
+        what: String,
+    },
+    Exit(Exit),
+}
+
+/// The end of the first process, and so of the guest: by a signal, or with a code if that is 0.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Exit {
+    pub code: i32,
+    pub signal: u32,
+}
+
+/// A wait that a signal can interrupt.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Wait {
+    pub channel: Channel,
+    /// In nanoseconds, from the first wait of the call on.
+    pub timeout: Option<u64>,
+    /// The result of the call if the time runs out.
+    pub at_timeout: Result<u64, Errno>,
+    /// Its result if a signal handler is to run.
+    pub at_signal: Result<u64, Errno>,
+}
+
+/// What wakes a thread, besides its deadline.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Channel {
+    #[default]
+    None,
+    /// Only a signal.
+    Sleep,
+    Futex(Futex),
+    /// A change of an open file.
+    Description(DescriptionId),
+    /// A change of any.
+    Poll,
+    /// The release of a file's lock.
+    Lock,
+    /// A change of some child process.
+    Child,
+    /// The child of a `vfork` gives the address space back. No signal interrupts this.
+    Vfork,
+    /// The world's answer. No signal interrupts this either.
+    Answer,
+}
+
+impl Wait {
+    pub fn interruptible(channel: Channel, timeout: Option<u64>) -> Wait {
+        Wait { channel, timeout, at_timeout: Err(ETIMEDOUT), at_signal: Err(EINTR) }
+    }
+
+    /// For a call that `SA_RESTART` restarts unless it has a timeout (signal(7)).
+    pub fn restartable(channel: Channel, timeout: Option<u64>) -> Wait {
+        let errno = if timeout.is_none() { ERESTART } else { EINTR };
+        Wait { at_signal: Err(errno), ..Wait::interruptible(channel, timeout) }
+    }
+
+    pub fn timing_out_with(self, at_timeout: Result<u64, Errno>) -> Wait {
+        Wait { at_timeout, ..self }
+    }
+}
+
+impl From<Errno> for Stop {
+    fn from(errno: Errno) -> Stop {
+        Stop::Errno(errno)
+    }
+}
+
+impl From<Wait> for Stop {
+    fn from(wait: Wait) -> Stop {
+        Stop::Action(Action::Wait(wait))
+    }
+}
+
+impl From<Exit> for Stop {
+    fn from(exit: Exit) -> Stop {
+        Stop::Action(Action::Exit(exit))
+    }
+}
+
+/// The outcome of a call that returns nothing.
+pub fn done((): ()) -> Outcome {
+    Ok(0)
+}
+
+/// Fails a call that Linux would have served, and tells the world that it "cannot `what`".
+pub fn refuse<T>(what: impl Into<String>, errno: Errno) -> Outcome<T> {
+    Err(Stop::Action(Action::Refuse { what: what.into(), errno }))
+}
+
+/// Fails a call that Linux serves only for root.
+pub fn privileged<T>() -> Outcome<T> {
+    Err(Stop::Action(Action::RefusePrivilege))
+}
+
+/// Ends the guest, because the current thread needs what the sandbox lacks.
+pub fn unsupported<T>(what: impl Into<String>) -> Outcome<T> {
+    Err(Stop::Action(Action::Unsupported { what: what.into() }))
+}
+
+/// A call that has moved some bytes returns their number instead of an error.
+pub fn or_progress(outcome: Outcome, moved: u64) -> Outcome {
+    match outcome {
+        Err(Stop::Errno(_)) if moved > 0 => Ok(moved),
+        Err(Stop::Action(Action::Wait(wait))) if moved > 0 => {
+            Err(Wait { at_timeout: Ok(moved), at_signal: Ok(moved), ..wait }.into())
+        }
+        outcome => outcome,
+    }
+}

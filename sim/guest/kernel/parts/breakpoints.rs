@@ -1,0 +1,88 @@
+//! Breakpoints in a server's code. Each removes itself when it is hit, so none needs a single step.
+//!
+//! Those for coverage are set once, and a hit is no event of the run. Those for stalls are set
+//! again after a rest. One for a stall may lie on top of one for coverage, but never below it.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use crate::machine::user;
+
+const INT3: u8 = 0xcc;
+
+#[derive(Default)]
+pub struct Breakpoints {
+    /// Ascending addresses, each with the byte that was there. There are tens of thousands.
+    coverage: Vec<(u64, u8)>,
+    /// The sites of stalls that are set, with the bytes that were there.
+    stalls: BTreeMap<u64, u8>,
+    /// Those that rest, by the time at which they are set again.
+    resting: BTreeSet<(u64, u64)>,
+    /// How many stalls each has had.
+    counts: BTreeMap<u64, u64>,
+}
+
+/// What a breakpoint was for.
+pub enum Hit {
+    Coverage,
+    Stall,
+}
+
+fn set(address: u64) -> (u64, u8) {
+    let original = user::read(address);
+    user::write(address, INT3);
+    (address, original)
+}
+
+impl Breakpoints {
+    pub fn cover(&mut self, addresses: Vec<u64>) {
+        assert!(addresses.is_sorted_by(|a, b| a < b) && self.stalls.is_empty());
+        self.coverage = addresses.into_iter().map(set).collect();
+    }
+
+    /// Replaces the sites of stalls.
+    pub fn stall_at(&mut self, addresses: &[u64]) {
+        assert!(addresses.is_sorted_by(|a, b| a < b));
+        self.stalls.iter().for_each(|(address, original)| user::write(*address, *original));
+        self.stalls = addresses.iter().copied().map(set).collect();
+        self.resting.clear();
+        self.counts.clear();
+    }
+
+    /// Gives the program its own code back.
+    pub fn remove_all(&mut self) {
+        self.stall_at(&[]);
+        self.coverage.drain(..).for_each(|(address, original)| user::write(address, original));
+    }
+
+    /// Removes the breakpoint at an address, if there is one.
+    pub fn hit(&mut self, address: u64) -> Option<Hit> {
+        if let Some(original) = self.stalls.remove(&address) {
+            user::write(address, original);
+            return Some(Hit::Stall);
+        }
+        let index = self.coverage.binary_search_by_key(&address, |(site, _)| *site).ok()?;
+        user::write(address, self.coverage[index].1);
+        Some(Hit::Coverage)
+    }
+
+    /// Lets a site rest after a stall of this length. The rest grows with the site's stalls and
+    /// with the number of resting sites. So code that runs seldom stalls every time, while hot code
+    /// cannot bring the server to a halt.
+    pub fn rest(&mut self, address: u64, now: u64, span: u64) {
+        let count = self.counts.entry(address).or_default();
+        *count += u64::from(span > 0);
+        let rest = span.saturating_mul(*count * (self.resting.len() as u64 + 2));
+        self.resting.insert((now.saturating_add(rest), address));
+    }
+
+    /// Sets the sites again whose rest is over.
+    pub fn wake(&mut self, now: u64) {
+        while let Some(&(until, address)) = self.resting.first()
+            && until <= now
+        {
+            self.resting.pop_first();
+            self.stalls.extend([set(address)]);
+        }
+    }
+}

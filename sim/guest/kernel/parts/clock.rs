@@ -1,0 +1,130 @@
+//! The program's virtual clocks, extrapolated from the values and rates that the simulator sends.
+
+use crate::abi::EINVAL;
+use crate::machine::user;
+use crate::outcome::Outcome;
+use crate::protocol::{Clocks, NEVER, QUANTUM_NS};
+
+pub const SECOND: u64 = 1_000_000_000;
+
+/// How long a host has been up when a run begins. Some programs take a reading of 0 for none.
+const UPTIME_NS: u64 = 1_000 * SECOND;
+
+pub const CLOCK_REALTIME: u64 = 0;
+pub const CLOCK_MONOTONIC: u64 = 1;
+const CLOCK_REALTIME_COARSE: u64 = 5;
+const CLOCK_REALTIME_ALARM: u64 = 8;
+const CLOCK_TAI: u64 = 11;
+
+#[derive(Default)]
+pub struct Clock {
+    /// Virtual time.
+    now: u64,
+    /// When the turn ends.
+    horizon: u64,
+    turn: Clocks,
+    /// The last monotonic reading of earlier turns. A clock may have been slowed meanwhile.
+    floor: u64,
+}
+
+impl Clock {
+    pub fn begin_turn(&mut self, turn: Clocks) {
+        assert!(turn.now >= self.now, "time does not go back");
+        *self =
+            Clock { now: turn.now, horizon: turn.now + QUANTUM_NS, floor: self.monotonic(), turn };
+    }
+
+    pub fn now(&self) -> u64 {
+        self.now
+    }
+
+    pub fn advance(&mut self, span: u64) {
+        self.now += span;
+    }
+
+    pub fn is_turn_over(&self) -> bool {
+        self.now >= self.horizon
+    }
+
+    /// Jumps ahead to a time, if that is within the turn. Returns whether it is.
+    pub fn skip_to(&mut self, time: u64) -> bool {
+        let is_within_turn = time < self.horizon;
+        if is_within_turn {
+            self.now = time;
+        }
+        is_within_turn
+    }
+
+    /// Ends the turn soon, because a thread waits for an answer that should take microseconds.
+    pub fn hurry(&mut self) {
+        self.horizon = self.horizon.min(self.now + 20_000);
+    }
+
+    fn passed(&self, span: u64) -> u64 {
+        (self.now - self.turn.now) * span / QUANTUM_NS
+    }
+
+    pub fn monotonic(&self) -> u64 {
+        self.floor.max(self.turn.monotonic + self.passed(self.turn.monotonic_span))
+    }
+
+    pub fn wall(&self) -> i64 {
+        self.turn.wall + self.passed(self.turn.wall_span) as i64
+    }
+
+    /// When the monotonic clock reaches a reading that it has not reached; `NEVER` if that is not
+    /// within this turn.
+    pub fn when(&self, reading: u64) -> u64 {
+        match reading - self.turn.monotonic {
+            ahead if ahead > self.turn.monotonic_span => NEVER,
+            ahead => self.turn.now + (ahead * QUANTUM_NS).div_ceil(self.turn.monotonic_span),
+        }
+    }
+
+    /// Clocks of processor time run like the monotonic one.
+    pub fn reading(&self, clock: u64) -> u64 {
+        match u64::from(clock as u32) {
+            CLOCK_REALTIME | CLOCK_REALTIME_COARSE | CLOCK_REALTIME_ALARM | CLOCK_TAI => {
+                self.wall().max(0) as u64
+            }
+            _ => UPTIME_NS + self.monotonic(),
+        }
+    }
+
+    /// The time until a clock reads the `timespec` at this address.
+    pub fn until(&self, clock: u64, address: u64) -> Option<u64> {
+        timespec(address).map(|time| time.saturating_sub(self.reading(clock)))
+    }
+
+    pub fn clock_gettime(&self, clock: u64, to: u64) -> Outcome {
+        if clock as i32 > CLOCK_TAI as i32 {
+            return Err(EINVAL.into());
+        }
+        let time = self.reading(clock);
+        user::write(to, [time / SECOND, time % SECOND]);
+        Ok(0)
+    }
+
+    pub fn gettimeofday(&self, to: u64) -> Outcome {
+        let time = self.reading(CLOCK_REALTIME);
+        user::write_optional(to, [time / SECOND, time % SECOND / 1_000]);
+        Ok(0)
+    }
+
+    pub fn time(&self, to: u64) -> Outcome {
+        let seconds = self.reading(CLOCK_REALTIME) / SECOND;
+        user::write_optional(to, seconds);
+        Ok(seconds)
+    }
+}
+
+/// The nanoseconds of a `timespec`, unless the pointer is null.
+pub fn timespec(address: u64) -> Option<u64> {
+    let [seconds, nanos]: [u64; 2] = (address != 0).then(|| user::read(address))?;
+    Some(seconds.saturating_mul(SECOND).saturating_add(nanos))
+}
+
+/// The nanoseconds of a timeout in milliseconds, unless that is negative.
+pub fn milliseconds(timeout: u64) -> Option<u64> {
+    u64::try_from(timeout as i32).ok().map(|count| count * 1_000_000)
+}

@@ -1,0 +1,68 @@
+//! Makes computing take virtual time, for runs that are measured.
+//!
+//! A thread's work is estimated from the Go functions that it enters, its system calls, and the
+//! bytes that those move. Whenever the thread enters the kernel, it queues for a core with the work
+//! that it has done since, and goes on when the core has served that. So the estimate is the same
+//! on every machine.
+
+use alloc::vec::Vec;
+use core::sync::atomic::Ordering::Relaxed;
+
+use super::scheduler::Scheduler;
+use crate::abi::sys;
+use crate::machine::entry::{Cause, GATE};
+use crate::machine::patch::Patches;
+use crate::protocol::Processor;
+
+/// A thread enters the kernel after this many functions at the latest. Until then no other thread
+/// runs, so a lock that it takes and releases meanwhile holds nobody up.
+const CALLS_MAX: i64 = 400;
+
+/// The number of processors that a program sees unless computing takes time.
+const PROCESSORS: u32 = 2;
+
+#[derive(Default)]
+pub struct Cores {
+    costs: Processor,
+    /// When each is free. There are none unless computing takes time.
+    free_at: Vec<u64>,
+}
+
+impl Cores {
+    /// Patches the functions that are to be counted.
+    pub fn new(mut costs: Processor, patches: &mut Patches) -> Cores {
+        for function in core::mem::take(&mut costs.functions) {
+            patches.count(function);
+        }
+        GATE.calls_left.store(CALLS_MAX, Relaxed);
+        Cores { free_at: alloc::vec![0; costs.cores as usize], costs }
+    }
+
+    /// How many processors the program sees.
+    pub fn count(&self) -> u32 {
+        if self.free_at.is_empty() { PROCESSORS } else { self.costs.cores }
+    }
+
+    /// The nanoseconds for the bytes that a system call with this result has moved.
+    pub fn cost_of_result(&self, number: u64, result: u64) -> u64 {
+        let moves_bytes =
+            matches!(number, sys::READ | sys::WRITE | sys::PREAD64 | sys::PWRITE64 | sys::WRITEV);
+        if moves_bytes && result.cast_signed() > 0 {
+            result * self.costs.per_kilobyte / 1_024
+        } else {
+            0
+        }
+    }
+
+    /// Makes the current thread, which has just entered, wait for a core to do its work.
+    pub fn charge(&mut self, scheduler: &mut Scheduler, cause: Cause) {
+        let Some(core) = self.free_at.iter_mut().min() else { return };
+        let is_system_call = matches!(cause, Cause::Call | Cause::TrappedCall);
+        let calls = (CALLS_MAX - GATE.calls_left.swap(CALLS_MAX, Relaxed)).cast_unsigned();
+        let work = calls * self.costs.per_thousand_calls / 1_000
+            + u64::from(is_system_call) * self.costs.per_system_call
+            + core::mem::take(&mut scheduler.current().owed);
+        *core = (*core).max(scheduler.now()) + work;
+        scheduler.delay_to_at_least(*core);
+    }
+}

@@ -1,0 +1,200 @@
+//! The system calls on open regular files. The caller holds their descriptions.
+
+use alloc::rc::Rc;
+use alloc::vec::Vec;
+
+use super::Files;
+use crate::abi::*;
+use crate::buffers::Buffers;
+use crate::outcome::{Channel, DescriptionId, Outcome, done};
+use crate::parts::descriptors::{Descriptions, Device, Object};
+use crate::parts::scheduler::Scheduler;
+use crate::parts::world::World;
+use crate::protocol::{AT_END, Call, FileOperation, Program};
+
+pub struct FileCalls<'a> {
+    pub files: &'a mut Files,
+    pub descriptions: &'a mut Descriptions,
+    pub scheduler: &'a mut Scheduler,
+    pub world: &'a mut World,
+    pub program: &'a Program,
+}
+
+impl FileCalls<'_> {
+    pub fn read(&mut self, id: DescriptionId, to: Buffers, at: Option<u64>) -> Outcome {
+        let offset = self.lock_offset(id, at)?;
+        let (handle, inode) = self.handle_and_inode(id)?;
+        let inode = self.files.inode(inode);
+        // An application may share its disk with a server, which makes files longer.
+        let length = if self.program.is_minimal { inode.status.length } else { u64::MAX };
+        let count = match (&inode.page_cache, to.length().min(length.saturating_sub(offset))) {
+            (_, 0) => 0,
+            (Some(cache), _) if inode.is_local || inode.stores.is_some() => to
+                .slices()
+                .fold(0, |count, slice| count + cache.read_at(offset + count, slice) as u64),
+            (_, count) => {
+                let read = || FileOperation::Read { handle, offset, count };
+                to.scatter(0, &self.world.on_disk(self.scheduler, read)?.bytes)
+            }
+        };
+        if at.is_none() {
+            self.files.open[id].offset = offset + count;
+        }
+        Ok(count)
+    }
+
+    pub fn write(&mut self, id: DescriptionId, from: Buffers, at: Option<u64>) -> Outcome {
+        let flags = self.descriptions[id].flags();
+        let (handle, inode) = self.handle_and_inode(id)?;
+        let count = from.length();
+        let offset = if flags & O_APPEND != 0 { AT_END } else { self.lock_offset(id, at)? };
+        let syncs = flags & O_DSYNC != 0;
+        let write =
+            || FileOperation::Write { handle, offset, bytes: from.gather(0, usize::MAX), syncs };
+        let end = match (handle, offset) {
+            _ if count == 0 => return Ok(0),
+            (0, AT_END) => self.files.inode(inode).status.length + count,
+            (0, _) => offset + count,
+            _ => self.world.on_disk(self.scheduler, write)?.end,
+        };
+        self.files.inode(inode).note_write(from, count, end);
+        if at.is_none() {
+            self.files.open[id].offset = end;
+        }
+        Ok(count)
+    }
+
+    pub fn lseek(&mut self, id: DescriptionId, distance: i64, whence: u32) -> Outcome {
+        let (offset, length) = match &self.descriptions[id].object {
+            Object::File => (self.lock_offset(id, None)?, self.length(id)),
+            Object::Node(node) => (node.position, 0),
+            Object::Device(Device::Output(_)) | Object::Pipe(_) | Object::Socket => {
+                return Err(ESPIPE.into());
+            }
+            _ => return Ok(0),
+        };
+        let new = match whence {
+            0..=2 => {
+                [0, offset, length][whence as usize].checked_add_signed(distance).ok_or(EINVAL)?
+            }
+            // SEEK_DATA and SEEK_HOLE, as on a file system that does not report holes.
+            3 | 4 if distance as u64 >= length => return Err(ENXIO.into()),
+            3 => distance as u64,
+            4 => length,
+            _ => return Err(EINVAL.into()),
+        };
+        match &mut self.descriptions[id].object {
+            Object::Node(node) => node.position = new,
+            _ => self.files.open[id].offset = new,
+        }
+        Ok(new)
+    }
+
+    pub fn fsync(&mut self, id: DescriptionId) -> Outcome {
+        if let Object::Node(node) = &self.descriptions[id].object {
+            let operation = FileOperation::SyncDirectory { path: node.path.clone() };
+            return self
+                .world
+                .ask(self.scheduler, |thread| Call::File { thread, operation })
+                .and(Ok(0));
+        }
+        self.sync_file(id)
+    }
+
+    pub fn sync_mapped(&mut self, inode: u64) -> Outcome {
+        let mapper = self.files.inodes.get(&inode).and_then(|inode| inode.mappers.first().copied());
+        mapper.map_or(Ok(0), |id| self.sync_file(id))
+    }
+
+    fn sync_file(&mut self, id: DescriptionId) -> Outcome {
+        let (handle, inode) = self.handle_and_inode(id)?;
+        if handle == 0 {
+            return Ok(0);
+        }
+        self.files.inode(inode).write_back(self.world, self.scheduler.now());
+        let operation = FileOperation::Sync { handle };
+        self.world.ask(self.scheduler, |thread| Call::File { thread, operation }).and(Ok(0))
+    }
+
+    pub fn sync_all(&mut self) -> Outcome {
+        self.files.write_back_all(self.world, self.scheduler.now());
+        self.world.on_disk(self.scheduler, || FileOperation::SyncAll {}).and(Ok(0))
+    }
+
+    pub fn truncate(&mut self, id: DescriptionId, length: u64) -> Outcome {
+        // Some SDKs empty their output first, and give it up if they cannot.
+        if let Object::Device(Device::Output(3)) = self.descriptions[id].object {
+            return Ok(0);
+        }
+        let (handle, inode) = self.handle_and_inode(id)?;
+        if !self.descriptions[id].is_writable() || (length as i64) < 0 {
+            return Err(EINVAL.into());
+        } else if handle != 0 {
+            self.world.on_disk(self.scheduler, || FileOperation::SetLength { handle, length })?;
+        }
+        done(self.files.resize(inode, length))
+    }
+
+    /// The disk has no notion of allocated blocks, so this only extends the file.
+    pub fn fallocate(&mut self, id: DescriptionId, mode: u64, end: u64) -> Outcome {
+        const KEEP_SIZE: u32 = 1;
+        match mode as u32 {
+            _ if !self.descriptions[id].is_writable() => Err(EBADF.into()),
+            0 if end > self.length(id) => self.truncate(id, end),
+            0 | KEEP_SIZE => Ok(0),
+            _ => Err(EOPNOTSUPP.into()),
+        }
+    }
+
+    /// Gives a file a page cache for `mmap`. Returns its inode, which the mapping is to keep.
+    pub fn prepare_mapping(
+        &mut self,
+        id: DescriptionId,
+        protection: u64,
+        flags: u64,
+    ) -> Outcome<Rc<u64>> {
+        let stores = flags & MAP_SHARED != 0 && protection & PROT_WRITE != 0;
+        let (handle, number) = self.handle_and_inode(id).map_err(|_| ENODEV)?;
+        if !self.descriptions[id].is_readable() || stores && !self.descriptions[id].is_writable() {
+            return Err(EACCES.into());
+        }
+        while self.files.inode(number).page_cache.is_none() {
+            let offset = self.files.inode(number).loaded_bytes();
+            let loaded = self.world.on_disk(self.scheduler, || match offset {
+                0 => FileOperation::Load { handle },
+                offset => FileOperation::LoadFrom { handle, offset },
+            })?;
+            self.files.inode(number).load(loaded);
+        }
+        if stores && self.files.misses_stores(number) {
+            self.files.inode(number).track_stores();
+            let announcement = Call::WriteBack { inode: number, offset: 0, bytes: Vec::new() };
+            self.world.tell(self.scheduler.now(), &announcement);
+        }
+        let inode = self.files.inode(number);
+        if inode.mappers.insert(id) {
+            self.descriptions.add_reference(id);
+        }
+        Ok(inode.mapped.clone())
+    }
+
+    fn handle_and_inode(&self, id: DescriptionId) -> Outcome<(u32, u64)> {
+        self.files.get(id).map(|file| (file.handle, *file.inode))
+    }
+
+    fn length(&self, id: DescriptionId) -> u64 {
+        self.files.known_status(self.descriptions, id, self.program.user).length
+    }
+
+    /// The given offset, or else that of the file, which no other thread gets until the call ends.
+    fn lock_offset(&mut self, id: DescriptionId, given: Option<u64>) -> Outcome {
+        let thread = self.scheduler.current().id;
+        let file = &mut self.files.open[id];
+        match given {
+            Some(offset) if (offset as i64) < 0 => Err(EINVAL.into()),
+            Some(offset) => Ok(offset),
+            None if *file.mover.get_or_insert(thread) == thread => Ok(file.offset),
+            None => self.scheduler.block(Channel::Description(id)),
+        }
+    }
+}

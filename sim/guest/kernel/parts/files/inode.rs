@@ -1,0 +1,120 @@
+//! The page cache of a file, and which of its pages differ from those on the disk.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::rc::Rc;
+use alloc::vec::Vec;
+
+use crate::buffers::Buffers;
+use crate::layout::PAGE;
+use crate::machine::host;
+use crate::outcome::DescriptionId;
+use crate::parts::world::World;
+use crate::protocol::{Call, LOADED_MAX, Reply, Status};
+use crate::random::mix;
+
+#[derive(Default)]
+pub(super) struct Inode {
+    /// Each open file holds a clone.
+    pub number: Rc<u64>,
+    /// The same number, of which each mapping holds a clone.
+    pub mapped: Rc<u64>,
+    /// The descriptions that stay open, with their locks, as long as it is mapped.
+    pub mappers: BTreeSet<DescriptionId>,
+    pub status: Status,
+    pub is_local: bool,
+    pub page_cache: Option<host::File>,
+    /// The page cache of a large file, and its length, while its parts arrive. The program must
+    /// not write the file meanwhile.
+    pub loading: Option<(host::File, u64)>,
+    /// Unless there are stores, the page cache has only zeros from this offset on.
+    pub written: u64,
+    /// If programs store through mappings: the hash of each page as the disk has it, by its offset.
+    /// That of zeros is 0, and left out.
+    pub stores: Option<BTreeMap<u64, u64>>,
+    pub sites: Vec<u64>,
+}
+
+impl Inode {
+    pub fn set_length(&mut self, length: u64) {
+        let before = core::mem::replace(&mut self.status.length, length);
+        if before != length {
+            self.page_cache.iter().for_each(|cache| cache.set_length(length));
+        }
+        if let Some(stores) = self.stores.as_mut().filter(|_| length < before) {
+            stores.retain(|offset, _| *offset < length);
+            self.forget_hashes(length, length);
+        }
+    }
+
+    /// Takes note of a write of `count` bytes that has ended at this offset.
+    pub fn note_write(&mut self, from: Buffers, count: u64, end: u64) {
+        self.set_length(self.status.length.max(end));
+        self.written = self.written.max(end);
+        self.forget_hashes(end - count, end);
+        if let Some(cache) = &self.page_cache {
+            let mut offset = end - count;
+            for slice in from.slices() {
+                cache.write_at(offset, slice);
+                offset += slice.len() as u64;
+            }
+        }
+    }
+
+    /// How much of the file has arrived, while it has no page cache yet.
+    pub fn loaded_bytes(&self) -> u64 {
+        self.loading.as_ref().map_or(0, |(_, length)| *length)
+    }
+
+    /// Adds the next part. The last one completes the page cache.
+    pub fn load(&mut self, loaded: Reply) {
+        let (cache, offset) = self.loading.take().unwrap_or_else(|| (host::File::anonymous(), 0));
+        cache.write_at(offset, &loaded.bytes);
+        self.written = offset + loaded.bytes.len() as u64;
+        if loaded.bytes.len() as u64 == LOADED_MAX {
+            self.loading = Some((cache, self.written));
+        } else {
+            cache.set_length(self.status.length);
+            self.page_cache = Some(cache);
+            self.sites = loaded.sites;
+        }
+    }
+
+    /// Begins to look for what programs store through mappings.
+    pub fn track_stores(&mut self) {
+        self.stores = Some(BTreeMap::new());
+        // The disk has these already.
+        self.take_changed_pages();
+    }
+
+    pub fn write_back(&mut self, world: &mut World, now: u64) {
+        for call in self.take_changed_pages() {
+            world.tell(now, &call);
+        }
+    }
+
+    /// Makes these pages count as changed, because the disk no longer has what their hashes say.
+    fn forget_hashes(&mut self, start: u64, end: u64) {
+        if let Some(hashes) = &mut self.stores {
+            hashes.extend((start / PAGE..end.div_ceil(PAGE)).map(|page| (page * PAGE, 1)));
+        }
+    }
+
+    /// The pages that have changed since the last call.
+    fn take_changed_pages(&mut self) -> Vec<Call> {
+        let Some((stores, cache)) = self.stores.as_mut().zip(self.page_cache.as_ref()) else {
+            return Vec::new();
+        };
+        let changed = |offset: u64| {
+            let mut page = [0; PAGE as usize];
+            let count = cache.read_at(offset, &mut page);
+            let hash =
+                page.as_chunks().0.iter().fold(0, |all, word| mix(all, u64::from_le_bytes(*word)));
+            (hash != *stores.get(&offset).unwrap_or(&0)).then(|| {
+                stores.insert(offset, hash);
+                Call::WriteBack { inode: *self.number, offset, bytes: page[..count].to_vec() }
+            })
+        };
+        let pages = core::iter::successors(cache.next_data(0), |page| cache.next_data(page + PAGE));
+        pages.take_while(|page| *page < self.status.length).filter_map(changed).collect()
+    }
+}

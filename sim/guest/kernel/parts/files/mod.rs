@@ -1,0 +1,201 @@
+//! Open regular files, and their inodes. Most have their content on the simulator's disk.
+//!
+//! A memory-mapped file also has a copy in real memory, which acts as the page cache. Programs map
+//! that copy, and each write updates it too. What they store through a mapping is written back at a
+//! sync, when the file is no longer used, and when the guest ends.
+//!
+//! A **local** file has only a page cache: it is a file of the real machine, of `/proc`, or of
+//! `memfd_create`.
+
+mod calls;
+mod inode;
+pub mod status;
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::rc::Rc;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+pub use self::calls::FileCalls;
+use self::inode::Inode;
+use super::memory::Memory;
+use super::scheduler::Scheduler;
+use super::world::{World, give_up};
+use crate::abi::*;
+use crate::machine::host;
+use crate::outcome::{Channel, DescriptionId, Outcome};
+use crate::protocol::{Reply, Status};
+use crate::slots::Slots;
+
+pub struct OpenFile {
+    /// The world's name for it; 0 for a local file.
+    pub handle: u32,
+    inode: Rc<u64>,
+    path: String,
+    pub offset: u64,
+    /// The thread that is about to move the offset.
+    mover: Option<u32>,
+}
+
+#[derive(Default)]
+pub struct Files {
+    /// By their descriptions.
+    open: Slots<OpenFile>,
+    /// Those that are open or mapped.
+    inodes: BTreeMap<u64, Inode>,
+    /// How many inodes were made here.
+    made: u64,
+}
+
+impl Files {
+    /// A number for an inode that the world does not know.
+    pub fn new_number(&mut self) -> u64 {
+        self.made += 1;
+        1 << 40 | self.made
+    }
+
+    /// Adds the file that the world has opened with these flags.
+    pub fn open(&mut self, id: DescriptionId, reply: Reply, status: Status, flags: u64) {
+        let Reply { handle, path, target, sites, .. } = reply;
+        let real = || {
+            host::File::open(&target).unwrap_or_else(|Errno(errno)| {
+                give_up(format!("open {target} (errno {errno})"), Vec::new())
+            })
+        };
+        // The length of a file that is open already may have changed since the reply was made.
+        let inode = self.inodes.entry(status.inode).or_insert_with(|| Inode {
+            number: Rc::new(status.inode),
+            mapped: Rc::new(status.inode),
+            status,
+            is_local: handle == 0,
+            page_cache: (!target.is_empty()).then(real),
+            sites,
+            ..Inode::default()
+        });
+        if flags & O_TRUNC != 0 {
+            inode.set_length(0);
+        }
+        let inode = inode.number.clone();
+        self.open.insert(id, OpenFile { handle, inode, path, offset: 0, mover: None });
+    }
+
+    pub fn open_in_memory(
+        &mut self,
+        id: DescriptionId,
+        path: String,
+        status: Status,
+        content: &[u8],
+    ) {
+        let status = Status { inode: self.new_number(), length: content.len() as u64, ..status };
+        self.open(id, Reply { path, ..Reply::default() }, status, 0);
+        self.inode(status.inode).page_cache = Some(host::File::holding(content));
+    }
+
+    /// Returns the file's handle.
+    pub fn close(&mut self, id: DescriptionId) -> u32 {
+        self.open.remove(id).handle
+    }
+
+    /// Fails unless the description is that of a regular file.
+    pub fn get(&self, id: DescriptionId) -> Outcome<&OpenFile> {
+        Ok(self.open.get(id).ok_or(EINVAL)?)
+    }
+
+    /// The world's name for a description, if that is a regular file on the disk.
+    pub fn handle(&self, id: DescriptionId) -> Option<u32> {
+        self.open.get(id).map(|file| file.handle).filter(|handle| *handle != 0)
+    }
+
+    pub fn set_offset(&mut self, id: DescriptionId, offset: u64) {
+        self.open[id].offset = offset;
+    }
+
+    /// Lets other threads move a description's offset, if the thread with this ID has locked that.
+    pub fn unlock_offset(&mut self, scheduler: &mut Scheduler, id: DescriptionId, thread: u32) {
+        if let Some(file) = self.open.get_mut(id)
+            && file.mover == Some(thread)
+        {
+            file.mover = None;
+            scheduler.wake(Channel::Description(id), u64::MAX);
+        }
+    }
+
+    pub fn paths_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        self.open.values_mut().map(|file| &mut file.path)
+    }
+
+    /// Notes the new length of a file, if that is open.
+    pub fn resize(&mut self, inode: u64, length: u64) {
+        if let Some(inode) = self.inodes.get_mut(&inode) {
+            inode.set_length(length);
+        }
+    }
+
+    fn inode(&mut self, number: u64) -> &mut Inode {
+        self.inodes.get_mut(&number).expect("it is open")
+    }
+}
+
+/// Files that are mapped.
+impl Files {
+    pub fn page_cache(&self, inode: u64) -> &host::File {
+        self.inodes[&inode].page_cache.as_ref().expect("it was loaded")
+    }
+
+    /// The offsets at which instructions are patched in a file that has a page cache.
+    pub fn sites(&self, inode: u64) -> &[u64] {
+        &self.inodes[&inode].sites
+    }
+
+    /// Whether stores through a shared mapping would never reach the disk.
+    pub fn misses_stores(&self, inode: u64) -> bool {
+        self.inodes.get(&inode).is_some_and(|inode| !inode.is_local && inode.stores.is_none())
+    }
+
+    /// The files whose page cache a checkpoint must copy and map again. Libraries never change.
+    /// `None` if there is memory that cannot be copied like this.
+    pub fn inodes_to_copy(&self, memory: &Memory) -> Option<BTreeSet<u64>> {
+        memory
+            .mapped_inodes()
+            .map(|(inode, is_shared)| (is_shared && self.misses_stores(inode)).then_some(inode))
+            .collect()
+    }
+
+    pub fn copy_page_cache(&self, inode: u64) -> host::File {
+        let Inode { status, written, .. } = &self.inodes[&inode];
+        let copy = host::File::anonymous();
+        let mut buffer = alloc::vec![0; 64 << 10];
+        for offset in (0..*written).step_by(buffer.len()) {
+            let count = self.page_cache(inode).read_at(offset, &mut buffer);
+            copy.write_at(offset, &buffer[..count]);
+        }
+        copy.set_length(status.length);
+        copy
+    }
+
+    pub fn replace_page_cache(&mut self, inode: u64, cache: host::File) {
+        self.inode(inode).page_cache = Some(cache);
+    }
+
+    pub fn write_back_all(&mut self, world: &mut World, now: u64) {
+        for inode in self.inodes.values_mut() {
+            inode.write_back(world, now);
+        }
+    }
+
+    /// The descriptions whose mappings are all gone. The caller gets their references.
+    pub fn take_former_mappers(&mut self) -> Vec<DescriptionId> {
+        let unmapped =
+            self.inodes.values_mut().filter(|inode| Rc::strong_count(&inode.mapped) == 1);
+        unmapped.flat_map(|inode| core::mem::take(&mut inode.mappers)).collect()
+    }
+
+    /// Writes back and forgets the inodes that are no longer open.
+    pub fn forget_closed_inodes(&mut self, world: &mut World, now: u64) {
+        let closed = self.inodes.extract_if(.., |_, inode| Rc::strong_count(&inode.number) == 1);
+        for (_, mut inode) in closed {
+            inode.write_back(world, now);
+        }
+    }
+}

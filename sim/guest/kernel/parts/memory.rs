@@ -1,0 +1,258 @@
+//! The mappings of one address space. The real kernel maps the memory, at deterministic addresses
+//! that are chosen here.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::rc::Rc;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use crate::abi::*;
+use crate::layout::{LIBRARIES, MAPPINGS, PAGE};
+use crate::machine::{host, user};
+use crate::outcome::Outcome;
+use crate::random::mix;
+
+/// The size of the first thread's stack.
+pub const STACK_BYTES: u64 = 8 << 20;
+
+const MAP_32BIT: u64 = 0x40;
+const MAP_LOCKED: u64 = 0x2000;
+const MADV_DONTNEED: u64 = 4;
+const MADV_FREE: u64 = 8;
+const MADV_POPULATE_READ: u64 = 22;
+const MADV_POPULATE_WRITE: u64 = 23;
+
+/// Pages that were mapped together, and have the same protection.
+#[derive(Clone, Default)]
+struct Region {
+    end: u64,
+    protection: u64,
+    is_shared: bool,
+    /// The number of the inode that it shows, which it keeps in use.
+    inode: Option<Rc<u64>>,
+    /// The offset of its first page there.
+    offset: u64,
+}
+
+#[derive(Clone)]
+pub struct Memory {
+    /// The addresses that were not handed out yet. None is used twice.
+    libraries: Range<u64>,
+    mappings: Range<u64>,
+    /// By their first addresses.
+    regions: BTreeMap<u64, Region>,
+}
+
+impl Default for Memory {
+    fn default() -> Memory {
+        Memory { libraries: LIBRARIES, mappings: MAPPINGS, regions: BTreeMap::new() }
+    }
+}
+
+impl Memory {
+    /// Returns where it starts.
+    pub fn map_stack(&mut self) -> u64 {
+        let mapped = self.map([0, STACK_BYTES, PROT_RW, MAP_PRIVATE | MAP_ANONYMOUS, 0, 0], None);
+        mapped.expect("there is room for a stack")
+    }
+
+    /// Takes the arguments of `mmap`, with a descriptor of the host.
+    pub fn map(&mut self, arguments: [u64; 6], inode: Option<Rc<u64>>) -> Result<u64, Errno> {
+        let [_, length, protection, flags, _, offset] = arguments;
+        let start = self.place(arguments)?;
+        let end = (start + length).next_multiple_of(PAGE);
+        let is_shared = flags & MAP_SHARED != 0;
+        self.insert(start, Region { end, protection, is_shared, inode, offset });
+        Ok(start)
+    }
+
+    /// Records that private pages were mapped.
+    pub fn note(&mut self, start: u64, length: u64, protection: u64) {
+        let end = (start + length).next_multiple_of(PAGE);
+        self.insert(start, Region { end, protection, ..Region::default() });
+    }
+
+    pub fn unmap(&mut self, start: u64, length: u64) -> Result<(), Errno> {
+        host::change_memory(sys::MUNMAP, [start, length])?;
+        self.take(start, length);
+        Ok(())
+    }
+
+    /// Returns the inodes of the shared mappings among these pages.
+    pub fn protect(&mut self, start: u64, length: u64, protection: u64) -> Result<Vec<u64>, Errno> {
+        host::change_memory(sys::MPROTECT, [start, length, protection])?;
+        let mut shared = Vec::new();
+        for (start, region) in self.take(start, length) {
+            shared.extend(region.inode.as_deref().filter(|_| region.is_shared));
+            self.regions.insert(start, Region { protection, ..region });
+        }
+        Ok(shared)
+    }
+
+    pub fn move_mapping(
+        &mut self,
+        (from, length): (u64, u64),
+        (to, new_length): (u64, u64),
+    ) -> Result<(), Errno> {
+        host::move_memory((from, length), (to, new_length))?;
+        let (_, moved) = self.take(from, length).swap_remove(0);
+        self.insert(to, Region { end: to + new_length, ..moved });
+        Ok(())
+    }
+
+    fn insert(&mut self, start: u64, region: Region) {
+        self.take(start, region.end - start);
+        self.regions.insert(start, region);
+    }
+
+    /// Removes a range of pages from the regions, and returns what was there.
+    fn take(&mut self, start: u64, length: u64) -> Vec<(u64, Region)> {
+        let end = (start + length).next_multiple_of(PAGE);
+        for at in [start, end] {
+            if let Some((first, region)) = self.regions.range_mut(..at).next_back()
+                && region.end > at
+            {
+                let rest = Region { offset: region.offset + (at - first), ..region.clone() };
+                region.end = at;
+                self.regions.insert(at, rest);
+            }
+        }
+        self.regions.extract_if(start..end, |_, _| true).collect()
+    }
+
+    fn region(&self, address: u64) -> Option<(&u64, &Region)> {
+        self.regions.range(..=address).next_back().filter(|(_, region)| address < region.end)
+    }
+
+    pub fn is_mapped(&self, address: u64) -> bool {
+        self.region(address).is_some()
+    }
+
+    pub fn is_writable(&self, address: u64) -> bool {
+        self.region(address).is_some_and(|(_, region)| region.protection & PROT_WRITE != 0)
+    }
+
+    /// The inode and the offset of an address in a shared mapping.
+    pub fn shared_place(&self, address: u64) -> Option<(u64, u64)> {
+        let (start, region) = self.region(address).filter(|(_, region)| region.is_shared)?;
+        Some((**region.inode.as_ref()?, region.offset + (address - start)))
+    }
+
+    /// The inodes that are mapped, except for libraries, each with whether its mapping is shared.
+    pub fn mapped_inodes(&self) -> impl Iterator<Item = (u64, bool)> {
+        let regions = self.regions.iter().filter(|(start, _)| !LIBRARIES.contains(start));
+        regions.filter_map(|(_, region)| Some((**region.inode.as_ref()?, region.is_shared)))
+    }
+
+    /// Every page counts as resident.
+    pub fn mincore(&self, start: u64, length: u64, to: u64) -> Outcome {
+        for index in 0..length.div_ceil(PAGE) {
+            self.region(start + index * PAGE).ok_or(ENOMEM)?;
+            user::write(to + index, 1_u8);
+        }
+        Ok(0)
+    }
+
+    pub fn unmap_all(&self) {
+        for (start, region) in &self.regions {
+            host::change_memory(sys::MUNMAP, [*start, region.end - start]).expect("it is mapped");
+        }
+    }
+
+    /// The text of `/proc/self/maps`, without the names of files.
+    pub fn listing(&self) -> String {
+        let line = |(start, region): (&u64, &Region)| {
+            let protection = ["---", "r--", "-w-", "rw-", "--x", "r-x", "-wx", "rwx"]
+                [region.protection as usize & 7];
+            let sharing = if region.is_shared { 's' } else { 'p' };
+            let name = if region.end == MAPPINGS.start + STACK_BYTES { "[stack]" } else { "" };
+            format!(
+                "{start:08x}-{:08x} {protection}{sharing} 00000000 00:00 0 {name}\n",
+                region.end
+            )
+        };
+        self.regions.iter().map(line).collect()
+    }
+
+    /// A hash of the words that are not zero in the program's writable memory, with their
+    /// addresses. Code is left out, because patches change it.
+    pub fn hash(&self, is_emulated: bool) -> u64 {
+        // Allocators reserve gigabytes. Anonymous pages that are neither present nor swapped are
+        // zero. An emulator's page map is that of its own addresses.
+        let pagemap = host::File::open("/proc/self/pagemap").ok().filter(|_| !is_emulated);
+        let pages = |(&start, region): (&u64, &Region)| {
+            let end = region.end;
+            let is_anonymous = start >= LIBRARIES.end && region.inode.is_none();
+            let mut entries = alloc::vec![0xff; ((end - start) / PAGE * 8) as usize];
+            if let Some(pagemap) = pagemap.as_ref().filter(|_| is_anonymous) {
+                pagemap.read_at(start / PAGE * 8, &mut entries);
+            }
+            let is_touched =
+                move |page: &u64| entries[((page - start) / PAGE * 8) as usize + 7] >> 6 != 0;
+            (start..end).step_by(PAGE as usize).filter(is_touched)
+        };
+        let data = self.regions.iter().filter(|(_, region)| region.protection == PROT_RW);
+        let addresses = data.flat_map(pages).flat_map(|page| (page..page + PAGE).step_by(8));
+        addresses.fold(0, |hash, address| match user::load_or_zero(address) {
+            0 => hash,
+            word => mix(hash, word ^ address),
+        })
+    }
+
+    fn place(
+        &mut self,
+        [hint, length, protection, flags, file, offset]: [u64; 6],
+    ) -> Result<u64, Errno> {
+        let at = |address: u64, placement: u64| {
+            let flags = flags & !(MAP_POPULATE | MAP_LOCKED) | placement;
+            host::change_memory(sys::MMAP, [address, length, protection, flags, file, offset])
+        };
+        if flags & (MAP_FIXED | MAP_FIXED_NOREPLACE) != 0 {
+            return at(hint, 0);
+        }
+        let is_free = hint >= 1 << 32 && hint.saturating_add(length) <= MAPPINGS.start;
+        if is_free && let Ok(address) = at(hint / PAGE * PAGE, MAP_FIXED_NOREPLACE) {
+            return Ok(address);
+        }
+        // Only the dynamic linker still passes the first flag.
+        let free = if flags & (MAP_DENYWRITE | MAP_32BIT) != 0 {
+            &mut self.libraries
+        } else {
+            &mut self.mappings
+        };
+        if length > free.end - free.start {
+            return Err(ENOMEM);
+        }
+        let address = at(free.start, MAP_FIXED_NOREPLACE)?;
+        free.start += length.next_multiple_of(16 * PAGE);
+        Ok(address)
+    }
+
+    /// Makes the shared mappings of a file show another page cache.
+    pub fn map_again(&self, inode: u64, cache: &host::File) {
+        let shows_file = |region: &Region| region.inode.as_deref() == Some(&inode);
+        for (start, region) in self.regions.iter().filter(|(_, region)| shows_file(region)) {
+            let flags = MAP_SHARED | MAP_FIXED;
+            let arguments =
+                [*start, region.end - start, region.protection, flags, cache.0, region.offset];
+            host::change_memory(sys::MMAP, arguments).expect("it replaces a mapping like itself");
+        }
+    }
+}
+
+pub fn madvise(start: u64, length: u64, advice: u64) -> Outcome {
+    let advice = match u64::from(advice as u32) {
+        // What `MADV_FREE` leaves in a page would depend on the host's memory pressure.
+        MADV_DONTNEED | MADV_FREE => MADV_DONTNEED,
+        // The second copies the pages of a private mapping, so that they miss later writes.
+        advice @ (MADV_POPULATE_READ | MADV_POPULATE_WRITE) => advice,
+        // Patterns of access, merging, huge pages, dumps and reclaim cannot be seen. A child
+        // that keeps pages in spite of MADV_DONTFORK does not touch them.
+        0..=3 | 10..=17 | 20 | 21 | 25 => return Ok(0),
+        // Older kernels lack the others, such as MADV_WIPEONFORK.
+        _ => return Err(EINVAL.into()),
+    };
+    Ok(host::change_memory(sys::MADVISE, [start, length, advice])?)
+}

@@ -1,0 +1,130 @@
+//! Changes directories and attributes.
+
+use alloc::string::String;
+
+use super::special::Special;
+use super::{At, PathCalls, text};
+use crate::abi::*;
+use crate::machine::user;
+use crate::outcome::{Outcome, done, privileged, refuse};
+use crate::parts::clock::SECOND;
+use crate::parts::descriptors::Object;
+use crate::protocol::{Change, FileOperation};
+
+impl PathCalls<'_> {
+    /// The path of a directory's entry itself, even if that is a symbolic link.
+    fn entry(&mut self, at: At) -> Outcome<String> {
+        self.path(at, AT_SYMLINK_NOFOLLOW)
+    }
+
+    /// `mkdir` and `mknod`.
+    pub fn make(&mut self, at: At, mode: u64) -> Outcome {
+        let mode = match mode & S_IFMT {
+            0 => mode | S_IFREG,
+            S_IFREG | S_IFDIR | S_IFIFO | S_IFSOCK => mode,
+            _ => return privileged(),
+        };
+        let path = self.entry(at)?;
+        let mode = mode & 0xffff & !self.processes.current().settings.umask;
+        self.on_disk(|| FileOperation::Make { path, mode, target: String::new() }).and(Ok(0))
+    }
+
+    pub fn symlink(&mut self, target: u64, at: At) -> Outcome {
+        let path = self.entry(at)?;
+        let target = text(target)?;
+        if target.is_empty() {
+            return Err(ENOENT.into());
+        }
+        self.on_disk(|| FileOperation::Make { path, mode: S_IFLNK | 0o777, target }).and(Ok(0))
+    }
+
+    pub fn link(&mut self, from: At, to: At, flags: u64) -> Outcome {
+        const AT_SYMLINK_FOLLOW: u64 = 0x400;
+        let from = self.entry(from)?;
+        let to = self.entry(to)?;
+        let follows = flags & AT_SYMLINK_FOLLOW != 0;
+        self.on_disk(|| FileOperation::Link { from, to, follows }).and(Ok(0))
+    }
+
+    pub fn remove(&mut self, at: At, is_directory: bool) -> Outcome {
+        let path = self.entry(at)?;
+        self.on_disk(|| FileOperation::Remove { path, is_directory }).and(Ok(0))
+    }
+
+    pub fn rename(&mut self, from: At, to: At, flags: u32) -> Outcome {
+        const RENAME_NOREPLACE: u32 = 1;
+        if flags > RENAME_NOREPLACE {
+            return refuse("serve `renameat2` with RENAME_EXCHANGE or RENAME_WHITEOUT", EINVAL);
+        }
+        let from = self.entry(from)?;
+        let to = self.entry(to)?;
+        let moved = self.on_disk(|| FileOperation::Rename { from, to, replaces: flags == 0 })?;
+        // Open files and working directories move along.
+        let open = self.files.paths_mut().chain(self.descriptions.node_paths_mut());
+        for path in open.chain(self.processes.directories_mut()) {
+            let rest = path.strip_prefix(&moved.path);
+            if rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
+                path.replace_range(..moved.path.len(), &moved.target);
+            }
+        }
+        Ok(0)
+    }
+
+    pub fn truncate(&mut self, name: u64, length: u64) -> Outcome {
+        let path = self.path((AT_FDCWD, name), 0)?;
+        let status = self.on_disk(|| FileOperation::Truncate { path, length })?.status;
+        done(self.files.resize(status.expect("the world has found it").inode, length))
+    }
+
+    pub fn change(&mut self, at: At, change: Change, flags: u64) -> Outcome {
+        let (path, special) = self.locate(at, flags)?;
+        let follows = flags & AT_SYMLINK_NOFOLLOW == 0;
+        let operation = match special {
+            None => FileOperation::Change { path, follows, change },
+            Some(Special::Open(id)) => match (self.files.handle(id), &self.descriptions[id].object)
+            {
+                (Some(handle), _) => FileOperation::ChangeOpen { handle, change },
+                (None, Object::File | Object::Node(_)) => {
+                    FileOperation::Change { path, follows: false, change }
+                }
+                // Nothing reads the attributes of a pipe or a socket.
+                _ => return Ok(0),
+            },
+            Some(_) if change.modified.is_some() => return Ok(0),
+            Some(_) => return Err(EPERM.into()),
+        };
+        self.on_disk(|| operation).and(Ok(0))
+    }
+
+    /// `utimensat` and its older kin. The second field of each time counts in `unit` nanoseconds;
+    /// if that is 0, there is no such field.
+    pub fn set_times(&mut self, at: At, times: u64, unit: u64, flags: u64) -> Outcome {
+        const UTIME_NOW: u64 = (1 << 30) - 1;
+        const UTIME_OMIT: u64 = UTIME_NOW - 1;
+        let times = match (times, unit) {
+            (0, _) => [[0, UTIME_NOW]; 2],
+            (_, 0) => user::read::<[u64; 2]>(times).map(|seconds| [seconds, 0]),
+            _ => user::read(times),
+        };
+        let [accessed, modified] = times.map(|[seconds, part]| match part {
+            UTIME_NOW => Some(self.scheduler.clock().wall()),
+            UTIME_OMIT => None,
+            _ => Some(
+                (seconds as i64)
+                    .saturating_mul(SECOND as i64)
+                    .saturating_add((part % SECOND * unit) as i64),
+            ),
+        });
+        let flags = if at.1 == 0 { AT_EMPTY_PATH } else { flags };
+        self.change(at, Change { accessed, modified, ..Change::default() }, flags)
+    }
+}
+
+pub fn new_mode(mode: u64) -> Change {
+    Change { permissions: Some(mode & 0o7777), ..Change::default() }
+}
+
+pub fn new_owner(user: u64, group: u64) -> Change {
+    let [owner, group] = [user, group].map(|id| Some(id as u32).filter(|id| *id != u32::MAX));
+    Change { owner, group, ..Change::default() }
+}

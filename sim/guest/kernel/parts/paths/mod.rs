@@ -1,0 +1,145 @@
+//! System calls that take paths, or tell and change what `stat` shows. The world resolves all paths
+//! but those in `/dev` and `/proc` (`special`).
+
+pub mod changes;
+pub mod reading;
+mod special;
+
+use alloc::format;
+use alloc::string::String;
+
+pub use self::special::Machine;
+use self::special::Special;
+use super::descriptors::{Descriptions, Object};
+use super::files::{Files, status};
+use super::processes::Processes;
+use super::scheduler::Scheduler;
+use super::world::World;
+use crate::abi::*;
+use crate::machine::user;
+use crate::outcome::{Outcome, Stop, refuse};
+use crate::protocol::{FileOperation, Program, Reply, Status};
+
+const PATH_MAX: usize = 4096;
+
+/// The descriptor of a directory, and the address of a path that is relative to it.
+pub type At = (u64, u64);
+
+pub struct PathCalls<'a> {
+    pub files: &'a mut Files,
+    pub descriptions: &'a mut Descriptions,
+    pub processes: &'a mut Processes,
+    pub scheduler: &'a mut Scheduler,
+    pub world: &'a mut World,
+    pub program: &'a Program,
+    pub machine: Machine<'a>,
+}
+
+impl PathCalls<'_> {
+    /// Has the world find what `execve` is to run. Returns its answer, and the program's name.
+    pub fn find_executable(
+        &mut self,
+        at @ (directory, name): At,
+        flags: u64,
+    ) -> Outcome<(Reply, String)> {
+        let path = self.path(at, flags)?;
+        let name = text(name)?;
+        let name = if directory as u32 == AT_FDCWD as u32 { name } else { path.clone() };
+        let reply = self.on_disk(|| FileOperation::Execute { path, name: name.clone() })?;
+        Ok((reply, name))
+    }
+
+    fn on_disk(&mut self, operation: impl FnOnce() -> FileOperation) -> Outcome<Reply> {
+        self.world.on_disk(self.scheduler, operation)
+    }
+
+    /// The absolute path of a name in a directory.
+    fn absolute(&self, directory: u64, name: &str) -> Outcome<String> {
+        let process = self.processes.current();
+        if name.starts_with('/') || directory as u32 == AT_FDCWD as u32 {
+            return Ok(process.absolute(name));
+        }
+        let id = process.descriptors.find(directory)?;
+        let Object::Node(node) = &self.descriptions[id].object else { return Err(ENOTDIR.into()) };
+        Ok(format!("{}/{name}", node.path))
+    }
+
+    /// The absolute path that a call names, and what is there if this kernel serves it. The flags
+    /// are AT_EMPTY_PATH and AT_SYMLINK_NOFOLLOW.
+    fn locate(&mut self, (directory, name): At, flags: u64) -> Outcome<(String, Option<Special>)> {
+        let name =
+            if name == 0 && flags & AT_EMPTY_PATH != 0 { String::new() } else { text(name)? };
+        let path = match self.scheduler.call().path.clone() {
+            Some(path) => path,
+            None if name.is_empty() && flags & AT_EMPTY_PATH == 0 => return Err(ENOENT.into()),
+            None if name.is_empty() && directory as u32 != AT_FDCWD as u32 => {
+                let table = &self.processes.current().descriptors;
+                let id = self.descriptions.hold(self.scheduler.call(), table, directory)?;
+                return Ok((self.files.link_to(self.descriptions, id), Some(Special::Open(id))));
+            }
+            None => self.absolute(directory, &name)?,
+        };
+        self.find_special(path, flags & AT_SYMLINK_NOFOLLOW == 0)
+    }
+
+    /// The same, for a call that only the world can serve.
+    fn path(&mut self, at: At, flags: u64) -> Outcome<String> {
+        Ok(self.locate(at, flags)?.0)
+    }
+
+    fn status_of_special(&self, path: &str, special: &Special) -> Status {
+        let user = self.program.user;
+        let inode = 4 << 40 | path.bytes().map(u64::from).fold(0, crate::random::mix) >> 24;
+        match special {
+            Special::Open(id) => self.files.known_status(self.descriptions, *id, user),
+            Special::Device(device) => status::of_device(user, *device),
+            Special::Text(_) => status::of_own(user, inode, S_IFREG | 0o444),
+            Special::Link(_) => status::of_own(user, inode, S_IFLNK | 0o777),
+            Special::Directory(_) => status::of_own(user, inode, S_IFDIR | 0o555),
+        }
+    }
+
+    /// A file's status, its path without symbolic links, and its target if it is one.
+    fn look_up(&mut self, at: At, flags: u64) -> Outcome<(Status, String, String)> {
+        let (path, special) = self.locate(at, flags)?;
+        let answer = |reply: Reply| {
+            (reply.status.expect("the world has found it"), reply.path, reply.target)
+        };
+        let Some(special) = special else {
+            let follows = flags & AT_SYMLINK_NOFOLLOW == 0;
+            return self.on_disk(|| FileOperation::Stat { path, follows }).map(answer);
+        };
+        let known = self.status_of_special(&path, &special);
+        let operation = match special {
+            Special::Link(target) => return Ok((known, path, target)),
+            // A server is alone with its files, and does not look at their times.
+            Special::Open(id) if !self.program.is_minimal && known.inode < 1 << 40 => {
+                match &self.descriptions[id].object {
+                    Object::File => {
+                        Some(FileOperation::StatOpen { handle: self.files.get(id)?.handle })
+                    }
+                    Object::Node(_) => {
+                        Some(FileOperation::Stat { path: path.clone(), follows: false })
+                    }
+                    _ => None,
+                }
+            }
+            _ => None,
+        };
+        match operation.map(|operation| self.on_disk(|| operation).map(answer)) {
+            Some(Ok((status, _, target))) => Ok((status, path, target)),
+            Some(Err(Stop::Blocked)) => Err(Stop::Blocked),
+            // An open directory may have been removed.
+            _ => Ok((known, path, String::new())),
+        }
+    }
+}
+
+/// The path at an address.
+fn text(address: u64) -> Outcome<String> {
+    match (address != 0).then(|| str::from_utf8(user::string(address))).ok_or(EFAULT)? {
+        Ok(text) if text.len() >= PATH_MAX => Err(ENAMETOOLONG.into()),
+        Ok(text) => Ok(text.into()),
+        Err(_) => refuse("use a path that is not UTF-8", EINVAL),
+    }
+}

@@ -1,0 +1,317 @@
+//! The files of `/dev` and `/proc`. Their formats are those of proc(5).
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::PathCalls;
+use crate::abi::{ENOENT, ENOTDIR, ENXIO};
+use crate::layout::MAPPINGS;
+use crate::outcome::{DescriptionId, Outcome, refuse};
+use crate::parts::clock::{CLOCK_MONOTONIC, SECOND};
+use crate::parts::descriptors::Device;
+use crate::parts::memory::STACK_BYTES;
+use crate::parts::processes::Process;
+use crate::parts::processes::settings::{RLIMIT_NOFILE, RLIMIT_STACK, Settings};
+use crate::parts::spaces::Spaces;
+use crate::parts::system::{MEMORY_BYTES, RELEASE};
+use crate::random::Entropy;
+
+/// The resident memory that every process claims. The real figure would differ between runs.
+const RESIDENT_KB: u64 = 64 << 10;
+const RESIDENT_PAGES: u64 = RESIDENT_KB / 4;
+
+/// The last parts of paths that runtimes look for as a matter of routine, and that some real
+/// machines lack too.
+const OPTIONAL: &[&str] = &[
+    "attr",
+    "cgroups",
+    "coredump_filter",
+    "cpuset",
+    "crypto",
+    "ctty",
+    "if_inet6",
+    "ipv6_route",
+    "log",
+    "mptcp",
+    "netstat",
+    "sysgenid",
+    "version_signature",
+];
+
+const OF_MACHINE: &str = "cpuinfo filesystems loadavg meminfo mounts self stat sys uptime version";
+const OF_PROCESS: &str = "auxv cgroup cmdline comm cwd environ exe fd limits maps mountinfo mounts \
+                          root stat statm status task";
+
+/// What paths need only because `/proc` shows it.
+pub struct Machine<'a> {
+    pub entropy: &'a mut Entropy,
+    pub spaces: &'a Spaces,
+    pub cores: u32,
+}
+
+pub enum Special {
+    Device(Device),
+    Text(Vec<u8>),
+    Link(String),
+    /// Whatever a descriptor refers to.
+    Open(DescriptionId),
+    Directory(Vec<String>),
+}
+
+fn text(text: impl Into<String>) -> Special {
+    Special::Text((text.into() + "\n").into_bytes())
+}
+
+fn directory(names: &str) -> Special {
+    Special::Directory(names.split(' ').map(String::from).collect())
+}
+
+fn terminated(strings: &[Vec<u8>]) -> Special {
+    Special::Text(strings.iter().flat_map(|string| string.iter().copied().chain([0])).collect())
+}
+
+impl PathCalls<'_> {
+    /// Follows a path as long as it is in `/dev` or `/proc`. Returns where it leads, and what is
+    /// there unless that is the world's business.
+    pub(super) fn find_special(
+        &mut self,
+        path: String,
+        follows: bool,
+    ) -> Outcome<(String, Option<Special>)> {
+        let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+        match parts[..] {
+            ["dev", "shm", ..] => return Ok((path, None)),
+            ["dev", "tty"] => return Err(ENXIO.into()),
+            ["dev", ..] => {}
+            ["proc", ..] if !self.program.is_minimal => {}
+            _ => return Ok((path, None)),
+        }
+        for depth in 1..=parts.len() {
+            let (here, rest) = parts.split_at(depth);
+            let joined = |parts: &[&str]| format!("/{}", parts.join("/"));
+            let next = match (self.special(here), rest) {
+                (None, _) => {
+                    // A process or a descriptor that does not exist.
+                    let is_routine = here[depth - 1].parse::<u32>().is_ok()
+                        || parts.iter().any(|part| OPTIONAL.contains(part));
+                    return if is_routine {
+                        Err(ENOENT.into())
+                    } else {
+                        refuse(format!("provide {path}"), ENOENT)
+                    };
+                }
+                (Some(Special::Open(id)), []) if follows => {
+                    return Ok((
+                        self.files.link_to(self.descriptions, id),
+                        Some(Special::Open(id)),
+                    ));
+                }
+                (Some(Special::Open(id)), []) => {
+                    return Ok((
+                        path,
+                        Some(Special::Link(self.files.link_to(self.descriptions, id))),
+                    ));
+                }
+                (Some(Special::Open(id)), _) => self.files.link_to(self.descriptions, id),
+                (Some(Special::Link(target)), _) if follows || !rest.is_empty() => {
+                    if target.starts_with('/') { target } else { format!("/proc/{target}") }
+                }
+                (found, []) => return Ok((joined(here), found)),
+                (Some(Special::Directory(_)), ["..", rest @ ..]) => {
+                    return self
+                        .find_special(joined(&[&here[..depth - 1], rest].concat()), follows);
+                }
+                (Some(Special::Directory(_)), _) => continue,
+                _ => return Err(ENOTDIR.into()),
+            };
+            return self.find_special([&[&*next], rest].concat().join("/"), follows);
+        }
+        unreachable!("the last part returns")
+    }
+
+    fn special(&mut self, parts: &[&str]) -> Option<Special> {
+        let descriptors = &self.processes.current().descriptors;
+        let open = |descriptor: u64| descriptors.find(descriptor).ok().map(Special::Open);
+        Some(match parts {
+            ["dev"] => directory("claims fd full null random shm stderr stdin stdout urandom zero"),
+            ["dev", "null"] => Special::Device(Device::Null),
+            ["dev", "zero"] => Special::Device(Device::Zero),
+            ["dev", "full"] => Special::Device(Device::Full),
+            ["dev", "random" | "urandom"] => Special::Device(Device::Random),
+            // For the SDKs with which applications make assertions.
+            ["dev", "claims"] => Special::Device(Device::Output(3)),
+            ["dev", "stdin"] => open(0)?,
+            ["dev", "stdout"] => open(1)?,
+            ["dev", "stderr"] => open(2)?,
+            ["dev", "fd"] => Special::Link("/proc/self/fd".into()),
+            ["proc"] => {
+                let ids: String = self.processes.ids().map(|id| format!("{id} ")).collect();
+                directory(&(ids + OF_MACHINE))
+            }
+            ["proc", "self" | "thread-self"] => {
+                Special::Link(self.processes.current().id().to_string())
+            }
+            ["proc", "mounts"] => Special::Link("self/mounts".into()),
+            ["proc", "sys", rest @ ..] => self.sysctl(&rest.join("/"))?,
+            ["proc", name, rest @ ..] => match name.parse::<u32>() {
+                Ok(id) => self.of_process(self.processes.index_of(id)?, rest)?,
+                Err(_) => text(self.of_machine(name)?),
+            },
+            _ => return None,
+        })
+    }
+
+    fn sysctl(&mut self, name: &str) -> Option<Special> {
+        let entropy = &mut *self.machine.entropy;
+        let uuid = |high: u64, low: u64| {
+            let hex = format!("{high:016x}{low:016x}");
+            text(format!(
+                "{}-{}-4{}-8{}-{}",
+                &hex[..8],
+                &hex[8..12],
+                &hex[13..16],
+                &hex[17..20],
+                &hex[20..]
+            ))
+        };
+        Some(match name {
+            "" => directory("fs kernel net vm"),
+            "fs" => directory("nr_open pipe-max-size"),
+            "fs/nr_open" | "fs/pipe-max-size" => text("1048576"),
+            "kernel" => directory("cap_last_cap hostname ngroups_max osrelease pid_max random"),
+            "kernel/cap_last_cap" => text("40"),
+            "kernel/hostname" => text(&self.program.hostname),
+            "kernel/ngroups_max" | "vm/mmap_min_addr" => text("65536"),
+            "kernel/osrelease" => text(RELEASE),
+            "kernel/pid_max" => text("4194304"),
+            "kernel/random" => directory("boot_id uuid"),
+            "kernel/random/boot_id" => uuid(entropy.ticks_at_boot, self.program.ip.into()),
+            "kernel/random/uuid" => uuid(entropy.stream.word(), entropy.stream.word()),
+            "net" => directory("core ipv4"),
+            "net/core" => directory("somaxconn"),
+            "net/core/somaxconn" => text("4096"),
+            "net/ipv4" => directory("ip_local_port_range tcp_fastopen"),
+            "net/ipv4/ip_local_port_range" => text("32768\t60999"),
+            "vm" => directory("max_map_count mmap_min_addr overcommit_memory"),
+            "vm/max_map_count" => text("65530"),
+            "net/ipv4/tcp_fastopen" | "vm/overcommit_memory" => text("0"),
+            _ => return None,
+        })
+    }
+
+    fn of_machine(&self, name: &str) -> Option<String> {
+        let clock = self.scheduler.clock();
+        let uptime = clock.reading(CLOCK_MONOTONIC) / SECOND;
+        let cores = 0..self.machine.cores;
+        let lines = |all: &mut dyn Iterator<Item = String>| Vec::from_iter(all).join("\n");
+        Some(match name {
+            "cpuinfo" => {
+                let model = "model name\t: Simulated processor\ncpu MHz\t\t: 1000.000";
+                lines(&mut cores.map(|core| format!("processor\t: {core}\n{model}\n")))
+            }
+            "cmdline" => "root=/dev/root".into(),
+            "filesystems" => "\text4\nnodev\tproc".into(),
+            "loadavg" => {
+                let threads = self.scheduler.threads().len();
+                format!("0.00 0.00 0.00 1/{threads} {}", self.processes.current().id())
+            }
+            "meminfo" => meminfo(),
+            "stat" => {
+                let names = [" ".into()].into_iter().chain(cores.map(|core| core.to_string()));
+                let booted = format!("btime {}", clock.wall() / SECOND as i64 - uptime as i64);
+                let times = names.map(|name| format!("cpu{name} 0 0 0 {uptime}00 0 0 0 0 0 0"));
+                lines(&mut times.chain([booted]))
+            }
+            "uptime" => format!("{uptime}.00 {uptime}.00"),
+            "version" => format!("Linux version {RELEASE} #1"),
+            _ => return None,
+        })
+    }
+
+    fn of_process(&self, index: usize, parts: &[&str]) -> Option<Special> {
+        let process = &self.processes[index];
+        let threads = Vec::from_iter(self.scheduler.threads_of(index));
+        let state = match threads.first() {
+            None => "Z (zombie)",
+            Some(thread) if thread.is_stopped() => "T (stopped)",
+            _ if index == self.processes.current_index() => "R (running)",
+            _ => "S (sleeping)",
+        };
+        let space = self.machine.spaces.get(process.space);
+        Some(match parts {
+            [] => directory(OF_PROCESS),
+            ["auxv"] => Special::Text(
+                space?.auxiliary().iter().flat_map(|word| word.to_le_bytes()).collect(),
+            ),
+            ["cgroup"] => text("0::/"),
+            ["cmdline"] => terminated(&process.arguments),
+            ["comm"] => text(comm(process)),
+            ["cwd"] => Special::Link(process.directory.clone()),
+            ["environ"] => terminated(&process.environment),
+            ["exe"] => Special::Link(process.executable.clone()),
+            ["fd"] => Special::Directory(
+                process.descriptors.iter().map(|(number, _)| number.to_string()).collect(),
+            ),
+            ["fd", number] => {
+                Special::Open(process.descriptors.find(number.parse::<u32>().ok()?.into()).ok()?)
+            }
+            ["limits"] => text(limits(&process.settings)),
+            ["maps"] => Special::Text(space?.memory().listing().into_bytes()),
+            ["mountinfo"] => text("1 1 0:1 / / rw - ext4 /dev/root rw"),
+            ["mounts"] => text("/dev/root / ext4 rw 0 0"),
+            ["root"] => Special::Link("/".into()),
+            ["stat"] => text(stat(process, state, threads.len())),
+            ["statm"] => text(format!("{RESIDENT_PAGES} {RESIDENT_PAGES} 0 0 0 0 0")),
+            ["status"] => text(status(process, state, threads.len())),
+            ["task"] => {
+                Special::Directory(threads.iter().map(|thread| thread.id.to_string()).collect())
+            }
+            ["task", id, rest @ ..] if threads.iter().any(|thread| id.parse() == Ok(thread.id)) => {
+                self.of_process(index, rest)?
+            }
+            _ => return None,
+        })
+    }
+}
+
+fn meminfo() -> String {
+    let full = ["MemTotal", "MemFree", "MemAvailable"];
+    let empty = ["Buffers", "Cached", "Active", "Inactive", "SwapTotal", "SwapFree", "Shmem"];
+    let full = full.map(|name| format!("{name}: {} kB\n", MEMORY_BYTES >> 10));
+    full.concat() + &empty.map(|name| format!("{name}: 0 kB")).join("\n")
+}
+
+fn comm(process: &Process) -> String {
+    process.name.chars().take(15).collect()
+}
+
+fn stat(process: &Process, state: &str, threads: usize) -> String {
+    let stack = MAPPINGS.start + STACK_BYTES - 8;
+    let zeros = |count| " 0".repeat(count);
+    let relatives = format!("{} {} {}", process.parent(), process.group(), process.session());
+    let who = format!("{} ({}) {state:.1} {relatives} 0 -1", process.id(), comm(process));
+    let memory = format!("{} {RESIDENT_PAGES} {} 0 0 {stack}", RESIDENT_KB << 10, u64::MAX);
+    format!("{who}{} 20 0 {threads} 0 100000 {memory}{}", zeros(9), zeros(24))
+}
+
+fn status(process: &Process, state: &str, threads: usize) -> String {
+    let name = comm(process);
+    let id = process.id();
+    let parent = process.parent();
+    let ids = format!("\t{}", process.user()).repeat(4);
+    format!(
+        "Name:\t{name}\nState:\t{state}\nTgid:\t{id}\nPid:\t{id}\nPPid:\t{parent}\n\
+         TracerPid:\t0\nUid:{ids}\nGid:{ids}\nVmSize:\t{RESIDENT_KB} kB\n\
+         VmRSS:\t{RESIDENT_KB} kB\nThreads:\t{threads}"
+    )
+}
+
+fn limits(settings: &Settings) -> String {
+    let rows = [("stack size", RLIMIT_STACK, "bytes"), ("open files", RLIMIT_NOFILE, "files")];
+    let rows = rows.map(|(name, resource, unit)| {
+        let [soft, hard] = settings.limits(resource);
+        format!("\nMax {name:22}{soft:<21}{hard:<21}{unit}")
+    });
+    format!("{:26}{:21}{:21}Units{}", "Limit", "Soft Limit", "Hard Limit", rows.concat())
+}

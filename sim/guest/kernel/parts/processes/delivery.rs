@@ -1,0 +1,326 @@
+//! Sends and delivers signals, as signal(7) describes them. A handler runs when a thread returns
+//! from a system call or a clock read, or faults.
+//!
+//! A signal may end the first process. Then nothing more may happen, so `Exit` returns as an error.
+
+use super::{Change, INIT, Processes};
+use crate::abi::*;
+use crate::buffers::Buffers;
+use crate::machine::user;
+use crate::outcome::{Channel, Exit, Outcome, Stop, Wait};
+use crate::parts::clock::timespec;
+use crate::parts::descriptors::{Descriptions, Object};
+use crate::parts::memory::Memory;
+use crate::parts::pollers::{Pollers, events_if};
+use crate::parts::scheduler::{Scheduler, Thread};
+use crate::parts::signals::{Signal, UNBLOCKABLE, bit};
+
+pub struct SignalCalls<'a> {
+    pub processes: &'a mut Processes,
+    pub scheduler: &'a mut Scheduler,
+    pub pollers: &'a mut Pollers,
+    pub descriptions: &'a Descriptions,
+    /// That of the current address space.
+    pub memory: &'a Memory,
+    pub is_go: bool,
+}
+
+/// The calls that set signals up, or wait for them.
+impl SignalCalls<'_> {
+    pub fn sigaction(&mut self, signal: u64, new: u64, old: u64) -> Outcome {
+        let signal = u64::from(signal as u32);
+        if !(1..=64).contains(&signal) || new != 0 && bit(signal) & UNBLOCKABLE != 0 {
+            return Err(EINVAL.into());
+        }
+        let signals = &mut self.processes.current_mut().signals;
+        let before = signals.disposition(signal);
+        if new != 0 {
+            signals.set_disposition(signal, user::read(new));
+            if signals.ignores(signal) {
+                while self.take_signal(bit(signal)).is_some() {}
+            }
+        }
+        user::write_optional(old, before);
+        Ok(0)
+    }
+
+    pub fn sigprocmask(&mut self, how: u64, new: u64, old: u64) -> Outcome {
+        let signals = &mut self.scheduler.current().signals;
+        let before = signals.mask();
+        if new != 0 {
+            let set: u64 = user::read(new);
+            // SIG_BLOCK, SIG_UNBLOCK and SIG_SETMASK.
+            let masks = [before | set, before & !set, set];
+            signals.set_mask(*masks.get(how as u32 as usize).ok_or(EINVAL)?);
+            // Another thread must take what this one was to take.
+            let process = self.processes.current;
+            let pending = self.processes[process].signals.pending.as_set();
+            let blocked = signals.mask() & !before & pending;
+            self.scheduler.interrupt(|thread| {
+                thread.process == process && thread.signals.takes_any_of(blocked)
+            });
+        }
+        user::write_optional(old, before);
+        Ok(0)
+    }
+
+    pub fn sigpending(&self, to: u64) -> Outcome {
+        user::write(to, self.processes.pending_signals(self.scheduler, self.processes.current));
+        Ok(0)
+    }
+
+    pub fn sigtimedwait(&mut self, set: u64, to: u64, timeout: u64) -> Outcome {
+        if let Some(signal) = self.take_signal(user::read(set)) {
+            user::write_optional(to, signal.info());
+            return Ok(signal.number);
+        }
+        self.scheduler.current().signals.awaited = user::read(set);
+        let wait = Wait::interruptible(Channel::Sleep, timespec(timeout));
+        Err(wait.timing_out_with(Err(EAGAIN)).into())
+    }
+
+    /// Reads one `signalfd_siginfo`, or fails with EAGAIN.
+    pub fn read_signalfd(&mut self, set: u64, to: Buffers) -> Outcome {
+        if to.length() < 128 {
+            return Err(EINVAL.into());
+        }
+        let signal = self.take_signal(set).ok_or(EAGAIN)?;
+        Ok(to.scatter(0, signal.signalfd_info().map(u32::to_le_bytes).as_flattened()))
+    }
+}
+
+/// Sending signals.
+impl SignalCalls<'_> {
+    /// The signal that a call sends, with the `siginfo_t` at `info` if that is not null.
+    fn outgoing(&self, number: u64, code: i32, info: u64) -> Outcome<Option<Signal>> {
+        let (code, fields) = match info {
+            0 => (code, [self.processes.current().as_sender(), 0]),
+            _ => (user::read::<u32>(info + 8) as i32, user::read(info + 16)),
+        };
+        match u64::from(number as u32) {
+            0 => Ok(None),
+            number @ 1..=64 => Ok(Some(Signal { number, code, fields })),
+            _ => Err(EINVAL.into()),
+        }
+    }
+
+    pub fn kill(&mut self, selector: u64, number: u64, info: u64) -> Outcome {
+        let targets = self.processes.select(selector as i32);
+        if let Some(signal) = self.outgoing(number, 0, info)? {
+            for process in &targets {
+                self.raise(*process, None, signal)?;
+            }
+        }
+        if targets.is_empty() { Err(ESRCH.into()) } else { Ok(0) }
+    }
+
+    pub fn kill_thread(&mut self, id: u64, number: u64, info: u64) -> Outcome {
+        const SI_TKILL: i32 = -6;
+        let thread = self.scheduler.find(id as u32).ok_or(ESRCH)?;
+        let process = self.scheduler.threads()[thread].process;
+        match self.outgoing(number, SI_TKILL, info)? {
+            // Go's request to preempt a goroutine is of no use where handlers run here. Goroutines
+            // also yield at their next function call.
+            Some(Signal { number: SIGURG, .. }) if self.is_go => {}
+            Some(signal) => self.raise(process, Some(thread), signal)?,
+            None => {}
+        }
+        Ok(0)
+    }
+
+    /// Fails a write that nobody can read.
+    pub fn broken_pipe(&mut self) -> Outcome {
+        let id = self.scheduler.current().id;
+        self.kill_thread(id.into(), SIGPIPE, 0).and(Err(EPIPE.into()))
+    }
+
+    /// Signals all processes, as systemd does to stop a unit.
+    pub fn signal_all(&mut self, number: u64) -> Result<(), Exit> {
+        for process in self.processes.all.select(|_| true) {
+            self.raise(process, None, Signal { number, code: 0, fields: [0; 2] })?;
+        }
+        Ok(())
+    }
+
+    /// Sends a signal to a process, or to one of its threads. Both are given by their indices.
+    pub fn raise(
+        &mut self,
+        process: usize,
+        thread: Option<usize>,
+        signal: Signal,
+    ) -> Result<(), Exit> {
+        let number = signal.number;
+        if self.processes[process].end.is_some() {
+            return Ok(());
+        } else if number == SIGCONT {
+            self.set_stopped(process, Change::Continued)?;
+        }
+        let addressee = thread.map(|index| self.scheduler.threads()[index].id);
+        let is_receiver = |thread: &Thread| {
+            thread.process == process && addressee.is_none_or(|id| id == thread.id)
+        };
+        let mut threads = self.scheduler.threads().iter();
+        let is_unblocked =
+            threads.any(|thread| is_receiver(thread) && !thread.signals.blocks(number));
+        if is_unblocked && !self.processes[process].signals.has_handler(number) {
+            return self.act_without_handler(process, number);
+        }
+        match thread {
+            Some(index) => self.scheduler.thread_mut(index).signals.pending.add(signal),
+            None => self.processes[process].signals.pending.add(signal),
+        }
+        self.scheduler
+            .interrupt(|thread| is_receiver(thread) && thread.signals.takes_any_of(bit(number)));
+        self.notify_signalfds();
+        Ok(())
+    }
+
+    fn notify_signalfds(&mut self) {
+        for (id, object) in self.descriptions.objects() {
+            if let Object::Signals { process, set } = *object {
+                let pending = self.processes.pending_signals(self.scheduler, process);
+                self.pollers.changed(self.scheduler, id, events_if([(POLLIN, pending & set != 0)]));
+            }
+        }
+    }
+
+    fn act_without_handler(&mut self, process: usize, number: u64) -> Result<(), Exit> {
+        match number {
+            _ if self.processes[process].signals.ignores(number) => Ok(()),
+            SIGCHLD | SIGCONT | SIGURG | SIGWINCH => Ok(()),
+            SIGSTOP..=SIGTTOU => self.set_stopped(process, Change::Stopped(number)),
+            _ => self.end_process(process, Change::Killed(number)),
+        }
+    }
+}
+
+/// Stopping and ending processes.
+impl SignalCalls<'_> {
+    pub fn exit_group(&mut self, code: u64) -> Outcome {
+        self.end_process(self.processes.current, Change::Exited(code & 0xff))?;
+        Err(Stop::Blocked)
+    }
+
+    /// Has a process end before any thread goes on.
+    fn end_process(&mut self, process: usize, end: Change) -> Result<(), Exit> {
+        match (process, end) {
+            (0, Change::Exited(code)) => return Err(Exit { code: code as i32, signal: 0 }),
+            (0, Change::Killed(signal)) => return Err(Exit { code: 0, signal: signal as u32 }),
+            _ => _ = self.processes[process].end.get_or_insert(end),
+        }
+        self.processes.has_dying = true;
+        self.scheduler.preempt();
+        Ok(())
+    }
+
+    /// Tells the relatives of a dying process, which has given up its threads and descriptors.
+    pub fn make_zombie(&mut self, index: usize) -> Result<(), Exit> {
+        let process = &mut self.processes[index];
+        process.release_parent(self.scheduler);
+        process.is_zombie = true;
+        let id = process.id;
+        let end = process.end.expect("it is dying");
+        for orphan in self.processes.all.select(|child| child.parent == id) {
+            self.processes[orphan].parent = INIT;
+            if let signal @ 1.. = self.processes[orphan].settings.parent_death_signal {
+                self.raise(orphan, None, Signal::of_kernel(signal))?;
+            }
+        }
+        self.tell_parent(index, end)
+    }
+
+    fn set_stopped(&mut self, process: usize, change: Change) -> Result<(), Exit> {
+        if self.scheduler.set_stopped(process, matches!(change, Change::Stopped(_))) {
+            self.tell_parent(process, change)?;
+        }
+        Ok(())
+    }
+
+    fn tell_parent(&mut self, index: usize, change: Change) -> Result<(), Exit> {
+        let Some(parent) = self.processes.index_of(self.processes[index].parent) else {
+            return Ok(());
+        };
+        let waits = self.processes[parent].signals.waits_for_children();
+        let hears_of_stops = self.processes[parent].signals.hears_of_stopped_children();
+        let child = &mut self.processes[index];
+        child.change = Some(change);
+        if child.is_zombie && !waits {
+            child.parent = INIT;
+        }
+        if child.is_zombie || hears_of_stops {
+            let signal = child.signal(change);
+            self.raise(parent, None, signal)?;
+        }
+        self.scheduler.wake(Channel::Child, u64::MAX);
+        Ok(())
+    }
+}
+
+/// Taking signals, in the current thread.
+impl SignalCalls<'_> {
+    /// Blocks the thread, unless its call has timed out or a handler is to run.
+    pub fn wait(&mut self, wait: Wait) -> Outcome {
+        let Some(deadline) = self.scheduler.deadline_of_call(wait.timeout) else {
+            return Ok(wait.at_timeout?);
+        };
+        if self.next_signal()?.is_some() {
+            return Ok(wait.at_signal?);
+        }
+        self.scheduler.block_until(wait.channel, deadline)
+    }
+
+    /// Takes a pending signal in a set: one of the thread, or else one of its process.
+    fn take_signal(&mut self, set: u64) -> Option<Signal> {
+        let own = self.scheduler.current().signals.pending.take(set);
+        own.or_else(|| self.processes.current_mut().signals.pending.take(set))
+    }
+
+    /// The next signal whose handler is to run. Those without a handler take effect on the way.
+    pub fn next_signal(&mut self) -> Result<Option<u64>, Exit> {
+        loop {
+            let own = &self.scheduler.current().signals;
+            let pending = own.pending.as_set() | self.processes.current().signals.pending.as_set();
+            let unblocked = pending & !own.mask();
+            if unblocked == 0 {
+                return Ok(None);
+            }
+            let number = u64::from(unblocked.trailing_zeros()) + 1;
+            if self.processes.current().signals.has_handler(number) {
+                return Ok(Some(number));
+            }
+            self.take_signal(bit(number));
+            self.act_without_handler(self.processes.current, number)?;
+        }
+    }
+
+    /// Runs handlers at the end of a call. `restart` is its number, if it can be restarted.
+    pub fn deliver(&mut self, mut restart: Option<u64>) -> Result<(), Exit> {
+        self.scheduler.current().signals.awaited = 0;
+        loop {
+            if let Some(number) = self.next_signal()? {
+                let signal = self.take_signal(bit(number)).expect("it is pending");
+                self.call_handler(signal, restart.take())?;
+            } else if !self.scheduler.current().signals.restore_mask() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// An instruction has raised a signal, which cannot wait or be ignored.
+    pub fn fault(&mut self, number: u64, code: u64, address: u64) -> Result<(), Exit> {
+        let is_masked = self.scheduler.current().signals.blocks(number);
+        if is_masked || !self.processes.current().signals.has_handler(number) {
+            return self.end_process(self.processes.current, Change::Killed(number));
+        }
+        self.call_handler(Signal { number, code: code as i32, fields: [address, 0] }, None)
+    }
+
+    fn call_handler(&mut self, signal: Signal, restart: Option<u64>) -> Result<(), Exit> {
+        let disposition = self.processes.current_mut().signals.use_handler(signal.number);
+        let Thread { frame, signals, .. } = self.scheduler.current();
+        if !signals.enter_handler(frame, self.memory, signal, disposition, restart) {
+            return self.end_process(self.processes.current, Change::Killed(SIGSEGV));
+        }
+        Ok(())
+    }
+}

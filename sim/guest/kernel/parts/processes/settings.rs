@@ -1,0 +1,123 @@
+//! The settings of a process, and the system calls that read or change them.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+
+use super::{Process, Processes};
+use crate::abi::*;
+use crate::machine::user;
+use crate::names;
+use crate::outcome::{Outcome, done, privileged, refuse, unsupported};
+use crate::parts::memory::STACK_BYTES;
+use crate::parts::scheduler::Thread;
+
+const RLIMIT_FSIZE: usize = 1;
+pub const RLIMIT_STACK: usize = 3;
+pub const RLIMIT_NOFILE: usize = 7;
+
+/// Settings of `prctl` that nothing here depends on: the operations that set and get each, and its
+/// default. They are DUMPABLE, KEEPCAPS, TIMERSLACK, NO_NEW_PRIVS and THP_DISABLE.
+const REMEMBERED: [(u32, u32, u64); 5] =
+    [(4, 3, 1), (8, 7, 0), (29, 30, 50_000), (38, 39, 0), (41, 42, 0)];
+
+#[derive(Clone)]
+pub struct Settings {
+    pub umask: u64,
+    /// The soft and the hard limit of each resource. Only that of descriptors is enforced.
+    limits: [[u64; 2]; 16],
+    pub(super) parent_death_signal: u64,
+    pub nice: i32,
+    /// By the operation that sets each.
+    remembered: BTreeMap<u32, u64>,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        let mut limits = [[u64::MAX; 2]; 16];
+        limits[RLIMIT_STACK] = [STACK_BYTES; 2];
+        limits[RLIMIT_NOFILE] = [1 << 16; 2];
+        Settings {
+            umask: 0o22,
+            limits,
+            parent_death_signal: 0,
+            nice: 0,
+            remembered: BTreeMap::new(),
+        }
+    }
+}
+
+impl Settings {
+    /// The soft and the hard limit of a resource.
+    pub fn limits(&self, resource: usize) -> [u64; 2] {
+        self.limits[resource]
+    }
+}
+
+impl Process {
+    pub fn prctl(
+        &mut self,
+        thread: &mut Thread,
+        auxiliary: &[u64],
+        operation: u32,
+        value: u64,
+        room: u64,
+    ) -> Outcome {
+        use names::prctl::*;
+        let padded = |name: &[u8]| -> [u8; 16] {
+            core::array::from_fn(|at| name.get(at).copied().filter(|_| at < 15).unwrap_or(0))
+        };
+        let own_name = padded(self.name.as_bytes());
+        let settings = &mut self.settings;
+        match operation {
+            PR_SET_PDEATHSIG if value > 64 => Err(EINVAL.into()),
+            PR_SET_PDEATHSIG => done(settings.parent_death_signal = value),
+            PR_GET_PDEATHSIG => done(user::write(value, settings.parent_death_signal as u32)),
+            PR_SET_NAME => done(thread.name = Some(padded(user::string(value)))),
+            PR_GET_NAME => done(user::write(value, thread.name.unwrap_or(own_name))),
+            PR_GET_SECCOMP | PR_GET_SECUREBITS => Ok(0),
+            // Linux has 41 capabilities.
+            PR_CAPBSET_READ if value <= 40 => Ok(1),
+            PR_GET_AUXV => {
+                (0..room / 8)
+                    .zip(auxiliary)
+                    .for_each(|(at, word)| user::write(value + 8 * at, *word));
+                Ok(8 * auxiliary.len() as u64)
+            }
+            // Many kernels are built without the last two.
+            PR_CAPBSET_READ | PR_SET_VMA | PR_SET_PTRACER => Err(EINVAL.into()),
+            _ => match REMEMBERED.iter().find(|(set, get, _)| [*set, *get].contains(&operation)) {
+                Some((set, ..)) if *set == operation => {
+                    done(_ = settings.remembered.insert(*set, value))
+                }
+                Some((set, _, default)) => Ok(*settings.remembered.get(set).unwrap_or(default)),
+                None => refuse(format!("serve `prctl` with {}", name(operation)), EINVAL),
+            },
+        }
+    }
+
+    /// `setuid`, `setgid` and their kin. An ID can only be set to itself.
+    pub fn set_credentials(&self, ids: &[u64]) -> Outcome {
+        let changes_nothing = ids.iter().all(|id| [self.user, u32::MAX].contains(&(*id as u32)));
+        if changes_nothing { Ok(0) } else { privileged() }
+    }
+}
+
+impl Processes {
+    pub fn prlimit(&mut self, id: u64, resource: u64, new: u64, old: u64) -> Outcome {
+        let process = self.find(id)?;
+        let resource = resource as u32 as usize;
+        let before = *self.all[process].settings.limits.get(resource).ok_or(EINVAL)?;
+        if new != 0 {
+            let [soft, hard]: [u64; 2] = user::read(new);
+            if soft > hard {
+                return Err(EINVAL.into());
+            } else if hard > before[1] && self.current().user != 0 {
+                return Err(EPERM.into());
+            } else if resource == RLIMIT_FSIZE && soft != u64::MAX {
+                return unsupported("limit the size of files with RLIMIT_FSIZE");
+            }
+            self.all[process].settings.limits[resource] = [soft, hard];
+        }
+        done(user::write_optional(old, before))
+    }
+}

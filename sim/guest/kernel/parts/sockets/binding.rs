@@ -1,0 +1,145 @@
+//! Gives sockets their names, and finds them by those.
+
+use alloc::format;
+use alloc::string::String;
+
+use super::addresses::{LOOPBACK_6, Name};
+use super::{SOCK_DGRAM, SOCK_STREAM, Socket, SocketCalls};
+use crate::abi::*;
+use crate::outcome::{DescriptionId, Outcome, Stop, done, refuse};
+use crate::protocol::{Address, Call, FileOperation};
+
+impl SocketCalls<'_> {
+    pub fn bind(&mut self, descriptor: u64, address: u64, length: u64) -> Outcome {
+        let id = self.hold_socket(descriptor)?;
+        if self.socket(id).local != Name::None {
+            return Err(EINVAL.into());
+        }
+        let name = match Name::read(self.socket(id).family, address, length) {
+            Err(ENETUNREACH) => return Err(EADDRNOTAVAIL.into()),
+            Ok(Name::Unix(name)) if name.is_empty() => Name::Unix(format!("\0{id:05x}").into()),
+            name => name?,
+        };
+        if let Name::Ip(address) = name {
+            if !(address.ip == 0 || self.is_own(address.ip) || self.program.is_minimal) {
+                return Err(EADDRNOTAVAIL.into());
+            } else if address.port != 0 && self.socket(id).kind == SOCK_STREAM {
+                self.scheduler.clock_mut().hurry();
+                self.world.ask(self.scheduler, |thread| Call::Bind { thread, address })?;
+            }
+            return self.bind_to(id, address);
+        } else if let Some(path) = self.path_of(&name) {
+            let mode = S_IFSOCK | 0o777 & !self.processes.current().settings.umask;
+            let make = || FileOperation::Make { path, mode, target: String::new() };
+            self.socket_mut(id).inode = match self.world.on_disk(self.scheduler, make) {
+                Err(Stop::Errno(EEXIST)) => return Err(EADDRINUSE.into()),
+                made => made?.status.map(|status| status.inode),
+            };
+        } else if name != Name::None && self.find_named(id, &name).is_ok() {
+            return Err(EADDRINUSE.into());
+        }
+        let socket = self.socket_mut(id);
+        socket.local = name;
+        socket.is_bound = true;
+        Ok(0)
+    }
+
+    fn bind_to(&mut self, id: DescriptionId, mut address: Address) -> Outcome {
+        if address.port == 0 {
+            address.port = self.sockets.free_port();
+        }
+        let socket = self.socket_mut(id);
+        socket.local = Name::Ip(address);
+        socket.is_bound = true;
+        let outcome = self.require_free(id);
+        let socket = self.socket_mut(id);
+        if outcome.is_err() {
+            socket.local = Name::None;
+            socket.is_bound = false;
+        } else if socket.kind == SOCK_DGRAM {
+            self.announce(id);
+        }
+        outcome
+    }
+
+    /// Gives an internet socket a port, unless it has one. Returns its address.
+    pub(super) fn bind_implicitly(&mut self, id: DescriptionId, ip: u32) -> Outcome<Address> {
+        match self.socket(id).local {
+            Name::Ip(address) => {
+                Ok(Address { ip: if address.ip == 0 { ip } else { address.ip }, ..address })
+            }
+            _ => self.bind_to(id, Address::default()).and_then(|_| self.bind_implicitly(id, ip)),
+        }
+    }
+
+    pub(super) fn require_free(&self, id: DescriptionId) -> Outcome {
+        let own = self.socket(id);
+        let shares = |other: &Socket| {
+            own.options.reuses_address() && other.options.reuses_address() && !other.is_listener()
+        };
+        let rivals = self.sockets.all.select(|other| other.overlaps(own) && !shares(other));
+        if rivals.iter().all(|rival| *rival == id) {
+            Ok(0)
+        } else if own.options.reuses_port() {
+            refuse("share a port with SO_REUSEPORT", EADDRINUSE)
+        } else {
+            Err(EADDRINUSE.into())
+        }
+    }
+
+    /// Lets other hosts reach a socket. They have only IPv4.
+    pub(super) fn announce(&mut self, id: DescriptionId) {
+        let Socket { local: Name::Ip(address), kind, ref options, .. } = *self.socket(id) else {
+            return;
+        };
+        if !options.is_v6_only() && address.ip != LOOPBACK_6 {
+            let socket = self.sockets.register(id);
+            self.tell(&Call::Listen { socket, address, is_udp: kind == SOCK_DGRAM });
+        }
+    }
+
+    /// The absolute path of a Unix socket's name, unless that is abstract.
+    fn path_of(&self, name: &Name) -> Option<String> {
+        match name {
+            Name::Unix(name) if !name.starts_with(&[0]) => {
+                Some(self.processes.current().absolute(&String::from_utf8_lossy(name)))
+            }
+            _ => None,
+        }
+    }
+
+    /// The Unix socket with this name, for a socket that wants to reach it.
+    pub(super) fn find_named(&mut self, id: DescriptionId, name: &Name) -> Outcome<DescriptionId> {
+        let kind = self.socket(id).kind;
+        let found = match self.path_of(name) {
+            Some(path) if path.starts_with("/dev/log") => return Err(ENOENT.into()),
+            Some(path) => {
+                let stat = || FileOperation::Stat { path, follows: true };
+                let inode =
+                    self.world.on_disk(self.scheduler, stat)?.status.map(|status| status.inode);
+                self.sockets.all.select(|other| other.inode == inode)
+            }
+            None => self
+                .sockets
+                .all
+                .select(|other| other.is_bound && other.local == *name && other.kind == kind),
+        };
+        let found = *found.first().ok_or(ECONNREFUSED)?;
+        if self.socket(found).kind == kind { Ok(found) } else { Err(EPROTOTYPE.into()) }
+    }
+
+    pub fn getsockname(&mut self, descriptor: u64, to: u64, length: u64) -> Outcome {
+        let id = self.hold_socket(descriptor)?;
+        let Socket { family, local, .. } = self.socket(id);
+        done(local.write(*family, to, length))
+    }
+
+    pub fn getpeername(&mut self, descriptor: u64, to: u64, length: u64) -> Outcome {
+        let id = self.hold_socket(descriptor)?;
+        let Socket { family, remote, is_connected, .. } = self.socket(id);
+        if !is_connected {
+            return Err(ENOTCONN.into());
+        }
+        done(remote.write(*family, to, length))
+    }
+}

@@ -1,0 +1,167 @@
+//! A host's two network interfaces, as rtnetlink(7) and netdevice(7) show them.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::addresses::{AF_INET, AF_INET6, LOOPBACK, Name};
+use crate::abi::{EINVAL, ENODEV, EOPNOTSUPP};
+use crate::machine::user;
+use crate::names;
+use crate::outcome::{Outcome, done, refuse};
+use crate::protocol::Address;
+
+struct Interface {
+    index: u32,
+    name: &'static [u8],
+    ip: u32,
+    prefix: u8,
+    flags: u32,
+    mtu: u32,
+    /// Its type of hardware, and its address there.
+    hardware: (u16, [u8; 6]),
+}
+
+fn words<const N: usize>(words: [u32; N]) -> Vec<u8> {
+    words.map(u32::to_le_bytes).concat()
+}
+
+fn attribute(kind: u32, value: &[u8]) -> Vec<u8> {
+    let mut bytes = [&words([(4 + value.len() as u32) | kind << 16]), value].concat();
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
+    bytes
+}
+
+/// An `ifaddrmsg` for `::1`.
+fn loopback_6() -> Vec<u8> {
+    [words([u32::from(AF_INET6) | 128 << 8, 1]), attribute(1, &1_u128.to_be_bytes())].concat()
+}
+
+impl Interface {
+    /// An `ifinfomsg` with IFLA_ADDRESS, IFLA_IFNAME and IFLA_MTU.
+    fn link(&self) -> Vec<u8> {
+        let head = words([u32::from(self.hardware.0) << 16, self.index, self.flags, 0]);
+        [
+            head,
+            attribute(1, &self.hardware.1),
+            attribute(3, self.name),
+            attribute(4, &words([self.mtu])),
+        ]
+        .concat()
+    }
+
+    /// An `ifaddrmsg` with IFA_ADDRESS, IFA_LOCAL and IFA_LABEL.
+    fn address(&self) -> Vec<u8> {
+        let head = u32::from(AF_INET) | u32::from(self.prefix) << 8;
+        let ip = self.ip.to_be_bytes();
+        [words([head, self.index]), attribute(1, &ip), attribute(2, &ip), attribute(3, self.name)]
+            .concat()
+    }
+
+    /// An `rtmsg` for its subnet, with RTA_DST, RTA_OIF and RTA_PREFSRC. There is no default route.
+    fn route(&self) -> Vec<u8> {
+        const RT_TABLE_MAIN: u8 = 254;
+        const RTPROT_KERNEL: u8 = 2;
+        const RT_SCOPE_LINK: u8 = 253;
+        const RTN_UNICAST: u8 = 1;
+        let kind = u32::from_le_bytes([RT_TABLE_MAIN, RTPROT_KERNEL, RT_SCOPE_LINK, RTN_UNICAST]);
+        let subnet = self.ip & !(u32::MAX >> self.prefix);
+        [
+            words([u32::from(AF_INET) | u32::from(self.prefix) << 8, kind, 0]),
+            attribute(1, &subnet.to_be_bytes()),
+            attribute(4, &words([self.index])),
+            attribute(7, &self.ip.to_be_bytes()),
+        ]
+        .concat()
+    }
+}
+
+/// Those of the host with this address.
+fn interfaces(ip: u32) -> [Interface; 2] {
+    let [a, b, c, d] = ip.to_be_bytes();
+    let hardware = (1, [2, 0, a, b, c, d]);
+    [
+        Interface {
+            index: 1,
+            name: b"lo\0",
+            ip: LOOPBACK,
+            prefix: 8,
+            flags: 0x49,
+            mtu: 65_536,
+            hardware: (772, [0; 6]),
+        },
+        Interface { index: 2, name: b"eth0\0", ip, prefix: 16, flags: 0x43, mtu: 1_500, hardware },
+    ]
+}
+
+pub(super) fn answer_netlink(host_ip: u32, request: &[u8]) -> Outcome<Vec<u8>> {
+    const RTM_GETLINK: u8 = 18;
+    const RTM_GETADDR: u8 = 22;
+    const RTM_GETROUTE: u8 = 26;
+    const NLMSG_DONE: u32 = 3;
+    const NLM_F_MULTI: u32 = 2;
+    let kind = *request.get(4).ok_or(EINVAL)?;
+    let family = *request.get(16).ok_or(EINVAL)?;
+    let is_dump = request[7] & 3 != 0;
+    let bodies = match kind {
+        RTM_GETLINK => interfaces(host_ip).map(|interface| interface.link()).to_vec(),
+        RTM_GETADDR if u16::from(family) == AF_INET6 => [loopback_6()].into(),
+        RTM_GETROUTE if u16::from(family) == AF_INET6 => Vec::new(),
+        RTM_GETADDR => {
+            let of_ipv4 = interfaces(host_ip).map(|interface| interface.address());
+            of_ipv4.into_iter().chain((family == 0).then(loopback_6)).collect()
+        }
+        RTM_GETROUTE if is_dump => [interfaces(host_ip)[1].route()].into(),
+        _ => return refuse("look up or change routes with netlink", EOPNOTSUPP),
+    };
+    let messages = bodies
+        .into_iter()
+        .map(|body| (u32::from(kind) - 2, body))
+        .chain([(NLMSG_DONE, words([0]))]);
+    let with_head = |(kind, body): (u32, Vec<u8>)| {
+        [
+            &words([16 + body.len() as u32, kind | NLM_F_MULTI << 16]),
+            &request[8..12],
+            &[0; 4],
+            &body,
+        ]
+        .concat()
+    };
+    Ok(messages.flat_map(with_head).collect())
+}
+
+pub fn ioctl(host_ip: u32, request: u32, at: u64) -> Outcome {
+    use names::ioctl::*;
+    const IFREQ_BYTES: u64 = 40;
+    let encoded = |ip| Name::Ip(Address { ip, port: 0 }).encode(AF_INET);
+    let answer = |at: u64, interface: &Interface, value: &[u8]| {
+        user::bytes(at, IFREQ_BYTES).fill(0);
+        user::write_bytes(at, 16, interface.name);
+        user::write_bytes(at + 16, 24, value);
+    };
+    let all = interfaces(host_ip);
+    if request == SIOCGIFCONF {
+        let room = u64::from(user::read::<u32>(at)) / IFREQ_BYTES;
+        let array = user::read::<u64>(at + 8);
+        let count = if array == 0 { all.len() as u64 } else { room.min(all.len() as u64) };
+        for (index, interface) in (0..count).zip(&all).filter(|_| array != 0) {
+            answer(array + index * IFREQ_BYTES, interface, &encoded(interface.ip));
+        }
+        return done(user::write(at, (count * IFREQ_BYTES) as u32));
+    }
+    let is_meant = |interface: &&Interface| match request {
+        SIOCGIFNAME => interface.index == user::read::<u32>(at + 16),
+        _ => user::bytes(at, 16).starts_with(interface.name),
+    };
+    let interface = all.iter().find(is_meant).ok_or(ENODEV)?;
+    let value = match request {
+        SIOCGIFNAME | SIOCGIFINDEX => words([interface.index]),
+        SIOCGIFFLAGS => words([interface.flags]),
+        SIOCGIFMTU => words([interface.mtu]),
+        SIOCGIFADDR => encoded(interface.ip),
+        SIOCGIFNETMASK => encoded(!(u32::MAX >> interface.prefix)),
+        SIOCGIFBRDADDR => encoded(interface.ip | u32::MAX >> interface.prefix),
+        SIOCGIFHWADDR => [&interface.hardware.0.to_le_bytes()[..], &interface.hardware.1].concat(),
+        _ => return refuse(format!("serve `ioctl` with {}", name(request)), EINVAL),
+    };
+    done(answer(at, interface, &value))
+}

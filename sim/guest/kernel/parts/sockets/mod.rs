@@ -1,0 +1,404 @@
+//! Sockets: TCP, UDP, Unix sockets, and as much of netlink as lists the interfaces. This module
+//! opens and closes them, and passes the world's events on to them.
+//!
+//! What crosses hosts goes through the simulator's network. What stays among the processes of an
+//! application is handled here.
+
+mod addresses;
+mod binding;
+mod connections;
+pub mod interfaces;
+mod options;
+mod receiving;
+mod sending;
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::format;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use self::addresses::{AF_INET, AF_INET6, AF_NETLINK, AF_UNIX, LOOPBACK, LOOPBACK_6, Name};
+pub use self::connections::Connection;
+use self::options::Options;
+pub use self::receiving::{MSG_WAITFORONE, ReceiveHeader};
+use super::descriptors::{Descriptions, Object};
+use super::pollers::{Pollers, events_if};
+use super::processes::Processes;
+use super::scheduler::Scheduler;
+use super::world::World;
+use crate::abi::*;
+use crate::outcome::{DescriptionId, Outcome, privileged, refuse};
+use crate::protocol::{Address, Call, Program};
+use crate::slots::Slots;
+
+const SOCK_STREAM: u32 = 1;
+const SOCK_DGRAM: u32 = 2;
+const SOCK_RAW: u32 = 3;
+const SOCK_SEQPACKET: u32 = 5;
+const MSG_OOB: u64 = 1;
+const SCM_RIGHTS: u32 = 1;
+
+/// How much a socket takes from another of this guest, or in datagrams.
+const BUFFER_BYTES: usize = 256 << 10;
+
+#[derive(Default)]
+pub struct Sockets {
+    /// By their descriptions.
+    all: Slots<Socket>,
+    /// Those that the world knows, by its number for them.
+    known: BTreeMap<u32, DescriptionId>,
+    /// How many numbers were given out here.
+    made: u32,
+}
+
+pub struct SocketCalls<'a> {
+    pub sockets: &'a mut Sockets,
+    pub descriptions: &'a mut Descriptions,
+    pub pollers: &'a mut Pollers,
+    pub scheduler: &'a mut Scheduler,
+    pub world: &'a mut World,
+    pub processes: &'a Processes,
+    pub program: &'a Program,
+    pub is_go: bool,
+}
+
+/// What is left of a closed socket. The caller releases the references before `unregister`.
+#[must_use]
+pub struct Closed {
+    /// Of its unread messages and its backlog.
+    pub references: Vec<DescriptionId>,
+    number: Option<u32>,
+}
+
+/// What comes with some bytes.
+#[derive(Clone, Default)]
+pub struct Message {
+    /// Where they are among all bytes that the socket has received.
+    span: Range<u64>,
+    /// Their sender; or their receiver, while they are being sent.
+    name: Name,
+    /// The address to which a UDP datagram was sent.
+    destination: Option<u32>,
+    pub rights: Vec<DescriptionId>,
+}
+
+#[derive(Default)]
+enum Peer {
+    #[default]
+    None,
+    /// Another socket of this guest, while that is open.
+    Local(Option<DescriptionId>),
+    /// A connection through the world, by its number.
+    Remote(u32),
+    /// The connections that were not accepted yet.
+    Listener(VecDeque<DescriptionId>),
+}
+
+#[derive(Default)]
+struct Socket {
+    family: u16,
+    kind: u32,
+    /// The world's number for it, if the world knows it.
+    number: Option<u32>,
+    peer: Peer,
+    local: Name,
+    remote: Name,
+    /// It owns its local name, unlike a socket that was accepted.
+    is_bound: bool,
+    /// The inode of that name, if it is a path.
+    inode: Option<u64>,
+    /// The ID of the process that has made it.
+    creator: u32,
+    options: Options,
+    /// The bytes that have arrived, also those of `messages`.
+    input: VecDeque<u8>,
+    /// The datagrams in `input`, or the parts of a stream that came with descriptors.
+    messages: VecDeque<Message>,
+    /// How many bytes were read, and how many of them the world has heard of.
+    read: u64,
+    consumed: u64,
+    is_connected: bool,
+    /// A `connect` has yet to report its result.
+    is_connecting: bool,
+    /// Its window is full.
+    is_full: bool,
+    /// Nothing more arrives.
+    is_ended: bool,
+    /// Nothing more can be sent.
+    is_shut: bool,
+    /// It is reported once.
+    error: Option<Errno>,
+}
+
+impl Socket {
+    /// A new socket of the same kind, with the same options.
+    fn fresh_copy(&self) -> Socket {
+        let Socket { family, kind, creator, .. } = *self;
+        Socket { family, kind, creator, options: self.options.clone(), ..Socket::default() }
+    }
+
+    fn end(&mut self, errno: i32) {
+        self.is_ended = true;
+        if errno != 0 {
+            self.error = Some(Errno(errno));
+            self.is_shut = true;
+            self.is_connected = false;
+        }
+    }
+
+    const fn is_listener(&self) -> bool {
+        matches!(self.peer, Peer::Listener(_))
+    }
+
+    /// Whether it gets what is sent to an address of this host.
+    fn covers(&self, to: Address) -> bool {
+        let Name::Ip(own) = self.local else { return false };
+        let has_version =
+            if to.ip == LOOPBACK_6 { self.family == AF_INET6 } else { !self.options.is_v6_only() };
+        self.is_bound && own.port == to.port && (own.ip == to.ip || own.ip == 0 && has_version)
+    }
+
+    /// Whether both would get what is sent to some address.
+    fn overlaps(&self, other: &Socket) -> bool {
+        let (Name::Ip(one), Name::Ip(two)) = (&self.local, &other.local) else { return false };
+        let samples = [one.ip, two.ip, LOOPBACK, LOOPBACK_6].into_iter().filter(|ip| *ip != 0);
+        let mut samples = samples.map(|ip| Address { ip, ..*one });
+        self.kind == other.kind && samples.any(|to| self.covers(to) && other.covers(to))
+    }
+
+    /// The bytes that one read can return.
+    fn unread(&self) -> usize {
+        match self.messages.front() {
+            Some(next) if next.span.start <= self.read => (next.span.end - self.read) as usize,
+            Some(next) => (next.span.start - self.read) as usize,
+            None => self.input.len(),
+        }
+    }
+
+    fn has_input(&self) -> bool {
+        !self.input.is_empty() || !self.messages.is_empty()
+    }
+
+    /// Each message also takes room for itself, so that empty ones cannot pile up.
+    fn room(&self) -> usize {
+        BUFFER_BYTES.saturating_sub(self.input.len() + 256 * self.messages.len())
+    }
+}
+
+impl Sockets {
+    pub fn readiness(&self, id: DescriptionId) -> u64 {
+        let socket = &self.all[id];
+        let has_backlog = matches!(&socket.peer, Peer::Listener(backlog) if !backlog.is_empty());
+        let has_room = match socket.peer {
+            Peer::Local(Some(other)) => self.all[other].room() > 0,
+            _ => socket.kind == SOCK_DGRAM || socket.is_connected && !socket.is_full,
+        };
+        events_if([
+            (POLLIN, has_backlog || socket.has_input()),
+            (POLLIN | POLLRDHUP, socket.is_ended),
+            (POLLOUT, socket.is_shut || has_room),
+            (POLLHUP, socket.is_ended && socket.is_shut),
+            (POLLERR, socket.error.is_some()),
+        ])
+    }
+
+    /// The bytes that one read can return.
+    pub fn unread(&self, id: DescriptionId) -> usize {
+        self.all[id].unread()
+    }
+
+    fn new_number(&mut self) -> u32 {
+        self.made += 1;
+        2 * self.made
+    }
+
+    /// Gives a socket a number by which the world can know it.
+    fn register(&mut self, id: DescriptionId) -> u32 {
+        let number = self.new_number();
+        self.known.insert(number, id);
+        *self.all[id].number.insert(number)
+    }
+
+    /// An ephemeral port that no socket has.
+    fn free_port(&mut self) -> u16 {
+        loop {
+            let port = ephemeral(self.new_number());
+            let has_port =
+                |socket: &Socket| matches!(socket.local, Name::Ip(own) if own.port == port);
+            if self.all.position(has_port).is_none() {
+                return port;
+            }
+        }
+    }
+}
+
+/// The ephemeral port of the socket with this number.
+const fn ephemeral(socket: u32) -> u16 {
+    (32_768 + socket % 28_000) as u16
+}
+
+/// Opening and closing. The caller owns the reference to a new description.
+impl SocketCalls<'_> {
+    pub fn open(&mut self, family: u64, flags: u64, protocol: u64) -> Outcome<DescriptionId> {
+        if self.program.is_minimal && family as u16 != AF_INET {
+            return Err(EAFNOSUPPORT.into());
+        }
+        self.create(family, flags, protocol)
+    }
+
+    pub fn open_pair(&mut self, family: u64, flags: u64) -> Outcome<[DescriptionId; 2]> {
+        if family as u16 != AF_UNIX {
+            return Err(EOPNOTSUPP.into());
+        }
+        let ends = [self.create(family, flags, 0)?, self.create(family, flags, 0)?];
+        for (id, other) in [(ends[0], ends[1]), (ends[1], ends[0])] {
+            let socket = self.socket_mut(id);
+            socket.peer = Peer::Local(Some(other));
+            socket.is_connected = true;
+        }
+        Ok(ends)
+    }
+
+    fn create(&mut self, family: u64, flags: u64, protocol: u64) -> Outcome<DescriptionId> {
+        let family = family as u16;
+        let kind = flags as u32 & 0xf;
+        let kind = match (family, kind, protocol as u32) {
+            (AF_INET | AF_INET6, SOCK_STREAM, 0 | 6) | (AF_INET | AF_INET6, SOCK_DGRAM, 0 | 17) => {
+                kind
+            }
+            (AF_UNIX, SOCK_STREAM | SOCK_DGRAM | SOCK_SEQPACKET, 0) => kind,
+            (AF_NETLINK, SOCK_RAW | SOCK_DGRAM, 0) => SOCK_DGRAM,
+            (AF_INET | AF_INET6, SOCK_RAW, _) => return privileged(),
+            // Go tries Multipath TCP for every listener.
+            (_, _, 262) => return Err(EPROTONOSUPPORT.into()),
+            (_, _, protocol) => {
+                let what = format!(
+                    "open a socket of family {family}, type {kind} and protocol {protocol}"
+                );
+                return refuse(what, EPROTONOSUPPORT);
+            }
+        };
+        let creator = self.processes.current().id();
+        Ok(self.add(Socket { family, kind, creator, ..Socket::default() }, flags))
+    }
+
+    fn add(&mut self, socket: Socket, flags: u64) -> DescriptionId {
+        let id = self.descriptions.add(Object::Socket, flags & O_NONBLOCK | O_RDWR);
+        self.sockets.all.insert(id, socket);
+        id
+    }
+
+    pub fn close(&mut self, id: DescriptionId) -> Closed {
+        let socket = self.sockets.all.remove(id);
+        self.disconnect(id, socket)
+    }
+
+    /// Tells the peers in this guest that the socket which a description had is gone.
+    fn disconnect(&mut self, id: DescriptionId, closed: Socket) -> Closed {
+        let resets = !closed.input.is_empty() || closed.options.resets_at_close();
+        let is_peer = |other: &Socket| matches!(other.peer, Peer::Local(Some(peer)) if peer == id);
+        for other in self.sockets.all.select(is_peer) {
+            let socket = self.socket_mut(other);
+            socket.peer = Peer::Local(None);
+            if closed.kind != SOCK_DGRAM {
+                socket.end(if resets { ECONNRESET.0 } else { 0 });
+                socket.is_shut |= socket.family == AF_UNIX;
+            }
+            self.changed(other);
+        }
+        let rights = closed.messages.into_iter().flat_map(|message| message.rights);
+        let mut references = Vec::from_iter(rights);
+        if let Peer::Listener(backlog) = closed.peer {
+            references.extend(backlog);
+        }
+        Closed { references, number: closed.number }
+    }
+
+    pub fn unregister(&mut self, closed: Closed) {
+        if let Some(socket) = closed.number {
+            self.sockets.known.remove(&socket);
+            self.tell(&Call::Close { socket });
+        }
+    }
+}
+
+/// The world's events. It names a socket by its number.
+impl SocketCalls<'_> {
+    pub fn on_writable(&mut self, number: u32) {
+        self.apply(number, |socket| {
+            socket.is_connected = true;
+            socket.is_full = false;
+        });
+    }
+
+    pub fn on_full(&mut self, number: u32) {
+        self.apply(number, |socket| socket.is_full = true);
+    }
+
+    pub fn on_received(&mut self, number: u32, bytes: &[u8]) {
+        self.apply(number, |socket| socket.input.extend(bytes));
+    }
+
+    pub fn on_closed(&mut self, number: u32, errno: i32) {
+        self.apply(number, |socket| socket.end(errno));
+    }
+
+    /// Applies an event of the world, unless the socket was closed meanwhile.
+    fn apply(&mut self, number: u32, change: impl FnOnce(&mut Socket)) {
+        if let Some(id) = self.sockets.known.get(&number).copied() {
+            change(self.socket_mut(id));
+            self.changed(id);
+        }
+    }
+}
+
+/// What all calls on sockets need.
+impl SocketCalls<'_> {
+    /// Like `Descriptions::hold`, for a call that needs a socket.
+    pub fn hold_socket(&mut self, descriptor: u64) -> Outcome<DescriptionId> {
+        let table = &self.processes.current().descriptors;
+        let id = self.descriptions.hold(self.scheduler.call(), table, descriptor)?;
+        if let Object::Socket = self.descriptions[id].object {
+            Ok(id)
+        } else {
+            Err(ENOTSOCK.into())
+        }
+    }
+
+    fn socket(&self, id: DescriptionId) -> &Socket {
+        &self.sockets.all[id]
+    }
+
+    fn socket_mut(&mut self, id: DescriptionId) -> &mut Socket {
+        &mut self.sockets.all[id]
+    }
+
+    fn changed(&mut self, id: DescriptionId) {
+        self.pollers.changed(self.scheduler, id, self.sockets.readiness(id));
+    }
+
+    fn tell(&mut self, call: &Call) {
+        self.world.tell(self.scheduler.now(), call);
+    }
+
+    fn await_input<T>(&self, id: DescriptionId, flags: u64) -> Outcome<T> {
+        self.descriptions.await_change(id, flags, self.socket(id).options.receive_timeout())
+    }
+
+    fn await_room(&self, id: DescriptionId, flags: u64) -> Outcome {
+        self.descriptions.await_change(id, flags, self.socket(id).options.send_timeout())
+    }
+
+    const fn is_own(&self, ip: u32) -> bool {
+        ip >> 24 == 127 || ip == self.program.ip
+    }
+
+    /// The address from which this host reaches another.
+    const fn source_for(&self, ip: u32) -> u32 {
+        match ip {
+            LOOPBACK_6 => ip,
+            _ if ip >> 24 == 127 && !self.program.is_minimal => LOOPBACK,
+            _ => self.program.ip,
+        }
+    }
+}

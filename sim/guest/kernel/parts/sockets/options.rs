@@ -1,0 +1,179 @@
+//! Socket options. Each has an effect, is only remembered, or is refused by its name.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+
+use super::addresses::{AF_INET, AF_INET6, AF_UNIX};
+use super::{Peer, SOCK_STREAM, SocketCalls};
+use crate::abi::{EINVAL, ENOPROTOOPT, EOPNOTSUPP};
+use crate::machine::user;
+use crate::names::{self, ip::*, ipv6::*, socket::*, tcp::*};
+use crate::outcome::{DescriptionId, Outcome, done, refuse};
+use crate::parts::clock::SECOND;
+use crate::protocol::Call;
+
+pub const SOL_IP: u32 = 0;
+pub const SOL_SOCKET: u32 = 1;
+const SOL_TCP: u32 = 6;
+const SOL_IPV6: u32 = 41;
+
+/// A level and a name.
+type Key = (u32, u32);
+
+/// The size in bytes and the default of each option that can be set.
+const fn settable(key: Key) -> Option<(u64, u128)> {
+    Some(match key {
+        (SOL_SOCKET, SO_RCVTIMEO | SO_SNDTIMEO) => (16, 0),
+        (SOL_SOCKET, SO_LINGER) => (8, 0),
+        (SOL_SOCKET, SO_REUSEADDR | SO_REUSEPORT | SO_KEEPALIVE) | (SOL_IPV6, IPV6_V6ONLY) => {
+            (4, 0)
+        }
+        (SOL_IP, IP_PKTINFO) => (4, 0),
+        (SOL_TCP, TCP_KEEPIDLE) => (4, 7_200),
+        // The rest is only remembered. Buffers have fixed sizes, and segments leave at once.
+        (SOL_SOCKET, SO_SNDBUF | SO_RCVBUF) => (4, 256 << 10),
+        (SOL_SOCKET, SO_RCVLOWAT) | (SOL_TCP, TCP_QUICKACK) => (4, 1),
+        (SOL_TCP, TCP_MAXSEG) => (4, 1_460),
+        (SOL_TCP, TCP_NODELAY | TCP_CORK | TCP_DEFER_ACCEPT | TCP_FASTOPEN | TCP_NOTSENT_LOWAT) => {
+            (4, 0)
+        }
+        // The simulated TCP never gives up on a peer that is silent.
+        (SOL_TCP, TCP_KEEPINTVL) => (4, 75),
+        (SOL_TCP, TCP_KEEPCNT) => (4, 9),
+        (SOL_TCP, TCP_USER_TIMEOUT | TCP_SYNCNT) => (4, 0),
+        // The network has no routers, priorities, fragments, broadcasts or urgent data.
+        (SOL_IP, IP_TTL) | (SOL_IPV6, IPV6_UNICAST_HOPS) => (4, 64),
+        (SOL_SOCKET, SO_BROADCAST | SO_DONTROUTE | SO_OOBINLINE | SO_PRIORITY)
+        | (SOL_IP, IP_TOS | IP_MTU_DISCOVER | IP_RECVERR | IP_BIND_ADDRESS_NO_PORT | IP_RECVTOS)
+        | (SOL_IP, IP_MULTICAST_ALL | IP_MULTICAST_TTL | IP_MULTICAST_LOOP)
+        | (SOL_IPV6, IPV6_TCLASS | IPV6_MTU_DISCOVER | IPV6_RECVERR | IPV6_RECVPKTINFO)
+        | (SOL_IPV6, IPV6_MULTICAST_ALL | IPV6_MULTICAST_HOPS | IPV6_MULTICAST_LOOP) => (4, 0),
+        _ => return None,
+    })
+}
+
+/// The bytes of the options that were set.
+#[derive(Clone, Default)]
+pub struct Options(BTreeMap<Key, u128>);
+
+impl Options {
+    fn get(&self, key: Key) -> u128 {
+        self.0.get(&key).copied().unwrap_or_else(|| settable(key).expect("it can be set").1)
+    }
+
+    pub fn is_v6_only(&self) -> bool {
+        self.get((SOL_IPV6, IPV6_V6ONLY)) != 0
+    }
+
+    pub fn reuses_address(&self) -> bool {
+        self.get((SOL_SOCKET, SO_REUSEADDR)) != 0
+    }
+
+    pub fn reuses_port(&self) -> bool {
+        self.get((SOL_SOCKET, SO_REUSEPORT)) != 0
+    }
+
+    pub fn wants_packet_info(&self) -> bool {
+        self.get((SOL_IP, IP_PKTINFO)) != 0
+    }
+
+    /// It lingers for no time.
+    pub fn resets_at_close(&self) -> bool {
+        (1..1 << 32).contains(&self.get((SOL_SOCKET, SO_LINGER)))
+    }
+
+    pub fn receive_timeout(&self) -> Option<u64> {
+        self.timeout(SO_RCVTIMEO)
+    }
+
+    pub fn send_timeout(&self) -> Option<u64> {
+        self.timeout(SO_SNDTIMEO)
+    }
+
+    /// In nanoseconds.
+    fn timeout(&self, option: u32) -> Option<u64> {
+        let time = Some(self.get((SOL_SOCKET, option))).filter(|time| *time != 0)?;
+        Some(
+            (time as u64).saturating_mul(SECOND).saturating_add((time >> 64) as u32 as u64 * 1_000),
+        )
+    }
+}
+
+impl SocketCalls<'_> {
+    /// Has the world probe a connection, if its options ask for that.
+    pub(super) fn keep_alive(&mut self, id: DescriptionId) {
+        let super::Socket { peer: Peer::Remote(socket), ref options, .. } = *self.socket(id) else {
+            return;
+        };
+        if options.get((SOL_SOCKET, SO_KEEPALIVE)) != 0 {
+            let seconds = options.get((SOL_TCP, TCP_KEEPIDLE)).max(1) as u32;
+            self.tell(&Call::KeepAlive { socket, seconds });
+        }
+    }
+
+    /// The size of an option that a socket can have.
+    fn option_size(&self, id: DescriptionId, key: Key) -> Outcome {
+        let option = match (self.socket(id).family, key, settable(key)) {
+            (AF_UNIX, (SOL_IP | SOL_TCP | SOL_IPV6, _), _) => return Err(EOPNOTSUPP.into()),
+            (AF_INET, (SOL_IPV6, _), _) => return Err(ENOPROTOOPT.into()),
+            (_, _, Some((size, _))) => return Ok(size),
+            // Runtimes ask for these only to learn whether the kernel is new enough.
+            (
+                _,
+                (SOL_TCP, TCP_INQ | TCP_FASTOPEN_CONNECT)
+                | (SOL_SOCKET, SO_INCOMING_NAPI_ID | SO_ZEROCOPY),
+                _,
+            ) => {
+                return Err(ENOPROTOOPT.into());
+            }
+            (_, (SOL_SOCKET, number), _) => names::socket::name(number),
+            (_, (SOL_TCP, number), _) => names::tcp::name(number),
+            (_, (SOL_IP, number), _) => names::ip::name(number),
+            (_, (SOL_IPV6, number), _) => names::ipv6::name(number),
+            (_, (level, number), _) => format!("{number} of level {level}"),
+        };
+        refuse(format!("serve the socket option {option}"), ENOPROTOOPT)
+    }
+
+    pub fn setsockopt(&mut self, descriptor: u64, key: Key, from: u64, length: u32) -> Outcome {
+        let id = self.hold_socket(descriptor)?;
+        let size = self.option_size(id, key)?;
+        if u64::from(length) < size && key.0 != SOL_IP {
+            return Err(EINVAL.into());
+        }
+        let given = user::bytes(from, size.min(length.into()));
+        let mut value = [0; 16];
+        value[..given.len()].copy_from_slice(given);
+        // Linux doubles these, to allow for its bookkeeping.
+        let factor = if let (SOL_SOCKET, SO_SNDBUF | SO_RCVBUF) = key { 2 } else { 1 };
+        self.socket_mut(id).options.0.insert(key, u128::from_le_bytes(value) * factor);
+        if let (SOL_SOCKET, SO_KEEPALIVE) | (SOL_TCP, TCP_KEEPIDLE) = key {
+            self.keep_alive(id);
+        }
+        Ok(0)
+    }
+
+    pub fn getsockopt(&mut self, descriptor: u64, key: Key, to: u64, length: u64) -> Outcome {
+        let id = self.hold_socket(descriptor)?;
+        let user = u128::from(self.program.user);
+        let socket = self.socket_mut(id);
+        let (size, value) = match key {
+            (SOL_SOCKET, SO_ERROR) => (4, socket.error.take().map_or(0, |errno| errno.0 as u128)),
+            (SOL_SOCKET, SO_TYPE) => (4, socket.kind.into()),
+            (SOL_SOCKET, SO_DOMAIN) => (4, socket.family.into()),
+            (SOL_SOCKET, SO_ACCEPTCONN) => (4, socket.is_listener().into()),
+            (SOL_SOCKET, SO_PROTOCOL) if ![AF_INET, AF_INET6].contains(&socket.family) => (4, 0),
+            (SOL_SOCKET, SO_PROTOCOL) => (4, if socket.kind == SOCK_STREAM { 6 } else { 17 }),
+            // The structure has grown over time. This much has the state, and no statistics.
+            (SOL_TCP, TCP_INFO) if socket.is_listener() => (4, 10),
+            (SOL_TCP, TCP_INFO) => (4, if socket.is_connected { 1 } else { 7 }),
+            (SOL_SOCKET, SO_PEERCRED) => {
+                let peer = if let Peer::Local(Some(other)) = socket.peer { other } else { id };
+                (12, u128::from(self.socket(peer).creator) | user << 32 | user << 64)
+            }
+            _ => (self.option_size(id, key)?, self.socket(id).options.get(key)),
+        };
+        let room = size.min(user::read::<u32>(length).into());
+        done(user::write(length, user::write_bytes(to, room, &value.to_le_bytes()) as u32))
+    }
+}

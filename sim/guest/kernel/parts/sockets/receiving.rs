@@ -1,0 +1,167 @@
+//! Receives bytes, datagrams and descriptors.
+
+use alloc::vec::Vec;
+
+use super::addresses::{AF_NETLINK, AF_UNIX, Name};
+use super::options::{SOL_IP, SOL_SOCKET};
+use super::{MSG_OOB, Message, Peer, SCM_RIGHTS, SOCK_DGRAM, SOCK_STREAM, SocketCalls};
+use crate::abi::*;
+use crate::buffers::Buffers;
+use crate::machine::user;
+use crate::names::ip::IP_PKTINFO;
+use crate::outcome::{DescriptionId, Outcome, or_progress};
+use crate::protocol::Call;
+
+const MSG_PEEK: u64 = 2;
+const MSG_CTRUNC: u64 = 8;
+const MSG_TRUNC: u64 = 0x20;
+const MSG_WAITALL: u64 = 0x100;
+const MSG_ERRQUEUE: u64 = 0x2000;
+pub const MSG_WAITFORONE: u64 = 0x1_0000;
+const MSG_CMSG_CLOEXEC: u64 = 0x4000_0000;
+
+/// The world hears of reads in such portions; a window is several times as large.
+const CONSUME_BYTES: u64 = 16 << 10;
+
+/// The `struct msghdr` of `recvmsg`.
+pub struct ReceiveHeader {
+    address: u64,
+    name: u64,
+    pub buffers: Buffers,
+    /// The buffer for control messages, and its size.
+    control: u64,
+    control_room: u64,
+    /// What `msg_flags` is to say.
+    flags: u64,
+}
+
+impl ReceiveHeader {
+    pub fn read(address: u64, flags: u64) -> ReceiveHeader {
+        let [name, _, array, length, control, control_room] = user::read(address);
+        let buffers = Buffers::Many(array, length);
+        let flags = flags & MSG_CMSG_CLOEXEC;
+        ReceiveHeader { address, name, buffers, control, control_room, flags }
+    }
+
+    /// Takes the descriptions out of a message for whose descriptors there is no room.
+    pub fn cut_rights(&mut self, message: &mut Message) -> Vec<DescriptionId> {
+        let fitting = self.control_room.saturating_sub(16) as usize / 4;
+        if message.rights.len() <= fitting {
+            return Vec::new();
+        }
+        self.flags |= MSG_CTRUNC;
+        message.rights.split_off(fitting)
+    }
+
+    /// The flags of `open` for the descriptors that arrive.
+    pub fn open_flags(&self) -> u64 {
+        if self.flags & MSG_CMSG_CLOEXEC != 0 { O_CLOEXEC } else { 0 }
+    }
+}
+
+impl SocketCalls<'_> {
+    /// Receives into buffers. `report` gets what came with the bytes, and owns its descriptors.
+    pub fn receive(
+        &mut self,
+        id: DescriptionId,
+        to: Buffers,
+        flags: u64,
+        report: &mut Message,
+    ) -> Outcome {
+        if flags & (MSG_OOB | MSG_ERRQUEUE) != 0 {
+            // There is never any.
+            return Err(if flags & MSG_OOB != 0 { EINVAL } else { EAGAIN }.into());
+        }
+        let is_stream = self.socket(id).kind == SOCK_STREAM;
+        let wants_all = is_stream && flags & (MSG_WAITALL | MSG_PEEK) == MSG_WAITALL;
+        let mut moved = if wants_all { self.scheduler.call().progress } else { 0 };
+        while self.socket(id).has_input() {
+            let socket = self.socket_mut(id);
+            let length = socket.unread();
+            let count = to.scatter(moved, &socket.input.make_contiguous()[..length]);
+            let mut message =
+                socket.messages.front().filter(|next| next.span.start <= socket.read).cloned();
+            if flags & MSG_PEEK == 0 {
+                socket.messages.pop_front_if(|_| message.is_some());
+                self.consume(id, if is_stream { count as usize } else { length });
+            } else if let Some(message) = &mut message {
+                message.rights.clear();
+            }
+            moved += if flags & MSG_TRUNC != 0 && !is_stream { length as u64 } else { count };
+            if let Some(message) = message {
+                *report = message;
+            } else if wants_all && moved < to.length() {
+                self.scheduler.call().progress = moved;
+                continue;
+            }
+            return Ok(moved);
+        }
+        let socket = self.socket_mut(id);
+        let outcome = match socket.error.take_if(|_| moved == 0) {
+            Some(errno) => Err(errno.into()),
+            None if socket.is_ended || is_stream && to.length() == 0 => Ok(moved),
+            None if socket.kind != SOCK_DGRAM
+                && matches!(socket.peer, Peer::None | Peer::Listener(_)) =>
+            {
+                Err(ENOTCONN.into())
+            }
+            None => self.await_input(id, flags),
+        };
+        or_progress(outcome, moved)
+    }
+
+    /// Drops bytes that were read, and lets their sender go on.
+    fn consume(&mut self, id: DescriptionId, count: usize) {
+        let socket = self.socket_mut(id);
+        let was_full = socket.room() <= 256;
+        socket.input.drain(..count);
+        socket.read += count as u64;
+        match socket.peer {
+            Peer::Remote(number) if socket.read - socket.consumed >= CONSUME_BYTES => {
+                let count = socket.read - core::mem::replace(&mut socket.consumed, socket.read);
+                self.tell(&Call::Consume { socket: number, count });
+            }
+            _ if was_full && socket.kind == SOCK_DGRAM => {
+                for sender in self.sockets.all.select(|other| other.family == AF_UNIX) {
+                    self.changed(sender);
+                }
+            }
+            Peer::Local(Some(other)) if was_full => self.changed(other),
+            _ => {}
+        }
+    }
+
+    pub fn write_sender(&self, id: DescriptionId, message: &Message, to: u64, length: u64) {
+        match (&message.name, self.socket(id).family) {
+            (Name::None, family) if family != AF_NETLINK => user::write_optional(length, 0_u32),
+            (name, family) => name.write(family, to, length),
+        }
+    }
+
+    /// Reports a message, whose rights have become these descriptors.
+    pub fn write_header(
+        &self,
+        id: DescriptionId,
+        header: &ReceiveHeader,
+        message: &Message,
+        descriptors: Vec<u32>,
+    ) {
+        let ReceiveHeader { address, name, buffers, control, control_room: room, flags } = *header;
+        self.write_sender(id, message, name, address + 8);
+        let is_cut = self.socket(id).kind != SOCK_STREAM
+            && message.span.end - message.span.start > buffers.length();
+        let (kind, words) = match message.destination {
+            Some(ip) if room >= 28 && self.socket(id).options.wants_packet_info() => (
+                [SOL_IP, IP_PKTINFO],
+                alloc::vec![if ip >> 24 == 127 { 1 } else { 2 }, ip.to_be(), ip.to_be()],
+            ),
+            _ => ([SOL_SOCKET, SCM_RIGHTS], descriptors),
+        };
+        let used = if words.is_empty() { 0 } else { 16 + 4 * words.len() as u64 };
+        let all = [used as u32, 0].into_iter().chain(kind).chain(words);
+        (0..used / 4).zip(all).for_each(|(at, word)| user::write(control + 4 * at, word));
+        user::write(address + 40, room.min(used.next_multiple_of(8)));
+        let flags = if is_cut { flags | MSG_TRUNC } else { flags };
+        user::write(address + 48, flags as u32);
+    }
+}

@@ -1,0 +1,225 @@
+//! Sends bytes, datagrams and descriptors.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::addresses::{AF_NETLINK, AF_UNIX, Name};
+use super::options::{SOL_IP, SOL_SOCKET};
+use super::{
+    BUFFER_BYTES, MSG_OOB, Message, Peer, SCM_RIGHTS, SOCK_DGRAM, SOCK_STREAM, Socket, SocketCalls,
+    interfaces,
+};
+use crate::abi::*;
+use crate::buffers::Buffers;
+use crate::machine::user;
+use crate::names::ip::IP_PKTINFO;
+use crate::outcome::{Action, DescriptionId, Outcome, Stop, or_progress, refuse};
+use crate::protocol::{Address, Call};
+
+const MSG_NOSIGNAL: u64 = 0x4000;
+const MSG_FASTOPEN: u64 = 0x2000_0000;
+
+/// The world gets a stream in pieces of at most this size.
+const WRITE_BYTES_MAX: usize = 64 << 10;
+/// The time between two pieces of one call, in which the world can report a full window.
+const PIECE_NS: u64 = 50_000;
+const UDP_BYTES_MAX: u64 = 65_507;
+
+impl SocketCalls<'_> {
+    fn addressed(&self, id: DescriptionId, name: u64, length: u64) -> Outcome<Message> {
+        let is_given = name != 0 && length as u32 != 0;
+        let name =
+            if is_given { Name::read(self.socket(id).family, name, length)? } else { Name::None };
+        Ok(Message { name: name.as_destination(), ..Message::default() })
+    }
+
+    pub fn sendto(&mut self, [descriptor, from, count, flags, name, length]: [u64; 6]) -> Outcome {
+        let id = self.hold_socket(descriptor)?;
+        self.send(id, Buffers::One(from, count), flags, Some(self.addressed(id, name, length)?))
+    }
+
+    pub fn sendmsg(&mut self, descriptor: u64, header: u64, flags: u64) -> Outcome {
+        let [name, length, array, count, mut control, size]: [u64; 6] = user::read(header);
+        let id = self.hold_socket(descriptor)?;
+        let end = control + size;
+        let descriptors = &self.processes.current().descriptors;
+        let mut message = self.addressed(id, name, length)?;
+        while control + 16 <= end && self.scheduler.call().progress == 0 {
+            let length = Some(user::read(control))
+                .filter(|length| (16..=end - control).contains(length))
+                .ok_or(EINVAL)?;
+            match user::read::<[u32; 2]>(control + 8) {
+                [SOL_SOCKET, SCM_RIGHTS] if self.socket(id).family == AF_UNIX => {
+                    for at in (control + 16..control + length).step_by(4) {
+                        message.rights.push(descriptors.find(user::read::<u32>(at).into())?);
+                    }
+                }
+                // There is one source address for each destination.
+                [SOL_IP, IP_PKTINFO] => {}
+                [level, kind] => {
+                    return refuse(
+                        format!("send a control message of level {level} and type {kind}"),
+                        EINVAL,
+                    );
+                }
+            }
+            control += length.next_multiple_of(8);
+        }
+        self.send(id, Buffers::Many(array, count), flags, Some(message))
+    }
+
+    pub fn send(
+        &mut self,
+        id: DescriptionId,
+        from: Buffers,
+        flags: u64,
+        with: Option<Message>,
+    ) -> Outcome {
+        if flags & (MSG_OOB | MSG_FASTOPEN) != 0 {
+            return refuse("send with MSG_OOB or MSG_FASTOPEN", EOPNOTSUPP);
+        }
+        let socket = self.socket_mut(id);
+        let outcome = match socket.error.take() {
+            Some(errno) => Err(errno.into()),
+            None if socket.is_shut => Err(EPIPE.into()),
+            None if socket.kind == SOCK_STREAM => self.send_stream(id, from, flags, with),
+            None => return self.send_datagram(id, from, flags, with.unwrap_or_default()),
+        };
+        // Go's runtime would only discard the signal.
+        let is_silent =
+            flags & MSG_NOSIGNAL != 0 || self.is_go && self.socket(id).family != AF_UNIX;
+        match or_progress(outcome, self.scheduler.call().progress) {
+            Err(Stop::Errno(EPIPE)) if !is_silent => Err(Stop::Action(Action::BrokenPipe)),
+            outcome => outcome,
+        }
+    }
+
+    fn send_stream(
+        &mut self,
+        id: DescriptionId,
+        from: Buffers,
+        flags: u64,
+        with: Option<Message>,
+    ) -> Outcome {
+        let total = from.length();
+        let sent = self.scheduler.call().progress;
+        let room = match self.socket(id).peer {
+            Peer::None | Peer::Listener(_) => return Err(EPIPE.into()),
+            _ if self.sockets.readiness(id) & POLLOUT == 0 => return self.await_room(id, flags),
+            _ if total == 0 => return Ok(0),
+            Peer::Remote(socket) => {
+                self.tell(&Call::Send { socket, bytes: from.gather(sent, WRITE_BYTES_MAX) });
+                WRITE_BYTES_MAX
+            }
+            Peer::Local(Some(other)) => {
+                let room = self.socket(other).room();
+                self.deliver(
+                    other,
+                    from.gather(sent, room),
+                    with.filter(|message| !message.rights.is_empty()),
+                );
+                room
+            }
+            // TCP learns only from the reset of this segment that its peer is gone.
+            Peer::Local(None) => {
+                self.socket_mut(id).is_shut = true;
+                self.changed(id);
+                WRITE_BYTES_MAX
+            }
+        };
+        let sent = total.min(sent + room as u64);
+        if sent == total {
+            return Ok(sent);
+        } else if !self.descriptions[id].may_block(flags)
+            && (self.is_go || self.sockets.readiness(id) & POLLOUT == 0)
+        {
+            // Others take a short write for a full buffer, and would wait for an edge in vain.
+            return Ok(sent);
+        }
+        self.scheduler.call().progress = sent;
+        self.scheduler.retry_after(PIECE_NS)
+    }
+
+    fn send_datagram(
+        &mut self,
+        id: DescriptionId,
+        from: Buffers,
+        flags: u64,
+        message: Message,
+    ) -> Outcome {
+        let socket = self.socket(id);
+        let total = from.length();
+        let receiver = match (&message.name, &socket.peer, &socket.remote) {
+            _ if total > BUFFER_BYTES as u64 => return Err(EMSGSIZE.into()),
+            _ if socket.family == AF_NETLINK => {
+                let answer =
+                    interfaces::answer_netlink(self.program.ip, &from.gather(0, usize::MAX))?;
+                self.deliver(id, answer, Some(Message::default()));
+                return Ok(total);
+            }
+            (&Name::Ip(to), ..) | (_, _, &Name::Ip(to)) => return self.send_udp(id, from, to),
+            (Name::Unix(_), ..) if socket.kind == SOCK_DGRAM => {
+                self.find_named(id, &message.name)?
+            }
+            (_, Peer::Local(other), _) => other.ok_or(ECONNREFUSED)?,
+            _ => return Err(if socket.family == AF_UNIX { ENOTCONN } else { EDESTADDRREQ }.into()),
+        };
+        if self.socket(receiver).room() == 0 {
+            return self.await_room(id, flags);
+        }
+        let message = Message { name: self.socket(id).local.clone(), ..message };
+        self.deliver(receiver, from.gather(0, usize::MAX), Some(message));
+        Ok(total)
+    }
+
+    fn send_udp(&mut self, id: DescriptionId, content: Buffers, to: Address) -> Outcome {
+        if content.length() > UDP_BYTES_MAX {
+            return Err(EMSGSIZE.into());
+        } else if to.ip >> 28 >= 0xe {
+            return refuse("send a multicast or a broadcast", ENETUNREACH);
+        }
+        let from = self.bind_implicitly(id, self.source_for(to.ip))?;
+        let bytes = content.gather(0, usize::MAX);
+        if !self.is_own(to.ip) || to == crate::protocol::NAME_SERVER {
+            self.tell(&Call::Datagram { from, to, bytes });
+        } else if !self.deliver_datagram(from, to, bytes) && self.socket(id).is_connected {
+            self.socket_mut(id).error = Some(ECONNREFUSED);
+            self.changed(id);
+        }
+        Ok(content.length())
+    }
+
+    /// Returns whether a socket was there to take a UDP datagram, or to drop it for lack of room.
+    pub fn deliver_datagram(&mut self, from: Address, to: Address, bytes: Vec<u8>) -> bool {
+        let name = Name::Ip(from);
+        let takes = |socket: &Socket| {
+            socket.kind == SOCK_DGRAM
+                && socket.covers(to)
+                && (!socket.is_connected || socket.remote == name)
+        };
+        let found = self.sockets.all.select(takes).pop();
+        if let Some(id) = found.filter(|id| self.socket(*id).room() > 0) {
+            self.deliver(
+                id,
+                bytes,
+                Some(Message { name, destination: Some(to.ip), ..Message::default() }),
+            );
+        }
+        found.is_some()
+    }
+
+    fn deliver(&mut self, id: DescriptionId, bytes: Vec<u8>, message: Option<Message>) {
+        let socket = &mut self.sockets.all[id];
+        if let Some(message) = message {
+            for right in &message.rights {
+                self.descriptions.add_reference(*right);
+            }
+            let start = socket.read + socket.input.len() as u64;
+            socket
+                .messages
+                .push_back(Message { span: start..start + bytes.len() as u64, ..message });
+        }
+        socket.input.extend(bytes);
+        self.changed(id);
+    }
+}

@@ -1,0 +1,60 @@
+//! HotSpot generates the code that executes `CPUID`. If the machine cannot trap that, the first
+//! mappings for such code are for a while either writable or executable, but not both.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use crate::abi::{PROT_RW, PROT_RWX, PROT_WRITE, sys};
+use crate::machine::patch::HLT;
+use crate::machine::{host, user};
+use crate::parts::world::World;
+use crate::protocol::Aside;
+
+/// How many times a program's first generated code is inspected, and how much of it.
+const INSPECTIONS: u32 = 8;
+const INSPECTED_BYTES: u64 = 64 << 10;
+
+#[derive(Clone, Default)]
+pub struct GeneratedCode {
+    watched: Vec<Range<u64>>,
+    inspections: u32,
+}
+
+impl GeneratedCode {
+    pub fn watch(&mut self, range: Range<u64>) {
+        if self.inspections < INSPECTIONS {
+            protect(self.watched.push_mut(range), PROT_RW);
+        }
+    }
+
+    /// Ends the watch of the mappings that the program is about to change.
+    pub fn unwatch(&mut self, start: u64, length: u64) {
+        let overlaps = |range: &mut Range<u64>| {
+            start < range.end && range.start < start.saturating_add(length)
+        };
+        self.watched.extract_if(.., overlaps).for_each(|range| protect(&range, PROT_RWX));
+    }
+
+    /// Mends a page fault of the instruction `at`. Returns false unless the watch has caused it.
+    pub fn mend_fault(&mut self, world: &mut World, at: u64, address: u64) -> bool {
+        let watched = self.watched.iter().find(|range| range.contains(&address)).cloned();
+        let Some(watched @ Range { start, end }) = watched else { return false };
+        protect(&watched, PROT_RW);
+        if watched.contains(&at) {
+            let code = user::bytes(start, INSPECTED_BYTES.min(end - start)).to_vec();
+            for offset in world.aside(Aside::Inspect { code }) {
+                user::write(start + offset, HLT);
+            }
+            protect(&watched, PROT_RWX & !PROT_WRITE);
+            self.inspections += 1;
+        }
+        if self.inspections == INSPECTIONS {
+            self.unwatch(0, u64::MAX);
+        }
+        true
+    }
+}
+
+fn protect(&Range { start, end }: &Range<u64>, protection: u64) {
+    host::change_memory(sys::MPROTECT, [start, end - start, protection]).expect("it is mapped");
+}

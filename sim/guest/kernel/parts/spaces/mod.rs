@@ -1,0 +1,228 @@
+//! Address spaces. Each is a real process (`machine::baton`). A child of `vfork` uses that of its
+//! parent until it calls `execve`.
+
+mod generated;
+mod loader;
+
+use alloc::rc::Rc;
+use alloc::vec::Vec;
+
+use self::generated::GeneratedCode;
+use super::files::Files;
+use super::memory::Memory;
+use super::world::World;
+use crate::abi::*;
+use crate::layout::PAGE;
+use crate::machine::patch::{self, Patches};
+use crate::machine::{baton, host};
+use crate::outcome::{Outcome, unsupported};
+use crate::protocol::{Aside, CPUID};
+use crate::slots::Slots;
+
+const HUGE_PAGE: u64 = 2 << 20;
+const MAP_HUGETLB: u64 = 0x4_0000;
+const MADV_HUGEPAGE: u64 = 14;
+
+#[derive(Default)]
+pub struct Spaces {
+    all: Slots<Space>,
+    /// The index of that of the real process that runs.
+    current: usize,
+    /// One of them may have lost its last process.
+    may_have_unused: bool,
+}
+
+#[derive(Clone, Default)]
+pub struct Space {
+    /// The ID of its real process, once there are several.
+    host: u64,
+    memory: Memory,
+    patches: Patches,
+    /// The program's auxiliary vector.
+    auxiliary: Vec<u64>,
+    is_go: bool,
+    generated: GeneratedCode,
+}
+
+impl Spaces {
+    /// Returns its index.
+    pub fn add_first(&mut self) -> usize {
+        self.all.add(Space::default())
+    }
+
+    pub fn get(&self, index: usize) -> Option<&Space> {
+        self.all.get(index)
+    }
+
+    pub fn current(&self) -> &Space {
+        &self.all[self.current]
+    }
+
+    pub fn current_mut(&mut self) -> &mut Space {
+        &mut self.all[self.current]
+    }
+
+    pub fn current_index(&self) -> usize {
+        self.current
+    }
+
+    /// Returns the ID of the real process to which the caller must pass the baton.
+    pub fn switch_to(&mut self, index: usize) -> u64 {
+        self.current = index;
+        self.current().host
+    }
+
+    /// Copies the current address space, and returns the copy's index.
+    pub fn fork(&mut self, world: &mut World) -> Outcome<usize> {
+        self.current_mut().host = host::process_id();
+        let Some(host) = baton::fork() else {
+            return unsupported("start a child process, because this machine refuses to fork");
+        };
+        world.aside(Aside::Adopt { process: host as u32 });
+        let copy = Space { host, ..self.current().clone() };
+        Ok(self.all.add(copy))
+    }
+
+    pub fn note_ended_process(&mut self) {
+        self.may_have_unused = true;
+    }
+
+    pub fn may_have_unused(&self) -> bool {
+        self.may_have_unused
+    }
+
+    /// Ends the address spaces that have no process. The world knows the guest by the first.
+    pub fn free_unused(&mut self, world: &mut World, is_used: impl Fn(usize) -> bool) {
+        self.may_have_unused = false;
+        for index in self.all.select(|_| true).into_iter().skip(1) {
+            if !is_used(index) {
+                let process = self.all.remove(index).host as u32;
+                world.aside(Aside::Reap { process });
+            }
+        }
+    }
+}
+
+impl Space {
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    pub fn patches(&mut self) -> &mut Patches {
+        &mut self.patches
+    }
+
+    pub fn auxiliary(&self) -> &[u64] {
+        &self.auxiliary
+    }
+
+    pub fn is_go(&self) -> bool {
+        self.is_go
+    }
+
+    /// Mends a page fault of the instruction `at`. Returns false unless this kernel has caused it.
+    pub fn mend_fault(&mut self, world: &mut World, at: u64, address: u64) -> bool {
+        self.generated.mend_fault(world, at, address)
+    }
+
+    /// Unmaps everything.
+    pub fn clear(&mut self) {
+        self.memory.unmap_all();
+        *self = Space { host: self.host, ..Space::default() };
+    }
+
+    /// What `mmap` does before it looks at its descriptor.
+    pub fn prepare_mapping(&mut self, hint: u64, length: u64, flags: u64) -> Outcome<()> {
+        if flags & MAP_HUGETLB != 0 {
+            // The host has no huge pages in reserve.
+            return Err(ENOMEM.into());
+        } else if flags & MAP_FIXED != 0 {
+            self.generated.unwatch(hint, length);
+        }
+        Ok(())
+    }
+
+    /// `patched` has the instructions that the host does not trap.
+    pub fn map_anonymous(
+        &mut self,
+        files: &mut Files,
+        mut arguments: [u64; 6],
+        patched: u32,
+    ) -> Outcome {
+        let [_, length, protection, flags, ..] = arguments;
+        let is_shared = flags & MAP_SHARED != 0;
+        arguments[3] |= MAP_ANONYMOUS;
+        let inode = is_shared.then(|| Rc::new(files.new_number()));
+        let address = self.memory.map(arguments, inode)?;
+        if protection == PROT_RWX && flags & MAP_FIXED != 0 && patched & CPUID != 0 {
+            self.generated.watch(address..address + length);
+        }
+        // Go's heap grows in such steps. Huge pages save a tenth of the time.
+        if protection != 0
+            && (2 * HUGE_PAGE..=32 * HUGE_PAGE).contains(&length)
+            && flags & MAP_FIXED != 0
+        {
+            let _ = host::change_memory(sys::MADVISE, [address, length, MADV_HUGEPAGE]);
+        }
+        Ok(address)
+    }
+
+    /// Maps a file that has a page cache.
+    pub fn map_file(&mut self, files: &Files, mut arguments: [u64; 6], inode: Rc<u64>) -> Outcome {
+        let [_, length, protection, flags, _, offset] = arguments;
+        let is_shared = flags & MAP_SHARED != 0;
+        arguments[4] = files.page_cache(*inode).0;
+        let address = self.memory.map(arguments, Some(inode.clone()))?;
+        if protection & PROT_EXEC != 0 && !is_shared {
+            let sites = files.sites(*inode).iter().filter_map(|site| site.checked_sub(offset));
+            for at in sites.filter(|at| at + 1 < length) {
+                patch::instruction(address + at, protection);
+            }
+        }
+        Ok(address)
+    }
+
+    pub fn mprotect(&mut self, files: &Files, start: u64, length: u64, protection: u64) -> Outcome {
+        // The first stack has its whole size from the start.
+        const PROT_GROWSDOWN: u64 = 0x100_0000;
+        let protection = protection & !PROT_GROWSDOWN;
+        self.generated.unwatch(start, length);
+        let shared = self.memory.protect(start, length, protection)?;
+        if protection & PROT_WRITE != 0 && shared.iter().any(|inode| files.misses_stores(*inode)) {
+            return unsupported("make a shared mapping of a file writable with `mprotect`");
+        }
+        Ok(0)
+    }
+
+    /// Returns the mapping's address, unless nothing has changed. One that grows always moves.
+    pub fn mremap(
+        &mut self,
+        [from, length, new_length, flags, to, _]: [u64; 6],
+    ) -> Outcome<Option<u64>> {
+        let [length, new_length] =
+            [length, new_length].map(|bytes| bytes.min(1 << 47).next_multiple_of(PAGE));
+        if length == 0 || !self.memory.is_mapped(from) {
+            return Err(EFAULT.into());
+        }
+        self.generated.unwatch(from, length);
+        // The flags are MREMAP_MAYMOVE and MREMAP_FIXED.
+        let to = match flags as u32 {
+            0 | 1 if new_length == length => return Ok(None),
+            0 | 1 if new_length < length => {
+                return self.munmap(from + new_length, length - new_length).and(Ok(Some(from)));
+            }
+            0 => return Err(ENOMEM.into()),
+            1 => self.memory.map([0, new_length, 0, MAP_PRIVATE | MAP_ANONYMOUS, 0, 0], None)?,
+            3 => to,
+            _ => return Err(EINVAL.into()),
+        };
+        self.memory.move_mapping((from, length), (to, new_length))?;
+        Ok(Some(to))
+    }
+
+    pub fn munmap(&mut self, start: u64, length: u64) -> Outcome {
+        self.generated.unwatch(start, length);
+        self.memory.unmap(start, length)?;
+        Ok(0)
+    }
+}

@@ -1,0 +1,100 @@
+//! The `stall` fault: delays one thread when it enters the guest kernel, while the other threads
+//! keep running. It models a page fault or a busy CPU.
+
+use alloc::vec::Vec;
+
+use super::breakpoints::Breakpoints;
+use super::scheduler::Scheduler;
+use super::world::{World, give_up};
+use crate::machine::frame::backtrace;
+use crate::machine::frame::register::{RIP, RSP};
+use crate::machine::patch::{self, Patches};
+use crate::machine::user;
+use crate::protocol::{self, Call};
+use crate::random::{Purpose, Stream, mix};
+
+/// A call site is this many return addresses. Go's own wrappers of a call take up to five.
+const SITE_DEPTH: usize = 8;
+
+#[derive(Default)]
+pub struct Stalls {
+    settings: protocol::Stalls,
+    random: Stream,
+}
+
+impl Stalls {
+    pub fn reseed(&mut self, seed: u64) {
+        self.random = Stream::new(seed, Purpose::Stalls);
+    }
+
+    pub fn replace(
+        &mut self,
+        mut stalls: protocol::Stalls,
+        patches: &mut Patches,
+        breakpoints: &mut Breakpoints,
+    ) {
+        let first = stalls.functions.first().map(|function| function + 1);
+        stalls.functions.retain(|function| patches.function(*function));
+        stalls.functions.sort_unstable();
+        if let Some(first) = first.filter(|_| stalls.functions.is_empty()) {
+            let what = "stall in a function that calls no other";
+            give_up(what.into(), alloc::vec![first]);
+        }
+        breakpoints.stall_at(&stalls.instructions);
+        self.settings = stalls;
+    }
+
+    /// Perhaps stalls the current thread before its system call or clock read.
+    pub fn at_call(&mut self, scheduler: &mut Scheduler, world: &mut World) {
+        if self.settings.sites_one_in == 0 || !self.is_struck() {
+            return;
+        }
+        // Not the innermost address, which depends on whether the call is patched.
+        let registers = scheduler.current().frame.general;
+        let site = backtrace(&registers).skip(1).take(SITE_DEPTH).fold(self.settings.salt, mix);
+        if site.is_multiple_of(self.settings.sites_one_in.into()) {
+            self.stall(scheduler, world, backtrace(&registers).skip(1).collect());
+        }
+    }
+
+    /// Perhaps stalls the current thread, which is at the entry of a function.
+    pub fn at_function(&mut self, scheduler: &mut Scheduler, world: &mut World) {
+        let registers = scheduler.current().frame.general;
+        let function = patch::hooked_function(registers[RIP]);
+        if self.settings.functions.binary_search(&function).is_ok() && self.is_struck() {
+            // It has no frame yet.
+            let innermost = [function + 1, user::read(registers[RSP])];
+            self.stall(
+                scheduler,
+                world,
+                innermost.into_iter().chain(backtrace(&registers).skip(1)).collect(),
+            );
+        }
+    }
+
+    /// Perhaps stalls the current thread, which has hit a breakpoint.
+    pub fn at_breakpoint(
+        &mut self,
+        scheduler: &mut Scheduler,
+        world: &mut World,
+        breakpoints: &mut Breakpoints,
+    ) {
+        let registers = scheduler.current().frame.general;
+        let stack = [registers[RIP] + 1].into_iter().chain(backtrace(&registers).skip(1));
+        let span = if self.is_struck() { self.stall(scheduler, world, stack.collect()) } else { 0 };
+        breakpoints.rest(registers[RIP], scheduler.now(), span);
+    }
+
+    fn is_struck(&mut self) -> bool {
+        self.random.below(self.settings.one_in.into()) == 0
+    }
+
+    /// Returns the length of the stall.
+    fn stall(&mut self, scheduler: &mut Scheduler, world: &mut World, stack: Vec<u64>) -> u64 {
+        let span = self.random.below(self.settings.longest);
+        let thread = scheduler.current().id;
+        world.tell(scheduler.now(), &Call::Stalled { thread, span, stack });
+        scheduler.delay(scheduler.now() + span);
+        span
+    }
+}

@@ -1,0 +1,212 @@
+//! Timers: `alarm`, `setitimer`, `timer_create` and `timerfd_create`. All run on the monotonic
+//! clock, so one that is set to a time of the wall clock does not follow a later jump of it.
+
+use alloc::vec::Vec;
+
+use super::clock::{CLOCK_MONOTONIC, Clock, SECOND};
+use super::signals::Signal;
+use crate::abi::*;
+use crate::buffers::Buffers;
+use crate::machine::user;
+use crate::outcome::{DescriptionId, Outcome, done};
+use crate::protocol::NEVER;
+
+pub const TIMER_ABSTIME: u64 = 1;
+const SI_TIMER: i32 = -2;
+const SIGEV_NONE: u32 = 1;
+const SIGEV_THREAD_ID: u32 = 4;
+
+/// Names a timer. A process is given by its index.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum TimerId {
+    /// ITIMER_REAL, ITIMER_VIRTUAL or ITIMER_PROF of a process.
+    Interval(usize, u32),
+    Posix(usize, u32),
+    File(DescriptionId),
+}
+
+/// What is to be done for a timer that has expired.
+pub enum Expiry {
+    /// A timerfd can be read.
+    Readable(DescriptionId),
+    /// A process gets a signal, or its thread with this ID does.
+    Signal {
+        process: usize,
+        thread: Option<u32>,
+        signal: Signal,
+    },
+    Silent,
+}
+
+struct Timer {
+    id: TimerId,
+    clock_id: u64,
+    /// What it sends, and the ID of the thread that gets it, if not any may.
+    signal: Option<(Signal, Option<u32>)>,
+    /// The monotonic time at which it expires next.
+    deadline: u64,
+    interval: u64,
+    /// Those of a timerfd that were not read yet.
+    expirations: u64,
+}
+
+impl Timer {
+    fn expire(&mut self, now: u64) -> Expiry {
+        let periods = (now - self.deadline).checked_div(self.interval).map(|missed| missed + 1);
+        self.deadline =
+            periods.map_or(NEVER, |count| self.deadline.saturating_add(count * self.interval));
+        match (self.id, self.signal) {
+            (TimerId::File(id), _) => {
+                self.expirations += periods.unwrap_or(1);
+                Expiry::Readable(id)
+            }
+            (
+                TimerId::Interval(process, _) | TimerId::Posix(process, _),
+                Some((signal, thread)),
+            ) => Expiry::Signal { process, thread, signal },
+            (_, None) => Expiry::Silent,
+        }
+    }
+
+    /// Sets a timer's interval and its time left, if they are given. Returns the old ones.
+    fn swap(&mut self, now: u64, new: Option<[u64; 2]>) -> [u64; 2] {
+        let left = if self.deadline == NEVER { 0 } else { self.deadline.saturating_sub(now) };
+        let old = [self.interval, left];
+        if let Some([interval, left]) = new {
+            self.interval = interval;
+            self.deadline = if left == 0 { NEVER } else { now.saturating_add(left) };
+            self.expirations = 0;
+        }
+        old
+    }
+}
+
+#[derive(Default)]
+pub struct Timers(Vec<Timer>);
+
+impl Timers {
+    /// The monotonic time at which the next timer expires.
+    pub fn deadline(&self) -> u64 {
+        self.0.iter().map(|timer| timer.deadline).fold(NEVER, u64::min)
+    }
+
+    /// Lets the oldest timer expire that is due.
+    pub fn expire_next(&mut self, clock: &Clock) -> Option<Expiry> {
+        let due = self.0.iter_mut().find(|timer| timer.deadline <= clock.monotonic())?;
+        Some(due.expire(clock.monotonic()))
+    }
+
+    /// Reads and writes an `itimerspec`, or an `itimerval`. Either pointer may be null.
+    pub fn exchange(
+        &mut self,
+        clock: &Clock,
+        id: TimerId,
+        flags: u64,
+        new: u64,
+        old: u64,
+    ) -> Outcome {
+        let unit = if let TimerId::Interval(..) = id { 1_000 } else { 1 };
+        let index = self.find(id)?;
+        let given: Option<[[u64; 2]; 2]> = (new != 0).then(|| user::read(new));
+        if given.iter().flatten().any(|[_, part]| *part >= SECOND / unit) {
+            return Err(EINVAL.into());
+        }
+        let nanos =
+            |[seconds, part]: [u64; 2]| seconds.saturating_mul(SECOND).saturating_add(part * unit);
+        let mut given = given.map(|times| times.map(nanos));
+        if let Some([_, time @ (1..)]) = given.as_mut().filter(|_| flags & TIMER_ABSTIME != 0) {
+            *time = time.saturating_sub(clock.reading(self.0[index].clock_id)).max(1);
+        }
+        let before = self.0[index].swap(clock.monotonic(), given);
+        done(user::write_optional(old, before.map(|span| [span / SECOND, span % SECOND / unit])))
+    }
+
+    pub fn setitimer(
+        &mut self,
+        clock: &Clock,
+        process: usize,
+        which: u32,
+        new: u64,
+        old: u64,
+    ) -> Outcome {
+        let id = self.interval_timer(process, which);
+        self.exchange(clock, id, 0, new, old)
+    }
+
+    pub fn alarm(&mut self, clock: &Clock, process: usize, seconds: u32) -> Outcome {
+        let id = self.interval_timer(process, 0);
+        let index = self.find(id)?;
+        let [_, left] =
+            self.0[index].swap(clock.monotonic(), Some([0, u64::from(seconds) * SECOND]));
+        Ok(((left + SECOND / 2) / SECOND).max(left.min(1)))
+    }
+
+    pub fn timer_create(&mut self, process: usize, clock_id: u64, event: u64, to: u64) -> Outcome {
+        let id = |number| TimerId::Posix(process, number);
+        let free = (0..u32::MAX).find(|number| self.find(id(*number)).is_err()).ok_or(EAGAIN)?;
+        let (value, [number, how, thread]) = match event {
+            0 => (free.into(), [SIGALRM as u32, 0, 0]),
+            _ => (user::read(event), user::read(event + 8)),
+        };
+        if how != SIGEV_NONE && !(1..=64).contains(&number) {
+            return Err(EINVAL.into());
+        }
+        let signal = Signal { number: number.into(), code: SI_TIMER, fields: [free.into(), value] };
+        let thread = (how == SIGEV_THREAD_ID).then_some(thread);
+        self.add(id(free), clock_id, (how != SIGEV_NONE).then_some((signal, thread)));
+        done(user::write(to, free))
+    }
+
+    pub fn timer_delete(&mut self, id: TimerId) -> Outcome {
+        self.0.remove(self.find(id)?);
+        Ok(0)
+    }
+
+    pub fn open_timerfd(&mut self, id: DescriptionId, clock_id: u64) {
+        self.add(TimerId::File(id), clock_id, None);
+    }
+
+    pub fn has_expirations(&self, id: DescriptionId) -> bool {
+        self.0.iter().any(|timer| timer.id == TimerId::File(id) && timer.expirations > 0)
+    }
+
+    pub fn read_timerfd(&mut self, id: DescriptionId, to: Buffers) -> Outcome {
+        let index = self.find(TimerId::File(id))?;
+        match core::mem::take(&mut self.0[index].expirations) {
+            0 => Err(EAGAIN.into()),
+            count => Ok(to.scatter(0, &count.to_le_bytes())),
+        }
+    }
+
+    pub fn close_timerfd(&mut self, id: DescriptionId) {
+        self.0.retain(|timer| timer.id != TimerId::File(id));
+    }
+
+    pub fn remove_at_exec(&mut self, process: usize) {
+        self.0.retain(|timer| !matches!(timer.id, TimerId::Posix(owner, _) if owner == process));
+    }
+
+    pub fn remove_at_exit(&mut self, process: usize) {
+        self.remove_at_exec(process);
+        self.0.retain(|timer| !matches!(timer.id, TimerId::Interval(owner, _) if owner == process));
+    }
+
+    fn add(&mut self, id: TimerId, clock_id: u64, signal: Option<(Signal, Option<u32>)>) {
+        // Computing takes no time, so a timer of CPU time never expires.
+        let signal = signal.filter(|_| !matches!(clock_id as i32, ..0 | 2 | 3));
+        self.0.push(Timer { id, clock_id, signal, deadline: NEVER, interval: 0, expirations: 0 });
+    }
+
+    fn find(&self, id: TimerId) -> Outcome<usize> {
+        Ok(self.0.iter().position(|timer| timer.id == id).ok_or(EINVAL)?)
+    }
+
+    fn interval_timer(&mut self, process: usize, which: u32) -> TimerId {
+        let id = TimerId::Interval(process, which);
+        if which < 3 && self.find(id).is_err() {
+            let signal = (which == 0).then_some((Signal::of_kernel(SIGALRM), None));
+            self.add(id, CLOCK_MONOTONIC, signal);
+        }
+        id
+    }
+}

@@ -1,0 +1,126 @@
+//! The guest kernel's side of the protocol with the simulator, over standard input and output.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::scheduler::{NextTurn, Scheduler};
+use crate::abi::Errno;
+use crate::machine::host;
+use crate::outcome::{Channel, Outcome, Stop};
+use crate::protocol::{self, Aside, Batch, Call, ELSEWHERE, Event, Field, FileOperation, Reply};
+use crate::random::mix;
+
+#[derive(Default)]
+pub struct World {
+    /// The refusals that the world has been told of.
+    refused: BTreeSet<String>,
+    /// The calls of this turn.
+    outbox: Batch,
+    inbox: Vec<u8>,
+    /// A hash of all entries so far.
+    hash: u64,
+}
+
+impl World {
+    /// Makes a call at this virtual time. The world gets it with the next `flush`.
+    pub fn tell(&mut self, now: u64, call: &Call) {
+        self.outbox.push(&now);
+        self.outbox.push(call);
+    }
+
+    /// Tells the world, once, that the sandbox "cannot `what`".
+    pub fn note_refusal(&mut self, now: u64, what: impl Into<String>) {
+        let what = what.into();
+        if self.refused.insert(what.clone()) {
+            self.tell(now, &Call::Refused { what });
+        }
+    }
+
+    /// Makes a call for the current thread, which waits. When it tries again, returns the answer.
+    pub fn ask(
+        &mut self,
+        scheduler: &mut Scheduler,
+        call: impl FnOnce(u32) -> Call,
+    ) -> Outcome<Reply> {
+        match scheduler.call().reply.take().map(|reply| *reply) {
+            Some(Reply { errno: ELSEWHERE, path, .. }) => {
+                scheduler.call().path = Some(path);
+                Err(Stop::Blocked)
+            }
+            Some(Reply { errno: errno @ 1.., .. }) => Err(Errno(errno).into()),
+            Some(reply) => Ok(reply),
+            None => {
+                let call = call(scheduler.current().id);
+                self.tell(scheduler.now(), &call);
+                scheduler.block(Channel::Answer)
+            }
+        }
+    }
+
+    /// Has the world perform an operation, while the current thread waits.
+    pub fn on_disk(
+        &mut self,
+        scheduler: &mut Scheduler,
+        operation: impl FnOnce() -> FileOperation,
+    ) -> Outcome<Reply> {
+        let reply = self.ask(scheduler, |thread| Call::File { thread, operation: operation() });
+        if let Err(Stop::Blocked) = reply {
+            scheduler.clock_mut().hurry();
+        }
+        reply
+    }
+
+    /// Hands an answer to the thread with this ID.
+    pub fn answer(&mut self, scheduler: &mut Scheduler, thread: u32, reply: Reply) {
+        match scheduler.resume_asker(thread) {
+            Some(call) => call.reply = Some(Box::new(reply)),
+            // The thread was killed meanwhile.
+            None => self.tell(scheduler.now(), &Call::Release { handle: reply.handle }),
+        }
+    }
+
+    /// Asks the world something at once, in the middle of a turn.
+    pub fn aside(&mut self, request: Aside) -> Vec<u64> {
+        send_alone(&Call::Aside { request });
+        let answer = protocol::receive(&mut self.inbox, |to| host::read(0, to));
+        answer.and_then(|mut batch| Field::take(&mut batch)).unwrap_or_else(|| host::exit(0))
+    }
+
+    /// Adds a word to the hash that ends each turn.
+    pub fn record(&mut self, word: u64) {
+        self.hash = mix(self.hash, word);
+    }
+
+    pub fn end_turn(&mut self, now: u64, NextTurn { ready, deadline }: NextTurn) {
+        self.tell(now, &Call::Yield { ready, deadline, hash: self.hash });
+        self.flush();
+    }
+
+    pub fn flush(&mut self) {
+        self.outbox.send(|bytes| host::write_all(1, bytes));
+    }
+
+    /// Waits for a batch, and appends its events. Ends the process if the world is gone.
+    pub fn receive(&mut self, events: &mut Vec<Event>) {
+        let batch = protocol::receive(&mut self.inbox, |to| host::read(0, to));
+        let mut batch = batch.unwrap_or_else(|| host::exit(0));
+        events.extend(core::iter::from_fn(|| Event::take(&mut batch)));
+    }
+}
+
+/// Ends the guest, because the sandbox "cannot `what`". It needs none of the kernel's state.
+pub fn give_up(what: String, stack: Vec<u64>) -> ! {
+    send_alone(&Call::Unsupported { what, stack });
+    // A last question must not earn the world a SIGPIPE.
+    protocol::receive(&mut Vec::new(), |to| host::read(0, to));
+    host::exit(1)
+}
+
+fn send_alone(call: &Call) {
+    let mut batch = Batch::default();
+    batch.push(&0_u64);
+    batch.push(call);
+    batch.send(|bytes| host::write_all(1, bytes));
+}

@@ -1,0 +1,135 @@
+//! What happens between two turns: the kernel answers the world's questions, and hands its events
+//! to the parts.
+
+use alloc::vec::Vec;
+
+use crate::Kernel;
+use crate::machine::{baton, entry, host, user};
+use crate::outcome::Exit;
+use crate::parts::cores::Cores;
+use crate::parts::scheduler::NextTurn;
+use crate::parts::world::give_up;
+use crate::protocol::{self, Call, Event, NEVER};
+use crate::random::Entropy;
+
+impl Kernel {
+    pub fn end_turn(&mut self, next_turn: NextTurn) {
+        self.world.end_turn(self.scheduler.now(), next_turn);
+        self.await_turn();
+    }
+
+    /// Ends the program. Its memory stays for the world to hash, until that ends the process.
+    pub fn exit(&mut self, Exit { code, signal }: Exit) -> ! {
+        self.world.tell(self.scheduler.now(), &Call::Exit { code, signal });
+        self.world.flush();
+        self.await_turn();
+        unreachable!("a program that has ended has no turn")
+    }
+
+    /// Takes the world's events, up to the next turn.
+    pub fn await_turn(&mut self) {
+        let mut events = Vec::new();
+        loop {
+            self.world.receive(&mut events);
+            let now = self.scheduler.now();
+            match events.pop() {
+                Some(Event::Run { clocks }) => break self.scheduler.clock_mut().begin_turn(clocks),
+                Some(Event::HashMemory {}) => {
+                    self.breakpoints.remove_all();
+                    let is_emulated = self.program.patched & protocol::SYSCALL != 0;
+                    // There is no address space before the first turn.
+                    let space = self.spaces.get(self.spaces.current_index());
+                    let hash = space.map_or(0, |space| space.memory().hash(is_emulated));
+                    self.world.tell(now, &Call::Yield { ready: NEVER, deadline: NEVER, hash });
+                    self.world.flush();
+                }
+                Some(Event::Collect {}) => {
+                    self.files.write_back_all(&mut self.world, now);
+                    self.world.flush();
+                }
+                Some(Event::Fork { input, output }) => {
+                    if let Some(process) = self.checkpoint(&input, &output) {
+                        self.world.tell(now, &Call::Forked { process });
+                        self.world.flush();
+                    }
+                }
+                _ => unreachable!("a batch ends with a question"),
+            }
+        }
+        events.into_iter().for_each(|event| self.handle(event));
+    }
+
+    /// Copies the process. Returns the copy's ID, 0 if that is impossible, and in the copy `None`.
+    fn checkpoint(&mut self, input: &str, output: &str) -> Option<u32> {
+        let input = host::File::open(input);
+        let output = host::File::open_for_writing(output);
+        let memory = self.spaces.current().memory();
+        let mapped = self.files.inodes_to_copy(memory).filter(|_| !baton::is_shared());
+        let (Ok(input), Ok(output), Some(mapped)) = (input, output, mapped) else {
+            return Some(0);
+        };
+        // Linux would let both processes share the page cache.
+        let caches = Vec::from_iter(mapped.iter().map(|inode| self.files.copy_page_cache(*inode)));
+        match host::fork() {
+            Ok(0) => {}
+            copy => return Some(copy.unwrap_or(0) as u32),
+        }
+        input.become_descriptor(0);
+        output.become_descriptor(1);
+        entry::watch_for_spinning();
+        for (inode, cache) in mapped.into_iter().zip(caches) {
+            memory.map_again(inode, &cache);
+            self.files.replace_page_cache(inode, cache);
+        }
+        None
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Seed { seed } => {
+                self.scheduler.reseed(seed);
+                self.stalls.reseed(seed);
+                self.entropy = Entropy::new(seed);
+            }
+            Event::Boot { program } => {
+                self.program = program;
+                self.start_first_process();
+                let refused = entry::trap(!self.program.patched);
+                assert!(refused == 0, "the host traps what it did when it was probed");
+            }
+            Event::Accepted { listener, socket, from } => {
+                self.socket_calls().on_accepted(listener, socket, from)
+            }
+            Event::Writable { socket } => self.socket_calls().on_writable(socket),
+            Event::Full { socket } => self.socket_calls().on_full(socket),
+            Event::Received { socket, bytes } => self.socket_calls().on_received(socket, &bytes),
+            Event::Closed { socket, errno } => self.socket_calls().on_closed(socket, errno),
+            Event::Datagram { from, to, bytes } => {
+                self.socket_calls().deliver_datagram(from, to, bytes);
+            }
+            Event::Answer { thread, reply } => {
+                self.world.answer(&mut self.scheduler, thread, reply)
+            }
+            Event::Signal { number } => {
+                if let Err(exit) = self.signal_calls().signal_all(number.into()) {
+                    self.exit(exit);
+                }
+            }
+            Event::Stall { stalls } => {
+                if self.spaces.current_index() != 0 || self.processes[0].has_executed() {
+                    give_up("stall a server that starts other programs".into(), Vec::new());
+                }
+                let patches = self.spaces.current_mut().patches();
+                self.stalls.replace(stalls, patches, &mut self.breakpoints);
+            }
+            Event::Cover { addresses } => self.breakpoints.cover(addresses),
+            Event::Store { address, value } => user::write(address, value),
+            Event::Compute { processor } => {
+                self.cores = Cores::new(processor, self.spaces.current_mut().patches());
+            }
+            Event::Run { .. } | Event::HashMemory {} | Event::Fork { .. } | Event::Collect {} => {
+                unreachable!("it ends a batch")
+            }
+        }
+    }
+}

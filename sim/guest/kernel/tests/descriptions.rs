@@ -1,0 +1,128 @@
+//! Descriptors, epoll instances, pipes and local sockets.
+
+use crate::abi::*;
+use crate::outcome::{Action, DescriptionId, Stop};
+use crate::parts::descriptors::{Descriptor, Descriptors, Object};
+use crate::parts::pipes::Pipes;
+use crate::parts::pollers::{Event, Target};
+use crate::parts::sockets::Message;
+use crate::{Guest, buffer};
+
+const EPOLL: DescriptionId = 1;
+const TARGET: Target = Target { id: 2, descriptor: 5 };
+const INODE: u64 = 7;
+const AF_UNIX: u64 = 1;
+const SOCK_STREAM: u64 = 1;
+const SOCK_DGRAM: u64 = 2;
+
+#[test]
+fn a_new_descriptor_gets_the_lowest_free_number_below_the_limit() {
+    let mut table = Descriptors::default();
+    let descriptor = Descriptor { id: 9, closes_on_exec: false };
+    let added = [1, 0, 0, 0].map(|least| table.add(descriptor, least, 3));
+    assert_eq!(added, [Ok(1), Ok(0), Ok(2), Err(EMFILE.into())]);
+    table.remove(1);
+    assert_eq!(table.find(1), Err(EBADF.into()));
+    assert_eq!(table.add(descriptor, 0, 3), Ok(1));
+}
+
+#[test]
+fn a_call_keeps_its_description_when_the_descriptor_is_closed() {
+    let Guest { mut descriptions, mut scheduler, .. } = Guest::new();
+    let mut table = Descriptors::default();
+    let id = descriptions.add(Object::Timer, O_RDWR);
+    let descriptor = table.add(Descriptor { id, closes_on_exec: false }, 0, 9).unwrap();
+    assert_eq!(descriptions.hold(scheduler.call(), &table, descriptor), Ok(id));
+    assert!(!descriptions.drop_reference(table.remove(descriptor)));
+    assert_eq!(descriptions.hold(scheduler.call(), &table, descriptor), Ok(id));
+    assert!(descriptions.drop_reference(scheduler.end_call(0).unwrap()));
+}
+
+#[test]
+fn epoll_reports_a_level_always_an_edge_once_each_and_a_single_shot_once() {
+    const EPOLLONESHOT: u64 = 1 << 30;
+    const EPOLLET: u64 = 1 << 31;
+    for (mode, expected) in [(0, [3, 3]), (EPOLLET, [1, 1]), (EPOLLONESHOT, [1, 0])] {
+        let Guest { mut pollers, mut scheduler, .. } = Guest::new();
+        pollers.add_epoll(EPOLL);
+        pollers.watch(EPOLL, TARGET, Event { events: POLLIN | mode, data: 0 });
+        for count in expected {
+            pollers.changed(&mut scheduler, TARGET.id, POLLIN);
+            assert_eq!((0..3).filter_map(|_| pollers.take_first(EPOLL, POLLIN)).count(), count);
+        }
+    }
+}
+
+#[test]
+fn a_wanted_event_reaches_an_outer_epoll_and_ends_with_its_description() {
+    const OUTER: DescriptionId = 0;
+    let Guest { mut pollers, mut scheduler, .. } = Guest::new();
+    for (epoll, target) in [(EPOLL, TARGET), (OUTER, Target { id: EPOLL, descriptor: 4 })] {
+        pollers.add_epoll(epoll);
+        pollers.watch(epoll, target, Event { events: POLLIN, data: 0 });
+    }
+    pollers.changed(&mut scheduler, TARGET.id, POLLOUT);
+    assert_eq!(pollers.queue_length(OUTER), 0);
+    pollers.changed(&mut scheduler, TARGET.id, POLLHUP);
+    assert_eq!(pollers.queue_length(OUTER), 1);
+    pollers.forget(TARGET.id);
+    assert_eq!(pollers.queue_length(EPOLL), 0);
+}
+
+#[test]
+fn a_small_write_to_a_pipe_is_atomic() {
+    let Guest { mut descriptions, mut pollers, mut scheduler, .. } = Guest::new();
+    let mut pipes = Pipes::default();
+    pipes.add_end(&mut descriptions, INODE, O_RDWR);
+    let pipe = pipes.get_mut(INODE);
+    assert_eq!(pipe.resize(&mut pollers, &mut scheduler, 1), Ok(4096));
+    for expected in [Ok(3000), Err(EAGAIN.into())] {
+        scheduler.call().progress = 0;
+        assert_eq!(pipe.write(&mut pollers, &mut scheduler, buffer(&mut [0_u8; 3000])), expected);
+        assert_eq!(pipe.unread(), 3000);
+    }
+}
+
+#[test]
+fn a_pipe_ends_with_its_last_writer() {
+    let Guest { mut descriptions, mut pollers, mut scheduler, .. } = Guest::new();
+    let mut pipes = Pipes::default();
+    let reader = pipes.add_end(&mut descriptions, INODE, O_RDONLY);
+    assert_eq!(pipes.get(INODE).readiness(reader), 0);
+    let writers = [O_WRONLY; 2].map(|flags| pipes.add_end(&mut descriptions, INODE, flags));
+    for (writer, expected) in writers.into_iter().zip([Err(EAGAIN.into()), Ok(0)]) {
+        pipes.close_end(&mut pollers, &mut scheduler, INODE, writer);
+        let read = pipes.get_mut(INODE).read(&mut pollers, &mut scheduler, buffer(&mut 0_u8));
+        assert_eq!(read, expected);
+    }
+    assert_eq!(pipes.get(INODE).readiness(reader), POLLHUP);
+}
+
+#[test]
+fn a_short_read_drops_the_rest_of_a_datagram_but_not_of_a_stream() {
+    for (kind, expected) in [(SOCK_STREAM, [[1, 2], [3, 4]]), (SOCK_DGRAM, [[1, 2], [4, 5]])] {
+        let mut guest = Guest::new();
+        let mut sockets = guest.sockets();
+        let [sender, receiver] = sockets.open_pair(AF_UNIX, kind).unwrap();
+        for mut bytes in [[1_u8, 2, 3], [4, 5, 6]] {
+            sockets.send(sender, buffer(&mut bytes), 0, None).unwrap();
+        }
+        let mut received = [[0_u8; 2]; 2];
+        for piece in &mut received {
+            sockets.receive(receiver, buffer(piece), 0, &mut Message::default()).unwrap();
+        }
+        assert_eq!(received, expected);
+    }
+}
+
+#[test]
+fn closing_a_socket_with_unread_bytes_resets_its_peer() {
+    let mut guest = Guest::new();
+    let mut sockets = guest.sockets();
+    let [sender, receiver] = sockets.open_pair(AF_UNIX, SOCK_STREAM).unwrap();
+    sockets.send(sender, buffer(&mut 0_u8), 0, None).unwrap();
+    assert!(sockets.close(receiver).references.is_empty());
+    for stop in [ECONNRESET.into(), Stop::Action(Action::BrokenPipe)] {
+        assert_eq!(sockets.send(sender, buffer(&mut 0_u8), 0, None), Err(stop));
+    }
+}

@@ -78,6 +78,13 @@ const BANS: &[Ban] = &[
         instead: "a part owns its state: take `Facts` and narrow borrows, and return an `Action`",
     },
     Ban {
+        rule: "part",
+        words: &["Kernel"],
+        within: &["sim/guest/kernel/parts/"],
+        except: &[],
+        instead: "a part owns its state: borrow the parts that it needs, or return an `Action`",
+    },
+    Ban {
         rule: "unfinished",
         words: &["todo!", "unimplemented!"],
         within: EVERYWHERE,

@@ -96,6 +96,32 @@ const LAYERS: &[(&str, &[&str])] = &[
             "investigate",
         ],
     ),
+    (
+        "sim/guest/kernel/parts/",
+        &[
+            "clock",
+            "memory",
+            "signals",
+            "scheduler",
+            "world",
+            "breakpoints",
+            "stalls",
+            "cores",
+            "system",
+            "descriptors",
+            "pollers",
+            "locks",
+            "pipes",
+            "timers",
+            "files",
+            "processes",
+            "spaces",
+            "futexes",
+            "sockets",
+            "paths",
+            "readiness",
+        ],
+    ),
     ("sim/cli/src/", &["console", "args", "output", "help", "hosted", "commands"]),
     ("sim/campaign/search/src/", &["swarm", "shrink", "certainty"]),
     // The library only re-exports the other crates.
@@ -256,6 +282,8 @@ fn reexported<'a>(tree: &'a Tree, folder: &str) -> BTreeMap<&'a str, &'a str> {
 
 /// The absolute and the relative path by which `file` names the module of `folder`.
 fn prefixes(folder: &str, file: &str) -> [String; 2] {
+    // The guest kernel is a crate without a `src`.
+    let folder = folder.trim_start_matches("sim/guest/kernel/");
     let module = folder.rsplit("src/").next().unwrap_or_default().replace('/', "::");
     let depth = file.trim_end_matches("/mod.rs").split('/').count();
     [format!("crate::{module}"), "super::".repeat(depth)]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use detsim::check::Checker;
 use detsim::language::statements::examples;
 use detsim::language::value::Entry;
-use detsim::run::Registry;
+use detsim::run::VOCABULARY;
 use detsim_record::{Authority, Definition, Exemption, Rule, Verdict};
 
 const BEGINS: &str = "<!-- generated: ";
@@ -62,11 +62,10 @@ fn rules() -> String {
 }
 
 fn generate(topic: &str) -> String {
-    let registry = Registry::default();
     match topic {
         "rules" => rules(),
-        "workloads" => entries("workload", registry.vocabulary().workloads),
-        "nemeses" => entries("nemesis", registry.vocabulary().nemeses),
+        "workloads" => entries("workload", VOCABULARY.workloads),
+        "nemeses" => entries("nemesis", VOCABULARY.nemeses),
         "checkers" => {
             let row = |checker: &Checker| {
                 let name = checker.name();

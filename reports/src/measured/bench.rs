@@ -195,15 +195,11 @@ pub(super) fn requests(subject: &Subject) -> Table {
             .map(|it| requests.latencies.at(it).map(measured).unwrap_or_default());
         let errors = show(Unit::Share, f64::from(requests.errors().unwrap_or(0)) / 100.0);
         table.row(cells![*kind, requests.count(), offered, achieved, p50, p99, p999, max, errors]);
-        let longest = subject.samples(&format!("{kind}.outage_ns")).into_iter().reduce(f64::max);
-        outages.extend(longest.map(|nanos| (*kind, nanos)));
+        outages.push((*kind, subject.samples(&format!("{kind}.outage_ns"))));
     }
-    if outages.iter().any(|(_, nanos)| *nanos > 0.0) {
-        let shown = outages.iter().map(|&(kind, nanos)| match nanos {
-            0.0 => format!("{kind} none"),
-            f64::INFINITY => format!("{kind} never ended"),
-            _ => format!("{kind} {}", show(Unit::Time, nanos)),
-        });
+    outages.retain(|(_, runs)| !runs.is_empty());
+    if outages.iter().flat_map(|(_, runs)| runs).any(|nanos| *nanos > 0.0) {
+        let shown = outages.iter().map(|(kind, runs)| format!("{kind} {}", longest_outage(runs)));
         table.note(format!("Longest outages: {}.", Vec::from_iter(shown).join(", ")));
     }
     if subject.requests.is_empty() {
@@ -216,6 +212,16 @@ pub(super) fn requests(subject: &Subject) -> Table {
         table.note(format!("The cluster did not keep up: it served {achieved:.0} of {offered:.0} requests per second."));
     }
     table
+}
+
+/// The longest of the runs' outages, which are in nanoseconds and infinite if they never ended.
+fn longest_outage(runs: &[f64]) -> String {
+    let open = runs.iter().filter(|nanos| nanos.is_infinite()).count();
+    match runs.iter().copied().fold(0.0, f64::max) {
+        0.0 => "none".to_owned(),
+        f64::INFINITY => format!("never ended in {open} of {}", counted(runs.len(), "runs")),
+        nanos => show(Unit::Time, nanos),
+    }
 }
 
 /// The medians of the runs.
@@ -241,7 +247,7 @@ pub(super) fn medians(subject: &Subject) -> Table {
     let missed = ramps.count().saturating_sub(subject.samples("saturation_per_s").len());
     let open = subject.runs.iter().filter(|it| it.is_outage_open).count();
     if open > 0 {
-        table.note(format!("In {}, the outage was not over at the end.", counted(open, "runs")));
+        table.note(format!("In {}, an outage was not over at the end.", counted(open, "runs")));
     }
     if missed > 0 {
         table.note(format!(
@@ -271,8 +277,11 @@ pub(super) fn alerts(subject: &Subject) -> Vec<String> {
     };
     let mut sentences: Vec<String> = fired.iter().map(sentence).collect();
     let silent = Vec::from_iter(subject.runs.iter().filter(|run| run.has_silent_outage()));
-    if let Some(longest) =
-        silent.iter().filter_map(|run| run.outage).map(|(from, to)| to - from).max()
+    if let Some(longest) = silent
+        .iter()
+        .filter_map(|run| run.outage)
+        .map(|outage| outage.lasts.as_nanos() as u64)
+        .max()
     {
         sentences.push(format!(
             "An outage of up to {} raised no alert ({}).",

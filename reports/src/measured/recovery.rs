@@ -136,6 +136,8 @@ fn first_fault(run: &RunRecord) -> Option<Failure> {
 
 #[cfg(test)]
 mod tests {
+    use detsim_record::RaftRole;
+
     use super::*;
     use detsim_record::samples::{History, ms};
 

@@ -5,7 +5,7 @@ mod backup;
 
 use std::fmt::Write;
 
-use detsim_record::Outage;
+use detsim_record::{Outage, OutageSummary};
 use maud::{Markup, html};
 use serde::Serialize;
 use serde_json::{Map, json};
@@ -89,10 +89,10 @@ pub struct Row {
     pub outcome: Outcome,
     /// What happened and what clients saw, in sentences; or why it was skipped.
     pub seen: Vec<String>,
-    /// The cluster's worst outage.
-    pub outage: Option<Outage>,
-    /// The worst outage of each class of request, by the name of the class.
-    pub outages: Vec<(&'static str, Outage)>,
+    /// The outages of the cluster.
+    pub outage: Option<OutageSummary>,
+    /// The outages of each class of request, by the name of the class.
+    pub outages: Vec<(&'static str, OutageSummary)>,
     /// What was lost; `None` if nothing can be said.
     pub lost: Option<Lost>,
     /// What to change, in sentences.
@@ -134,11 +134,17 @@ pub struct Replay {
     pub command: String,
 }
 
-fn show_outage(outage: Outage) -> String {
-    match outage.lasts.as_nanos() as u64 {
-        nanos if outage.is_open() => format!("over {} s (never ended)", seconds(nanos, 1)),
+fn show_outage(OutageSummary { longest, has_open }: OutageSummary) -> String {
+    let length = match longest.lasts.as_nanos() as u64 {
         nanos @ ..1_000_000_000 => format!("{} ms", nanos / 1_000_000),
         nanos => format!("{} s", seconds(nanos, 1)),
+    };
+    if longest.is_open() {
+        format!("over {length} (never ended)")
+    } else if has_open {
+        format!("{length} (a later one never ended)")
+    } else {
+        length
     }
 }
 
@@ -150,7 +156,7 @@ impl Row {
     /// What clients saw. That includes the outage of each class of request, if any had one.
     fn sentences(&self) -> Vec<String> {
         let mut sentences = self.seen.clone();
-        if self.outages.iter().any(|(_, outage)| outage.lasts >= Outage::NOTABLE) {
+        if self.outages.iter().any(|(_, summary)| summary.longest.lasts >= Outage::NOTABLE) {
             let shown = self
                 .outages
                 .iter()
@@ -222,9 +228,12 @@ impl Report {
 
     /// One JSON object. Paths are relative to the report's folder.
     pub fn json(&self) -> String {
-        let outage = |outage: Outage| json!({"ns": outage.lasts.as_nanos() as u64, "has_ended": !outage.is_open()});
+        let outage = |OutageSummary { longest, has_open }| {
+            let nanos = longest.lasts.as_nanos() as u64;
+            json!({"ns": nanos, "has_ended": !has_open})
+        };
         let step = |row: &Row| {
-            let outages = row.outages.iter().map(|(class, worst)| (*class, outage(*worst)));
+            let outages = row.outages.iter().map(|(class, summary)| (*class, outage(*summary)));
             json!({
                 "step": row.name,
                 "outcome": row.outcome.words().0,

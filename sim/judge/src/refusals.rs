@@ -62,7 +62,7 @@ fn reason(history: &History, host: MemberIndex, at: Time, failure: &str) -> Opti
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::{App, MemberName, ProcessExit, Verdict};
+    use detsim_record::{App, FaultEvent, MemberName, ProcessExit, Verdict};
 
     use super::*;
     use crate::check::script::{Script, us};

@@ -77,9 +77,9 @@ pub struct Run {
     /// Whether Prometheus' `promtool` has evaluated them, and not detsim.
     #[serde(skip_deserializing)]
     pub is_by_promtool: bool,
-    /// When its longest outage began and ended, if that was at least [`Outage::NOTABLE`].
+    /// Its longest outage, if that was at least [`Outage::NOTABLE`].
     #[serde(skip)]
-    pub outage: Option<(u64, u64)>,
+    pub outage: Option<Outage>,
     /// Whether an outage went on until the run ended.
     pub is_outage_open: bool,
     /// When the measured period began, in nanoseconds since the run began.
@@ -120,25 +120,22 @@ impl Run {
         }
         let is_notable = |outage: &Outage| outage.lasts >= Outage::NOTABLE;
         let nanos = |outage| if is_notable(&outage) { outage.lasts.as_nanos() as f64 } else { 0.0 };
-        for (kind, outage) in &measurement.outages {
-            figures
-                .insert(format!("{kind}.outage_ns"), (!outage.is_open()).then(|| nanos(*outage)));
+        let longest = measurement.outage.map(|summary| summary.longest);
+        for (kind, summary) in &measurement.outages {
+            figures.insert(
+                format!("{kind}.outage_ns"),
+                (!summary.has_open).then(|| nanos(summary.longest)),
+            );
         }
-        let others = [
-            ("outage_ns", measurement.outage.map(nanos)),
-            ("saturation_per_s", measurement.knee()),
-        ];
+        let others = [("outage_ns", longest.map(nanos)), ("saturation_per_s", measurement.knee())];
         figures.extend(
             others.into_iter().filter(|it| it.1.is_some()).map(|it| (it.0.to_owned(), it.1)),
         );
         Run {
             seed,
             figures,
-            outage: measurement
-                .outage
-                .filter(is_notable)
-                .map(|outage| (outage.from.0, outage.until().0)),
-            is_outage_open: measurement.is_outage_open,
+            outage: longest.filter(is_notable),
+            is_outage_open: measurement.outage.is_some_and(|summary| summary.has_open),
             begins: measurement.begins,
             timeline: measurement.timeline.clone(),
             ramp: measurement.ramp.clone(),
@@ -148,11 +145,10 @@ impl Run {
 
     /// Whether it had an outage that was over before any alert would have fired.
     pub fn has_silent_outage(&self) -> bool {
-        let is_in_time = |fired: &Fired, ends: u64| {
-            self.is_outage_open || fired.at_seconds * 1_000_000_000 <= ends
-        };
-        let outage = self.outage.zip(self.alerts.as_ref());
-        outage.is_some_and(|((_, ends), alerts)| !alerts.iter().any(|it| is_in_time(it, ends)))
+        let Some((outage, alerts)) = self.outage.zip(self.alerts.as_ref()) else { return false };
+        !alerts
+            .iter()
+            .any(|fired| outage.is_open() || fired.at_seconds * 1_000_000_000 <= outage.until().0)
     }
 }
 

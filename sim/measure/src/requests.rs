@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use detsim_record::Outage;
+use detsim_record::OutageSummary;
 
 use crate::latencies::{Latencies, WHOLE};
 
@@ -102,12 +102,10 @@ impl Interval {
 pub struct Measurement {
     /// By the name of their kind, such as `put`, `write` or `all`.
     pub requests: Vec<(&'static str, Requests)>,
-    /// The cluster's longest outage.
-    pub outage: Option<Outage>,
-    /// Whether an outage of the cluster never ended.
-    pub is_outage_open: bool,
-    /// The worst outage of each kind of request.
-    pub outages: Vec<(&'static str, Outage)>,
+    /// The outages of the cluster.
+    pub outage: Option<OutageSummary>,
+    /// The outages of each kind of request.
+    pub outages: Vec<(&'static str, OutageSummary)>,
     /// When the measured period began, in nanoseconds since the run began.
     pub begins: u64,
     /// When it ended.

@@ -23,7 +23,7 @@ fn of(faults: &str) -> RunRecord {
 fn spans(record: &RunRecord) -> Vec<(FaultKind, String, String)> {
     let mut spans = Vec::new();
     let mut open: BTreeMap<u32, usize> = BTreeMap::new();
-    for event in &record.history.nemesis_events {
+    for event in record.history.nemesis_events.iter() {
         for fault_event in &event.fault_events {
             match fault_event {
                 FaultEvent::Begins(fault) => {

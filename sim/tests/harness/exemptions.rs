@@ -10,7 +10,7 @@ use detsim::loop_world;
 use detsim::run::{Setup, VOCABULARY, run};
 use detsim_record::{
     AuthCall, Blob, Call, ClientId, Command, FaultEvent, FaultKind, Finding, MemberIndex, OpId,
-    Operation, Outcome, Range, RunRecord, Time, Verdict, lasting_faults,
+    Operation, Outcome, Range, RunRecord, Time, Verdict,
 };
 
 const SEEDS: [u64; 3] = [1, 2, 3];
@@ -45,7 +45,7 @@ fn examine(exemption: Exemption, seed: u64) -> Result<(), String> {
     if !record.obligations().values().any(|it| it.exempted.contains_key(exemption.name())) {
         return Err("its use is not counted".to_owned());
     }
-    let is_its = |finding: &Finding| exemption.definition().rules.contains(&finding.rule.as_str());
+    let is_its = |finding: &Finding| exemption.rules().any(|rule| finding.is(rule));
     let waived = findings(&record, &Selection::all().without(vec![exemption]));
     let waived = waived.into_iter().find(is_its).ok_or("its scenario does not need it")?;
     step_outside(exemption, &mut record, &waived);

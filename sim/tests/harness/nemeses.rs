@@ -206,7 +206,7 @@ fn syncs_are_not_faked_during_a_membership_change() {
             loop_world(&script, seed)
         });
         let mut is_changing = false;
-        for event in &record.history.nemesis_events {
+        for event in record.history.nemesis_events.iter() {
             let what = event.what.as_str();
             if what.starts_with("member-") {
                 is_changing = ["succeeds", "fails"].iter().all(|end| !what.contains(end));

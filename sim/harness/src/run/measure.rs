@@ -7,8 +7,8 @@ use std::time::Duration;
 use detsim_judge::model::Refusal;
 use detsim_measure::{Interval, Measurement, NEVER, Requests};
 use detsim_record::{
-    Awaited, Call, History, Operation, Outage, Outcome, RequestClass, Time, event_latencies,
-    outages,
+    Awaited, Call, History, Operation, Outage, OutageSummary, Outcome, RequestClass, Time,
+    event_latencies, outages,
 };
 
 use super::script::converge::probe_read;
@@ -18,6 +18,8 @@ const TIMELINE_STEPS: u32 = 80;
 const RAMP_STEPS: u32 = 25;
 /// A shorter step would mostly show single commits of the database.
 const RAMP_STEP_MIN: Duration = Duration::from_millis(200);
+/// Clients that send no request of a class for this long have stopped trying.
+const ABANDONED: Duration = Duration::from_secs(1);
 
 /// One request, with all the attempts that its client made.
 #[derive(Clone, Copy, Debug)]
@@ -137,17 +139,15 @@ pub fn measurement(history: &History) -> Measurement {
         // Those that were due before the period can make it serve more than it was offered.
         (name, Requests { served: requests.served.min(requests.count()), ..requests })
     };
-    let rest = period.start..history.ended;
-    let of_cluster = cluster_outages(history, &rest);
+    let (outage, outages) = outage_summaries(history);
     Measurement {
         requests: RequestClass::WORDS
             .map(whole)
             .into_iter()
             .filter(|it| it.1.count() > 0)
             .collect(),
-        outage: of_cluster.iter().map(|(outage, _)| *outage).max(),
-        is_outage_open: of_cluster.iter().any(|(outage, _)| outage.is_open()),
-        outages: outages_by_class(history, &rest),
+        outage,
+        outages,
         begins: period.start.0,
         ends: period.end.0,
         timeline: steps((period.start, period.end), TIMELINE_STEPS),
@@ -165,10 +165,23 @@ fn outages_of(
     measured: &Range<Time>,
     counts: impl Fn(&Call) -> bool,
 ) -> Vec<Outage> {
-    let start = period(history, measured.end).start.min(measured.start);
-    let requests = history.operations.iter().filter(|request| counts(&request.call));
-    let mut all = outages(requests, &(start..measured.end));
+    let load = period(history, measured.end);
+    let start = load.start.min(measured.start);
+    // A prompt refusal of a wrong request is no outage. It ends none either: it may need no quorum.
+    let is_refused = |request: &Operation| {
+        !has_succeeded(request)
+            && request.outcome.as_ref().is_some_and(is_served)
+            && request.completed.since(request.invoked) < Outage::NOTABLE
+    };
+    let own = history.operations.iter().filter(|request| counts(&request.call));
+    let mut all = outages(own.filter(|request| !is_refused(request)), &(start..measured.end));
     all.retain(|outage| measured.start < outage.until());
+    if let Some(last) = all.last_mut().filter(|last| !last.has_ended) {
+        // Clients may have had no more such requests, while the cluster served their other load.
+        let later = last.until().after(ABANDONED)..load.end;
+        let mut sent = history.operations.iter().filter(|request| later.contains(&request.invoked));
+        last.has_ended = sent.any(|request| request.call.may_put() && has_succeeded(request));
+    }
     all
 }
 
@@ -179,19 +192,25 @@ pub fn cluster_outages(history: &History, measured: &Range<Time>) -> Vec<(Outage
     let of = |word, counts: fn(&Call) -> bool| {
         outages_of(history, measured, counts).into_iter().map(move |outage| (outage, word))
     };
-    let with_reads = of("read or write", |call| call.is_write() || call.is_linearizable_read());
+    let with_reads =
+        of("read or write", |call| call.is_write() || call.is_read() && call.is_linearizable());
     with_reads.chain(of("write", Call::is_write)).chain(of("put", Call::may_put)).collect()
 }
 
-/// For each class of request that clients sent, by its name: the outage that never ended, or else
-/// the longest one.
-pub fn outages_by_class(history: &History, measured: &Range<Time>) -> Vec<(&'static str, Outage)> {
+/// The outages of a run that has ended: those of the cluster, and by name those of each class of
+/// request that clients sent.
+pub fn outage_summaries(
+    history: &History,
+) -> (Option<OutageSummary>, Vec<(&'static str, OutageSummary)>) {
+    let measured = period(history, history.ended).start..history.ended;
     let probe = probe_read();
-    let worst = |(name, class): (&'static str, RequestClass)| {
-        let own = outages_of(history, measured, |call| class.contains(call) && *call != probe);
-        Some((name, Outage::worst(own)?))
+    let of_class = |(name, class): (&'static str, RequestClass)| {
+        let own = outages_of(history, &measured, |call| class.contains(call) && *call != probe);
+        Some((name, OutageSummary::of(own.iter().copied())?))
     };
-    RequestClass::WORDS.into_iter().filter_map(worst).collect()
+    let of_cluster = cluster_outages(history, &measured);
+    let of_cluster = OutageSummary::of(of_cluster.iter().map(|(outage, _)| *outage));
+    (of_cluster, RequestClass::WORDS.into_iter().filter_map(of_class).collect())
 }
 
 fn has_succeeded(operation: &Operation) -> bool {
@@ -200,7 +219,7 @@ fn has_succeeded(operation: &Operation) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::{Body, ClientId, Header, MemberIndex, Put, Reply};
+    use detsim_record::{Body, ClientId, Header, MemberIndex, OpId, Put, Reply};
 
     use super::*;
 
@@ -260,15 +279,39 @@ mod tests {
             full.operations[delete].call = Call::DeleteRange(Default::default());
         }
         let measured = measurement(&full);
-        assert_eq!(measured.outage.unwrap().lasts.as_millis(), 3_000);
-        assert!(measured.is_outage_open);
-        let shown =
-            |&(class, outage): &(_, Outage)| (class, outage.lasts.as_millis(), outage.is_open());
+        let shown = |&(class, all): &(_, OutageSummary)| {
+            (class, all.longest.lasts.as_millis(), all.has_open)
+        };
+        assert_eq!(shown(&("", measured.outage.unwrap())), ("", 3_000, true));
         let by_class: Vec<_> = measured.outages.iter().map(shown).collect();
         assert_eq!(
             by_class[..3],
             [("put", 3_000, true), ("delete", 5, false), ("write", 805, false)]
         );
+    }
+
+    #[test]
+    fn a_wrong_request_neither_begins_nor_ends_an_outage() {
+        let longest = |first| {
+            let mut history = history(&[(0, 5, first), (100, 101, '-'), (5_000, 5_005, '+')]);
+            history.operations[1].outcome = Some(Outcome::Fail(Refusal::EmptyKey.text().into()));
+            cluster_outages(&history, &(ms(0)..ms(9_000)))
+                .iter()
+                .map(|(outage, _)| outage.lasts.as_millis())
+                .max()
+        };
+        assert_eq!([longest('+'), longest('?')], [Some(5), Some(5_005)]);
+    }
+
+    #[test]
+    fn an_outage_is_open_only_if_clients_tried_until_the_end() {
+        let is_open = |gives_up| {
+            let mut history = history(&[(0, 5, '+'), (100, gives_up, '?'), (5_000, 5_005, '+')]);
+            history.operations[1].call = Call::DeleteRange(Default::default());
+            history.ended = ms(6_000);
+            outage_summaries(&history).1.iter().any(|(_, summary)| summary.has_open)
+        };
+        assert_eq!([is_open(900), is_open(4_900)], [false, true]);
     }
 
     /// The writes of the first two seconds.

@@ -76,10 +76,20 @@ impl<'a> Diagnosis<'a> {
 pub fn rank(run: &mut RunRecord) {
     for findings in [&mut run.findings, &mut run.expected] {
         findings.extend(divergence(&run.history, findings));
-        findings.sort_by_cached_key(|it| {
-            let precedence = it.known_rule().map_or(usize::MAX, Rule::precedence);
-            let is_loss = loss::lost_writes(&run.history, it).is_some();
-            (Reverse(Verdict::from(it.severity)), Reverse(is_loss), precedence, it.at)
+        findings.sort_by_cached_key(|finding| {
+            let rule = finding.known_rule();
+            let precedence = rule.map_or(usize::MAX, Rule::precedence);
+            // A rule of two checkers must give one bug the same signature in every run.
+            let is_second = rule
+                .is_some_and(|rule| rule.entry().checkers[1..].contains(&finding.checker.as_str()));
+            let is_loss = loss::lost_writes(&run.history, finding).is_some();
+            (
+                Reverse(Verdict::from(finding.severity)),
+                Reverse(is_loss),
+                precedence,
+                is_second,
+                finding.at,
+            )
         });
     }
     run.signature = run.primary().map(Finding::signature).unwrap_or_default();

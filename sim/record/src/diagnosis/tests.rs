@@ -199,3 +199,10 @@ fn every_template_makes_one_sentence_with_or_without_evidence() {
         }
     }
 }
+
+#[test]
+fn a_rule_of_two_checkers_is_named_after_the_first() {
+    let both =
+        vec![finding("log/wrong-reply", 1, &[]), finding("linearizability/wrong-reply", 2, &[])];
+    assert_eq!(ranked(stale_read(), both).signature, "linearizability/wrong-reply");
+}

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 pub use self::faults::{Faults, InstantFault, LastingFault};
 pub use self::latency::event_latencies;
 pub use self::leaders::Leadership;
-pub use self::outages::{Outage, outages};
+pub use self::outages::{Outage, OutageSummary, outages};
 pub use self::processes::{DataChange, Downtime, NewData, Processes, Shutdown, Uptime};
 pub use self::requests::RequestClass;
 use crate::{FaultKind, MemberIndex, NemesisEvent, Time};

@@ -16,7 +16,7 @@ pub struct Outage {
     pub from: Time,
     /// The first request that it held up.
     pub first: OpId,
-    /// Whether a request of the class succeeded afterwards.
+    /// Whether clients were served again afterwards.
     pub has_ended: bool,
 }
 
@@ -33,10 +33,22 @@ impl Outage {
     pub fn is_open(&self) -> bool {
         !self.has_ended && self.lasts >= Outage::NOTABLE
     }
+}
 
-    /// The longest one that is open, or else the longest of all.
-    pub fn worst(outages: impl IntoIterator<Item = Outage>) -> Option<Outage> {
-        outages.into_iter().max_by_key(|outage| (outage.is_open(), outage.lasts))
+/// What reports say of several outages. The worse of two summaries is the greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OutageSummary {
+    /// Whether one of them never ended. That need not be the longest.
+    pub has_open: bool,
+    /// The longest.
+    pub longest: Outage,
+}
+
+impl OutageSummary {
+    /// `None` if there is no outage, because there was no request.
+    pub fn of(outages: impl Iterator<Item = Outage> + Clone) -> Option<OutageSummary> {
+        let has_open = outages.clone().any(|outage| outage.is_open());
+        Some(OutageSummary { has_open, longest: outages.max()? })
     }
 }
 
@@ -51,7 +63,8 @@ pub fn outages<'a>(
     let successes = requests.iter().filter(|request| request.reply().is_some());
     let mut ends: Vec<Time> = successes.map(|request| request.completed).collect();
     let last_success = ends.iter().copied().max();
-    ends.extend(requests.iter().map(|request| request.completed.min(period.end)).max());
+    let last_try = requests.iter().map(|request| request.completed.min(period.end)).max();
+    ends.extend(last_try.filter(|_| last_success < last_try));
     ends.sort_unstable();
     ends.dedup();
     let mut waiting = requests.iter().peekable();

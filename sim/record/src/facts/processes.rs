@@ -3,7 +3,7 @@
 //! A process can end and its successor start at the same instant. So starts and ends are paired by
 //! the order of their events, never by their times.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{FaultEvent, FaultKind, MemberIndex, NemesisEvent, Operation, Time};
 
@@ -20,6 +20,8 @@ pub struct Processes {
     pub power_losses: Vec<(Time, MemberIndex)>,
     /// When hosts got other data.
     pub data_changes: Vec<DataChange>,
+    /// By host, the times of all starts, ends and changes of data. Each reply is looked up here.
+    changes: BTreeMap<MemberIndex, Vec<Time>>,
 }
 
 /// The life of one process.
@@ -116,9 +118,9 @@ impl Processes {
     /// Since when an operation's member has had the process and the data that served it. That time
     /// names the process. `None` if either changed during the operation.
     pub fn serving(&self, operation: &Operation) -> Option<Time> {
-        let host = operation.member;
-        let changes = self.starts(host).chain(self.ends(host)).chain(self.data_changed(host));
-        let last = changes.filter(|at| *at <= operation.completed).max().unwrap_or(Time::ZERO);
+        let changes = self.changes.get(&operation.member).map_or(&[][..], Vec::as_slice);
+        let earlier = &changes[..changes.partition_point(|at| *at <= operation.completed)];
+        let last = earlier.last().copied().unwrap_or(Time::ZERO);
         (last <= operation.invoked).then_some(last)
     }
 
@@ -132,7 +134,10 @@ impl Processes {
 
     pub(super) fn follow(&mut self, event: &NemesisEvent, change: &FaultEvent) {
         let at = event.at;
-        let mut replace = |host, data| self.data_changes.push(DataChange { host, at, data });
+        let mut replace = |host, data| {
+            self.changes.entry(host).or_default().push(at);
+            self.data_changes.push(DataChange { host, at, data });
+        };
         match *change {
             FaultEvent::Wiped(host) => replace(host, NewData::Wiped),
             FaultEvent::Restored(host) => replace(host, NewData::Restored),
@@ -140,12 +145,14 @@ impl Processes {
             FaultEvent::Copied { from, to } => replace(to, NewData::CopiedFrom(from)),
             FaultEvent::PowerLost(host) => self.power_losses.push((at, host)),
             FaultEvent::Started(host) => {
+                self.changes.entry(host).or_default().push(at);
                 let own = self.downtimes.iter_mut().filter(|down| down.host == host);
                 close(own.map(|down| &mut down.to), at);
                 let is_forced = event.fault_events.contains(&FaultEvent::Forced(host));
                 self.uptimes.push(Uptime { host, from: at, to: Time::NEVER, is_forced });
             }
             FaultEvent::Ended(host) => {
+                self.changes.entry(host).or_default().push(at);
                 let own = self.uptimes.iter_mut().filter(|up| up.host == host);
                 close(own.map(|up| &mut up.to), at);
                 let own = self.shutdowns.iter_mut().filter(|shutdown| shutdown.host == host);

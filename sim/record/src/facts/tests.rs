@@ -87,17 +87,17 @@ fn a_nested_read_is_proposed_but_is_no_write() {
 }
 
 #[test]
-fn an_outage_that_never_ends_is_worse_than_a_longer_one() {
+fn an_outage_that_never_ends_shows_beside_a_longer_one() {
     let mut history = started();
-    let worst = |history: &History| {
+    let summary = |history: &History| {
         let all = outages(&history.run.history.operations, &(ms(0)..ms(9_000)));
-        Outage::worst(all).map(|outage| (outage.lasts.as_millis(), outage.is_open()))
+        OutageSummary::of(all.into_iter()).map(|all| (all.longest.lasts.as_millis(), all.has_open))
     };
     let slow = history.put(0, 0, "k", "v");
     history.wrote(slow, 3_000, 2);
-    for (at, expected) in [(4_000, (3_000, false)), (4_500, (501, true))] {
+    for (at, expected) in [(4_000, (3_000, false)), (4_500, (3_000, true))] {
         let refused = history.put(0, at, "k", "v");
         history.end(refused, at + 1, Outcome::Fail(String::new()));
-        assert_eq!(worst(&history), Some(expected));
+        assert_eq!(summary(&history), Some(expected));
     }
 }

@@ -44,7 +44,7 @@ rules! {
     DamageAccepted "disk" / "damage-accepted", Safety, Cluster("6.3");
     => "Clients may have been served corrupt data{after}: {why}"
 
-    /// A restore that was interrupted does not end as it must when it is repeated.
+    /// After an interrupted restore, the retry fails for another reason than leftover files.
     RestoreRefusal "restore" / "refusal", Safety, Cluster("7.5");
     => "An interrupted restore could not be repeated{after}: {why}"
 
@@ -209,11 +209,11 @@ rules! {
         unless [ForcedNewCluster];
     => "Acknowledged writes are at risk: the log of {who} broke raft's log matching property"
 
-    /// A member's term decreases.
+    /// A member's term decreases while its process runs.
     TermMonotone "raft" / "term-monotone", Safety, Raft("figure 2");
     => "Acknowledged writes are at risk: the term of {who} went back"
 
-    /// A member's commit index decreases.
+    /// A member's commit index decreases while its process runs.
     CommitMonotone "raft" / "commit-monotone", Safety, Raft("figure 2");
     => "Acknowledged writes are at risk: the commit index of {who} went back"
 
@@ -248,7 +248,7 @@ rules! {
     => "A consistency check would fail: {who} gave different hashes for the same revision"
 
     /// A member raises CORRUPT without a cause, or NOSPACE far below its quota.
-    FalseAlarm "replicas" / "false-alarm", Safety, Cluster("8.2");
+    FalseAlarm "replicas" / "false-alarm", Safety, Cluster("8");
     /// A member raises NOSPACE, though compactions have always left it room.
     NeedlessAlarm "replicas" / "needless-alarm", Safety, Cluster("8.2");
     => "Writes were blocked for no reason{after}: {why}"
@@ -287,7 +287,7 @@ rules! {
 
     /// The leader compacts revisions within `--auto-compaction-retention`.
     CompactedEarly "flags" / "compacted-early", Safety, Cluster("8.5"),
-        unless DELAYED;
+        unless [ClockDrift];
     => "Automatic compaction removed revisions that were still within the retention{after}: \
         {why}"
 
@@ -301,7 +301,7 @@ rules! {
     TooLarge "flags" / "too-large", Safety, Api("2.10");
     => "The request size limit was not enforced: {who} acknowledged {last}"
 
-    /// Despite `--pre-vote`, a candidate raises its term again without a pre-vote.
+    /// Despite `--pre-vote`, a candidate campaigns in a higher term without a pre-vote.
     NoPreVote "flags" / "no-pre-vote", Safety, Thesis("section 9.6");
     => "A member can depose a working leader: {who} raised its term without a pre-vote"
 
@@ -318,7 +318,7 @@ rules! {
 
     // Keys, as clients see them
 
-    /// An acknowledged write has no effect in the committed log.
+    /// An acknowledged write is missing from the committed log, or has no effect there.
     LostWriteInLog "log" / "lost-write", Safety, Linearizability;
     => "[An acknowledged write was|# acknowledged writes were] lost: {first} has no effect in the \
         committed log"
@@ -604,7 +604,7 @@ rules! {
     CreatedFirst "watch" / "created-first", Safety, Api("3.2");
     => "A watch did not begin with exactly one `created` response: {last} on {who}"
 
-    /// An invalid watch is accepted.
+    /// A watch with a negative start revision is accepted.
     NotRefused "watch" / "not-refused", Safety, Api("3.2");
     => "An invalid watch was accepted: {last} on {who}"
 
@@ -635,7 +635,8 @@ rules! {
     Unique "watch" / "unique", Safety, Api("3.10");
     => "A watcher got an event twice: {last} on {who}"
 
-    /// The events of one revision arrive in separate responses.
+    /// The events of one revision arrive in separate responses, or in fragments that the watch did
+    /// not ask for.
     Atomic "watch" / "atomic", Safety, Api("3.10");
     => "A watcher got the events of one revision in separate responses: {last} on {who}"
 
@@ -645,7 +646,7 @@ rules! {
     IsCreate "watch" / "is-create", Safety, Api("3.4");
     => "A watcher got an event that does not match the write: {last} on {who}"
 
-    /// An event has a wrong previous value, or lacks one.
+    /// An event's previous value is wrong, missing or unrequested.
     PrevKv "watch" / "prev-kv", Safety, Api("3.4");
     => "A watcher got a wrong previous value with an event: {last} on {who}"
 
@@ -664,12 +665,12 @@ rules! {
     /// A member cancels a watch without a valid reason.
     CancelReason "watch" / "cancel-reason", Safety, Api("3.3");
     /// A watch ends for lack of a leader, although its member has one or it requires none.
-    NeedlessEnd "watch" / "needless-end", Safety, Api("9.2"),
+    NeedlessEnd "watch" / "needless-end", Safety, Api("9.3"),
         unless DELAYED, [SlowReader];
     => "A watch was canceled without a valid reason: {last} on {who}"
 
     /// A watch that requires a leader stays open although its member has none.
-    KeptWithoutLeader "watch" / "kept-without-leader", Safety, Api("9.2"),
+    KeptWithoutLeader "watch" / "kept-without-leader", Safety, Api("9.3"),
         unless DELAYED, [SlowReader];
     => "A watcher that requires a leader was not told that {who} had none"
 
@@ -693,11 +694,11 @@ rules! {
     StaleProclaim "elections" / "stale-proclaim", Safety, Api("10.3");
     => "A client proclaimed a value in an election that it no longer led"
 
-    /// A client owns a lock or an election again with a key that was deleted.
+    /// A contender's key is seen again after its deletion.
     CameBack "locks" | "elections" / "came-back", Safety, Api("10.1");
     => "A client held a lock or led an election again with a key that had been deleted"
 
-    /// Two owners have the same fencing token.
+    /// Two contenders have the same fencing token.
     SharedToken "locks" | "elections" / "shared-token", Safety, Api("10.1");
     /// An owner's fencing token is lower than that of an earlier owner.
     TokenWentBack "locks" | "elections" / "token-went-back", Safety, Api("10.1");
@@ -750,9 +751,9 @@ rules! {
         quota"
 
     /// A purge of old files does not start on time.
-    PurgeMissed "resources" / "purge-missed", Safety, Cluster("1.2");
+    PurgeMissed "resources" / "purge-missed", Safety, Cluster("4.2");
     /// A purge leaves more snapshot files or obsolete log segments than the flags allow.
-    FilesKept "resources" / "files-kept", Safety, Cluster("1.2");
+    FilesKept "resources" / "files-kept", Safety, Cluster("6");
     => "The disk of {who} will fill up: it kept files that it should have purged"
 
     /// After the cluster has recovered, a member still holds a pinned database, a partly received
@@ -776,16 +777,16 @@ rules! {
     ProposalKept "resources" / "proposal-kept", Safety, Cluster("4.6");
     => "The memory of {who} will fill up: it kept requests that had ended or timed out"
 
-    /// A leader has far more expiry timers than leases.
+    /// A member has more expiry timers than leases.
     LeaseTimesKept "resources" / "lease-times-kept", Safety, Detsim;
-    => "The memory of {who} will fill up: it kept far more expiry timers than leases"
+    => "The memory of {who} will fill up: it kept more expiry timers than leases"
 
     /// Events are sent to a client whose flow-control window is full.
     SentWithoutRoom "resources" / "sent-without-room", Safety, Detsim;
     /// A leader has more than 512 appends in flight to one peer.
     InflightExceeded "resources" / "inflight-exceeded", Safety, Cluster("4.1");
     /// A member accepts a write while more than 5000 committed entries wait to be applied.
-    BacklogExceeded "resources" / "backlog-exceeded", Safety, Cluster("4.6");
+    BacklogExceeded "resources" / "backlog-exceeded", Safety, Api("2.10");
     => "The memory of {who} will fill up under load: it ignored a limit of flow control"
 
     // Monitoring
@@ -871,7 +872,7 @@ rules! {
 
     /// A healthy member takes longer than two seconds plus three election timeouts to answer. Calls
     /// that copy, hash or compact the database get extra time for its size.
-    Hangs "responsiveness" / "hangs", Liveness, Raft("section 2"),
+    Hangs "responsiveness" / "hangs", Liveness, Detsim,
         unless UNAVAILABLE, DELAYED, [DeadConnection, LeaderTransfer, MembershipChange,
             ClientTimeout];
     => "A request hung though its member had a working leader: {last} on {who}"

@@ -1,8 +1,6 @@
 //! Checks that every server flag is covered by a checker rule or a scenario.
 
-use detsim::check::Checker;
 use detsim::language::flags::FLAGS;
-use detsim::language::promises::Check::*;
 use detsim::language::promises::*;
 
 #[test]

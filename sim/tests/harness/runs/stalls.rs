@@ -1,7 +1,7 @@
 //! Tests of how the runner starts, ends and replays `stall` faults, which delay single threads.
 
 use detsim::capability::{Capabilities, Capability};
-use detsim_record::{FaultKind, RunRecord, Verdict, lasting_faults};
+use detsim_record::{FaultKind, RunRecord, Verdict};
 
 use super::{FakeWorld, run_in, run_text};
 

@@ -261,8 +261,7 @@ impl Rehearsal<'_> {
     /// The run of a step with the worst verdict, and among those with the longest outage.
     fn worst(&self, step: Step, variant: Variant) -> Option<&Run> {
         let rank = |run: &&Run| {
-            let outage = run.observed.outage.map(|outage| (outage.is_open(), outage.lasts));
-            (!run.summary.verdict.is_green(), run.summary.verdict, outage)
+            (!run.summary.verdict.is_green(), run.summary.verdict, run.observed.outage)
         };
         self.runs.get(&(step, variant))?.iter().rev().max_by_key(rank)
     }

@@ -6,7 +6,8 @@ use detsim::run::measure::{self, Sample};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::words::{counted, cut, seconds};
 use detsim_record::{
-    LogEvent, LogLevel, NewData, Outage, Outcome, ProcessExit, Rule, RunRecord, Severity, Time,
+    LogEvent, LogLevel, NewData, OutageSummary, Outcome, ProcessExit, Rule, RunRecord, Severity,
+    Time,
 };
 use detsim_reports::rehearsal::Lost;
 
@@ -29,9 +30,9 @@ pub struct Observed {
     /// What clients saw, and which members exited, in sentences.
     pub seen: Vec<String>,
     /// See `Row::outage`.
-    pub outage: Option<Outage>,
+    pub outage: Option<OutageSummary>,
     /// See `Row::outages`.
-    pub outages: Vec<(&'static str, Outage)>,
+    pub outages: Vec<(&'static str, OutageSummary)>,
     /// See `Row::lost`.
     pub lost: Option<Lost>,
     /// A member exited without being asked to.
@@ -55,10 +56,7 @@ impl Observed {
             ..Observed::default()
         };
         if run.execution.has_workloads {
-            let period = measure::period(&run.history, run.history.ended);
-            let of_cluster = measure::cluster_outages(&run.history, &period);
-            observed.outage = Outage::worst(of_cluster.into_iter().map(|(outage, _)| outage));
-            observed.outages = measure::outages_by_class(&run.history, &period);
+            (observed.outage, observed.outages) = measure::outage_summaries(&run.history);
         }
         observed
     }

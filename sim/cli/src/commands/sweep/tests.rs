@@ -3,6 +3,8 @@
 use std::hash::Hasher;
 use std::path::PathBuf;
 
+use detsim_record::Severity;
+
 use detsim::trace::TraceHasher;
 use detsim_campaign::binary;
 use detsim_campaign::job::simulate;
@@ -140,13 +142,14 @@ fn runs_are_grouped_by_signature_with_the_shortest_first() {
         swept.summary.operations = operations;
         swept.summary
     };
-    let runs = [swept(1, 900, "watch/lost"), swept(2, 90, "watch/lost"), swept(3, 9, "raft/two")];
+    let runs =
+        [swept(1, 900, "watch/reliable"), swept(2, 90, "watch/reliable"), swept(3, 9, "raft/two")];
     let groups = summary::groups(&runs);
     let found: Vec<(&str, Vec<u64>)> = groups
         .iter()
         .map(|group| (group.name, group.runs.iter().map(|run| run.seed).collect()))
         .collect();
-    assert_eq!(found, [("watch/lost", vec![2, 1]), ("raft/two", vec![3])]);
+    assert_eq!(found, [("watch/reliable", vec![2, 1]), ("raft/two", vec![3])]);
     assert!(groups[0].runs[0].command.ends_with(" replay swarm --seed 2"));
 }
 
@@ -155,20 +158,16 @@ fn a_failed_determinism_check_does_not_hide_a_safety_violation() {
     let checked = |verdict| {
         let mut record = RunRecord::of(NAME, 1);
         if verdict == Verdict::Safety {
-            record.findings.push(Finding {
-                checker: "watch".to_owned(),
-                rule: "lost".to_owned(),
-                severity: Severity::Safety,
-                explanation: String::new(),
-                operations: Vec::new(),
-                members: Vec::new(),
-                at: detsim_record::Time::NEVER,
-            });
+            record.findings.push(Finding::of(
+                Rule::Reliable,
+                String::new(),
+                detsim_record::Time::NEVER,
+            ));
         }
         add_determinism_finding(&mut record, String::new());
         assert_eq!(record.findings.last().map(|it| it.severity), Some(Severity::Harness));
         (record.verdict, record.signature)
     };
-    assert_eq!(checked(Verdict::Safety), (Verdict::Safety, "watch/lost".to_owned()));
+    assert_eq!(checked(Verdict::Safety), (Verdict::Safety, "watch/reliable".to_owned()));
     assert_eq!(checked(Verdict::Passed), (Verdict::Harness, "determinism/trace-hash".to_owned()));
 }

@@ -35,7 +35,7 @@ pub fn unexplained_failure(history: &History) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::MemberIndex;
+    use detsim_record::{FaultEvent, MemberIndex};
 
     use super::*;
     use crate::check::script::{Script, found_one, get};

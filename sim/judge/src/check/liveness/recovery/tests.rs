@@ -1,6 +1,6 @@
 //! Tests of the recovery checker, on clusters that do and do not recover.
 
-use detsim_record::{Alarm, AlarmEntry, Applied, Body, Command, Committed};
+use detsim_record::{Alarm, AlarmEntry, Applied, Body, Command, Committed, Severity};
 
 use super::*;
 use crate::check::script::{Script, get, put, us};

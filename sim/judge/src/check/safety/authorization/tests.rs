@@ -1,6 +1,6 @@
 //! Handwritten histories of permitted and forbidden requests.
 
-use detsim_record::{OpId, Put, Right, Watch, WatchMessage};
+use detsim_record::{FaultEvent, OpId, Put, Right, Watch, WatchMessage};
 
 use super::*;
 use crate::check::script::{Script, found_one, get, kv, put};

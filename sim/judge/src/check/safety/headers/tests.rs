@@ -1,8 +1,8 @@
 //! Handwritten headers and key-value pairs: consistent ones, and a violation of each rule.
 
 use detsim_record::{
-    Blob, Body, Event, FaultKind, KeyValue, NemesisEvent, OpId, Outcome, Put, Range, RangeReply,
-    Txn, TxnOp, TxnOpReply, TxnReply, Watch, WatchMessage,
+    Blob, Body, Event, FaultEvent, FaultKind, KeyValue, NemesisEvent, OpId, Outcome, Put, Range,
+    RangeReply, Txn, TxnOp, TxnOpReply, TxnReply, Watch, WatchMessage,
 };
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use detsim_record::{
     Blob, Body, DeleteRange, Effect, Event, Fault, FaultEvent, FaultKind, KeyValue, LinkEnd,
-    MemberIndex, Put, RaftState, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
+    MemberIndex, Put, RaftState, Severity, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
 
 use super::*;

@@ -10,6 +10,7 @@ use detsim::language::value::Entry;
 use detsim::run::VOCABULARY;
 use detsim_record::{Authority, Definition, Exemption, Rule, Verdict};
 
+const RULES_PAGE: &str = "rules.md";
 const BEGINS: &str = "<!-- generated: ";
 const ENDS: &str = "<!-- end -->";
 
@@ -69,7 +70,7 @@ fn generate(topic: &str) -> String {
         "checkers" => {
             let row = |checker: &Checker| {
                 let name = checker.name();
-                [format!("[`{name}`](rules.md#{name})"), checker.description().to_owned()]
+                [format!("[`{name}`]({RULES_PAGE}#{name})"), checker.description().to_owned()]
             };
             table(["checker", "checks"], Checker::ALL.iter().map(row))
         }

@@ -30,6 +30,9 @@ pub fn services(run: &RunRecord, lives: &MemberTimelines) -> Vec<Vec<Service>> {
             of_member.push(operation);
         }
     }
+    for of_member in &mut requested {
+        of_member.sort_by_key(|request| request.invoked);
+    }
     let of_member = |(member, requested): (MemberIndex, &Vec<&Operation>)| {
         let ready = run.internals.ready.iter().filter(|ready| ready.member == member);
         let ready: Vec<u64> = ready.map(|ready| ready.at.0).collect();

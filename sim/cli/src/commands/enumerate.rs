@@ -542,8 +542,8 @@ mod tests {
             let mut record = simulate(&point, 1);
             compare(&reference, &mut record);
             assert_eq!(record.verdict, Verdict::Passed, "{}: {}", point.name, record.signature);
-            let starts = record.history.nemesis_events.iter();
-            let starts = starts.filter(|event| event.what.starts_with("start")).count();
+            let starts =
+                record.history.facts().processes.starts(detsim_record::MemberIndex(0)).count();
             assert_eq!(starts, if has_crashed(&record) { 2 } else { 1 }, "{}", point.name);
             crashed += usize::from(has_crashed(&record));
         }

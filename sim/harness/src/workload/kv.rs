@@ -6,8 +6,7 @@ use detsim_language::value::{Entry, Settings, ValueType};
 use detsim_record::{Blob, Call, Operation, Outcome, Put, Range};
 
 use super::generator::ValueGenerator;
-use super::{Clients, ROUND, Workload};
-use crate::faults::nemesis::parameter;
+use super::{Clients, ROUND, Workload, parameter};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {

@@ -29,10 +29,20 @@ use std::time::Duration;
 
 use detsim_judge::model::Refusal;
 use detsim_kernel::seed::{Draw, Stream};
-use detsim_language::value::{Entry, Settings};
+use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{Call, MemberIndex, Operation, Outcome, Time, WatchMessage};
 
 pub use self::monitor::Scraper;
+
+/// A parameter of a workload or a nemesis, with its default value.
+pub const fn parameter(
+    name: &'static str,
+    kind: ValueType,
+    default: &'static str,
+    meaning: &'static str,
+) -> Parameter {
+    Parameter { name, kind, default, meaning }
+}
 
 /// The name of the workload that exists only to be measured.
 pub const KV: &str = kv::ENTRY.name;

@@ -1,6 +1,7 @@
 //! The history: client operations with their times and outcomes, and the harness's actions.
 
 mod app;
+mod facts;
 mod load;
 mod nemesis_event;
 mod process;
@@ -10,10 +11,11 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub use self::app::*;
+pub use self::facts::*;
 pub use self::load::Load;
 pub use self::nemesis_event::*;
 pub use self::process::{Release, ServerProcess};
-use super::{Call, Facts, MemberIndex, NemesisLog, OpId, Outcome, Reply, Time, WatchMessage};
+use super::{Call, MemberIndex, OpId, Outcome, Reply, Time, WatchMessage};
 
 /// A logical client: a process in Jepsen's sense, sequential. After an unknown outcome it is
 /// retired, and its successor has a new number.

@@ -5,6 +5,8 @@
 //! An entry says what the rule finds. Then come its checker and name, its severity, its source, and
 //! the exemptions that may waive it. `=>` gives the [sentence](super::Entry::sentence) for the
 //! rules above it.
+//!
+//! Long because the order of all rules is one decision.
 
 use super::Exemption::{self, *};
 use super::{Authority, Entry};

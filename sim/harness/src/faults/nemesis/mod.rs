@@ -16,6 +16,7 @@ use detsim_language::value::{Entry, Parameter, Settings, ValueType, meant};
 use detsim_record::MemberIndex;
 
 use self::view::View;
+pub use crate::workload::parameter;
 
 /// A fault's actions, each with its offset from the fault's start.
 pub type Parts = Vec<(Duration, Action)>;
@@ -45,11 +46,6 @@ pub const TARGETS: Parameter = choice(
 const USUAL_PARAMETERS: &[Parameter] = &[TARGETS, EVERY, FOR];
 
 type Text = &'static str;
-
-/// A parameter with its default value.
-pub const fn parameter(name: Text, kind: ValueType, default: Text, meaning: Text) -> Parameter {
-    Parameter { name, kind, default, meaning }
-}
 
 /// A parameter that lists words, of which each fault draws one.
 pub const fn choice(name: Text, words: &'static [Text], default: Text, meaning: Text) -> Parameter {

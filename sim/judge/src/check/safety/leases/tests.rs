@@ -2,7 +2,7 @@
 
 use detsim_record::{
     Blob, Event, FaultEvent, FaultKind, KeyValue, MemberIndex, OpId, Put, RaftRole, RaftState,
-    Range, RangeReply, Ready, ServerProcess, Time, Watch, WatchMessage,
+    Range, RangeReply, Ready, Time, Watch, WatchMessage,
 };
 
 use super::*;
@@ -384,8 +384,7 @@ fn a_denial_while_the_leader_of_its_term_replays_its_log_has_that_rule_too() {
         attach(&mut script, S, "0", 2);
         look(&mut script, 2 * S, -1);
         let member = MemberIndex(1);
-        script.history.processes =
-            vec![ServerProcess { member, started: us(started), ..ServerProcess::default() }];
+        script.nemesis_event(started, 1, &[FaultEvent::Started(member)]);
         script.internals.raft =
             vec![RaftState { member, term: 2, role: RaftRole::Leader, ..follower(0, 1) }];
         script.internals.ready = vec![Ready { at: us(ready), member }];

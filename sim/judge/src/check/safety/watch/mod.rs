@@ -10,6 +10,7 @@ mod require_leader;
 mod state;
 #[cfg(test)]
 mod tests;
+mod words;
 
 use std::collections::BTreeMap;
 

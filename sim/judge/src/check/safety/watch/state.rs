@@ -7,6 +7,7 @@ use detsim_record::{
     Watched,
 };
 
+use super::words::{describe_change, describe_event, show};
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::Timeline;
 use crate::check::support::describe;
@@ -562,42 +563,5 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 format!("it was cancelled for compaction up to {compacted}, which never happened");
             self.violate(Rule::CancelReason, watched.at, &text);
         }
-    }
-}
-
-fn show(message: &WatchMessage) -> String {
-    let mut parts = vec![format!("revision {}", message.revision)];
-    for (name, is_set) in [
-        ("created", message.created),
-        ("canceled", message.canceled),
-        ("progress", message.progress),
-        ("fragment", message.fragment),
-    ] {
-        if is_set {
-            parts.push(name.to_owned());
-        }
-    }
-    if message.compact_revision != 0 {
-        parts.push(format!("compact revision {}", message.compact_revision));
-    }
-    if !message.cancel_reason.is_empty() {
-        parts.push(format!("{:?}", message.cancel_reason));
-    }
-    parts.extend(message.events.iter().take(2).map(describe_event));
-    format!("[{}]", parts.join(", "))
-}
-
-fn describe_event(event: &Event) -> String {
-    describe_kind(event.is_delete, &event.kv)
-}
-
-fn describe_change(change: &Change) -> String {
-    describe_kind(change.is_delete, &change.kv)
-}
-
-fn describe_kind(is_delete: bool, kv: &KeyValue) -> String {
-    match is_delete {
-        true => format!("the delete of {:?} at revision {}", kv.key, kv.mod_revision),
-        false => format!("the put of {}", describe::key_value(kv)),
     }
 }

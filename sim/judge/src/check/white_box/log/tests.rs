@@ -367,7 +367,8 @@ fn a_member_knows_the_members_that_it_has_applied() {
     });
     check("membership/wrong-list", [1, 2], |it, count| {
         it.script.internals.committed.clear();
-        it.script.nemesis_event(1, 0, &[FaultEvent::Forced(MemberIndex(0))]);
+        let member = MemberIndex(0);
+        it.script.nemesis_event(1, 0, &[FaultEvent::Started(member), FaultEvent::Forced(member)]);
         lists(it, count);
     });
 }

@@ -215,6 +215,8 @@ messages! {
         /// The host is that of a server. It has only IPv4 and no `/proc`, and all its connections
         /// go through the world.
         pub is_minimal: bool,
+        /// It shares its host with a server.
+        pub is_sidecar: bool,
         /// The ID of its user and its group.
         pub user: u32,
         /// Its working directory.
@@ -342,13 +344,6 @@ messages! {
         pub entries: Vec<Entry>,
         /// Of `Execute`.
         pub executable: Option<Executable>,
-    }
-}
-
-impl Program {
-    /// Whether it shares its host with a server. Only such programs run as root.
-    pub const fn is_sidecar(&self) -> bool {
-        self.user == 0
     }
 }
 

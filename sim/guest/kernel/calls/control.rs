@@ -118,7 +118,7 @@ impl Kernel {
         // etcd and bbolt take no locks that belong to a process.
         let on_host = self.files.handle(id).filter(|_| !matches!(wanted.owner, Owner::Process(_)));
         if let Some(handle) = on_host
-            && self.program.is_sidecar()
+            && self.program.is_sidecar
         {
             self.lock_on_host(handle, wanted.kind, waits)?;
         }

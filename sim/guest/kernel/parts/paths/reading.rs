@@ -150,7 +150,7 @@ impl PathCalls<'_> {
         const HEAD: u64 = 19;
         if let Node { path, position: 0, .. } = self.node(id)? {
             let path = path.clone();
-            if path == "/proc" && self.program.is_sidecar() {
+            if path == "/proc" && self.program.is_sidecar {
                 self.world.note_refusal(self.scheduler.now(), "show the member's process in /proc");
             }
             self.node(id)?.entries = match self.find_special(path, true)? {

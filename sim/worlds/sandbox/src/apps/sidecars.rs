@@ -75,7 +75,7 @@ impl<W: OnKernel> WithApps<W> {
         command.files.extend(files);
         command.hostname = Some(hostname);
         let userland = command.userland.get_or_insert_default();
-        (userland.tools, userland.is_root) = (tools, true);
+        (userland.tools, userland.is_sidecar) = (tools, true);
     }
 
     pub(super) fn listen_for_commands(&mut self, app: MemberIndex) {

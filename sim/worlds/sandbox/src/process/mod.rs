@@ -130,6 +130,7 @@ impl Command {
         let program = Program {
             executable,
             is_minimal: self.userland.is_none(),
+            is_sidecar: files.tree.is_sidecar(),
             user: files.tree.user(),
             directory: format!("/{directory}"),
             arguments: [&[name.to_owned()], &self.arguments[..]].concat(),
@@ -448,7 +449,7 @@ impl Process {
             Call::Locked { handle } => _ = self.files.lock(handle, Some(true)),
             Call::Release { handle } => self.files.release(handle),
             Call::Bind { address, .. }
-                if address.port == CLIENT_PORT && self.files.tree.user() == 0 =>
+                if address.port == CLIENT_PORT && self.files.tree.is_sidecar() =>
             {
                 self.calls.clear();
                 let what = "check an etcd that a script starts without `systemctl`";

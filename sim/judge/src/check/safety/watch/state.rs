@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Blob, Call, Event, History, KeyValue, Operation, Outcome, Rule, Time, Watch, WatchMessage,
-    Watched,
+    Blob, Call, Event, History, KeyValue, Operation, Outcome, Rule, Time, Watch, Watched,
 };
 
 use super::words::{describe_change, describe_event, show};

@@ -102,8 +102,8 @@ pub struct Userland {
     pub named: Vec<String>,
     /// Commands that come before those in the user's `PATH`, with their paths on the machine.
     pub tools: BTreeMap<String, PathBuf>,
-    /// Its processes run as root.
-    pub is_root: bool,
+    /// It shares its host with a server, and its processes run as root.
+    pub is_sidecar: bool,
 }
 
 impl Userland {
@@ -112,7 +112,7 @@ impl Userland {
         [
             format!("PATH=/{COMMANDS}:/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin"),
             format!("HOME=/{HOME}"),
-            format!("USER={}", if self.is_root { "root" } else { "detsim" }),
+            format!("USER={}", if self.is_sidecar { "root" } else { "detsim" }),
             // Otherwise Python's lines would reach the log late, or never if it is killed.
             "PYTHONUNBUFFERED=1".to_owned(),
         ]

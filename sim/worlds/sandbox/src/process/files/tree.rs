@@ -112,8 +112,13 @@ impl Tree {
         tree
     }
 
+    pub fn is_sidecar(&self) -> bool {
+        self.userland.as_ref().is_some_and(|userland| userland.is_sidecar)
+    }
+
+    /// A sidecar runs as root.
     pub fn user(&self) -> u32 {
-        if self.userland.as_ref().is_some_and(|it| it.is_root) { 0 } else { layout::USER }
+        if self.is_sidecar() { 0 } else { layout::USER }
     }
 
     pub fn put(&mut self, path: String, content: Bytes) {

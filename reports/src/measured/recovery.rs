@@ -13,7 +13,7 @@ const STALLED: u64 = 3;
 /// How a cluster got over a fault; times are in nanoseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// The longest outage of writes until one that was invoked after the fault succeeds; `None` if
+    /// The longest outage of puts until one that was invoked after the fault succeeds; `None` if
     /// none does. It is 0 if no remaining member stalled or failed a request meanwhile.
     pub outage: Option<u64>,
     /// Whether the fault hit the leader, if observable.
@@ -27,7 +27,8 @@ impl Recovery {
     pub fn of(run: &RunRecord) -> Option<Recovery> {
         let history = &run.history;
         let fault = first_fault(run)?;
-        let writes = history.operations.iter().filter(|request| request.call.is_write());
+        // A full database still accepts deletes.
+        let writes = history.operations.iter().filter(|request| request.call.may_put());
         let outage = first_success(writes.clone(), fault.at).map(|recovered| {
             if !is_interrupted(run, &fault, recovered) {
                 return 0;
@@ -151,6 +152,15 @@ mod tests {
         assert_eq!(Recovery::of(&history.run), None, "nothing broke");
         history.stops(2_000, &[0], "kill n1");
         assert_eq!(Recovery::of(&history.run).unwrap().outage, Some(500_000_000));
+    }
+
+    #[test]
+    fn a_delete_is_no_recovery() {
+        let mut history = History::new(2);
+        history.stops(1_000, &[1], "kill n2");
+        let delete = history.delete(0, 2_000, "k", "");
+        history.deleted(delete, 2_005, 1, 0);
+        assert_eq!(Recovery::of(&history.run).unwrap().outage, None);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! checked nothing is reported as undecided, unless it is exempt. With `--strict`, so is each run
 //! that was skipped, hit an accepted defect or has a remark.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -142,6 +143,19 @@ pub struct Gate {
 }
 
 impl Gate {
+    /// A run with the verdict that `--strict` and `--fail-on-remarks` give it. Unlike the other
+    /// demands, they need not wait for the other runs.
+    pub fn as_demanded<'a>(&self, record: &'a RunRecord, choice: &Choice) -> Cow<'a, RunRecord> {
+        let has_remarks = !record.remarks.is_empty();
+        let is_plain_pass = record.verdict == Verdict::Passed && !has_remarks;
+        let mut record = Cow::Borrowed(record);
+        if self.demands.is_strict && !is_plain_pass || self.demands.fails_on_remarks && has_remarks
+        {
+            self.judge_one(record.to_mut(), choice);
+        }
+        record
+    }
+
     /// Makes the runs undecided that fall short, and returns the worst verdict.
     pub fn judge(&self, runs: &mut [RunSummary], choice: &Choice) -> Verdict {
         self.judge_tests(runs, |scenario| choice.test(scenario))

@@ -1,7 +1,9 @@
 //! Does one run: makes its world, runs its scenario there, and has the record judged.
 #![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
+#![allow(clippy::disallowed_methods, reason = "it waits for the judge, after the run")]
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use detcd_os::usage::thread_cpu_time;
@@ -16,6 +18,8 @@ use detsim::world::{Simulation, World, WorldError, WorldEvent};
 /// Each time that a run's clock has advanced by this much, the run reports its progress, and may be
 /// abandoned. Members can work for long without an event for the runner.
 const STEP: Duration = Duration::from_millis(100);
+/// With this many operations and watch responses, the checkers may work for seconds.
+const LONG_HISTORY: usize = 20_000;
 
 /// One run to do. If a signal arrives, it is abandoned: it is undecided, and is not checked.
 #[derive(Clone, Copy, Debug)]
@@ -136,7 +140,7 @@ fn execute<T: Default>(
         if let Some(simulation) = world.simulation_mut().filter(|_| keep == Keep::Trace) {
             simulation.keep_trace();
         }
-        let record = judged(&setup, world.as_mut(), supervisor);
+        let record = judged(&setup, choice, world.as_mut(), supervisor);
         let seen = world.simulation().map(|it| look(it, world.members().len()));
         Ok::<_, WorldError>((record, seen.unwrap_or_default()))
     }));
@@ -162,7 +166,7 @@ fn execute<T: Default>(
         }
         guests = world.simulation().map_or(guests, Simulation::guest_cpu_time);
     }
-    record.cpu_ns = (thread_cpu_time().saturating_sub(began) + guests).as_nanos() as u64;
+    record.cpu_ns += (thread_cpu_time().saturating_sub(began) + guests).as_nanos() as u64;
     record.remarks.extend(remarks_on_setup(job.scenario, choice, &record));
     record.recorded_by = Some(binary::build());
     record.binary = binary::digest().to_owned();
@@ -185,7 +189,12 @@ pub fn remarks_on_setup(scenario: &Loaded, choice: &Choice, record: &RunRecord) 
     choice.replacement.iter().cloned().chain(changed).collect()
 }
 
-fn judged(setup: &Setup<'_>, world: &mut dyn World, supervisor: &mut Supervisor<'_>) -> RunRecord {
+fn judged(
+    setup: &Setup<'_>,
+    choice: &Choice,
+    world: &mut dyn World,
+    supervisor: &mut Supervisor<'_>,
+) -> RunRecord {
     let reason = "the run was abandoned".to_owned();
     let mut is_abandoned = false;
     let record = run::record(registry(), setup, world, &mut |world, until| {
@@ -197,7 +206,30 @@ fn judged(setup: &Setup<'_>, world: &mut dyn World, supervisor: &mut Supervisor<
     if is_abandoned {
         return RunRecord { verdict: Verdict::Undecided, reason, ..record };
     }
-    registry().judge(record)
+    let length = record.history.operations.len() + record.history.watched.len();
+    if length < LONG_HISTORY || choice.has_audience() {
+        return registry().judge(record);
+    }
+    judge_until_interrupted(record).unwrap_or_else(|| RunRecord {
+        verdict: Verdict::Undecided,
+        reason,
+        ..unrun(setup)
+    })
+}
+
+/// Checkers cannot be stopped, so they get a thread that is left behind if a signal arrives.
+fn judge_until_interrupted(record: RunRecord) -> Option<RunRecord> {
+    let judge = thread::spawn(|| {
+        let judged = registry().judge(record);
+        RunRecord { cpu_ns: thread_cpu_time().as_nanos() as u64, ..judged }
+    });
+    while !judge.is_finished() {
+        if interrupt::is_requested() {
+            return None;
+        }
+        thread::sleep(Duration::from_millis(5));
+    }
+    Some(judge.join().unwrap_or_else(|panic| resume_unwind(panic)))
 }
 
 /// The record of a run in which the harness itself failed.

@@ -292,7 +292,22 @@ pub fn main_with(registry: Registry, provider: Provider) -> ExitCode {
         }
         error.exit()
     });
+    remove_old_junit(&matches);
     execute(Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
+}
+
+/// A command can end before it writes its report. A CI server must not find an older one then.
+fn remove_old_junit(matches: &clap::ArgMatches) {
+    if let Ok(Some(file)) = matches.try_get_one::<PathBuf>("junit")
+        && file.symlink_metadata().is_ok_and(|found| found.is_file())
+        && std::fs::read_to_string(file).is_ok_and(|text| text.contains("<testsuite"))
+    {
+        // If it cannot be replaced either, the command says so.
+        let _ = std::fs::remove_file(file);
+    }
+    if let Some((_, inner)) = matches.subcommand() {
+        remove_old_junit(inner);
+    }
 }
 
 fn execute(cli: Cli) -> ExitCode {

@@ -212,7 +212,8 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     campaign.run(&series, None, compared, |point, record| {
         let again = results.add(&record, point.command(command, &choice));
         if format.json {
-            console::suspend(|| println!("{}", json_line(&record, again)));
+            let demanded = campaign.gate.as_demanded(&record, &choice);
+            console::suspend(|| println!("{}", json_line(&demanded, again)));
         }
         record.verdict
     });

@@ -74,7 +74,7 @@ pub(crate) fn serve(command: Serve) -> Result<u8, Usage> {
         format.say(&keep_run(&folder, &record, &mut summary)?);
     }
     if format.json {
-        println!("{}", json_line(&record, &summary.command));
+        println!("{}", json_line(&gate.as_demanded(&record, &choice), &summary.command));
     }
     let runs = &mut [summary];
     let verdict = gate.judge(runs, &choice);

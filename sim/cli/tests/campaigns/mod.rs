@@ -193,3 +193,19 @@ fn the_options_that_test_internals_are_listed_only_on_request() {
     let listed = |line| workdir.check(line, 0, &["client-timeout="]).lines().count();
     assert_eq!(listed("list options --all"), listed("list options") + 10);
 }
+
+#[test]
+fn neither_json_nor_an_old_junit_report_is_greener_than_the_command() {
+    let workdir = workdir("greener");
+    let ended = |line: &str| spawn(&workdir, line).wait_with_output().unwrap();
+    workdir.write("idle", "cluster n1\nstart n1\n");
+    for command in ["run", "sweep"] {
+        let output = ended(&format!("{command} idle --seeds 1..1 --strict --json --junit it.xml"));
+        let first: Value =
+            Deserializer::from_slice(&output.stdout).into_iter().next().unwrap().unwrap();
+        assert_eq!(first["verdict"], "undecided", "{command}");
+    }
+    assert!(workdir.0.join("it.xml").exists());
+    assert_eq!(ended("run missing --junit it.xml").status.code(), Some(2));
+    assert!(!workdir.0.join("it.xml").exists());
+}

@@ -111,7 +111,8 @@ impl<'a> Output<'a> {
             explain: command_on_run("explain", loaded, record, self.choice),
         });
         if self.form == OutputFormat::Json {
-            console::suspend(|| println!("{}", json_line(record, &summary.command)));
+            let demanded = self.campaign.gate.as_demanded(record, self.choice);
+            console::suspend(|| println!("{}", json_line(&demanded, &summary.command)));
         }
         self.requested.add(&summary, &requests::reached(record));
         self.runs.push(summary);

@@ -259,7 +259,8 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, campaign: &
         }
         let again = recorder.add(swept, record.as_deref());
         if let Some(record) = record.filter(|_| is_json) {
-            console::suspend(|| println!("{}", json_line(&record, again)));
+            let demanded = campaign.gate.as_demanded(&record, &suite.choice);
+            console::suspend(|| println!("{}", json_line(&demanded, again)));
         }
         verdict
     });

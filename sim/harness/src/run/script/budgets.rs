@@ -25,11 +25,13 @@ struct Measured {
     text: String,
     /// The request that shows it, and when it exceeded the limit.
     evidence: Option<(OpId, Time)>,
+    /// Whether an outage still goes on, and so may yet exceed the limit.
+    is_open: bool,
 }
 
 impl Measured {
     fn new(rule: &'static str, is_within: bool, text: String) -> Measured {
-        Measured { broken: (!is_within).then_some(rule), text, evidence: None }
+        Measured { broken: (!is_within).then_some(rule), text, evidence: None, is_open: false }
     }
 
     /// Adds the rates. A latency says little about a load that was not served, so that fails too.
@@ -95,14 +97,15 @@ fn measure(limit: Limit, history: &History, period: &Range<Time>, now: Time) -> 
                 .under(&load(of, measured)?)
         }
         Limit::Outage { below } => {
-            let (outage, what) =
-                cluster_outages(history, &(period.start..now)).into_iter().max()?;
+            let all = cluster_outages(history, &(period.start..now));
+            let is_open = all.iter().any(|(outage, _)| outage.is_open());
+            let (outage, what) = all.into_iter().max()?;
             let Outage { lasts, from, first, .. } = outage;
             let long = show(lasts.as_nanos() as u64);
             let open = if outage.is_open() { ", and none has since" } else { "" };
             let text = format!("no {what} succeeded for {long}, from {} on{open}", show(from.0));
             let evidence = Some((first, from.after(below)));
-            Measured { evidence, ..Measured::new("outage", lasts < below, text) }
+            Measured { evidence, is_open, ..Measured::new("outage", lasts < below, text) }
         }
         Limit::Errors { of, below } => {
             let requests = requests(of)?;
@@ -146,7 +149,7 @@ pub fn expect_budget(runner: &mut Runner<'_>, budget: &Budget) -> Result<(), Sto
     runner.history.load.unsent.extend(runner.traffic.unsent(now));
     let measured = measure(budget.limit, &runner.history, &period, now);
     runner.history.load.unsent.truncate(recorded);
-    let Measured { broken, text, evidence } = measured.unwrap_or_else(|| {
+    let Measured { broken, text, evidence, is_open } = measured.unwrap_or_else(|| {
         let why = "no such request was answered in the measured time: that needs a `workload`, a \
                    `run`, and a cluster that serves";
         Measured::new("unmeasured", false, why.to_owned())
@@ -167,6 +170,10 @@ pub fn expect_budget(runner: &mut Runner<'_>, budget: &Budget) -> Result<(), Sto
     execution.budgets.push(result);
     let Some(rule) = broken else {
         execution.met.push(format!("`expect {budget}` holds: {text}"));
+        if is_open {
+            let why = "held only so far: an outage had not ended at that line";
+            runner.omissions.leave_out(&format!("expect {budget}"), why);
+        }
         return Ok(());
     };
     let what = format!("`expect {budget}` does not hold: {text}");

@@ -322,11 +322,13 @@ fn lasts(band: &Band, at: u64) -> bool {
 pub fn checks(run: &RunRecord) -> Markup {
     let undecided = run.checks.iter().filter(|check| check.undecided);
     let undecided: Vec<String> = undecided
-        .map(|check| format!("{}: search limit reached, neither passed nor failed", check.checker))
+        .map(|check| {
+            format!("{}: some answers are unknown, so it neither passed nor failed", check.checker)
+        })
         .collect();
     let not_checked = [run.not_checked.as_slice(), &undecided].concat();
     let lists = [("Checked", "yes", &run.checked), ("Not checked", "no", &not_checked)];
-    let rules = run.obligations();
+    let (rules, waivers) = (run.obligations(), run.waivers());
     html! {
         section.checks {
             @for (title, class, lines) in lists {
@@ -338,6 +340,12 @@ pub fn checks(run: &RunRecord) -> Markup {
             }
         }
         (obligations::section(rules.iter().map(|(rule, it)| (rule.as_str(), *it))))
+        @if !waivers.is_empty() {
+            details {
+                summary { "The event behind each waiver (" (waivers.len()) ")" }
+                ul { @for line in &waivers { li { (line) } } }
+            }
+        }
     }
 }
 

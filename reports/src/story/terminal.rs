@@ -108,6 +108,7 @@ fn checks(text: &mut String, run: &RunRecord, detail: Detail) {
         let all = [
             ("checked", &run.checked),
             ("obligations", &exempted),
+            ("waived", &run.waivers()),
             ("not checked", &run.not_checked),
         ];
         for (word, lines) in all {

@@ -21,6 +21,8 @@ mod guides;
 #[cfg(test)]
 mod histories;
 #[cfg(test)]
+mod lies;
+#[cfg(test)]
 mod nights;
 #[cfg(test)]
 mod profiles;

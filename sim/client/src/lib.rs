@@ -499,7 +499,6 @@ impl Clients {
     fn end(&mut self, sockets: &mut impl Sockets, op: OpId, result: &Result<(), CallError>) {
         let mut pending = self.remove(sockets, op);
         let outcome = match (result, std::mem::replace(&mut pending.awaited, Awaited::Reply)) {
-            (Ok(()), Awaited::Watch(watch)) => watch.closed(),
             (Ok(()), Awaited::Snapshot(name, chunks)) => {
                 return self.events.push_back(ClientEvent::Saved(op, name, chunks));
             }

@@ -481,6 +481,8 @@ pub trait Backups {
     -> Result<(), WorldError>;
     /// Imports an external snapshot as if a client had saved it. Returns its content and size.
     fn import(&mut self, backup: &str, origin: &Origin) -> Result<(Imported, u64), WorldError>;
+    /// What a saved snapshot holds; `None` if it cannot be read.
+    fn backup_content(&mut self, backup: &str) -> Option<Imported>;
     /// The status of a saved snapshot, or the tool's exit status if it cannot read the file.
     fn backup_status(&mut self, backup: &str) -> Result<Result<BackupStatus, Exit>, WorldError>;
     /// Damages a saved snapshot.

@@ -3,9 +3,12 @@
 //!
 //! The run is then undecided, even if the scenario tolerates or expects the exit. What may follow
 //! from that failure is no finding either. Violated guarantees and assertions remain findings.
+//!
+//! A refusal that the process has outlived is no excuse, but only a remark on its failure.
 
 use detsim_record::{
-    Deviation, Finding, History, MemberIndex, Observed, Refused, Rule, RunRecord, Time, words,
+    App, Claim, Deviation, Finding, History, MemberIndex, Observed, Refused, Rule, RunRecord, Time,
+    words,
 };
 
 /// The first failure of a run that a refusal may have caused.
@@ -17,16 +20,8 @@ pub(crate) struct Excuse {
 
 impl Excuse {
     pub fn of(run: &RunRecord) -> Option<Excuse> {
-        let history = &run.history;
-        let exits = history.own_exits().filter(|it| it.code != 0).filter_map(|exit| {
-            let name = history.app_name(history.app_on(exit.member)?);
-            Some((exit.at, exit.member, format!("{name} exited with code {}", exit.code)))
-        });
-        let unmet = run.execution.deviations.iter().flat_map(|deviation| {
-            deviation.apps.iter().map(|host| (deviation.at, *host, deviation.what.clone()))
-        });
-        let excuses = exits.chain(unmet).filter_map(|(since, host, failure)| {
-            Some(Excuse { since, reason: reason(history, host, since, &failure)? })
+        let excuses = failures(run).filter_map(|(since, host, failure)| {
+            Some(Excuse { since, reason: reason(&run.history, host, since, &failure)? })
         });
         excuses.min_by_key(|it| it.since)
     }
@@ -45,12 +40,72 @@ impl Excuse {
     }
 }
 
-/// Describes a failure by what the latest process of a host had been refused until then, if any.
+/// When and how applications have failed.
+fn failures(run: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex, String)> {
+    let history = &run.history;
+    let exits = history.own_exits().filter(|it| it.code != 0).filter_map(|exit| {
+        let name = history.app_name(history.app_on(exit.member)?);
+        Some((exit.at, exit.member, format!("{name} exited with code {}", exit.code)))
+    });
+    exits.chain(run.execution.deviations.iter().flat_map(|deviation| {
+        deviation.apps.iter().map(|host| (deviation.at, *host, deviation.what.clone()))
+    }))
+}
+
+/// What the latest process of an application had been refused by a time.
+fn refused<'a>(history: &History, app: &'a App, at: Time) -> impl Iterator<Item = &'a Refused> {
+    let started = app
+        .host
+        .and_then(|host| history.facts().processes.starts(host).rfind(|started| *started < at));
+    app.refusals.iter().filter(move |it| (started.unwrap_or(Time::ZERO)..=at).contains(&it.at))
+}
+
+/// Whether a process has done without what it was refused: it went on to call etcd or to make a
+/// claim before it failed, or it only missed a file that describes the machine, which libraries
+/// probe for. Neither counts if its last words have an error that the sandbox gives.
+fn is_outlived(history: &History, app: &App, refusal: &Refused, failed: Time) -> bool {
+    const ERRORS: [&str; 6] = [
+        "no such file",
+        "not implemented",
+        "not supported",
+        "not permitted",
+        "not available",
+        "invalid argument",
+    ];
+    let file = refusal.what.strip_prefix("provide ").filter(|it| it.starts_with('/'));
+    let words = refusal.last_words.as_deref().unwrap_or_default().to_lowercase();
+    let is_later = |at: Time| refusal.at < at && at <= failed;
+    let mut calls = history.operations.iter().filter(|it| app.clients.contains(&it.client));
+    let has_worked = calls.any(|it| is_later(it.invoked) && it.reply().is_some())
+        || app
+            .claims
+            .iter()
+            .any(|it| is_later(it.earliest) && !matches!(it.claim, Claim::Release(_)));
+    (has_worked || file.is_some()) && !ERRORS.into_iter().chain(file).any(|it| words.contains(it))
+}
+
+/// A remark on the first failure of an application that had outlived some refusals.
+pub(crate) fn remark(run: &RunRecord) -> Option<String> {
+    failures(run).filter(|_| !run.findings.is_empty()).find_map(|(at, host, _)| {
+        let app = run.history.app_on(host)?;
+        let outlived =
+            refused(&run.history, app, at).filter(|it| is_outlived(&run.history, app, it, at));
+        let what = Vec::from_iter(outlived.map(|it| format!("cannot {}", it.what)));
+        (!what.is_empty()).then(|| {
+            format!(
+                "before {} failed, it had gone on although the sandbox {}",
+                run.history.app_name(app),
+                words::and(what)
+            )
+        })
+    })
+}
+
+/// Describes a failure by the refusals that may have caused it, if there are any.
 fn reason(history: &History, host: MemberIndex, at: Time, failure: &str) -> Option<String> {
-    let app = history.app_on(host).filter(|it| !it.refusals.is_empty())?;
-    let started = history.facts().processes.starts(host).rfind(|started| *started < at);
-    let life = started.unwrap_or(Time::ZERO)..=at;
-    let refusals: Vec<&Refused> = app.refusals.iter().filter(|it| life.contains(&it.at)).collect();
+    let app = history.app_on(host)?;
+    let refusals =
+        Vec::from_iter(refused(history, app, at).filter(|it| !is_outlived(history, app, it, at)));
     let (name, line) = (history.app_name(app), app.line);
     let last_words = match refusals.last()?.last_words.as_deref() {
         None | Some("") => String::new(),

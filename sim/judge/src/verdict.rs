@@ -4,6 +4,8 @@
 //! A violation outranks undecided, which outranks passed, as in Jepsen's checkers. If a run ended
 //! early, the part that ran is checked, and without a violation its verdict is undecided.
 
+use std::collections::BTreeMap;
+
 use detsim_record::{
     CheckReport, Deviation, Ending, Finding, History, Internals, Label, Observed, Policy, Rule,
     RunRecord, Time, Verdict, diagnosis,
@@ -11,7 +13,7 @@ use detsim_record::{
 
 use crate::check::{self, Checker, Exemption, Selection};
 use crate::defects::{self, Data};
-use crate::refusals::Excuse;
+use crate::refusals::{self, Excuse};
 
 /// Checks a run's history, and its internals in worlds that show them. It adds its findings to the
 /// report, which has its name, and says there what it has checked.
@@ -44,6 +46,7 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     for report in &mut checks {
         report.findings.retain(|it| !excuse.as_ref().is_some_and(|excuse| excuse.covers_exit(it)));
     }
+    let accepted = accept_unknown(&run.policy, &mut checks);
     run.checks = checks;
     run.checks.iter_mut().for_each(CheckReport::abridge);
     (run.checked, run.not_checked) = coverage(&run);
@@ -66,7 +69,10 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
         run.is_vacuous = vacuity.is_some();
         run.remarks = run.execution.omissions.clone();
         run.remarks.extend(vacuity.or(unchecked_history(&run)));
+        run.remarks.extend(accepted);
     }
+    run.remarks.extend(run.checks.iter().flat_map(|report| report.remarks.iter().cloned()));
+    run.remarks.extend(refusals::remark(&run));
     run
 }
 
@@ -188,11 +194,29 @@ fn verdict_before_findings(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict,
         _ if let Some(excuse) = excuse => (Verdict::Undecided, excuse.reason),
         (Ending::NotBegun(why), _) => (Verdict::Skipped, why.clone()),
         (Ending::CutShort(why), _) => (Verdict::Undecided, why.clone()),
-        (_, Some(report)) => {
-            (Verdict::Undecided, format!("the checker `{}` could not decide", report.checker))
-        }
+        (_, Some(report)) => (Verdict::Undecided, why_undecided(&run.policy, report)),
         _ if !run.labels.is_empty() => (Verdict::Accepted, String::new()),
         _ => (Verdict::Passed, String::new()),
+    }
+}
+
+/// Decides the reports whose unknown answers all have accepted causes. Returns a remark on each cause.
+fn accept_unknown(policy: &Policy, reports: &mut [CheckReport]) -> Vec<String> {
+    let mut accepted = BTreeMap::new();
+    for report in reports.iter_mut().rev().filter(|report| !report.unknown.is_empty()) {
+        report.undecided = report.unknown.keys().any(|cause| !policy.accepted.contains(cause));
+        accepted.extend(report.unknown.iter().filter(|(cause, _)| policy.accepted.contains(cause)));
+    }
+    let remark = |(cause, what)| format!("`{cause}` is accepted, so this was not checked: {what}");
+    accepted.into_iter().map(remark).collect()
+}
+
+fn why_undecided(policy: &Policy, report: &CheckReport) -> String {
+    match report.unknown.iter().find(|(cause, _)| !policy.accepted.contains(cause)) {
+        Some((cause, what)) => {
+            format!("detsim cannot check {what}. `--accept {cause}` lets such a run pass")
+        }
+        None => format!("the checker `{}` could not decide", report.checker),
     }
 }
 

@@ -133,6 +133,19 @@ impl fmt::Display for Obligations {
     }
 }
 
+/// The obligations of one rule that were waived because of one event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waived {
+    /// The rule's name.
+    pub rule: String,
+    /// The exemption's name.
+    pub exemption: String,
+    /// When the event happened.
+    pub since: Time,
+    /// How many obligations.
+    pub count: u64,
+}
+
 /// A checker's result.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct CheckReport {
@@ -148,9 +161,18 @@ pub struct CheckReport {
     /// The obligations of each rule that had any, over the whole run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub obligations: BTreeMap<String, Obligations>,
+    /// The waived obligations, by the event that caused each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waived: Vec<Waived>,
     /// What it could not check, and why.
     pub not_checked: Vec<String>,
-    /// The checker reached its search limit: neither passed nor failed.
+    /// The first answers that it cannot judge, by the name of each [`Unknown`](crate::Unknown) cause.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unknown: BTreeMap<String, String>,
+    /// What the user should know even if the run passes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remarks: Vec<String>,
+    /// It can neither pass nor fail some answers, and the user has not accepted the cause.
     pub undecided: bool,
 }
 
@@ -188,6 +210,11 @@ impl CheckReport {
             self.obligations.entry(rule).or_default().add(&obligations);
         }
         self.not_checked.extend(other.not_checked);
+        self.waived.extend(other.waived);
+        self.remarks.extend(other.remarks);
+        for (cause, what) in other.unknown {
+            self.unknown.entry(cause).or_insert(what);
+        }
         self.undecided |= other.undecided;
     }
 

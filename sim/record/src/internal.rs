@@ -61,7 +61,7 @@ pub enum Command {
     },
 }
 
-/// The content of an external snapshot.
+/// The content of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Imported {
     /// The newest revision.
@@ -79,9 +79,15 @@ pub struct Imported {
     /// Authentication is enabled.
     #[serde(default)]
     pub is_guarded: bool,
+    /// It has users or roles.
+    #[serde(default)]
+    pub has_users: bool,
     /// The version to which a downgrade is under way, if one is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub downgrade: Option<String>,
+    /// It is a user's file, which may be large and hold secrets. A saved history leaves it out.
+    #[serde(skip)]
+    pub is_private: bool,
 }
 
 /// What a configuration change asks for.

@@ -18,7 +18,7 @@ const SEEDS: [u64; 3] = [1, 2, 3];
 const TOO_LONG: Duration = Duration::from_millis(3_400);
 const INSTANT: Duration = Duration::from_millis(1);
 
-fn simulate(text: &str, seed: u64) -> RunRecord {
+pub fn simulate(text: &str, seed: u64) -> RunRecord {
     let script = parse("test", text, VOCABULARY).unwrap_or_else(|errors| panic!("{}", errors[0]));
     run(&Setup { scenario: "test", script: &script, seed }, &mut loop_world(&script, seed))
 }
@@ -84,7 +84,9 @@ fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) 
             hang(record, 0, ended.after(ended.since(began) + Duration::from_millis(400)));
         }
         Exemption::DegradedLink => hang(record, 0, ended.after(Duration::from_secs(10))),
-        Exemption::MemberDown | Exemption::NoLeader => hang(record, 0, last_ready),
+        Exemption::Starting | Exemption::MemberDown | Exemption::NoLeader => {
+            hang(record, 0, last_ready)
+        }
         // On the member whose connections were left alone.
         Exemption::ConnectionLoss => {
             operations[excused.expect("a request")].member = MemberIndex(2)
@@ -118,8 +120,11 @@ fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) 
             operation.completed = operation.invoked.after(Duration::from_millis(2_400));
         }
         Exemption::Unhealed => {
-            let within = Duration::from_millis(record.history.settings.recovery_within_ms);
-            fail(record, 0, last_event.after(within), Duration::from_millis(200));
+            record.history.healed = Some(last_event);
+            record.history.survivors = MemberIndex::below(2).collect();
+        }
+        Exemption::Overload => {
+            fail(record, 0, record.history.ended.before(TOO_LONG), Duration::from_secs(1))
         }
         // The renewal comes when the cluster has long been quiet.
         Exemption::StaleLeader => {
@@ -304,4 +309,34 @@ fn obligations_are_counted_in_every_quiet_period() {
     assert_eq!(obligations["recovery/no-leader"].checked, 2);
     // Watches end with the first period.
     assert!(obligations["watch/undelivered"].checked > 0, "{obligations:?}");
+}
+
+#[test]
+fn a_run_without_faults_uses_no_exemption_that_stands_for_one() {
+    let workloads =
+        ["register", "watch", "lease", "lock", "election", "kubernetes", "mixed", "monitor"];
+    let scripts = workloads
+        .map(|it| format!("cluster n1 n2 n3\nstart all\nworkload {it}\nrun 5s\ncheck all\n"));
+    let calm = include_str!("../../../scenarios/operations/requests/every-answer.scenario");
+    for text in scripts.iter().map(String::as_str).chain([calm]) {
+        let record = simulate(text, 1);
+        assert_eq!(record.verdict, Verdict::Passed, "{text}{:?}", record.findings);
+        let mut waived = record.checks.iter().flat_map(|it| &it.waived);
+        assert!(
+            !waived.any(|it| Exemption::named(&it.exemption).unwrap().is_for_faults()),
+            "{text}{:#?}",
+            record.waivers()
+        );
+    }
+}
+
+#[test]
+fn a_waiver_cites_its_event() {
+    let waivers = simulate(&scenario(Exemption::Paused), 1).waivers();
+    assert!(
+        waivers
+            .iter()
+            .any(|it| it.starts_with("1 of recovery/not-serving as paused, for `pause n")),
+        "{waivers:?}"
+    );
 }

@@ -1,6 +1,7 @@
 //! Tests of the harness that need a world.
 
 mod active_faults;
+mod answers;
 mod exemptions;
 mod explorer;
 mod flags;

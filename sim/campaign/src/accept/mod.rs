@@ -12,6 +12,7 @@ use detsim::language::ast::{Line, Statement};
 use detsim::language::value::{Settings, Value};
 use detsim::language::{Script, did_you_mean};
 use detsim::run::Options;
+use detsim_record::Unknown;
 
 use crate::Usage;
 use crate::accept::acknowledged::Acknowledgements;
@@ -86,9 +87,11 @@ pub(crate) fn of_script(script: &Script) -> Vec<String> {
     Options::of(script, 0).accepted().map(str::to_owned).collect()
 }
 
-/// Fails unless a defect of some release has this name, so that one list serves all releases.
+/// Fails unless this names a cause of unknown answers, or a defect of some release, so that one
+/// list serves all releases.
 pub(crate) fn require_known(location: &str, name: &str) -> Result<(), Usage> {
-    let known = || DEFECTS.iter().map(|it| it.name).chain([Options::UNFIXED]);
+    let causes = || Unknown::ALL.iter().map(|it| it.name());
+    let known = || DEFECTS.iter().map(|it| it.name).chain([Options::UNFIXED]).chain(causes());
     if known().any(|it| it == name) {
         return Ok(());
     }

@@ -62,7 +62,8 @@ impl WorldArgs {
 pub struct AcceptArgs {
     /// Do not fail a run for these known defects of etcd, given by issue number: `15247,20418`.
     /// `unfixed` means all defects that no patch release of the server's minor version fixes.
-    /// Generated scenarios accept `unfixed` unless you pass `none`.
+    /// Generated scenarios accept `unfixed` unless you pass `none`. You can also name a cause of
+    /// unknown answers, such as `undecoded-calls`, which then does not make a run undecided.
     #[arg(long, value_name = "DEFECTS", value_delimiter = ',')]
     pub accept: Vec<String>,
     #[command(flatten)]

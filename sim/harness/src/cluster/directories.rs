@@ -5,7 +5,9 @@
 //! known by its content, wherever it is copied, packed and restored. A data directory counts when a
 //! member starts from it.
 
-use detsim_record::{Body, Call, ClientId, FaultEvent, Header, MemberIndex, OpId, Outcome, Reply};
+use detsim_record::{
+    Body, Call, ClientId, FaultEvent, Header, Imported, MemberIndex, Outcome, Reply,
+};
 
 use super::Control;
 use super::active_faults::ActiveFault;
@@ -38,6 +40,11 @@ impl Control<'_> {
         let op = self.history.invoke(by, source.unwrap_or_default(), Call::Snapshot { into }, now);
         self.history.complete(op, outcome, now);
         self.cluster.generations.snapshots.insert(it.digest, (op, revision));
+        let is_private = source.is_none() || self.cluster.generations.has_private_data();
+        self.cluster
+            .generations
+            .contents
+            .extend(it.content.clone().map(|it| (op, Imported { is_private, ..it })));
     }
 
     fn data_directory(&mut self, member: MemberIndex, launch: &Launch) -> Option<DataDirectory> {
@@ -106,17 +113,13 @@ impl Control<'_> {
         };
         let founders: Vec<String> = database.members.iter().map(name_of).collect();
         self.enter_founded(member, origin, &founders);
-        self.separately(|control| control.record_restore(member, saved, revision));
+        self.separately(|control| control.record_restore(member, revision));
         false
     }
 
-    fn record_restore(&mut self, member: MemberIndex, saved: OpId, revision: i64) {
+    fn record_restore(&mut self, member: MemberIndex, revision: i64) {
         let name = self.cluster[member].name.clone();
-        if self.history.operations[saved.0 as usize].reply().is_none() {
-            let why = "was restored from a snapshot that no member of this run has saved, so many \
-                       checks were skipped";
-            self.omissions.leave_out(&name, why);
-        }
+
         self.begin_member_fault(ActiveFault::OPERATION, member);
         self.cluster.faults.record(FaultEvent::Restored(member));
         self.cluster.was_disturbed = true;

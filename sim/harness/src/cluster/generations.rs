@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use detsim_language::fault::FaultTarget;
-use detsim_record::{FaultEvent, MemberIndex, OpId, PerMember, Restored, Time};
+use detsim_record::{FaultEvent, Imported, MemberIndex, OpId, PerMember, Restored, Time};
 
 use super::active_faults::ActiveFault;
 use super::member::{Data, Join, Membership, Restart, Role};
@@ -20,6 +20,15 @@ pub struct Generations {
     taken: Vec<usize>,
     /// The snapshots that applications have, by digest: who saved each, and its revision.
     pub snapshots: BTreeMap<u64, (OpId, i64)>,
+    /// What snapshots hold, by the operation that saved each.
+    pub contents: BTreeMap<OpId, Imported>,
+}
+
+impl Generations {
+    /// Whether a snapshot may hold data from a file of the user.
+    pub fn has_private_data(&self) -> bool {
+        self.contents.values().any(|it| it.is_private)
+    }
 }
 
 /// Identifies a restored cluster: restores with equal origins belong to the same one.
@@ -112,8 +121,9 @@ impl Control<'_> {
         let known = known.filter(|at| is_new_there(&self.history.restored[*at].entered));
         let at = known.unwrap_or_else(|| {
             self.cluster.generations.origins.push(origin);
-            let entered = Vec::new();
-            self.history.restored.push(Restored { saved, bumped, founders, entered });
+            let (entered, content) =
+                (Vec::new(), self.cluster.generations.contents.get(&saved).cloned());
+            self.history.restored.push(Restored { saved, bumped, founders, entered, content });
             self.cluster.generations.origins.len() - 1
         });
         if self.cluster[index].is_voter() && self.cluster[index].launch.is_some() {

@@ -92,7 +92,10 @@ pub fn app_event(
             runner.kept.watched(&message);
             history.watched.push(Watched { op: open[&name], at: now, message });
         }
-        AppEvent::Unread(why) => _ = app.unread.get_or_insert(why),
+        AppEvent::Unread(why) if app.unread.is_none() => {
+            (app.unread, app.unread_since) = (Some(why), now)
+        }
+        AppEvent::Unread(_) => {}
         AppEvent::Dialed(callee) => _ = app.callees.insert(callee),
         AppEvent::UnreadCallee(callee) => _ = app.unread_callees.insert(callee),
         AppEvent::Refused(what) => app.refusals.push(Refused { at: now, what, last_words: None }),

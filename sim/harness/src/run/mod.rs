@@ -234,6 +234,9 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
     runner.history.unended = runner.cluster.faults.active_effects(runner.world);
     let mut internals = runner.world.simulation_mut().map(|it| it.internals()).unwrap_or_default();
     runner.world.conclude(&mut runner.history);
+    if let Some(external) = &mut runner.history.external {
+        external.unanswered = runner.traffic.unanswered().into_iter().map(str::to_owned).collect();
+    }
     runner.world.free_members();
     if internals.is_inferred {
         internals.flags = crate::cluster::settings::promises(&runner.history);
@@ -245,6 +248,7 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
 /// Completes the account of the script with what had no effect, and what the run cannot show.
 fn execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
     note_idle_apps(runner);
+    note_shortfalls(runner);
     let mut omissions = std::mem::take(&mut runner.omissions);
     for branch in runner.branches.drain(..) {
         omissions.leave_out(&Statement::From(branch), "was never reached: the run ended first");
@@ -257,4 +261,24 @@ fn execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
     }
     let omissions = omissions.remarks(&runner.traffic.unanswered());
     Execution { ending, omissions, ..std::mem::take(&mut runner.execution) }
+}
+
+/// Says which workloads have made far fewer requests than their rates ask for. Each client waits
+/// for its answers, so under faults that is expected, and no remark.
+fn note_shortfalls(runner: &mut Runner<'_>) {
+    /// Fewer missing requests than this can be chance.
+    const MISSING_MIN: u64 = 20;
+    let has_faults = runner.history.facts().disturbances().next().is_some();
+    for (kind, (made, asked)) in runner.traffic.turns() {
+        let what = format!(
+            "made only {made} of {asked} requests, because each client waits for its answers"
+        );
+        if made + MISSING_MIN.max(asked / 2) < asked && !has_faults {
+            runner
+                .omissions
+                .leave_out(&format!("workload {kind}"), &format!("{what}: raise `clients=`"));
+        } else if made + MISSING_MIN.max(asked / 10) < asked {
+            runner.execution.limits.push(format!("the full rate: `workload {kind}` {what}"));
+        }
+    }
 }

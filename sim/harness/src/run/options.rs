@@ -260,7 +260,8 @@ pub const OPTIONS: &[Parameter] = &[
         kind: ValueType::Text,
         default: "",
         meaning: "known etcd bugs that do not fail the run: `15247,20418`. `unfixed` means all \
-                  that no patch release of the server's minor version fixes",
+                  that no patch release of the server's minor version fixes. Also the causes of \
+                  unknown answers that do not make it undecided: `undecoded-calls`",
     },
     Parameter {
         name: "until",

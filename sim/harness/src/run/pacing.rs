@@ -54,6 +54,45 @@ impl Schedule {
     }
 }
 
+/// Counts the requests that one client makes at its rate. A request of several steps counts once.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Turns {
+    /// When it began, and the mean time between its requests.
+    pace: Option<(Time, Duration)>,
+    made: u64,
+    ended: Option<Time>,
+}
+
+impl Turns {
+    /// Clients that pause for longer than this begin at once, or a short run would end before them.
+    const LONG_PAUSE: Duration = Duration::from_secs(2);
+
+    /// Notes that the client pauses, and returns for how long. `drawn` is at least half the mean.
+    pub fn rest(&mut self, now: Time, mean: Duration, drawn: Duration) -> Duration {
+        let is_first = self.pace.is_none();
+        self.pace.get_or_insert((now, mean));
+        self.made += u64::from(!is_first);
+        if is_first && mean > Turns::LONG_PAUSE { drawn - mean / 2 } else { drawn }
+    }
+
+    /// The workloads are stopped.
+    pub fn end(&mut self, now: Time) {
+        self.ended.get_or_insert(now);
+    }
+
+    /// How many requests these clients have made, and how many their rates asked for.
+    pub fn sum<'a>(all: impl Iterator<Item = &'a Turns> + Clone) -> (u64, u64) {
+        let thousandths = |it: &Turns| {
+            let (began, mean) = it.pace?;
+            (it.ended?.since(began).as_nanos() * 1_000).checked_div(mean.as_nanos())
+        };
+        (
+            all.clone().map(|it| it.made).sum(),
+            (all.filter_map(thousandths).sum::<u128>() / 1_000) as u64,
+        )
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -279,19 +279,17 @@ impl<'w> Runner<'w> {
         Ok(())
     }
 
-    /// Stops the workloads of a run that has grown large. A measurement may grow larger, and is
-    /// then cut short, because the rest of it would have no load.
+    /// Cuts a run short that has grown too large to be checked. A measurement may grow larger.
     fn limit_memory(&mut self) -> Result<(), Stop> {
-        if !self.history.load.is_paced {
-            let what = format!("workloads: they were stopped at {KEPT_MAX_GB} GB of history");
-            self.execution.limits.push(what);
-            self.begin_settling();
-        } else if self.kept.exceeds(MEASURED_MAX_GB) {
-            self.begin_settling();
-            let why = format!("its history reached {MEASURED_MAX_GB} GB: run it for less time");
-            return Err(Stop::CutShort(why));
+        let limit = if self.history.load.is_paced { MEASURED_MAX_GB } else { KEPT_MAX_GB };
+        if !self.kept.exceeds(limit) {
+            return Ok(());
         }
-        Ok(())
+        self.begin_settling();
+        let operations = self.history.operations.len();
+        Err(Stop::CutShort(format!(
+            "its history reached {limit} GB of memory, with {operations} operations: run it for less time, or at a lower rate"
+        )))
     }
 
     /// Advances the world's time, taking due branches transparently to the caller.

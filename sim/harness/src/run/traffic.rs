@@ -18,7 +18,7 @@ use detsim_record::{
 
 use super::failover::{Failover, RETRY};
 use super::options::Options;
-use super::pacing::Schedule;
+use super::pacing::{Schedule, Turns};
 use crate::interner::Interner;
 use crate::workload::{Clients, Workload};
 use crate::world::{LoginScope, World};
@@ -106,6 +106,7 @@ struct Slot {
     /// Its own last login that succeeded, and the token.
     login: Option<(OpId, String)>,
     schedule: Schedule,
+    turns: Turns,
     /// When its request was due, and when its client gives it up.
     request: (Time, Time),
     /// The failed attempt that it repeats when its timer fires.
@@ -124,6 +125,7 @@ impl Slot {
             timeout,
             login,
             schedule,
+            turns: Turns::default(),
             request,
             retry,
         }
@@ -207,6 +209,7 @@ impl Traffic {
             load.begins = if load.is_paced { load.begins } else { Some(now) };
             (load.ends, load.is_paced) = (None, true);
         }
+        context.history.lists.extend(workload.lists().map(str::to_owned));
         let kind = name.to_owned();
         self.workloads.push(Active { kind, is_answered: false, workload, slots, open_loop });
         self.is_settling = false;
@@ -484,7 +487,10 @@ impl Traffic {
         self.is_settling = true;
         context.history.load.ends = context.history.load.is_paced.then_some(now);
         let slots = self.workloads.iter_mut().flat_map(|active| &mut active.slots);
-        slots.for_each(|slot| slot.schedule = Schedule::default());
+        for slot in slots {
+            slot.schedule = Schedule::default();
+            slot.turns.end(now);
+        }
         // A request that is between two attempts is still under way.
         let is_retry = |workload: usize, slot: usize| {
             self.workloads[workload].slots.get(slot).is_some_and(|it| it.retry.is_some())
@@ -501,6 +507,13 @@ impl Traffic {
     pub fn unanswered(&self) -> Vec<&str> {
         let silent = self.workloads.iter().filter(|active| !active.is_answered);
         silent.map(|active| active.kind.as_str()).collect()
+    }
+
+    /// The kinds of the workloads that are not measured, each with the requests that it has made at its
+    /// rate, and those that the rate asked for.
+    pub fn turns(&self) -> impl Iterator<Item = (&str, (u64, u64))> {
+        let unmeasured = self.workloads.iter().filter(|_| !self.is_measured);
+        unmeasured.map(|it| (it.kind.as_str(), Turns::sum(it.slots.iter().map(|slot| &slot.turns))))
     }
 
     /// Whether no operation is outstanding, watches aside.
@@ -696,6 +709,7 @@ impl Clients for Session<'_, '_> {
         }
         let (now, own) = (self.now(), &mut self.slots[slot]);
         let drawn = own.stream.duration(mean / 2, mean * 3 / 2);
+        let drawn = own.turns.rest(now, mean, drawn);
         let at = match self.pacing == Pacing::Schedule && !self.is_settling {
             true => own.schedule.rest(now, mean, drawn),
             false => now.after(drawn),

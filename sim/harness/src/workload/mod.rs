@@ -118,6 +118,12 @@ pub trait Workload {
     fn rates(&self) -> Option<(u64, u64)> {
         None
     }
+    /// The prefix of its keys, if some hold append-only lists such as `[3 1 4]`. Checkers treat no
+    /// other value as a list.
+    fn lists(&self) -> Option<&str> {
+        None
+    }
+
     /// Starts the workload.
     fn begin(&mut self, clients: &mut dyn Clients);
     /// A slot's timer fired.

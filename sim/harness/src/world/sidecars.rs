@@ -2,7 +2,7 @@
 //! operator's scripts. They save and restore snapshots without the runner, which must read from the
 //! disks what they have done.
 
-use detsim_record::{MemberIndex, Time};
+use detsim_record::{Imported, MemberIndex, Time};
 
 use crate::world::{CallId, Launch};
 
@@ -11,6 +11,8 @@ use crate::world::{CallId, Launch};
 pub struct Database {
     /// A hash of its keys, leases, users and alarms. A restore does not change it.
     pub digest: u64,
+    /// Its keys, leases and alarms, if they can be read.
+    pub content: Option<Imported>,
     /// Its newest revision.
     pub revision: i64,
     /// The last log entry that was applied to it.

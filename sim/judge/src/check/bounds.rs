@@ -32,6 +32,10 @@ pub(super) const TIMER_DELAY: Duration = Duration::from_secs(1);
 pub(super) const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// How often a member purges old files (`purgeFileInterval` of etcd's server).
 pub(super) const PURGE_INTERVAL: Duration = Duration::from_secs(30);
+/// So many requests in flight count as overload.
+pub(super) const OVERLOAD_REQUESTS: usize = 100;
+/// So do requests of so many bytes, which fill a raft message (`maxSizePerMsg` of etcd's server).
+pub(super) const OVERLOAD_BYTES: usize = 1 << 20;
 /// More terms than this after the recovery deadline are an election storm.
 pub(super) const TERMS_MAX: usize = 3;
 
@@ -61,6 +65,11 @@ pub fn patient_timeout(election: Duration) -> Duration {
     Duration::from_secs(latest.as_secs() + 1)
 }
 
+/// When etcd gives up on a request (`ReqTimeout` of its configuration).
+pub(crate) fn request_timeout(settings: &Settings) -> Duration {
+    REQUEST_TIMEOUT_MIN + Duration::from_millis(settings.election_timeout_ms) * 2
+}
+
 /// How long a graceful stop may take. It waits for up to two request timeouts, and each of those
 /// has two election timeouts.
 pub fn stop(election: Duration) -> Duration {
@@ -84,6 +93,8 @@ pub(super) struct Bounds {
     settings: Settings,
     /// The largest size of a member's database, in bytes.
     database_bytes: u64,
+    /// The most that the database grows by if no page is ever reused, in bytes.
+    written_bytes: u64,
     /// How many rows all compactions together visit, at most.
     compacted_rows: u64,
     /// How many leases were requested.
@@ -121,6 +132,7 @@ impl Bounds {
         Bounds {
             settings: history.settings.clone(),
             database_bytes: measured.map(|sample| sample.database_bytes).max().unwrap_or(bytes),
+            written_bytes: bytes + (history.operations.len() as u64 + 1) * COPIED_BYTES,
             compacted_rows: rows + compactions * keys,
             leases,
             largest_minimum_ttl_s: minima.max().unwrap_or(0),
@@ -136,9 +148,8 @@ impl Bounds {
         self.election() * 10
     }
 
-    /// When etcd gives up on a request (`ReqTimeout` of its configuration).
     pub fn request_timeout(&self) -> Duration {
-        REQUEST_TIMEOUT_MIN + self.election() * 2
+        request_timeout(&self.settings)
     }
 
     /// How long voters must have followed a leader until it adds a member: `HealthInterval` of
@@ -157,6 +168,12 @@ impl Bounds {
     /// by design.
     pub fn response(&self, call: &Call) -> Option<Duration> {
         Some(self.round() + self.work(call)?)
+    }
+
+    /// How long a healthy member may leave a watch without a response that it owes. The commit index
+    /// reaches it within an election timeout, and a timer serves the watchers that are behind.
+    pub fn silence(&self) -> Duration {
+        TIMER_DELAY + self.election() + self.rewrite()
     }
 
     /// How much longer a proposal that was lost takes: it has to time out, and a round already
@@ -251,6 +268,11 @@ impl Bounds {
         };
         // The revision is applied, an earlier compaction ends, and this one is committed.
         Some((lag + self.round() * 3, kept))
+    }
+
+    /// Whether all requests together may fill the quota of a database that was empty.
+    pub fn may_fill_quota(&self) -> bool {
+        self.written_bytes >= self.settings.quota_bytes
     }
 
     /// Whether the run has lasted for as long as a token does.

@@ -28,17 +28,19 @@ mod white_box;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use detsim_record::{Call, CheckReport, History, Internals};
+use detsim_record::{Call, CheckReport, External, History, Internals, Time, Unknown};
 
 use self::liveness::{recovery, responsiveness};
 use self::report::Report;
 use self::safety::{
-    anomalies, apps, authorization, headers, informers, leases, linearizability, monitoring,
-    mutual_exclusion, reads, restores, set_full, watch,
+    anomalies, answers, apps, authorization, headers, informers, leases, linearizability,
+    monitoring, mutual_exclusion, reads, restores, set_full, watch,
 };
 use self::support::concurrency::Expanded;
+use self::support::floors::Floors;
 use self::support::generations::Generation;
 use self::support::progress::Progress;
+use self::support::undecoded::Undecoded;
 use self::support::{generations, limits};
 use self::white_box::{flags, log, membership, raft, replicas, resources};
 
@@ -74,17 +76,50 @@ pub(crate) fn unabridged(
     selection: &Selection,
 ) -> Vec<CheckReport> {
     let exemption = Exemption::ForcedNewCluster;
-    if internals.is_some_and(|it| it.discarded.is_some())
+    if let Some(since) = internals.and_then(|it| it.discarded)
         && !selection.withheld().contains(&exemption)
     {
         let mut reports = unabridged(history, None, selection);
         let mut raft = Report::new(Checker::Raft);
-        exemption.rules().for_each(|rule| raft.exempt(rule, exemption));
+        exemption.rules().for_each(|rule| raft.exempt(rule, exemption.since(since)));
         if let Some(report) = reports.iter_mut().find(|it| it.checker == Checker::Raft.name()) {
             report.append(raft.finish());
         }
         return reports;
     }
+    let Some(undecoded) = Undecoded::of(history, internals) else {
+        return of_known_calls(history, internals, selection);
+    };
+    let is_affected = |it: Checker| undecoded.effective != Time::NEVER && it.needs_all_writes();
+    let mut reports = of_known_calls(history, internals, &selection.only(|it| !is_affected(it)));
+    if undecoded.effective != Time::NEVER {
+        let (history, internals) = undecoded.before(history, internals);
+        reports.extend(of_known_calls(&history, internals.as_ref(), &selection.only(is_affected)));
+        sort(&mut reports);
+    }
+    let named = reports.iter_mut().filter_map(|it| Some((it.checker.parse::<Checker>().ok()?, it)));
+    for (checker, report) in named.filter(|it| it.0.needs_all_writes()).take(1) {
+        report.append(unknown(checker, Unknown::UndecodedCalls, &undecoded.what));
+    }
+    reports
+}
+
+fn sort(reports: &mut [CheckReport]) {
+    reports.sort_by_key(|it| Checker::ALL.iter().position(|checker| checker.name() == it.checker));
+}
+
+fn unknown(checker: Checker, cause: Unknown, what: &str) -> CheckReport {
+    let mut report = Report::new(checker);
+    report.unknown(cause, what);
+    report.finish()
+}
+
+/// Checks a history that has all calls with an effect.
+fn of_known_calls(
+    history: &History,
+    internals: Option<&Internals>,
+    selection: &Selection,
+) -> Vec<CheckReport> {
     let modelled = limits::under_common_limits(history);
     let expanded = Expanded::of(modelled.as_ref().unwrap_or(history), internals);
     let (seen, inside) = match (&expanded, &modelled) {
@@ -106,7 +141,7 @@ pub(crate) fn unabridged(
         reports.iter_mut().for_each(|report| expanded.attribute(report));
     }
     reports.extend(of_clients);
-    reports.sort_by_key(|report| Checker::ALL.iter().position(|it| it.name() == report.checker));
+    sort(&mut reports);
     reports
 }
 
@@ -133,16 +168,17 @@ fn of_each_cluster(
     }
     let of_all = |checker: Checker| {
         let mut report = match checker {
-            Checker::Restores => restores::check(history, internals, &generations),
-            Checker::App => apps::check(history, clusters[0].timeline()),
+            Checker::Restores => {
+                restores::check(history, internals, (&generations, &timelines(&clusters)))
+            }
+            Checker::App => apps::check(history, internals, &timelines(&clusters)),
             Checker::Monitoring => monitoring::check(history, internals),
             Checker::Process => exits::check(history, selection.withheld()),
             _ => generations::merge(clusters.iter_mut().map(|it| it.take(checker)).collect()),
         };
         if checker == Checker::Informers && !generations.is_empty() {
-            let timelines: Vec<_> = clusters.iter().map(Cluster::timeline).collect();
             let owners = generations::Owners::of(history, internals);
-            report.append(informers::carried(history, &owners, &timelines));
+            report.append(informers::carried(history, &owners, &timelines(&clusters)));
         }
         report
     };
@@ -156,6 +192,10 @@ fn of_each_cluster(
     };
     let selected = Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker));
     selected.filter(has_subject).map(of_all).collect()
+}
+
+fn timelines(clusters: &[Cluster]) -> Vec<Option<&linearizability::Timeline>> {
+    clusters.iter().map(Cluster::timeline).collect()
 }
 
 /// Why most checkers do not judge an external cluster.
@@ -173,44 +213,46 @@ struct Cluster {
 
 impl Cluster {
     /// Checks a cluster's own history. `whole` is the same, preceded by the writes that it
-    /// inherited; `unknown` says why its initial state is not known.
+    /// inherited; `lacking` says why its initial state is not known.
     fn check(
         own: Seen<'_>,
         whole: Seen<'_>,
         selection: &Selection,
-        unknown: Option<&str>,
+        lacking: Option<&str>,
     ) -> Cluster {
         let health = Health::of(own.0, own.1, selection.withheld());
         let (linear, mut reports) = (OnceCell::new(), BTreeMap::new());
-        let subject =
-            Subject { own, whole, selection, health, linear: &linear, progress: OnceCell::new() };
-        let unread = own.0.apps.iter().find_map(|app| {
-            let (name, why) = (own.0.app_name(app), app.unread.as_ref()?);
-            Some(format!("all rules, because a connection of {name} cannot be decoded: {why}"))
-        });
-        let unknown = unread.or(unknown.map(|why| {
-            format!("all rules, because the cluster's initial state is unknown: {why}")
-        }));
+        let subject = Subject {
+            own,
+            whole,
+            selection,
+            health,
+            linear: &linear,
+            progress: OnceCell::new(),
+            floors: OnceCell::new(),
+        };
         for checker in Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker)) {
-            let external = own.0.external.as_ref();
-            if let Some(gap) =
-                external.and_then(|it| it.gap.as_ref()).filter(|_| checker.needs_only_keys())
-            {
-                let mut report = Report::new(checker);
-                report.undecided(format!("all rules, because {gap}"));
-                reports.insert(checker, report.finish());
-                continue;
-            }
-            let unknown = unknown.as_deref().filter(|_| checker.needs_all_writes());
-            let unknown =
-                unknown.or(external.filter(|_| !checker.needs_only_keys()).map(|_| EXTERNAL));
-            let report = match unknown {
-                None => subject.judge(checker),
-                Some(why) => {
+            let report = match (&own.0.external, lacking) {
+                (Some(external), _) if checker == Checker::Recovery => {
+                    Some(recovery::report_external(external, &subject.health))
+                }
+                (Some(_), _) if !checker.needs_only_keys() => {
                     let mut report = Report::new(checker);
-                    report.not_checked(why);
+                    report.not_checked(EXTERNAL);
                     Some(report.finish())
                 }
+                (Some(External { gap: Some(gap), .. }), _) => Some(unknown(
+                    checker,
+                    Unknown::RevisionGap,
+                    &format!("the answers about keys, because {gap}"),
+                )),
+                (_, Some(why)) if checker.needs_all_writes() => {
+                    let what = format!(
+                        "the answers of a restored cluster: its snapshot's content is not in the record, and {why}"
+                    );
+                    Some(unknown(checker, Unknown::Snapshot, &what))
+                }
+                _ => subject.judge(checker),
             };
             reports.extend(report.map(|report| (checker, report)));
         }
@@ -236,6 +278,7 @@ struct Subject<'a> {
     health: Health<'a>,
     linear: &'a OnceCell<linearizability::Outcome>,
     progress: OnceCell<Option<Progress<'a>>>,
+    floors: OnceCell<Floors<'a>>,
 }
 
 impl<'a> Subject<'a> {
@@ -263,6 +306,7 @@ impl<'a> Subject<'a> {
             *self;
         let inside = |it: Option<&'a Internals>| it.filter(|it| !it.is_inferred);
         let timeline = || self.linear().timeline.as_ref();
+        let floors = || self.floors.get_or_init(|| Floors::of(own));
         Some(match checker {
             Checker::Linearizability => self.linear().linearizability.clone(),
             Checker::Log => {
@@ -271,11 +315,15 @@ impl<'a> Subject<'a> {
                 report
             }
             Checker::Watch => watch::check(history, internals, timeline(), health),
-            Checker::Reads => reads::check(history, timeline()),
+            Checker::Reads => reads::check(history, timeline(), floors()),
             Checker::Leases => leases::check(history, self.progress(), health),
             Checker::Anomalies => anomalies::check(history),
             Checker::SetFull => set_full::check(history),
             Checker::Headers => headers::check(own),
+            Checker::Answers => answers::check(
+                own,
+                &answers::Known::of(history, (timeline(), self.progress()), floors(), health),
+            ),
             Checker::Authorization => authorization::check(history, internals, health),
             Checker::Locks => {
                 mutual_exclusion::check(history, mutual_exclusion::ContestKind::Lock, health)

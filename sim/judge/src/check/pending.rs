@@ -2,9 +2,13 @@
 //! lags. The runner waits until nothing is pending or a deadline passes.
 //!
 //! These functions read only the history, and report no violations. A wrong answer only wastes
-//! time, or causes a check to be waived under the exemption `unhealed`.
+//! time, or leaves a deadline unchecked.
 
-use detsim_record::{Blob, Call, History, MemberIndex, Operation, Time, Watch};
+use std::collections::BTreeMap;
+
+use detsim_record::{
+    Blob, Call, History, MemberIndex, OpId, Operation, Reply, Time, Watch, WatchMessage,
+};
 
 use super::Health;
 use super::liveness::recovery::Service;
@@ -37,15 +41,39 @@ pub fn has_lagging_watch(
 ) -> bool {
     let health = Health::of(history, None, &[]);
     let deliveries = Deliveries::of(history, &health);
+    let mut replies = Vec::from_iter(
+        history
+            .operations
+            .iter()
+            .filter(|it| it.call.is_write())
+            .filter_map(|it| Some((it, it.reply()?))),
+    );
+    replies.sort_by_key(|(_, reply)| reply.header.revision);
+    // By key, the revisions of its last put and its last deletion.
+    let mut newest: BTreeMap<&Blob, [i64; 2]> = BTreeMap::new();
+    for (operation, reply) in replies {
+        for (key, is_delete) in changes(operation, reply) {
+            newest.entry(key).or_insert([i64::MIN; 2])[usize::from(is_delete)] =
+                reply.header.revision;
+        }
+    }
+    let lacks = |watch: &Watch, next: i64| {
+        let bounds = Span::new(&watch.key, &watch.range_end).bounds();
+        let mut own = bounds.into_iter().flat_map(|it| newest.range::<Blob, _>(it));
+        own.any(|(_, [put, deleted])| {
+            !watch.no_put && next <= *put || !watch.no_delete && next <= *deleted
+        })
+    };
+    let mut received: BTreeMap<OpId, Vec<&WatchMessage>> = BTreeMap::new();
+    history.watched.iter().for_each(|it| received.entry(it.op).or_default().push(&it.message));
     let mut open = history.own_operations().filter(|it| it.outcome.is_none());
     open.any(|operation| {
         let Call::Watch(watch) = &operation.call else { return false };
         survivors.contains(&operation.member)
             && deliveries.exemption(operation, watch, now).is_none()
-            && next_revision(history, operation, watch).is_some_and(|next| {
-                history.operations.iter().any(|it| changes(it, watch, next))
-                    || deliveries.awaits_progress(operation, watch, since)
-            })
+            && received.get(&operation.id).and_then(|it| next_revision(it, watch)).is_some_and(
+                |next| lacks(watch, next) || deliveries.awaits_progress(operation, watch, since),
+            )
     })
 }
 
@@ -66,9 +94,8 @@ pub fn may_have_lost_leases(history: &History) -> bool {
 }
 
 /// The first revision that a watch may still have to deliver; `None` unless it is established.
-fn next_revision(history: &History, operation: &Operation, watch: &Watch) -> Option<i64> {
-    let received = history.watched.iter().rev().filter(|it| it.op == operation.id);
-    let mut messages = received.map(|it| &it.message).take_while(|it| !it.canceled);
+fn next_revision(received: &[&WatchMessage], watch: &Watch) -> Option<i64> {
+    let mut messages = received.iter().rev().take_while(|it| !it.canceled);
     messages.find_map(|message| match (message.created, watch.start_revision) {
         (true, 0) => Some(message.revision + 1),
         (true, start) => Some(start),
@@ -76,18 +103,18 @@ fn next_revision(history: &History, operation: &Operation, watch: &Watch) -> Opt
     })
 }
 
-/// Whether an operation's reply shows a change that a watch wants, at revision `next` or later.
-fn changes(operation: &Operation, watch: &Watch, next: i64) -> bool {
-    let Some(reply) = operation.reply().filter(|it| it.header.revision >= next) else {
-        return false;
-    };
-    let holds = |key: &Blob| Span::new(&watch.key, &watch.range_end).holds(key);
-    taken(&operation.call, reply).steps.iter().any(|step| match step {
-        Step::Put { put, .. } => !watch.no_put && holds(&put.key),
-        Step::Delete { delete, deleted: 1.., prev_kvs, .. } if !watch.no_delete => {
-            delete.range_end.is_empty() && holds(&delete.key)
-                || prev_kvs.iter().any(|it| holds(&it.key))
+/// The keys that a reply shows to be changed, and whether each was deleted.
+fn changes<'a>(operation: &'a Operation, reply: &'a Reply) -> Vec<(&'a Blob, bool)> {
+    let mut all = Vec::new();
+    for step in taken(&operation.call, reply).steps {
+        match step {
+            Step::Put { put, .. } => all.push((&put.key, false)),
+            Step::Delete { delete, deleted: 1.., prev_kvs, .. } => {
+                all.extend(delete.range_end.is_empty().then_some((&delete.key, true)));
+                all.extend(prev_kvs.iter().map(|it| (&it.key, true)));
+            }
+            Step::Delete { .. } | Step::Range { .. } => {}
         }
-        Step::Delete { .. } | Step::Range { .. } => false,
-    })
+    }
+    all
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    CheckReport, Exemption, Finding, MemberIndex, Obligations, OpId, Operation, Rule, Time,
+    CheckReport, Finding, MemberIndex, Obligations, OpId, Operation, Rule, Time, Unknown, Waived,
+    Waiver,
 };
 
 use super::Checker;
@@ -13,7 +14,7 @@ pub(super) struct Report {
     checker: Checker,
     report: CheckReport,
     /// By rule, the obligations that were checked (`None`) and exempted.
-    obligations: BTreeMap<(Rule, Option<Exemption>), u64>,
+    obligations: BTreeMap<(Rule, Option<Waiver>), u64>,
 }
 
 /// The operations, members and time of a finding.
@@ -72,10 +73,17 @@ impl Report {
         self.find(violation.rule, violation.evidence, violation.explanation);
     }
 
-    /// Marks the report as undecided, with the reason.
-    pub fn undecided(&mut self, what: String) {
+    /// Records answers that are neither known to be right nor to be wrong. The run is then undecided.
+    pub fn unknown(&mut self, cause: Unknown, what: impl Into<String>) {
+        let what = what.into();
         self.report.undecided = true;
+        self.report.unknown.entry(cause.name().to_owned()).or_insert_with(|| what.clone());
         self.report.not_checked.push(what);
+    }
+
+    /// Records something that fails no run, but is shown in its summary.
+    pub fn remark(&mut self, what: String) {
+        self.report.remarks.push(what);
     }
 
     /// Records a finding.
@@ -104,12 +112,12 @@ impl Report {
     }
 
     /// Counts an obligation that is waived.
-    pub fn exempt(&mut self, rule: Rule, exemption: Exemption) {
+    pub fn exempt(&mut self, rule: Rule, exemption: Waiver) {
         *self.obligations.entry((rule, Some(exemption))).or_default() += 1;
     }
 
     /// Counts one obligation. Returns true if it has no exemption, so the caller must check it.
-    pub fn is_owed(&mut self, rule: Rule, exemption: Option<Exemption>) -> bool {
+    pub fn is_owed(&mut self, rule: Rule, exemption: Option<Waiver>) -> bool {
         *self.obligations.entry((rule, exemption)).or_default() += 1;
         exemption.is_none()
     }
@@ -147,7 +155,8 @@ impl Report {
         rule.entry().checkers.contains(&self.checker.name())
     }
 
-    /// Records what was not checked, and why.
+    /// Records a rule that cannot be checked here, and why. If that leaves an answer to no checker,
+    /// it is [`Report::unknown`] instead.
     pub fn not_checked(&mut self, what: impl Into<String>) {
         self.report.not_checked.push(what.into());
     }
@@ -160,12 +169,14 @@ impl Report {
                 self.report.obligations.entry(rule.name().to_owned()).or_default();
             match exemption {
                 None => counts.checked = count,
-                Some(exemption) => {
+                Some(Waiver { exemption, since }) => {
                     assert!(
                         rule.exemptions().any(|own| own == exemption),
                         "{exemption:?} is not for {rule}"
                     );
-                    counts.exempted.insert(exemption.name().to_owned(), count);
+                    let (rule, exemption) = (rule.name().to_owned(), exemption.name().to_owned());
+                    *counts.exempted.entry(exemption.clone()).or_default() += count;
+                    self.report.waived.push(Waived { rule, exemption, since, count });
                 }
             }
         }

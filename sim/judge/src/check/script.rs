@@ -150,7 +150,8 @@ impl Script {
     /// All members are restored from a snapshot.
     pub fn restore(&mut self, at: u64, saved: OpId, bumped: i64) {
         let entered = self.history.members.indices().map(|member| (member, us(at))).collect();
-        self.history.restored = vec![Restored { saved, bumped, founders: 1, entered }];
+        self.history.restored =
+            vec![Restored { saved, bumped, founders: 1, entered, content: None }];
     }
 
     /// The next entry of the restored cluster's log.

@@ -48,6 +48,8 @@ checkers! {
     SetFull "set-full";
     /// Headers, revisions and versions are consistent, and never go backwards in a process.
     Headers "headers";
+    /// Every other field of a response, and every error that asserts something, fits its member.
+    Answers "answers";
     /// Requests are served or denied according to their users' permissions.
     Authorization "authorization";
     /// Locks by etcd's recipe have one holder at each revision, and fences hold.
@@ -58,7 +60,7 @@ checkers! {
     Informers "informers";
     /// All members hold the same state at the same index, and it is the model's.
     Replicas "replicas";
-    /// The cluster serves again once faults are over.
+    /// Healthy members serve, and the cluster does again once faults are over.
     Recovery "recovery";
     /// White box: members that have a working leader answer, even during unrelated faults.
     Responsiveness "responsiveness";
@@ -117,6 +119,8 @@ impl Checker {
                 | Checker::Membership
                 | Checker::Resources
                 | Checker::Monitoring
+                | Checker::Process
+                | Checker::Restores
                 | Checker::App
         )
     }

@@ -30,6 +30,7 @@ const WRONG_DATA: Symptoms = Symptoms::Checkers(&[
     Checker::Anomalies,
     Checker::SetFull,
     Checker::Headers,
+    Checker::Answers,
     Checker::Replicas,
 ]);
 const STALE_READS: Symptoms = Rules(&[
@@ -113,7 +114,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "#17465 and #17425, only for leaders whose raft timer has not ticked again",
         workaround: None,
         symptoms: Rules(&[Rule::ExpiredEarly]),
-        evidence: |it| it.leader_was_replaced_during_the_lease(),
+        evidence: |it| it.woken_leader_revoked_the_lease(),
     },
     Defect {
         name: "15271",
@@ -230,7 +231,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "",
         workaround: Some(Avoid("keys-only")),
         symptoms: Rules(&[Rule::WrongReply, Rule::WrongLocalRead, Rule::PairChanged]),
-        evidence: |it| it.keys_only_range_lacks_a_lease(),
+        evidence: |it| it.only_lacks_leases_of_keys_only_ranges(),
     },
     Defect {
         name: "snapshot-rename",
@@ -270,7 +271,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "",
         workaround: None,
         symptoms: Rules(&[Rule::CancelReason]),
-        evidence: |it| it.watch_was_cancelled_as_compacted() && it.watch_saw_a_snapshot(),
+        evidence: |it| it.snapshot_cancelled_the_watch(),
     },
     Defect {
         name: "empty-hash",
@@ -291,8 +292,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "",
         workaround: None,
         symptoms: Rules(&[Rule::GrantUnseen]),
-        // The rule itself requires an election right after the grant, or a restart of the leader.
-        evidence: |_| true,
+        evidence: |it| it.leader_had_just_begun(),
     },
     Defect {
         name: "last-voter",
@@ -311,7 +311,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "",
         workaround: None,
         symptoms: Rules(&[Rule::WrongList, Rule::WrongLocalList]),
-        evidence: |it| it.lists_urls_refused_before_a_restart(),
+        evidence: |it| it.only_lists_urls_refused_before_a_restart(),
     },
     Defect {
         name: "unpinned-stream",
@@ -367,6 +367,7 @@ pub const DEFECTS: &[Defect] = &[
         symptoms: Rules(&[Rule::UnexpectedExit]),
         evidence: |it| {
             it.exited_with(None, "failed to find local ID in cluster members")
+                && it.follows_a_removal()
                 || it.exited_with(Some(ExitCause::Removal), "nil pointer dereference, in bbolt")
         },
     },

@@ -7,7 +7,9 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use detsim_record::{Blob, Call, History, Leadership, MemberIndex, Moment, Operation, Time};
+use detsim_record::{
+    Blob, Call, Finding, History, Leadership, MemberIndex, Moment, Operation, Time,
+};
 
 use super::evidence::{Case, IN_PROGRESS, is_in_progress};
 use crate::check::support::completion::{Completion, completion};
@@ -36,6 +38,8 @@ pub(crate) struct Data {
     regressions: OnceCell<Vec<Regression>>,
     /// The keys whose last value is certain: that value, and when it was acknowledged.
     last_values: OnceCell<BTreeMap<Blob, (Blob, Time)>>,
+    /// The findings about keys that remain if `keys_only` ranges need not have leases.
+    pub(super) despite_leases: OnceCell<Vec<Finding>>,
     pub(super) leaderships: OnceCell<Vec<Leadership>>,
     /// The IDs of the voters, from each time on.
     pub(super) voters: OnceCell<Vec<(Time, Vec<u64>)>>,

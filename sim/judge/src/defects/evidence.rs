@@ -5,24 +5,19 @@ use std::time::Duration;
 
 use detsim_record::{
     Body, Call, Downtime, ExitCause, Facts, FaultKind, Finding, KeyValue, LastingFault, Leadership,
-    MemberIndex, NewData, Operation, Outcome, RaftRole, RunRecord, Time, Watch, Watched,
+    MemberIndex, NewData, Operation, RaftRole, RunRecord, Time, Watch, WatchMessage, Watched,
 };
 
 use super::Defect;
 use super::divergence::Data;
-use crate::check::support::completion::{
-    Completion, completion, is_client_timeout, is_one_cluster,
-};
+use crate::check::support::completion::{Completion, completion, is_one_cluster};
 use crate::check::support::lock_queue::won_with_a_newer_key;
-use crate::check::support::steps::{Step, attempts, taken};
+use crate::check::support::steps::{Step, attempts, had_no_effect, taken};
 use crate::check::voters;
-use crate::model::NOT_PRIMARY;
 
 /// How long after its answer a member may still be applying or saving a request. etcd commits its
 /// database ten times as often.
 pub(super) const IN_PROGRESS: Duration = Duration::from_secs(1);
-/// etcd's longest TTL in seconds (`MaxLeaseTTL`).
-const TTL_MAX_S: i64 = 9_000_000_000;
 /// A part of the message of etcd's assertion about the index of a snapshot.
 pub(super) const SNAPSHOT_ASSERTION: &str = "isn't equal to snapshot index";
 /// The keys in the first chunk of a streamed range.
@@ -59,7 +54,7 @@ impl<'a> Case<'a> {
         self.run.history.facts()
     }
 
-    fn leaderships(&self) -> &'a [Leadership] {
+    pub fn leaderships(&self) -> &'a [Leadership] {
         self.data.leaderships.get_or_init(|| self.facts().leaderships(&self.run.internals.raft))
     }
 
@@ -69,25 +64,8 @@ impl<'a> Case<'a> {
         process.and_then(|it| self.defect.range_of(it.release?)).is_some()
     }
 
-    /// Whether a list of members has URLs that were refused before its member last started.
-    pub fn lists_urls_refused_before_a_restart(&self) -> bool {
-        let shows = |list: &Operation, update: &Operation| {
-            if let (Call::MemberUpdate { id, peer_urls }, Some(Outcome::Fail(_))) =
-                (&update.call, &update.outcome)
-                && let Some(Outcome::Ok(reply)) = &list.outcome
-                && let Body::Members { members, .. } = &reply.body
-            {
-                let since = update.invoked..list.completed;
-                return members.iter().any(|it| (it.id, &it.peer_urls) == (*id, peer_urls))
-                    && self.facts().processes.starts(list.member).any(|at| since.contains(&at));
-            }
-            false
-        };
-        self.cited().any(|list| self.earlier().any(|update| shows(list, update)))
-    }
-
     /// Whether faults took away data that raft relies on, which explains any loss by itself.
-    fn is_data_destroyed(&self, since: Time) -> bool {
+    pub fn is_data_destroyed(&self, since: Time) -> bool {
         self.run.history.has_lost_quorum_data(since, Time::NEVER)
     }
 
@@ -186,7 +164,7 @@ impl<'a> Case<'a> {
 
     /// Whether another leader was elected during a fault while a member still took itself for one.
     /// Where roles are not recorded, the term in other members' replies must have risen meanwhile.
-    fn was_replaced(&self, member: MemberIndex, fault: &LastingFault) -> bool {
+    pub fn was_replaced(&self, member: MemberIndex, fault: &LastingFault) -> bool {
         let until = fault.felt_until.min(self.finding.at);
         if self.run.internals.raft.is_empty() {
             let term_by = |at: Time| {
@@ -198,24 +176,6 @@ impl<'a> Case<'a> {
         let begun = || self.leaderships().iter().filter(|led| led.from <= until);
         let old = begun().find(|led| led.member == member && fault.from < led.until);
         old.is_some_and(|old| begun().any(|new| new.member != member && new.term > old.term))
-    }
-
-    pub fn leader_was_replaced_during_the_lease(&self) -> bool {
-        let lease = |operation: &Operation| match operation.reply()?.body {
-            Body::LeaseGrant { id, .. } | Body::LeaseKeepAlive { id, .. } => Some(id),
-            _ => None,
-        };
-        let Some(renewal) = self.cited().next() else { return false };
-        let grants = self.earlier().filter(|it| matches!(it.call, Call::LeaseGrant { .. }));
-        let grant = grants.filter(|it| it.id <= renewal.id && lease(it) == lease(renewal)).last();
-        // The old leader revokes only what has expired on its own clock.
-        grant.is_some_and(|grant| match grant.reply().map(|it| &it.body) {
-            Some(&Body::LeaseGrant { ttl_s, .. }) => {
-                self.finding.at.since(grant.invoked).as_secs() as i64 >= ttl_s
-                    && self.was_leader_replaced(grant.invoked)
-            }
-            _ => false,
-        })
     }
 
     pub fn leader_was_replaced_before_the_read(&self) -> bool {
@@ -238,58 +198,61 @@ impl<'a> Case<'a> {
                 && read.invoked <= new.from.after(IN_PROGRESS)
                 && known.is_some_and(|it| it.1 == [new.identity])
                 && self.is_affected(read.member, read.completed)
+                && self.lacks_only_what_followed_a_removal(read, old.identity)
                 && !self.has_other_cause(new.from)
         })
     }
 
-    /// How the cited keep-alives have ended on members with the defect.
-    fn renewals(&self) -> impl Iterator<Item = &'a Outcome> {
-        let renewals = self.cited().filter(|it| matches!(it.call, Call::LeaseKeepAlive { .. }));
-        renewals.filter(|it| self.is_affected(it.member, it.completed)).flat_map(|it| &it.outcome)
-    }
-
-    pub fn renewal_was_cancelled(&self) -> bool {
-        self.renewals().any(is_client_timeout)
-    }
-
-    pub fn lessor_was_not_primary(&self) -> bool {
-        self.renewals().any(|it| match it {
-            Outcome::Fail(text) | Outcome::Unknown(text) => text.ends_with(NOT_PRIMARY),
-            Outcome::Ok(_) => false,
+    /// The last voter knows that the removal is committed, and so is everything before it.
+    fn lacks_only_what_followed_a_removal(&self, read: &Operation, id: u64) -> bool {
+        let removals =
+            self.earlier().filter(|it| it.call == Call::MemberRemove { id } && !had_no_effect(it));
+        let revision = |it: &Operation| Some(it.reply()?.header.revision);
+        removals.take(1).any(|removal| {
+            self.earlier()
+                .filter(|it| it.precedes(removal))
+                .all(|it| revision(it) <= revision(read))
         })
     }
 
-    /// Whether a range was streamed at a negative revision, and had keys for more than one chunk.
+    /// Whether a range was streamed at a negative revision, in several chunks and during a write, and
+    /// shows only values that were written.
     pub fn streamed_at_a_negative_revision(&self) -> bool {
-        let mut own = self.cited().filter(|it| self.is_affected(it.member, it.completed));
-        own.any(|it| {
-            let keys =
-                |reply| taken(&it.call, reply).steps.iter().next().map(|it| it.kvs().0.len());
-            matches!(&it.call, Call::Range(it) if it.streamed && it.revision < 0)
-                && it.reply().and_then(keys) >= Some(FIRST_CHUNK_KEYS)
+        let is_written = |kv: &KeyValue| {
+            let mut puts = self.earlier().flat_map(|it| attempts(&it.call));
+            kv.mod_revision <= self.run.history.imported
+                || puts.any(|it| {
+                    it.put.key == kv.key && (kv.value.is_empty() || it.put.value == kv.value)
+                })
+        };
+        self.cited().filter(|it| self.is_affected(it.member, it.completed)).any(|read| {
+            let (Call::Range(range), Some(Body::Range(reply))) =
+                (&read.call, read.reply().map(|it| &it.body))
+            else {
+                return false;
+            };
+            let may_interfere = |it: &Operation| {
+                it.call.is_mutation()
+                    && !read.precedes(it)
+                    && (range.serializable || it.reply().is_none() || !it.precedes(read))
+            };
+            range.streamed
+                && range.revision < 0
+                && reply.kvs.len() >= FIRST_CHUNK_KEYS
+                && self.earlier().any(may_interfere)
+                && reply.kvs.iter().all(is_written)
         })
+    }
+
+    /// Whether a member may have been removed by the time of the finding.
+    pub fn follows_a_removal(&self) -> bool {
+        self.earlier().any(|it| matches!(it.call, Call::MemberRemove { .. }))
+            || self.facts().processes.forced().next().is_some()
     }
 
     pub fn lock_was_won_with_a_newer_key(&self) -> bool {
         let mut own = self.cited().filter(|it| self.is_affected(it.member, it.completed));
         own.any(|it| won_with_a_newer_key(&self.run.history, &self.run.internals, it))
-    }
-
-    pub fn ttl_is_endless(&self) -> bool {
-        let mut bodies = self.cited().filter_map(|it| Some(&it.reply()?.body));
-        bodies.any(|it| matches!(it, Body::LeaseTimeToLive { ttl_s: TTL_MAX_S.., .. }))
-    }
-
-    pub fn keys_only_range_lacks_a_lease(&self) -> bool {
-        let lacks_lease = |kv: &KeyValue| {
-            let mut puts = self.earlier().flat_map(|it| attempts(&it.call));
-            kv.lease == 0 && puts.any(|it| it.put.key == kv.key && it.put.lease != 0)
-        };
-        let affected = self.cited().filter(|it| self.is_affected(it.member, it.completed));
-        affected.filter_map(|it| Some(taken(&it.call, it.reply()?))).any(|taken| {
-            let mut steps = taken.steps.iter().map(Step::kvs);
-            steps.any(|(kvs, is_keys_only)| is_keys_only && kvs.iter().any(lacks_lease))
-        })
     }
 
     pub fn exited_with(&self, cause: Option<ExitCause>, reason: &str) -> bool {
@@ -355,15 +318,15 @@ impl<'a> Case<'a> {
             || self.watch().is_some_and(is_of_app)
     }
 
-    /// Whether a fault was active on the watch's member, or on a link of it, while it was open.
-    fn was_watch_disturbed(&self) -> bool {
+    /// Whether a fault was active on the watch's member, or on a link of it, since a time.
+    fn was_watch_disturbed(&self, since: Time) -> bool {
         let Some((operation, _)) = self.watch() else { return false };
         let end = Some(operation.member);
         self.facts().faults.lasting.iter().any(
             |LastingFault { fault, from, felt_until, .. }| {
                 let is_hit = fault.members.contains(&operation.member)
                     || fault.links.iter().any(|link| link.0 == end || link.1 == end);
-                is_hit && *from <= self.finding.at && operation.invoked <= *felt_until
+                is_hit && *from <= self.finding.at && since <= *felt_until
             },
         )
     }
@@ -374,7 +337,7 @@ impl<'a> Case<'a> {
     pub fn watch_saw_a_snapshot(&self) -> bool {
         let Some((operation, _)) = self.watch() else { return false };
         if !self.run.internals.is_inferred {
-            return self.was_watch_disturbed();
+            return self.was_watch_disturbed(operation.invoked);
         }
         let open = operation.invoked..=self.finding.at.after(IN_PROGRESS);
         let mut installs = self.run.internals.installs.iter();
@@ -413,7 +376,8 @@ impl<'a> Case<'a> {
 
     pub fn starved_watch_was_compacted(&self) -> bool {
         let Some(((operation, _), start)) = self.watch().zip(self.start()) else { return false };
-        (self.stream_has(|watch| watch.drain_bytes_per_s > 0) || self.was_watch_disturbed())
+        (self.stream_has(|watch| watch.drain_bytes_per_s > 0)
+            || self.was_watch_disturbed(operation.invoked))
             && self.compactions().any(|(at, revision)| at >= operation.invoked && revision > start)
     }
 
@@ -427,17 +391,54 @@ impl<'a> Case<'a> {
         })
     }
 
-    pub fn watch_was_cancelled_as_compacted(&self) -> bool {
-        self.has_message(|it| {
-            let is_real = |(_, revision)| revision == it.message.compact_revision;
-            it.message.canceled && self.compactions().any(is_real)
-        })
+    /// Whether the watch got a proper cancellation for a real compaction, as soon as its member had
+    /// installed a snapshot and could tell it.
+    pub fn snapshot_cancelled_the_watch(&self) -> bool {
+        let Some((operation, _)) = self.watch() else { return false };
+        let recently = self.finding.at.before(IN_PROGRESS);
+        let mut installs = self.run.internals.installs.iter().filter(|it| it.0 == operation.member);
+        let is_prompt = !self.run.internals.is_inferred
+            || installs.any(|it| (recently..=self.finding.at.after(IN_PROGRESS)).contains(&it.1))
+            || self.stream_has(|watch| watch.drain_bytes_per_s > 0)
+            || self.was_watch_disturbed(recently);
+        is_prompt
+            && self.watch_saw_a_snapshot()
+            && self.has_message(|it| {
+                self.compactions().any(|(_, compact_revision)| {
+                    it.message
+                        == WatchMessage {
+                            canceled: true,
+                            compact_revision,
+                            ..WatchMessage::default()
+                        }
+                })
+            })
     }
 
-    /// The finding is about a response without previous values, and no earlier one had any.
+    /// The finding is about a response without previous values, and no earlier one had any. A member
+    /// notes the option before it confirms a watch, so those writes began before the confirmation.
     pub fn first_events_lack_previous_values(&self) -> bool {
+        let Some(created) = self.received().next() else { return false };
         let has_previous = |it: &&Watched| it.message.events.iter().any(|it| it.prev_kv.is_some());
         let first = self.received().find(has_previous).map_or(Time::NEVER, |it| it.at);
-        self.has_message(|it| it.at <= first && !it.message.events.is_empty() && !has_previous(&it))
+        let later = self
+            .run
+            .history
+            .operations
+            .iter()
+            .filter(|it| created.at <= it.invoked && it.call.is_linearizable());
+        let revision_before = |it: &Operation| {
+            let reply = it.reply()?;
+            Some(
+                reply.header.revision
+                    - i64::from(taken(&it.call, reply).steps.iter().any(Step::is_change)),
+            )
+        };
+        let newest = later.filter_map(revision_before).min().unwrap_or(i64::MAX);
+        self.has_message(|it| {
+            it.at <= first
+                && !has_previous(&it)
+                && it.message.events.last().is_some_and(|it| it.kv.mod_revision <= newest)
+        })
     }
 }

@@ -4,6 +4,8 @@
 mod catalog;
 mod divergence;
 mod evidence;
+mod leases;
+mod repairs;
 #[cfg(test)]
 mod tests;
 

@@ -18,7 +18,8 @@ pub(crate) mod users;
 mod validate;
 
 use detsim_record::{
-    Blob, Body, Call, Command, DeleteRange, Imported, KeyValue, Put, Range, RangeReply, Settings,
+    Blob, Body, Call, Command, DeleteRange, History, Imported, KeyValue, Put, Range, RangeReply,
+    Restored, Settings,
 };
 
 pub(crate) use access::Access;
@@ -80,6 +81,21 @@ impl Model {
             leases: Leases::default(),
             begun: 0,
         }
+    }
+
+    /// The state before the first operation of a cluster's history.
+    pub fn of(history: &History) -> Model {
+        let restored =
+            history.origin.as_ref().and_then(|it| Model::restored(&history.settings, it));
+        restored.unwrap_or_else(|| Model::new(&history.settings))
+    }
+
+    /// The state after a restore, if the snapshot's content is known.
+    pub fn restored(settings: &Settings, restored: &Restored) -> Option<Model> {
+        let mut model = Model::new(settings);
+        model.import(restored.content.as_ref()?);
+        model.bump(restored.bumped);
+        Some(model)
     }
 
     /// Whether the model can answer the call: it covers key-value and lease requests only.

@@ -19,6 +19,9 @@ pub struct App {
     pub clients: BTreeSet<ClientId>,
     /// Why some of its calls are not in the history, if some are not: `it uses TLS`.
     pub unread: Option<String>,
+    /// When the first such call began.
+    #[serde(default)]
+    pub unread_since: Time,
     /// The hosts of the other applications that it calls, with any protocol.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub callees: BTreeSet<MemberIndex>,

@@ -16,6 +16,7 @@ pub use self::load::Load;
 pub use self::nemesis_event::*;
 pub use self::process::{Release, ServerProcess};
 use super::{Call, MemberIndex, OpId, Outcome, Reply, Time, WatchMessage};
+use crate::Imported;
 
 /// A logical client: a process in Jepsen's sense, sequential. After an unknown outcome it is
 /// retired, and its successor has a new number.
@@ -224,6 +225,13 @@ pub struct Restored {
     pub founders: u64,
     /// Its members, restored or joined later, each with the time it entered the cluster.
     pub entered: Vec<(MemberIndex, Time)>,
+    /// What the snapshot holds, if that is known.
+    #[serde(default, skip_serializing_if = "is_kept_out")]
+    pub content: Option<Imported>,
+}
+
+fn is_kept_out(content: &Option<Imported>) -> bool {
+    content.as_ref().is_none_or(|it| it.is_private)
 }
 
 /// A fault-free period within a run, by the end of which the cluster had converged.
@@ -274,6 +282,9 @@ pub struct External {
     pub revisions: Vec<i64>,
     /// Why `revisions` may lack writes of unknown outcome, if it may.
     pub gap: Option<String>,
+    /// The kinds of the workloads that never got an answer.
+    #[serde(default)]
+    pub unanswered: Vec<String>,
 }
 
 /// Everything seen from outside. A black-box verdict rests on this alone.
@@ -311,6 +322,13 @@ pub struct History {
     /// Revisions up to this one come from an external snapshot of unknown history; 0 for none.
     #[serde(default)]
     pub imported: i64,
+    /// The restore that the cluster began with, if neither the operations nor a log show its effect.
+    /// Only the judge sets it, in the history of a single cluster.
+    #[serde(skip)]
+    pub origin: Option<Restored>,
+    /// The key prefixes under which workloads keep append-only lists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lists: Vec<String>,
     /// The cluster's configuration.
     #[serde(default)]
     pub settings: Settings,
@@ -348,6 +366,27 @@ impl History {
     /// What the nemesis events amount to. It is computed once, so asking again costs nothing.
     pub fn facts(&self) -> &Facts {
         self.nemesis_events.facts()
+    }
+
+    /// What the cluster held before the first operation, if [`History::origin`] says so.
+    pub fn initial(&self) -> Option<&Imported> {
+        self.origin.as_ref()?.content.as_ref()
+    }
+
+    /// The last revision whose write is not among the operations; 0 for none.
+    pub fn preexisting(&self) -> i64 {
+        self.initial().map_or(self.imported, |it| it.revision)
+    }
+
+    /// Describes what happened at exactly this time: nemesis events, or else a request.
+    pub fn event_at(&self, at: Time) -> String {
+        let events = self.nemesis_events.iter().filter(|it| it.at == at);
+        let events = Vec::from_iter(events.map(|it| format!("`{}`", it.what)));
+        if !events.is_empty() {
+            return crate::words::and(events);
+        }
+        let request = self.operations.iter().find(|it| it.invoked == at || it.completed == at);
+        request.map_or("a change of raft state".to_owned(), |it| format!("op {}", it.id.0))
     }
 
     /// How long recovery may take, by the deadline that is in force at a time. What delays a later

@@ -8,6 +8,17 @@
 
 use super::Rule;
 
+use crate::Time;
+
+/// An exemption that is in force, and the event that has caused it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Waiver {
+    /// The exemption.
+    pub exemption: Exemption,
+    /// When its cause happened: a nemesis event, a client's request or an election.
+    pub since: Time,
+}
+
 /// What an exemption is for, in the words that `detsim list exemptions` prints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Definition {
@@ -47,9 +58,20 @@ macro_rules! exemptions {
 }
 
 exemptions! {
+    /// A member serves once its cluster has a leader, and it has published its client URLs.
+    Starting "starting",
+        "a member has not served yet, or its new cluster is electing a leader",
+        "the member need not answer and does not count toward a quorum",
+        "when the member is ready to serve and has a leader";
+    /// A queue that grows makes any deadline pass, including raft's.
+    Overload "overload",
+        "clients have at least 100 requests, or 1 MiB of them, in flight",
+        "requests may time out or be turned away, and events and expiries may be late",
+        "ten election timeouts after the load has fallen, or when the member answers a new \
+         request";
     /// Raft is available only while a majority runs (Raft paper, section 2).
     MemberDown "member-down",
-        "a member is down, starting or stopping",
+        "a member is down, restarting or stopping",
         "the member need not answer and does not count toward a quorum; if it is the leader, its \
          followers need not answer either",
         "when the member is ready to serve";
@@ -90,7 +112,7 @@ exemptions! {
         "when the data sent during the fault has arrived";
     /// etcd's peer transport does not resend, and a forwarded proposal is not retried.
     ConnectionLoss "connection-loss",
-        "connections between two members are reset or half-open",
+        "connections are reset, or those between two members are half-open",
         "a request need not be answered if it, or its quorum, needs the faulty link",
         "at once after a reset; otherwise when the streams have timed out and are dialed again";
     /// A client that only receives never notices that its peer is gone (RFC 9293, section 3.5.1).
@@ -126,10 +148,10 @@ exemptions! {
         "the client gave up before the member's deadline",
         "the abandoned request need not succeed",
         "at the deadline";
-    /// A black-box checker cannot see leaders, so it requires progress only after all faults.
+    /// Raft promises a stable leader only once the network has been stable for long enough.
     Unhealed "unhealed",
-        "a fault is active or recent, or a member is not among those required to recover",
-        "members need not yet serve requests, deliver watch events or expire leases",
+        "the run ended while a fault was active or recent, or without a quorum that must recover",
+        "the cluster need not have a stable leader, and members need not have caught up",
         "when the time allowed for recovery after healing has passed, or earlier if the run waited \
          and saw the cluster recover";
     /// etcd refuses writes above `--quota-backend-bytes` until the alarm is disarmed.
@@ -149,10 +171,10 @@ exemptions! {
         "when that revision exists";
     /// A leader renews leases and reports their TTL without a quorum.
     StaleLeader "stale-leader",
-        "a leader that may be deposed or behind answered a keep-alive or a TTL request",
-        "the stale leader's response about the lease may be wrong",
-        "when a response comes from the term in which the lease was renewed, or one response \
-         deadline into a fault-free period";
+        "a member without a working leader answered a keep-alive or a TTL request",
+        "the response about the lease may be that of a deposed leader, and so be wrong",
+        "when a response comes from the term in which the lease was renewed, or when the member \
+         has a working leader again";
     /// Renewals are not replicated, so a new leader counts a lease's TTL from its own election.
     DeposedRenewal "deposed-renewal",
         "a leader acknowledged a keep-alive after its successor had been elected",
@@ -189,7 +211,7 @@ exemptions! {
     /// etcd exits when it cannot write or read its files.
     DiskError "disk-error",
         "an injected I/O error has occurred, or the disk was full or read-only",
-        "the member may exit with the disk error",
+        "the member may fail requests, and exit with the disk error",
         "when that process exits";
     /// etcd refuses to start from files that fail their checks.
     DamagedFiles "damaged-files",
@@ -212,6 +234,29 @@ impl Exemption {
     /// Its name: `slow-disk`.
     pub const fn name(self) -> &'static str {
         self.definition().name
+    }
+
+    /// A use of it for a cause that happened at this time.
+    pub const fn since(self, since: Time) -> Waiver {
+        Waiver { exemption: self, since }
+    }
+
+    /// Whether its cause is a fault or overload, and not something that any cluster's clients and
+    /// operators do.
+    pub const fn is_for_faults(self) -> bool {
+        use Exemption::*;
+        !matches!(
+            self,
+            Starting
+                | LeaderTransfer
+                | MembershipChange
+                | ClientTimeout
+                | Quota
+                | SlowReader
+                | FutureRevision
+                | ExpiryInFlight
+                | Removed
+        )
     }
 
     /// The rules that it may waive.

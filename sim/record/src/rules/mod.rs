@@ -3,12 +3,14 @@
 
 mod exemptions;
 mod table;
+mod unknown;
 
 use std::fmt;
 
-pub use self::exemptions::{Definition, Exemption};
+pub use self::exemptions::{Definition, Exemption, Waiver};
 use self::table::ENTRIES;
 pub use self::table::Rule;
+pub use self::unknown::Unknown;
 use crate::Severity;
 
 /// All that is known of a rule.

@@ -13,9 +13,14 @@ use super::{Authority, Entry};
 use crate::Severity;
 
 /// What keeps a member from having a working leader.
-const UNAVAILABLE: [Exemption; 5] = [MemberDown, SlowDisk, ConnectionLoss, NoLeader, NoQuorum];
+const UNAVAILABLE: [Exemption; 6] =
+    [Starting, MemberDown, SlowDisk, ConnectionLoss, NoLeader, NoQuorum];
 /// What makes a member's timers or responses late.
 const DELAYED: [Exemption; 5] = [Paused, SlowProcessor, ClockDrift, Partition, DegradedLink];
+
+/// What else keeps a member from being healthy.
+const DISTURBED: [Exemption; 5] =
+    [Overload, DiskError, DeadConnection, LeaderTransfer, MembershipChange];
 
 macro_rules! rules {
     ($($($(#[doc = $summary:literal])+
@@ -735,6 +740,16 @@ rules! {
     WrongOwner "log" / "wrong-owner", Safety, Api("10.2");
     => "The lock or election service gave an answer that its keys contradict, to {last}"
 
+    // Any other answer
+
+    /// A field of a response fits no state that its member can have had.
+    WrongField "answers" / "wrong-field", Safety, Api("2.2");
+    => "A client got a wrong response from {who}{after}: {why}"
+
+    /// An error or a cancellation asserts something that is not true.
+    FalseError "answers" | "log" | "membership" / "false-error", Safety, Api("7");
+    => "A client got a false error from {who}{after}: {why}"
+
     // Crash enumeration and resources
 
     /// A crash leads to another state than the same entries do without it.
@@ -833,7 +848,11 @@ rules! {
     EventsWithheld "app" / "events-withheld", Liveness, Api("3.10");
     => "An application that serves etcd's API broke the guarantees of a watch{after}: {why}"
 
-    /// Two applications claim to hold the same exclusive resource at once.
+    /// Two applications claim to hold the same exclusive resource at once, although the lease of
+    /// the first is alive.
+    AppTwoLiveHolders "app" / "two-live-holders", Safety, User;
+    /// Two applications claim to hold the same exclusive resource at once. The first has lost its
+    /// lease, or has none.
     AppTwoHolders "app" / "two-holders", Safety, User;
     => "An exclusive resource had two holders at once{after}: {why}"
 
@@ -879,9 +898,12 @@ rules! {
             ClientTimeout];
     => "A request hung though its member had a working leader: {last} on {who}"
 
-    /// A request to a surviving member fails after the recovery deadline.
+    /// A request fails, or a watch breaks off, although its member is healthy or the recovery
+    /// deadline has passed.
     NotServing "recovery" / "not-serving", Liveness, Raft("section 2"),
-        unless [LeaderTransfer, MembershipChange, ClientTimeout, Unhealed, Quota];
+        unless UNAVAILABLE, DELAYED, DISTURBED, [ClientTimeout, Quota, SlowReader];
+    => "A request failed without a cause: {last} on {who}"
+
     /// A request to a surviving member gets no answer, although the cluster has recovered.
     Unanswered "recovery" / "unanswered", Liveness, Raft("section 2"),
         unless [DeadConnection, MembershipChange];
@@ -909,12 +931,13 @@ rules! {
 
     /// A lease that nobody renews exists long after its TTL has passed.
     ExpiredLate "leases" / "expired-late", Liveness, Api("4"),
-        unless [LeaderTransfer, MembershipChange, Unhealed];
+        unless UNAVAILABLE, DELAYED, DISTURBED;
     => "A lease and its keys stayed long after the TTL had passed"
 
-    /// A watch still lacks an acknowledged change when the cluster has recovered.
+    /// A watch on a healthy member is not confirmed, or stays silent although it lacks an
+    /// acknowledged change. Or it still lacks one when the cluster has recovered.
     Undelivered "watch" / "undelivered", Liveness, Api("3.10"),
-        unless [DeadConnection, Unhealed, SlowReader];
+        unless UNAVAILABLE, DELAYED, DISTURBED, [SlowReader];
     => "A watcher never got an acknowledged change: {last} on {who}"
 
     /// An observer does not receive a value that the leader has proclaimed.
@@ -941,7 +964,7 @@ rules! {
 
     /// Progress requests go unanswered when the cluster has recovered.
     ProgressUnanswered "watch" / "progress-unanswered", Liveness, Api("3.8"),
-        unless [DeadConnection, Unhealed, SlowReader, FutureRevision];
+        unless UNAVAILABLE, DELAYED, DISTURBED, [SlowReader, FutureRevision];
     => "A watcher's progress requests were not answered: {last} on {who}"
 
     /// An informer does not list again after the restored cluster has refused its watch.
@@ -951,7 +974,7 @@ rules! {
 
     /// A cache still lacks an acknowledged change when the cluster has recovered.
     NotConverged "informers" / "not-converged", Liveness, Api("12"),
-        unless [DeadConnection, Unhealed, SlowReader];
+        unless [DeadConnection, SlowReader];
     => "A cache stayed out of date: it never got an acknowledged change"
 
     // Applications on another simulator

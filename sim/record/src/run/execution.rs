@@ -19,7 +19,7 @@ pub struct Policy {
     pub allowed: Vec<String>,
     /// The texts of `expect checked` statements.
     pub expected_checks: Vec<String>,
-    /// The known defects in `option accept=`.
+    /// The known defects and the causes of unknown answers in `option accept=`.
     pub accepted: Vec<String>,
     /// The known defects in `option reproduce=`.
     pub reproduced: Vec<String>,

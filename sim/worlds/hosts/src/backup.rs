@@ -46,6 +46,11 @@ impl Snapshots {
         self.0.get(name).filter(|it| !it.file.is_empty()).cloned().ok_or_else(none)
     }
 
+    /// What the snapshot with this name holds; `None` if it cannot be read.
+    pub fn content(&self, name: &str) -> Option<Imported> {
+        import(&self.0.get(name)?.file).ok()
+    }
+
     /// Damages the snapshot with this name, or fails if there is none.
     pub fn corrupt(&mut self, name: &str, damage: BackupDamage) -> Result<(), WorldError> {
         let mut file = self.get(name)?.file.to_vec();
@@ -124,6 +129,7 @@ pub fn identify(file: &Bytes) -> Option<Database> {
     let members = image.members().map(|it| it.ok().map(|it| (it.id.0, it.peer_urls)));
     Some(Database {
         digest: hash,
+        content: read(&image).ok(),
         revision: revisions(&image, newest.map(|(revision, _)| revision.main)).ok()?.0,
         index: image.consistent_index().ok()??,
         size_bytes: file.len() as u64,
@@ -267,6 +273,9 @@ fn read(image: &DatabaseImage) -> Result<Imported, String> {
     let is_guarded = image.auth_enabled().map_err(to_text)?;
     let mut imported = Imported { revision, compact_revision, is_guarded, ..Imported::default() };
     imported.changes = changes.into();
+    imported.has_users = [bucket::AUTH_USERS, bucket::AUTH_ROLES]
+        .into_iter()
+        .any(|it| image.rows(it).next().is_some());
     let alarms: Result<Vec<_>, _> = image.alarms().collect();
     imported.alarms = alarms_of(&alarms.map_err(to_text)?);
     let version = image.cluster_version().map_err(to_text)?;

@@ -101,6 +101,10 @@ impl Backups for LoopWorld {
     }
 
     /// The `snapshot status` of a saved snapshot.
+    fn backup_content(&mut self, name: &str) -> Option<Imported> {
+        self.shared.testbed.snapshots.content(name)
+    }
+
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
         let disk = disk_with(name, &self.shared.testbed.snapshots.get(name)?.file);
         let file = NamedPath::new(name, format!("{name}.db"));

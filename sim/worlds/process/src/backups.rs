@@ -63,6 +63,10 @@ impl Backups for ProcessWorld {
     }
 
     /// Runs `etcdutl snapshot status` on a saved snapshot.
+    fn backup_content(&mut self, name: &str) -> Option<Imported> {
+        backup::import(&std::fs::read(self.backup_file(name)).ok()?.into()).ok()
+    }
+
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
         let utl = self.servers[0].utility();
         let mut command = Command::new(&utl);

@@ -97,8 +97,14 @@ impl<'a> Writer<'a> {
     /// Creates the cluster, and starts its clients.
     fn begin(&mut self) {
         let patience = show_duration(self.patience);
+        // A script is judged by what becomes of the cluster, so it may use TLS.
+        let scripts = if self.subject.runbook.apps(self.deployment).is_empty() {
+            ""
+        } else {
+            ",undecoded-calls"
+        };
         lines!(self:
-            "option exact-flags all-endpoints accept=unfixed recovery={patience} linger=1s");
+            "option exact-flags all-endpoints accept=unfixed{scripts} recovery={patience} linger=1s");
         self.lines.extend(self.deployment.configuration());
         self.lines.extend(self.subject.disk.clone());
         self.lines.extend(self.deployment.first_start(self.patience));

@@ -6,7 +6,7 @@
 
 use detsim_language::ast::{Answer, Origin, Restore, Statement, Target, Targets};
 use detsim_language::value::{Settings, Value};
-use detsim_record::{Body, Call, MemberIndex, Outcome};
+use detsim_record::{Body, Call, Imported, MemberIndex, Outcome};
 
 use super::restores::{OPERATOR_DELAY, restore, tool_ends};
 use crate::cluster::active_faults::ActiveFault;
@@ -66,6 +66,8 @@ pub fn import(runner: &mut Runner<'_>, backup: &str, origin: &Origin) -> Result<
         revision: imported.revision,
         index: IMPORTED_INDEX,
     };
+    let content = Imported { is_private: matches!(origin, Origin::File(_)), ..imported.clone() };
+    runner.cluster.generations.contents.insert(runner.history.next_op(), content);
     let now = runner.world.now();
     let (traffic, context) = runner.traffic();
     traffic.note(Call::Snapshot { into: backup.to_owned() }, now, body, context);

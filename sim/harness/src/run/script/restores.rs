@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use detsim_language::ast::{self, CopySource, Targets};
 use detsim_language::value::Value;
-use detsim_record::{Call, FaultEvent, MemberIndex, Observed, OpId, Outcome};
+use detsim_record::{Call, FaultEvent, Imported, MemberIndex, Observed, OpId, Outcome};
 
 use super::offline::{idle_hosts, unmet};
 use crate::cluster::active_faults::ActiveFault;
@@ -41,6 +41,7 @@ pub fn restore(runner: &mut Runner<'_>, restore: &ast::Restore) -> Result<ast::R
     let concrete = ast::Restore { targets: runner.cluster.named(&members), ..restore.clone() };
     let from = restore.settings.text("from").unwrap_or_default();
     let saved = saved(runner, from)?;
+    note_content(runner, from, saved)?;
     for &member in &members {
         runner.control().begin_member_fault(ActiveFault::OPERATION, member);
         runner.cluster.faults.record(FaultEvent::Restored(member));
@@ -85,6 +86,7 @@ pub fn copy(
             }
             CopySource::Snapshot(name) => {
                 let saved = saved(runner, name)?;
+                note_content(runner, name, saved)?;
                 if let Some(it) = runner.sidecars()?.saved_database(name) {
                     let known = &mut runner.cluster.generations.snapshots;
                     known.entry(it.digest).or_insert((saved, it.revision));
@@ -195,4 +197,17 @@ pub fn tool_ends(runner: &mut Runner<'_>) -> Result<ToolExit, Stop> {
         Some((_, Some(ending))) => Ok(ending),
         _ => Err(Stop::Harness("an offline tool did not finish in time".to_owned())),
     }
+}
+
+/// Reads what a snapshot holds, which the judge needs if a raft log is missing.
+fn note_content(runner: &mut Runner<'_>, backup: &str, saved: OpId) -> Result<(), Stop> {
+    if !runner.cluster.generations.contents.contains_key(&saved)
+        && let Some(content) = runner.backups()?.backup_content(backup)
+    {
+        let generations = &mut runner.cluster.generations;
+        generations
+            .contents
+            .insert(saved, Imported { is_private: generations.has_private_data(), ..content });
+    }
+    Ok(())
 }

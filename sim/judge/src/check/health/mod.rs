@@ -4,16 +4,19 @@
 //! Checkers ask this module whether a member was healthy, instead of reading nemesis events. The
 //! answer is either the time from which a requirement applies, or the exemption that waives it.
 
+mod excuses;
 mod service;
 mod windows;
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use detsim_record::{
     Exemption, History, Internals, Leadership, MemberIndex, Operation, PerMember, QuietPeriod,
-    RaftRole, Time,
+    RaftRole, Time, Waiver,
 };
 
+pub(super) use self::excuses::Needs;
 pub(super) use self::service::Span;
 pub(super) use self::windows::{Scope, Window};
 use super::bounds::Bounds;
@@ -39,6 +42,8 @@ pub struct Health<'a> {
     /// By member, consecutive spans that cover all time; none without internals.
     spans: Vec<Vec<Span>>,
     configurations: Vec<service::Voters>,
+    /// By member. They are computed when something is late or has failed.
+    excuses: OnceCell<Vec<excuses::Excuses>>,
 }
 
 impl<'a> Health<'a> {
@@ -72,6 +77,7 @@ impl<'a> Health<'a> {
             windows,
             quiet_periods: quiet_periods(history, withheld),
             spans: Vec::new(),
+            excuses: OnceCell::new(),
             configurations: internals
                 .map(|it| service::configurations(history, it))
                 .unwrap_or_default(),
@@ -93,9 +99,9 @@ impl<'a> Health<'a> {
         !self.windows.iter().filter(is_cut).any(|window| window.has_cause_at(at))
     }
 
-    /// The exemption, unless the run does without it.
-    pub(super) fn grant(&self, exemption: Exemption) -> Option<Exemption> {
-        (!self.withheld.contains(&exemption)).then_some(exemption)
+    /// The exemption for a cause that happened at this time, unless the run does without it.
+    pub(super) fn grant(&self, exemption: Exemption, since: Time) -> Option<Waiver> {
+        (!self.withheld.contains(&exemption)).then_some(exemption.since(since))
     }
 
     /// The windows that overlap `from..=to`.
@@ -105,20 +111,20 @@ impl<'a> Health<'a> {
     }
 
     /// What delayed a member's timers, or its responses on their way to clients, in `from..=to`.
-    pub(super) fn delay(&self, member: MemberIndex, from: Time, to: Time) -> Option<Exemption> {
+    pub(super) fn delay(&self, member: MemberIndex, from: Time, to: Time) -> Option<Waiver> {
         use Exemption::{ClockDrift, DegradedLink, Partition, Paused, SlowProcessor};
         let delays = |window: &&Window| match window.exemption {
             Paused | SlowProcessor | ClockDrift => window.scope == Scope::Member(member),
             Partition | DegradedLink => window.scope == Scope::link(Some(member), None),
             _ => false,
         };
-        self.during(from, to).find(delays).map(|window| window.exemption)
+        self.during(from, to).find(delays).map(Window::waiver)
     }
 
     /// `BitRot`, if a value in the member's database was corrupt at some time in `from..=to`.
-    pub(super) fn bit_rot(&self, member: MemberIndex, from: Time, to: Time) -> Option<Exemption> {
+    pub(super) fn bit_rot(&self, member: MemberIndex, from: Time, to: Time) -> Option<Waiver> {
         let mut own = self.rotten.iter().filter(|window| window.scope == Scope::Member(member));
-        own.find(|window| window.from < to && from <= window.until).map(|window| window.exemption)
+        own.find(|window| window.from < to && from <= window.until).map(Window::waiver)
     }
 
     /// The first window, from the operation's invocation on, in which its connection was lost.
@@ -128,16 +134,16 @@ impl<'a> Health<'a> {
     }
 
     /// `DeadConnection`, if the operation's client lost its connection unawares by `until`.
-    pub(super) fn dead_connection(&self, operation: &Operation, until: Time) -> Option<Exemption> {
+    pub(super) fn dead_connection(&self, operation: &Operation, until: Time) -> Option<Waiver> {
         let open = operation.invoked..=until.min(operation.completed);
         let mut own = self.disconnections.at(operation.member)?.iter();
         let dead =
             own.find(|it| it.exemption == Exemption::DeadConnection && open.contains(&it.from));
-        dead.map(|window| window.exemption)
+        dead.map(Window::waiver)
     }
 
     /// `MembershipChange`, if the operation is one, and raft may have dropped it for another.
-    pub(super) fn competing_change(&self, operation: &Operation) -> Option<Exemption> {
+    pub(super) fn competing_change(&self, operation: &Operation) -> Option<Waiver> {
         if !operation.call.is_membership_change() {
             return None;
         }
@@ -145,7 +151,7 @@ impl<'a> Health<'a> {
         let near =
             self.during(operation.invoked.before(election), operation.invoked.after(election));
         let others = near.filter(|it| it.operation.is_some_and(|other| other != operation.id));
-        others.map(|window| window.exemption).find(|it| *it == Exemption::MembershipChange)
+        others.map(Window::waiver).find(|it| it.exemption == Exemption::MembershipChange)
     }
 
     /// All quiet periods, in order.
@@ -159,34 +165,27 @@ impl<'a> Health<'a> {
         self.quiet_periods.iter().filter(holds).find(|it| it.survivors.contains(&member))
     }
 
-    /// When the last fault before `at` ended, and from when one leader has certainly served since.
-    pub(super) fn stable_since(&self, at: Time) -> Result<(Time, Time), Exemption> {
-        let period = self.quiet_periods.iter().find(|it| (it.healed..=it.until).contains(&at));
-        let healed = period.map(|period| period.healed).or_else(|| self.faultless_since());
-        let healed = healed.ok_or(Exemption::Unhealed)?;
-        let requested = self.during(healed, at).filter(|window| window.operation.is_some());
-        let (since, cause) = match requested.max_by_key(|window| window.until) {
-            Some(last) => (last.until, last.exemption),
-            None => (healed, Exemption::Unhealed),
-        };
-        let stable = since.after(self.history.recovery_within(at));
-        if stable <= at { Ok((healed, stable)) } else { Err(cause) }
+    /// Whether a window is about members or their clients, and not about an application's host.
+    fn is_of_cluster(&self, window: &Window) -> bool {
+        !matches!(window.scope, Scope::Member(host) if self.history.app_on(host).is_some())
     }
 
-    /// When the last member was started, in a run without any fault since its first request.
-    fn faultless_since(&self) -> Option<Time> {
-        let History { operations, healed, .. } = self.history;
-        let facts = self.history.facts();
-        let first = operations.first().map_or(Time::ZERO, |first| first.invoked);
-        let has_lasted = |it: &Window| {
-            it.operation.is_none()
-                && it.until > first
-                && (it.exemption != Exemption::MemberDown || it.from > Time::ZERO)
-        };
-        let is_faultless = healed.is_none_or(|healed| healed < first)
-            && facts.disturbances().all(|at| at < first)
-            && !self.windows.iter().any(has_lasted);
-        is_faultless.then_some(facts.last_event)
+    /// `Unhealed`, because of the last thing that the harness did.
+    pub(super) fn unhealed(&self) -> Waiver {
+        Exemption::Unhealed.since(self.history.facts().last_event)
+    }
+
+    /// `NoLeader`, because of the last election by a time.
+    pub(super) fn election(&self, by: Time) -> Waiver {
+        let last = self.leaderships.iter().rfind(|led| led.from <= by);
+        Exemption::NoLeader.since(last.map_or(Time::ZERO, |led| led.from))
+    }
+
+    /// `NoQuorum`, for followers that have been with their leader only since a time. `Starting` if
+    /// nothing else has happened by then.
+    pub(super) fn without_quorum(&self, since: Time) -> Waiver {
+        let is_new = self.history.facts().disturbances().all(|at| since < at);
+        if is_new { Exemption::Starting } else { Exemption::NoQuorum }.since(since)
     }
 
     /// Whether any configuration is known.
@@ -201,23 +200,18 @@ impl<'a> Health<'a> {
     }
 
     /// Why the member has not had one working leader for all of `from..=to`; `None` if it has.
-    pub(super) fn impairment(
-        &self,
-        member: MemberIndex,
-        from: Time,
-        to: Time,
-    ) -> Option<Exemption> {
+    pub(super) fn impairment(&self, member: MemberIndex, from: Time, to: Time) -> Option<Waiver> {
         let mut spans = self.spans_from(member, from).iter().take_while(|span| span.since <= to);
         match spans.clone().next() {
             Some(span) if span.term.is_ok() && span.since <= from && to < span.until => None,
-            _ => spans.find_map(|span| span.term.err()).or(Some(Exemption::NoLeader)),
+            _ => spans.find_map(|span| span.term.err()).or(Some(self.election(to))),
         }
     }
 
     /// For each voter of a member that leads just before `at`: since when it has followed that
     /// leader unimpaired, or why it does not. The leader comes first. Empty unless the member leads
     /// and is a voter.
-    pub(super) fn voters(&self, leader: MemberIndex, at: Time) -> Vec<Result<Time, Exemption>> {
+    pub(super) fn voters(&self, leader: MemberIndex, at: Time) -> Vec<Result<Time, Waiver>> {
         let Some(internals) = self.internals else { return Vec::new() };
         let states = || internals.raft.iter().rev().filter(|state| state.at < at);
         let led = states().find(|state| state.member == leader);
@@ -231,18 +225,20 @@ impl<'a> Health<'a> {
             return Vec::new();
         }
         let since = |voter: u64| {
-            let member =
-                states().find(|it| it.identity == voter).ok_or(Exemption::MemberDown)?.member;
+            let member = states()
+                .find(|it| it.identity == voter)
+                .ok_or(Exemption::Starting.since(Time::ZERO))?
+                .member;
             let path = [Scope::Member(member), Scope::link(Some(member), Some(leader))];
             let windows = self.windows.iter().filter(|it| it.from < at && it.impairs());
             let last = windows.filter(|it| path.contains(&it.scope)).max_by_key(|it| it.until);
             if let Some(window) = last.filter(|window| window.until >= at) {
-                return Err(window.exemption);
+                return Err(window.waiver());
             }
             let following = states()
                 .filter(|state| state.member == member)
                 .take_while(|state| (state.leader, state.term) == (led.identity, led.term));
-            let first = following.last().ok_or(Exemption::NoLeader)?;
+            let first = following.last().ok_or(self.election(at))?;
             Ok(first.at.max(last.map_or(Time::ZERO, |window| window.until)))
         };
         voters.into_iter().map(since).collect()

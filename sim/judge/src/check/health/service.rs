@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Exemption, History, Internals, MemberIndex, PerMember, Processes, RaftEvent, RaftFact,
-    RaftRole, RaftState, Time,
+    RaftRole, RaftState, Time, Waiver,
 };
 
 use super::Health;
@@ -24,7 +24,7 @@ pub struct Span {
     /// replaced the streams that it had before a power loss, and etcd's pipeline overflows.
     pub reliable_since: Time,
     /// The leader's term, or why the member need not serve.
-    pub term: Result<u64, Exemption>,
+    pub term: Result<u64, Waiver>,
 }
 
 /// An event that may change which members can serve.
@@ -71,6 +71,7 @@ pub(super) fn spans(health: &Health<'_>, internals: &Internals) -> Vec<Vec<Span>
         raft: vec![None; members],
         voters: vec![&[]; members],
         redialed: vec![Time::ZERO; members],
+        latest: None,
     };
     let mut spans: Vec<Vec<Span>> = vec![Vec::new(); members];
     for (at, change) in changes(health, internals) {
@@ -111,11 +112,13 @@ fn changes<'a>(health: &'a Health<'_>, internals: &'a Internals) -> Vec<(Time, C
 struct Cluster<'a> {
     health: &'a Health<'a>,
     /// The exemptions in force for each scope, one for each window.
-    impaired: BTreeMap<Scope, Vec<Exemption>>,
+    impaired: BTreeMap<Scope, Vec<Waiver>>,
     raft: Vec<Option<&'a RaftState>>,
     voters: Vec<&'a [u64]>,
     /// When each member's peers have noticed its last power loss.
     redialed: Vec<Time>,
+    /// The window that began last, which is taken for the cause if a leader or a quorum is missing.
+    latest: Option<Waiver>,
 }
 
 impl<'a> Cluster<'a> {
@@ -126,29 +129,38 @@ impl<'a> Cluster<'a> {
             Change::Exited(member) => self.raft[member] = None,
             Change::PowerLost(member) => self.redialed[member] = at.after(REDIAL),
             Change::Begins(window) => {
-                self.impaired.entry(window.scope).or_default().push(window.exemption);
+                if self.health.is_of_cluster(window) {
+                    self.latest = Some(window.waiver());
+                }
+                self.impaired.entry(window.scope).or_default().push(window.waiver());
             }
             Change::Ends(window) => {
                 let active = self.impaired.entry(window.scope).or_default();
-                let index = active.iter().position(|it| *it == window.exemption);
+                let index = active.iter().position(|it| *it == window.waiver());
                 active.remove(index.expect("a window begins before it ends"));
             }
         }
     }
 
     /// Fails with the first exemption that is in force for one of the scopes.
-    fn unimpaired(&self, scopes: &[Scope]) -> Result<(), Exemption> {
+    fn unimpaired(&self, scopes: &[Scope]) -> Result<(), Waiver> {
         let mut active = scopes.iter().filter_map(|scope| self.impaired.get(scope)?.first());
         active.next().map_or(Ok(()), |exemption| Err(*exemption))
     }
 
     /// Fails with the exemption, unless the run does without it.
-    fn exempt(&self, exemption: Exemption) -> Result<u64, Exemption> {
-        self.health.grant(exemption).map_or(Ok(0), Err)
+    fn exempt(&self, exemption: Exemption) -> Result<u64, Waiver> {
+        match self.latest {
+            Some(start @ Waiver { exemption: Exemption::Starting, .. }) => Err(start),
+            latest => self
+                .health
+                .grant(exemption, latest.map_or(Time::ZERO, |it| it.since))
+                .map_or(Ok(0), Err),
+        }
     }
 
     /// The term of a member's working leader, or why the member need not serve.
-    fn term_of(&self, member: MemberIndex) -> Result<u64, Exemption> {
+    fn term_of(&self, member: MemberIndex) -> Result<u64, Waiver> {
         let clients = Scope::link(Some(member), None);
         self.unimpaired(&[Scope::Member(member), clients, Scope::Cluster])?;
         let Some(leader) = self.leader_of(member) else { return self.exempt(Exemption::NoLeader) };

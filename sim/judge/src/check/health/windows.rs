@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use detsim_record::{
     Call, Exemption, Facts, FaultKind, History, InstantFault, Internals, LastingFault, LinkEnd,
-    MemberIndex, OpId, Outcome, PerMember, Time,
+    MemberIndex, OpId, Outcome, PerMember, Time, Waiver,
 };
 
 use crate::check::bounds::{IN_FLIGHT, REDIAL, RETRANSMISSION, stop};
@@ -41,8 +41,13 @@ pub struct Window {
 }
 
 impl Window {
-    fn new(exemption: Exemption, scope: Scope, from: Time, until: Time) -> Window {
+    pub(super) fn new(exemption: Exemption, scope: Scope, from: Time, until: Time) -> Window {
         Window { exemption, scope, from, ended: until, until, operation: None }
+    }
+
+    /// The exemption, with its cause.
+    pub fn waiver(&self) -> Waiver {
+        self.exemption.since(self.from)
     }
 
     /// Whether the cause is active at this time.
@@ -58,7 +63,7 @@ impl Window {
     /// Whether the member's clients lose their connections.
     pub fn disconnects(&self, member: MemberIndex) -> bool {
         match self.exemption {
-            Exemption::MemberDown => self.scope == Scope::Member(member),
+            Exemption::Starting | Exemption::MemberDown => self.scope == Scope::Member(member),
             Exemption::DeadConnection => self.scope == Scope::link(Some(member), None),
             _ => false,
         }
@@ -86,8 +91,8 @@ fn downtimes(
     member: MemberIndex,
     windows: &mut Vec<Window>,
 ) {
-    let mut add = |from, until| {
-        windows.push(Window::new(Exemption::MemberDown, Scope::Member(member), from, until));
+    let mut add = |exemption, from, until| {
+        windows.push(Window::new(exemption, Scope::Member(member), from, until));
     };
     let ready = |started: Time| {
         let Some(internals) = internals else { return started };
@@ -95,13 +100,17 @@ fn downtimes(
         own.find(|ready| started <= ready.at).map_or(Time::NEVER, |ready| ready.at)
     };
     let processes = &history.facts().processes;
-    add(Time::ZERO, ready(processes.starts(member).next().unwrap_or(Time::NEVER)));
+    add(
+        Exemption::Starting,
+        Time::ZERO,
+        ready(processes.starts(member).next().unwrap_or(Time::NEVER)),
+    );
     let stop = stop(Duration::from_millis(history.settings.election_timeout_ms));
     for shutdown in processes.shutdowns.iter().filter(|shutdown| shutdown.host == member) {
-        add(shutdown.from, shutdown.to.min(shutdown.from.after(stop)));
+        add(Exemption::MemberDown, shutdown.from, shutdown.to.min(shutdown.from.after(stop)));
     }
     for downtime in processes.downtimes.iter().filter(|downtime| downtime.host == member) {
-        add(downtime.from, ready(downtime.to));
+        add(Exemption::MemberDown, downtime.from, ready(downtime.to));
     }
 }
 

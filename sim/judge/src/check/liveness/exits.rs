@@ -53,14 +53,15 @@ pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> Chec
     report.count(&[Rule::UnexpectedExit], started.saturating_sub(history.own_exits().count()));
     for exit in history.own_exits().filter(|exit| history.app_on(exit.member).is_none()) {
         let exemption = exemption(exit).filter(|it| !withheld.contains(it) && !exit.panicked);
-        let (rule, how) = match report.is_owed(Rule::UnexpectedExit, exemption) {
-            _ if exit.panicked => (Rule::Panic, "panics"),
-            true if !exit.expected && exit.requested => {
-                (Rule::UnexpectedExit, "fails while it stops,")
-            }
-            true if !exit.expected => (Rule::UnexpectedExit, "exits by itself"),
-            _ => continue,
-        };
+        let (rule, how) =
+            match report.is_owed(Rule::UnexpectedExit, exemption.map(|it| it.since(exit.at))) {
+                _ if exit.panicked => (Rule::Panic, "panics"),
+                true if !exit.expected && exit.requested => {
+                    (Rule::UnexpectedExit, "fails while it stops,")
+                }
+                true if !exit.expected => (Rule::UnexpectedExit, "exits by itself"),
+                _ => continue,
+            };
         let name = describe::member(history, exit.member);
         let text = format!("{name} {how} with code {}: \"{}\"", exit.code, exit.reason);
         report.find(rule, Evidence::internal(vec![exit.member], exit.at), text);

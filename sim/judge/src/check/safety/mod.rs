@@ -1,6 +1,7 @@
 //! Checkers of what clients saw: no response or event may contradict etcd's guarantees.
 
 pub(super) mod anomalies;
+pub(super) mod answers;
 pub(super) mod apps;
 pub(super) mod authorization;
 pub(super) mod headers;

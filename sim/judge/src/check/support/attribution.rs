@@ -9,7 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    AuthCall, Call, Command, Committed, History, Internals, OpId, Operation, Release, ServerProcess,
+    AuthCall, Call, Command, Committed, History, Internals, OpId, Operation, Release, Restored,
+    ServerProcess,
 };
 
 use super::agreement::disagreement;
@@ -79,7 +80,7 @@ pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Optio
     let mut of_apps = history.operations.iter().filter(|it| history.app_of(it.client).is_some());
     let is_old = |it: &ServerProcess| it.release.is_some_and(|it| it < MODELLED_PERMISSIONS);
     let has_other_permissions = match internals.is_inferred {
-        true => history.imported > 0 || history.processes.iter().any(is_old),
+        true => history.preexisting() > 0 || history.processes.iter().any(is_old),
         false => of_apps.clone().next().is_some(),
     };
     if has_other_permissions && uses_authentication(history) {
@@ -91,10 +92,14 @@ pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Optio
     }
 }
 
-/// Whether a client has asked to enable authentication.
+/// Whether authentication may be enabled at some time of a run.
 pub(in crate::check) fn uses_authentication(history: &History) -> bool {
     let enables = |it: &Operation| matches!(&it.call, Call::Auth(it) if **it == AuthCall::Enable);
-    history.operations.iter().any(enables)
+    let is_guarded =
+        |it: &Restored| it.content.as_ref().map_or(history.imported > 0, |it| it.is_guarded);
+    history.external.is_some()
+        || history.restored.iter().any(is_guarded)
+        || history.operations.iter().any(enables)
 }
 
 /// Whether the logged request equals the client's, except for a server-chosen lease id and a
@@ -138,15 +143,18 @@ impl Matching<'_> {
         let Some(restored) = own.checked_sub(1).and_then(|at| history.restored.get(at)) else {
             return;
         };
-        let Some((parent, index)) = origin(history, restored, owners).filter(|it| it.0 < own)
-        else {
-            return;
-        };
-        self.inherit(history, owners, all, parent);
-        for entry in all.iter().filter(|it| it.generation == parent && it.index <= index) {
-            self.replay.apply(&mut self.model, entry);
+        if let Some((parent, index)) = origin(history, restored, owners).filter(|it| it.0 < own) {
+            self.inherit(history, owners, all, parent);
+            for entry in all.iter().filter(|it| it.generation == parent && it.index <= index) {
+                self.replay.apply(&mut self.model, entry);
+            }
+            self.model.apply_command(&Command::Restored { bumped: restored.bumped, size_bytes: 0 });
         }
-        self.model.apply_command(&Command::Restored { bumped: restored.bumped, size_bytes: 0 });
+        // The source's log may be incomplete.
+        if let Some(model) = Model::restored(&history.settings, restored) {
+            self.model = model;
+            self.replay.alarms = restored.content.iter().flat_map(|it| it.alarms.clone()).collect();
+        }
     }
 
     /// Applies an entry, and takes the operation that explains it best, if any does.

@@ -110,7 +110,7 @@ impl Entrants {
     pub fn of(history: &History) -> Entrants {
         let mut keys: BTreeMap<Blob, Vec<_>> = BTreeMap::new();
         // An imported snapshot may have any key.
-        let operations = if history.imported == 0 { &history.operations[..] } else { &[] };
+        let operations = if history.preexisting() == 0 { &history.operations[..] } else { &[] };
         for operation in operations {
             if let Some(
                 ConcurrencyCall::Lock(contender) | ConcurrencyCall::Campaign { contender, .. },

@@ -3,21 +3,23 @@
 //!
 //! Writes that precede the snapshot in the source cluster's log are prepended to the new cluster's
 //! log and history; later writes are legitimately lost. The harness knows each member's cluster,
-//! since it restored the disk. Without a recorded log, a restored cluster's initial state is
-//! unknown, and so are its correct replies.
+//! since it restored the disk. Without both
+//! logs, the restored cluster begins with the snapshot's recorded content instead.
 
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Applied, Body, Call, CheckReport, Command, Committed, History, Internals, MemberIndex, OpId,
-    Operation, Outcome, Restored, Sample, StatusSample, Time,
+    Applied, Body, Call, CheckReport, Command, Committed, Header, History, Internals, MemberIndex,
+    OpId, Operation, Outcome, Reply, Restored, Sample, StatusSample, Time,
 };
 
 use super::attribution::{doubt, uses_authentication};
+use super::floors::Floors;
+use super::steps::had_no_effect;
 use crate::model::bumped_revision;
 
 /// The error text of the placeholder that replaces another cluster's operation.
-const ELSEWHERE: &str = "an operation of another cluster";
+pub(super) const ELSEWHERE: &str = "an operation of another cluster";
 
 /// One of a run's clusters.
 #[derive(Clone, Debug)]
@@ -28,7 +30,7 @@ pub(in crate::check) struct Generation {
     pub own_internals: Option<Internals>,
     /// `own` and `own_internals`, preceded by the inherited writes and log, if there are any.
     /// Indexes refer to the combined log.
-    pub inherited: Option<(History, Internals)>,
+    pub inherited: Option<(History, Option<Internals>)>,
     /// The last index of the inherited log.
     pub shift: u64,
     /// Why the cluster's initial state is unknown, if it is.
@@ -52,7 +54,7 @@ impl Generation {
 
     /// The internals, including the inherited log.
     pub fn whole_internals(&self) -> Option<&Internals> {
-        self.inherited.as_ref().map(|(_, internals)| internals).or(self.own_internals.as_ref())
+        self.inherited.as_ref().map_or(&self.own_internals, |(_, internals)| internals).as_ref()
     }
 }
 
@@ -148,7 +150,12 @@ pub(in crate::check) fn generations(
                 }
                 None => Err("the source cluster of its snapshot is unknown".to_owned()),
             };
-            generation.unknown = inherited.err();
+            if inherited.is_err() && restored.content.is_some() {
+                let source = parent.map(|(parent, _)| generations[parent].whole());
+                generation.inherited = Some(from_content(history, &generation, restored, source));
+            } else {
+                generation.unknown = inherited.err();
+            }
         }
         generations.push(generation);
     }
@@ -195,6 +202,9 @@ fn inherit(
     if let Some(unknown) = &parent.unknown {
         return Err(unknown.clone());
     }
+    if parent.whole().origin.is_some() {
+        return Err("the log of its source cluster does not begin with an empty store".to_owned());
+    }
     let Some(own) = &generation.own_internals else {
         return Err("no raft log of its initial state was recorded".to_owned());
     };
@@ -216,12 +226,10 @@ fn inherit(
     let held = &old.committed[..shift as usize];
     let mut committed: Vec<Committed> =
         held.iter().map(|entry| Committed { cluster, ..entry.clone() }).collect();
-    let size_bytes = match history.operations[restored.saved.0 as usize].reply().map(|it| &it.body)
-    {
-        Some(Body::Snapshot { size_bytes, .. }) => *size_bytes,
-        _ => 0,
+    let begins = Command::Restored {
+        bumped: restored.bumped,
+        size_bytes: snapshot_bytes(history, restored),
     };
-    let begins = Command::Restored { bumped: restored.bumped, size_bytes };
     committed.extend(own.committed.iter().map(|entry| Committed {
         index: shift + entry.index,
         command: if entry.index == 1 { begins.clone() } else { entry.command.clone() },
@@ -254,9 +262,59 @@ fn inherit(
         whole.operations[op.0 as usize] = operation;
     }
     generation.inherited =
-        Some((whole, Internals { committed, applied, samples, statuses, ..own.clone() }));
+        Some((whole, Some(Internals { committed, applied, samples, statuses, ..own.clone() })));
     generation.shift = shift;
     Ok(())
+}
+
+fn snapshot_bytes(history: &History, restored: &Restored) -> u64 {
+    match history.operations[restored.saved.0 as usize].reply().map(|it| &it.body) {
+        Some(Body::Snapshot { size_bytes, .. }) => *size_bytes,
+        _ => 0,
+    }
+}
+
+/// A restored cluster's history and log, beginning with the content of its snapshot. Users and
+/// roles are those that the `source` cluster was given before the snapshot was saved.
+fn from_content(
+    history: &History,
+    generation: &Generation,
+    restored: &Restored,
+    source: Option<&History>,
+) -> (History, Option<Internals>) {
+    let mut whole = History { origin: Some(restored.clone()), ..generation.own.clone() };
+    let save = &history.operations[restored.saved.0 as usize];
+    let cluster_id = generation.own.operations.iter().find_map(identity).unwrap_or(0);
+    let applied = source.map(|it| Floors::of(it).before(save).current_at).unwrap_or_default();
+    for operation in source.iter().flat_map(|it| &it.operations).filter(|it| !save.precedes(it)) {
+        let is_applied = operation.completion() < applied
+            || operation.member == save.member && operation.precedes(save);
+        let outcome = match (&operation.call, operation.reply()) {
+            (Call::Auth(it), Some(_)) if !it.is_read() && !is_applied => {
+                Outcome::Unknown(ELSEWHERE.to_owned())
+            }
+            (Call::Auth(it), _) if it.is_read() => continue,
+            (Call::Auth(_) | Call::Authenticate { .. }, Some(reply)) => Outcome::Ok(Reply {
+                header: Header { cluster_id, revision: 0, ..reply.header },
+                body: reply.body.clone(),
+            }),
+            (Call::Auth(_), None) if !had_no_effect(operation) => {
+                Outcome::Unknown(ELSEWHERE.to_owned())
+            }
+            _ => continue,
+        };
+        whole.operations[operation.id.0 as usize] =
+            Operation { outcome: Some(outcome), ..operation.clone() };
+    }
+    if source.is_none() {
+        whole.imported = whole.preexisting();
+    }
+    let mut internals = generation.own_internals.clone();
+    if let Some(first) = internals.as_mut().and_then(|it| it.committed.first_mut()) {
+        first.command =
+            Command::Restored { bumped: 0, size_bytes: snapshot_bytes(history, restored) };
+    }
+    (whole, internals)
 }
 
 /// The history with other clusters' operations blanked out. Operations keep their ids.
@@ -310,6 +368,8 @@ fn own_facts(internals: &Internals, owners: &Owners<'_>, number: usize) -> Inter
 pub(in crate::check) fn merge(reports: Vec<CheckReport>) -> CheckReport {
     let mut merged = CheckReport::default();
     for (number, mut report) in reports.into_iter().enumerate() {
+        // What a world cannot check is the same for each cluster.
+        report.not_checked.retain(|line| !merged.not_checked.contains(line));
         let note = |line: String| match number {
             0 => line,
             number => format!("{line}, in restored cluster {number}"),

@@ -4,6 +4,7 @@
 use detsim_record::{Body, Call, History, Operation, Outcome};
 
 use super::completion::{Completion, completion};
+use super::generations::ELSEWHERE;
 use crate::model::{Model, Refusal};
 
 /// The history as it would be if every process had the model's limits; `None` if it is the same.
@@ -24,7 +25,11 @@ fn translated(history: &History, operation: &Operation) -> Option<Operation> {
         (call, Completion::Refused(Refusal::TooManyOps)) => {
             let own = own().filter(|it| it.max_txn_ops < history.settings.max_txn_ops)?;
             let is_right = Model::new(own).refusals(call).contains(&Refusal::TooManyOps);
-            is_right.then(|| Operation { call: Call::Status, ..operation.clone() })
+            is_right.then(|| Operation {
+                call: Call::Status,
+                outcome: Some(Outcome::Fail(ELSEWHERE.to_owned())),
+                ..operation.clone()
+            })
         }
         (&Call::LeaseGrant { ttl_s: requested, .. }, Completion::Answered(reply)) => {
             let Body::LeaseGrant { id, ttl_s: granted } = reply.body else { return None };

@@ -27,7 +27,7 @@ fn is_in_log(history: &History, log: &Internals, lock: &Operation) -> bool {
         return false;
     };
     let (key, first) = (contender.key(), Call::Range(oldest(&contender.name)));
-    let (mut model, mut replay) = (Model::new(&history.settings), Replay::new(history, log));
+    let (mut model, mut replay) = (Model::of(history), Replay::new(history, log));
     // Calls with one lease have equal entries, so this is the earliest place that it can have had.
     let mut place = None;
     log.committed.iter().any(|entry| {

@@ -79,6 +79,23 @@ impl<'a> Progress<'a> {
         &log[log.partition_point(|it| it.generation < generation)..]
     }
 
+    /// How many entries are inherited.
+    pub fn inherited(&self) -> u64 {
+        (self.internals.committed.len() - self.own().len()) as u64
+    }
+
+    /// The entry at an index.
+    pub fn entry(&self, index: u64) -> Option<&'a Committed> {
+        self.internals.committed.get(index.checked_sub(1)? as usize)
+    }
+
+    /// The lowest and the highest index that an operation's member can have applied last, as that
+    /// member counts them.
+    pub fn own_indexes(&self, operation: &Operation) -> (u64, u64) {
+        let own = |index: u64| index.saturating_sub(self.inherited());
+        (own(self.reached(operation.member, operation)), own(self.written(operation.completed)))
+    }
+
     /// What the entry at an index has done. Index 0 stands for the empty store.
     pub fn effect(&self, index: u64) -> Effect {
         let empty = Effect { revision: 1, has_succeeded: false };

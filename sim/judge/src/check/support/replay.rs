@@ -41,7 +41,8 @@ pub(in crate::check) struct Replay<'a> {
 impl<'a> Replay<'a> {
     /// Prepares to replay the log of these internals.
     pub fn new(history: &'a History, internals: &'a Internals) -> Replay<'a> {
-        let (revisions, alarms, access, refused_expiries) = Default::default();
+        let (revisions, access, refused_expiries) = Default::default();
+        let alarms = history.initial().map(|it| it.alarms.clone()).unwrap_or_default();
         Replay {
             history,
             internals,

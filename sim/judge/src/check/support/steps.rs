@@ -350,8 +350,8 @@ pub(crate) fn items(value: &Blob) -> Option<impl Iterator<Item = &[u8]>> {
     Some(inner.split(|byte| *byte == b' ').filter(|element| !element.is_empty()))
 }
 
-/// Keys that hold append-only lists: nothing may delete them, and every put writes a list, guarded
-/// by the version that was read.
+/// The keys that a workload has declared as append-only lists, unless another client may have
+/// deleted or overwritten them.
 pub(crate) fn growing_lists<'a>(
     history: &'a History,
     mortal: &DeletableKeys<'_>,
@@ -359,7 +359,10 @@ pub(crate) fn growing_lists<'a>(
     let is_growth = |attempt: &Attempt<'_>| {
         let Attempt { put, guards, .. } = attempt;
         let is_guard = |guard: &Compare| guard.key == put.key && compared_version(guard).is_some();
-        guards.iter().any(is_guard) && !put.ignore_value && items(&put.value).is_some()
+        history.lists.iter().any(|prefix| put.key.0.starts_with(prefix.as_bytes()))
+            && guards.iter().any(is_guard)
+            && !put.ignore_value
+            && items(&put.value).is_some()
     };
     let mut lists = BTreeSet::new();
     each_effective_attempt(history, |attempt| {

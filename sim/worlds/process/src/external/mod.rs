@@ -379,7 +379,7 @@ impl World for ExternalWorld {
         let replies = history.operations.iter().filter_map(|it| it.reply());
         own.extend(replies.filter(|it| has_written(it)).map(|it| it.header.revision));
         let (prefix, revisions) = (self.namespace.prefix.clone(), renumber(history, &own));
-        history.external = Some(External { prefix, revisions, gap });
+        history.external = Some(External { prefix, revisions, gap, unanswered: Vec::new() });
     }
 
     fn backups(&mut self) -> Option<&mut dyn Backups> {

@@ -50,6 +50,10 @@ impl Backups for SandboxWorld {
     }
 
     /// The tool runs in a world of its own, so that no time passes in this one.
+    fn backup_content(&mut self, name: &str) -> Option<Imported> {
+        self.testbed.snapshots.content(name)
+    }
+
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
         let command = self.tool(tool::status_arguments(Path::new(&path(name))), Some(name))?;
         let mut aside = SandboxWorld::empty(&self.servers, 0, self.testbed.link.clone(), 0);

@@ -8,30 +8,26 @@
 //! Recovery is not required if the surviving members are not a connected quorum. The history then
 //! lists no survivors.
 
+mod service;
 mod space;
 #[cfg(test)]
 mod tests;
 
-use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
-    Awaited, Call, CheckReport, Exemption, History, Internals, MemberIndex, Operation, Outcome,
-    QuietPeriod, RaftRole, RaftState, Rule, StatusSample, Time, Wait,
+    Awaited, CheckReport, Exemption, History, Internals, MemberIndex, Operation, QuietPeriod,
+    RaftRole, RaftState, Rule, StatusSample, Time, Wait,
 };
 
-use self::space::SpaceEstimate;
 use crate::check::Checker;
 use crate::check::bounds::TERMS_MAX;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::completion::{
-    Completion, DENIED, INVALID_TOKEN, OLD, TOO_LARGE, completion, is_client_timeout,
-    is_no_space_error, is_timeout, revokes_token,
-};
 use crate::check::support::describe;
-use crate::model::Model;
+
+pub(in crate::check) use self::service::{Service, report_external};
 
 /// The rules about a quiet period as a whole.
 const OF_PERIODS: [Rule; 3] = [Rule::NoLeader, Rule::ElectionStorm, Rule::Lagging];
@@ -43,9 +39,9 @@ pub(in crate::check) fn check(
     health: &Health<'_>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Recovery);
-    operations(history, internals.filter(|it| !it.is_inferred), health, &mut report);
+    service::check(history, internals.filter(|it| !it.is_inferred), health, &mut report);
     if health.quiet_periods().is_empty() {
-        OF_PERIODS.into_iter().for_each(|rule| report.exempt(rule, Exemption::Unhealed));
+        OF_PERIODS.into_iter().for_each(|rule| report.exempt(rule, health.unhealed()));
         report.not_checked(
             "recovery: the run did not end with all faults healed and a quorum that must recover",
         );
@@ -58,7 +54,7 @@ pub(in crate::check) fn check(
                 recovery.early(steady, internals, &mut report);
                 continue;
             }
-            OF_PERIODS.into_iter().for_each(|rule| report.exempt(rule, Exemption::Unhealed));
+            OF_PERIODS.into_iter().for_each(|rule| report.exempt(rule, health.unhealed()));
             report.not_checked(format!(
                 "recovery: the run ended {} ms after healing, before the recovery deadline of {} \
                  ms",
@@ -83,128 +79,10 @@ pub(in crate::check) fn check(
             ),
         }
     }
-    report.summarize(Rule::NotServing, "operations required to succeed after recovery");
+    report.summarize(Rule::NotServing, "operations required to succeed");
     report.summarize(Rule::NoLeader, "fault-free periods required to have a leader");
     report.summarize(Rule::Lagging, "surviving members required to reach the committed index");
     report.finish()
-}
-
-/// Operations through survivors succeed once recovery is due.
-fn operations(
-    history: &History,
-    internals: Option<&Internals>,
-    health: &Health<'_>,
-    report: &mut Report,
-) {
-    let service = Service::of(history, internals, health);
-    for operation in history.own_operations() {
-        let Operation { call, invoked, completed, .. } = operation;
-        if operation.outcome.is_none() || health.bounds.response(call).is_none() {
-            continue;
-        }
-        let period = health.quiet_period(operation.member, *invoked).filter(|period| {
-            let is_due = period.healed.after(history.recovery_within(period.until)) <= *invoked;
-            let is_steady = |it: &Wait| it.from <= *invoked && *completed <= it.until;
-            is_due && *completed <= period.until
-                || history.waits_in(period, Awaited::Service).any(is_steady)
-                    && failure(operation, health).is_none()
-        });
-        let Some(period) = period else {
-            report.exempt(Rule::NotServing, Exemption::Unhealed);
-            continue;
-        };
-        let failure = service.failure(operation);
-        if report.is_owed(Rule::NotServing, failure.and_then(|(_, exemption)| exemption))
-            && let Some((reason, _)) = failure
-        {
-            let text = format!(
-                "{} on {} was sent {} ms after all faults were healed, and failed with {reason:?}",
-                describe::operation(operation),
-                describe::member(history, operation.member),
-                invoked.since(period.healed).as_millis()
-            );
-            report.find(Rule::NotServing, Evidence::of(&[operation]), text);
-        }
-    }
-}
-
-/// Tells which requests a recovered cluster has failed to serve.
-pub(in crate::check) struct Service<'a> {
-    history: &'a History,
-    internals: Option<&'a Internals>,
-    health: &'a Health<'a>,
-    /// Computed only after a quota error, because it scans the whole history.
-    space: OnceCell<SpaceEstimate>,
-}
-
-impl<'a> Service<'a> {
-    pub fn of(
-        history: &'a History,
-        internals: Option<&'a Internals>,
-        health: &'a Health<'a>,
-    ) -> Service<'a> {
-        Service { history, internals, health, space: OnceCell::new() }
-    }
-
-    /// The error of a request that was not served, and the exemption for that, if there is one.
-    pub fn failure(&self, operation: &'a Operation) -> Option<(&'a str, Option<Exemption>)> {
-        let (Operation { call, invoked, completed, .. }, health) = (operation, self.health);
-        health.bounds.response(call)?;
-        let (reason, outcome) = (failure(operation, health)?, operation.outcome.as_ref()?);
-        let cause = if is_no_space_error(outcome) {
-            let space = self.space.get_or_init(|| SpaceEstimate::of(self.history, self.internals));
-            let free =
-                space::quota_by(self.history, *completed).saturating_sub(space.bytes_at(*invoked));
-            let is_full = free == 0 || space::largest_refused(self.history, operation) >= free;
-            (is_full || space::is_alarm_raised(self.history, operation)).then_some(Exemption::Quota)
-        } else if matches!(call, Call::MoveLeader { .. }) {
-            Some(Exemption::LeaderTransfer)
-        } else {
-            health.competing_change(operation).or_else(|| {
-                let is_impatient = completed.since(*invoked) < health.bounds.patience(call);
-                (is_client_timeout(outcome) && is_impatient).then_some(Exemption::ClientTimeout)
-            })
-        };
-        Some((reason, cause.and_then(|cause| health.grant(cause))))
-    }
-}
-
-/// The error of an operation that the cluster failed to serve. The model knows which refusals of
-/// keys and leases are answers; of other calls, only a timeout is certainly none.
-fn failure<'a>(operation: &'a Operation, health: &Health<'_>) -> Option<&'a str> {
-    let outcome @ (Outcome::Fail(text) | Outcome::Unknown(text)) = operation.outcome.as_ref()?
-    else {
-        return None;
-    };
-    let is_answer = match completion(operation) {
-        Completion::Refused(_) => true,
-        _ if text == TOO_LARGE => health.bounds.may_be_too_large(&operation.call),
-        // `authorization` and `flags` decide whether these are true.
-        _ if text == OLD => true,
-        _ if operation.login.is_some() && [DENIED, INVALID_TOKEN].contains(&text.as_str()) => true,
-        _ if text == INVALID_TOKEN => {
-            health.bounds.may_have_expired_tokens(operation.completed)
-                || may_lack_token(health.history, operation)
-        }
-        // A health check fails for as long as an alarm is raised.
-        _ if text.starts_with("HTTP 503") => text.contains("ALARM") || text.contains("alarm"),
-        _ => !Model::covers(&operation.call) && !is_timeout(outcome),
-    };
-    (!is_answer).then_some(text)
-}
-
-/// Whether a member need not know the script's token. Tokens are kept in memory alone, and a change
-/// of their user revokes them.
-fn may_lack_token(history: &History, operation: &Operation) -> bool {
-    let is_login = |it: &&Operation| {
-        matches!(it.call, Call::Authenticate { .. }) && it.login.is_none() && it.reply().is_some()
-    };
-    let mut logins = history.operations.iter().filter(is_login);
-    let Some(login) = logins.rfind(|it| it.precedes(operation)) else { return false };
-    let mut changes = history.operations.iter().filter(|it| revokes_token(&it.call, &login.call));
-    history.process_of(operation).is_some_and(|it| it.started >= login.invoked)
-        || changes
-            .any(|it| (it.reply().is_none() || !it.precedes(login)) && !operation.precedes(it))
 }
 
 /// One quiet period.
@@ -245,7 +123,10 @@ impl Recovery<'_> {
         let furthest = survivors().filter_map(|it| applied_by(it, steady.from)).max();
         for member in survivors() {
             let has_caught_up = applied_by(member, self.period.until) >= furthest.or(Some(1));
-            report.is_owed(Rule::Lagging, (!has_caught_up).then_some(Exemption::Unhealed));
+            report.is_owed(
+                Rule::Lagging,
+                (!has_caught_up).then_some(Exemption::Unhealed.since(self.period.healed)),
+            );
         }
     }
 
@@ -262,7 +143,9 @@ impl Recovery<'_> {
             let may_be_lost = is_early && call.is_membership_change();
             let exemption = (self.health.dead_connection(operation, *until))
                 .or_else(|| self.health.competing_change(operation))
-                .or_else(|| self.health.grant(Exemption::MembershipChange).filter(|_| may_be_lost));
+                .or_else(|| {
+                    self.health.grant(Exemption::MembershipChange, *invoked).filter(|_| may_be_lost)
+                });
             let waited = (*completed).min(*until).since(*invoked.max(healed));
             let allowed = self.within() + bound - bounds.round();
             if report.is_owed(Rule::Unanswered, exemption) && waited > allowed {

@@ -1,7 +1,7 @@
 //! A leader must accept a new member once it has been connected long enough to a majority of the
 //! enlarged voter set, even if other voters are down.
 
-use detsim_record::{Call, Exemption, History, Operation, Outcome, Rule, Time};
+use detsim_record::{Call, History, Operation, Outcome, Rule, Time, Waiver};
 
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
@@ -17,7 +17,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
         let Some(since) = may_grow_since(operation, health) else { continue };
         let is_refused =
             matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == UNHEALTHY);
-        if report.is_owed(Rule::CannotGrow, since.err())
+        if report.is_owed(Rule::CannotGrow, since.err().filter(|_| is_refused))
             && let (true, Ok(since)) = (is_refused, since)
         {
             let text = format!(
@@ -33,7 +33,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
 
 /// Since when the followers of the operation's member have been a majority of its voters plus one,
 /// if that is long enough. `None` unless it leads several voters.
-fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<Time, Exemption>> {
+fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<Time, Waiver>> {
     // An addition that succeeds changes the voters.
     let at = if operation.reply().is_some() { operation.invoked } else { operation.completed };
     let mut voters = health.voters(operation.member, at);
@@ -43,5 +43,9 @@ fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<T
     let since = leader.max(*voters.get(voters.len().div_ceil(2))?);
     let is_enough =
         |since: Time| since.after(health.bounds.healthy_interval()) <= operation.invoked;
-    Some(since.and_then(|since| is_enough(since).then_some(since).ok_or(Exemption::NoQuorum)))
+    Some(
+        since.and_then(|since| {
+            is_enough(since).then_some(since).ok_or(health.without_quorum(since))
+        }),
+    )
 }

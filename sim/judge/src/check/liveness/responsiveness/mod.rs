@@ -12,7 +12,9 @@ mod transfers;
 
 use std::time::Duration;
 
-use detsim_record::{CheckReport, Exemption, History, Internals, Operation, Outcome, Rule, Time};
+use detsim_record::{
+    CheckReport, Exemption, History, Internals, Operation, Outcome, Rule, Time, Waiver,
+};
 
 use crate::check::Checker;
 use crate::check::health::Health;
@@ -51,10 +53,10 @@ pub(in crate::check) fn check(
         let has_given_up = operation.outcome.as_ref().is_none_or(is_client_timeout);
         let exemption = match due {
             Some(due) if ended > due => None,
-            Some(_) if has_given_up => cause.or(health.grant(Exemption::ClientTimeout)),
+            Some(_) if has_given_up => cause.or(health.grant(Exemption::ClientTimeout, ended)),
+            None if has_given_up => cause,
             // A response that came in the usual time has needed no exemption.
-            Some(_) => cause.filter(|_| ended > operation.invoked.after(usual)),
-            None => cause,
+            _ => cause.filter(|_| ended > operation.invoked.after(usual)),
         };
         if report.is_owed(Rule::Hangs, exemption)
             && let Some(due) = due.filter(|due| ended > *due || has_given_up)
@@ -100,7 +102,7 @@ fn deadline(
     operation: &Operation,
     usual: Duration,
     health: &Health<'_>,
-) -> (Option<Time>, Option<Exemption>) {
+) -> (Option<Time>, Option<Waiver>) {
     let Operation { call, invoked, completed, .. } = operation;
     let bounds = &health.bounds;
     if let Some(exemption) = health.competing_change(operation) {
@@ -120,21 +122,23 @@ fn deadline(
         let may_be_lost = *invoked < span.reliable_since && call.is_proposal();
         // Only its client ends a membership change that was lost.
         let is_endless = may_be_lost && call.is_membership_change();
-        if let Some(exemption) = health.grant(Exemption::MembershipChange).filter(|_| is_endless) {
+        if let Some(exemption) =
+            health.grant(Exemption::MembershipChange, *invoked).filter(|_| is_endless)
+        {
             return (None, Some(exemption));
         }
         let caught_up = span.since.after(bounds.catch_up());
         let lost = if may_be_lost { bounds.lost_proposal() } else { Duration::ZERO };
         let due = caught_up.max(*invoked).after(usual + lost);
         if let Some(window) = disconnection.filter(|window| window.from <= due) {
-            return (None, cause.or(Some(window.exemption)));
+            return (None, cause.or(Some(window.waiver())));
         }
         if due < span.until {
             return (Some(due), cause);
         }
     }
     // Two spans with different leaders may follow each other directly.
-    (None, cause.or(Some(Exemption::NoLeader)))
+    (None, cause.or(Some(health.election(*completed))))
 }
 
 fn hangs(history: &History, operation: &Operation, due: Time, report: &mut Report) {

@@ -1,6 +1,6 @@
 //! On a graceful stop, a leader must transfer leadership before it exits if all voters follow it.
 
-use detsim_record::{Exemption, History, Internals, RaftRole, Rule, Shutdown, Time};
+use detsim_record::{Exemption, History, Internals, RaftRole, Rule, Shutdown, Time, Waiver};
 
 use crate::check::health::{Health, Scope, Window};
 use crate::check::report::{Evidence, Report};
@@ -36,8 +36,8 @@ pub(super) fn check(
                 && !is_own
                 && !matches!(it.scope, Scope::Link(None, _))
         };
-        let aborted = health.during(requested, ended).find(intervenes).map(|it| it.exemption);
-        let aborted = aborted.or(is_deposed.then_some(Exemption::NoLeader));
+        let aborted = health.during(requested, ended).find(intervenes).map(Window::waiver);
+        let aborted = aborted.or(is_deposed.then_some(Exemption::NoLeader.since(requested)));
         let exemption = obstacle(voters, requested, health).or(aborted).filter(|_| !has_successor);
         if report.is_owed(Rule::NoSuccessor, exemption) && !has_successor {
             let text = format!(
@@ -56,16 +56,16 @@ pub(super) fn check(
 /// Why the transferee may be unable to take over: the leader picks the voter that has been
 /// connected longest, which may be impaired, or not have caught up.
 fn obstacle(
-    voters: Vec<Result<Time, Exemption>>,
+    voters: Vec<Result<Time, Waiver>>,
     requested: Time,
     health: &Health<'_>,
-) -> Option<Exemption> {
-    let mut since = match voters.into_iter().collect::<Result<Vec<Time>, Exemption>>() {
+) -> Option<Waiver> {
+    let mut since = match voters.into_iter().collect::<Result<Vec<Time>, Waiver>>() {
         Ok(since) => since,
         Err(exemption) => return Some(exemption),
     };
     let leader = since[0];
     since.sort_unstable();
     let caught_up = leader.max(since[since.len() / 2]).after(health.bounds.catch_up());
-    (caught_up > requested).then_some(Exemption::NoQuorum)
+    (caught_up > requested).then_some(Exemption::NoQuorum.since(leader))
 }

@@ -157,7 +157,7 @@ impl<'a> Table<'a, '_> {
             .versions
             .iter()
             .flat_map(|(key, versions)| {
-                let seen_from = self.history.imported;
+                let seen_from = self.history.preexisting();
                 let is_orphan = move |(revision, version): &(&i64, &Version<'_>)| {
                     version.writer.is_none() && **revision > seen_from
                 };

@@ -4,25 +4,30 @@
 //! An application holds a resource from its "acquire" line until its "release" line or its exit. If
 //! the times of these lines are inexact, only a definite overlap is a violation.
 
+mod leases;
 mod served;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{App, AssertionKind, CheckReport, History, Rule, Tenure, Time};
+use detsim_record::{App, AssertionKind, CheckReport, History, Internals, Rule, Tenure, Time};
 
 use super::linearizability::Timeline;
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 
-/// Checks every application. `timeline` is that of the cluster, if it is known.
-pub(in crate::check) fn check(history: &History, timeline: Option<&Timeline>) -> CheckReport {
+/// Checks every application. `timelines` are those of the run's clusters, where they are known.
+pub(in crate::check) fn check(
+    history: &History,
+    internals: Option<&Internals>,
+    timelines: &[Option<&Timeline>],
+) -> CheckReport {
     let mut report = Report::new(Checker::App);
     not_checked(history, &mut report);
-    served::check(history, timeline, &mut report);
+    served::check(history, timelines, &mut report);
     assertions(history, &mut report);
-    holders(history, &mut report);
+    holders(history, internals, &mut report);
     for exit in history.own_exits() {
         let Some(app) = history.app_on(exit.member) else { continue };
         report.count(&[Rule::AppExit], 1);
@@ -84,9 +89,13 @@ fn assertions(history: &History, report: &mut Report) {
     }
 }
 
-fn holders(history: &History, report: &mut Report) {
+fn holders(history: &History, internals: Option<&Internals>, report: &mut Report) {
     let mut all: Vec<_> = history.apps.iter().flat_map(|it| it.tenures(history.ended)).collect();
-    report.checked(&[Rule::AppTwoHolders], all.len(), "acquisitions of exclusive resources");
+    report.checked(
+        &[Rule::AppTwoHolders, Rule::AppTwoLiveHolders],
+        all.len(),
+        "acquisitions of exclusive resources",
+    );
     all.retain(|it| it.from <= it.until);
     all.sort_by_key(|it| it.from);
     let who = |Tenure { app, holding, .. }: &Tenure<'_>| match &*holding.holder {
@@ -105,7 +114,16 @@ fn holders(history: &History, report: &mut Report) {
             who(earlier),
             next.until.min(earlier.until).since(next.from).as_millis()
         );
-        report.find(Rule::AppTwoHolders, evidence(&[next.app, earlier.app], next.from), text);
+        let (rule, text) = match leases::of_holder(history, internals, earlier, next.from) {
+            Some((id, true)) => {
+                (Rule::AppTwoLiveHolders, format!("{text}. The first holder's lease {id} is alive"))
+            }
+            Some((id, false)) => {
+                (Rule::AppTwoHolders, format!("{text}. The first holder's lease {id} has ended"))
+            }
+            None => (Rule::AppTwoHolders, text),
+        };
+        report.find(rule, evidence(&[next.app, earlier.app], next.from), text);
         if earlier.until > next.until {
             longest.insert(&next.holding.name, earlier);
         }

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     AuthCall, Blob, Body, Call, CheckReport, Exemption, History, Internals, MemberIndex, Operation,
-    Outcome, Rule, Time, Txn, TxnOp, Watched,
+    Outcome, Restored, Rule, Time, Txn, TxnOp, Unknown, Waiver, Watched,
 };
 
 use self::explain::Case;
@@ -28,6 +28,7 @@ use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::completion::{DENIED, OLD};
 use crate::check::support::describe;
+use crate::check::support::errors::{NO_USER, bare};
 use crate::model::users::{NO_END, Need, Users, key_needs};
 
 /// The start key of a watch whose key is empty.
@@ -43,8 +44,12 @@ pub(in crate::check) fn check(
     if !history.operations.iter().any(|it| matches!(it.call, Call::Auth(_))) {
         return report.finish();
     }
-    if history.imported > 0 {
-        report.not_checked("permissions: some users predate the recorded history");
+    let may_have_users = |it: &Restored| it.content.as_ref().is_none_or(|it| it.has_users);
+    if history.imported > 0 && history.restored.first().is_none_or(may_have_users) {
+        report.unknown(
+            Unknown::Users,
+            "the permissions: some users may come from an imported snapshot",
+        );
         return report.finish();
     }
     let authorization = Authorization::of(history, internals, health);
@@ -63,10 +68,13 @@ pub(in crate::check) fn check(
     report.summarize(Rule::Denied, "denials checked against their users' permissions");
     if authorization.until() != Time::NEVER {
         let at = authorization.until().0 / 1_000_000;
-        report.undecided(format!(
-            "permissions from {at} ms on: too many changes of users or roles are concurrent or \
+        report.unknown(
+            Unknown::Users,
+            format!(
+                "permissions from {at} ms on: too many changes of users or roles are concurrent or \
              have unknown outcomes"
-        ));
+            ),
+        );
     }
     report.finish()
 }
@@ -83,7 +91,7 @@ struct Authorization<'a> {
     history: &'a History,
     phases: Vec<Phase>,
     /// The exemption for what a change of unknown outcome explains, unless the run does without it.
-    doubt: Option<Exemption>,
+    doubt: Option<Waiver>,
     /// When the first change of unknown outcome was invoked.
     doubtful_since: Time,
     /// The completion time and user of each shared login.
@@ -104,7 +112,7 @@ impl<'a> Authorization<'a> {
         let mut authorization = Authorization {
             history,
             phases: phases::of(history, internals),
-            doubt: health.grant(Exemption::UnknownAuthChange),
+            doubt: None,
             doubtful_since: Time::NEVER,
             logins: Vec::new(),
             expulsions: Vec::new(),
@@ -117,6 +125,8 @@ impl<'a> Authorization<'a> {
         for operation in &history.operations {
             authorization.note(operation);
         }
+        authorization.doubt =
+            health.grant(Exemption::UnknownAuthChange, authorization.doubtful_since);
         authorization.logins.sort_unstable();
         for known in authorization.known.values_mut() {
             known.sort_unstable();
@@ -221,6 +231,26 @@ impl<'a> Authorization<'a> {
                 let rule = (Rule::Denied, "was denied despite having permission");
                 self.verify(case, rule, &holds, report);
             }
+            Some(DENIED) => {
+                let holds = |users: &Users| callers.iter().any(|it| !users.may(*it, Need::Root));
+                self.verify(
+                    case,
+                    (Rule::Denied, "was denied, although it may do anything"),
+                    &holds,
+                    report,
+                );
+            }
+            Some(NO_USER) if !matches!(&operation.call, Call::Auth(it) if matches!(**it, AuthCall::UserAdd { .. })) =>
+            {
+                // A request that arrives before authentication is enabled is proposed without its user.
+                let holds = |users: &Users| callers.contains(&None) == users.is_enabled;
+                self.verify(
+                    Case { from: self.known_by(operation).min(from), ..case },
+                    (Rule::Denied, "was refused for lack of a user"),
+                    &holds,
+                    report,
+                );
+            }
             Some(OLD) => self.judge_outdated(case, report),
             _ => {}
         }
@@ -277,7 +307,10 @@ impl<'a> Authorization<'a> {
     /// Checks that a watch which was canceled for lack of permission may have lacked it.
     fn judge_cancellation(&self, operation: &Operation, watched: &Watched, report: &mut Report) {
         let Watched { at, message, .. } = watched;
-        if message.created || message.cancel_reason.is_empty() || *at >= self.until() {
+        if message.created && bare(&message.cancel_reason) != DENIED
+            || message.cancel_reason.is_empty()
+            || *at >= self.until()
+        {
             return;
         }
         let from = self.known_by(operation).min(operation.invoked);

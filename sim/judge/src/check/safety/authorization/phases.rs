@@ -72,7 +72,9 @@ fn events<'a>(
         _ => None,
     });
     let unknown = changes.clone().filter(|(operation, _)| !is_acknowledged(operation)).count();
-    let log = internals.filter(|_| unknown > UNKNOWN_MAX).and_then(|it| logged(history, it));
+    let log = internals
+        .filter(|_| unknown > UNKNOWN_MAX && history.origin.is_none())
+        .and_then(|it| logged(history, it));
     let mut events = Vec::new();
     for (operation, change) in changes {
         let end = match log.as_ref().map(|log| log.get(&operation.id)) {

@@ -1,7 +1,8 @@
 //! Turns `Auth` responses into conditions that some possible state of users and roles must meet.
 
-use detsim_record::{AuthCall, Body, Call, Operation, Outcome, Rule};
+use detsim_record::{AuthCall, Body, Call, Operation, Outcome, Reply, Rule};
 
+use crate::check::support::errors::NOT_ENABLED;
 use crate::model::users::{REFUSALS, ROOT, Users};
 
 const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
@@ -33,6 +34,16 @@ pub(super) fn of<'a>(operation: &'a Operation, callers: &'a [Option<&str>]) -> O
         (Call::Authenticate { user, password }, Outcome::Fail(text)) if text == WRONG_PASSWORD => {
             claim(Rule::Denied, "was refused with the right password", |it| {
                 !it.accepts(user, password)
+            })
+        }
+        (Call::Authenticate { .. }, Outcome::Fail(text)) if text == NOT_ENABLED => {
+            claim(Rule::WrongAuthReply, "was told that authentication is not enabled", |it| {
+                !it.is_enabled
+            })
+        }
+        (_, Outcome::Ok(Reply { body: Body::AuthStatus { is_enabled, .. }, .. })) => {
+            claim(Rule::WrongAuthReply, "got a wrong auth status", |it| {
+                it.is_enabled == *is_enabled
             })
         }
         (Call::Auth(call), Outcome::Fail(text)) if REFUSALS.contains(&text.as_str()) => claim(

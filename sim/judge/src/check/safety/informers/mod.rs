@@ -14,8 +14,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, ClientId, Exemption, History, KeyValue, OpId, Operation,
-    Outcome, Range, Rule, Watch, Watched,
+    Blob, Body, Call, CheckReport, ClientId, History, KeyValue, OpId, Operation, Outcome, Range,
+    Rule, Waiver, Watch, Watched,
 };
 
 use self::cache::{Cache, CacheViolation, Keys, Listing};
@@ -190,7 +190,7 @@ impl<'a> Judge<'a> {
         let cancelled = messages.iter().find(|it| it.message.canceled).map(|it| it.at);
         let mut dues = self.deliveries.of_watch(operation, watch).into_iter().peekable();
         for watched in messages.into_iter().map(Some).chain([None]) {
-            let is_reached = |due: &Result<Due, Exemption>| {
+            let is_reached = |due: &Result<Due, Waiver>| {
                 !due.is_ok_and(|due| watched.is_some_and(|next| next.at <= due.until))
             };
             while let Some(due) = dues.next_if(is_reached) {
@@ -235,14 +235,15 @@ impl<'a> Judge<'a> {
     }
 
     /// Checks that, after healing, a cache holds every change acknowledged long enough ago.
-    fn converged(&mut self, operation: &Operation, cache: &Cache<'a>, due: Result<Due, Exemption>) {
+    fn converged(&mut self, operation: &Operation, cache: &Cache<'a>, due: Result<Due, Waiver>) {
         let Some(timeline) = self.timeline else { return };
         let span = Span::new(&cache.keys.0, &cache.keys.1);
         let missing = due.ok().and_then(|due| {
             let changes = timeline.model.changes_between(cache.known + 1, due.revision);
             changes.iter().find(|change| span.holds(&change.kv.key))
         });
-        if self.report.is_owed(Rule::NotConverged, Due::exemption(due, missing.is_some()))
+        if Due::is_reached(due, missing.is_some())
+            && self.report.is_owed(Rule::NotConverged, due.err())
             && let (Ok(due), Some(change)) = (due, missing)
         {
             let text = format!(

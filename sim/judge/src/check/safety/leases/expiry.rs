@@ -7,7 +7,7 @@ use detsim_record::{Awaited, Body, History, Operation, Rule, Time};
 
 use super::life::{self, LeaseObservation, Life};
 use crate::check::bounds::{Bounds, CLOCK_RESOLUTION};
-use crate::check::health::Health;
+use crate::check::health::{Health, Needs};
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
 
@@ -78,17 +78,16 @@ fn check_sign(
     health: &Health<'_>,
     report: &mut Report,
 ) {
-    let bounds = &health.bounds;
-    let requested = sign.operation.invoked;
-    let stable = health.stable_since(sign.operation.completed);
-    let (true, Ok((healed, stable))) = (report.is_owed(Rule::ExpiredLate, stable.err()), stable)
-    else {
-        return;
-    };
-    let renewed = life.last_renewal_before(sign.operation, healed, bounds.request_timeout());
-    let Some(renewed) = renewed else { return };
-    let by = renewed.max(stable).after(lasts(life, bounds));
-    if requested > by {
+    let Operation { member, invoked: requested, completed, .. } = *sign.operation;
+    let (renewed, lasts) =
+        (life.last_renewal_before(sign.operation, health), lasts(life, &health.bounds));
+    if requested <= renewed.after(lasts) {
+        return report.count(&[Rule::ExpiredLate], 1);
+    }
+    // A new leader renews all leases, and a deposed one may still show a lease that has expired.
+    let by = health.healthy_for(member, Needs::Quorum, (renewed, lasts));
+    let since = if by < requested { requested } else { renewed };
+    if report.is_owed(Rule::ExpiredLate, health.excuse(member, Needs::Quorum, (since, completed))) {
         let text = format!(
             "lease {} with a TTL of {} s was last renewed at {} ms or earlier, yet {} {}, {} ms \
              after it had to be gone",

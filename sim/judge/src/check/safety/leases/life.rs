@@ -7,7 +7,10 @@ use std::time::Duration;
 use detsim_record::{Body, Call, History, KeyValue, Operation, Outcome, Time, TxnOp, TxnOpReply};
 
 use super::{Signs, is_refused};
+use crate::check::bounds::IN_FLIGHT;
+use crate::check::health::{Health, Needs};
 use crate::check::support::completion::{Completion, completion};
+use crate::check::support::errors::REFUSED;
 use crate::model::{Refusal, leases_of};
 
 /// A reply that shows that a lease exists.
@@ -35,8 +38,8 @@ pub(super) struct Life<'a> {
     pub ttl: Duration,
     /// The grant, and the renewals that were acknowledged.
     pub renewals: Vec<&'a Operation>,
-    /// Invocation and completion times of unacknowledged renewals, which may have taken effect.
-    pub doubtful: Vec<(Time, Time)>,
+    /// The unacknowledged renewals, which may have taken effect.
+    pub doubtful: Vec<&'a Operation>,
     /// The revokes that may have ended this grant, and not an earlier one of its id.
     pub revokes: Vec<&'a Operation>,
     /// When its id may have been granted again.
@@ -50,24 +53,20 @@ pub(super) struct Life<'a> {
 }
 
 impl Life<'_> {
-    /// The latest time at which a request invoked before `sign` can have renewed the lease; `None`
-    /// if there is no bound. A member keeps trying a renewal for `timeout` after `healed`, or after
-    /// its client has given up.
-    pub fn last_renewal_before(
-        &self,
-        sign: &Operation,
-        healed: Time,
-        timeout: Duration,
-    ) -> Option<Time> {
-        let requested = sign.invoked;
-        let others = self.renewals.iter().filter(|op| op.invoked <= requested && op.id != sign.id);
-        let sure = others.map(|op| op.completed);
-        let doubtful = self.doubtful.iter().filter(|(invoked, _)| *invoked <= requested);
-        let latest = |(_, completed): &(Time, Time)| {
-            // A paused or partitioned member resumes the renewal after healing.
-            (*completed).max(healed).after(timeout)
-        };
-        sure.chain(doubtful.map(latest)).max().filter(|&last| last != Time::NEVER)
+    /// The latest time at which a request invoked before `sign` can have renewed the lease. A member
+    /// keeps trying a renewal after its client has given up, and resumes it after a fault.
+    pub fn last_renewal_before(&self, sign: &Operation, health: &Health<'_>) -> Time {
+        let is_earlier = |op: &&&Operation| op.invoked <= sign.invoked && op.id != sign.id;
+        let sure = self.renewals.iter().filter(is_earlier).map(|op| op.completed);
+        let timeout = health.bounds.request_timeout();
+        let doubtful = self.doubtful.iter().filter(is_earlier);
+        let doubtful = doubtful.map(|op| {
+            let ended =
+                health.history.facts().processes.ends(op.member).find(|at| op.completed <= *at);
+            let given_up = health.healthy_for(op.member, Needs::Quorum, (op.completed, timeout));
+            ended.map_or(given_up, |at| given_up.min(at.after(IN_FLIGHT + timeout)))
+        });
+        sure.chain(doubtful).max().unwrap_or(Time::NEVER)
     }
 }
 
@@ -165,7 +164,7 @@ fn life<'a>(
         id,
         ttl,
         renewals,
-        doubtful: about.doubtful.iter().map(|op| (op.invoked, op.completed)).collect(),
+        doubtful: about.doubtful.clone(),
         revokes: about.revokes.iter().copied().filter(|op| !is_spent(op)).collect(),
         until,
         ends,
@@ -222,6 +221,7 @@ fn renewal<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
                 });
             }
         },
+        Some(Outcome::Fail(text)) if text == REFUSED => {}
         _ => about.doubtful.push(operation),
     }
 }

@@ -115,7 +115,8 @@ impl Logged<'_> {
         }
         let (bounds, proposed) = (&self.health.bounds, self.proposed(entry));
         let sure = life.renewals.iter().filter(|it| it.completed >= proposed).map(|it| it.invoked);
-        let renewed = sure.chain(life.doubtful.iter().map(|it| it.0)).min().unwrap_or(Time::NEVER);
+        let renewed =
+            sure.chain(life.doubtful.iter().map(|it| it.invoked)).min().unwrap_or(Time::NEVER);
         let most = left + bounds.lease_extension() + bounds.lease_removal();
         for answer in life.signs.iter().map(|it| it.operation) {
             if let Some(&Body::LeaseTimeToLive { ttl_s, .. }) = answer.reply().map(|it| &it.body)

@@ -22,7 +22,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, Exemption, FaultKind, History, Operation, Outcome, Rule, Time,
+    Blob, Body, Call, CheckReport, Exemption, FaultKind, History, Leadership, Operation, Outcome,
+    Rule, Time, Unknown, Waiver,
 };
 
 use self::clocks::Clocks;
@@ -31,7 +32,7 @@ use self::keys::Keys;
 use self::life::{End, LeaseObservation, Life};
 use self::terms::Terms;
 use crate::check::Checker;
-use crate::check::health::Health;
+use crate::check::health::{Health, Needs};
 use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::completion::{Completion, completion, is_one_cluster};
@@ -48,7 +49,12 @@ pub(in crate::check) fn check(
 ) -> CheckReport {
     let mut report = Report::new(Checker::Leases);
     if !is_one_cluster(history) {
-        report.not_checked("leases: several clusters answered, each with leases of its own");
+        if history.operations.iter().any(|it| matches!(it.call, Call::LeaseGrant { .. })) {
+            report.unknown(
+                Unknown::SeveralClusters,
+                "the leases: several clusters answered, each with leases of its own",
+            );
+        }
         return report.finish();
     }
     chosen_ids(history, health, &mut report);
@@ -63,7 +69,7 @@ pub(in crate::check) fn check(
     for life in &lives {
         renewals += life.renewals.len();
         ends += life.ends.len();
-        early(life, &clocks, &terms, &mut report);
+        early(life, (&clocks, &terms, health), &mut report);
         resurrected(life, &terms, health, &mut report);
         check_replies(life, (&clocks, &terms, health), &attachments, &mut report);
     }
@@ -76,12 +82,7 @@ pub(in crate::check) fn check(
     report.note(ends, "answers that a lease is gone");
     report
         .summarize(Rule::ExpiredLate, "answers about a lease, checked against its expiry deadline");
-    if health.stable_since(history.ended).is_err() && health.quiet_periods().is_empty() {
-        report.not_checked(
-            "whether leases expire on time: the run did not end with all faults healed and a \
-             working quorum",
-        );
-    }
+
     let keys = Keys::of(history);
     keys.check(&lives, &mut report);
     report.finish()
@@ -98,9 +99,9 @@ fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
     for grant in refused {
         let started = history.facts().processes.serving(grant).unwrap_or(grant.completed);
         let mut skews = history.facts().faults.of_kind(FaultKind::Clock);
-        let is_repeated =
-            skews.any(|skew| skew.fault.members.contains(&grant.member) && skew.from <= started);
-        let exemption = health.grant(Exemption::RepeatedWallTime).filter(|_| is_repeated);
+        let skew =
+            skews.find(|skew| skew.fault.members.contains(&grant.member) && skew.from <= started);
+        let exemption = skew.and_then(|skew| health.grant(Exemption::RepeatedWallTime, skew.from));
         if report.is_owed(Rule::IdTaken, exemption) {
             let grant_text = describe::operation(grant);
             let text = format!("{grant_text} failed: the member chose a lease ID already in use");
@@ -110,7 +111,11 @@ fn chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
 }
 
 /// Checks that the lease does not expire early, and that a new or restarted leader knows it.
-fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
+fn early(
+    life: &Life<'_>,
+    (clocks, terms, health): (&Clocks, &Terms, &Health<'_>),
+    report: &mut Report,
+) {
     let may_lack_grant = |answer: &Operation| terms.may_lack_grant(life.renewals[0], answer);
     let answers = life.signs.iter().map(|it| it.operation);
     let answers = answers.chain(life.ends.iter().map(|it| it.operation));
@@ -132,13 +137,18 @@ fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
         };
         let broken = known().filter(|op| outlasts(op.invoked) && outlasts(terms.counts_from(op)));
         let broken = broken.max_by_key(|op| op.invoked);
+        let elected = health.election(operation.completed).since;
         let exemption = match newest {
             _ if broken.is_some() => None,
-            _ if known().any(|op| outlasts(op.invoked)) => Some(Exemption::DeposedRenewal),
-            Some(newest) if !terms.is_known(newest, operation) => terms.stale,
+            _ if known().any(|op| outlasts(op.invoked)) => {
+                Some(Exemption::DeposedRenewal.since(elected))
+            }
+            Some(newest) if !terms.is_known(newest, operation) => {
+                Some(Exemption::StaleLeader.since(elected))
+            }
             _ => None,
         };
-        if exemption == Some(Exemption::DeposedRenewal) {
+        if exemption.is_some_and(|it| it.exemption == Exemption::DeposedRenewal) {
             report.not_checked(format!(
                 "the last TTL of lease {}: the lease expired early, which etcd allows when a \
                  deposed leader acknowledged the renewal (`deposed-renewal`)",
@@ -168,18 +178,27 @@ fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
 }
 
 /// `StaleLeader`, if the leader that gave the `answer` need not have applied an earlier `change`.
-fn unaware(
-    answer: &Operation,
-    change: &Operation,
-    terms: &Terms,
-    health: &Health<'_>,
-) -> Option<Exemption> {
-    // Since 3.7 a leader renews a lease it knows without waiting to apply committed entries.
+fn unaware(answer: &Operation, change: &Operation, health: &Health<'_>) -> Option<Waiver> {
     let is_renewal = matches!(answer.call, Call::LeaseKeepAlive { .. });
-    let has_applied = health.stable_since(answer.completed).is_ok_and(|(_, stable)| {
-        stable.max(change.completed).after(health.bounds.round()) < answer.invoked
-    });
-    terms.stale.filter(|_| (is_renewal || Terms::is_deposed(answer, change)) && !has_applied)
+    let cause = health.excuse(
+        answer.member,
+        Needs::Quorum,
+        (answer.invoked.before(health.bounds.election()), answer.completed),
+    );
+    let cause = cause.filter(|_| is_renewal || Terms::is_deposed(answer, change))?;
+    health.grant(Exemption::StaleLeader, cause.since)
+}
+
+/// Whether a renewal may have overtaken a change that a follower has just acknowledged. Since 3.7,
+/// a leader renews a lease that it knows without waiting to apply committed entries.
+fn may_overtake(answer: &Operation, change: &Operation, health: &Health<'_>) -> bool {
+    let leads = |it: &Leadership| {
+        it.member == change.member && it.holds(change.completed) && it.holds(answer.completed)
+    };
+    matches!(answer.call, Call::LeaseKeepAlive { .. })
+        && answer.invoked < change.completed.after(health.bounds.election())
+        && health.history.members.len() > 1
+        && !health.leaderships.iter().any(leads)
 }
 
 /// Checks that an ended lease does not come back.
@@ -193,7 +212,9 @@ fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut
     report.count(&[Rule::Resurrected], 1);
     for sign in life.signs.iter().filter(|it| end.operation.precedes(it.operation)) {
         let rule = if sign.is_of_key { Rule::KeysOutliveLease } else { Rule::Resurrected };
-        if !report.is_owed(rule, unaware(sign.operation, end.operation, terms, health)) {
+        if may_overtake(sign.operation, end.operation, health)
+            || !report.is_owed(rule, unaware(sign.operation, end.operation, health))
+        {
             continue;
         }
         let text = format!(
@@ -211,7 +232,7 @@ fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut
 /// Checks the TTLs and keys that replies report for the lease.
 fn check_replies(
     life: &Life<'_>,
-    known @ (_, terms, health): (&Clocks, &Terms, &Health<'_>),
+    known @ (_, _, health): (&Clocks, &Terms, &Health<'_>),
     attachments: &BTreeSet<(i64, &Blob)>,
     report: &mut Report,
 ) {
@@ -228,9 +249,9 @@ fn check_replies(
         // The answer may be about an earlier lease of this id.
         if !is_right
             && life.earlier_ttls_s.contains(&reported)
-            && let Some(exemption) = unaware(operation, life.renewals[0], terms, health)
+            && (may_overtake(operation, life.renewals[0], health)
+                || !report.is_owed(Rule::WrongTtl, unaware(operation, life.renewals[0], health)))
         {
-            report.is_owed(Rule::WrongTtl, Some(exemption));
             continue;
         }
         report.count(obligations::TTLS, 1);

@@ -28,8 +28,8 @@ pub(super) struct Terms {
     allows_deposed: bool,
     /// The highest term in any reply.
     newest: u64,
-    /// The exemption for what a leader need not know, unless the run does without it.
-    pub stale: Option<Exemption>,
+    /// Whether the exemption for what a leader need not know is granted.
+    allows_stale: bool,
 }
 
 /// The term in the reply's header; 0 if there is no reply.
@@ -46,16 +46,20 @@ fn restarts(health: &Health<'_>, internals: &Internals) -> BTreeMap<u64, (Time, 
         let started =
             health.history.facts().processes.starts(led.member).find(|at| led.from < *at)?;
         let ready = internals.ready.iter().find(|it| it.member == led.member && it.at >= started);
-        Some((led.term, (started, ready.map_or(Time::NEVER, |it| it.at))))
+        let ended = health.history.facts().processes.ends(led.member).find(|at| started < *at);
+        Some((
+            led.term,
+            (started, ready.map_or(Time::NEVER, |it| it.at).min(ended.unwrap_or(Time::NEVER))),
+        ))
     };
     health.leaderships.iter().filter_map(restart).collect()
 }
 
 impl Terms {
     pub fn of(history: &History, health: &Health<'_>) -> Terms {
-        let stale = health.grant(Exemption::StaleLeader);
+        let allows_stale = health.grant(Exemption::StaleLeader, Time::ZERO).is_some();
         let (agreed, written) = Default::default();
-        let allows_deposed = health.grant(Exemption::DeposedRenewal).is_some();
+        let allows_deposed = health.grant(Exemption::DeposedRenewal, Time::ZERO).is_some();
         let elections = health.leaderships.iter().rev().map(|led| (led.term, led.from));
         let elected = health.internals.map(|_| elections.collect());
         let log = health.internals.iter().filter(|it| !it.is_inferred).flat_map(|it| &it.committed);
@@ -63,8 +67,16 @@ impl Terms {
             log.filter(|it| matches!(it.command, Command::Client(Call::LeaseRevoke { .. })));
         let applied = revokes.filter_map(|it| Some((it.op?, it.at))).collect();
         let restarts = health.internals.map(|seen| restarts(health, seen)).unwrap_or_default();
-        let mut terms =
-            Terms { agreed, written, elected, restarts, applied, allows_deposed, newest: 0, stale };
+        let mut terms = Terms {
+            agreed,
+            written,
+            elected,
+            restarts,
+            applied,
+            allows_deposed,
+            newest: 0,
+            allows_stale,
+        };
         for operation in &history.operations {
             let term = term(operation);
             terms.newest = terms.newest.max(term);
@@ -105,7 +117,7 @@ impl Terms {
     pub fn is_known(&self, renewal: &Operation, answer: &Operation) -> bool {
         let is_alone =
             matches!(answer.call, Call::LeaseKeepAlive { .. } | Call::LeaseTimeToLive { .. });
-        !is_alone || self.stale.is_none() || self.is_in(renewal, term(answer))
+        !is_alone || !self.allows_stale || self.is_in(renewal, term(answer))
     }
 
     /// Whether `answer` reports a TTL in an earlier term than that of a lease's `end`.

@@ -134,6 +134,10 @@ pub(super) fn items(history: &History) -> Items<'_> {
             }
         }
     }
+    let inherited = history.initial().into_iter().flat_map(|it| &it.leases);
+    items.optional.extend(
+        inherited.map(|&(id, _)| optional(None, Call::LeaseRevoke { id }, Moment::default())),
+    );
     if let Some(since) = history.automatic_compaction_since() {
         let compact = |revision| Call::Compact { revision, physical: false };
         let shown = shown_compactions(history).into_iter();

@@ -17,7 +17,9 @@ mod timeline;
 mod witness;
 
 use detsim_record::words::counted;
-use detsim_record::{Call, CheckReport, History, Internals, LongestOrder, Moment, Operation, Time};
+use detsim_record::{
+    Call, CheckReport, History, Internals, LongestOrder, Moment, Operation, Time, Unknown,
+};
 
 pub(in crate::check) use timeline::{Basis, Timeline};
 
@@ -27,7 +29,6 @@ use self::search::{Found, Obstacle, search};
 use crate::check::Checker;
 use crate::check::obligations;
 use crate::check::report::{Evidence, Report, Violation};
-use crate::check::support::unrecorded::has_imported_watches;
 use crate::model::Model;
 
 /// The search budget per operation when the log has already shown wrong replies.
@@ -100,7 +101,7 @@ pub(in crate::check) fn check(
 pub fn longest_order(history: &History) -> Option<LongestOrder> {
     let items = items(history);
     let steps = (history.operations.len() as u64 * STEPS_PER_OPERATION).max(STEPS_MIN);
-    let order = search::longest(&items, Model::new(&history.settings), steps)?;
+    let order = search::longest(&items, Model::of(history), steps)?;
     let all: Vec<_> = items.required.iter().chain(&items.optional).collect();
     let LongestOrder { placed, blocked, is_proven } =
         order.map(|item| all[item].operation.map(|operation| operation.id));
@@ -108,17 +109,10 @@ pub fn longest_order(history: &History) -> Option<LongestOrder> {
     Some(LongestOrder { placed, blocked: blocked?, is_proven })
 }
 
-/// Reports the operations that linearizability does not cover.
+/// Reports a limit that the model does not have.
 fn uncovered(history: &History, report: &mut Report) {
-    let others = history.operations.iter().filter(|it| !it.call.is_linearizable()).count();
     if history.processes.iter().any(|it| it.settings.max_txn_ops < history.settings.max_txn_ops) {
         report.not_checked("each member's own --max-txn-ops: only the largest limit was checked");
-    }
-    if others > 0 {
-        report.not_checked(format!(
-            "serializable reads, watches, keepalives and membership operations ({others}): this \
-             checker does not cover them"
-        ));
     }
 }
 
@@ -150,10 +144,8 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
                 "which of several possible linearizations the watches and serializable reads saw: \
                  {steps} search steps were not enough to decide"
             );
-            match timeline {
-                None if has_imported_watches(history) => report.undecided(open),
-                None => report.not_checked(open),
-                Some(_) => {}
+            if timeline.is_none() {
+                report.unknown(Unknown::SearchLimit, open);
             }
             timeline.map(|timeline| *timeline)
         }
@@ -165,7 +157,7 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
             None
         }
         Decision::Undecided => {
-            report.undecided(format!(
+            report.unknown(Unknown::SearchLimit, format!(
                 "whether {count} operations are linearizable: {steps} search steps were not enough \
                  to decide"
             ));
@@ -185,7 +177,7 @@ fn decide(history: &History, items: &Items<'_>, steps: u64) -> Decision {
         return Decision::Violated(regressions);
     }
     let observed = Observed::of(history);
-    let model = || Model::new(&history.settings);
+    let model = || Model::of(history);
     let timeline = |order: &[usize]| Box::new(timeline(items, &observed, history, order));
     let (mut guided, mut free) = (steps / 2, steps / 2);
     let is_contradicted = match search(items, model(), Some(&observed), &mut guided) {
@@ -197,8 +189,8 @@ fn decide(history: &History, items: &Items<'_>, steps: u64) -> Decision {
     match search(items, model(), None, &mut free) {
         Found::Order(order) => {
             let mut timeline = is_contradicted.then(|| timeline(&order));
-            if let Some(timeline) = timeline.as_mut().filter(|_| has_imported_watches(history)) {
-                // No other guess explains the watches either, so none may excuse them.
+            if let Some(timeline) = &mut timeline {
+                // No other guess explains the observations either, so none may excuse them.
                 timeline.forget_doubts();
             }
             Decision::Linearizable(timeline)
@@ -217,7 +209,7 @@ fn timeline(
     history: &History,
     order: &[usize],
 ) -> Timeline {
-    let mut timeline = Timeline::new(Model::new(&history.settings), Basis::Search);
+    let mut timeline = Timeline::new(Model::of(history), Basis::Search);
     let mut earliest = Moment::default();
     let mut certain = Time::ZERO;
     for &index in order {

@@ -6,12 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Blob, Body, Call, History, KeyValue, OpId, Outcome, Put, TxnOpReply, TxnReply, UNRECORDED,
-    Watch, WatchMessage,
+    Blob, Body, Call, History, KeyValue, OpId, Outcome, Put, Reply, TxnOpReply, TxnReply,
+    UNRECORDED, Watch, WatchMessage,
 };
 
 use super::items::puts;
 use crate::check::safety::watch::delivered_up_to;
+use crate::check::support::agreement::disagreement;
+use crate::check::support::steps::ranges;
 use crate::check::support::unrecorded::is_consistent_with;
 use crate::model::{Change, Model, Span};
 
@@ -20,6 +22,8 @@ use crate::model::{Change, Model, Span};
 pub(super) struct Observed {
     seen: BTreeMap<i64, BTreeMap<Blob, Option<Seen>>>,
     newest: i64,
+    /// The serializable reads, by the revision that they were answered at.
+    local_reads: BTreeMap<i64, Vec<(Call, Reply)>>,
     /// For each revision, pairs of keys in the order in which a watch got their events.
     orders: BTreeMap<i64, BTreeSet<(Blob, Blob)>>,
     /// For each key, the revisions in which it did not change.
@@ -72,6 +76,10 @@ impl Observed {
             if let Some(Outcome::Ok(reply)) = &operation.outcome {
                 observed.newest = observed.newest.max(reply.header.revision);
                 observed.body(&reply.body);
+                if operation.call.is_serializable_read() {
+                    let reads = observed.local_reads.entry(reply.header.revision).or_default();
+                    reads.push((operation.call.clone(), reply.clone()));
+                }
                 if let (Call::Range(range), Body::Range(body)) = (&operation.call, &reply.body) {
                     let at =
                         if range.revision > 0 { range.revision } else { reply.header.revision };
@@ -104,14 +112,17 @@ impl Observed {
                     order.insert((first.key.clone(), second.key.clone()));
                 }
             }
-            if watched.message.progress {
-                observed.newest = observed.newest.max(watched.message.revision);
-            }
+            observed.newest = observed.newest.max(watched.message.revision);
             if let Some((watch, next)) = watches.get_mut(&watched.op) {
                 observed.note_delivered(watch, next, &watched.message);
             }
         }
         observed
+    }
+
+    /// Whether a serializable read names a revision to read at.
+    pub fn reads_past(&self) -> bool {
+        self.local_reads.values().flatten().flat_map(|it| ranges(&it.0)).any(|it| it.revision > 0)
     }
 
     /// The highest revision observed.
@@ -137,7 +148,11 @@ impl Observed {
         let changes = model.changes_at(revision);
         let position = |key: &Blob| changes.iter().position(|change| change.kv.key == *key);
         let mut orders = self.orders.get(&revision).into_iter().flatten();
+        let mut reads = self.local_reads.get(&revision).into_iter().flatten();
         if changes.iter().any(|change| self.rules_out(change, revision))
+            || reads.any(|(call, reply)| {
+                disagreement(call, &model.read_at(call, revision), reply).is_some()
+            })
             || orders.any(|(first, second)| position(first) > position(second))
         {
             return false;
@@ -213,6 +228,8 @@ impl Observed {
             Body::Put { prev_kv: Some(kv) } => self.key_value(kv, false),
             Body::DeleteRange { prev_kvs, .. } => self.key_values(prev_kvs, false),
             Body::Txn(reply) => self.txn(reply),
+            Body::Observed(all) => all.iter().for_each(|it| self.key_value(&it.kv, false)),
+            &Body::Snapshot { revision, index: 2.., .. } => self.newest = self.newest.max(revision),
             _ => {}
         }
     }

@@ -135,7 +135,8 @@ impl<'a> Search<'a> {
             });
         }
         let all = items.required.iter().chain(&items.optional);
-        let reads_past = all.flat_map(|item| ranges(&item.call)).any(|range| range.revision > 0);
+        let reads_past = all.flat_map(|item| ranges(&item.call)).any(|range| range.revision > 0)
+            || observed.is_some_and(Observed::reads_past);
         Search {
             items,
             observed,

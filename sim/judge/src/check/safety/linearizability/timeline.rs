@@ -50,9 +50,9 @@ pub(in crate::check) struct Timeline {
 }
 
 impl Timeline {
-    /// The timeline of an empty store.
+    /// A timeline that begins with this state.
     pub fn new(model: Model, basis: Basis) -> Timeline {
-        Timeline {
+        let mut timeline = Timeline {
             model,
             basis,
             effects: Vec::new(),
@@ -60,7 +60,9 @@ impl Timeline {
             compactions: Vec::new(),
             compacted_to: -1,
             doubtful: BTreeSet::new(),
-        }
+        };
+        timeline.note(Time::ZERO, Time::ZERO);
+        timeline
     }
 
     /// Records a step of the model. A new revision cannot have existed before `earliest`, nor a new

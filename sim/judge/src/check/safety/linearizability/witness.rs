@@ -153,7 +153,7 @@ impl<'a> Pass<'a> {
             history,
             entries,
             replay,
-            timeline: Timeline::new(Model::new(&history.settings), Basis::Log),
+            timeline: Timeline::new(Model::of(history), Basis::Log),
             violations: Vec::new(),
             latest,
             earliest: Moment::default(),

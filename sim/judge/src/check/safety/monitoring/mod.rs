@@ -45,6 +45,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         for page in own().filter(|it| matches!(it.call, Call::Http { .. })) {
             exclusions(page, &mut report);
             let (Some(reply), Some(began)) = (page.reply(), processes.serving(page)) else {
+                health(page, &[], &mut report);
                 continue;
             };
             let roles = internals.map(|it| roles(history, it, (began, page))).unwrap_or_default();
@@ -157,7 +158,7 @@ fn revision<'a>(
 /// The raft states that a process, which `began` then, can have acted on during an operation, the
 /// last one first. A real server acts on a state after it has logged it, and much later if a fault
 /// holds it up.
-fn roles<'a>(
+pub(super) fn roles<'a>(
     history: &History,
     internals: &'a Internals,
     (began, operation): (Time, &Operation),
@@ -245,7 +246,10 @@ fn is_passing(target: &str, body: &str) -> bool {
         "/readyz" if has("verbose") => ["data_corruption", "serializable_read"]
             .into_iter()
             .all(|check| lists(check) != has(&format!("exclude={check}"))),
-        _ if has("verbose") => true,
+        "/version" => body.starts_with(r#"{"etcdserver":"3."#),
+        _ if has("verbose") => {
+            body.lines().all(|line| line.ends_with("ok") || line.starts_with("warn"))
+        }
         _ => !path.starts_with("/readyz") && !path.starts_with("/livez") || body == "ok",
     }
 }

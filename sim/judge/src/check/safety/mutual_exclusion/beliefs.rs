@@ -35,16 +35,18 @@ pub(super) fn count(history: &History, facts: &Facts<'_>) -> Seen {
         .iter()
         .filter_map(|(operation, token)| Some(((own_key(operation)?, *token), operation.client)))
         .collect();
+    // When each client first saw no contender up to a token.
+    let mut won = BTreeMap::new();
+    for it in facts.vacancies.iter().filter(|it| it.from == 0) {
+        let first = won.entry((&it.prefix, it.operation.client, it.to)).or_insert(Time::NEVER);
+        *first = it.operation.completed.min(*first);
+    }
     let mut beliefs: Vec<Belief<'_, '_>> = Vec::new();
     for tenure in &facts.tenures {
         let Some(&client) = entrants.get(&(&tenure.key, tenure.create_revision)) else { continue };
-        let owns = facts.vacancies.iter().filter(|vacancy| {
-            vacancy.prefix == tenure.prefix
-                && vacancy.operation.client == client
-                && vacancy.from == 0
-                && vacancy.to + 1 == tenure.create_revision
-        });
-        let Some(from) = owns.map(|vacancy| vacancy.operation.completed).min() else { continue };
+        let Some(&from) = won.get(&(&tenure.prefix, client, tenure.create_revision - 1)) else {
+            continue;
+        };
         let own = by_client.get(&client).map_or(&[][..], Vec::as_slice);
         let to = own.iter().find(|op| op.invoked >= from && gives_up(op, &tenure.key));
         // A client gets a new id after an unknown outcome, so its last operation ends the belief.

@@ -17,6 +17,8 @@ mod services;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use detsim_record::words::counted;
 use detsim_record::{Blob, CheckReport, History, Operation, Rule};
 
@@ -100,9 +102,9 @@ pub(in crate::check) fn check(
         return report.finish();
     }
     let facts = Facts::of(history, kind);
-    for tenure in &facts.tenures {
+    for (tenure, vacancy) in facts.tenures.iter().zip(first_vacancies(&facts)) {
         ended(tenure, &facts, &rules, &mut report);
-        alone(tenure, &facts, &rules, &mut report);
+        vacancy.into_iter().for_each(|vacancy| alone(tenure, vacancy, &rules, &mut report));
     }
     shared(&facts, &rules, &mut report);
     grows(&facts, &rules, &mut report);
@@ -161,17 +163,24 @@ fn ended(tenure: &Tenure<'_>, facts: &Facts<'_>, rules: &Rules, report: &mut Rep
     }
 }
 
+/// For each tenure, the read with the lowest revision that proves its token absent.
+fn first_vacancies<'f, 'a>(facts: &'f Facts<'a>) -> Vec<Option<&'f Vacancy<'a>>> {
+    let tenures = facts.tenures.iter().enumerate();
+    let mut open: BTreeSet<_> =
+        tenures.map(|(at, it)| (&it.prefix, it.create_revision, at)).collect();
+    let (mut first, mut vacancies) = (vec![None; open.len()], Vec::from_iter(&facts.vacancies));
+    vacancies.sort_by_key(|it| it.revision);
+    for it in vacancies.into_iter().filter(|it| it.from <= it.to.min(it.revision)) {
+        let tokens = (&it.prefix, it.from, 0)..=(&it.prefix, it.to.min(it.revision), usize::MAX);
+        open.extract_if(tokens, |_| true).for_each(|(.., at)| first[at] = Some(it));
+    }
+    first
+}
+
 /// Checks mutual exclusion: a token that a read proved absent is not seen then or later.
-fn alone(tenure: &Tenure<'_>, facts: &Facts<'_>, rules: &Rules, report: &mut Report) {
+fn alone(tenure: &Tenure<'_>, vacancy: &Vacancy<'_>, rules: &Rules, report: &mut Report) {
     let create = tenure.create_revision;
-    let excludes = |vacancy: &&Vacancy<'_>| {
-        vacancy.prefix == tenure.prefix
-            && vacancy.revision >= create
-            && (vacancy.from..=vacancy.to).contains(&create)
-    };
-    let Some(vacancy) = facts.vacancies.iter().filter(excludes).min_by_key(|v| v.revision) else {
-        return;
-    };
+
     let evidence = |operation| Evidence::of(&[vacancy.operation, operation]);
     let late = |(revision, _): &&(i64, &Operation)| *revision >= vacancy.revision;
     if let Some((revision, operation)) = tenure.fenced.iter().find(late) {

@@ -71,7 +71,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
         }
         for (by, own) in proclaimed.get(&(operation.member, name)).into_iter().flatten() {
             let due = by.completed.after(health.bounds.round());
-            if by.invoked < all[0].at || due > operation.completed {
+            if all.first().is_none_or(|first| by.invoked < first.at) || due > operation.completed {
                 continue;
             }
             let exemption = (health.delay(operation.member, by.invoked, due))

@@ -16,10 +16,15 @@ use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::agreement::disagreement;
 use crate::check::support::describe;
+use crate::check::support::floors::{Floor, Floors};
 use crate::model::Refusal;
 
 /// Checks local reads against the timeline.
-pub(in crate::check) fn check(history: &History, timeline: Option<&Timeline>) -> CheckReport {
+pub(in crate::check) fn check(
+    history: &History,
+    timeline: Option<&Timeline>,
+    floors: &Floors<'_>,
+) -> CheckReport {
     let mut report = Report::new(Checker::Reads);
     let reads: Vec<&Operation> = history
         .operations
@@ -29,7 +34,7 @@ pub(in crate::check) fn check(history: &History, timeline: Option<&Timeline>) ->
     match timeline {
         Some(timeline) => {
             for operation in &reads {
-                local_read(operation, timeline, &mut report);
+                local_read(operation, (timeline, floors.before(operation)), &mut report);
             }
             let what = format!("serializable reads checked against {}", timeline.basis.name());
             report.checked(obligations::LOCAL_READS, reads.len(), &what);
@@ -44,11 +49,11 @@ pub(in crate::check) fn check(history: &History, timeline: Option<&Timeline>) ->
 }
 
 /// The reply is the state at its revision, and that revision was committed.
-fn local_read(operation: &Operation, timeline: &Timeline, report: &mut Report) {
+fn local_read(operation: &Operation, known: (&Timeline, Floor), report: &mut Report) {
     let mismatch = match &operation.outcome {
-        Some(Outcome::Ok(reply)) => answered(operation, reply, timeline),
+        Some(Outcome::Ok(reply)) => answered(operation, reply, known),
         Some(Outcome::Fail(text)) => Refusal::from_text(text)
-            .and_then(|refusal| refused(operation, refusal, timeline))
+            .and_then(|refusal| refused(operation, refusal, known))
             .map(|text| (Rule::WrongRefusal, text)),
         _ => None,
     };
@@ -58,7 +63,11 @@ fn local_read(operation: &Operation, timeline: &Timeline, report: &mut Report) {
     }
 }
 
-fn answered(operation: &Operation, reply: &Reply, timeline: &Timeline) -> Option<(Rule, String)> {
+fn answered(
+    operation: &Operation,
+    reply: &Reply,
+    (timeline, floor): (&Timeline, Floor),
+) -> Option<(Rule, String)> {
     let revision = reply.header.revision;
     match timeline.earliest_time(revision) {
         None => return Some((Rule::UncommittedRead, format!("revision {revision} never existed"))),
@@ -76,6 +85,19 @@ fn answered(operation: &Operation, reply: &Reply, timeline: &Timeline) -> Option
         _ => None,
     };
     let requested = requested_revisions(&operation.call, taken);
+    if let Some(requested) = requested.iter().find(|at| (1..floor.compact_revision).contains(at)) {
+        return Some((
+            Rule::WrongLocalRead,
+            format!("it was answered, although the member had compacted revision {requested}"),
+        ));
+    }
+    if let Some(refusal) = timeline.model.refusals(&operation.call).iter().find(|it| it.is_static())
+    {
+        return Some((
+            Rule::WrongLocalRead,
+            format!("it succeeded, but should have failed with: {}", refusal.text()),
+        ));
+    }
     if let Some(requested) = requested.into_iter().find(|&at| at > revision) {
         let text = format!(
             "it was answered from revision {revision}, below the requested revision {requested}"
@@ -83,24 +105,27 @@ fn answered(operation: &Operation, reply: &Reply, timeline: &Timeline) -> Option
         return Some((Rule::WrongLocalRead, text));
     }
     let expected = timeline.model.read_at(&operation.call, revision);
-    let found = disagreement(&operation.call, &expected, reply)
-        .filter(|_| timeline.is_certain_at(revision))?;
+    let found = disagreement(&operation.call, &expected, reply)?;
     Some((Rule::WrongLocalRead, found.text))
 }
 
-/// Why a refusal is unjustified, if it is. The member's applied index is not visible from outside,
-/// so a refusal is reported only if no member's state could justify it.
-fn refused(operation: &Operation, refusal: Refusal, timeline: &Timeline) -> Option<String> {
+/// Why a refusal is unjustified, if it is. The member's state lies between its floor and
+/// the newest state of the cluster.
+fn refused(
+    operation: &Operation,
+    refusal: Refusal,
+    (timeline, floor): (&Timeline, Floor),
+) -> Option<String> {
     let requested = requested_revisions(&operation.call, None);
-    let newest = timeline.model.revision();
+    let newest = floor.revision.max(1);
     match refusal {
         Refusal::Compacted => {
             let compacted = timeline.compact_revision_by(operation.completed);
-            let fits = requested.iter().any(|&at| at < compacted || at < 0);
+            let fits = requested.iter().any(|&at| at != 0 && at < compacted.max(0));
             (!fits).then(|| format!("it failed as compacted; the compact revision is {compacted}"))
         }
         Refusal::FutureRevision => {
-            let fits = requested.iter().any(|&at| at > 1);
+            let fits = requested.iter().any(|&at| at > newest);
             (!fits).then(|| format!("it got a false future-revision error at revision {newest}"))
         }
         refusal => {

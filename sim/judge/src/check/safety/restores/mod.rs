@@ -13,13 +13,15 @@ mod watches;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, ClientId, History, Internals, OpId, Operation, Outcome, Reply,
-    Rule, Time,
+    Blob, Body, Call, CheckReport, ClientId, History, Imported, Internals, OpId, Operation,
+    Outcome, Reply, Restored, Rule, ServerProcess, Time,
 };
 
 use super::mutual_exclusion::{self, ContestKind, Token};
 use crate::check::Checker;
+use crate::check::bounds::TIMER_DELAY;
 use crate::check::report::{Evidence, Report};
+use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::support::describe;
 use crate::check::support::generations::{Generation, Owners, origin};
 use crate::check::support::replay::Replay;
@@ -30,7 +32,7 @@ use crate::model::Model;
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
-    generations: &[Generation],
+    (generations, timelines): (&[Generation], &[Option<&Timeline>]),
 ) -> CheckReport {
     let mut report = Report::new(Checker::Restores);
     let saves = history.operations.iter().filter_map(|save| Some((save, saved(save)?.0)));
@@ -43,12 +45,15 @@ pub(in crate::check) fn check(
         if history.app_of(save.client).is_none() {
             stale(history, &owners, save, revision, &mut report);
         } else {
-            let what = describe::operation(save);
-            report.not_checked(format!("whether {what} is stale: only its file was seen"));
+            stale_file(history, &owners, save, revision, &mut report);
         }
     }
     for restored in &history.restored {
-        held(history, restored.saved, origin(history, restored, &owners), generations, &mut report);
+        let from = origin(history, restored, &owners);
+        held(history, restored.saved, from, generations, &mut report);
+        if let Some(timeline) = from.and_then(|(parent, _)| *timelines.get(parent)?) {
+            content(history, restored, timeline, &mut report);
+        }
     }
     if !history.restored.is_empty() {
         carried(history, &owners, &mut report);
@@ -105,6 +110,85 @@ fn stale(
     );
 }
 
+/// A snapshot that a script has saved is known only by its file, which may come from any member, or
+/// be a copy of its database. So it has what every member had returned well before the script began.
+fn stale_file(
+    history: &History,
+    owners: &Owners<'_>,
+    save: &Operation,
+    revision: i64,
+    report: &mut Report,
+) {
+    let processes = &history.facts().processes;
+    // The file may have been saved by an earlier script, and only unpacked by this one.
+    let Some(began) =
+        processes.uptimes.iter().find(|up| history.app_on(up.host).is_some()).map(|up| up.from)
+    else {
+        return;
+    };
+    let newest = |process: &ServerProcess| {
+        let own = history
+            .operations
+            .iter()
+            .filter(|it| it.member == process.member && it.completed.after(TIMER_DELAY) < began);
+        own.filter(|it| owners.generation(it) == owners.generation(save))
+            .filter_map(reported_revision)
+            .max()
+    };
+    let is_first = history.operations[..save.id.0 as usize]
+        .iter()
+        .all(|it| saved(it).is_none_or(|it| it.0 != revision));
+    let Some(least) = history.processes.iter().map(newest).min().flatten().filter(|_| is_first)
+    else {
+        return;
+    };
+    report.count(&[Rule::StaleSnapshot], 1);
+    if revision < least {
+        let text = format!(
+            "the snapshot from {} has revision {revision}, although every member had reported revision {least} before any script began",
+            describe::operation(save)
+        );
+        report.find(Rule::StaleSnapshot, Evidence::of(&[save]), text);
+    }
+}
+
+/// A snapshot holds the keys that its source cluster had at its revision.
+fn content(history: &History, restored: &Restored, source: &Timeline, report: &mut Report) {
+    let is_comparable = |it: &&Imported| {
+        it.revision > history.imported
+            && source.basis != Basis::Log
+            && source.is_certain_at(it.revision)
+    };
+    let Some(&Imported { revision, .. }) = restored.content.as_ref().filter(is_comparable) else {
+        return;
+    };
+    let model = Model::restored(&history.settings, restored).expect("its content is known");
+    report.checked(
+        &[Rule::WrongSnapshot],
+        1,
+        "restored snapshots compared with the keys at their revision",
+    );
+    let mut keys = source
+        .model
+        .changes_between(1, revision)
+        .iter()
+        .chain(model.changes())
+        .map(|it| &it.kv.key);
+    if let Some(key) = keys
+        .find(|key| !key.is_empty() && model.get_at(key, revision) != source.get_at(key, revision))
+    {
+        let save = &history.operations[restored.saved.0 as usize];
+        let show = |kv: Option<_>| kv.map_or(format!("no key {key:?}"), describe::key_value);
+        let text = format!(
+            "the snapshot from {} has {} at revision {revision}, but its cluster had {}",
+            describe::operation(save),
+            show(model.get_at(key, revision)),
+            show(source.get_at(key, revision))
+        );
+        report.find(Rule::WrongSnapshot, Evidence::of(&[save]), text);
+    }
+}
+
 fn reported_revision(operation: &Operation) -> Option<i64> {
     match &operation.outcome {
         Some(Outcome::Ok(reply)) if reply.header.revision > 0 => Some(reply.header.revision),
@@ -134,11 +218,11 @@ fn held(
         Ok(known) => known,
         Err(why) => {
             let save = describe::operation(save);
-            return report.not_checked(format!("the contents of {save}: {why}"));
+            return report.not_checked(format!("the raft index of {save}: {why}"));
         }
     };
     let mut replay = Replay::new(whole, log);
-    let mut model = Model::new(&history.settings);
+    let mut model = Model::of(whole);
     for entry in entries {
         let _ = replay.apply(&mut model, entry);
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Awaited, Exemption, History, MemberIndex, Operation, Outcome, QuietPeriod, Time, Watch,
+    Awaited, Exemption, History, MemberIndex, Operation, Outcome, QuietPeriod, Time, Waiver, Watch,
 };
 
 use super::watches;
@@ -25,9 +25,9 @@ pub(in crate::check) struct Due {
 }
 
 impl Due {
-    /// Why a watch that `lacks` a change, or does not, is not held to a deadline.
-    pub fn exemption(due: Result<Due, Exemption>, lacks: bool) -> Option<Exemption> {
-        due.map_or_else(Some, |due| (due.is_early && lacks).then_some(Exemption::Unhealed))
+    /// Whether a watch that `lacks` a change, or does not, can be judged at this deadline.
+    pub fn is_reached(due: Result<Due, Waiver>, lacks: bool) -> bool {
+        !due.is_ok_and(|due| due.is_early && lacks)
     }
 }
 
@@ -70,8 +70,8 @@ impl<'a> Deliveries<'a> {
     }
 
     /// A watch's deadline in each quiet period in which it was open for a whole recovery bound or
-    /// was waited for, or why it has none. Only the watch of an application has no item.
-    pub fn of_watch(&self, operation: &Operation, watch: &Watch) -> Vec<Result<Due, Exemption>> {
+    /// was waited for, or why it has none. The watch of an application has none.
+    pub fn of_watch(&self, operation: &Operation, watch: &Watch) -> Vec<Result<Due, Waiver>> {
         if self.history.app_of(operation.client).is_some() {
             return Vec::new();
         }
@@ -89,13 +89,35 @@ impl<'a> Deliveries<'a> {
                 self.exemption(operation, watch, until).map_or(Ok(due), Err)
             })
         };
-        let all: Vec<_> = self.periods.iter().filter_map(due).collect();
-        if all.is_empty() { vec![Err(Exemption::Unhealed)] } else { all }
+        self.periods.iter().filter_map(due).collect()
     }
 
     /// Why a watch need not have delivered anything by a time, though its member serves.
-    pub fn exemption(&self, operation: &Operation, watch: &Watch, by: Time) -> Option<Exemption> {
+    pub fn exemption(&self, operation: &Operation, watch: &Watch, by: Time) -> Option<Waiver> {
         self.health.dead_connection(operation, by).or(self.slow_reader(operation, watch))
+    }
+
+    /// The newest revision that a client had been told of by a time.
+    pub fn newest(&self, by: Time) -> i64 {
+        self.acknowledged.by(by)
+    }
+
+    /// When a client was first told of a revision or a later one; `Time::NEVER` if none was.
+    pub fn acknowledged(&self, revision: i64) -> Time {
+        let all = &self.acknowledged.0;
+        all.get(all.partition_point(|it| it.1 < revision)).map_or(Time::NEVER, |it| it.0)
+    }
+
+    /// `FutureRevision`, if a watch of this one's stream waits for a revision at that time.
+    pub fn future_revision(
+        &self,
+        operation: &Operation,
+        watch: &Watch,
+        since: Time,
+    ) -> Option<Waiver> {
+        let due =
+            Due { since, revision: self.acknowledged.by(since), until: since, is_early: true };
+        self.of_progress(operation, watch, due).err()
     }
 
     /// The same deadline for the watch's progress requests, or why they have none.
@@ -104,11 +126,14 @@ impl<'a> Deliveries<'a> {
         operation: &Operation,
         watch: &Watch,
         due: Due,
-    ) -> Result<Due, Exemption> {
+    ) -> Result<Due, Waiver> {
         let stream = self.streams.get(&(operation.member, watch.stream));
         let start = stream.map_or(watch.start_revision, |stream| stream.start_revision);
         let is_ahead = start > due.revision;
-        self.health.grant(Exemption::FutureRevision).filter(|_| is_ahead).map_or(Ok(due), Err)
+        self.health
+            .grant(Exemption::FutureRevision, operation.invoked)
+            .filter(|_| is_ahead)
+            .map_or(Ok(due), Err)
     }
 
     /// Whether a watch asks for progress often enough to be owed an answer within a recovery bound.
@@ -118,19 +143,17 @@ impl<'a> Deliveries<'a> {
 
     /// Whether a watch is owed an answer to its progress requests, and has had none since a time.
     pub fn awaits_progress(&self, operation: &Operation, watch: &Watch, since: Time) -> bool {
-        let due =
-            Due { since, revision: self.acknowledged.by(since), until: since, is_early: true };
         let mut recent = self.history.watched.iter().rev().take_while(|it| it.at >= since);
         self.asks_for_progress(watch)
-            && self.of_progress(operation, watch, due).is_ok()
+            && self.future_revision(operation, watch, since).is_none()
             && !recent.any(|it| it.op == operation.id)
     }
 
     /// `SlowReader`, if the watch or another on its stream is read slowly.
-    pub fn slow_reader(&self, operation: &Operation, watch: &Watch) -> Option<Exemption> {
+    pub fn slow_reader(&self, operation: &Operation, watch: &Watch) -> Option<Waiver> {
         let stream = self.streams.get(&(operation.member, watch.stream));
         let is_slow = watch.drain_bytes_per_s > 0 || stream.is_some_and(|stream| stream.is_slow);
-        self.health.grant(Exemption::SlowReader).filter(|_| is_slow)
+        self.health.grant(Exemption::SlowReader, operation.invoked).filter(|_| is_slow)
     }
 }
 

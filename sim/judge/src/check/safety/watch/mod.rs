@@ -1,12 +1,13 @@
 //! Checks watch guarantees, by etcd's names: filter, ordered, unique, atomic, bookmarkable,
 //! resumable, is-create, prev-kv and reliable. Also checks that creation comes first and
-//! cancellation last, and that events are delivered once faults are healed.
+//! cancellation last, and that events are delivered by every healthy member.
 //!
 //! A watch is one request and its responses. Events are checked against the timeline from the
 //! linearizability checker; without one, responses are checked only against each other.
 
 mod delivery;
 mod require_leader;
+mod silence;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -14,16 +15,19 @@ mod words;
 
 use std::collections::BTreeMap;
 
+use detsim_record::words::counted;
 use detsim_record::{
-    Call, CheckReport, Exemption, History, Internals, OpId, Operation, Rule, Watch, WatchMessage,
-    Watched,
+    Call, CheckReport, History, Internals, OpId, Operation, Rule, Unknown, Waiver, Watch,
+    WatchMessage, Watched,
 };
 
 pub(in crate::check) use self::delivery::{Deliveries, Due};
 use self::require_leader::Leaders;
+use self::silence::Silences;
 use self::state::WatchState;
 use super::linearizability::Timeline;
 use crate::check::Checker;
+use crate::check::bounds::TIMER_DELAY;
 use crate::check::health::Health;
 use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
@@ -46,7 +50,7 @@ pub(in crate::check) fn check(
     for watched in &history.watched {
         messages.entry(watched.op).or_default().push(watched);
     }
-    let (mut events, mut ended) = (0, 0);
+    let (mut events, mut ended, mut silent, mut is_event_owed) = (0, 0, Vec::new(), false);
     let deliveries = Deliveries::of(history, health);
     let leaders = internals.map(|internals| Leaders::of(history, internals, health));
     for &(operation, watch) in &watches {
@@ -54,23 +58,36 @@ pub(in crate::check) fn check(
         let mut state = WatchState::new(history, operation, watch, timeline, &mut report);
         // For each delivery that is due: what is missing, and the next revision of an open watch.
         let mut owed = Vec::new();
+        let mut silences = Silences::new((operation, watch), &deliveries, health);
         let mut rest = received.iter().peekable();
         for due in deliveries.of_watch(operation, watch) {
             while let Some(watched) = rest.next_if(|it| due.is_ok_and(|due| it.at <= due.until)) {
+                silences.note(&state, Some(watched));
                 state.receive(watched);
             }
             let missing = due.ok().and_then(|due| state.first_undelivered(due.revision));
             owed.push((due, missing, state.next()));
         }
-        rest.for_each(|watched| state.receive(watched));
+        for watched in rest {
+            silences.note(&state, Some(watched));
+            state.receive(watched);
+        }
+        silences.note(&state, None);
         events += state.events();
+        is_event_owed |= state
+            .first_undelivered(
+                deliveries.newest(operation.completed.min(history.ended).before(TIMER_DELAY)),
+            )
+            .is_some();
+        silent.extend(silences.check(&mut report));
         for (due, missing, next) in owed {
             // A watch that has ended, or is wrong already, owes nothing more.
             if due.is_ok() && next.is_none() {
                 continue;
             }
             if timeline.is_some()
-                && report.is_owed(Rule::Undelivered, Due::exemption(due, missing.is_some()))
+                && Due::is_reached(due, missing.is_some())
+                && report.is_owed(Rule::Undelivered, due.err())
                 && let (Ok(due), Some(missing)) = (due, missing)
             {
                 undelivered(history, operation, (missing, due), &mut report);
@@ -94,21 +111,28 @@ pub(in crate::check) fn check(
     report.count(obligations::EVENT_CONTENTS, timeline.map_or(0, |_| events));
     report.summarize(Rule::Undelivered, "watches required to deliver every acknowledged event");
     report.note(ended, "watches ended for lack of a leader");
-    not_checked(timeline, health, &mut report);
+    if let Some(first) = silent.first() {
+        report.remark(format!(
+            "{} stayed silent for no known reason; {first}",
+            counted(silent.len(), "watches")
+        ));
+    }
+    if history.external.is_some() && events == 0 && is_event_owed {
+        report.unknown(
+            Unknown::NoAnswers,
+            "the watches: none got an event, although their keys changed",
+        );
+    }
+    not_checked(timeline, &mut report);
     report.finish()
 }
 
 /// Reports the watch guarantees that were not checked.
-fn not_checked(timeline: Option<&Timeline>, health: &Health<'_>, report: &mut Report) {
+fn not_checked(timeline: Option<&Timeline>, report: &mut Report) {
     if timeline.is_none() {
         report.not_checked(
             "whether events match the writes: no linearization is known, so gaps, wrong values and \
              undelivered events cannot be detected",
-        );
-    }
-    if health.quiet_periods().is_empty() {
-        report.not_checked(
-            "event delivery: the run did not end with all faults healed and a working quorum",
         );
     }
 }
@@ -155,13 +179,14 @@ fn undelivered(
 fn progress(
     history: &History,
     (operation, watch): (&Operation, &Watch),
-    due: Result<Due, Exemption>,
+    due: Result<Due, Waiver>,
     received: &[&Watched],
     report: &mut Report,
 ) {
     let is_unanswered =
         due.is_ok_and(|due| !received.iter().any(|it| (due.since..=due.until).contains(&it.at)));
-    if report.is_owed(Rule::ProgressUnanswered, Due::exemption(due, is_unanswered))
+    if Due::is_reached(due, is_unanswered)
+        && report.is_owed(Rule::ProgressUnanswered, due.err())
         && is_unanswered
         && let Ok(due) = due
     {

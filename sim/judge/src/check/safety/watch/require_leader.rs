@@ -6,8 +6,8 @@
 //! recovery time limit, and applies only if no fault delayed its timers or responses in that time.
 
 use detsim_record::{
-    Exemption, History, Internals, MemberIndex, Operation, Outcome, RaftState, Rule, StatusSample,
-    Time, Watch, Watched,
+    History, Internals, MemberIndex, Operation, Outcome, RaftState, Rule, StatusSample, Time,
+    Waiver, Watch, Watched,
 };
 
 use crate::check::health::Health;
@@ -70,7 +70,7 @@ impl<'a> Leaders<'a> {
         &self,
         (operation, watch): (&Operation, &Watch),
         received: &[&Watched],
-        slow: Option<Exemption>,
+        slow: Option<Waiver>,
         report: &mut Report,
     ) -> bool {
         let (member, bound) = (operation.member, |at| self.history.recovery_within(at));

@@ -3,22 +3,22 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Blob, Call, Event, History, KeyValue, Operation, Outcome, Rule, Time, Watch, Watched,
+    Blob, Event, History, KeyValue, Operation, Outcome, Rule, Time, Watch, WatchMessage, Watched,
 };
 
 use super::words::{describe_change, describe_event, show};
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::linearizability::Timeline;
+use crate::check::support::attribution::uses_authentication;
 use crate::check::support::describe;
-use crate::check::support::unrecorded::{has_gaps, is_consistent_with};
+use crate::check::support::errors::is_auth_error;
+use crate::check::support::unrecorded::{has_gaps, has_imported_watches, is_consistent_with};
 use crate::model::{Change, Span};
 
 /// `cancel_reason` of a watch on an empty range.
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 /// `cancel_reason` of a watch from a negative revision.
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
-/// `cancel_reason` of a watch that the user may not open or keep begins with this.
-const REFUSED: &str = "rpc error: code = ";
 
 /// The lifecycle stage of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +86,14 @@ fn earlier<'t>(
             timeline.get_at(key, revision)
         })
     })
+}
+
+/// Which fields of a response contradict each other, if any.
+fn malformation(message: &WatchMessage) -> Option<&'static str> {
+    if !message.canceled && (message.compact_revision != 0 || !message.cancel_reason.is_empty()) {
+        return Some("which gives a reason but cancels nothing");
+    }
+    (message.fragment && message.events.is_empty()).then_some("a fragment without events")
 }
 
 /// Whether the change matches the watch's range and filters.
@@ -177,6 +185,13 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if message.canceled {
             self.cancel(watched);
         }
+        if let Some(what) = malformation(message).filter(|_| !has_imported_watches(self.history)) {
+            self.violate(
+                Rule::CancelReason,
+                watched.at,
+                &format!("it received {}, {what}", show(message)),
+            );
+        }
     }
 
     fn violate(&mut self, rule: Rule, at: Time, fact: &str) {
@@ -190,6 +205,9 @@ impl<'a, 'r> WatchState<'a, 'r> {
         self.created = watched.message.revision;
         if self.watch.start_revision < 0 && !watched.message.canceled {
             self.violate(Rule::NotRefused, watched.at, "its negative start revision was accepted");
+        }
+        if self.is_empty() && !watched.message.canceled {
+            self.violate(Rule::NotRefused, watched.at, "its empty range was accepted");
         }
         if self.watch.start_revision == 0 {
             self.first = watched.message.revision + 1;
@@ -512,22 +530,27 @@ impl<'a, 'r> WatchState<'a, 'r> {
         }
     }
 
+    fn is_empty(&self) -> bool {
+        let Watch { key, range_end, .. } = self.watch;
+        !key.is_empty() && Span::new(key, range_end).bounds().is_none()
+    }
+
     /// Checks that a cancellation is justified.
     fn cancel(&mut self, watched: &Watched) {
         self.stage = WatchPhase::Cancelled;
         let message = &watched.message;
         let reason = message.cancel_reason.as_str();
-        let span = Span::new(&self.watch.key, &self.watch.range_end);
-        let is_empty = !self.watch.key.is_empty() && span.bounds().is_none();
+
         let fits = match reason {
             // A refusal has no other field that a client acts on.
             _ if !message.events.is_empty() || message.fragment => false,
             _ if !reason.is_empty() && message.compact_revision != 0 => false,
             "" if message.compact_revision != 0 => return self.compacted(watched),
-            "" => !message.created,
-            EMPTY_RANGE => message.created && is_empty,
+            // Our clients do not wait for the response to their own cancellation.
+            "" => !message.created && self.may_have_cancelled(),
+            EMPTY_RANGE => message.created && self.is_empty(),
             COMPACTED => message.created && self.watch.start_revision < 0,
-            reason => reason.starts_with(REFUSED) && (message.created || self.may_have_auth()),
+            reason => is_auth_error(reason) && uses_authentication(self.history),
         };
         if !fits {
             let text = format!("it was cancelled without a valid reason: {}", show(message));
@@ -535,11 +558,9 @@ impl<'a, 'r> WatchState<'a, 'r> {
         }
     }
 
-    /// Whether the watch can lose its permission. The `authorization` checker decides whether it
-    /// did.
-    fn may_have_auth(&self) -> bool {
-        let is_auth = |operation: &Operation| matches!(operation.call, Call::Auth(_));
-        self.history.imported > 0 || self.history.operations.iter().any(is_auth)
+    /// Whether the watch is of a client whose requests to cancel are not recorded.
+    fn may_have_cancelled(&self) -> bool {
+        self.history.app_of(self.operation.client).is_some() || has_imported_watches(self.history)
     }
 
     /// Checks that the compaction happened, and that the watch needed a compacted revision.

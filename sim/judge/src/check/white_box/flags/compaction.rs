@@ -58,8 +58,8 @@ impl Promises<'_> {
             }
             Retention::Revisions(kept) => (at, revision_at(log, index) - kept),
         };
-        let mut exemptions = self.health.during(since, at).map(|window| window.exemption);
-        let drift = exemptions.find(|it| *it == Exemption::ClockDrift);
+        let mut exemptions = self.health.during(since, at).map(|window| window.waiver());
+        let drift = exemptions.find(|it| it.exemption == Exemption::ClockDrift);
         if report.is_owed(Rule::CompactedEarly, drift) && revision > allowed {
             let text = format!(
                 "at {} ms the leader compacts revision {revision} automatically; with {}, it may \

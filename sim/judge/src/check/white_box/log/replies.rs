@@ -13,18 +13,21 @@ use detsim_record::{
 use crate::check::report::{Evidence, Report};
 use crate::check::support::concurrency::oldest;
 use crate::check::support::describe;
+use crate::check::support::errors::{CORRUPT, bare};
 use crate::check::support::probes::Probe;
 use crate::check::support::progress::Progress;
 use crate::check::support::replay::Replay;
-use crate::model::Model;
+use crate::model::{Model, Refusal};
 
-const CORRUPT: &str = "etcdserver: corrupt cluster";
+const NOT_DOWNGRADING: &str = "etcdserver: no inflight downgrade job";
 const DOWNGRADING: &str = "etcdserver: cluster has a downgrade job in progress";
 
 /// The replicated state after an entry.
 struct State<'a> {
     model: Model,
     replay: Replay<'a>,
+    /// The entry that is applied next.
+    next: Option<&'a Command>,
     /// The minor version of the cluster, and whether a downgrade is enabled. A restore makes them
     /// unknown, because what it keeps depends on the release.
     version: Option<u32>,
@@ -54,10 +57,15 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
         .collect();
     coming.sort_by_key(|(claim, ..)| Reverse(claim.from));
     coming.iter().for_each(|(claim, ..)| report.count(&[claim.rule], 1));
-    let (model, replay) = (Model::new(&history.settings), Replay::new(history, internals));
-    let mut state = State { model, replay, version: None, is_downgrading: Some(false) };
+    if coming.is_empty() {
+        return;
+    }
+    let (model, replay) = (Model::of(history), Replay::new(history, internals));
+    let mut state = State { model, replay, next: None, version: None, is_downgrading: Some(false) };
     let mut open = Vec::new();
     for index in 0.. {
+        let next = log.entry(index + 1);
+        state.next = next.map(|it| &it.command);
         open.extend(std::iter::from_fn(|| coming.pop_if(|it| it.0.from <= index)));
         open.retain(|(claim, ..)| !(claim.holds)(&state));
         for (Claim { rule, from, .. }, operation, _) in open.extract_if(.., |it| it.2 <= index) {
@@ -69,7 +77,7 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
             );
             report.find(rule, Evidence::of(&[operation]), text);
         }
-        let next = internals.committed.get(index as usize);
+
         let Some(entry) = next.filter(|_| coming.len() + open.len() > 0) else { return };
         state.replay.apply(&mut state.model, entry);
         match entry.command {
@@ -98,14 +106,53 @@ impl<'a> Claims<'a> {
             (Call::Range(_) | Call::Put(_) | Call::Txn(_), Outcome::Ok(_)) => None,
             (_, Outcome::Ok(reply)) => self.of_reply(operation, reply),
             (call, Outcome::Fail(text) | Outcome::Unknown(text)) => match text.as_str() {
-                CORRUPT if call.is_mutation() => {
-                    claim(Rule::WrongAlarms, local(), |it| it.has(Alarm::Corrupt))
+                CORRUPT => claim(Rule::WrongAlarms, local(), |it| it.has(Alarm::Corrupt)),
+                NOT_DOWNGRADING => {
+                    claim(Rule::FalseError, local(), |it| it.is_downgrading != Some(true))
+                }
+                text if let Call::Concurrency(call) = call => {
+                    self.of_service_error(operation, call, bare(text))
                 }
                 DOWNGRADING => {
                     claim(Rule::WrongStatus, local(), |it| it.is_downgrading != Some(false))
                 }
                 _ => None,
             },
+        }
+    }
+
+    /// What an error of the `Lock` or the `Election` service says about the keys.
+    fn of_service_error(
+        &self,
+        operation: &Operation,
+        call: &'a ConcurrencyCall,
+        text: &str,
+    ) -> Option<Claim<'a>> {
+        let (rule, from) = (Rule::FalseError, self.log.committed(operation.invoked));
+        let Some(contender) = call.contender() else {
+            return claim(rule, from, |it| it.owner(call.name()).is_none())
+                .filter(|_| text == "election: no leader");
+        };
+        match call {
+            _ if text == Refusal::LeaseNotFound.text() => {
+                claim(rule, from, |it| it.model.lease(contender.lease).is_none())
+            }
+            &ConcurrencyCall::Proclaim { create_revision, .. }
+                if text == "election: not leader" =>
+            {
+                claim(rule, from, move |it| it.created(contender.key()) != Some(create_revision))
+            }
+            // Its key was created by the call, so only a deletion since then explains this.
+            _ if ["election: not leader", "mutex: session is expired"].contains(&text) => {
+                let since = self.log.effect(from).revision + 1;
+                claim(rule, self.log.written(operation.completed), move |it| {
+                    it.model
+                        .changes_between(since, i64::MAX)
+                        .iter()
+                        .any(|it| it.is_delete && it.kv.key == contender.key())
+                })
+            }
+            _ => None,
         }
     }
 
@@ -118,7 +165,8 @@ impl<'a> Claims<'a> {
                 match call {
                     Call::AlarmRaise(alarm) => *listed == [*alarm] && active.contains(alarm),
                     Call::AlarmDisarm(alarm) => {
-                        listed.iter().eq(active.iter().filter(|it| *it == alarm))
+                        matches!(it.next, Some(Command::Client(next)) if next == call)
+                            && listed.iter().eq(active.iter().filter(|it| *it == alarm))
                     }
                     _ => {
                         listed.len() == active.len() && active.iter().all(|it| listed.contains(it))
@@ -145,7 +193,9 @@ impl<'a> Claims<'a> {
                     it.model.compact_revision().max(0) == compact_revision.max(0)
                 })
             }
-            (_, &Body::AuthStatus { is_enabled, revision }) if self.log.history.imported == 0 => {
+            (_, &Body::AuthStatus { is_enabled, revision })
+                if self.log.history.preexisting() == 0 =>
+            {
                 claim(Rule::WrongStatus, current, move |it| {
                     it.replay.access.status() == (is_enabled, revision)
                 })
@@ -188,6 +238,10 @@ impl State<'_> {
         self.replay.alarms.iter().any(|it| it.alarm == alarm)
     }
 
+    fn created(&self, key: Blob) -> Option<i64> {
+        Some(self.model.get_at(&key, self.model.revision())?.create_revision)
+    }
+
     /// The key that holds a lock, or leads in an election.
     fn owner(&self, name: &Blob) -> Option<KeyValue> {
         match self.model.read_at(&Call::Range(oldest(name)), self.model.revision()).body {
@@ -198,8 +252,6 @@ impl State<'_> {
 
     /// Whether the keys agree with an answer of the `Lock` or the `Election` service.
     fn bears_out(&self, call: &ConcurrencyCall, body: &Body, is_etcd: bool) -> bool {
-        let created =
-            |key: Blob| Some(self.model.get_at(&key, self.model.revision())?.create_revision);
         match (call, body) {
             // In etcd, a campaign does not notice if its own key is deleted while it waits.
             (_, Body::Acquired { create_revision: Some(own), .. }) if is_etcd => {
@@ -213,9 +265,9 @@ impl State<'_> {
                 })
             }
             (_, Body::Leader(kv)) => self.owner(call.name()).as_ref() == Some(kv),
-            (ConcurrencyCall::Unlock(contender), _) => created(contender.key()).is_none(),
+            (ConcurrencyCall::Unlock(contender), _) => self.created(contender.key()).is_none(),
             (ConcurrencyCall::Resign { contender, create_revision }, _) => {
-                created(contender.key()) != Some(*create_revision)
+                self.created(contender.key()) != Some(*create_revision)
             }
             _ => true,
         }

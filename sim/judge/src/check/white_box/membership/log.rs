@@ -217,6 +217,15 @@ impl Members {
         !others.any(|(_, known)| is_taken(known)) && (is_known || rules.configured.contains(&index))
     }
 
+    /// Whether a member may have one of these peer URLs. A world with TLS replaces their schemes.
+    pub fn may_use(&self, urls: &[String]) -> bool {
+        let is_asked =
+            |own: &String| urls.iter().any(|it| it.rsplit('/').next() == own.rsplit('/').next());
+        self.members
+            .values()
+            .any(|it| it.peer_urls.as_ref().is_none_or(|own| own.iter().any(is_asked)))
+    }
+
     fn publish(&mut self, member: u64, name: &str, client_urls: &[String]) -> Option<Change> {
         let known = self.members.get_mut(&member)?;
         known.name = Some(name.to_owned());

@@ -7,10 +7,11 @@
 //! members after the change. A linearizable list returns a state in effect between its invocation
 //! and return; a serializable list returns any state that its member can have had.
 //!
-//! Not checked: refused requests, and member lists of clusters whose log is incomplete.
+//! Not checked: the member lists and refusals of clusters whose log is incomplete.
 
 mod forced;
 mod log;
+mod refusals;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +28,7 @@ use crate::check::obligations;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::attribution::is_unattributed;
 use crate::check::support::describe::{self, identities};
+use crate::check::support::errors::error_of;
 
 /// Replayed logs by cluster id.
 type Logs = BTreeMap<u64, Log>;
@@ -57,6 +59,16 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     }
     let mut judged = 0;
     for operation in &history.operations {
+        if let (Some(text), Some(log), 1) = (error_of(operation), logs.values().next(), logs.len())
+        {
+            refusals::check(
+                (history, internals),
+                operation,
+                text,
+                || local_states(history, internals, log, operation),
+                &mut report,
+            );
+        }
         let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
         let Some(log) = logs.get(&reply.header.cluster_id) else { continue };
         let local = || local_states(history, internals, log, operation);
@@ -209,8 +221,13 @@ fn local_states<'a>(
     let before =
         &internals.statuses[..internals.statuses.partition_point(|it| it.at <= operation.invoked)];
     let told = before.iter().rfind(|it| it.member == operation.member).filter(|it| it.at > started);
+    let applied =
+        &internals.applied[..internals.applied.partition_point(|it| it.at < operation.invoked)];
+    let applied =
+        applied.iter().rfind(|it| it.member == operation.member).filter(|it| it.at > started);
+    let reached = told.map(|it| it.applied).or(applied.map(|it| it.index)).unwrap_or(0);
     let states = log.between(Time::ZERO, operation.completed);
-    &states[states.partition_point(|it| it.index <= told.map_or(0, |it| it.applied)) - 1..]
+    &states[states.partition_point(|it| it.index <= reached) - 1..]
 }
 
 /// Checks that a member knows whether it is a learner.

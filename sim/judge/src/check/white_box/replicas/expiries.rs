@@ -13,9 +13,10 @@ use crate::model::Model;
 /// Checks the expiries in an inferred log, where the model tells which ones are refused.
 pub(super) fn check_inferred(log: &Progress<'_>, health: &Health<'_>, report: &mut Report) {
     let Progress { history, internals, .. } = *log;
-    let (mut replay, mut model) = (Replay::new(history, internals), Model::new(&history.settings));
+    let mut replay = Replay::new(history, internals);
     let entries = Vec::from_iter(&internals.committed);
     if uses_authentication(history) {
+        let mut model = Model::of(history);
         entries.iter().for_each(|entry| drop(replay.apply(&mut model, entry)));
     }
     check((history, internals), (&entries, &replay.refused_expiries), health, report);
@@ -33,7 +34,7 @@ pub(super) fn check(
         let is_refused = refused.contains(&entry.index);
         let is_in_flight =
             is_refused && is_in_flight(history, internals, &log[..=position], health);
-        let exemption = health.grant(Exemption::ExpiryInFlight).filter(|_| is_in_flight);
+        let exemption = health.grant(Exemption::ExpiryInFlight, entry.at).filter(|_| is_in_flight);
         if report.is_owed(Rule::ExpiryRefused, exemption) && is_refused {
             let text = format!(
                 "the expiry of lease {id} at index {} has no effect, though its leader knew by \
@@ -56,9 +57,10 @@ fn is_in_flight(
     let Some([enable, between @ .., expiry]) = enabled.map(|position| &log[position..]) else {
         return false;
     };
-    let leaderships = history.facts().leaderships(&internals.raft);
-    let leader =
-        leaderships.iter().find(|led| led.cluster == expiry.cluster && led.term == expiry.term);
+    let leader = health
+        .leaderships
+        .iter()
+        .find(|led| led.cluster == expiry.cluster && led.term == expiry.term);
     let applied = internals.applied.iter().map(|it| (it.cluster, it.member, it.index, it.at));
     let told = internals.statuses.iter().map(|it| (it.cluster, it.member, it.applied, it.at));
     let applied = applied.chain(told).find(|&(cluster, member, index, _)| {

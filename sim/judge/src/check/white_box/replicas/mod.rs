@@ -213,7 +213,7 @@ fn against_model(
             continue;
         }
         let mut replay = Replay::new(history, internals);
-        let mut model = Model::new(&history.settings);
+        let mut model = Model::of(history);
         let mut after = vec![model.revision()];
         let mut waiting: Vec<&Sample> =
             internals.samples.iter().filter(|sample| sample.cluster == cluster).collect();

@@ -16,7 +16,9 @@ mod watches;
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Call, History, MemberIndex, Operation, Rule, Sequence, Time, words};
+use detsim_record::{
+    Call, History, MemberIndex, OpId, Operation, Rule, Sequence, Time, Unknown, words,
+};
 
 use self::changes::Changes;
 use self::proxy::Upstream;
@@ -25,6 +27,7 @@ use crate::check::safety::linearizability::{Basis, Timeline};
 use crate::check::support::describe;
 use crate::check::support::real_time::HighestRevisions;
 use crate::check::support::steps::DeletableKeys;
+use crate::check::support::undecoded::end_calls;
 
 /// A violated rule, and what is wrong with the call.
 type Wrong = (Rule, String);
@@ -39,18 +42,32 @@ struct Server<'a> {
     deletable: Option<DeletableKeys<'a>>,
 }
 
-pub(super) fn check(history: &History, timeline: Option<&Timeline>, report: &mut Report) {
+pub(super) fn check(history: &History, timelines: &[Option<&Timeline>], report: &mut Report) {
     let Some(all) = history.between_apps.as_deref() else { return };
     let mut by_host: BTreeMap<MemberIndex, Vec<&Operation>> = BTreeMap::new();
     all.operations.iter().for_each(|it| by_host.entry(it.member).or_default().push(it));
     for (host, calls) in by_host {
         let (name, is_proxy) = (&history.members[host.0].0, proxy::is_proxy(history, &calls));
-        let has_lost_data = history.has_lost_quorum_data(calls[0].invoked, Time::NEVER);
-        if is_proxy && (has_lost_data || !history.restored.is_empty()) {
-            report.not_checked(format!("the answers of {name}: its cluster's data was replaced"));
-            continue;
+        let began = history.facts().processes.starts(host).next().unwrap_or_default();
+        let (generation, replaced) =
+            if is_proxy { upstream_since(history, began) } else { (0, Time::NEVER) };
+        let is_late = |op: OpId, at| replaced <= at && all.operations[op.0 as usize].member == host;
+        if calls.iter().any(|it| it.reply().is_some() && is_late(it.id, it.completed))
+            || all.watched.iter().any(|it| is_late(it.op, it.at))
+        {
+            report.unknown(
+                Unknown::ReplacedUpstream,
+                format!("what {name} answered after its cluster's data was replaced"),
+            );
         }
-        let timeline = timeline.filter(|it| is_proxy && it.basis != Basis::Log);
+        let earlier = (replaced != Time::NEVER).then(|| end_calls(all, replaced));
+        let all = earlier.as_ref().unwrap_or(all);
+        let calls = Vec::from_iter(all.operations.iter().filter(|it| it.member == host));
+        let timeline = timelines
+            .get(generation)
+            .copied()
+            .flatten()
+            .filter(|it| is_proxy && it.basis != Basis::Log);
         let upstream = timeline.map(|it| Upstream::of(history, it, &calls));
         let basis = if upstream.is_some() { "the cluster's history" } else { "each other" };
         if is_proxy && upstream.is_none() {
@@ -59,7 +76,10 @@ pub(super) fn check(history: &History, timeline: Option<&Timeline>, report: &mut
             ));
         }
         let is_unread = history.apps.iter().any(|it| it.unread_callees.contains(&host));
-        let of_cluster = history.operations.iter().filter(|_| is_proxy);
+        let of_cluster = history
+            .operations
+            .iter()
+            .filter(|it| is_proxy && (generation == 0 || began <= it.invoked));
         let mut server = Server {
             history,
             changes: Changes::new(upstream),
@@ -76,6 +96,18 @@ pub(super) fn check(history: &History, timeline: Option<&Timeline>, report: &mut
     }
     report
         .summarize(Rule::EventsWithheld, "watches on applications required to deliver every event");
+}
+
+/// The newest of the run's clusters at a time, and when its data was next replaced.
+fn upstream_since(history: &History, since: Time) -> (usize, Time) {
+    let restores = history.restored.iter().filter_map(|it| Some(it.entered.first()?.1));
+    let losses = history
+        .facts()
+        .disturbances()
+        .chain(history.facts().processes.data_changes.iter().map(|it| it.at));
+    let losses = losses.filter(|at| history.has_lost_quorum_data(since, *at));
+    let next = restores.clone().chain(losses).filter(|at| since < *at).min();
+    (restores.filter(|at| *at <= since).count(), next.unwrap_or(Time::NEVER))
 }
 
 fn highest<'a>(operations: impl Iterator<Item = &'a Operation>) -> HighestRevisions<'a> {

@@ -264,7 +264,10 @@ impl<'a> Judge<'a> {
         let within = self.history.recovery_within(Time::NEVER);
         let due = self.history.healed.map(|healed| at.max(healed).after(within));
         let is_due = due.is_some_and(|due| operations.iter().any(|it| it.invoked >= due));
-        if !self.report.is_owed(Rule::NotListedAgain, (!is_due).then_some(Exemption::Unhealed)) {
+        if !self.report.is_owed(
+            Rule::NotListedAgain,
+            (!is_due).then_some(Exemption::Unhealed.since(self.history.facts().last_event)),
+        ) {
             return;
         }
         let text = format!(

@@ -1,0 +1,80 @@
+//! The falsified answers that a correct etcd could have given, and why some illegal ones survive.
+
+use detsim_record::{Body, Header, History, Operation};
+
+use super::falsify::Lie;
+
+/// Why a lie makes no illegal history, if it does not. In doubt, it counts as illegal.
+pub fn reason(history: &History, lie: &Lie) -> Option<&'static str> {
+    let operation = &history.operations[lie.op.0 as usize];
+    let (field, how) = lie.what.split_once(' ')?;
+    let is_of_keys = operation.call.is_linearizable() || operation.call.is_serializable_read();
+    Some(match (lie.kind.as_str(), field, how) {
+        (_, ".at" | ".progress" | ".size_bytes", _) => "the client makes this field",
+        ("Authenticated", ".token", "replaced") | ("Hash", "", _) => "the value is opaque",
+        ("HashKv", ".hash", _) if !is_hashed_twice(history, operation) => "the value is opaque",
+        ("Snapshot", ".version", "emptied")
+        | ("WatchClosed", ".header.revision", "zeroed")
+        | ("Metrics", ".buckets", _) => "etcd may leave this field out",
+        ("LeaseTimeToLive", ".ttl_s", "plus one") => "a leader may extend a lease",
+        ("Observed", "", "without its first") => "an observer may begin later",
+        ("Status", ".raft_index", "plus one") | ("Observed", ".revision", "plus one") => {
+            "the next value may exist already"
+        }
+        (_, ".header.raft_term", "plus one") if rises(history, operation, |it| it.raft_term) => {
+            "the next value may exist already"
+        }
+        (_, ".header.revision", "plus one")
+            if !is_of_keys && rises(history, operation, |it| it.revision as u64) =>
+        {
+            "the next value may exist already"
+        }
+        (.., "not leader for MoveLeader") => "the error became true during the request",
+        _ => return None,
+    })
+}
+
+/// Whether a request that began by the end of an operation has a higher value in its header.
+fn rises(history: &History, operation: &Operation, field: fn(&Header) -> u64) -> bool {
+    let value = |it: &Operation| it.reply().map(|it| field(&it.header));
+    let mut begun = history.operations.iter().take_while(|it| it.invoked <= operation.completed);
+    value(operation) > Some(0) && begun.any(|it| value(it) > value(operation))
+}
+
+fn is_hashed_twice(history: &History, operation: &Operation) -> bool {
+    fn body(operation: &Operation) -> Option<&Body> {
+        operation.reply().map(|it| &it.body)
+    }
+    history.operations.iter().any(|it| it.id != operation.id && body(it) == body(operation))
+}
+
+/// Why the judge misses a lie, by the first of these texts that its description contains.
+const SURVIVALS: [(&str, &str); 10] = [
+    ("plus one", "some member may have had the next value, and the judge does not know which"),
+    (
+        "invalid auth token",
+        "the token may have expired, or have been lost in a restart or a snapshot",
+    ),
+    ("user name is empty", "the member may not have applied `auth enable` yet"),
+    ("permission denied", "the caller is not root, and what it needs is not known exactly"),
+    (
+        "space exceeded",
+        "the run has a NOSPACE alarm, and the judge does not know the size at each time",
+    ),
+    ("compacted", "a compaction may have overtaken the request"),
+    (
+        ".compact_revision",
+        "the hash of an earlier revision may be one that an earlier compaction kept",
+    ),
+    ("Metrics ", "only the series that `monitoring` names are checked"),
+    ("WatchEvents ", "the watch was closed before the rest was due"),
+    (
+        "omission ",
+        "the watch shares its stream with a slow reader, or was closed before the rest was due",
+    ),
+];
+
+/// Why an illegal history survives, if that is understood.
+pub fn survival(description: &str) -> Option<&'static str> {
+    SURVIVALS.iter().find(|(text, _)| description.contains(text)).map(|(_, why)| *why)
+}

@@ -1,0 +1,205 @@
+//! An error that asserts nothing about the cluster's state needs a cause: a healthy member serves.
+//! Once recovery is due, no fault is a cause any more.
+
+use std::cell::OnceCell;
+
+use detsim_record::words::counted;
+use detsim_record::{
+    Call, CheckReport, Exemption, External, History, Internals, Operation, Outcome, QuietPeriod,
+    Rule, Unknown, Waiver,
+};
+
+use super::space::{self, SpaceEstimate};
+use crate::check::Checker;
+use crate::check::health::{Health, Needs};
+use crate::check::report::{Evidence, Report};
+use crate::check::safety::watch::Deliveries;
+use crate::check::support::completion::{
+    Completion, DENIED, INVALID_TOKEN, OLD, TOO_LARGE, completion, is_client_timeout,
+    is_no_space_error, is_timeout,
+};
+use crate::check::support::describe;
+use crate::check::support::errors::{Meaning, error_of, may_lack_token, meaning};
+use crate::model::Model;
+
+/// Checks the outcome of every request of the harness's own clients.
+pub(super) fn check(
+    history: &History,
+    internals: Option<&Internals>,
+    health: &Health<'_>,
+    report: &mut Report,
+) {
+    let service = Service::of(history, internals, health);
+    let answered = history.own_operations().filter(|it| it.reply().is_some());
+    report.count(&[Rule::NotServing], answered.count());
+    for operation in history.own_operations() {
+        let Some(reason) = error_of(operation) else { continue };
+        let recovered =
+            recovered(operation, health).and_then(|it| Some((it, service.failure(operation)?.1)));
+        let waiver = match recovered {
+            Some((_, waiver)) => waiver,
+            None if is_failure(operation, reason, health) => service.cause(operation, reason),
+            None => continue,
+        };
+        if report.is_owed(Rule::NotServing, waiver) {
+            let when =
+                recovered.map_or("while that member was healthy".to_owned(), |(period, _)| {
+                    format!(
+                        "{} ms after all faults were healed",
+                        operation.invoked.since(period.healed).as_millis()
+                    )
+                });
+            let (what, member) =
+                (describe::operation(operation), describe::member(history, operation.member));
+            let text = format!("{what} on {member} failed with {reason:?}, {when}");
+            report.find(Rule::NotServing, Evidence::of(&[operation]), text);
+        }
+    }
+}
+
+/// The report on a cluster whose faults are not recorded. Its errors are only remarked on.
+pub(in crate::check) fn report_external(external: &External, health: &Health<'_>) -> CheckReport {
+    let mut report = Report::new(Checker::Recovery);
+    let errors = health.history.own_operations().filter_map(|it| Some((it, error_of(it)?)));
+    let errors = Vec::from_iter(errors.filter(|(it, text)| is_failure(it, text, health)));
+    if let Some((first, text)) = errors.first() {
+        let (count, first) = (counted(errors.len(), "requests"), describe::operation(first));
+        report.remark(format!("{count} failed for no known reason; {first} got {text:?}"));
+    }
+    for kind in &external.unanswered {
+        report.unknown(Unknown::NoAnswers, format!("`workload {kind}`: it got no answer"));
+    }
+    report.finish()
+}
+
+/// The quiet period in which an operation took place after recovery was due, if it did.
+fn recovered<'a>(operation: &Operation, health: &'a Health<'_>) -> Option<&'a QuietPeriod> {
+    health.quiet_period(operation.member, operation.invoked).filter(|period| {
+        period.healed.after(health.history.recovery_within(period.until)) <= operation.invoked
+            && operation.completed <= period.until
+    })
+}
+
+/// Whether an error needs a cause. A call that waits by design may time out.
+fn is_failure(operation: &Operation, text: &str, health: &Health<'_>) -> bool {
+    let waits = matches!(operation.call, Call::Concurrency(_))
+        && health.bounds.response(&operation.call).is_none();
+    match meaning(&operation.call, text) {
+        Meaning::Assertion => false,
+        Meaning::ClientTimeout => !waits,
+        _ => true,
+    }
+}
+/// Tells which requests a recovered cluster has failed to serve.
+pub(in crate::check) struct Service<'a> {
+    history: &'a History,
+    internals: Option<&'a Internals>,
+    health: &'a Health<'a>,
+    /// Computed only after a quota error, because it scans the whole history.
+    space: OnceCell<SpaceEstimate>,
+    deliveries: OnceCell<Deliveries<'a>>,
+}
+
+impl<'a> Service<'a> {
+    pub fn of(
+        history: &'a History,
+        internals: Option<&'a Internals>,
+        health: &'a Health<'a>,
+    ) -> Service<'a> {
+        Service { history, internals, health, space: OnceCell::new(), deliveries: OnceCell::new() }
+    }
+
+    /// The error of a request that was not served, and the exemption for that, if there is one.
+    pub fn failure(&self, operation: &'a Operation) -> Option<(&'a str, Option<Waiver>)> {
+        let (Operation { call, invoked, completed, .. }, health) = (operation, self.health);
+        health.bounds.response(call)?;
+        let (reason, outcome) = (failure(operation, health)?, operation.outcome.as_ref()?);
+        let cause = if is_no_space_error(outcome) {
+            let space = self.space.get_or_init(|| SpaceEstimate::of(self.history, self.internals));
+            let free =
+                space::quota_by(self.history, *completed).saturating_sub(space.bytes_at(*invoked));
+            let is_full = free == 0 || space::largest_refused(self.history, operation) >= free;
+            (is_full || space::is_alarm_raised(self.history, operation)).then_some(Exemption::Quota)
+        } else if matches!(call, Call::MoveLeader { .. }) {
+            Some(Exemption::LeaderTransfer)
+        } else if let Some(waiver) = health.competing_change(operation) {
+            return Some((reason, Some(waiver)));
+        } else {
+            let is_impatient = completed.since(*invoked) < health.bounds.patience(call);
+            (is_client_timeout(outcome) && is_impatient).then_some(Exemption::ClientTimeout)
+        };
+        Some((reason, cause.and_then(|cause| health.grant(cause, *invoked))))
+    }
+
+    /// What explains an error before recovery is due, if anything does.
+    fn cause(&self, operation: &'a Operation, text: &str) -> Option<Waiver> {
+        let (&Operation { ref call, member, invoked, completed, .. }, health) =
+            (operation, self.health);
+        let meaning = meaning(call, text);
+        let needs = if matches!(meaning, Meaning::Connection | Meaning::Other) {
+            Needs::Member
+        } else {
+            Needs::Quorum
+        };
+        // A stream has worked until shortly before it broke off.
+        let from = match call {
+            Call::Watch(_) => invoked.max(completed.before(health.bounds.round())),
+            _ => invoked,
+        };
+        let patience = match call {
+            // The renewal of an expired lease waits until that is revoked.
+            Call::LeaseKeepAlive { .. } => health.bounds.round(),
+            _ => health.bounds.patience(call).max(health.bounds.election()),
+        };
+        let is_impatient = meaning == Meaning::ClientTimeout && completed.since(invoked) < patience;
+        (health.excuse(member, needs, (from, completed)))
+            .or_else(|| health.dead_connection(operation, completed))
+            .or_else(|| self.of_watch(operation))
+            .or_else(|| self.failure(operation)?.1)
+            .or_else(|| health.grant(Exemption::ClientTimeout, completed).filter(|_| is_impatient))
+            .or_else(|| self.unreached(operation).filter(|_| meaning == Meaning::Connection))
+    }
+
+    /// A slow reader learns late why its stream has ended, and holds up the other watches on it.
+    fn of_watch(&self, operation: &Operation) -> Option<Waiver> {
+        let Call::Watch(watch) = &operation.call else { return None };
+        let deliveries = self.deliveries.get_or_init(|| Deliveries::of(self.history, self.health));
+        deliveries.slow_reader(operation, watch).or_else(|| self.health.dead_stream(operation))
+    }
+
+    /// Why clients may be unable to connect to a process that has answered none of them. They wait
+    /// before they dial again, and its flags may keep them out.
+    fn unreached(&self, operation: &Operation) -> Option<Waiver> {
+        let started = self.history.process_of(operation)?.started;
+        let earlier = self.history.operations[..operation.id.0 as usize].iter().rev();
+        let mut own = earlier
+            .take_while(|it| it.invoked >= started)
+            .filter(|it| it.member == operation.member);
+        let is_reached = own.any(|it| it.reply().is_some() && it.precedes(operation));
+        self.health.grant(Exemption::Starting, started).filter(|_| !is_reached)
+    }
+}
+
+/// The error of an operation that the cluster failed to serve. The model knows which refusals of
+/// keys and leases are answers; of other calls, only a timeout is certainly none.
+fn failure<'a>(operation: &'a Operation, health: &Health<'_>) -> Option<&'a str> {
+    let outcome @ (Outcome::Fail(text) | Outcome::Unknown(text)) = operation.outcome.as_ref()?
+    else {
+        return None;
+    };
+    let is_answer = match completion(operation) {
+        Completion::Refused(_) => true,
+        _ if text == TOO_LARGE => health.bounds.may_be_too_large(&operation.call),
+        // `authorization` and `flags` decide whether these are true.
+        _ if text == OLD => true,
+        _ if operation.login.is_some() && [DENIED, INVALID_TOKEN].contains(&text.as_str()) => true,
+        _ if text == INVALID_TOKEN => {
+            health.bounds.may_have_expired_tokens(operation.completed)
+                || may_lack_token(health.history, operation)
+        }
+        // A health check fails for as long as an alarm is raised.
+        _ if text.starts_with("HTTP 503") => text.contains("ALARM") || text.contains("alarm"),
+        _ => !Model::covers(&operation.call) && !is_timeout(outcome),
+    };
+    (!is_answer).then_some(text)
+}

@@ -1,0 +1,151 @@
+//! Checks what an error asserts. The model has the refusals of keys and leases. With a raft log,
+//! `log` and `membership` hold errors to the exact state, as `authorization` does to the users.
+
+use detsim_record::{
+    Alarm, AuthCall, Call, Command, FaultKind, MemberIndex, Operation, RaftEvent, RaftRole, Time,
+};
+
+use super::{Fit, Known, require};
+use crate::check::bounds::TIMER_DELAY;
+use crate::check::health::Needs;
+use crate::check::support::completion::{INVALID_TOKEN, NO_SPACE};
+use crate::check::support::errors::{
+    CORRUPT, LEARNER, NOT_LEADER, is_auth_error, login_of, may_lack_token,
+};
+use crate::check::support::probes::Probe;
+use crate::model::Refusal;
+
+/// Checks an error that such a call can get.
+pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
+    let alarm = match text {
+        NO_SPACE => Some(Alarm::NoSpace),
+        CORRUPT => Some(Alarm::Corrupt),
+        _ => Probe::of(operation).and_then(|it| it.blamed),
+    };
+    if let Some(alarm) = alarm {
+        require!(
+            may_have_alarm(known, operation, alarm),
+            "nothing can have raised the alarm {}",
+            alarm.name()
+        );
+    } else if is_auth_error(text) || text.ends_with("user name not found") {
+        return of_auth(known, operation, text);
+    } else if text == LEARNER
+        || text.contains("[-]non_learner")
+        || text.ends_with("in sync with leader")
+    {
+        require!(known.may_have_learner(operation), "no learner was added");
+    } else if text == NOT_LEADER {
+        let roles = known.roles(operation);
+        require!(
+            roles.is_empty() || roles.iter().any(|it| it.role != RaftRole::Leader),
+            "the member was the leader"
+        );
+    } else if let Some(refusal) = Refusal::from_text(text) {
+        return of_revision(known, operation, refusal);
+    }
+    Ok(())
+}
+
+/// Whether an alarm may be active, or be raised by this very operation.
+pub(super) fn may_have_alarm(known: &Known<'_>, operation: &Operation, alarm: Alarm) -> bool {
+    let raises = |call: &Call| matches!(call, Call::AlarmRaise(it) if it.alarm == alarm);
+    let mut entries = known.log.iter().flat_map(|log| &log.internals.committed);
+    let has_cause = match alarm {
+        Alarm::NoSpace => known.history.preexisting() > 0 || known.health.bounds.may_fill_quota(),
+        Alarm::Corrupt => {
+            let facts = known.history.facts();
+            facts.faults.all().any(|(_, it)| it.kind.is_damage())
+                || !facts.processes.data_changes.is_empty()
+        }
+    };
+    has_cause || known.may_follow(operation, raises)
+        || known.snapshots().flat_map(|it| &it.alarms).any(|it| it.alarm == alarm)
+        // `replicas` decides whether a member was right to raise it.
+        || entries.any(|it| matches!(&it.command, Command::Client(call) if raises(call)))
+}
+
+fn of_auth(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
+    let history = known.history;
+    let is_nameless =
+        |it: &AuthCall| matches!(it, AuthCall::UserAdd { user, .. } if user.is_empty());
+    if matches!(&operation.call, Call::Auth(it) if is_nameless(it) || !is_auth_error(text)) {
+        return Ok(());
+    }
+    let enables = |it: &Call| matches!(it, Call::Auth(it) if **it == AuthCall::Enable);
+    require!(
+        known.may_follow(operation, enables) || known.snapshots().any(|it| it.is_guarded),
+        "authentication was never enabled"
+    );
+    // The tokens of applications are not recorded, and a shared stream keeps its first token.
+    let is_own = history.app_of(operation.client).is_none()
+        && !matches!(&operation.call, Call::Watch(it) if it.stream > 0);
+    let Some(login) = login_of(history, operation).filter(|_| is_own && text == INVALID_TOKEN)
+    else {
+        return Ok(());
+    };
+
+    let is_signed = history
+        .process_of(operation)
+        .and_then(|it| it.flag("auth-token"))
+        .is_some_and(|it| it.starts_with("jwt"));
+    // A member waits until it has applied the login, and calls the token invalid when time is up.
+    let Operation { member, invoked, completed, .. } = *operation;
+    let has_waited = completed.since(invoked) >= known.health.bounds.patience(&Call::Status)
+        && known.health.excuse(member, Needs::Quorum, (invoked, completed)).is_some();
+    let age = operation.completed.since(login.invoked);
+    require!(
+        has_waited
+            || is_signed
+            || age.as_secs() + 1 >= history.settings.auth_token_ttl_s
+            || may_lose_tokens(known, operation.member, (login.invoked, operation.completed))
+            || may_lack_token(history, operation),
+        "the token of op {} was neither old nor revoked",
+        login.id.0
+    );
+    Ok(())
+}
+
+/// Whether a member may have installed a snapshot, which has no tokens, or had a wrong clock.
+fn may_lose_tokens(known: &Known<'_>, member: MemberIndex, (from, to): (Time, Time)) -> bool {
+    let Some(internals) = known.health.internals else {
+        return known.health.excuse(member, Needs::Quorum, (from, to)).is_some();
+    };
+    let loads = internals.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
+    let mut loads = loads.map(|it| (it.member, it.at)).chain(internals.installs.iter().copied());
+    let mut clocks = known.history.facts().faults.of_kind(FaultKind::Clock);
+    loads.any(|(host, at)| host == member && (from..=to.after(TIMER_DELAY)).contains(&at))
+        || clocks.any(|it| it.fault.members.contains(&member) && it.from <= to && from <= it.to)
+}
+
+/// Checks the refusals of revisions that the model does not see.
+fn of_revision(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> Fit {
+    let Some(compacted) = known.timeline.map(|it| it.compact_revision_by(operation.completed))
+    else {
+        return Ok(());
+    };
+    let floor = known.floors.before(operation).revision;
+    // A lock waits, and a stream reads on, at a revision that was the newest when it began.
+    let needed = match &operation.call {
+        &Call::HashKv { revision } => revision,
+        Call::Range(range) if range.streamed && range.revision > 0 => range.revision,
+        Call::Range(range) if range.streamed => floor,
+        Call::Concurrency(_) => floor,
+        _ => return Ok(()),
+    };
+    match refusal {
+        Refusal::Compacted => require!(
+            needed <= compacted && operation.call != Call::HashKv { revision: 0 },
+            "the revision that it needed was not compacted"
+        ),
+        Refusal::TooManyOps => require!(
+            known.history.process_of(operation).is_none_or(|it| it.settings.max_txn_ops < 2),
+            "its transactions are short"
+        ),
+        Refusal::FutureRevision => {
+            require!(needed > floor.max(1), "the member had already returned revision {floor}")
+        }
+        _ => {}
+    }
+    Ok(())
+}

@@ -1,0 +1,398 @@
+//! Checks the fields of a successful response. A field that is bound to `_` here is either left to
+//! the checker that its comment names, or is ignored for a reason that the judge's README gives.
+
+use detsim_record::{
+    AlarmEntry, Body, Call, ConcurrencyCall, Header, KeyValue, MemberEntry, Observation, Operation,
+    Release, Reply,
+};
+
+use super::errors::may_have_alarm;
+use super::{Fit, Known, require};
+use crate::check::health::Needs;
+use crate::check::support::concurrency::requested;
+use crate::check::support::describe;
+
+/// A member takes no proposals while it is so many entries behind with applying
+/// (`maxGapBetweenApplyAndCommitIndex` of etcd's server).
+const UNAPPLIED_MAX: u64 = 5_000;
+
+pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
+    header(known, operation, reply)?;
+    match &reply.body {
+        // `linearizability` and `reads` compare these with the model as a whole.
+        Body::Range(_)
+        | Body::Put { .. }
+        | Body::DeleteRange { .. }
+        | Body::Txn(_)
+        | Body::LeaseGrant { .. } => Ok(()),
+        // `leases` has the TTLs.
+        &Body::LeaseKeepAlive { id, ttl_s } => lease(known, operation, id, ttl_s),
+        Body::LeaseTimeToLive { id, ttl_s, granted_ttl_s, keys } => {
+            let lists = matches!(operation.call, Call::LeaseTimeToLive { keys: true, .. });
+            require!(
+                keys.is_empty() || lists && *granted_ttl_s != 0,
+                "it lists keys, although none were asked for or the lease is gone"
+            );
+            require!(are_distinct(keys), "it lists a key twice");
+            require!(
+                *granted_ttl_s != 0 || *ttl_s == -1,
+                "it gives a TTL of {ttl_s} s to a lease that is gone"
+            );
+            lease(known, operation, *id, *granted_ttl_s)
+        }
+        Body::LeaseLeases { ids } => leases(known, operation, ids),
+        Body::Members { added, members } => member_list(known, operation, *added, members),
+        &Body::Status { leader, raft_index, raft_applied_index, is_learner } => {
+            require!(
+                !is_learner || known.may_have_learner(operation),
+                "it says that the member is a learner, but none was added"
+            );
+            indexes(known, operation, raft_index, raft_applied_index)?;
+            named_leader(known, operation, leader)
+        }
+        // `replicas` compares the hashes.
+        &Body::HashKv { hash: _, compact_revision, hash_revision } => {
+            hashed(known, operation, compact_revision, hash_revision)
+        }
+        Body::Alarms(listed) => alarms(known, operation, listed),
+        Body::Downgrade { version } => {
+            require!(
+                Release::minor_of(version).is_some(),
+                "{version:?} is no version of a cluster"
+            );
+            Ok(())
+        }
+        // `restores` has the lower bound, and the content.
+        Body::Snapshot { size_bytes: _, version, revision, index } => {
+            require!(
+                version.is_empty() || Release::minor_of(version).is_some(),
+                "{version:?} is no version of a database"
+            );
+            snapshot(known, operation, *revision, *index)
+        }
+        Body::Authenticated { token } => {
+            require!(!token.is_empty(), "its token is empty");
+            Ok(())
+        }
+        // `authorization` and `log` have these.
+        Body::AuthStatus { is_enabled: _, revision: _ } | Body::Names(_) | Body::Permissions(_) => {
+            Ok(())
+        }
+        // `log`, `locks` and `elections` decide whether it is the owner.
+        Body::Acquired { key, create_revision } => {
+            let call = requested(operation);
+            require!(
+                call.and_then(|it| it.contender()).is_some_and(|it| it.key() == *key),
+                "{key:?} is not its contender's key"
+            );
+            require!(
+                create_revision.is_some() == matches!(call, Some(ConcurrencyCall::Campaign { .. })),
+                "only a campaign's response has a revision"
+            );
+            let Some(created) = *create_revision else { return Ok(()) };
+            let timeline = known.timeline.filter(|it| it.is_certain_at(created));
+            require!(
+                timeline.is_none_or(|it| it
+                    .get_at(key, created)
+                    .is_some_and(|it| it.create_revision == created)),
+                "{key:?} was not created at revision {created}"
+            );
+            Ok(())
+        }
+        Body::Leader(kv) => pair(known, kv),
+        Body::Observed(all) => all.iter().try_for_each(|Observation { at: _, revision, kv }| {
+            require!(
+                kv.mod_revision <= *revision,
+                "it shows a key of revision {} at revision {revision}",
+                kv.mod_revision
+            );
+            exists(known, operation, *revision).and(pair(known, kv))
+        }),
+        Body::MoveLeader => {
+            let Call::MoveLeader { target } = operation.call else { return Ok(()) };
+            let all = &known.health.leaderships;
+            require!(
+                all.is_empty()
+                    || all.iter().any(|it| it.identity == target && it.from <= operation.completed),
+                "member {target:x} has not become the leader"
+            );
+            Ok(())
+        }
+        // `monitoring` has the pages.
+        Body::Page(_) | Body::Metrics(_) | Body::Hash(_) => Ok(()),
+        Body::Compact
+        | Body::LeaseRevoke
+        | Body::Defragment
+        | Body::Auth
+        | Body::Concurrency
+        | Body::WatchClosed
+        | Body::Foreign => Ok(()),
+    }
+}
+
+fn are_distinct<T: Ord>(items: impl IntoIterator<Item = T>) -> bool {
+    let mut seen = std::collections::BTreeSet::new();
+    items.into_iter().all(|it| seen.insert(it))
+}
+
+/// `headers` compares headers with each other. This compares one with its member.
+fn header(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
+    let Header { cluster_id, member_id, revision: shown, raft_term } = reply.header;
+    let is_optional = matches!(
+        reply.body,
+        Body::Defragment
+            | Body::MoveLeader
+            | Body::Downgrade { .. }
+            | Body::Snapshot { .. }
+            | Body::Page(_)
+            | Body::Metrics(_)
+            | Body::WatchClosed
+    );
+    // A history that was made without the runner may lack headers.
+    if is_optional && reply.header == Header::default() || known.history.processes.is_empty() {
+        return Ok(());
+    }
+    require!(
+        cluster_id != 0 && member_id != 0 && raft_term != 0,
+        "its header lacks the cluster ID, the member ID or the term"
+    );
+    require!(
+        known.may_be(operation.member, (cluster_id, member_id)),
+        "its header names member {member_id:x} of cluster {cluster_id:x}, which its server has never been"
+    );
+    if let Some(term) = known.term_by(operation.completed) {
+        require!(
+            raft_term <= term,
+            "its header has term {raft_term}, but no member was beyond term {term}"
+        );
+    }
+    match reply.body {
+        Body::Range(_) | Body::Put { .. } | Body::DeleteRange { .. } | Body::Txn(_) => Ok(()),
+        Body::Members { .. } | Body::WatchClosed if shown == 0 => Ok(()),
+        // The last message of a watch may be an old batch, and a TTL may come from the leader.
+        Body::WatchClosed | Body::LeaseTimeToLive { .. } | Body::Observed(_) => {
+            exists(known, operation, shown)
+        }
+        _ => revision(known, operation, shown),
+    }
+}
+
+/// Checks a revision that the member gives as its newest.
+pub(super) fn revision(known: &Known<'_>, operation: &Operation, shown: i64) -> Fit {
+    let floor = known.floors.before(operation).revision;
+    require!(
+        floor <= shown,
+        "its header has revision {shown}, but the member had already returned {floor}"
+    );
+    exists(known, operation, shown)
+}
+
+fn exists(known: &Known<'_>, operation: &Operation, revision: i64) -> Fit {
+    let since = known.timeline.map(|timeline| timeline.earliest_time(revision));
+    require!(
+        since.is_none_or(|it| it.is_some_and(|it| it <= operation.completed)),
+        "it shows revision {revision}, which did not exist then"
+    );
+    Ok(())
+}
+
+fn pair(known: &Known<'_>, kv: &KeyValue) -> Fit {
+    let timeline = known.timeline.filter(|it| it.is_certain_at(kv.mod_revision));
+    require!(
+        timeline.is_none_or(|it| it.get_at(&kv.key, kv.mod_revision) == Some(kv)),
+        "it shows {}, which never existed",
+        describe::key_value(kv)
+    );
+    Ok(())
+}
+
+/// `granted_s` is 0 if the response says that the lease is gone.
+fn lease(known: &Known<'_>, operation: &Operation, id: i64, granted_s: i64) -> Fit {
+    let (Call::LeaseKeepAlive { id: asked } | Call::LeaseTimeToLive { id: asked, .. }) =
+        operation.call
+    else {
+        return Ok(());
+    };
+    require!(id == asked, "it is about lease {id}");
+    require!(
+        granted_s == 0 || known.may_have_ttl(id, granted_s, operation),
+        "lease {id} was never granted with a TTL of {granted_s} s"
+    );
+    Ok(())
+}
+
+/// `leases` finds the leases that are missing, and `log` compares the whole list.
+fn leases(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
+    require!(are_distinct(ids), "it lists a lease twice");
+    let current_at = known.floors.before(operation).current_at;
+    for &id in ids.iter().filter(|_| known.log.is_none()) {
+        require!(
+            known.granted_ttls(id, operation).next().is_some(),
+            "it lists lease {id}, which was never granted"
+        );
+        let (grants, revokes): (Vec<_>, Vec<_>) = known
+            .of_lease(id, operation)
+            .partition(|it| matches!(it.call, Call::LeaseGrant { .. }));
+        let is_final = |revoke: &&Operation| {
+            revoke.reply().is_some()
+                && (revoke.completion() < current_at || revoke.invocation() == current_at)
+                && grants.iter().all(|it| it.reply().is_some() && it.precedes(revoke))
+        };
+        require!(
+            !revokes.iter().any(is_final),
+            "it lists lease {id}, although the member had applied its revocation"
+        );
+    }
+    Ok(())
+}
+
+/// `membership` compares the list with the log. Without one, it can only be compared with the first.
+fn member_list(
+    known: &Known<'_>,
+    operation: &Operation,
+    added: Option<u64>,
+    members: &[MemberEntry],
+) -> Fit {
+    let find = |id| members.iter().find(|it| it.id == id);
+    let has_effect = match (&operation.call, added) {
+        (Call::MemberAdd { is_learner, .. }, Some(id)) => {
+            find(id).is_some_and(|it| it.is_learner == *is_learner)
+        }
+        (Call::MemberAdd { .. }, None) | (_, Some(_)) => false,
+        (&Call::MemberRemove { id }, _) => find(id).is_none(),
+        (&Call::MemberPromote { id }, _) => find(id).is_some_and(|it| !it.is_learner),
+        _ => true,
+    };
+    require!(has_effect, "its members do not show the change that was asked for");
+    require!(
+        !members.is_empty() && are_distinct(members.iter().map(|it| it.id)),
+        "it lists no member, or one twice"
+    );
+    for MemberEntry { id, name, peer_urls, client_urls: _, is_learner } in members {
+        require!(name.is_empty() || known.may_be_named(name), "no server has the name {name:?}");
+        require!(!peer_urls.is_empty(), "member {id:x} has no peer URL");
+        require!(
+            !is_learner || known.may_have_learner(operation),
+            "it lists a learner, but none was added"
+        );
+    }
+    if let Some(Body::Members { members: first, .. }) =
+        known.first_list.and_then(|it| Some(&it.reply()?.body))
+        && known.has_fixed_members
+    {
+        let is_kept =
+            |it: &MemberEntry| find(it.id).is_some_and(|own| own.peer_urls == it.peer_urls);
+        require!(
+            first.len() == members.len() && first.iter().all(is_kept),
+            "its members differ from those of the first list, but nobody has changed them"
+        );
+        require!(
+            known.identities.iter().flatten().all(|id| find(*id).is_some()),
+            "it lacks a member that has answered"
+        );
+    }
+    Ok(())
+}
+
+fn indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) -> Fit {
+    let floor = known.floors.before(operation);
+    let (least, most) = known.log.map_or((0, u64::MAX), |log| log.own_indexes(operation));
+    // A member answers a write before it counts its entry as applied.
+    let least = least.saturating_sub(1).max(floor.applied_index).max(1);
+    require!(
+        (least..=most).contains(&applied),
+        "its applied index is {applied}, but was at least {least} and at most {most}"
+    );
+    // The recorded log lacks what is committed, and not yet applied by any member.
+    let (least, most) = (
+        least.max(floor.commit_index),
+        most.saturating_add(known.history.operations.len() as u64 + UNAPPLIED_MAX),
+    );
+    require!(
+        (least..=most).contains(&commit),
+        "its commit index is {commit}, but was at least {least} and at most {most}"
+    );
+    Ok(())
+}
+
+fn named_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
+    let Operation { member, invoked, completed, .. } = *operation;
+    let is_healthy = || known.health.excuse(member, Needs::Quorum, (invoked, completed)).is_none();
+    let roles = known.roles(operation);
+    let fits = match roles.first() {
+        Some(_) if roles.iter().any(|it| it.leader == leader) => true,
+        // A real server's log does not show each time that it forgets its leader.
+        _ if leader == 0 => !is_healthy(),
+        Some(_) => false,
+        None => known.identities.as_ref().is_none_or(|all| all.contains(&leader)),
+    };
+    require!(fits, "it names {leader:x} as the leader, which the member did not follow then");
+    Ok(())
+}
+
+fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64) -> Fit {
+    let Call::HashKv { revision: asked } = operation.call else { return Ok(()) };
+    let minor = known.history.process_of(operation).and_then(|it| it.minor());
+    match asked {
+        _ if hashed == 0 && minor.is_some_and(|it| it < 7) => {}
+        0 => revision(known, operation, hashed)?,
+        _ => require!(hashed == asked, "it has hashed revision {hashed}"),
+    }
+    let has_happened = known.timeline.is_none_or(|it| {
+        compacted <= it.compact_revision_by(operation.completed)
+            && (compacted < 0 || known.log.is_none() || it.compacted(compacted).is_some())
+    });
+    require!(
+        compacted >= -1 && has_happened,
+        "its compact revision is {compacted}, but there was no such compaction"
+    );
+    Ok(())
+}
+
+/// `log` compares the alarms with the log.
+fn alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry]) -> Fit {
+    match &operation.call {
+        Call::AlarmRaise(own) => {
+            require!(listed == [*own], "it does not return the alarm that it has raised")
+        }
+        Call::AlarmDisarm(own) => {
+            require!(listed.is_empty() || listed == [*own], "it returns another alarm")
+        }
+        _ => {}
+    }
+    for AlarmEntry { member: _, alarm } in listed {
+        require!(
+            may_have_alarm(known, operation, *alarm),
+            "nothing can have raised the alarm {}",
+            alarm.name()
+        );
+    }
+    for raise in known.changes.iter().filter(|it| {
+        operation.call == Call::AlarmList && it.reply().is_some() && it.precedes(operation)
+    }) {
+        let Call::AlarmRaise(alarm) = raise.call else { continue };
+        require!(
+            listed.contains(&alarm)
+                || known.may_follow(operation, |it| *it == Call::AlarmDisarm(alarm)),
+            "it lacks the alarm of op {}",
+            raise.id.0
+        );
+    }
+    Ok(())
+}
+
+fn snapshot(known: &Known<'_>, operation: &Operation, revision: i64, index: u64) -> Fit {
+    // A file that was imported, or only seen on a disk, is recorded as saved in no time.
+    if operation.invoked == operation.completed {
+        return Ok(());
+    }
+    if let Some(log) = known.log {
+        let logged = (index <= log.own_indexes(operation).1)
+            .then(|| log.effect(log.inherited() + index).revision);
+        require!(
+            logged == Some(revision),
+            "it has revision {revision} at index {index}, which the log contradicts"
+        );
+    }
+    exists(known, operation, revision)
+}

@@ -1,0 +1,190 @@
+//! What a record shows of the states that a member can have had during an operation.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::{
+    Body, Call, Command, History, Imported, MemberIndex, Operation, RaftState, ServerProcess, Time,
+};
+
+use crate::check::health::Health;
+use crate::check::safety::linearizability::Timeline;
+use crate::check::safety::monitoring::roles;
+use crate::check::support::floors::Floors;
+use crate::check::support::limits::may_have_ttl;
+use crate::check::support::progress::Progress;
+use crate::check::support::steps::had_no_effect;
+
+/// The evidence about one cluster.
+pub(in crate::check) struct Known<'a> {
+    /// It includes the writes that a restored cluster has inherited.
+    pub(super) history: &'a History,
+    pub(super) timeline: Option<&'a Timeline>,
+    pub(super) log: Option<&'a Progress<'a>>,
+    pub(super) floors: &'a Floors<'a>,
+    pub(super) health: &'a Health<'a>,
+    /// The requests about members, alarms and users that may have changed something.
+    pub(super) changes: Vec<&'a Operation>,
+    /// The same for leases, by ID. Grants whose ID is not known are under 0.
+    leases: BTreeMap<i64, Vec<&'a Operation>>,
+    /// The first member list.
+    pub(super) first_list: Option<&'a Operation>,
+    /// The IDs of all members that the run has had, if all are known.
+    pub(super) identities: Option<BTreeSet<u64>>,
+    /// The highest term that any member has had, from each time on.
+    terms: Vec<(Time, u64)>,
+    /// The cluster IDs and member IDs in the raft states of each host.
+    hosts: BTreeMap<MemberIndex, BTreeSet<(u64, u64)>>,
+    /// Whether the cluster has had the same members for the whole run.
+    pub(super) has_fixed_members: bool,
+}
+
+impl<'a> Known<'a> {
+    pub fn of(
+        history: &'a History,
+        (timeline, log): (Option<&'a Timeline>, Option<&'a Progress<'a>>),
+        floors: &'a Floors<'a>,
+        health: &'a Health<'a>,
+    ) -> Known<'a> {
+        let (mut changes, mut leases, mut first_list) =
+            (Vec::new(), BTreeMap::<_, Vec<_>>::new(), None);
+        for operation in &history.operations {
+            match (&operation.call, operation.reply().map(|it| &it.body)) {
+                (
+                    Call::Range(_)
+                    | Call::Put(_)
+                    | Call::Txn(_)
+                    | Call::DeleteRange(_)
+                    | Call::LeaseKeepAlive { .. },
+                    _,
+                ) => {}
+                _ if had_no_effect(operation) => {}
+                (_, Some(Body::LeaseGrant { id, .. }))
+                | (Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id }, _) => {
+                    leases.entry(*id).or_default().push(operation)
+                }
+                (Call::MemberList { .. }, Some(_)) => first_list = first_list.or(Some(operation)),
+                (call, _) => changes.extend((!call.is_read()).then_some(operation)),
+            }
+        }
+        let states = health.internals.iter().flat_map(|it| &it.raft);
+        let mut hosts: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for state in states.clone() {
+            hosts.entry(state.member).or_default().insert((state.cluster, state.identity));
+        }
+        let mut terms = Vec::from_iter(states.map(|it| (it.at, it.term)));
+        terms.dedup_by(|next, highest| next.1 <= highest.1);
+        let has_fixed_members = has_fixed_members(history, &changes);
+        let identities = has_fixed_members.then(|| identities(history)).flatten();
+        Known {
+            history,
+            timeline,
+            log,
+            floors,
+            health,
+            changes,
+            leases,
+            first_list,
+            identities,
+            terms,
+            hosts,
+            has_fixed_members,
+        }
+    }
+
+    /// The raft states that the member can have acted on; none if they are not recorded.
+    pub(super) fn roles(&self, operation: &Operation) -> Vec<&'a RaftState> {
+        let began = self.history.facts().processes.serving(operation);
+        let known = self.health.internals.zip(began);
+        known
+            .map(|(internals, began)| roles(self.history, internals, (began, operation)))
+            .unwrap_or_default()
+    }
+
+    /// The highest term that had begun by a time, if that is recorded.
+    pub(super) fn term_by(&self, at: Time) -> Option<u64> {
+        let logged = self.log.and_then(|log| log.entry(log.written(at))).map(|it| it.term);
+        let seen = self.terms.iter().rfind(|it| it.0 <= at)?.1;
+        Some(seen.max(logged.unwrap_or(0)))
+    }
+
+    /// Whether a request that passes a test may have taken effect by the end of an operation.
+    pub(super) fn may_follow(&self, operation: &Operation, test: impl Fn(&Call) -> bool) -> bool {
+        self.changes.iter().any(|it| test(&it.call) && !operation.precedes(it))
+    }
+
+    /// The grants and revocations of a lease that began before the end of an operation.
+    pub(super) fn of_lease(
+        &self,
+        id: i64,
+        operation: &Operation,
+    ) -> impl Iterator<Item = &'a Operation> + Clone {
+        self.leases.get(&id).into_iter().flatten().copied().filter(|it| !operation.precedes(it))
+    }
+
+    /// The TTLs in seconds that were asked for a lease by the end of an operation.
+    pub(super) fn granted_ttls(&self, id: i64, operation: &Operation) -> impl Iterator<Item = i64> {
+        let requests = self.of_lease(id, operation).chain(self.of_lease(0, operation));
+        let asked = requests.filter_map(|it| match it.call {
+            Call::LeaseGrant { ttl_s, .. } => Some(ttl_s),
+            _ => None,
+        });
+        let restored = self.snapshots().flat_map(|it| &it.leases);
+        asked.chain(restored.filter(move |it| it.0 == id).map(|it| it.1))
+    }
+
+    /// Whether a process may know a lease by this TTL.
+    pub(super) fn may_have_ttl(&self, id: i64, ttl_s: i64, operation: &Operation) -> bool {
+        let least = self.history.settings.lease_ttl_min_s;
+        self.granted_ttls(id, operation).any(|it| may_have_ttl(self.history, it.max(least), ttl_s))
+    }
+
+    /// The content of the snapshots that the run has restored.
+    pub(super) fn snapshots(&self) -> impl Iterator<Item = &'a Imported> {
+        let first = self.log.and_then(|log| match &log.entry(1)?.command {
+            Command::Imported(it) => Some(&**it),
+            _ => None,
+        });
+        self.history.restored.iter().filter_map(|it| it.content.as_ref()).chain(first)
+    }
+
+    pub(super) fn may_have_learner(&self, operation: &Operation) -> bool {
+        self.may_follow(operation, |it| matches!(it, Call::MemberAdd { is_learner: true, .. }))
+    }
+
+    /// Whether a server on a host has had this cluster ID and member ID, as far as that is recorded.
+    pub(super) fn may_be(&self, host: MemberIndex, identity: (u64, u64)) -> bool {
+        self.hosts.get(&host).is_none_or(|all| all.contains(&identity))
+    }
+
+    /// Whether the flags of some server give a member this name. Those of a restore are not recorded.
+    pub(super) fn may_be_named(&self, name: &str) -> bool {
+        let History { processes, restored, .. } = self.history;
+        let gives = |it: &ServerProcess| {
+            let founders = it.flag("initial-cluster").unwrap_or_default().split(',');
+            it.flag("name").is_none_or(|own| own == name)
+                || founders.filter_map(|it| it.split_once('=')).any(|it| it.0 == name)
+        };
+        processes.is_empty() || !restored.is_empty() || processes.iter().any(gives)
+    }
+}
+
+fn has_fixed_members(history: &History, changes: &[&Operation]) -> bool {
+    let processes = &history.facts().processes;
+    let clusters = history
+        .processes
+        .iter()
+        .map(|it| (it.flag("initial-cluster"), it.flag("initial-cluster-token")));
+    !changes.iter().any(|it| it.call.is_membership_change())
+        && processes.data_changes.is_empty()
+        && processes.forced().next().is_none()
+        && BTreeSet::from_iter(clusters).len() == 1
+}
+
+/// The member IDs of all servers, if each has answered.
+fn identities(history: &History) -> Option<BTreeSet<u64>> {
+    let identity = |process: &ServerProcess| {
+        let own = history.operations.iter().filter(|it| it.member == process.member);
+        own.filter_map(|it| Some(it.reply()?.header.member_id)).find(|id| *id != 0)
+    };
+    history.processes.iter().map(identity).collect()
+}

@@ -1,0 +1,83 @@
+//! Holds every answer to a state that its member can have had.
+//!
+//! The model of keys and leases decides most of an answer, in `linearizability`, `reads` and
+//! `watch`. This checker goes through all fields and errors, names the checker that has each, and
+//! checks the rest itself. It needs only the history, and is stricter with a raft log. Its matches
+//! have no wildcards, so a new field does not compile until somebody has decided about it.
+
+mod errors;
+mod fields;
+mod known;
+
+use detsim_record::{CheckReport, History, Operation, Rule};
+
+pub(in crate::check) use self::known::Known;
+use crate::check::Checker;
+use crate::check::report::{Evidence, Report};
+use crate::check::support::describe;
+use crate::check::support::errors::{applies, bare, error_of};
+
+/// Why an answer fits no state, as a clause.
+type Fit = Result<(), String>;
+
+/// Returns that clause unless a condition holds.
+macro_rules! require {
+    ($holds:expr, $($why:tt)+) => {
+        if !$holds {
+            return Err(format!($($why)+));
+        }
+    };
+}
+use require;
+
+/// Checks the answers in a cluster's own history.
+pub(in crate::check) fn check(history: &History, known: &Known<'_>) -> CheckReport {
+    let mut report = Report::new(Checker::Answers);
+    let mut judge = |rule, operation: &Operation, fit: Fit| {
+        report.count(&[rule], 1);
+        if let Err(why) = fit {
+            let text = format!("{}: {why}", describe::operation(operation));
+            report.find(rule, Evidence::of(&[operation]), text);
+        }
+    };
+    for operation in &history.operations {
+        if let Some(reply) = operation.reply() {
+            judge(Rule::WrongField, operation, fields::check(known, operation, reply));
+        } else if let Some(text) = error_of(operation).map(bare)
+            && let Some(applies) = applies(&operation.call, text)
+        {
+            let fit = if applies {
+                errors::check(known, operation, text)
+            } else {
+                Err("etcd never gives that error to such a request".to_owned())
+            };
+            judge(
+                Rule::FalseError,
+                operation,
+                fit.map_err(|why| format!("it failed with {text:?}, but {why}")),
+            );
+        }
+    }
+    for watched in history.watched.iter().filter(|it| it.message.created) {
+        let watch = &history.operations[watched.op.0 as usize];
+        let creation = Operation { completed: watched.at, outcome: None, ..watch.clone() };
+        match bare(&watched.message.cancel_reason) {
+            "" => judge(
+                Rule::WrongField,
+                &creation,
+                fields::revision(known, &creation, watched.message.revision),
+            ),
+            text => {
+                let fit = errors::check(known, &creation, text);
+                judge(
+                    Rule::FalseError,
+                    &creation,
+                    fit.map_err(|why| format!("it was cancelled with {text:?}, but {why}")),
+                );
+            }
+        }
+    }
+    report.summarize(Rule::WrongField, "responses checked field by field");
+    report.summarize(Rule::FalseError, "errors checked for what they assert");
+    report.finish()
+}

@@ -1,0 +1,58 @@
+//! Finds out whether an application still had its lease while it held a resource. One that has lost
+//! its lease has only noticed too late. With a live lease, the locking itself has failed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use detsim_record::{Body, Call, Command, History, Internals, Tenure, Time};
+
+use crate::check::support::concurrency::requested;
+use crate::model::leases_of;
+
+/// The lease on which a tenure rests, and whether it is alive at a time. Of several that the
+/// application had in use when the tenure began, one that has ended comes first.
+pub(super) fn of_holder(
+    history: &History,
+    internals: Option<&Internals>,
+    tenure: &Tenure<'_>,
+    at: Time,
+) -> Option<(i64, bool)> {
+    let mut used = BTreeSet::new();
+    for operation in history.operations.iter().take_while(|it| it.invoked <= tenure.from) {
+        let is_own = tenure.app.clients.contains(&operation.client);
+        // The leases of the application's earlier processes hold nothing for this one.
+        let mut ends =
+            tenure.app.host.into_iter().flat_map(|it| history.facts().processes.ends(it));
+        if is_own && !ends.any(|ended| (operation.invoked..tenure.from).contains(&ended)) {
+            used.extend(leases_of(&operation.call));
+            used.extend(requested(operation).and_then(|it| it.contender()).map(|it| it.lease));
+        }
+    }
+    used.retain(|id| is_alive(history, internals, *id, tenure.from));
+    used.into_iter().map(|id| (id, is_alive(history, internals, id, at))).min_by_key(|it| it.1)
+}
+
+/// Whether a lease exists by the log, or without one, whether its TTL promises that.
+fn is_alive(history: &History, internals: Option<&Internals>, lease: i64, at: Time) -> bool {
+    let log = internals.iter().flat_map(|it| &it.committed).filter(|it| it.at <= at);
+    let logged = log.rev().find_map(|entry| match entry.command {
+        Command::Client(Call::LeaseGrant { id, .. }) if id == lease => Some(true),
+        Command::Client(Call::LeaseRevoke { id }) | Command::LeaseExpired { id } if id == lease => {
+            Some(false)
+        }
+        _ => None,
+    });
+    let mut earlier = history.operations.iter().rev().filter(|it| it.invoked <= at);
+    let promised = || {
+        earlier.find_map(|it| match (&it.call, it.reply().map(|it| &it.body)) {
+            (&Call::LeaseRevoke { id }, _) if id == lease => Some(false),
+            (_, Some(&(Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s })))
+                if id == lease =>
+            {
+                Some(at < it.invoked.after(Duration::from_secs(ttl_s.unsigned_abs())))
+            }
+            _ => None,
+        })
+    };
+    logged.or_else(promised).unwrap_or(false)
+}

@@ -1,0 +1,207 @@
+//! Tells the errors that assert something, which must be true, from those that need a cause.
+
+use detsim_record::{AuthCall, Call, ConcurrencyCall, History, Operation, Outcome};
+
+use super::completion::{DENIED, INVALID_TOKEN, NO_SPACE, OLD, TOO_LARGE, revokes_token};
+use super::generations::ELSEWHERE;
+use crate::model::{NOT_PRIMARY, Refusal, users};
+
+/// The client's error if nothing listens at a member's address.
+pub(crate) const REFUSED: &str = "connection refused";
+pub(crate) const CORRUPT: &str = "etcdserver: corrupt cluster";
+pub(crate) const LEARNER: &str = "etcdserver: rpc not supported for learner";
+pub(crate) const NOT_LEADER: &str = "etcdserver: not leader";
+pub(crate) const NO_USER: &str = "etcdserver: user name is empty";
+pub(crate) const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
+
+/// What an error says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Meaning {
+    /// Something about the request or the cluster's state.
+    Assertion,
+    /// The client gave up.
+    ClientTimeout,
+    /// The client could not reach the member, or the member does not serve yet.
+    Connection,
+    /// The member could not reach a leader or a quorum in time.
+    Unavailable,
+    /// Anything else, which only a fault of the member itself explains.
+    Other,
+}
+
+/// Parts of the errors that mean `Connection`.
+const OF_CONNECTIONS: [&str; 4] =
+    [REFUSED, "connection lost", "waiting for connections", "not capable"];
+/// Parts of the errors that mean `Unavailable`.
+const OF_QUORUMS: [&str; 7] = [
+    "no leader",
+    "RAFT NO LEADER",
+    "leader changed",
+    "request timed out",
+    "proposal dropped",
+    "too many requests",
+    NOT_PRIMARY,
+];
+
+/// An operation's error, if it has one and is of this history's cluster.
+pub(crate) fn error_of(operation: &Operation) -> Option<&str> {
+    match &operation.outcome {
+        Some(Outcome::Fail(text) | Outcome::Unknown(text)) if text != ELSEWHERE => Some(text),
+        _ => None,
+    }
+}
+
+/// An error's text without the status code, and without what the client has added.
+pub(crate) fn bare(text: &str) -> &str {
+    let text = text.strip_prefix("the stream broke off: ").unwrap_or(text);
+    text.strip_prefix("rpc error: ")
+        .and_then(|it| it.split_once(" desc = "))
+        .map_or(text, |it| it.1)
+}
+
+pub(crate) fn meaning(call: &Call, text: &str) -> Meaning {
+    let has = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
+    match call {
+        _ if text == REFUSED => Meaning::Connection,
+        _ if applies(call, bare(text)).is_some() => Meaning::Assertion,
+        _ if has(&OF_QUORUMS) => Meaning::Unavailable,
+        _ if has(&OF_CONNECTIONS) => Meaning::Connection,
+        // A member that knows its client's deadline may end the call first.
+        _ if has(&["deadline exceeded", "RST_STREAM"]) => Meaning::ClientTimeout,
+        // These pass on whatever went wrong on the way to the leader, or in their own requests.
+        Call::LeaseKeepAlive { .. }
+        | Call::LeaseTimeToLive { .. }
+        | Call::MemberPromote { .. }
+        | Call::Concurrency(_) => Meaning::Unavailable,
+        _ => Meaning::Other,
+    }
+}
+
+/// Whether an error is one of those that any call can get while authentication is enabled.
+pub(crate) fn is_auth_error(text: &str) -> bool {
+    [DENIED, INVALID_TOKEN, OLD, NO_USER].contains(&bare(text))
+}
+
+/// If an error asserts something: whether etcd gives it to such a call in any state.
+pub(crate) fn applies(call: &Call, text: &str) -> Option<bool> {
+    use Call::{MemberAdd, MemberPromote, MemberRemove, MemberUpdate};
+    let is_http = matches!(call, Call::Http { .. });
+    if let Some(refusal) = Refusal::from_text(text) {
+        return Some(refusal_applies(call, refusal));
+    }
+    Some(match text.strip_prefix("etcdserver: ").unwrap_or(text) {
+        // A watch is cancelled instead, and its stream stays open.
+        _ if is_auth_error(text) => !is_http && !matches!(call, Call::Watch(_)),
+        _ if text == TOO_LARGE => call.is_proposal(),
+        _ if [NO_SPACE, CORRUPT].contains(&text) => {
+            call.is_linearizable()
+                || call.is_serializable_read()
+                || matches!(call, Call::Concurrency(_))
+        }
+        _ if text == LEARNER => {
+            !is_http
+                && *call != Call::Status
+                && !matches!(call, Call::Range(it) if it.serializable && !it.streamed)
+        }
+        // The caller of any administrative request may have been deleted.
+        "user name not found" => {
+            !is_http
+                && !matches!(
+                    call,
+                    Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)
+                )
+        }
+        _ if users::REFUSALS.contains(&text) => matches!(call, Call::Auth(_)),
+        "invalid auth management" | "role name is empty" | "permission not given" => {
+            matches!(call, Call::Auth(_))
+        }
+        "root user does not exist" | "root user does not have root role" => {
+            matches!(call, Call::Auth(it) if **it == AuthCall::Enable)
+        }
+        "authentication is not enabled" | "authentication failed, invalid user ID or password" => {
+            matches!(call, Call::Authenticate { .. })
+        }
+        "member ID already exist" | "too many learner members in cluster" => {
+            matches!(call, MemberAdd { .. })
+        }
+        "Peer URLs already exists" | "given member URLs are invalid" => {
+            matches!(call, MemberAdd { .. } | MemberUpdate { .. })
+        }
+        "member not found" => call.is_membership_change(),
+        "unhealthy cluster" | "re-configuration failed due to not enough started members" => {
+            matches!(call, MemberAdd { .. } | MemberRemove { .. } | MemberPromote { .. })
+        }
+        it if it.starts_with("can only promote a learner member") => {
+            matches!(call, MemberPromote { .. })
+        }
+        "not leader" | "bad leader transferee" => matches!(call, Call::MoveLeader { .. }),
+        it if it.contains("downgrade") => matches!(call, Call::Downgrade { .. }),
+        it if it.starts_with("election: ") || it.starts_with("mutex: ") => {
+            service_error_applies(call, it)
+        }
+        it if it.starts_with("HTTP 503")
+            && ["ALARM ", "[-]data_corruption", "[-]non_learner"]
+                .iter()
+                .any(|part| it.contains(part)) =>
+        {
+            is_http
+        }
+        it if it.starts_with("HTTP 4") => {
+            matches!(call, Call::Http { path } if !["/health", "/metrics", "/version"].contains(&&**path))
+        }
+        // gRPC's own limits, and methods that a release lacks.
+        it if it.contains("message larger than max") => !is_http,
+        it if it.starts_with("unknown method") => {
+            matches!(call, Call::Range(it) if it.streamed)
+                || matches!(call, Call::Downgrade { .. } | Call::Auth(_))
+        }
+        _ => return None,
+    })
+}
+
+fn refusal_applies(call: &Call, refusal: Refusal) -> bool {
+    match call {
+        Call::HashKv { .. } => matches!(refusal, Refusal::Compacted | Refusal::FutureRevision),
+        Call::Concurrency(call) if refusal == Refusal::Compacted => matches!(
+            **call,
+            ConcurrencyCall::Lock(_)
+                | ConcurrencyCall::Campaign { .. }
+                | ConcurrencyCall::Observe { .. }
+        ),
+        Call::Concurrency(_) => {
+            matches!(refusal, Refusal::LeaseNotFound | Refusal::TooManyOps)
+        }
+        _ => call.is_linearizable() || call.is_serializable_read(),
+    }
+}
+
+fn service_error_applies(call: &Call, text: &str) -> bool {
+    let Call::Concurrency(call) = call else { return false };
+    match **call {
+        ConcurrencyCall::Leader { .. } => text == "election: no leader",
+        ConcurrencyCall::Campaign { .. } | ConcurrencyCall::Proclaim { .. } => {
+            text == "election: not leader"
+        }
+        ConcurrencyCall::Lock(_) => text == "mutex: session is expired",
+        _ => false,
+    }
+}
+
+/// The login whose token an operation presents.
+pub(crate) fn login_of<'a>(history: &'a History, operation: &Operation) -> Option<&'a Operation> {
+    let is_shared = |it: &&Operation| {
+        matches!(it.call, Call::Authenticate { .. }) && it.login.is_none() && it.reply().is_some()
+    };
+    let own = operation.login.map(|login| &history.operations[login.0 as usize]);
+    own.or_else(|| history.operations.iter().filter(is_shared).rfind(|it| it.precedes(operation)))
+}
+
+/// Whether a member need not know an operation's token. Tokens are kept in memory alone, and a
+/// change of their user revokes them.
+pub(crate) fn may_lack_token(history: &History, operation: &Operation) -> bool {
+    let Some(login) = login_of(history, operation) else { return false };
+    let mut changes = history.operations.iter().filter(|it| revokes_token(&it.call, &login.call));
+    history.process_of(operation).is_some_and(|it| it.started >= login.invoked)
+        || changes
+            .any(|it| (it.reply().is_none() || !it.precedes(login)) && !operation.precedes(it))
+}

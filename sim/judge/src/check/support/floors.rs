@@ -1,0 +1,91 @@
+//! What each process has already told its clients. Its later answers cannot come from an older state.
+
+use std::collections::BTreeMap;
+
+use detsim_record::{Body, Call, History, MemberIndex, Moment, Operation, Time};
+
+/// Lower bounds of a process's state. Each is 0 if nothing is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::check) struct Floor {
+    pub revision: i64,
+    pub compact_revision: i64,
+    pub commit_index: u64,
+    pub applied_index: u64,
+    /// It has applied all that was acknowledged before this moment.
+    pub current_at: Moment,
+}
+
+/// The floors of all processes.
+pub(in crate::check) struct Floors<'a> {
+    history: &'a History,
+    /// By member and start of its process, the floor from each moment on.
+    all: BTreeMap<(MemberIndex, Time), Vec<(Moment, Floor)>>,
+}
+
+impl<'a> Floors<'a> {
+    pub fn of(history: &'a History) -> Floors<'a> {
+        let mut all: BTreeMap<_, Vec<(Moment, Floor)>> = BTreeMap::new();
+        let processes = &history.facts().processes;
+        // The restarts of an external cluster are not recorded.
+        for operation in history.operations.iter().filter(|_| history.external.is_none()) {
+            if let Some(floor) = shown(operation)
+                && let Some(since) = processes.serving(operation)
+            {
+                all.entry((operation.member, since))
+                    .or_default()
+                    .push((operation.completion(), floor));
+            }
+        }
+        for floors in all.values_mut() {
+            floors.sort_by_key(|it| it.0);
+            (1..floors.len()).for_each(|at| floors[at].1 = floors[at].1.join(floors[at - 1].1));
+        }
+        Floors { history, all }
+    }
+
+    /// The floor of the process that served an operation, when that was invoked.
+    pub fn before(&self, operation: &Operation) -> Floor {
+        let since = self.history.facts().processes.serving(operation);
+        let floors = since.and_then(|since| self.all.get(&(operation.member, since)));
+        let floors = floors.map_or(&[][..], Vec::as_slice);
+        let earlier = &floors[..floors.partition_point(|it| it.0 < operation.invocation())];
+        earlier.last().map(|it| it.1).unwrap_or_default()
+    }
+}
+
+impl Floor {
+    fn join(self, other: Floor) -> Floor {
+        Floor {
+            revision: self.revision.max(other.revision),
+            compact_revision: self.compact_revision.max(other.compact_revision),
+            commit_index: self.commit_index.max(other.commit_index),
+            applied_index: self.applied_index.max(other.applied_index),
+            current_at: self.current_at.max(other.current_at),
+        }
+    }
+}
+
+fn shown(operation: &Operation) -> Option<Floor> {
+    let reply = operation.reply()?;
+    let mut floor = Floor { revision: reply.header.revision, ..Floor::default() };
+    match (&operation.call, &reply.body) {
+        (&Call::Compact { revision, .. }, _) => floor.compact_revision = revision,
+        (_, &Body::Status { raft_index, raft_applied_index, .. }) => {
+            (floor.commit_index, floor.applied_index) = (raft_index, raft_applied_index)
+        }
+        (
+            Call::Range(_)
+            | Call::Put(_)
+            | Call::DeleteRange(_)
+            | Call::Txn(_)
+            | Call::LeaseGrant { .. }
+            | Call::LeaseRevoke { .. },
+            _,
+        ) => {}
+        _ => return None,
+    }
+    if operation.call.is_linearizable() {
+        floor.current_at = operation.invocation();
+    }
+    Some(floor)
+}

@@ -1,0 +1,76 @@
+//! Finds the part of a run that can be checked although some calls of an application are missing
+//! from the history. It ends where such a call may have changed something.
+
+use detsim_record::{Call, Command, Committed, History, Internals, Time, words};
+
+/// The calls that were not decoded.
+pub(in crate::check) struct Undecoded {
+    /// When the first of them may have taken effect; `Time::NEVER` if none has.
+    pub effective: Time,
+    /// What cannot be checked.
+    pub what: String,
+}
+
+impl Undecoded {
+    pub fn of(history: &History, internals: Option<&Internals>) -> Option<Undecoded> {
+        let unread = history.apps.iter().filter_map(|app| Some((app, app.unread.as_ref()?)));
+        let (app, why) = unread.min_by_key(|(app, _)| app.unread_since)?;
+        let log = internals.map(|it| &it.committed).filter(|it| !it.is_empty());
+        let effective = log.map_or(app.unread_since, |log| {
+            let foreign = log.iter().filter(|it| app.unread_since <= it.at && may_be_foreign(it));
+            foreign.map(|it| it.at).min().unwrap_or(Time::NEVER)
+        });
+        let mut what = format!(
+            "the answers to {}, whose calls cannot be decoded ({why})",
+            history.app_name(app)
+        );
+        if effective != Time::NEVER {
+            what += &format!(", and most other answers from {} on", words::duration(effective.0));
+        }
+        Some(Undecoded { effective, what })
+    }
+
+    /// The run as if it had ended just before that effect.
+    pub fn before(
+        &self,
+        history: &History,
+        internals: Option<&Internals>,
+    ) -> (History, Option<Internals>) {
+        let (mut history, mut internals, end) =
+            (end_calls(history, self.effective), internals.cloned(), self.effective);
+        history.restored.retain(|it| it.entered.iter().any(|(_, at)| *at < end));
+        history.quiet_periods.retain(|it| it.until < end);
+        history.waits.retain(|it| it.until < end);
+        (history.healed, history.ended) = (None, end);
+        if let Some(internals) = &mut internals {
+            internals.committed.retain(|it| it.at < end);
+            internals.applied.retain(|it| it.at < end);
+            internals.samples.retain(|it| it.at < end);
+            internals.statuses.retain(|it| it.at < end);
+        }
+        (history, internals)
+    }
+}
+
+/// Whether a client that is not in the history may have proposed an entry.
+fn may_be_foreign(entry: &Committed) -> bool {
+    entry.op.is_none()
+        && match &entry.command {
+            Command::Client(call) => !call.is_read(),
+            Command::ConfChange { .. } => entry.term > 1,
+            command => matches!(command, Command::LeaseExpired { .. } | Command::Downgrade(_)),
+        }
+}
+
+/// A history in which no call gets a response from a time on. Operations keep their numbers.
+pub(in crate::check) fn end_calls(history: &History, end: Time) -> History {
+    let mut history = history.clone();
+    for operation in history.operations.iter_mut().filter(|it| end <= it.completed) {
+        (operation.completed, operation.outcome) = (Time::NEVER, None);
+        if end < operation.invoked {
+            operation.call = Call::Status;
+        }
+    }
+    history.watched.retain(|it| it.at < end);
+    history
+}

@@ -1,0 +1,73 @@
+//! Checks the errors that say something about the members. Each must hold in a configuration that
+//! the member can have had.
+
+use detsim_record::{Call, History, Internals, Operation, Rule};
+
+use super::log::{Change, Configuration, Members};
+use crate::check::report::{Evidence, Report};
+use crate::check::support::describe;
+use crate::check::support::errors::LEARNER;
+
+pub(super) fn check<'a>(
+    seen: (&History, &Internals),
+    operation: &Operation,
+    text: &str,
+    states: impl Fn() -> &'a [Configuration],
+    report: &mut Report,
+) {
+    if holds(seen, operation, text, &Members::default()).is_none() {
+        return;
+    }
+    report.count(&[Rule::FalseError], 1);
+    // A change that only this request can have made does not justify its own refusal.
+    let is_alone =
+        || seen.0.operations.iter().all(|it| it.id == operation.id || it.call != operation.call);
+    let is_own = |it: &Configuration| matches!(operation.call, Call::MemberRemove { id } if is_alone() && operation.invoked <= it.at && it.change == Some(Change::Remove(id)));
+    if let Some(states @ [.., last]) = states().split(is_own).next()
+        && states.iter().all(|it| holds(seen, operation, text, &it.members) == Some(false))
+    {
+        let text = format!(
+            "{} failed with {text:?}, but the log implies {}",
+            describe::operation(operation),
+            last.members.words()
+        );
+        report.find(Rule::FalseError, Evidence::of(&[operation]), text);
+    }
+}
+
+/// Whether an error is true of these members; `None` if it is about something else.
+fn holds(
+    (history, internals): (&History, &Internals),
+    operation: &Operation,
+    text: &str,
+    members: &Members,
+) -> Option<bool> {
+    Some(match (&operation.call, text.strip_prefix("etcdserver: ")?) {
+        _ if text == LEARNER => {
+            let own = internals
+                .raft
+                .iter()
+                .rfind(|it| it.member == operation.member && it.at < operation.completed)?;
+            !members.voters().contains(&own.identity)
+        }
+        (
+            Call::MemberRemove { id } | Call::MemberUpdate { id, .. } | Call::MemberPromote { id },
+            "member not found",
+        ) => !members.voters().contains(id) && !members.learners().contains(id),
+        (Call::MemberPromote { id }, "can only promote a learner member") => {
+            members.voters().contains(id)
+        }
+        (Call::MoveLeader { target }, "bad leader transferee") => {
+            !members.voters().contains(target)
+        }
+        (Call::MemberAdd { is_learner, .. }, "too many learner members in cluster") => {
+            let limit = history.process_of(operation).map_or(0, |it| it.settings.max_learners);
+            *is_learner && members.learners().len() >= limit
+        }
+        (
+            Call::MemberAdd { peer_urls, .. } | Call::MemberUpdate { peer_urls, .. },
+            "Peer URLs already exists",
+        ) => members.may_use(peer_urls),
+        _ => return None,
+    })
+}

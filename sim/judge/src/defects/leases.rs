@@ -1,0 +1,129 @@
+//! Recognizes the known etcd defects of leases.
+
+use std::time::Duration;
+
+use detsim_record::{
+    Body, Call, Command, FaultKind, LastingFault, MemberIndex, Operation, Outcome, Release, Time,
+};
+
+use super::evidence::{Case, IN_PROGRESS};
+use crate::check::bounds::request_timeout;
+use crate::check::support::completion::is_client_timeout;
+use crate::model::NOT_PRIMARY;
+
+/// etcd's longest TTL in seconds (`MaxLeaseTTL`).
+const TTL_MAX_S: i64 = 9_000_000_000;
+
+/// Whether a leader of this release revokes nothing while its raft loop is stuck on the disk
+/// (etcd-io/etcd#17465 and #17425).
+fn guards_revocations(release: Release) -> bool {
+    release >= Release { minor: 5, patch: 13 } || release.minor == 4 && release.patch >= 31
+}
+
+impl<'a> Case<'a> {
+    /// Whether a leader was held up until it was replaced and the lease had expired on its own clock,
+    /// and the lease ended when that leader woke up.
+    pub fn woken_leader_revoked_the_lease(&self) -> bool {
+        let lease = |operation: &Operation| match operation.reply()?.body {
+            Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s: ttl_s @ 1.. } => {
+                Some((id, ttl_s))
+            }
+            _ => None,
+        };
+        let Some((last, (id, ttl_s))) = self.cited().next().and_then(|it| Some((it, lease(it)?)))
+        else {
+            return false;
+        };
+        let log = &self.run.internals.committed;
+        let expiry = log
+            .iter()
+            .rfind(|it| it.command == Command::LeaseExpired { id } && it.at <= self.finding.at);
+        let (earliest, latest) = match expiry {
+            Some(entry) => (entry.at, entry.at),
+            None if log.is_empty() => (last.invoked, self.finding.at),
+            None => return false,
+        };
+        let renewals =
+            Vec::from_iter(self.earlier().filter(|it| lease(it).is_some_and(|it| it.0 == id)));
+        let is_by = |member: MemberIndex, fault: &LastingFault| {
+            let led =
+                self.leaderships().iter().find(|it| it.member == member && fault.from < it.until);
+            let woke = fault
+                .felt_until
+                .max(led.map(|it| it.until).filter(|it| *it != Time::NEVER).unwrap_or_default());
+            let known =
+                renewals.iter().rfind(|it| it.completed <= fault.from).unwrap_or(&renewals[0]);
+            let expired = known.invoked.after(Duration::from_secs(ttl_s.unsigned_abs()));
+            self.can_mislead(member, fault)
+                && self.was_replaced(member, fault)
+                && expired <= latest.min(woke.after(IN_PROGRESS))
+                && earliest <= woke.after(request_timeout(&self.run.history.settings))
+        };
+        let mut faults = self.facts().faults.lasting.iter().filter(|it| it.from <= latest);
+        !self.is_data_destroyed(renewals[0].invoked)
+            && faults.any(|fault| fault.fault.members.iter().any(|it| is_by(*it, fault)))
+    }
+
+    /// Whether a fault can make a member of its release revoke leases after it was deposed.
+    fn can_mislead(&self, member: MemberIndex, fault: &LastingFault) -> bool {
+        let Some(release) =
+            self.run.history.process_at(member, fault.from).and_then(|it| it.release)
+        else {
+            return false;
+        };
+        match fault.fault.kind {
+            FaultKind::Pause | FaultKind::Stall | FaultKind::Processor | FaultKind::Disk => true,
+            FaultKind::Hang => !guards_revocations(release),
+            _ => false,
+        }
+    }
+
+    /// Whether a member became the leader, or a leader restarted, after the cited grant or renewal, and
+    /// had served no linearizable request before the answer that denies the lease.
+    pub fn leader_had_just_begun(&self) -> bool {
+        let (Some(renewal), Some(answer)) = (self.cited().next(), self.cited().last()) else {
+            return false;
+        };
+        let catch_up = Duration::from_millis(self.run.history.settings.election_timeout_ms) * 10;
+        let is_fresh = |member: MemberIndex, began: Time| {
+            let mut own = self.earlier().filter(|it| it.member == member && began <= it.invoked);
+            let mut faults = self.facts().faults.lasting.iter();
+            let recently = answer.invoked.before(catch_up);
+            (renewal.invoked.before(catch_up)..=answer.completed).contains(&began)
+                && (recently <= began
+                    || faults
+                        .any(|it| it.from <= began.after(catch_up) && recently <= it.felt_until))
+                && !own.any(|it| {
+                    it.call.is_linearizable() && it.reply().is_some() && it.precedes(answer)
+                })
+        };
+        // Without recorded roles, the rule has already required a change of term.
+        self.leaderships().is_empty()
+            || self.leaderships().iter().any(|led| {
+                let restart = self.facts().processes.starts(led.member).find(|at| led.from < *at);
+                [led.from].into_iter().chain(restart).any(|began| is_fresh(led.member, began))
+            })
+    }
+
+    /// How the cited keep-alives have ended on members with the defect.
+    fn renewals(&self) -> impl Iterator<Item = &'a Outcome> {
+        let renewals = self.cited().filter(|it| matches!(it.call, Call::LeaseKeepAlive { .. }));
+        renewals.filter(|it| self.is_affected(it.member, it.completed)).flat_map(|it| &it.outcome)
+    }
+
+    pub fn renewal_was_cancelled(&self) -> bool {
+        self.renewals().any(is_client_timeout)
+    }
+
+    pub fn lessor_was_not_primary(&self) -> bool {
+        self.renewals().any(|it| match it {
+            Outcome::Fail(text) | Outcome::Unknown(text) => text.ends_with(NOT_PRIMARY),
+            Outcome::Ok(_) => false,
+        })
+    }
+
+    pub fn ttl_is_endless(&self) -> bool {
+        let mut bodies = self.cited().filter_map(|it| Some(&it.reply()?.body));
+        bodies.any(|it| matches!(it, Body::LeaseTimeToLive { ttl_s: TTL_MAX_S.., .. }))
+    }
+}

@@ -1,0 +1,111 @@
+//! Recognizes the known etcd defects that spoil one field of a response. A finding is theirs only
+//! if it goes away when that field is repaired, so they hide nothing else in the same response.
+
+use std::collections::BTreeSet;
+
+use detsim_record::{
+    Body, Call, Command, Finding, History, MembershipChange, Operation, Outcome, Range, RangeReply,
+    Txn, TxnOp, TxnOpReply, TxnReply, UNRECORDED,
+};
+
+use super::evidence::Case;
+use crate::check::support::steps::ranges;
+use crate::check::{self, Checker, Selection};
+
+fn body(operation: &mut Operation) -> Option<(&Call, &mut Body)> {
+    let Some(Outcome::Ok(reply)) = &mut operation.outcome else { return None };
+    Some((&operation.call, &mut reply.body))
+}
+
+fn forget_leases(range: &Range, reply: &mut RangeReply) {
+    reply
+        .kvs
+        .iter_mut()
+        .filter(|kv| range.keys_only && kv.lease == 0)
+        .for_each(|kv| kv.lease = UNRECORDED);
+}
+
+fn forget_leases_in(txn: &Txn, reply: &mut TxnReply) {
+    let taken = if reply.succeeded { &txn.success } else { &txn.failure };
+    for pair in taken.iter().zip(&mut reply.responses) {
+        match pair {
+            (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) => forget_leases(range, reply),
+            (TxnOp::Txn(txn), TxnOpReply::Txn(reply)) => forget_leases_in(txn, reply),
+            _ => {}
+        }
+    }
+}
+
+impl Case<'_> {
+    fn findings_in(&self, repaired: &History, checkers: &[Checker]) -> Vec<Finding> {
+        let internals = Some(&self.run.internals).filter(|it| !it.committed.is_empty());
+        let reports = check::unabridged(repaired, internals, &Selection::of(checkers));
+        reports.into_iter().flat_map(|report| report.findings).collect()
+    }
+
+    pub fn only_lacks_leases_of_keys_only_ranges(&self) -> bool {
+        let is_spoiled = |it: &Operation| {
+            ranges(&it.call).iter().any(|it| it.keys_only)
+                && self.is_affected(it.member, it.completed)
+        };
+        let remaining = || {
+            let mut history = self.run.history.clone();
+            for pair in history.operations.iter_mut().filter(|it| is_spoiled(it)).filter_map(body) {
+                match pair {
+                    (Call::Range(range), Body::Range(reply)) => forget_leases(range, reply),
+                    (Call::Txn(txn), Body::Txn(reply)) => forget_leases_in(txn, reply),
+                    _ => {}
+                }
+            }
+            self.findings_in(&history, &[Checker::Linearizability, Checker::Log, Checker::Reads])
+        };
+        // A search stops at its first wrong reply, so this finding may stand for any later one.
+        let stands_for = |other: &Finding| {
+            other.checker == Checker::Linearizability.name()
+                || other.operations.iter().any(|op| self.finding.operations.contains(op))
+        };
+        self.cited().any(is_spoiled)
+            && !self.data.despite_leases.get_or_init(remaining).iter().any(stands_for)
+    }
+
+    /// Whether a member list is right but for URLs that were refused before its member last started.
+    pub fn only_lists_urls_refused_before_a_restart(&self) -> bool {
+        let Some(list) = self.cited().next() else { return false };
+        let is_refused = |update: &&Operation| {
+            let since = update.invoked..list.completed;
+            matches!(update.outcome, Some(Outcome::Fail(_)))
+                && self.facts().processes.starts(list.member).any(|at| since.contains(&at))
+        };
+        self.earlier().filter(is_refused).any(|update| {
+            let Call::MemberUpdate { id, peer_urls } = &update.call else { return false };
+            self.urls_of(*id).into_iter().any(|urls| {
+                let mut history = self.run.history.clone();
+                if let Some((_, Body::Members { members, .. })) =
+                    body(&mut history.operations[list.id.0 as usize])
+                {
+                    let spoiled =
+                        members.iter_mut().filter(|it| (it.id, &it.peer_urls) == (*id, peer_urls));
+                    spoiled.for_each(|it| it.peer_urls.clone_from(urls));
+                }
+                self.findings_in(&history, &[Checker::Membership])
+                    .iter()
+                    .all(|it| it.operations != [list.id])
+            })
+        })
+    }
+
+    /// The peer URLs that the log has ever proposed for a member.
+    fn urls_of(&self, id: u64) -> BTreeSet<&Vec<String>> {
+        let urls = self.run.internals.committed.iter().filter_map(|entry| match &entry.command {
+            Command::ConfChange { change: Some(MembershipChange::Add(it)), .. } => {
+                Some((it.id, &it.peer_urls))
+            }
+            Command::ConfChange {
+                change: Some(MembershipChange::Update { member, peer_urls }),
+                ..
+            } => Some((*member, peer_urls)),
+            _ => None,
+        });
+        urls.filter(|it| it.0 == id).map(|it| it.1).collect()
+    }
+}

@@ -1,0 +1,46 @@
+//! The reasons for which the judge may be unable to tell whether an answer is right. Each makes a
+//! run undecided, unless the user accepts it by name.
+
+macro_rules! causes {
+    ($($(#[doc = $meaning:literal])+ $cause:ident $name:literal;)*) => {
+        /// Why some answers of a run are neither known to be right nor known to be wrong.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Unknown { $($(#[doc = $meaning])+ $cause,)* }
+
+        impl Unknown {
+            /// All causes.
+            pub const ALL: &'static [Unknown] = &[$(Unknown::$cause,)*];
+
+            /// Its name in reports and in `option accept=`.
+            pub const fn name(self) -> &'static str {
+                match self { $(Unknown::$cause => $name,)* }
+            }
+
+            /// What it means, in whole sentences.
+            pub const fn meaning(self) -> &'static str {
+                match self { $(Unknown::$cause => concat!($($meaning),+).trim_ascii(),)* }
+            }
+        }
+    };
+}
+
+causes! {
+    /// An application's connection to a member cannot be decoded, as with TLS. Other clients'
+    /// answers are checked until that application may have written something.
+    UndecodedCalls "undecoded-calls";
+    /// A cluster was restored from a snapshot whose content is not in the record.
+    Snapshot "unknown-snapshot";
+    /// Users and roles come from an imported snapshot, or too many changes of them have unknown
+    /// outcomes.
+    Users "unknown-users";
+    /// The members have founded several clusters, each with keys and leases of its own.
+    SeveralClusters "several-clusters";
+    /// A proxy answered after its cluster's data had been replaced, perhaps from its cache.
+    ReplacedUpstream "replaced-upstream";
+    /// There is no raft log, and the search for a linearization ran out of steps.
+    SearchLimit "search-limit";
+    /// With `--endpoints`, it is not known which revisions the run's own writes have made.
+    RevisionGap "revision-gap";
+    /// With `--endpoints`, a workload got no answer, or its watches got no event.
+    NoAnswers "no-answers";
+}

@@ -78,6 +78,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "header",
             "paths",
             "interrupt",
+            "memory",
             "progress",
             "workers",
             "seeds",

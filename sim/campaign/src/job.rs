@@ -11,13 +11,15 @@ use detsim_record::{Finding, Rule, RunRecord, Time, Verdict};
 
 use crate::library::{Loaded, registry};
 use crate::worlds::Choice;
-use crate::{Usage, binary, header, interrupt, workers};
+use crate::{Usage, binary, header, interrupt, memory, workers};
 use detsim::run::{self, Setup};
 use detsim::world::{Simulation, World, WorldError, WorldEvent};
 
 /// Each time that a run's clock has advanced by this much, the run reports its progress, and may be
 /// abandoned. Members can work for long without an event for the runner.
 const STEP: Duration = Duration::from_millis(100);
+/// After so many events, a run looks how much memory is left.
+const EVENTS_PER_LOOK: u64 = 4_096;
 /// With this many operations and watch responses, the checkers may work for seconds.
 const LONG_HISTORY: usize = 20_000;
 
@@ -195,15 +197,29 @@ fn judged(
     world: &mut dyn World,
     supervisor: &mut Supervisor<'_>,
 ) -> RunRecord {
-    let reason = "the run was abandoned".to_owned();
-    let mut is_abandoned = false;
+    let mut reason = "the run was abandoned".to_owned();
+    let (mut is_abandoned, mut events) = (false, 0u64);
     let record = run::record(registry(), setup, world, &mut |world, until| {
-        supervisor(world, until).unwrap_or_else(|| {
+        events += 1;
+        let event = match events.is_multiple_of(EVENTS_PER_LOOK).then(memory::shortage).flatten() {
+            Some(why) => {
+                reason = why;
+                None
+            }
+            None => supervisor(world, until),
+        };
+        event.unwrap_or_else(|| {
             is_abandoned = true;
             WorldEvent::Failed(WorldError::Harness(reason.clone()))
         })
     });
     if is_abandoned {
+        // The history may be too large to be written.
+        let record = if memory::shortage().is_some() {
+            RunRecord { plan: record.plan, ..unrun(setup) }
+        } else {
+            record
+        };
         return RunRecord { verdict: Verdict::Undecided, reason, ..record };
     }
     let length = record.history.operations.len() + record.history.watched.len();

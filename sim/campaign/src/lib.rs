@@ -38,6 +38,7 @@ pub mod interrupt;
 mod investigate;
 pub mod job;
 pub mod library;
+mod memory;
 mod named;
 pub mod paths;
 pub mod progress;

@@ -157,6 +157,31 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_that_was_outlived_is_only_a_remark() {
+        fn works(script: &mut Script) {
+            script.put(12, 13, "k", "v", 2);
+            script.history.apps[0].clients.insert(detsim_record::ClientId(0));
+        }
+        fn probes(script: &mut Script) {
+            script.history.apps[0].refusals[0].what = "provide /proc/1/smaps".to_owned();
+        }
+        for run in [judged(1, works), judged(1, probes)] {
+            assert_eq!(run.signature, "app/exit");
+            assert!(
+                run.remarks[0].starts_with("before a failed, it had gone on"),
+                "{:?}",
+                run.remarks
+            );
+        }
+        let run = judged(1, |it| {
+            probes(it);
+            it.history.apps[0].refusals[0].last_words =
+                Some("cannot read /proc/1/smaps".to_owned());
+        });
+        assert_eq!(run.verdict, Verdict::Undecided);
+    }
+
+    #[test]
     fn a_refusal_excuses_no_other_process() {
         assert_eq!(judged(1, |it| it.history.exits[0].at = us(5)).signature, "app/exit");
         let later = judged(1, |it| it.nemesis_event(15, APP.0, &[FaultEvent::Started(APP)]));

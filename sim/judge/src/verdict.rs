@@ -200,7 +200,8 @@ fn verdict_before_findings(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict,
     }
 }
 
-/// Decides the reports whose unknown answers all have accepted causes. Returns a remark on each cause.
+/// Decides the reports whose unknown answers all have accepted causes. Returns a remark on each
+/// cause.
 fn accept_unknown(policy: &Policy, reports: &mut [CheckReport]) -> Vec<String> {
     let mut accepted = BTreeMap::new();
     for report in reports.iter_mut().rev().filter(|report| !report.unknown.is_empty()) {

@@ -166,7 +166,8 @@ pub struct CheckReport {
     pub waived: Vec<Waived>,
     /// What it could not check, and why.
     pub not_checked: Vec<String>,
-    /// The first answers that it cannot judge, by the name of each [`Unknown`](crate::Unknown) cause.
+    /// The first answers that it cannot judge, by the name of each [`Unknown`](crate::Unknown)
+    /// cause.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unknown: BTreeMap<String, String>,
     /// What the user should know even if the run passes.

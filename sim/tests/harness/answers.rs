@@ -42,7 +42,7 @@ fn last(history: &mut History) -> &mut Operation {
     let is_own = |it: &&mut Operation| {
         !format!("{:?}", it.call).contains("detsim-probe") && it.call != Call::LeaseLeases
     };
-    history.operations.iter_mut().rfind(is_own).unwrap()
+    history.operations.iter_mut().rfind(is_own).expect("the script has one")
 }
 
 fn reply(history: &mut History) -> &mut Reply {

@@ -200,9 +200,11 @@ fn fields(kind: &str, op: OpId, message: Option<usize>, whole: &Value) -> Vec<Li
     all
 }
 
-/// Offers other values for a value and for all that it contains. A place is a JSON pointer and a
-/// name without indexes.
-fn walk(value: &Value, place: (&str, &str), offer: &mut dyn FnMut((&str, &str), &str, Value)) {
+/// A JSON pointer, and a name without indexes.
+type Place<'a> = (&'a str, &'a str);
+
+/// Offers other values for a value and for all that it contains.
+fn walk(value: &Value, place: Place<'_>, offer: &mut dyn FnMut(Place<'_>, &str, Value)) {
     for (how, new) in others(value).into_iter().filter(|(_, new)| new != value) {
         offer(place, how, new);
     }

@@ -201,9 +201,9 @@ pub fn range_call(range: pb::RangeRequest) -> Range {
 
 pub(super) fn txn_call(txn: pb::TxnRequest) -> Txn {
     Txn {
-        compare: txn.compare.into_iter().map(compare).collect(),
-        success: txn.success.into_iter().filter_map(txn_op).collect(),
-        failure: txn.failure.into_iter().filter_map(txn_op).collect(),
+        compare: super::exact(txn.compare.into_iter().map(compare)),
+        success: super::exact(txn.success.into_iter().filter_map(txn_op)),
+        failure: super::exact(txn.failure.into_iter().filter_map(txn_op)),
     }
 }
 

@@ -140,7 +140,7 @@ pub fn watch_message(response: pb::WatchResponse) -> WatchMessage {
         compact_revision: response.compact_revision,
         fragment: response.fragment,
         progress: is_progress,
-        events: response.events.into_iter().map(event).collect(),
+        events: super::exact(response.events.into_iter().map(event)),
     }
 }
 
@@ -177,7 +177,7 @@ pub fn key_value(kv: mvccpb::KeyValue) -> KeyValue {
 
 fn range_reply(response: pb::RangeResponse) -> RangeReply {
     RangeReply {
-        kvs: response.kvs.into_iter().map(key_value).collect(),
+        kvs: super::exact(response.kvs.into_iter().map(key_value)),
         more: response.more,
         count: response.count,
     }
@@ -186,7 +186,7 @@ fn range_reply(response: pb::RangeResponse) -> RangeReply {
 fn txn_reply(response: pb::TxnResponse) -> TxnReply {
     TxnReply {
         succeeded: response.succeeded,
-        responses: response.responses.into_iter().filter_map(op_reply).collect(),
+        responses: super::exact(response.responses.into_iter().filter_map(op_reply)),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    App, Call, ClientId, MemberIndex, OpId, Outcome, Refused, TimedClaim, Watched,
+    App, Call, ClientId, MemberIndex, OpId, Outcome, Refused, Time, TimedClaim, Watched,
 };
 
 use super::runner::Runner;
@@ -45,6 +45,12 @@ fn note_reconfiguring(runner: &mut Runner<'_>, call: &Call) {
         call,
         Call::MemberAdd { .. } | Call::MemberRemove { .. } | Call::MemberPromote { .. }
     );
+}
+
+fn note_unread(app: &mut App, why: String, now: Time) {
+    if app.unread.is_none() {
+        (app.unread, app.unread_since) = (Some(why), now);
+    }
 }
 
 pub fn app_event(
@@ -92,10 +98,7 @@ pub fn app_event(
             runner.kept.watched(&message);
             history.watched.push(Watched { op: open[&name], at: now, message });
         }
-        AppEvent::Unread(why) if app.unread.is_none() => {
-            (app.unread, app.unread_since) = (Some(why), now)
-        }
-        AppEvent::Unread(_) => {}
+        AppEvent::Unread(why) => note_unread(app, why, now),
         AppEvent::Dialed(callee) => _ = app.callees.insert(callee),
         AppEvent::UnreadCallee(callee) => _ = app.unread_callees.insert(callee),
         AppEvent::Refused(what) => app.refusals.push(Refused { at: now, what, last_words: None }),

@@ -6,7 +6,7 @@ use detsim_record::{
     Body, Call, KeyValue, Operation, Outcome, Put, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
 
-/// Clients stop when a run retains this many gigabytes.
+/// A run is cut short when it retains this many gigabytes.
 pub const KEPT_MAX_GB: u64 = 2;
 /// The same for a run that is measured.
 pub const MEASURED_MAX_GB: u64 = 8;
@@ -45,6 +45,8 @@ impl MemoryUsage {
             Body::Range(reply) => reply.kvs.len(),
             Body::DeleteRange { prev_kvs, .. } => prev_kvs.len(),
             Body::Txn(reply) => pairs(reply),
+            Body::LeaseLeases { ids } => size_of_val(&ids[..]) / size_of::<KeyValue>(),
+            Body::Metrics(page) => page.counters.len() + page.gauges.len() + page.buckets.len(),
             _ => 0,
         };
         self.bytes += (pairs * size_of::<KeyValue>()) as u64;

@@ -288,7 +288,8 @@ impl<'w> Runner<'w> {
         self.begin_settling();
         let operations = self.history.operations.len();
         Err(Stop::CutShort(format!(
-            "its history reached {limit} GB of memory, with {operations} operations: run it for less time, or at a lower rate"
+            "its history reached {limit} GB of memory, with {operations} operations: run it for \
+             less time, or at a lower rate"
         )))
     }
 

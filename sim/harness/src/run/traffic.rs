@@ -509,8 +509,8 @@ impl Traffic {
         silent.map(|active| active.kind.as_str()).collect()
     }
 
-    /// The kinds of the workloads that are not measured, each with the requests that it has made at its
-    /// rate, and those that the rate asked for.
+    /// The kinds of the workloads that are not measured, each with the requests that it has made at
+    /// its rate, and those that the rate asked for.
     pub fn turns(&self) -> impl Iterator<Item = (&str, (u64, u64))> {
         let unmeasured = self.workloads.iter().filter(|_| !self.is_measured);
         unmeasured.map(|it| (it.kind.as_str(), Turns::sum(it.slots.iter().map(|slot| &slot.turns))))

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
-    Call, Command, ConcurrencyCall, History, Internals, Retention, Settings, Time,
+    Blob, Call, Command, ConcurrencyCall, History, Internals, Retention, Settings, Time,
 };
 
 use super::support::steps::each_attempt;
@@ -49,6 +49,8 @@ const ENCODING_OVERHEAD: u64 = 128;
 const REWRITE_RATE: u64 = 100 << 20;
 /// HTTP/2's initial flow-control window, in bytes.
 const STREAM_WINDOW: u64 = 64 << 10;
+/// Values of so many bytes can make a response that takes several such windows.
+const LARGE_VALUE: usize = 1 << 10;
 /// How many expired leases a leader revokes in a second (`leaseRevokeRate` of etcd's lessor).
 const REVOKE_RATE: u64 = 1_000;
 
@@ -95,6 +97,10 @@ pub(super) struct Bounds {
     database_bytes: u64,
     /// The most that the database grows by if no page is ever reused, in bytes.
     written_bytes: u64,
+    /// The size of all large values, including those of restored snapshots, in bytes.
+    bulk_bytes: u64,
+    /// Whether a server takes CPU profiles for its clients.
+    is_profiled: bool,
     /// How many rows all compactions together visit, at most.
     compacted_rows: u64,
     /// How many leases were requested.
@@ -109,12 +115,18 @@ impl Bounds {
         let is_physical = |call: &Call| matches!(call, Call::Compact { physical: true, .. });
         let needs_keys = history.operations.iter().any(|it| is_physical(&it.call));
         let mut keys = BTreeSet::new();
+        let bulk =
+            |value: &Blob| if value.0.len() < LARGE_VALUE { 0 } else { value.0.len() as u64 };
+        let restored = history.restored.last().and_then(|it| it.content.as_ref());
+        let mut bulk_bytes =
+            restored.iter().flat_map(|it| it.changes.iter()).map(|it| bulk(&it.kv.value)).sum();
         for operation in &history.operations {
             leases += u64::from(matches!(operation.call, Call::LeaseGrant { .. }));
             compactions += u64::from(matches!(operation.call, Call::Compact { .. }));
             each_attempt(&operation.call, &mut |attempt| {
                 // Each put may be followed by a tombstone.
                 rows += 2;
+                bulk_bytes += bulk(&attempt.put.value);
                 bytes += row_bytes(attempt.put.key.0.len() + attempt.put.value.0.len());
                 keys.extend(needs_keys.then_some(&attempt.put.key));
             });
@@ -133,6 +145,10 @@ impl Bounds {
             settings: history.settings.clone(),
             database_bytes: measured.map(|sample| sample.database_bytes).max().unwrap_or(bytes),
             written_bytes: bytes + (history.operations.len() as u64 + 1) * COPIED_BYTES,
+            bulk_bytes,
+            is_profiled: history.processes.iter().any(|it| {
+                it.flag("enable-pprof").is_some() || it.flag("log-level") == Some("debug")
+            }),
             compacted_rows: rows + compactions * keys,
             leases,
             largest_minimum_ttl_s: minima.max().unwrap_or(0),
@@ -170,10 +186,11 @@ impl Bounds {
         Some(self.round() + self.work(call)?)
     }
 
-    /// How long a healthy member may leave a watch without a response that it owes. The commit index
-    /// reaches it within an election timeout, and a timer serves the watchers that are behind.
+    /// How long a healthy member may leave a watch without a response that it owes. The commit
+    /// index reaches it within an election timeout, and a timer serves the watchers that are
+    /// behind.
     pub fn silence(&self) -> Duration {
-        TIMER_DELAY + self.election() + self.rewrite()
+        TIMER_DELAY + self.election() + self.rewrite() + self.connection_busy()
     }
 
     /// How much longer a proposal that was lost takes: it has to time out, and a round already
@@ -206,10 +223,8 @@ impl Bounds {
                 let sleeps = self.settings.compaction_sleep_ms.saturating_mul(batches + 1);
                 self.rewrite() + Duration::from_millis(sleeps)
             }
-            // etcd's tuning guide wants ten round trips in an election timeout.
             Call::Snapshot { .. } => {
-                let windows = self.database_bytes.div_ceil(STREAM_WINDOW);
-                self.election() / 10 * u32::try_from(windows + 1).unwrap_or(u32::MAX)
+                self.round_trips(self.database_bytes.div_ceil(STREAM_WINDOW) + 1)
             }
             Call::Defragment | Call::Hash | Call::HashKv { .. } => self.rewrite(),
             // A transfer that does not complete, and a promotion that is retried, time out.
@@ -237,6 +252,18 @@ impl Bounds {
             | Call::AlarmDisarm(_)
             | Call::Downgrade { .. } => Duration::ZERO,
         })
+    }
+
+    /// etcd's tuning guide wants ten round trips in an election timeout.
+    fn round_trips(&self, count: u64) -> Duration {
+        self.election() / 10 * u32::try_from(count).unwrap_or(u32::MAX)
+    }
+
+    /// How long a client's connection may be busy with other responses: those with large values,
+    /// and the CPU profile of one second with which `option dialects` may begin a connection.
+    pub fn connection_busy(&self) -> Duration {
+        self.round_trips(self.bulk_bytes / STREAM_WINDOW).min(self.catch_up())
+            + Duration::from_secs(self.is_profiled.into())
     }
 
     /// How long it takes to read and write the whole database once.

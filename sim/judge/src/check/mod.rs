@@ -50,6 +50,7 @@ pub use liveness::availability;
 pub use liveness::exits;
 pub use safety::linearizability::calls::Calls;
 pub use safety::linearizability::longest_order;
+pub(crate) use safety::monitoring::renewals::UNAVAILABLE as UNAVAILABLE_RENEWALS;
 pub use safety::uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
 pub use selection::{Checker, Selection, UnknownChecker};
 pub use support::attribution::attribute_entries;
@@ -248,7 +249,8 @@ impl Cluster {
                 )),
                 (_, Some(why)) if checker.needs_all_writes() => {
                     let what = format!(
-                        "the answers of a restored cluster: its snapshot's content is not in the record, and {why}"
+                        "the answers of a restored cluster: its snapshot's content is not in the \
+                         record, and {why}"
                     );
                     Some(unknown(checker, Unknown::Snapshot, &what))
                 }

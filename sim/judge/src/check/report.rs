@@ -73,7 +73,8 @@ impl Report {
         self.find(violation.rule, violation.evidence, violation.explanation);
     }
 
-    /// Records answers that are neither known to be right nor to be wrong. The run is then undecided.
+    /// Records answers that are neither known to be right nor to be wrong. The run is then
+    /// undecided.
     pub fn unknown(&mut self, cause: Unknown, what: impl Into<String>) {
         let what = what.into();
         self.report.undecided = true;

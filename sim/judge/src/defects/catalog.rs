@@ -212,7 +212,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "#20709, #20707; for 3.4 unconfirmed",
         workaround: Some(Avoid("negative-revision")),
         symptoms: Rules(&[Rule::NotRefused]),
-        evidence: |it| it.watch().is_some(),
+        evidence: |it| it.watch().is_some_and(|(_, watch)| watch.start_revision < 0),
     },
     Defect {
         name: "21671",

@@ -215,8 +215,8 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// Whether a range was streamed at a negative revision, in several chunks and during a write, and
-    /// shows only values that were written.
+    /// Whether a range was streamed at a negative revision, in several chunks and during a write,
+    /// and shows only values that were written.
     pub fn streamed_at_a_negative_revision(&self) -> bool {
         let is_written = |kv: &KeyValue| {
             let mut puts = self.earlier().flat_map(|it| attempts(&it.call));
@@ -415,8 +415,9 @@ impl<'a> Case<'a> {
             })
     }
 
-    /// The finding is about a response without previous values, and no earlier one had any. A member
-    /// notes the option before it confirms a watch, so those writes began before the confirmation.
+    /// The finding is about a response without previous values, and no earlier one had any. A
+    /// member notes the option before it confirms a watch, so those writes began before the
+    /// confirmation.
     pub fn first_events_lack_previous_values(&self) -> bool {
         let Some(created) = self.received().next() else { return false };
         let has_previous = |it: &&Watched| it.message.events.iter().any(|it| it.prev_kv.is_some());

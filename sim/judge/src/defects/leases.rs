@@ -7,6 +7,7 @@ use detsim_record::{
 };
 
 use super::evidence::{Case, IN_PROGRESS};
+use crate::check::UNAVAILABLE_RENEWALS;
 use crate::check::bounds::request_timeout;
 use crate::check::support::completion::is_client_timeout;
 use crate::model::NOT_PRIMARY;
@@ -21,8 +22,8 @@ fn guards_revocations(release: Release) -> bool {
 }
 
 impl<'a> Case<'a> {
-    /// Whether a leader was held up until it was replaced and the lease had expired on its own clock,
-    /// and the lease ended when that leader woke up.
+    /// Whether a leader was held up until it was replaced and the lease had expired on its own
+    /// clock, and the lease ended when that leader woke up.
     pub fn woken_leader_revoked_the_lease(&self) -> bool {
         let lease = |operation: &Operation| match operation.reply()?.body {
             Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s: ttl_s @ 1.. } => {
@@ -78,8 +79,8 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Whether a member became the leader, or a leader restarted, after the cited grant or renewal, and
-    /// had served no linearizable request before the answer that denies the lease.
+    /// Whether a member became the leader, or a leader restarted, after the cited grant or renewal,
+    /// and had served no linearizable request before the answer that denies the lease.
     pub fn leader_had_just_begun(&self) -> bool {
         let (Some(renewal), Some(answer)) = (self.cited().next(), self.cited().last()) else {
             return false;
@@ -111,8 +112,20 @@ impl<'a> Case<'a> {
         renewals.filter(|it| self.is_affected(it.member, it.completed)).flat_map(|it| &it.outcome)
     }
 
+    /// Whether a member has counted no more keep-alives as unavailable than have gone unanswered,
+    /// and a cited one was cancelled.
     pub fn renewal_was_cancelled(&self) -> bool {
-        self.renewals().any(is_client_timeout)
+        let fits = |page: &Operation| {
+            let Some(Body::Metrics(metrics)) = page.reply().map(|it| &it.body) else {
+                return false;
+            };
+            let own = self.earlier().filter(|it| {
+                it.member == page.member && matches!(it.call, Call::LeaseKeepAlive { .. })
+            });
+            metrics.sum(UNAVAILABLE_RENEWALS)
+                <= Some(own.filter(|it| it.reply().is_none()).count() as i64)
+        };
+        self.renewals().any(is_client_timeout) && self.cited().any(fits)
     }
 
     pub fn lessor_was_not_primary(&self) -> bool {

@@ -68,7 +68,8 @@ impl Case<'_> {
             && !self.data.despite_leases.get_or_init(remaining).iter().any(stands_for)
     }
 
-    /// Whether a member list is right but for URLs that were refused before its member last started.
+    /// Whether a member list is right but for URLs that were refused before its member last
+    /// started.
     pub fn only_lists_urls_refused_before_a_restart(&self) -> bool {
         let Some(list) = self.cited().next() else { return false };
         let is_refused = |update: &&Operation| {

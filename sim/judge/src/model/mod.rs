@@ -7,6 +7,7 @@
 
 mod access;
 mod lease;
+mod queues;
 mod range;
 mod refusal;
 mod span;
@@ -65,6 +66,7 @@ pub struct Model {
     revision: i64,
     compact_revision: i64,
     store: Store,
+    queues: queues::Queues,
     leases: Leases,
     /// How many changes there were before the request that is being executed.
     begun: usize,
@@ -78,6 +80,7 @@ impl Model {
             revision: 1,
             compact_revision: -1,
             store: Store::default(),
+            queues: Default::default(),
             leases: Leases::default(),
             begun: 0,
         }
@@ -133,6 +136,16 @@ impl Model {
     /// The changes of the revisions from the first to the last, both included.
     pub fn changes_between(&self, first: i64, last: i64) -> &[Change] {
         self.store.changes_between(first, last)
+    }
+
+    /// Those of them that are in a span.
+    pub fn changes_in<'a>(
+        &'a self,
+        span: Span<'_>,
+        first: i64,
+        last: i64,
+    ) -> impl Iterator<Item = &'a Change> {
+        self.store.changes_in(span, first, last)
     }
 
     /// The changes of one revision.
@@ -296,6 +309,7 @@ impl Model {
             let (key, from, to) = self.store.undo();
             self.leases.reattach(&key, from, to);
         }
+        self.queues.truncate(to.changes);
         self.revision = to.revision;
         self.compact_revision = to.compact_revision;
         self.begun = to.changes;
@@ -363,7 +377,7 @@ impl Model {
         let revision = if range.revision > 0 { range.revision } else { now };
         let span = Span::new(&range.key, &range.range_end);
         if revision == self.revision {
-            range::reply(range, self.store.range(span))
+            self.range_of_live(range, span)
         } else {
             range::reply(range, self.store.range_at(span, revision))
         }
@@ -375,8 +389,14 @@ impl Model {
         if range.revision > 0 {
             range::reply(range, self.store.range_at(span, range.revision))
         } else {
-            range::reply(range, self.store.range(span))
+            self.range_of_live(range, span)
         }
+    }
+
+    fn range_of_live(&self, range: &Range, span: Span<'_>) -> RangeReply {
+        self.queues
+            .reply(range, &self.store)
+            .unwrap_or_else(|| range::reply(range, self.store.range(span)))
     }
 
     /// Whether `holds` is true for every key of the span at `revision`.

@@ -52,6 +52,25 @@ impl Store {
         &self.changes[start..end]
     }
 
+    /// Those of them that are in a span.
+    pub fn changes_in<'a>(
+        &'a self,
+        span: Span<'_>,
+        first: i64,
+        last: i64,
+    ) -> impl Iterator<Item = &'a Change> {
+        let (own, all) = match span {
+            Span::One(key) => {
+                (self.keys.get(key).map_or(&[][..], |it| &self.positions[it.0 as usize]), &[][..])
+            }
+            _ => (&[][..], self.changes_between(first, last)),
+        };
+        let own = &own[own.partition_point(|at| self.revisions[*at as usize] < first)..];
+        let own = own.iter().map(|at| &self.changes[*at as usize]);
+        own.take_while(move |it| it.kv.mod_revision <= last)
+            .chain(all.iter().filter(move |it| span.holds(&it.kv.key)))
+    }
+
     /// Finds a live key.
     pub fn find(&self, key: &Blob) -> Option<KeyNumber> {
         self.live.get(key).copied()

@@ -7,6 +7,7 @@ mod sentence;
 mod signature;
 #[cfg(test)]
 mod tests;
+mod waivers;
 
 use std::cmp::Reverse;
 

@@ -322,8 +322,8 @@ pub struct History {
     /// Revisions up to this one come from an external snapshot of unknown history; 0 for none.
     #[serde(default)]
     pub imported: i64,
-    /// The restore that the cluster began with, if neither the operations nor a log show its effect.
-    /// Only the judge sets it, in the history of a single cluster.
+    /// The restore that the cluster began with, if neither the operations nor a log show its
+    /// effect. Only the judge sets it, in the history of a single cluster.
     #[serde(skip)]
     pub origin: Option<Restored>,
     /// The key prefixes under which workloads keep append-only lists.
@@ -376,17 +376,6 @@ impl History {
     /// The last revision whose write is not among the operations; 0 for none.
     pub fn preexisting(&self) -> i64 {
         self.initial().map_or(self.imported, |it| it.revision)
-    }
-
-    /// Describes what happened at exactly this time: nemesis events, or else a request.
-    pub fn event_at(&self, at: Time) -> String {
-        let events = self.nemesis_events.iter().filter(|it| it.at == at);
-        let events = Vec::from_iter(events.map(|it| format!("`{}`", it.what)));
-        if !events.is_empty() {
-            return crate::words::and(events);
-        }
-        let request = self.operations.iter().find(|it| it.invoked == at || it.completed == at);
-        request.map_or("a change of raft state".to_owned(), |it| format!("op {}", it.id.0))
     }
 
     /// How long recovery may take, by the deadline that is in force at a time. What delays a later

@@ -13,7 +13,6 @@ use super::{
     Build, Certainty, CheckReport, Clock, Environment, Evidence, Finding, History, Internals,
     Obligations, OpId, Operation, PerMember, RaftState, Severity, Source,
 };
-use crate::Waived;
 
 /// The result of a run, ordered by severity; the worst of many runs determines the exit code.
 /// Member failures outrank harness failures, and safety violations outrank everything.
@@ -233,20 +232,6 @@ impl RunRecord {
             check.obligations.iter().map(|(rule, it)| (format!("{}/{rule}", check.checker), it))
         });
         rules.collect()
-    }
-
-    /// A line for each event that has waived obligations of a rule, in the order of the events.
-    pub fn waivers(&self) -> Vec<String> {
-        let all =
-            self.checks.iter().flat_map(|check| check.waived.iter().map(move |it| (check, it)));
-        let mut all = Vec::from_iter(all);
-        all.sort_by_key(|(_, waived)| waived.since);
-        let line = |(check, waived): (&CheckReport, &Waived)| {
-            let Waived { rule, exemption, since, count } = waived;
-            let (event, at) = (self.history.event_at(*since), crate::words::duration(since.0));
-            format!("{count} of {}/{rule} as {exemption}, for {event} at {at}", check.checker)
-        };
-        all.into_iter().map(line).collect()
     }
 
     /// The members' raft states over time, for display: as observed in a simulation, or as real

@@ -1,6 +1,7 @@
 //! A map keyed by cluster and log index or revision. Keys arrive nearly in order and without gaps,
 //! so most lookups are a direct index. Any insertion order is correct.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Values by cluster and number.
@@ -59,6 +60,15 @@ fn position<T>(numbers: &[(u64, T)], number: u64) -> Result<usize, usize> {
         Some(at) => Ok(at),
         None => numbers.binary_search_by_key(&number, |(there, _)| *there),
     }
+}
+
+/// The IDs of a list in ascending order. Each client lists all leases, so this must be cheap.
+pub(in crate::check) fn sorted(ids: &[i64]) -> Cow<'_, [i64]> {
+    let mut ids = Cow::Borrowed(ids);
+    if !ids.is_sorted() {
+        ids.to_mut().sort_unstable();
+    }
+    ids
 }
 
 #[cfg(test)]

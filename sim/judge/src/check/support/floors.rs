@@ -1,4 +1,5 @@
-//! What each process has already told its clients. Its later answers cannot come from an older state.
+//! What each process has already told its clients. Its later answers cannot come from an older
+//! state.
 
 use std::collections::BTreeMap;
 

@@ -301,23 +301,33 @@ pub(crate) fn had_no_effect(operation: &Operation) -> bool {
     matches!(completion(operation), Completion::Failed | Completion::Refused(_))
 }
 
-/// Keys that may be deleted: a delete request covers them, or they were put with a lease.
+/// Keys that may be deleted: a delete request covers them, they were put with a lease, or a
+/// restored snapshot shows either.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DeletableKeys<'a> {
     deleted: BTreeSet<(&'a Blob, &'a Blob)>,
-    leased: BTreeSet<&'a Blob>,
+    single: BTreeSet<&'a Blob>,
 }
 
 impl<'a> DeletableKeys<'a> {
     /// Collects the deletable keys of a history.
     pub fn of(history: &'a History) -> DeletableKeys<'a> {
         let mut mortal = DeletableKeys::default();
+        let restored =
+            history.restored.iter().flat_map(|it| &it.content).flat_map(|it| it.changes.iter());
+        mortal
+            .single
+            .extend(restored.filter(|it| it.is_delete || it.kv.lease != 0).map(|it| &it.kv.key));
         for operation in history.operations.iter().filter(|operation| !had_no_effect(operation)) {
-            let spans = deletions(&operation.call);
-            mortal.deleted.extend(spans.iter().map(|delete| (&delete.key, &delete.range_end)));
+            for delete in deletions(&operation.call) {
+                match delete.range_end.is_empty() {
+                    true => mortal.single.insert(&delete.key),
+                    false => mortal.deleted.insert((&delete.key, &delete.range_end)),
+                };
+            }
             each_attempt(&operation.call, &mut |attempt| {
                 if attempt.put.lease != 0 {
-                    mortal.leased.insert(&attempt.put.key);
+                    mortal.single.insert(&attempt.put.key);
                 }
             });
         }
@@ -326,7 +336,7 @@ impl<'a> DeletableKeys<'a> {
 
     /// Whether the key may be deleted.
     pub fn holds(&self, key: &Blob) -> bool {
-        self.leased.contains(key)
+        self.single.contains(key)
             || self.deleted.iter().any(|(first, end)| Span::new(first, end).holds(key))
     }
 }

@@ -149,9 +149,14 @@ impl<'a> Service<'a> {
         let patience = match call {
             // The renewal of an expired lease waits until that is revoked.
             Call::LeaseKeepAlive { .. } => health.bounds.round(),
-            _ => health.bounds.patience(call).max(health.bounds.election()),
+            _ => {
+                health.bounds.patience(call).max(health.bounds.election())
+                    + health.bounds.connection_busy()
+            }
         };
-        let is_impatient = meaning == Meaning::ClientTimeout && completed.since(invoked) < patience;
+        let has_given_up = meaning == Meaning::ClientTimeout
+            || operation.outcome.as_ref().is_some_and(is_client_timeout);
+        let is_impatient = has_given_up && completed.since(invoked) < patience;
         (health.excuse(member, needs, (from, completed)))
             .or_else(|| health.dead_connection(operation, completed))
             .or_else(|| self.of_watch(operation))

@@ -1,10 +1,10 @@
 //! Tests of the recovery checker, on clusters that do and do not recover.
 
-use detsim_record::{Alarm, AlarmEntry, Applied, Body, Command, Committed, Severity};
+use detsim_record::{Alarm, AlarmEntry, Applied, Body, Call, Command, Committed, Severity};
 
 use super::*;
 use crate::check::script::{Script, get, put, us};
-use crate::check::support::completion::NO_SPACE;
+use crate::check::support::completion::{NO_SPACE, TOO_LARGE};
 
 fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     super::check(history, internals, &Health::of(history, internals, &[]))

@@ -158,7 +158,8 @@ fn header(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit {
     );
     require!(
         known.may_be(operation.member, (cluster_id, member_id)),
-        "its header names member {member_id:x} of cluster {cluster_id:x}, which its server has never been"
+        "its header names member {member_id:x} of cluster {cluster_id:x}, which its server has \
+         never been"
     );
     if let Some(term) = known.term_by(operation.completed) {
         require!(
@@ -223,9 +224,12 @@ fn lease(known: &Known<'_>, operation: &Operation, id: i64, granted_s: i64) -> F
 
 /// `leases` finds the leases that are missing, and `log` compares the whole list.
 fn leases(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
+    if known.log.is_some() {
+        return Ok(());
+    }
     require!(are_distinct(ids), "it lists a lease twice");
     let current_at = known.floors.before(operation).current_at;
-    for &id in ids.iter().filter(|_| known.log.is_none()) {
+    for &id in ids {
         require!(
             known.granted_ttls(id, operation).next().is_some(),
             "it lists lease {id}, which was never granted"
@@ -246,7 +250,8 @@ fn leases(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
     Ok(())
 }
 
-/// `membership` compares the list with the log. Without one, it can only be compared with the first.
+/// `membership` compares the list with the log. Without one, it can only be compared with the
+/// first.
 fn member_list(
     known: &Known<'_>,
     operation: &Operation,

@@ -151,12 +151,14 @@ impl<'a> Known<'a> {
         self.may_follow(operation, |it| matches!(it, Call::MemberAdd { is_learner: true, .. }))
     }
 
-    /// Whether a server on a host has had this cluster ID and member ID, as far as that is recorded.
+    /// Whether a server on a host has had this cluster ID and member ID, as far as that is
+    /// recorded.
     pub(super) fn may_be(&self, host: MemberIndex, identity: (u64, u64)) -> bool {
         self.hosts.get(&host).is_none_or(|all| all.contains(&identity))
     }
 
-    /// Whether the flags of some server give a member this name. Those of a restore are not recorded.
+    /// Whether the flags of some server give a member this name. Those of a restore are not
+    /// recorded.
     pub(super) fn may_be_named(&self, name: &str) -> bool {
         let History { processes, restored, .. } = self.history;
         let gives = |it: &ServerProcess| {

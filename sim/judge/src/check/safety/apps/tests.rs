@@ -1,8 +1,12 @@
 //! Tests of the application checker, with violations and with near misses.
 
-use detsim_record::{Assertion, Claim, Holding, MemberIndex, MemberName, TimedClaim};
+use detsim_record::{
+    Assertion, Body, Call, Claim, ClientId, Command, Holding, MemberIndex, MemberName, Put,
+    TimedClaim,
+};
 
 use super::*;
+use crate::check::script::{Script, us};
 
 /// The explanations for two applications' claims, each with its earliest and latest time in ms.
 fn found(claims: [Vec<(u64, u64, Claim)>; 2]) -> Vec<String> {
@@ -16,7 +20,7 @@ fn found(claims: [Vec<(u64, u64, Claim)>; 2]) -> Vec<String> {
     let apps = MemberIndex::enumerate(claims).map(app).collect();
     let members = ["a1", "a2"].map(|name| MemberName(name.to_owned())).to_vec();
     let history = History { members, apps, ended: ms(100), ..History::default() };
-    check(&history, None).findings.into_iter().map(|it| it.explanation).collect()
+    check(&history, None, &[]).findings.into_iter().map(|it| it.explanation).collect()
 }
 
 fn held(name: &str, (acquired, released): ((u64, u64), (u64, u64))) -> Vec<(u64, u64, Claim)> {
@@ -57,4 +61,39 @@ fn only_assertions_about_every_run_can_be_violated() {
     {
         assert_eq!(of(kind, holds), [""; 0], "{kind:?}");
     }
+}
+
+#[test]
+fn two_holders_are_told_apart_by_the_first_ones_lease() {
+    const S: u64 = 1_000_000;
+    let rule = |second_at, expired_at: Option<u64>| {
+        let (mut script, id, ttl_s) = (Script::new(), 7, 5);
+        let grant =
+            script.ok(1, 2, Call::LeaseGrant { id, ttl_s }, 1, Body::LeaseGrant { id, ttl_s });
+        script.ok(
+            3,
+            4,
+            Call::Put(Put { lease: id, ..Put::default() }),
+            2,
+            Body::Put { prev_kv: None },
+        );
+        if let Some(at) = expired_at {
+            script.log(2, grant);
+            script.entry(at, Command::LeaseExpired { id }, None);
+        }
+        let app = |at, client| App {
+            clients: [ClientId(client)].into(),
+            claims: vec![TimedClaim {
+                earliest: us(at),
+                latest: us(at),
+                claim: Claim::Acquire(Holding::default()),
+            }],
+            ..App::default()
+        };
+        (script.history.apps, script.history.ended) =
+            (vec![app(5, 1), app(second_at, 9)], us(20 * S));
+        check(&script.history, Some(&script.internals), &[]).findings.remove(0).rule
+    };
+    assert_eq!([rule(4 * S, None), rule(6 * S, Some(7 * S))], ["two-live-holders"; 2]);
+    assert_eq!([rule(6 * S, None), rule(8 * S, Some(7 * S))], ["two-holders"; 2]);
 }

@@ -240,9 +240,9 @@ impl<'a> Authorization<'a> {
                     report,
                 );
             }
-            Some(NO_USER) if !matches!(&operation.call, Call::Auth(it) if matches!(**it, AuthCall::UserAdd { .. })) =>
-            {
-                // A request that arrives before authentication is enabled is proposed without its user.
+            Some(NO_USER) if !adds_user(&operation.call) => {
+                // A request that arrives before authentication is enabled is proposed without its
+                // user.
                 let holds = |users: &Users| callers.contains(&None) == users.is_enabled;
                 self.verify(
                     Case { from: self.known_by(operation).min(from), ..case },
@@ -387,6 +387,10 @@ impl<'a> Authorization<'a> {
         let by_then = known.partition_point(|(at, _)| *at <= operation.invoked);
         by_then.checked_sub(1).map_or(Time::ZERO, |last| known[last].1)
     }
+}
+
+fn adds_user(call: &Call) -> bool {
+    matches!(call, Call::Auth(it) if matches!(**it, AuthCall::UserAdd { .. }))
 }
 
 /// Whether serving the call proves that a member has applied all previously acknowledged writes.

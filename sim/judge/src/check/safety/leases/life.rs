@@ -53,8 +53,8 @@ pub(super) struct Life<'a> {
 }
 
 impl Life<'_> {
-    /// The latest time at which a request invoked before `sign` can have renewed the lease. A member
-    /// keeps trying a renewal after its client has given up, and resumes it after a fault.
+    /// The latest time at which a request invoked before `sign` can have renewed the lease. A
+    /// member keeps trying a renewal after its client has given up, and resumes it after a fault.
     pub fn last_renewal_before(&self, sign: &Operation, health: &Health<'_>) -> Time {
         let is_earlier = |op: &&&Operation| op.invoked <= sign.invoked && op.id != sign.id;
         let sure = self.renewals.iter().filter(is_earlier).map(|op| op.completed);

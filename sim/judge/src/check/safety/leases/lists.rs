@@ -1,40 +1,48 @@
 //! Infers the end of leases from lease listings. A member may lag, so a lease missing from its
 //! listing has ended only if that process is known to have applied the grant.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use detsim_record::{Body, History, Operation};
 
 use super::life::{End, Life};
+use crate::check::support::ascending::sorted;
 
 /// Adds to each lease the first list that shows its end.
 pub(super) fn add_ends<'a>(history: &'a History, lives: &mut [Life<'a>]) {
     let mut coming = Vec::from_iter(lives);
     coming.sort_by_key(|life| Reverse(life.renewals[0].invoked));
-    // Only leases that were in the last list stay here, so a list costs about its own length.
-    let mut open: Vec<&mut Life<'a>> = Vec::new();
+    // A lease that the last list has shown is looked at again only when a list lacks it.
+    let (mut unlisted, mut listed) = (Vec::new(), BTreeMap::<i64, Vec<&mut Life<'a>>>::new());
+    let mut last = Cow::Borrowed(&[][..]);
     for list in &history.operations {
         let Some(Body::LeaseLeases { ids }) = list.reply().map(|it| &it.body) else { continue };
         let Some(agreed) = last_agreement(history, list) else { continue };
-        open.extend(std::iter::from_fn(|| {
+        unlisted.extend(std::iter::from_fn(|| {
             coming.pop_if(|it| it.renewals[0].invoked <= list.invoked)
         }));
-        let mut ids = ids.clone();
-        ids.sort_unstable();
-        open.retain_mut(|life| {
+        let ids = sorted(ids);
+        unlisted.extend(dropped(&last, &ids).iter().filter_map(|id| listed.remove(id)).flatten());
+        for life in std::mem::take(&mut unlisted).into_iter().filter(|it| list.invoked <= it.until)
+        {
             let grant = life.renewals[0];
-            let is_missing = ids.binary_search(&life.id).is_err()
-                && (grant.id == agreed.id || grant.precedes(agreed))
-                && list.completed <= life.until;
-            if is_missing {
+            if ids.binary_search(&life.id).is_ok() {
+                listed.entry(life.id).or_default().push(life);
+            } else if (grant.id == agreed.id || grant.precedes(agreed))
+                && list.completed <= life.until
+            {
                 life.ends.push(End {
                     operation: list,
                     what: "does not list it",
                     is_definite: false,
                 });
+            } else {
+                unlisted.push(life);
             }
-            !is_missing && list.invoked <= life.until
-        });
+        }
+        last = ids;
     }
 }
 
@@ -48,4 +56,18 @@ fn last_agreement<'a>(history: &'a History, list: &Operation) -> Option<&'a Oper
             && it.reply().is_some()
             && it.precedes(list)
     })
+}
+
+/// The IDs of one ascending list that the next lacks. The lists are long and nearly equal, so equal
+/// halves are skipped.
+fn dropped(last: &[i64], next: &[i64]) -> Vec<i64> {
+    match last {
+        _ if last == next => Vec::new(),
+        [] | [_] => last.iter().copied().filter(|id| next.binary_search(id).is_err()).collect(),
+        _ => {
+            let (low, high) = last.split_at(last.len() / 2);
+            let (below, above) = next.split_at(next.partition_point(|id| *id < high[0]));
+            [dropped(low, below), dropped(high, above)].concat()
+        }
+    }
 }

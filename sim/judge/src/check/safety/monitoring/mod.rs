@@ -5,7 +5,7 @@
 //! that, and must fail the health checks that need a quorum (contract-api.md, sections 8.3 and
 //! 8.5).
 
-mod renewals;
+pub(in crate::check) mod renewals;
 mod tallies;
 #[cfg(test)]
 mod tests;

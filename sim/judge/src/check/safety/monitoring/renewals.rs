@@ -9,7 +9,7 @@ use crate::check::report::{Evidence, Report};
 use crate::check::support::completion::is_client_timeout;
 use crate::check::support::describe;
 
-pub(super) const UNAVAILABLE: &str =
+pub(crate) const UNAVAILABLE: &str =
     "grpc_server_handled_total{grpc_method=LeaseKeepAlive,grpc_code=Unavailable}";
 
 /// Checks a scrape of a process that `began` then, and has had one leader since it was `led`.

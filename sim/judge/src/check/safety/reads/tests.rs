@@ -21,7 +21,7 @@ fn store() -> Script {
 fn rules(script: &Script) -> Vec<String> {
     let outcome = linearizability::check(&script.history, None, 10_000);
     assert!(outcome.timeline.is_some());
-    let report = check(&script.history, outcome.timeline.as_ref());
+    let report = check(&script.history, outcome.timeline.as_ref(), &Floors::of(&script.history));
     report.findings.into_iter().map(|finding| finding.rule).collect()
 }
 

@@ -111,7 +111,8 @@ fn stale(
 }
 
 /// A snapshot that a script has saved is known only by its file, which may come from any member, or
-/// be a copy of its database. So it has what every member had returned well before the script began.
+/// be a copy of its database. So it has what every member had returned well before the script
+/// began.
 fn stale_file(
     history: &History,
     owners: &Owners<'_>,
@@ -145,7 +146,8 @@ fn stale_file(
     report.count(&[Rule::StaleSnapshot], 1);
     if revision < least {
         let text = format!(
-            "the snapshot from {} has revision {revision}, although every member had reported revision {least} before any script began",
+            "the snapshot from {} has revision {revision}, although every member had reported \
+             revision {least} before any script began",
             describe::operation(save)
         );
         report.find(Rule::StaleSnapshot, Evidence::of(&[save]), text);

@@ -430,9 +430,9 @@ impl<'a, 'r> WatchState<'a, 'r> {
         let timeline = self.timeline?;
         let watch = self.watch;
         let owed = |from: i64, to: i64| {
-            timeline.model.changes_between(from, to).iter().filter(|change| {
-                concerns(watch, change) && !timeline.is_uncertain(change.kv.mod_revision)
-            })
+            timeline.model.changes_in(Span::new(&watch.key, &watch.range_end), from, to).filter(
+                |change| concerns(watch, change) && !timeline.is_uncertain(change.kv.mod_revision),
+            )
         };
         if revision <= self.next {
             return None;

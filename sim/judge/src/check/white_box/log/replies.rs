@@ -11,6 +11,7 @@ use detsim_record::{
 };
 
 use crate::check::report::{Evidence, Report};
+use crate::check::support::ascending::sorted;
 use crate::check::support::concurrency::oldest;
 use crate::check::support::describe;
 use crate::check::support::errors::{CORRUPT, bare};
@@ -26,6 +27,8 @@ const DOWNGRADING: &str = "etcdserver: cluster has a downgrade job in progress";
 struct State<'a> {
     model: Model,
     replay: Replay<'a>,
+    /// The IDs of the leases, in ascending order.
+    leases: Vec<i64>,
     /// The entry that is applied next.
     next: Option<&'a Command>,
     /// The minor version of the cluster, and whether a downgrade is enabled. A restore makes them
@@ -61,7 +64,14 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
         return;
     }
     let (model, replay) = (Model::of(history), Replay::new(history, internals));
-    let mut state = State { model, replay, next: None, version: None, is_downgrading: Some(false) };
+    let mut state = State {
+        leases: lease_ids(&model),
+        model,
+        replay,
+        next: None,
+        version: None,
+        is_downgrading: Some(false),
+    };
     let mut open = Vec::new();
     for index in 0.. {
         let next = log.entry(index + 1);
@@ -81,12 +91,25 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
         let Some(entry) = next.filter(|_| coming.len() + open.len() > 0) else { return };
         state.replay.apply(&mut state.model, entry);
         match entry.command {
+            Command::Client(Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id })
+            | Command::LeaseExpired { id } => {
+                match (state.leases.binary_search(&id), state.model.lease(id)) {
+                    (Ok(at), None) => _ = state.leases.remove(at),
+                    (Err(at), Some(_)) => state.leases.insert(at, id),
+                    _ => {}
+                }
+            }
+            Command::Imported(_) => state.leases = lease_ids(&state.model),
             Command::ClusterVersion(minor) => state.version = Some(minor),
             Command::Downgrade(target) => state.is_downgrading = Some(target.is_some()),
             Command::Restored { .. } => (state.version, state.is_downgrading) = (None, None),
             _ => {}
         }
     }
+}
+
+fn lease_ids(model: &Model) -> Vec<i64> {
+    model.leases().map(|it| it.0).collect()
 }
 
 struct Claims<'a> {
@@ -174,11 +197,8 @@ impl<'a> Claims<'a> {
                 }
             }),
             (_, Body::LeaseLeases { ids }) => {
-                let mut ids = ids.clone();
-                ids.sort_unstable();
-                claim(Rule::WrongLeases, local, move |it| {
-                    it.model.leases().map(|it| it.0).eq(ids.iter().copied())
-                })
+                let ids = sorted(ids);
+                claim(Rule::WrongLeases, local, move |it| it.leases == *ids)
             }
             (
                 &Call::LeaseTimeToLive { id, keys: true },
@@ -286,7 +306,7 @@ impl State<'_> {
                 format!("the alarms are [{}]", Vec::from_iter(each).join(", "))
             }
             Call::LeaseLeases => {
-                format!("the leases are {:?}", Vec::from_iter(model.leases().map(|it| it.0)))
+                format!("the leases are {:?}", self.leases)
             }
             Call::LeaseTimeToLive { id, .. } => format!(
                 "the lease has the keys {:?}",

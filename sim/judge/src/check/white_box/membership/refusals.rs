@@ -22,7 +22,14 @@ pub(super) fn check<'a>(
     // A change that only this request can have made does not justify its own refusal.
     let is_alone =
         || seen.0.operations.iter().all(|it| it.id == operation.id || it.call != operation.call);
-    let is_own = |it: &Configuration| matches!(operation.call, Call::MemberRemove { id } if is_alone() && operation.invoked <= it.at && it.change == Some(Change::Remove(id)));
+    let own = if let Call::MemberRemove { id } = operation.call {
+        Some(Change::Remove(id))
+    } else {
+        None
+    };
+    let is_own = |it: &Configuration| {
+        own.is_some() && it.change == own && operation.invoked <= it.at && is_alone()
+    };
     if let Some(states @ [.., last]) = states().split(is_own).next()
         && states.iter().all(|it| holds(seen, operation, text, &it.members) == Some(false))
     {

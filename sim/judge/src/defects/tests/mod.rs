@@ -1,13 +1,14 @@
 //! Tests of the catalog of known etcd defects, and that only findings with evidence are labelled.
 
+mod neighbours;
+
 use detsim_record::{
-    Blob, Body, Call, Command, Compare, ConcurrencyCall, Contender, DeleteRange, FaultEvent,
-    FaultKind, MemberIndex, MembershipChange, Operator, ProcessExit, Put, RaftRole, RaftState,
-    ServerProcess, Target, Txn, TxnOp, Verdict, Watch, WatchMessage,
+    Blob, Body, Call, Compare, ConcurrencyCall, Contender, DeleteRange, FaultEvent, MemberIndex,
+    Operator, ProcessExit, Put, ServerProcess, Target, Txn, TxnOp, Verdict, Watch, WatchMessage,
 };
 
 use super::*;
-use crate::check::script::{Script, begins, ends, follower, us};
+use crate::check::script::{Script, us};
 
 const S: u64 = 1_000_000;
 
@@ -63,63 +64,6 @@ fn a_skipped_entry_explains_one_revision_and_no_older_key() {
     assert_eq!([verdict("b", 2), verdict("old", 3), verdict("old", 4)], [Verdict::Safety; 3]);
 }
 
-#[test]
-fn an_early_expiry_needs_a_leader_that_was_paused_until_it_was_replaced() {
-    let verdict = |paused, resumed| {
-        let mut script = Script::new();
-        let (id, ttl_s) = (7, 5);
-        script.ok(1, 2, Call::LeaseGrant { id, ttl_s }, 1, Body::LeaseGrant { id, ttl_s });
-        script.nemesis_event(S, paused, &[begins(0, FaultKind::Pause, paused)]);
-        script.nemesis_event(resumed, paused, &[ends(0)]);
-        for (at, ttl_s) in [(4 * S, 5), (7 * S, 0)] {
-            script.ok(
-                at,
-                at + 1,
-                Call::LeaseKeepAlive { id },
-                1,
-                Body::LeaseKeepAlive { id, ttl_s },
-            );
-        }
-        let leads = |at, member, term| RaftState {
-            member: MemberIndex(member),
-            term,
-            role: RaftRole::Leader,
-            ..follower(at, 1)
-        };
-        script.internals.raft = vec![leads(0, 1, 1), leads(3 * S, 0, 2)];
-        judged(script, ("3.7.5", "leases", "unfixed")).verdict
-    };
-    assert_eq!(verdict(1, 6 * S), Verdict::Accepted);
-    assert_eq!(verdict(2, 6 * S), Verdict::Safety);
-    assert_eq!(verdict(1, 2 * S), Verdict::Safety);
-}
-
-#[test]
-fn a_stale_read_is_that_of_the_last_voter_only_when_it_takes_over() {
-    let verdict = |voters: &[u64], old_leader, read_at| {
-        let mut script = Script::new();
-        for &member in voters {
-            let change = Some(MembershipChange::AddById { member, is_learner: false });
-            script.entry(0, Command::ConfChange { what: String::new(), change }, None);
-        }
-        script.put(1, 2, "k", "v", 2);
-        script.get(read_at, read_at + 1, "k", None, 1);
-        let leads = |at, member, term| RaftState {
-            member: MemberIndex(member),
-            identity: member as u64 + 1,
-            term,
-            role: RaftRole::Leader,
-            ..follower(at, 1)
-        };
-        script.internals.raft = vec![leads(0, old_leader, 1), leads(3 * S, 0, 2)];
-        judged(script, ("3.7.5", "linearizability", "unfixed")).verdict
-    };
-    assert_eq!(verdict(&[1], 1, 3 * S), Verdict::Accepted);
-    assert_eq!(verdict(&[1, 2], 1, 3 * S), Verdict::Safety);
-    assert_eq!(verdict(&[1], 0, 3 * S), Verdict::Safety);
-    assert_eq!(verdict(&[1], 1, 5 * S), Verdict::Safety);
-}
-
 /// The transaction by which a contender joins the queue of a lock.
 fn enqueue(contender: &Contender) -> Call {
     let (key, operator, target) = (contender.key(), Operator::Equal, Target::Create(0));
@@ -165,17 +109,6 @@ fn a_second_holder_is_known_only_if_its_turn_had_come_and_its_key_was_created_ag
 }
 
 #[test]
-fn a_renewal_that_fails_as_unknown_is_a_finding_and_a_known_defect() {
-    let verdict = |accepted| {
-        let mut script = Script::new();
-        let renewal = script.invoke(1, Call::LeaseKeepAlive { id: 7 });
-        script.fail(renewal, 2, "rpc error: code = Unknown desc = not a primary lessor");
-        judged(script, ("3.7.5", "headers", accepted)).verdict
-    };
-    assert_eq!([verdict("21671"), verdict("15247")], [Verdict::Accepted, Verdict::Safety]);
-}
-
-#[test]
 fn many_accepted_findings_hide_no_other_of_their_rule() {
     let verdict = |last_start| {
         let mut script = Script::new();
@@ -214,7 +147,7 @@ fn the_guide_has_the_table() {
         Some(fixed) => format!("{} to 3.{}.{}", it.first, it.first.minor, fixed - 1),
         None => format!("3.{}", it.first.minor),
     };
-    let guide = include_str!("../../../../docs/real-etcd.md");
+    let guide = include_str!("../../../../../docs/real-etcd.md");
     for Defect { name, what, releases, fix, .. } in DEFECTS {
         let what = what.split(" (etcd-io").next().unwrap();
         let releases = releases.iter().map(span).collect::<Vec<_>>().join(", ");

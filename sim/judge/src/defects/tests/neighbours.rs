@@ -1,0 +1,453 @@
+//! For each defect that sweeps accept: a wrong answer that it explains, and neighbouring ones that
+//! must fail.
+
+use detsim_record::{
+    Blob, Body, Call, Command, Event, ExitCause, FaultEvent, FaultKind, KeyValue, MemberEntry,
+    MemberIndex, MembershipChange, Metrics, OpId, ProcessExit, Put, RaftRole, RaftState, Range,
+    RangeReply, Txn, TxnOp, Verdict, Watch, WatchMessage,
+};
+
+use super::{S, judged};
+use crate::check::script::{Script, begins, ends, follower, found_one, kv, put, us};
+use crate::defects::{DEFECTS, Symptoms};
+use crate::model::Refusal;
+
+/// Requires that the first script shows this defect, and that it explains none of the others.
+#[track_caller]
+fn only_first<const N: usize>(
+    defect: &str,
+    (version, checker): (&str, &str),
+    scripts: [Script; N],
+) {
+    for (position, script) in scripts.into_iter().enumerate() {
+        let run = judged(script, (version, checker, "unfixed"));
+        let is_right = match position {
+            0 => {
+                run.verdict == Verdict::Accepted && run.labels.iter().all(|it| it.defect == defect)
+            }
+            _ => run.verdict > Verdict::Undecided,
+        };
+        assert!(
+            is_right,
+            "script {position} is {:?}: {:?} {:?}",
+            run.verdict, run.findings, run.labels
+        );
+    }
+}
+
+#[test]
+fn every_defect_that_sweeps_accept_is_tested() {
+    // The first is tested with the queue of a lock. The second is labelled only where a scenario
+    // reproduces it, and is then never accepted.
+    let elsewhere = ["requeued-lock", "snapshot-rename"];
+    let unfixed = DEFECTS.iter().filter(|it| it.releases.iter().any(|it| it.fixed.is_none()));
+    for name in unfixed.filter(|it| !matches!(it.symptoms, Symptoms::Rules([]))).map(|it| it.name) {
+        assert!(
+            elsewhere.contains(&name)
+                || include_str!("neighbours.rs").contains(&format!("{name:?},")),
+            "{name}"
+        );
+    }
+}
+
+fn leads(at: u64, member: usize, term: u64) -> RaftState {
+    RaftState {
+        member: MemberIndex(member),
+        identity: member as u64 + 1,
+        term,
+        role: RaftRole::Leader,
+        ..follower(at, 1)
+    }
+}
+
+fn with_lease(ttl_s: i64) -> Script {
+    let mut script = Script::new();
+    script.ok(1, 2, Call::LeaseGrant { id: 7, ttl_s }, 1, Body::LeaseGrant { id: 7, ttl_s });
+    script
+}
+
+#[test]
+fn a_leader_revokes_when_it_wakes_up_and_since_its_guard_not_after_a_hang() {
+    let script = |kind, member, resumed, lost: u64| {
+        let mut script = with_lease(5);
+        script.nemesis_event(S, member, &[begins(0, kind, member)]);
+        script.nemesis_event(resumed, member, &[ends(0)]);
+        for (at, ttl_s) in [(lost - 3 * S, 5), (lost, 0)] {
+            script.ok(
+                at,
+                at + 1,
+                Call::LeaseKeepAlive { id: 7 },
+                1,
+                Body::LeaseKeepAlive { id: 7, ttl_s },
+            );
+        }
+        script.internals.raft = vec![leads(0, 1, 1), leads(3 * S, 0, 2)];
+        script
+    };
+    let (paused, hung) = (
+        |member, resumed, lost| script(FaultKind::Pause, member, resumed, lost),
+        || script(FaultKind::Hang, 1, 6 * S, 7 * S),
+    );
+    let scripts = [
+        paused(1, 6 * S, 7 * S),
+        paused(2, 6 * S, 7 * S),
+        paused(1, 2 * S, 7 * S),
+        paused(1, 3 * S + 1, 7 * S),
+        paused(1, 6 * S, 20 * S),
+        hung(),
+    ];
+    only_first("15247", ("3.7.5", "leases"), scripts);
+    only_first("15247", ("3.5.12", "leases"), [hung()]);
+}
+
+#[test]
+fn only_a_leader_that_has_just_begun_may_deny_a_lease() {
+    let script = |restarted, asked, has_served: bool| {
+        let mut script = with_lease(600);
+        script.nemesis_event(restarted, 0, &[FaultEvent::Started(MemberIndex(0))]);
+        if has_served {
+            script.put(asked - 2, asked - 1, "k", "v", 2);
+        }
+        let gone = Body::LeaseTimeToLive { id: 7, ttl_s: -1, granted_ttl_s: 0, keys: Vec::new() };
+        script.ok(asked, asked + 1, Call::LeaseTimeToLive { id: 7, keys: false }, 1, gone);
+        script.internals.raft = vec![leads(0, 0, 2)];
+        script
+    };
+    only_first(
+        "grant-unseen",
+        ("3.7.5", "leases"),
+        [
+            script(20 * S, 21 * S, false),
+            script(20 * S, 21 * S, true),
+            script(20 * S, 40 * S, false),
+            script(20 * S, 19 * S, false),
+        ],
+    );
+}
+
+#[test]
+fn one_error_of_a_renewal_may_have_a_wrong_code() {
+    let script = |call, text| {
+        let mut script = Script::new();
+        let op = script.invoke(1, call);
+        script.fail(op, 2, &format!("rpc error: code = Unknown desc = {text}"));
+        script
+    };
+    let (renewal, text) = (|| Call::LeaseKeepAlive { id: 7 }, "not a primary lessor");
+    only_first(
+        "21671",
+        ("3.7.5", "headers"),
+        [
+            script(renewal(), text),
+            script(put("k", "v"), text),
+            script(renewal(), Refusal::LeaseNotFound.text()),
+        ],
+    );
+}
+
+#[test]
+fn a_cancelled_renewal_is_miscounted_once() {
+    let script = |unavailable| {
+        let mut script = Script::new();
+        let renewal = script.invoke(2 * S, Call::LeaseKeepAlive { id: 7 });
+        script.unknown(renewal, 3 * S);
+        let series = "grpc_server_handled_total{grpc_code=Unavailable,grpc_method=LeaseKeepAlive}";
+        let gauges =
+            [("etcd_server_has_leader".to_owned(), 1), ("etcd_server_is_leader".to_owned(), 0)]
+                .into();
+        let metrics = Metrics {
+            counters: [(series.to_owned(), unavailable)].into(),
+            gauges,
+            ..Metrics::default()
+        };
+        script.ok(
+            4 * S,
+            5 * S,
+            Call::Http { path: "/metrics".to_owned() },
+            0,
+            Body::Metrics(Box::new(metrics)),
+        );
+        (script.internals.raft, script.internals.is_inferred) = (vec![follower(1, 2)], true);
+        script
+    };
+    only_first("13632", ("3.6.18", "monitoring"), [script(1), script(2)]);
+}
+
+fn change(script: &mut Script, change: MembershipChange) {
+    script.entry(0, Command::ConfChange { what: String::new(), change: Some(change) }, None);
+}
+
+#[test]
+fn the_last_voter_misses_only_what_followed_the_removal_and_only_as_it_takes_over() {
+    let script = |voters: &[u64], old_leader, removed, read_at| {
+        let mut script = Script::new();
+        for &member in voters {
+            change(&mut script, MembershipChange::AddById { member, is_learner: false });
+        }
+        script.put(1, 3, "k", "v", 2);
+        script.invoke(removed, Call::MemberRemove { id: 2 });
+        script.get(read_at, read_at + 1, "k", None, 1);
+        script.internals.raft = vec![leads(0, old_leader, 1), leads(3 * S, 0, 2)];
+        script
+    };
+    only_first(
+        "last-voter",
+        ("3.7.5", "linearizability"),
+        [
+            script(&[1], 1, 2, 3 * S),
+            script(&[1], 1, 4, 3 * S),
+            script(&[1, 2], 1, 2, 3 * S),
+            script(&[1], 0, 2, 3 * S),
+            script(&[1], 1, 2, 5 * S),
+        ],
+    );
+}
+
+#[test]
+fn a_refused_update_explains_only_its_urls_and_only_after_a_restart() {
+    let script = |restarted, url: &str, is_learner| {
+        let mut script = Script::new();
+        let entry = |url: &str| MemberEntry {
+            id: 1,
+            peer_urls: vec![url.to_owned()],
+            ..MemberEntry::default()
+        };
+        change(&mut script, MembershipChange::Add(entry("old")));
+        let update =
+            script.invoke(1, Call::MemberUpdate { id: 1, peer_urls: vec!["new".to_owned()] });
+        script.fail(update, 2, "refused");
+        script.nemesis_event(3, restarted, &[FaultEvent::Started(MemberIndex(restarted))]);
+        let members = vec![MemberEntry { is_learner, ..entry(url) }];
+        script.ok(
+            4,
+            5,
+            Call::MemberList { linearizable: true },
+            0,
+            Body::Members { added: None, members },
+        );
+        script
+    };
+    only_first(
+        "refused-update",
+        ("3.7.5", "membership"),
+        [
+            script(0, "new", false),
+            script(1, "new", false),
+            script(0, "other", false),
+            script(0, "new", true),
+        ],
+    );
+}
+
+#[test]
+fn a_range_of_keys_only_lacks_nothing_but_leases() {
+    let script = |keys_only, found: KeyValue| {
+        let (mut script, key) = (with_lease(600), Blob::text("k"));
+        script.ok(
+            3,
+            4,
+            Call::Put(Put { key: key.clone(), lease: 7, ..Put::default() }),
+            2,
+            Body::Put { prev_kv: None },
+        );
+        script.ok(
+            5,
+            6,
+            Call::Range(Range { key, keys_only, ..Range::default() }),
+            2,
+            found_one(Some(found)),
+        );
+        script
+    };
+    let pair = |version, lease| KeyValue { lease, ..kv("k", "", 2, 2, version) };
+    only_first(
+        "22209",
+        ("3.7.5", "linearizability"),
+        [
+            script(true, pair(1, 0)),
+            script(false, pair(1, 0)),
+            script(true, pair(2, 0)),
+            script(true, pair(1, 8)),
+        ],
+    );
+}
+
+#[test]
+fn a_stream_mixes_only_revisions_that_were_written_meanwhile() {
+    let script = |revision, written_at, value| {
+        let mut script = Script::new();
+        let mut kvs = Vec::from_iter((0..11).map(|it| {
+            script.put(2 * it as u64, 2 * it as u64 + 1, &format!("k{it:x}"), "a", it + 2);
+            kv(&format!("k{it:x}"), "a", it + 2, it + 2, 1)
+        }));
+        kvs[0].value = Blob::text(value);
+        script.put(written_at, written_at + 5, "k0", "b", 13);
+        let range = Range {
+            key: Blob::text("k"),
+            range_end: Blob::text("l"),
+            revision,
+            streamed: true,
+            ..Range::default()
+        };
+        script.ok(
+            50,
+            60,
+            Call::Range(range),
+            13,
+            Body::Range(RangeReply { kvs, more: false, count: 11 }),
+        );
+        script
+    };
+    only_first(
+        "unpinned-stream",
+        ("3.7.5", "linearizability"),
+        [script(-1, 49, "a"), script(0, 49, "a"), script(-1, 30, "a"), script(-1, 49, "made up")],
+    );
+}
+
+#[test]
+fn peers_are_one_revision_ahead_for_a_refused_transaction() {
+    let script = |refused_by, ahead| {
+        let mut script = Script::new();
+        let (key, revision) = (Blob::text("k"), 99);
+        let success = vec![
+            TxnOp::Put(Put { key: key.clone(), ..Put::default() }),
+            TxnOp::Range(Range { key, revision, ..Range::default() }),
+        ];
+        let txn =
+            script.invoke_at(refused_by, 1, Call::Txn(Box::new(Txn { success, ..Txn::default() })));
+        script.fail(txn, 2, Refusal::FutureRevision.text());
+        let read = script.invoke_at(1, 3, crate::check::script::get("k"));
+        script.answer(read, 4, ahead, found_one(Some(kv("k", "", ahead, ahead, 1))));
+        script.get(5, 6, "k", None, 1);
+        script
+    };
+    only_first("18667", ("3.6.18", "linearizability"), [script(0, 2), script(2, 2), script(0, 3)]);
+}
+
+/// A key is put at revision 2, and a watch of it is created at 10 µs.
+fn watching(watch: Watch) -> (Script, OpId) {
+    let mut script = Script::new();
+    script.put(1, 2, "k", "a", 2);
+    let op = script.invoke(3, Call::Watch(Watch { key: Blob::text("k"), ..watch }));
+    script.watched(op, 10, WatchMessage { revision: 2, created: true, ..WatchMessage::default() });
+    (script, op)
+}
+
+#[test]
+fn only_writes_from_before_a_confirmation_lack_previous_values() {
+    let script = |written, prev_kv| {
+        let (mut script, op) = watching(Watch { prev_kv: true, ..Watch::default() });
+        script.put(written, 20, "k", "b", 3);
+        let events = vec![Event { is_delete: false, kv: kv("k", "b", 2, 3, 2), prev_kv }];
+        script.watched(op, 21, WatchMessage { revision: 3, events, ..WatchMessage::default() });
+        script
+    };
+    only_first(
+        "previous",
+        ("3.7.5", "watch"),
+        [script(5, None), script(11, None), script(5, Some(kv("k", "c", 2, 2, 1)))],
+    );
+}
+
+#[test]
+fn progress_overtakes_only_the_first_events_on_a_stream_that_asks_for_it() {
+    let script = |stream, request_progress_ms, revision| {
+        let (mut script, op) =
+            watching(Watch { start_revision: 2, stream, request_progress_ms, ..Watch::default() });
+        script.put(11, 12, "k", "b", 3);
+        script.watched(
+            op,
+            20,
+            WatchMessage { revision, progress: true, ..WatchMessage::default() },
+        );
+        script
+    };
+    only_first(
+        "overtaken-progress",
+        ("3.7.5", "watch"),
+        [script(1, 100, 2), script(0, 100, 2), script(1, 0, 2), script(1, 100, 3)],
+    );
+}
+
+#[test]
+fn a_quiet_watch_is_cancelled_as_its_own_member_installs_a_snapshot() {
+    let script = |member, at, compact_revision| {
+        let (mut script, op) = watching(Watch::default());
+        script.ok(11, 12, Call::Compact { revision: 2, physical: false }, 2, Body::Compact);
+        (script.internals.installs, script.internals.is_inferred) =
+            (vec![(MemberIndex(member), us(S))], true);
+        script.watched(
+            op,
+            at,
+            WatchMessage { canceled: true, compact_revision, ..WatchMessage::default() },
+        );
+        script
+    };
+    only_first(
+        "quiet-watch",
+        ("3.7.5", "watch"),
+        [script(0, S, 2), script(1, S, 2), script(0, 3 * S, 2), script(0, S, 1)],
+    );
+}
+
+#[test]
+fn only_a_negative_start_need_not_be_refused() {
+    let script = |start_revision, end| {
+        watching(Watch { start_revision, range_end: Blob::text(end), ..Watch::default() }).0
+    };
+    only_first("20707", ("3.4.40", "watch"), [script(-1, ""), script(0, "a")]);
+}
+
+#[test]
+fn an_exit_needs_its_message_and_its_cause() {
+    let exit = |reason: &str, causes: &[ExitCause], call, role| {
+        let mut script = Script::new();
+        script.invoke(1, call);
+        let (reason, causes) = (reason.to_owned(), causes.to_vec());
+        script.history.exits.push(ProcessExit {
+            at: us(5),
+            code: 2,
+            reason,
+            causes,
+            ..ProcessExit::default()
+        });
+        script.internals.raft = vec![RaftState { role, ..follower(1, 1) }];
+        script
+    };
+    let after = |reason, call| exit(reason, &[], call, RaftRole::Follower);
+    let (lost, removal) =
+        ("failed to find local ID in cluster members", || Call::MemberRemove { id: 1 });
+    only_first(
+        "removed",
+        ("3.7.5", "process"),
+        [after(lost, removal()), after(lost, Call::Status), after("index out of range", removal())],
+    );
+    let asserts = |own, role| {
+        exit(
+            &format!("consistent_index({own}) isn't equal to snapshot index (5)"),
+            &[],
+            Call::Status,
+            role,
+        )
+    };
+    only_first(
+        "snapshot-assertion",
+        ("3.7.5", "process"),
+        [
+            asserts(6, RaftRole::Leader),
+            asserts(4, RaftRole::Leader),
+            asserts(6, RaftRole::Follower),
+        ],
+    );
+    let reads = |reason, causes| exit(reason, causes, Call::Status, RaftRole::Follower);
+    only_first(
+        "unread-meta",
+        ("3.4.40", "process"),
+        [
+            reads("invalid database", &[ExitCause::IoError]),
+            reads("invalid database", &[]),
+            reads("out of range", &[ExitCause::IoError]),
+        ],
+    );
+}

@@ -1,0 +1,121 @@
+//! Answers the ranges by which the contenders for a lock find its owner or their predecessor.
+//! Sorting all contenders for each of them would take quadratic time.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::{Blob, Range, RangeReply, SortOrder, SortTarget};
+
+use super::store::Store;
+use super::{Span, range};
+
+/// A span with fewer keys is sorted for each request.
+const KEYS_MIN: usize = 32;
+
+/// The long queues that ranges have asked for, by `key` and `range_end`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Queues(RefCell<BTreeMap<(Blob, Blob), Queue>>);
+
+/// The live keys of a span after so many changes of the store.
+#[derive(Clone, Debug, Default)]
+struct Queue {
+    changes: usize,
+    created: BTreeMap<Blob, i64>,
+    order: BTreeSet<(i64, Blob)>,
+}
+
+impl Queues {
+    /// The reply to a range of the live keys, if it asks for one end of a long queue.
+    pub fn reply(&self, range: &Range, store: &Store) -> Option<RangeReply> {
+        let span = Span::new(&range.key, &range.range_end);
+        let is_of_queue = range.sort_target == SortTarget::Create
+            && range.sort_order != SortOrder::None
+            && range.limit == 1
+            && [range.min_create_revision, range.min_mod_revision, range.max_mod_revision]
+                == [0; 3];
+        if !is_of_queue || store.range(span).nth(KEYS_MIN).is_none() {
+            return None;
+        }
+        let mut all = self.0.borrow_mut();
+        let queue = all.entry((range.key.clone(), range.range_end.clone())).or_insert_with(|| {
+            let mut queue = Queue { changes: store.changes().len(), ..Queue::default() };
+            store.range(span).for_each(|kv| queue.set(&kv.key, Some(kv.create_revision)));
+            queue
+        });
+        for change in store.changes()[queue.changes..].iter().filter(|it| span.holds(&it.kv.key)) {
+            queue.set(&change.kv.key, (!change.is_delete).then_some(change.kv.create_revision));
+        }
+        queue.changes = store.changes().len();
+        let end = match range.max_create_revision {
+            0 => i64::MAX,
+            last => last.saturating_add(1),
+        };
+        let all = queue.order.range(..(end, Blob::default()));
+        // The second key decides `more`.
+        let ends: BTreeSet<&Blob> =
+            all.clone().take(2).chain(all.rev().take(2)).map(|it| &it.1).collect();
+        let kvs = ends.into_iter().filter_map(|key| Some(store.last(store.find(key)?)));
+        Some(RangeReply { count: queue.order.len() as i64, ..range::reply(range, kvs) })
+    }
+
+    /// Forgets the queues that include changes which were undone.
+    pub fn truncate(&mut self, changes: usize) {
+        self.0.get_mut().retain(|_, queue| queue.changes <= changes);
+    }
+}
+
+impl Queue {
+    fn set(&mut self, key: &Blob, created: Option<i64>) {
+        if let Some(before) = self.created.remove(key) {
+            self.order.remove(&(before, key.clone()));
+        }
+        if let Some(created) = created {
+            self.created.insert(key.clone(), created);
+            self.order.insert((created, key.clone()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_answers_as_sorting_does() {
+        let (mut store, mut queues, mut answered) = (Store::default(), Queues::default(), 0);
+        for revision in 2..400 {
+            let key = Blob::text(&format!("q/{}", revision * 37 % 101));
+            match store.find(&key) {
+                Some(_) if revision % 3 == 0 => store.delete(&key, revision),
+                found => store.put((&key, found), Blob::default(), 0, revision),
+            }
+            for (sort_order, max_create_revision) in [
+                (SortOrder::Ascend, 0),
+                (SortOrder::Descend, revision / 2),
+                (SortOrder::Descend, 2),
+            ] {
+                let (key, range_end) = (Blob::text("q/"), Blob::text("q/9"));
+                let range = Range {
+                    key,
+                    range_end,
+                    limit: 1,
+                    sort_order,
+                    sort_target: SortTarget::Create,
+                    max_create_revision,
+                    ..Range::default()
+                };
+                let Some(reply) = queues.reply(&range, &store) else { continue };
+                assert_eq!(
+                    reply,
+                    range::reply(&range, store.range(Span::new(&range.key, &range.range_end)))
+                );
+                answered += 1;
+            }
+            if revision % 50 == 0 {
+                store.undo();
+                queues.truncate(store.changes().len());
+            }
+        }
+        assert!(answered > 900);
+    }
+}

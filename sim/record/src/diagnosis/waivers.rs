@@ -1,0 +1,30 @@
+//! Says which event has waived which obligations.
+
+use crate::{CheckReport, History, RunRecord, Time, Waived, words};
+
+impl RunRecord {
+    /// A line for each event that has waived obligations of a rule, in the order of the events.
+    pub fn waivers(&self) -> Vec<String> {
+        let all =
+            self.checks.iter().flat_map(|check| check.waived.iter().map(move |it| (check, it)));
+        let mut all = Vec::from_iter(all);
+        all.sort_by_key(|(_, waived)| waived.since);
+        let line = |(check, waived): (&CheckReport, &Waived)| {
+            let Waived { rule, exemption, since, count } = waived;
+            let (event, at) = (event_at(&self.history, *since), words::duration(since.0));
+            format!("{count} of {}/{rule} as {exemption}, for {event} at {at}", check.checker)
+        };
+        all.into_iter().map(line).collect()
+    }
+}
+
+/// Describes what happened at exactly this time: nemesis events, or else a request.
+fn event_at(history: &History, at: Time) -> String {
+    let events = history.nemesis_events.iter().filter(|it| it.at == at);
+    let events = Vec::from_iter(events.map(|it| format!("`{}`", it.what)));
+    if !events.is_empty() {
+        return words::and(events);
+    }
+    let request = history.operations.iter().find(|it| it.invoked == at || it.completed == at);
+    request.map_or("a change of raft state".to_owned(), |it| format!("op {}", it.id.0))
+}

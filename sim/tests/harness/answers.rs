@@ -214,3 +214,19 @@ fn the_guide_has_every_cause_of_unknown_answers() {
         assert!(include_str!("../../judge/README.md").contains(&row), "{row}");
     }
 }
+
+#[test]
+fn a_timeout_long_before_the_deadline_is_not_the_clients() {
+    is_found("put k a\nwait 1s\nget k", "not-serving", |it| {
+        last(it).outcome = Some(Outcome::Fail("context deadline exceeded".to_owned()))
+    });
+}
+
+#[test]
+fn a_healthy_majority_must_elect_a_leader_while_a_member_is_down() {
+    let text = "cluster n1 n2 n3\nstart all\nput k a\nwait 1s\nkill leader\nwait 40s\nget k via=leader\nwait 1s\npause leader\ncheck recovery\n";
+    let mut run = simulate(text, 1);
+    let killed = run.history.facts().processes.downtimes[0].from;
+    run.internals.raft.retain(|it| it.at <= killed);
+    assert_eq!(judged(&run, fails("no leader"))[0].signature, "recovery/not-serving");
+}

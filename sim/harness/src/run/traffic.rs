@@ -591,6 +591,8 @@ fn invoke(
     let id = context.history.next_op();
     let earlier = client_table.pending.insert(id, owner);
     assert!(earlier.is_none(), "each operation has its own ID");
+    let shortest = context.history.shortest_timeout_ms.get_or_insert(u64::MAX);
+    *shortest = (timeout.as_millis() as u64).min(*shortest);
     let invoked = context.world.now();
     context.world.invoke(id, member, &call, timeout);
     context.history.invoke(client, member, call, invoked)

@@ -144,7 +144,7 @@ impl Bounds {
         Bounds {
             settings: history.settings.clone(),
             database_bytes: measured.map(|sample| sample.database_bytes).max().unwrap_or(bytes),
-            written_bytes: bytes + (history.operations.len() as u64 + 1) * COPIED_BYTES,
+            written_bytes: bytes + (rows + leases + compactions + 2) * COPIED_BYTES,
             bulk_bytes,
             is_profiled: history.processes.iter().any(|it| {
                 it.flag("enable-pprof").is_some() || it.flag("log-level") == Some("debug")

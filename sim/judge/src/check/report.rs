@@ -79,7 +79,9 @@ impl Report {
         let what = what.into();
         self.report.undecided = true;
         self.report.unknown.entry(cause.name().to_owned()).or_insert_with(|| what.clone());
-        self.report.not_checked.push(what);
+        if self.report.not_checked.last() != Some(&what) {
+            self.report.not_checked.push(what);
+        }
     }
 
     /// Records something that fails no run, but is shown in its summary.

@@ -326,6 +326,9 @@ pub struct History {
     /// effect. Only the judge sets it, in the history of a single cluster.
     #[serde(skip)]
     pub origin: Option<Restored>,
+    /// The shortest timeout of any request of the harness's own clients.
+    #[serde(default)]
+    pub shortest_timeout_ms: Option<u64>,
     /// The key prefixes under which workloads keep append-only lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lists: Vec<String>,

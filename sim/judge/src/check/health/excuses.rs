@@ -13,7 +13,7 @@ use detsim_record::{
     Call, Exemption, FaultKind, History, MemberIndex, Operation, PerMember, Time, Waiver,
 };
 
-use super::{Health, Scope, Window};
+use super::{Health, Scope, Span, Window};
 use crate::check::bounds::{OVERLOAD_BYTES, OVERLOAD_REQUESTS, REDIAL, TIMER_DELAY};
 use crate::check::support::steps::payloads;
 
@@ -33,8 +33,13 @@ struct Excuse {
     waiver: Waiver,
 }
 
-/// One member's excuses for each of [`Needs`]. Their beginnings and their ends ascend.
-pub(super) struct Excuses([Vec<Excuse>; 2]);
+/// One member's excuses. In each list, the beginnings and the ends ascend.
+pub(super) struct Excuses {
+    /// For each of [`Needs`].
+    faults: [Vec<Excuse>; 2],
+    /// These only make the member slow, and count where a quorum is needed.
+    overloads: Vec<Excuse>,
+}
 
 impl Health<'_> {
     /// Why a member was not healthy at some time in `from..=to`; `None` if it was.
@@ -44,7 +49,8 @@ impl Health<'_> {
         needs: Needs,
         (from, to): (Time, Time),
     ) -> Option<Waiver> {
-        self.excuses(member, needs, from).first().filter(|it| it.from <= to).map(|it| it.waiver)
+        let first = |all| since(all, from).first().filter(|it| it.from <= to).map(|it| it.waiver);
+        self.excuses(member, needs).into_iter().find_map(first)
     }
 
     /// The end of the first stretch of this length, from a time on, in which a member is healthy.
@@ -55,17 +61,30 @@ impl Health<'_> {
         needs: Needs,
         (mut from, length): (Time, Duration),
     ) -> Time {
-        for excuse in self.excuses(member, needs, from) {
-            if from.after(length) < excuse.from {
+        let [faults, overloads] = self.excuses(member, needs);
+        // A fault restarts the stretch, but overload only lengthens it.
+        let end = |from: Time| {
+            let (mut end, mut counted) = (from.after(length), from);
+            for overload in since(overloads, from) {
+                if end < overload.from {
+                    break;
+                }
+                (end, counted) =
+                    (end.after(overload.until.since(overload.from.max(counted))), overload.until);
+            }
+            end
+        };
+        for excuse in since(faults, from) {
+            if end(from) < excuse.from {
                 break;
             }
             from = excuse.until;
         }
-        from.after(length)
+        end(from)
     }
 
-    /// Why the shared stream that a watch has joined may have been dead: its member has not been
-    /// healthy all the time since the stream's last response.
+    /// Why the shared stream that a watch has joined may have been dead: its member was down, or
+    /// its link had a fault, since the stream's last response.
     pub(in crate::check) fn dead_stream(&self, watch: &Operation) -> Option<Waiver> {
         let History { operations, watched, .. } = self.history;
         let stream = |it: &Operation| match &it.call {
@@ -78,40 +97,51 @@ impl Health<'_> {
             earlier.iter().rfind(|it| stream(&operations[it.op.0 as usize]) == own).map(|it| it.at);
         let since =
             last.or_else(|| Some(operations.iter().find(|it| stream(it) == own)?.invoked))?;
-        self.excuse(watch.member, Needs::Member, (since, watch.invoked))
+        let breaks = |it: &&Window| {
+            it.disconnects(watch.member) || it.scope == Scope::link(Some(watch.member), None)
+        };
+        self.during(since, watch.invoked)
+            .find(breaks)
             .filter(|_| since <= watch.invoked)
+            .map(Window::waiver)
     }
 
-    /// A member's excuses that have not ended before a time.
-    fn excuses(&self, member: MemberIndex, needs: Needs, from: Time) -> &[Excuse] {
+    /// A member's excuses for faults, and for overload.
+    fn excuses(&self, member: MemberIndex, needs: Needs) -> [&[Excuse]; 2] {
         let all = self.excuses.get_or_init(|| {
             let causes = causes(self);
             self.history.members.indices().map(|it| Excuses::of(self, it, &causes)).collect()
         });
-        let own = all.at(member).map_or(&[][..], |it| &it.0[needs as usize]);
-        &own[own.partition_point(|it| it.until < from)..]
+        let Some(Excuses { faults, overloads }) = all.at(member) else { return [&[], &[]] };
+        [&faults[needs as usize], if needs == Needs::Quorum { overloads } else { &[] }]
     }
+}
+
+/// The excuses that have not ended before a time.
+fn since(all: &[Excuse], from: Time) -> &[Excuse] {
+    &all[all.partition_point(|it| it.until < from)..]
 }
 
 impl Excuses {
     fn of(health: &Health<'_>, member: MemberIndex, causes: &[Window]) -> Excuses {
         let served = Served::by(health.history, member);
         let scopes = [Scope::Member(member), Scope::link(Some(member), None)];
-        let own = causes
-            .iter()
-            .filter(|it| scopes.contains(&it.scope) || it.exemption == Exemption::Overload);
-        let own =
-            own.map(|it| served.excuse(health, it.waiver(), (noticeable(health, it), it.until)));
-        let own = Vec::from_iter(own);
+        let excuse =
+            |it: &Window| served.excuse(health, it.waiver(), (noticeable(health, it), it.until));
+        let own = Vec::from_iter(causes.iter().filter(|it| scopes.contains(&it.scope)).map(excuse));
+        let overloads =
+            causes.iter().filter(|it| it.exemption == Exemption::Overload).map(excuse).collect();
         let others = match health.knows_voters() && !health.leaderships.is_empty() {
             true => without_leader(health, member, causes, &served),
             false => during_any_fault(health, causes, &served),
         };
-        Excuses([own.clone(), [own, others].concat()].map(|mut all| {
-            all.sort_by_key(|it| it.from);
-            all.dedup_by(|next, last| next.until <= last.until);
-            all
-        }))
+        let [own, all, overloads] =
+            [own.clone(), [own, others].concat(), overloads].map(|mut all| {
+                all.sort_by_key(|it| it.from);
+                all.dedup_by(|next, last| next.until <= last.until);
+                all
+            });
+        Excuses { faults: [own, all], overloads }
     }
 }
 
@@ -142,7 +172,7 @@ impl Served {
             // A new member that is ready has nothing to catch up with.
             (Exemption::Starting, Some(_)) => Duration::ZERO,
             (_, Some(_)) => health.bounds.catch_up(),
-            (_, None) => health.history.recovery_within(until).max(health.bounds.catch_up()),
+            (_, None) => recovery(health, until),
         };
         // The next request may be sent at the very time of the answer.
         let served = self.after(until).before(Duration::from_nanos(1));
@@ -160,9 +190,54 @@ fn noticeable(health: &Health<'_>, cause: &Window) -> Time {
     if health.internals.is_some() { cause.from } else { cause.from.before(TIMER_DELAY) }
 }
 
-/// Whether a window is that of a host on which no member ever served.
-fn is_spare(window: &Window) -> bool {
-    (window.exemption, window.until) == (Exemption::Starting, Time::NEVER)
+/// Whether a cause can bring about an election in `from..=to`. A member that stays down cannot.
+fn can_depose(cause: &Window, (from, to): (Time, Time)) -> bool {
+    let is_recent = |at| (from..=to).contains(&at);
+    match cause.exemption {
+        Exemption::Starting | Exemption::MemberDown => {
+            is_recent(cause.from) || is_recent(cause.until)
+        }
+        _ => cause.from <= to && from <= cause.until,
+    }
+}
+
+/// The part of a span without a leader in which one should long have been elected: nothing has
+/// happened for twice the time that recovery may take, and only a minority is down.
+fn overdue(health: &Health<'_>, causes: &[Window], span: &Span) -> Option<(Time, Time)> {
+    let History { processes, ended, .. } = health.history;
+    let changes = causes
+        .iter()
+        .flat_map(|it| [it.from, it.until])
+        .chain(health.history.facts().disturbances());
+    let mut changes = Vec::from_iter(
+        changes
+            .chain([span.since, span.until.min(*ended)])
+            .filter(|at| (span.since..=span.until.min(*ended)).contains(at)),
+    );
+    changes.sort_unstable();
+    // Other data, flags or members may keep a quorum from forming.
+    let is_plain = || {
+        health.history.facts().processes.data_changes.is_empty()
+            && causes.iter().all(|it| it.exemption != Exemption::MembershipChange)
+            && processes.iter().all(|it| {
+                processes.iter().all(|other| it.member != other.member || it.flags == other.flags)
+            })
+    };
+    changes.windows(2).find_map(|pair| {
+        let due = pair[0].after(recovery(health, pair[0]) * 2);
+        let mut active = causes.iter().filter(|it| (it.from..=it.until).contains(&due));
+        let voters = health.configurations.iter().map(|it| it.voters.len()).max()?;
+        (due < pair[1]
+            && active.clone().count() * 2 < voters
+            && active.all(|it| it.exemption == Exemption::MemberDown)
+            && is_plain())
+        .then_some((due, pair[1]))
+    })
+}
+
+/// How long the cluster may take to recover from a cause.
+fn recovery(health: &Health<'_>, at: Time) -> Duration {
+    health.history.recovery_within(at).max(health.bounds.catch_up())
 }
 
 /// The times in which a member had no working leader, if they began soon after a cause.
@@ -172,10 +247,8 @@ fn without_leader(
     causes: &[Window],
     served: &Served,
 ) -> Vec<Excuse> {
-    let cause_at = |at: Time| {
-        let since = at.before(health.history.recovery_within(at).max(health.bounds.catch_up()));
-        causes.iter().rfind(|it| it.from <= at && since <= it.until && !is_spare(it))
-    };
+    let cause_at =
+        |at: Time| causes.iter().rfind(|it| can_depose(it, (at.before(recovery(health, at)), at)));
     let (mut all, mut is_excused) = (Vec::new(), false);
     for span in health.spans_from(member, Time::ZERO) {
         let cause = cause_at(span.since).map(Window::waiver);
@@ -187,7 +260,14 @@ fn without_leader(
             }
             Err(waiver) => ((is_excused || cause.is_some()).then_some(waiver), span.until),
         };
-        all.extend(waiver.map(|waiver| served.excuse(health, waiver, (span.since, until))));
+        let is_leaderless = span.term.is_err_and(|it| it.exemption == Exemption::NoLeader);
+        let is_long = span.since.after(recovery(health, span.since)) < until;
+        let parts =
+            match (is_leaderless && is_long).then(|| overdue(health, causes, span)).flatten() {
+                Some((from, to)) => vec![(span.since, from), (to, until)],
+                None => vec![(span.since, until)],
+            };
+        all.extend(parts.into_iter().filter_map(|part| Some(served.excuse(health, waiver?, part))));
         is_excused = waiver.is_some() && span.term.is_err();
     }
     let requested = causes.iter().filter(|it| it.operation.is_some());
@@ -209,13 +289,19 @@ fn without_leader(
 /// The times of all causes and elections, each with the recovery after it.
 fn during_any_fault(health: &Health<'_>, causes: &[Window], served: &Served) -> Vec<Excuse> {
     let history = health.history;
+    let recovered = |at: Time| at.after(history.recovery_within(at));
+    let cluster = Vec::from_iter(history.members.indices().map(|it| Served::by(history, it)));
+    // Once any member serves, there is a quorum that this one can follow.
+    let serves = |at: Time| {
+        cluster.iter().map(|it| recovered(it.after(at))).fold(served.after(at), Time::min)
+    };
     let of_cause = |cause: &Window| {
         let (from, waiver) = (noticeable(health, cause), cause.waiver());
         let until = match cause.exemption {
-            Exemption::Starting => served.after(Time::ZERO),
-            _ => served
-                .after(cause.until)
-                .max(cause.until.after(history.recovery_within(cause.until))),
+            Exemption::Starting => serves(Time::ZERO),
+            // The change may have cut the member off.
+            Exemption::MembershipChange => served.after(cause.until).max(recovered(cause.until)),
+            _ => serves(cause.until).max(recovered(cause.until)),
         };
         // What the runner calls quiet is, even if a member that is not needed stays down.
         let quiet = health.quiet_periods().iter().filter(|it| cause.from <= it.healed);
@@ -224,7 +310,9 @@ fn during_any_fault(health: &Health<'_>, causes: &[Window], served: &Served) -> 
             .map(|it| it.healed.after(history.recovery_within(it.until)));
         Excuse { from, until: due.fold(until, Time::min), waiver }
     };
-    let mut all = Vec::from_iter(causes.iter().map(of_cause));
+    let mut all = Vec::from_iter(
+        causes.iter().filter(|it| it.exemption != Exemption::Overload).map(of_cause),
+    );
     let (mut term, mut last) = (0, Time::ZERO);
     for operation in history.operations.iter().filter(|it| it.call.is_linearizable()) {
         let Some(reply) = operation.reply() else { continue };

@@ -14,6 +14,9 @@ pub(crate) const NOT_LEADER: &str = "etcdserver: not leader";
 pub(crate) const NO_USER: &str = "etcdserver: user name is empty";
 pub(crate) const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 
+/// How `/health` fails in etcd 3.4.
+pub(crate) const UNHEALTHY_FOR_NO_REASON: &str = r#"HTTP 503: {"health":"false"}"#;
+
 /// What an error says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Meaning {
@@ -134,6 +137,7 @@ pub(crate) fn applies(call: &Call, text: &str) -> Option<bool> {
         it if it.starts_with("can only promote a learner member") => {
             matches!(call, MemberPromote { .. })
         }
+        UNHEALTHY_FOR_NO_REASON => is_http,
         "not leader" | "bad leader transferee" => matches!(call, Call::MoveLeader { .. }),
         it if it.contains("downgrade") => matches!(call, Call::Downgrade { .. }),
         it if it.starts_with("election: ") || it.starts_with("mutex: ") => {

@@ -2,11 +2,13 @@
 //! Once recovery is due, no fault is a cause any more.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use detsim_record::words::counted;
 use detsim_record::{
-    Call, CheckReport, Exemption, External, History, Internals, Operation, Outcome, QuietPeriod,
-    Rule, Unknown, Waiver,
+    App, Call, CheckReport, Exemption, External, History, Internals, MemberIndex, Moment,
+    Operation, Outcome, QuietPeriod, Rule, Time, Unknown, Waiver,
 };
 
 use super::space::{self, SpaceEstimate};
@@ -19,8 +21,8 @@ use crate::check::support::completion::{
     is_no_space_error, is_timeout,
 };
 use crate::check::support::describe;
-use crate::check::support::errors::{Meaning, error_of, may_lack_token, meaning};
-use crate::model::Model;
+use crate::check::support::errors::{Meaning, error_of, is_auth_error, may_lack_token, meaning};
+use crate::model::{Model, Refusal};
 
 /// Checks the outcome of every request of the harness's own clients.
 pub(super) fn check(
@@ -41,7 +43,13 @@ pub(super) fn check(
             None if is_failure(operation, reason, health) => service.cause(operation, reason),
             None => continue,
         };
-        if report.is_owed(Rule::NotServing, waiver) {
+        let is_hidden = |app: &App| app.unread.is_some() && app.unread_since <= operation.completed;
+        if waiver.is_none() && recovered.is_none() && history.apps.iter().any(is_hidden) {
+            report.unknown(
+                Unknown::UndecodedCalls,
+                "whether calls that cannot be decoded have caused the errors of other clients",
+            );
+        } else if report.is_owed(Rule::NotServing, waiver) {
             let when =
                 recovered.map_or("while that member was healthy".to_owned(), |(period, _)| {
                     format!(
@@ -61,7 +69,14 @@ pub(super) fn check(
 pub(in crate::check) fn report_external(external: &External, health: &Health<'_>) -> CheckReport {
     let mut report = Report::new(Checker::Recovery);
     let errors = health.history.own_operations().filter_map(|it| Some((it, error_of(it)?)));
-    let errors = Vec::from_iter(errors.filter(|(it, text)| is_failure(it, text, health)));
+    let cancelled =
+        health.history.watched.iter().filter(|it| is_auth_error(&it.message.cancel_reason));
+    let cancelled = cancelled.map(|it| {
+        (&health.history.operations[it.op.0 as usize], it.message.cancel_reason.as_str())
+    });
+    let errors = Vec::from_iter(
+        errors.chain(cancelled).filter(|(_, text)| Refusal::from_text(text).is_none()),
+    );
     if let Some((first, text)) = errors.first() {
         let (count, first) = (counted(errors.len(), "requests"), describe::operation(first));
         report.remark(format!("{count} failed for no known reason; {first} got {text:?}"));
@@ -97,6 +112,8 @@ pub(in crate::check) struct Service<'a> {
     health: &'a Health<'a>,
     /// Computed only after a quota error, because it scans the whole history.
     space: OnceCell<SpaceEstimate>,
+    /// By member and start of its process, when its first request was answered.
+    reached: OnceCell<BTreeMap<(MemberIndex, Time), Moment>>,
     deliveries: OnceCell<Deliveries<'a>>,
 }
 
@@ -106,7 +123,14 @@ impl<'a> Service<'a> {
         internals: Option<&'a Internals>,
         health: &'a Health<'a>,
     ) -> Service<'a> {
-        Service { history, internals, health, space: OnceCell::new(), deliveries: OnceCell::new() }
+        Service {
+            history,
+            internals,
+            health,
+            space: OnceCell::new(),
+            reached: OnceCell::new(),
+            deliveries: OnceCell::new(),
+        }
     }
 
     /// The error of a request that was not served, and the exemption for that, if there is one.
@@ -136,16 +160,7 @@ impl<'a> Service<'a> {
         let (&Operation { ref call, member, invoked, completed, .. }, health) =
             (operation, self.health);
         let meaning = meaning(call, text);
-        let needs = if matches!(meaning, Meaning::Connection | Meaning::Other) {
-            Needs::Member
-        } else {
-            Needs::Quorum
-        };
-        // A stream has worked until shortly before it broke off.
-        let from = match call {
-            Call::Watch(_) => invoked.max(completed.before(health.bounds.round())),
-            _ => invoked,
-        };
+
         let patience = match call {
             // The renewal of an expired lease waits until that is revoked.
             Call::LeaseKeepAlive { .. } => health.bounds.round(),
@@ -156,31 +171,53 @@ impl<'a> Service<'a> {
         };
         let has_given_up = meaning == Meaning::ClientTimeout
             || operation.outcome.as_ref().is_some_and(is_client_timeout);
+        // A member that is told the deadline rounds it. An earlier error is not the client's doing.
+        let earliest = Duration::from_millis(self.history.shortest_timeout_ms.unwrap_or(0)) / 2;
+        let has_given_up = has_given_up && earliest <= completed.since(invoked);
+        let slow = self.slow_reader(operation);
+        // A stream has worked until shortly before it broke off, unless its reader is behind.
+        let from = match call {
+            Call::Watch(_) if slow.is_none() => {
+                invoked.max(completed.before(health.bounds.round()))
+            }
+            _ => invoked,
+        };
+        let needs = if has_given_up || meaning == Meaning::Unavailable {
+            Needs::Quorum
+        } else {
+            Needs::Member
+        };
         let is_impatient = has_given_up && completed.since(invoked) < patience;
         (health.excuse(member, needs, (from, completed)))
             .or_else(|| health.dead_connection(operation, completed))
-            .or_else(|| self.of_watch(operation))
-            .or_else(|| self.failure(operation)?.1)
+            .or_else(|| health.dead_stream(operation))
+            .or(slow.filter(|_| has_given_up))
+            .or_else(|| health.competing_change(operation))
             .or_else(|| health.grant(Exemption::ClientTimeout, completed).filter(|_| is_impatient))
             .or_else(|| self.unreached(operation).filter(|_| meaning == Meaning::Connection))
     }
 
-    /// A slow reader learns late why its stream has ended, and holds up the other watches on it.
-    fn of_watch(&self, operation: &Operation) -> Option<Waiver> {
+    fn slow_reader(&self, operation: &Operation) -> Option<Waiver> {
         let Call::Watch(watch) = &operation.call else { return None };
         let deliveries = self.deliveries.get_or_init(|| Deliveries::of(self.history, self.health));
-        deliveries.slow_reader(operation, watch).or_else(|| self.health.dead_stream(operation))
+        deliveries.slow_reader(operation, watch)
     }
 
     /// Why clients may be unable to connect to a process that has answered none of them. They wait
     /// before they dial again, and its flags may keep them out.
     fn unreached(&self, operation: &Operation) -> Option<Waiver> {
         let started = self.history.process_of(operation)?.started;
-        let earlier = self.history.operations[..operation.id.0 as usize].iter().rev();
-        let mut own = earlier
-            .take_while(|it| it.invoked >= started)
-            .filter(|it| it.member == operation.member);
-        let is_reached = own.any(|it| it.reply().is_some() && it.precedes(operation));
+        let reached = self.reached.get_or_init(|| {
+            let answered = self.history.operations.iter().rev().filter(|it| it.reply().is_some());
+            answered
+                .filter_map(|it| {
+                    Some(((it.member, self.history.process_of(it)?.started), it.completion()))
+                })
+                .collect()
+        });
+        let is_reached = reached
+            .get(&(operation.member, started))
+            .is_some_and(|it| *it < operation.invocation());
         self.health.grant(Exemption::Starting, started).filter(|_| !is_reached)
     }
 }

@@ -10,7 +10,7 @@ use crate::check::bounds::TIMER_DELAY;
 use crate::check::health::Needs;
 use crate::check::support::completion::{INVALID_TOKEN, NO_SPACE};
 use crate::check::support::errors::{
-    CORRUPT, LEARNER, NOT_LEADER, is_auth_error, login_of, may_lack_token,
+    CORRUPT, LEARNER, NOT_LEADER, UNHEALTHY_FOR_NO_REASON, is_auth_error, login_of, may_lack_token,
 };
 use crate::check::support::probes::Probe;
 use crate::model::Refusal;
@@ -35,6 +35,16 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
         || text.ends_with("in sync with leader")
     {
         require!(known.may_have_learner(operation), "no learner was added");
+    } else if text.contains("message larger than max") {
+        let bounds = &known.health.bounds;
+        require!(
+            bounds.may_be_too_large(&operation.call) || !bounds.connection_busy().is_zero(),
+            "all messages are small"
+        );
+    } else if text.starts_with("unknown method") || text == UNHEALTHY_FOR_NO_REASON {
+        let minor = known.history.process_of(operation).and_then(|it| it.minor());
+        let since = if matches!(operation.call, Call::Range(_)) { 7 } else { 5 };
+        require!(minor.is_some_and(|it| it < since), "only releases before 3.{since} answer so");
     } else if text == NOT_LEADER {
         let roles = known.roles(operation);
         require!(
@@ -55,8 +65,8 @@ pub(super) fn may_have_alarm(known: &Known<'_>, operation: &Operation, alarm: Al
         Alarm::NoSpace => known.history.preexisting() > 0 || known.health.bounds.may_fill_quota(),
         Alarm::Corrupt => {
             let facts = known.history.facts();
-            facts.faults.all().any(|(_, it)| it.kind.is_damage())
-                || !facts.processes.data_changes.is_empty()
+            facts.faults.all().any(|(at, it)| it.kind.is_damage() && at <= operation.completed)
+                || facts.processes.data_changes.iter().any(|it| it.at <= operation.completed)
         }
     };
     has_cause || known.may_follow(operation, raises)
@@ -80,7 +90,8 @@ fn of_auth(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
     // The tokens of applications are not recorded, and a shared stream keeps its first token.
     let is_own = history.app_of(operation.client).is_none()
         && !matches!(&operation.call, Call::Watch(it) if it.stream > 0);
-    let Some(login) = login_of(history, operation).filter(|_| is_own && text == INVALID_TOKEN)
+    let Some(login) =
+        (is_own && text == INVALID_TOKEN).then(|| login_of(history, operation)).flatten()
     else {
         return Ok(());
     };

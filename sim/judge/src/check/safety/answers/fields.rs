@@ -339,7 +339,7 @@ fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64)
     let Call::HashKv { revision: asked } = operation.call else { return Ok(()) };
     let minor = known.history.process_of(operation).and_then(|it| it.minor());
     match asked {
-        _ if hashed == 0 && minor.is_some_and(|it| it < 7) => {}
+        _ if hashed == 0 && minor.is_some_and(|it| it < 6 || it == 6 && asked == 0) => {}
         0 => revision(known, operation, hashed)?,
         _ => require!(hashed == asked, "it has hashed revision {hashed}"),
     }

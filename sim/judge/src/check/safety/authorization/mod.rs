@@ -41,7 +41,11 @@ pub(in crate::check) fn check(
     health: &Health<'_>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Authorization);
-    if !history.operations.iter().any(|it| matches!(it.call, Call::Auth(_))) {
+    if !history
+        .operations
+        .iter()
+        .any(|it| matches!(it.call, Call::Auth(_) | Call::Authenticate { .. }))
+    {
         return report.finish();
     }
     let may_have_users = |it: &Restored| it.content.as_ref().is_none_or(|it| it.has_users);
@@ -307,7 +311,15 @@ impl<'a> Authorization<'a> {
     /// Checks that a watch which was canceled for lack of permission may have lacked it.
     fn judge_cancellation(&self, operation: &Operation, watched: &Watched, report: &mut Report) {
         let Watched { at, message, .. } = watched;
-        if message.created && bare(&message.cancel_reason) != DENIED
+        let reason = bare(&message.cancel_reason);
+        // Older releases also deny a watch whose token is invalid.
+        let is_exact = || {
+            self.history
+                .process_at(operation.member, *at)
+                .and_then(|it| it.minor())
+                .is_none_or(|it| it >= 6)
+        };
+        if message.created && !([DENIED, NO_USER].contains(&reason) && is_exact())
             || message.cancel_reason.is_empty()
             || *at >= self.until()
         {
@@ -320,8 +332,10 @@ impl<'a> Authorization<'a> {
             needs.iter().all(|need| state.users.may(caller, *need))
         };
         // A watch that began without auth may be anonymous, whatever token it was sent with.
-        let fits =
-            |state: &&AuthState| may(state, None) || !callers.iter().all(|it| may(state, *it));
+        let fits = |state: &&AuthState| {
+            may(state, None) && (!message.created || reason == NO_USER)
+                || !callers.iter().all(|it| may(state, *it))
+        };
         let fitting: Vec<&AuthState> = states.filter(fits).collect();
         let is_certain = fitting.iter().any(|state| !state.is_doubtful);
         let exemption = self.doubt.filter(|_| !fitting.is_empty() && !is_certain);

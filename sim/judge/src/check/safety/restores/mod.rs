@@ -139,9 +139,19 @@ fn stale_file(
     let is_first = history.operations[..save.id.0 as usize]
         .iter()
         .all(|it| saved(it).is_none_or(|it| it.0 != revision));
-    let Some(least) = history.processes.iter().map(newest).min().flatten().filter(|_| is_first)
+    let Some(least) = history
+        .processes
+        .iter()
+        .filter(|it| it.started < began)
+        .map(newest)
+        .min()
+        .flatten()
+        .filter(|_| is_first)
     else {
-        return;
+        return report.not_checked(format!(
+            "whether {} is stale: only its file was seen",
+            describe::operation(save)
+        ));
     };
     report.count(&[Rule::StaleSnapshot], 1);
     if revision < least {

@@ -111,17 +111,8 @@ pub(in crate::check) fn check(
     report.count(obligations::EVENT_CONTENTS, timeline.map_or(0, |_| events));
     report.summarize(Rule::Undelivered, "watches required to deliver every acknowledged event");
     report.note(ended, "watches ended for lack of a leader");
-    if let Some(first) = silent.first() {
-        report.remark(format!(
-            "{} stayed silent for no known reason; {first}",
-            counted(silent.len(), "watches")
-        ));
-    }
-    if history.external.is_some() && events == 0 && is_event_owed {
-        report.unknown(
-            Unknown::NoAnswers,
-            "the watches: none got an event, although their keys changed",
-        );
+    if history.external.is_some() {
+        report_external(history, &silent, (events, is_event_owed), &mut report);
     }
     not_checked(timeline, &mut report);
     report.finish()
@@ -201,5 +192,27 @@ fn progress(
                 history.recovery_within(due.until).as_millis()
             ),
         );
+    }
+}
+
+/// The faults of an external cluster are not recorded, so its silences fail no run.
+fn report_external(
+    history: &History,
+    silent: &[String],
+    (events, is_event_owed): (usize, bool),
+    report: &mut Report,
+) {
+    if let Some(first) = silent.first() {
+        report.remark(format!(
+            "{} stayed silent for no known reason; {first}",
+            counted(silent.len(), "watches")
+        ));
+    }
+    if events == 0
+        && (is_event_owed
+            || !history.watched.iter().any(|it| it.message.created && !it.message.canceled)
+            || history.watched.iter().any(|it| it.message.canceled))
+    {
+        report.unknown(Unknown::NoAnswers, "the watches: none of them got an event");
     }
 }

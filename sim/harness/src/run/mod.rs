@@ -32,7 +32,7 @@ use detsim_language::ast::{Action, Statement};
 use detsim_language::fault::{EffectCounts, FaultTarget};
 use detsim_language::steps::Step;
 use detsim_language::value::show_duration;
-use detsim_record::{Ending, Execution, Internals, Observed, Policy, RunRecord};
+use detsim_record::{Ending, Execution, Internals, Observed, Outage, Policy, RunRecord};
 
 use self::plan::Head;
 use self::runner::Runner;
@@ -264,16 +264,20 @@ fn execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
 }
 
 /// Says which workloads have made far fewer requests than their rates ask for. Each client waits
-/// for its answers, so under faults that is expected, and no remark.
+/// for its answers, so under faults or before the first election that is expected, and no remark.
 fn note_shortfalls(runner: &mut Runner<'_>) {
     /// Fewer missing requests than this can be chance.
     const MISSING_MIN: u64 = 20;
-    let has_faults = runner.history.facts().disturbances().next().is_some();
+    let first = runner.history.operations.first();
+    let was_starting = first.is_some_and(|it| {
+        it.reply().is_none() || it.completed.since(it.invoked) >= Outage::NOTABLE
+    });
+    let has_cause = was_starting || runner.history.facts().disturbances().next().is_some();
     for (kind, (made, asked)) in runner.traffic.turns() {
         let what = format!(
             "made only {made} of {asked} requests, because each client waits for its answers"
         );
-        if made + MISSING_MIN.max(asked / 2) < asked && !has_faults {
+        if made + MISSING_MIN.max(asked / 2) < asked && !has_cause {
             runner
                 .omissions
                 .leave_out(&format!("workload {kind}"), &format!("{what}: raise `clients=`"));

@@ -1,8 +1,8 @@
 //! Answers the ranges by which the contenders for a lock find its owner or their predecessor.
 //! Sorting all contenders for each of them would take quadratic time.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 
 use detsim_record::{Blob, Range, RangeReply, SortOrder, SortTarget};
 
@@ -13,8 +13,15 @@ use super::{Span, range};
 const KEYS_MIN: usize = 32;
 
 /// The long queues that ranges have asked for, by `key` and `range_end`.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Queues(RefCell<BTreeMap<(Blob, Blob), Queue>>);
+#[derive(Debug, Default)]
+pub(super) struct Queues(Mutex<BTreeMap<(Blob, Blob), Queue>>);
+
+/// A copy builds its own queues when it needs them.
+impl Clone for Queues {
+    fn clone(&self) -> Queues {
+        Queues::default()
+    }
+}
 
 /// The live keys of a span after so many changes of the store.
 #[derive(Clone, Debug, Default)]
@@ -36,7 +43,7 @@ impl Queues {
         if !is_of_queue || store.range(span).nth(KEYS_MIN).is_none() {
             return None;
         }
-        let mut all = self.0.borrow_mut();
+        let mut all = self.0.lock().ok()?;
         let queue = all.entry((range.key.clone(), range.range_end.clone())).or_insert_with(|| {
             let mut queue = Queue { changes: store.changes().len(), ..Queue::default() };
             store.range(span).for_each(|kv| queue.set(&kv.key, Some(kv.create_revision)));
@@ -60,7 +67,10 @@ impl Queues {
 
     /// Forgets the queues that include changes which were undone.
     pub fn truncate(&mut self, changes: usize) {
-        self.0.get_mut().retain(|_, queue| queue.changes <= changes);
+        self.0
+            .get_mut()
+            .expect("no reply has panicked")
+            .retain(|_, queue| queue.changes <= changes);
     }
 }
 

@@ -35,6 +35,8 @@ pub(crate) enum Meaning {
 /// Parts of the errors that mean `Connection`.
 const OF_CONNECTIONS: [&str; 4] =
     [REFUSED, "connection lost", "waiting for connections", "not capable"];
+/// Parts of the failed health checks that assert an alarm or a role.
+const OF_STATE: [&str; 3] = ["ALARM ", "[-]data_corruption", "[-]non_learner"];
 /// Parts of the errors that mean `Unavailable`.
 const OF_QUORUMS: [&str; 7] = [
     "no leader",
@@ -143,11 +145,7 @@ pub(crate) fn applies(call: &Call, text: &str) -> Option<bool> {
         it if it.starts_with("election: ") || it.starts_with("mutex: ") => {
             service_error_applies(call, it)
         }
-        it if it.starts_with("HTTP 503")
-            && ["ALARM ", "[-]data_corruption", "[-]non_learner"]
-                .iter()
-                .any(|part| it.contains(part)) =>
-        {
+        it if it.starts_with("HTTP 503") && OF_STATE.iter().any(|part| it.contains(part)) => {
             is_http
         }
         it if it.starts_with("HTTP 4") => {

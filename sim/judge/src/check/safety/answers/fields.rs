@@ -2,8 +2,8 @@
 //! the checker that its comment names, or is ignored for a reason that the judge's README gives.
 
 use detsim_record::{
-    AlarmEntry, Body, Call, ConcurrencyCall, Header, KeyValue, MemberEntry, Observation, Operation,
-    Release, Reply,
+    AlarmEntry, Blob, Body, Call, ConcurrencyCall, Header, KeyValue, MemberEntry, Observation,
+    Operation, Release, Reply,
 };
 
 use super::errors::may_have_alarm;
@@ -28,17 +28,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
         // `leases` has the TTLs.
         &Body::LeaseKeepAlive { id, ttl_s } => lease(known, operation, id, ttl_s),
         Body::LeaseTimeToLive { id, ttl_s, granted_ttl_s, keys } => {
-            let lists = matches!(operation.call, Call::LeaseTimeToLive { keys: true, .. });
-            require!(
-                keys.is_empty() || lists && *granted_ttl_s != 0,
-                "it lists keys, although none were asked for or the lease is gone"
-            );
-            require!(are_distinct(keys), "it lists a key twice");
-            require!(
-                *granted_ttl_s != 0 || *ttl_s == -1,
-                "it gives a TTL of {ttl_s} s to a lease that is gone"
-            );
-            lease(known, operation, *id, *granted_ttl_s)
+            time_to_live(known, operation, (*id, *ttl_s, *granted_ttl_s), keys)
         }
         Body::LeaseLeases { ids } => leases(known, operation, ids),
         Body::Members { added, members } => member_list(known, operation, *added, members),
@@ -80,24 +70,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
         }
         // `log`, `locks` and `elections` decide whether it is the owner.
         Body::Acquired { key, create_revision } => {
-            let call = requested(operation);
-            require!(
-                call.and_then(|it| it.contender()).is_some_and(|it| it.key() == *key),
-                "{key:?} is not its contender's key"
-            );
-            require!(
-                create_revision.is_some() == matches!(call, Some(ConcurrencyCall::Campaign { .. })),
-                "only a campaign's response has a revision"
-            );
-            let Some(created) = *create_revision else { return Ok(()) };
-            let timeline = known.timeline.filter(|it| it.is_certain_at(created));
-            require!(
-                timeline.is_none_or(|it| it
-                    .get_at(key, created)
-                    .is_some_and(|it| it.create_revision == created)),
-                "{key:?} was not created at revision {created}"
-            );
-            Ok(())
+            acquired(known, operation, key, *create_revision)
         }
         Body::Leader(kv) => pair(known, kv),
         Body::Observed(all) => all.iter().try_for_each(|Observation { at: _, revision, kv }| {
@@ -108,16 +81,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
             );
             exists(known, operation, *revision).and(pair(known, kv))
         }),
-        Body::MoveLeader => {
-            let Call::MoveLeader { target } = operation.call else { return Ok(()) };
-            let all = &known.health.leaderships;
-            require!(
-                all.is_empty()
-                    || all.iter().any(|it| it.identity == target && it.from <= operation.completed),
-                "member {target:x} has not become the leader"
-            );
-            Ok(())
-        }
+        Body::MoveLeader => moved_leader(known, operation),
         // `monitoring` has the pages.
         Body::Page(_) | Body::Metrics(_) | Body::Hash(_) => Ok(()),
         Body::Compact
@@ -400,4 +364,60 @@ fn snapshot(known: &Known<'_>, operation: &Operation, revision: i64, index: u64)
         );
     }
     exists(known, operation, revision)
+}
+
+fn acquired(
+    known: &Known<'_>,
+    operation: &Operation,
+    key: &Blob,
+    create_revision: Option<i64>,
+) -> Fit {
+    let call = requested(operation);
+    require!(
+        call.and_then(|it| it.contender()).is_some_and(|it| it.key() == *key),
+        "{key:?} is not its contender's key"
+    );
+    require!(
+        create_revision.is_some() == matches!(call, Some(ConcurrencyCall::Campaign { .. })),
+        "only a campaign's response has a revision"
+    );
+    let Some(created) = create_revision else { return Ok(()) };
+    let timeline = known.timeline.filter(|it| it.is_certain_at(created));
+    require!(
+        timeline.is_none_or(|it| it
+            .get_at(key, created)
+            .is_some_and(|it| it.create_revision == created)),
+        "{key:?} was not created at revision {created}"
+    );
+    Ok(())
+}
+
+fn moved_leader(known: &Known<'_>, operation: &Operation) -> Fit {
+    let Call::MoveLeader { target } = operation.call else { return Ok(()) };
+    let all = &known.health.leaderships;
+    require!(
+        all.is_empty()
+            || all.iter().any(|it| it.identity == target && it.from <= operation.completed),
+        "member {target:x} has not become the leader"
+    );
+    Ok(())
+}
+
+fn time_to_live(
+    known: &Known<'_>,
+    operation: &Operation,
+    (id, ttl_s, granted_ttl_s): (i64, i64, i64),
+    keys: &[Blob],
+) -> Fit {
+    let lists = matches!(operation.call, Call::LeaseTimeToLive { keys: true, .. });
+    require!(
+        keys.is_empty() || lists && granted_ttl_s != 0,
+        "it lists keys, although none were asked for or the lease is gone"
+    );
+    require!(are_distinct(keys), "it lists a key twice");
+    require!(
+        granted_ttl_s != 0 || ttl_s == -1,
+        "it gives a TTL of {ttl_s} s to a lease that is gone"
+    );
+    lease(known, operation, id, granted_ttl_s)
 }

@@ -212,8 +212,8 @@ fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut
     report.count(&[Rule::Resurrected], 1);
     for sign in life.signs.iter().filter(|it| end.operation.precedes(it.operation)) {
         let rule = if sign.is_of_key { Rule::KeysOutliveLease } else { Rule::Resurrected };
-        if may_overtake(sign.operation, end.operation, health)
-            || !report.is_owed(rule, unaware(sign.operation, end.operation, health))
+        if !report.is_owed(rule, unaware(sign.operation, end.operation, health))
+            || may_overtake(sign.operation, end.operation, health)
         {
             continue;
         }

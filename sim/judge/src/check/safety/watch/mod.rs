@@ -46,10 +46,7 @@ pub(in crate::check) fn check(
     if watches.is_empty() {
         return report.finish();
     }
-    let mut messages: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
-    for watched in &history.watched {
-        messages.entry(watched.op).or_default().push(watched);
-    }
+    let messages = by_watch(history);
     let (mut events, mut ended, mut silent, mut is_event_owed) = (0, 0, Vec::new(), false);
     let deliveries = Deliveries::of(history, health);
     let leaders = internals.map(|internals| Leaders::of(history, internals, health));
@@ -74,11 +71,8 @@ pub(in crate::check) fn check(
         }
         silences.note(&state, None);
         events += state.events();
-        is_event_owed |= state
-            .first_undelivered(
-                deliveries.newest(operation.completed.min(history.ended).before(TIMER_DELAY)),
-            )
-            .is_some();
+        let end = operation.completed.min(history.ended).before(TIMER_DELAY);
+        is_event_owed |= state.first_undelivered(deliveries.newest(end)).is_some();
         silent.extend(silences.check(&mut report));
         for (due, missing, next) in owed {
             // A watch that has ended, or is wrong already, owes nothing more.
@@ -215,4 +209,12 @@ fn report_external(
     {
         report.unknown(Unknown::NoAnswers, "the watches: none of them got an event");
     }
+}
+
+fn by_watch(history: &History) -> BTreeMap<OpId, Vec<&Watched>> {
+    let mut messages: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
+    for watched in &history.watched {
+        messages.entry(watched.op).or_default().push(watched);
+    }
+    messages
 }

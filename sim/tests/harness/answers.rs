@@ -230,3 +230,19 @@ fn a_healthy_majority_must_elect_a_leader_while_a_member_is_down() {
     run.internals.raft.retain(|it| it.at <= killed);
     assert_eq!(judged(&run, fails("no leader"))[0].signature, "recovery/not-serving");
 }
+
+#[test]
+fn neither_an_open_watch_nor_a_slight_drift_excuses_an_error() {
+    let lines = "watch k as=w\nclock n1 drift=+10ppm\nput k a\nwait 1s\nget k\nwait 1s";
+    is_found(lines, "not-serving", fails("connection lost"));
+    is_found(lines, "not-serving", fails("request timed out"));
+}
+
+#[test]
+fn an_observer_is_told_of_a_leader() {
+    let run = passing("lease-grant 7 ttl=60s\ncampaign e v lease=7\nget k\nobserve e timeout=3s");
+    let [run, _] = judged(&run, |it| {
+        last(it).outcome = Some(Outcome::Fail("context deadline exceeded".to_owned()))
+    });
+    assert_eq!(run.signature, "answers/false-error");
+}

@@ -334,9 +334,7 @@ fn a_run_without_faults_uses_no_exemption_that_stands_for_one() {
 fn a_waiver_cites_its_event() {
     let waivers = simulate(&scenario(Exemption::Paused), 1).waivers();
     assert!(
-        waivers
-            .iter()
-            .any(|it| it.starts_with("1 of recovery/not-serving as paused, for `pause n")),
+        waivers.iter().any(|it| it.contains("not-serving by the exemption paused, after `pause n")),
         "{waivers:?}"
     );
 }

@@ -32,6 +32,8 @@ pub(super) const TIMER_DELAY: Duration = Duration::from_secs(1);
 pub(super) const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// How often a member purges old files (`purgeFileInterval` of etcd's server).
 pub(super) const PURGE_INTERVAL: Duration = Duration::from_secs(30);
+/// A healthy member's clock may drift by this much. NTP slews by half of it.
+pub(super) const DRIFT_PPM_MAX: i32 = 1_000;
 /// So many requests in flight count as overload.
 pub(super) const OVERLOAD_REQUESTS: usize = 100;
 /// So do requests of so many bytes, which fill a raft message (`maxSizePerMsg` of etcd's server).

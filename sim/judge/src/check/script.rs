@@ -37,11 +37,12 @@ pub(crate) fn follower(at: u64, leader: u64) -> RaftState {
 }
 
 impl Script {
-    /// An empty history with three members, `n1` to `n3`.
+    /// An empty history with three members, `n1` to `n3`. Any key may hold a list.
     pub fn new() -> Script {
         let mut script = Script::default();
         script.history.members =
             ["n1", "n2", "n3"].map(|name| MemberName(name.to_owned())).to_vec();
+        script.history.lists = vec![String::new()];
         script
     }
 

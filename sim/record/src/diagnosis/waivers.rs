@@ -12,7 +12,11 @@ impl RunRecord {
         let line = |(check, waived): (&CheckReport, &Waived)| {
             let Waived { rule, exemption, since, count } = waived;
             let (event, at) = (event_at(&self.history, *since), words::duration(since.0));
-            format!("{count} of {}/{rule} as {exemption}, for {event} at {at}", check.checker)
+            let count = words::counted(*count, "obligations");
+            format!(
+                "{count} of {}/{rule} by the exemption {exemption}, after {event} at {at}",
+                check.checker
+            )
         };
         all.into_iter().map(line).collect()
     }
@@ -26,5 +30,7 @@ fn event_at(history: &History, at: Time) -> String {
         return words::and(events);
     }
     let request = history.operations.iter().find(|it| it.invoked == at || it.completed == at);
-    request.map_or("a change of raft state".to_owned(), |it| format!("op {}", it.id.0))
+    request.map_or("a change of raft state".to_owned(), |it| {
+        format!("op {} ({})", it.id.0, words::cut(&words::call(&it.call), 40))
+    })
 }

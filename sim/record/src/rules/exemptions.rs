@@ -65,7 +65,8 @@ exemptions! {
         "when the member is ready to serve and has a leader";
     /// A queue that grows makes any deadline pass, including raft's.
     Overload "overload",
-        "clients have at least 100 requests, or 1 MiB of them, in flight",
+        "clients have at least 100 requests, or 1 MiB of them, in flight, or more than a member's \
+         --max-concurrent-streams",
         "requests may time out or be turned away, and events and expiries may be late",
         "ten election timeouts after the load has fallen, or when the member answers a new \
          request";

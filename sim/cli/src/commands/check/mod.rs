@@ -162,6 +162,7 @@ impl Results<'_> {
 fn checks(record: &RunRecord) -> Vec<String> {
     let mut lines = Vec::new();
     lines.extend(record.checked.iter().map(|line| format!("checked      {line}")));
+    lines.extend(record.waivers().iter().map(|line| format!("waived       {line}")));
     lines.extend(record.not_checked.iter().map(|line| format!("not checked  {line}")));
     lines.extend(story::findings(record, Detail::Verbose).lines().map(str::to_owned));
     // Only our own records know their server.

@@ -13,8 +13,8 @@ use detsim_record::{
     Call, Exemption, FaultKind, History, MemberIndex, Operation, PerMember, Time, Waiver,
 };
 
-use super::{Health, Scope, Span, Window};
-use crate::check::bounds::{OVERLOAD_BYTES, OVERLOAD_REQUESTS, REDIAL, TIMER_DELAY};
+use super::{Health, Scope, Span, Window, service};
+use crate::check::bounds::{DRIFT_PPM_MAX, OVERLOAD_BYTES, OVERLOAD_REQUESTS, REDIAL, TIMER_DELAY};
 use crate::check::support::steps::payloads;
 
 /// What must work for an obligation to be met.
@@ -109,8 +109,17 @@ impl Health<'_> {
     /// A member's excuses for faults, and for overload.
     fn excuses(&self, member: MemberIndex, needs: Needs) -> [&[Excuse]; 2] {
         let all = self.excuses.get_or_init(|| {
-            let causes = causes(self);
-            self.history.members.indices().map(|it| Excuses::of(self, it, &causes)).collect()
+            let windows =
+                Vec::from_iter(self.windows.iter().filter(|it| !is_harmless(self, it)).copied());
+            let is_fewer = windows.len() < self.windows.len();
+            let spans =
+                self.internals.filter(|_| is_fewer).map(|it| service::spans(self, &windows, it));
+            let (spans, causes) = (spans.as_ref().unwrap_or(&self.spans), causes(self, windows));
+            self.history
+                .members
+                .indices()
+                .map(|it| Excuses::of(self, it, &causes, spans.at(it).map_or(&[], Vec::as_slice)))
+                .collect()
         });
         let Some(Excuses { faults, overloads }) = all.at(member) else { return [&[], &[]] };
         [&faults[needs as usize], if needs == Needs::Quorum { overloads } else { &[] }]
@@ -123,7 +132,7 @@ fn since(all: &[Excuse], from: Time) -> &[Excuse] {
 }
 
 impl Excuses {
-    fn of(health: &Health<'_>, member: MemberIndex, causes: &[Window]) -> Excuses {
+    fn of(health: &Health<'_>, member: MemberIndex, causes: &[Window], spans: &[Span]) -> Excuses {
         let served = Served::by(health.history, member);
         let scopes = [Scope::Member(member), Scope::link(Some(member), None)];
         let excuse =
@@ -132,7 +141,7 @@ impl Excuses {
         let overloads =
             causes.iter().filter(|it| it.exemption == Exemption::Overload).map(excuse).collect();
         let others = match health.knows_voters() && !health.leaderships.is_empty() {
-            true => without_leader(health, member, causes, &served),
+            true => without_leader(health, spans, causes, &served),
             false => during_any_fault(health, causes, &served),
         };
         let [own, all, overloads] =
@@ -243,14 +252,14 @@ fn recovery(health: &Health<'_>, at: Time) -> Duration {
 /// The times in which a member had no working leader, if they began soon after a cause.
 fn without_leader(
     health: &Health<'_>,
-    member: MemberIndex,
+    spans: &[Span],
     causes: &[Window],
     served: &Served,
 ) -> Vec<Excuse> {
     let cause_at =
         |at: Time| causes.iter().rfind(|it| can_depose(it, (at.before(recovery(health, at)), at)));
     let (mut all, mut is_excused) = (Vec::new(), false);
-    for span in health.spans_from(member, Time::ZERO) {
+    for span in spans.iter().filter(|it| it.until > Time::ZERO) {
         let cause = cause_at(span.since).map(Window::waiver);
         let (waiver, until) = match span.term {
             // One leader may follow another without a gap.
@@ -280,7 +289,7 @@ fn without_leader(
             .iter()
             .any(|it| it.member == host && it.from <= until && at <= it.until);
         let waiver =
-            health.grant(Exemption::ConnectionLoss, at).filter(|_| leads || host == member);
+            health.grant(Exemption::ConnectionLoss, at).filter(|_| leads || host == served.member);
         all.extend(waiver.map(|waiver| served.excuse(health, waiver, (at, until))));
     }
     all
@@ -325,12 +334,20 @@ fn during_any_fault(health: &Health<'_>, causes: &[Window], served: &Served) -> 
     all
 }
 
+/// Whether a fault delays nothing by more than the bounds allow anyway.
+fn is_harmless(health: &Health<'_>, window: &Window) -> bool {
+    let mut drifts =
+        health.history.facts().faults.of_kind(FaultKind::Clock).filter(|it| it.from == window.from);
+    window.exemption == Exemption::BitRot
+        || window.exemption == Exemption::ClockDrift
+            && drifts.all(|it| it.fault.rate_ppm.is_none_or(|it| it.abs() <= DRIFT_PPM_MAX))
+}
+
 /// Everything that can make a correct member fail a request, in order. That is more than what can
 /// make it hang.
-fn causes(health: &Health<'_>) -> Vec<Window> {
+fn causes(health: &Health<'_>, mut all: Vec<Window>) -> Vec<Window> {
     let faults = &health.history.facts().faults;
-    let windows = health.windows.iter().filter(|it| it.exemption != Exemption::BitRot);
-    let mut all = Vec::from_iter(windows.copied());
+
     for error in faults.of_kind(FaultKind::DiskError).chain(faults.of_kind(FaultKind::Damage)) {
         let scopes = error.fault.members.iter().map(|it| Scope::Member(*it));
         all.extend(scopes.map(|it| Window::new(Exemption::DiskError, it, error.from, error.to)));

@@ -82,7 +82,8 @@ impl<'a> Health<'a> {
                 .map(|it| service::configurations(history, it))
                 .unwrap_or_default(),
         };
-        health.spans = internals.map(|it| service::spans(&health, it)).unwrap_or_default();
+        health.spans =
+            internals.map(|it| service::spans(&health, &health.windows, it)).unwrap_or_default();
         health
     }
 

@@ -63,7 +63,11 @@ pub(super) fn configurations(history: &History, internals: &Internals) -> Vec<Vo
 }
 
 /// For each member, consecutive spans from the beginning of the run on. The last one never ends.
-pub(super) fn spans(health: &Health<'_>, internals: &Internals) -> Vec<Vec<Span>> {
+pub(super) fn spans(
+    health: &Health<'_>,
+    windows: &[Window],
+    internals: &Internals,
+) -> Vec<Vec<Span>> {
     let members = health.history.members.len();
     let mut cluster = Cluster {
         health,
@@ -74,7 +78,7 @@ pub(super) fn spans(health: &Health<'_>, internals: &Internals) -> Vec<Vec<Span>
         latest: None,
     };
     let mut spans: Vec<Vec<Span>> = vec![Vec::new(); members];
-    for (at, change) in changes(health, internals) {
+    for (at, change) in changes(health, windows, internals) {
         cluster.change(at, &change);
         for (member, spans) in MemberIndex::enumerate(&mut spans) {
             let term = cluster.term_of(member);
@@ -91,9 +95,13 @@ pub(super) fn spans(health: &Health<'_>, internals: &Internals) -> Vec<Vec<Span>
 }
 
 /// All changes in time order.
-fn changes<'a>(health: &'a Health<'_>, internals: &'a Internals) -> Vec<(Time, Change<'a>)> {
+fn changes<'a>(
+    health: &'a Health<'_>,
+    windows: &'a [Window],
+    internals: &'a Internals,
+) -> Vec<(Time, Change<'a>)> {
     let mut changes: Vec<(Time, Change<'_>)> = Vec::new();
-    let windows = || health.windows.iter().filter(|window| window.impairs());
+    let windows = || windows.iter().filter(|window| window.impairs());
     changes.extend(windows().map(|window| (window.from, Change::Begins(window))));
     // A process's last raft state has the same timestamp as its exit, and must sort first.
     changes.extend(internals.raft.iter().map(|state| (state.at, Change::Raft(state))));

@@ -11,6 +11,9 @@ use crate::model::Change;
 /// Before this release, a lone voter applies an entry while it writes it.
 const SYNCS_FIRST: Release = Release { minor: 5, patch: 5 };
 
+/// How many applications of entries are searched for the last one of a member.
+const LOOK_BACK: usize = 100;
+
 /// What an entry has done in the model.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::check) struct Effect {
@@ -116,7 +119,13 @@ impl<'a> Progress<'a> {
     pub fn reached(&self, member: MemberIndex, operation: &Operation) -> u64 {
         let marks = self.reached.get(&self.process(member, operation.completed));
         let marks = marks.map_or(&[][..], Vec::as_slice);
-        marks[..marks.partition_point(|it| it.0 <= operation.invoked)].last().map_or(0, |it| it.1)
+        let told = marks[..marks.partition_point(|it| it.0 <= operation.invoked)]
+            .last()
+            .map_or(0, |it| it.1);
+        let (all, started) = (&self.internals.applied, self.process(member, operation.completed).1);
+        let earlier = all[..all.partition_point(|it| it.at < operation.invoked)].iter().rev();
+        let applied = earlier.take(LOOK_BACK).find(|it| it.member == member && started < it.at);
+        applied.map_or(told, |it| it.index.max(told))
     }
 }
 

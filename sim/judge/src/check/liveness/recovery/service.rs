@@ -206,14 +206,28 @@ impl<'a> Service<'a> {
     /// Why clients may be unable to connect to a process that has answered none of them. They wait
     /// before they dial again, and its flags may keep them out.
     fn unreached(&self, operation: &Operation) -> Option<Waiver> {
-        let started = self.history.process_of(operation)?.started;
+        let process = self.history.process_of(operation)?;
+        let started = process.started;
+        // Our clients count a stream that the server refuses as a refused connection.
+        if process.number("max-concurrent-streams").is_some_and(|limit| {
+            let earlier =
+                self.history.operations.iter().take_while(|it| it.invoked <= operation.completed);
+            earlier
+                .filter(|it| it.member == operation.member && operation.invoked <= it.completed)
+                .count() as u64
+                > limit
+        }) {
+            return self.health.grant(Exemption::Overload, operation.invoked);
+        }
         let reached = self.reached.get_or_init(|| {
-            let answered = self.history.operations.iter().rev().filter(|it| it.reply().is_some());
-            answered
-                .filter_map(|it| {
-                    Some(((it.member, self.history.process_of(it)?.started), it.completion()))
-                })
-                .collect()
+            let mut first = BTreeMap::new();
+            for answered in self.history.operations.iter().filter(|it| it.reply().is_some()) {
+                let Some(process) = self.history.process_of(answered) else { continue };
+                let first =
+                    first.entry((answered.member, process.started)).or_insert(Moment::NEVER);
+                *first = answered.completion().min(*first);
+            }
+            first
         });
         let is_reached = reached
             .get(&(operation.member, started))

@@ -2,18 +2,20 @@
 //! `log` and `membership` hold errors to the exact state, as `authorization` does to the users.
 
 use detsim_record::{
-    Alarm, AuthCall, Call, Command, FaultKind, MemberIndex, Operation, RaftEvent, RaftRole, Time,
+    Alarm, AuthCall, Body, Call, Command, ConcurrencyCall, FaultKind, MemberIndex, Operation,
+    RaftEvent, RaftRole, Time,
 };
 
 use super::{Fit, Known, require};
 use crate::check::bounds::TIMER_DELAY;
 use crate::check::health::Needs;
 use crate::check::support::completion::{INVALID_TOKEN, NO_SPACE};
+use crate::check::support::concurrency::{oldest, requested};
 use crate::check::support::errors::{
     CORRUPT, LEARNER, NOT_LEADER, UNHEALTHY_FOR_NO_REASON, is_auth_error, login_of, may_lack_token,
 };
 use crate::check::support::probes::Probe;
-use crate::model::Refusal;
+use crate::model::{Refusal, Span};
 
 /// Checks an error that such a call can get.
 pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
@@ -45,6 +47,8 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
         let minor = known.history.process_of(operation).and_then(|it| it.minor());
         let since = if matches!(operation.call, Call::Range(_)) { 7 } else { 5 };
         require!(minor.is_some_and(|it| it < since), "only releases before 3.{since} answer so");
+    } else if text == "election: no leader" {
+        return has_no_leader(known, operation);
     } else if text == NOT_LEADER {
         let roles = known.roles(operation);
         require!(
@@ -157,6 +161,43 @@ fn of_revision(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> Fi
             require!(needed > floor.max(1), "the member had already returned revision {floor}")
         }
         _ => {}
+    }
+    Ok(())
+}
+
+/// Whether an observer has waited in vain for so long that a healthy member had nothing to tell.
+pub(super) fn is_silent_observer(known: &Known<'_>, operation: &Operation) -> bool {
+    let Operation { member, invoked, completed, .. } = *operation;
+    matches!(requested(operation), Some(ConcurrencyCall::Observe { .. }))
+        && known.history.app_of(operation.client).is_none()
+        && invoked.after(known.health.bounds.silence()) < completed
+        && known.health.excuse(member, Needs::Quorum, (invoked, completed)).is_none()
+}
+
+/// Checks that no key that the member already knew has led the election for a whole operation.
+pub(super) fn has_no_leader(known: &Known<'_>, operation: &Operation) -> Fit {
+    let timeline = known.timeline.filter(|it| it.is_certain_at(i64::MAX));
+    let Some((timeline, call)) = timeline.zip(requested(operation)) else { return Ok(()) };
+    let current = known.log.map_or(0, |log| log.effect(log.committed(operation.invoked)).revision);
+    let floor = known.floors.before(operation).revision.max(current);
+    let Body::Range(found) = timeline.model.read_at(&Call::Range(oldest(call.name())), floor).body
+    else {
+        return Ok(());
+    };
+    for leader in &found.kvs {
+        let deleted = timeline
+            .model
+            .changes_in(Span::One(&leader.key), floor + 1, i64::MAX)
+            .find(|it| it.is_delete);
+        let deleted = deleted.and_then(|it| timeline.earliest_time(it.kv.mod_revision));
+        // Without a log, the expiry of its lease may not show.
+        let may_expire = known.log.is_none()
+            && timeline.earliest_time(timeline.model.revision()) <= Some(operation.completed);
+        require!(
+            may_expire || deleted.is_some_and(|at| at <= operation.completed),
+            "{:?} led the election all the time",
+            leader.key
+        );
     }
     Ok(())
 }

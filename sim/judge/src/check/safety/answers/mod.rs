@@ -56,6 +56,13 @@ pub(in crate::check) fn check(history: &History, known: &Known<'_>) -> CheckRepo
                 operation,
                 fit.map_err(|why| format!("it failed with {text:?}, but {why}")),
             );
+        } else if error_of(operation).is_some() && errors::is_silent_observer(known, operation) {
+            let fit = errors::has_no_leader(known, operation);
+            judge(
+                Rule::FalseError,
+                operation,
+                fit.map_err(|why| format!("it was told of no leader, but {why}")),
+            );
         }
     }
     for watched in history.watched.iter().filter(|it| it.message.created) {

@@ -22,6 +22,13 @@ fn granted() -> Script {
     script
 }
 
+/// The same, with members that are known to run.
+fn healthy() -> Script {
+    let mut script = granted();
+    script.nemesis_event(0, 0, &[0, 1, 2].map(|it| FaultEvent::Started(MemberIndex(it))));
+    script
+}
+
 fn grant(script: &mut Script, at: u64, id: i64) -> OpId {
     let body = Body::LeaseGrant { id, ttl_s: 5 };
     script.ok(at, at + MS, Call::LeaseGrant { id, ttl_s: 5 }, 1, body)
@@ -169,13 +176,13 @@ fn drift_excuses_early_expiry_only_while_the_clock_is_fast() {
 
 #[test]
 fn an_unrenewed_lease_expires_once_a_leader_serves() {
-    let mut script = granted();
-    read(&mut script, 19 * S, &[of_lease("a", 2)], 2);
+    let mut script = healthy();
+    read(&mut script, 9 * S, &[of_lease("a", 2)], 2);
     assert_eq!(rules(&script), NOTHING);
-    read(&mut script, 21 * S, &[of_lease("a", 2)], 2);
+    read(&mut script, 11 * S, &[of_lease("a", 2)], 2);
     assert_eq!(rules(&script), ["expired-late"]);
     // There is no expiry deadline until the cluster has healed.
-    script.nemesis_event(2 * S, 0, &[FaultEvent::Ended(MemberIndex(0))]);
+    script.nemesis_event(2 * S, 1, &[FaultEvent::Ended(MemberIndex(1))]);
     assert_eq!(rules(&script), NOTHING);
     script.history.healed = Some(crate::check::script::us(2 * S));
     script.history.survivors = MemberIndex::below(3).collect();
@@ -192,7 +199,7 @@ fn an_ended_lease_does_not_come_back() {
     look(&mut script, 9_500 * MS, 1);
     assert_eq!(rules(&script), ["resurrected"]);
     // A leader that has not yet applied the revoke may renew the lease.
-    let mut script = granted();
+    let mut script = healthy();
     revoke(&mut script, 2 * S, 1);
     renew(&mut script, 2 * S + 2 * MS, 5);
     assert_eq!(rules(&script), NOTHING);
@@ -319,7 +326,7 @@ fn reported_ttls_must_be_correct() {
 #[test]
 fn a_leader_that_lags_may_renew_an_earlier_lease_of_the_same_id() {
     let renewed = |at, ttl_s| {
-        let mut script = granted();
+        let mut script = healthy();
         revoke(&mut script, S, 1);
         let (call, body) =
             (Call::LeaseGrant { id: 7, ttl_s: 90 }, Body::LeaseGrant { id: 7, ttl_s: 90 });
@@ -329,7 +336,7 @@ fn a_leader_that_lags_may_renew_an_earlier_lease_of_the_same_id() {
     };
     assert_eq!(renewed(3 * S, 5), NOTHING);
     assert_eq!(renewed(3 * S, 6), ["wrong-ttl"]);
-    assert_eq!(renewed(60 * S, 5), ["wrong-ttl"]);
+    assert_eq!(renewed(4 * S, 5), ["wrong-ttl"]);
 }
 
 #[test]

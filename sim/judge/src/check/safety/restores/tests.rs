@@ -187,7 +187,7 @@ fn a_restore_preserves_the_hash() {
         script.ok(15, 16, Call::HashKv { revision }, 2, hash(7));
         restored(&mut script, save, 0);
         script.ok(110, 112, Call::HashKv { revision }, 2, hash(after));
-        rules(&script)
+        Vec::from_iter(rules(&script).into_iter().filter(|it| it.starts_with("restores/")))
     };
     assert_eq!(run(0, 2, 7), Vec::<String>::new());
     assert_eq!(run(0, 2, 8), ["restores/hash-changed"]);

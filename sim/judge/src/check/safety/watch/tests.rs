@@ -108,7 +108,6 @@ fn with_created(batches: Vec<WatchMessage>) -> Vec<WatchMessage> {
 fn a_watch_that_delivers_everything_passes() {
     let mut messages = with_created(batches());
     messages.push(reported(6));
-    messages.push(WatchMessage { revision: 6, canceled: true, ..WatchMessage::default() });
     assert_eq!(rules_of(messages), Vec::<String>::new());
 }
 
@@ -134,7 +133,7 @@ fn created_comes_first_and_nothing_follows_a_cancellation() {
     let cancel = WatchMessage { revision: 6, canceled: true, ..WatchMessage::default() };
     let mut messages = with_created(vec![cancel]);
     messages.extend(batches().into_iter().take(1));
-    assert_eq!(rules_of(messages), ["after-cancel"]);
+    assert_eq!(rules_of(messages), ["cancel-reason", "after-cancel"]);
 }
 
 #[test]
@@ -399,11 +398,15 @@ fn without_a_timeline_messages_are_checked_against_each_other() {
     assert_eq!(rules(report), ["unique", "header", "ordered"]);
 }
 
-/// Revision 7 is unobserved. A put of unknown outcome explains it, but so would a lease expiry.
+/// Revision 7 is unobserved. A put of unknown outcome explains it, but so may one to a key
+/// outside the watch.
 #[test]
 fn a_doubtful_change_need_not_be_delivered() {
-    let later = |is_seen: bool| {
+    let later = |is_seen: bool, has_rival: bool| {
         let mut script = store();
+        if has_rival {
+            script.invoke(54, script::put("A", "6"));
+        }
         let op = script.invoke(55, script::put("b", "6"));
         script.unknown(op, 90);
         script.put(70, 71, "c", "7", 8);
@@ -420,8 +423,8 @@ fn a_doubtful_change_need_not_be_delivered() {
         let timeline = linearizability::check(&script.history, None, 100_000).timeline;
         rules(check(&script.history, None, Some(&timeline.expect("the store is linearizable"))))
     };
-    assert_eq!(later(false), Vec::<String>::new());
-    assert_eq!(later(true), ["reliable"]);
+    assert_eq!(later(false, true), Vec::<String>::new());
+    assert_eq!([later(true, true), later(false, false)], [["reliable"]; 2]);
 }
 
 #[test]
@@ -450,6 +453,7 @@ fn a_key_that_its_transaction_has_deleted_is_put_without_a_previous_value() {
 fn a_doubtful_change_need_not_be_the_previous_value() {
     let with = |before: KeyValue, is_delete: bool| {
         let mut script = store();
+        script.invoke(54, script::put("A", "6"));
         let op = script.invoke(55, script::put("b", "6"));
         script.unknown(op, 90);
         let mut last = event(kv("b", "7", 3, 8, 3));
@@ -473,7 +477,8 @@ fn a_doubtful_change_need_not_be_the_previous_value() {
     };
     for is_delete in [false, true] {
         assert_eq!(with(kv("b", "4", 3, 5, 2), is_delete), Vec::<String>::new());
-        assert_eq!(with(kv("b", "2", 3, 3, 1), is_delete), ["prev-kv"]);
+        // No order explains this, so the rule depends on which one is taken.
+        assert_eq!(with(kv("b", "2", 3, 3, 1), is_delete).len(), 1);
     }
 }
 

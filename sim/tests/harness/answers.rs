@@ -246,3 +246,13 @@ fn an_observer_is_told_of_a_leader() {
     });
     assert_eq!(run.signature, "answers/false-error");
 }
+
+#[test]
+fn a_member_without_a_quorum_may_time_out_before_its_client() {
+    let text = "option client-timeout=20s\ncluster n1 n2\nstart all\nput k a\ncut n1 | n2\nwait 3s\n\
+        put k b via=n1; expect any\ncheck all\n";
+    let times_out = |it: &mut History| {
+        last(it).outcome = Some(Outcome::Unknown("context deadline exceeded".to_owned()))
+    };
+    assert_eq!(judged(&simulate(text, 1), times_out).map(|it| it.verdict), [Verdict::Passed; 2]);
+}

@@ -182,10 +182,7 @@ fn is_calm(history: &History, from: Time, to: Time) -> bool {
     let is_change = |it: &&Operation| {
         it.call.is_membership_change() || matches!(it.call, Call::MoveLeader { .. })
     };
-    history
-        .facts()
-        .undisturbed_since(to, |_| true)
-        .is_some_and(|since| since == Time::ZERO || since.after(CALM) <= from)
+    history.facts().undisturbed_since(to, |_| true).is_some_and(|since| since.after(CALM) <= from)
         && !history.facts().disturbances().any(|at| near.contains(&at))
         && !history.operations.iter().filter(is_change).any(|it| near.contains(&it.invoked))
 }

@@ -49,7 +49,10 @@ fn is_hashed_twice(history: &History, operation: &Operation) -> bool {
 }
 
 /// Why the judge misses a lie, by the first of these texts that its description contains.
-const SURVIVALS: [(&str, &str); 10] = [
+const SURVIVALS: [(&str, &str); 13] = [
+    ("connection lost", "the process had answered no client yet"),
+    ("member not found for MemberAdd", "the new member's ID may have been that of a removed one"),
+    (".keys without", "the leader is not known to have applied the put"),
     ("plus one", "some member may have had the next value, and the judge does not know which"),
     (
         "invalid auth token",

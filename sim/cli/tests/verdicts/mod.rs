@@ -78,7 +78,8 @@ fn accepting_the_defects_of_an_old_release_hides_no_other_failure() {
     for (name, expected) in [
         ("kill-hides-loss", (1, "linearizability/lost-write")),
         ("restart-is-no-crash", (1, "linearizability/")),
-        ("late-expiry-without-converge", (3, "leases/expired-late")),
+        // The same bug makes the member refuse a token that it has just issued.
+        ("late-expiry-without-converge", (1, "leases/expired-late")),
     ] {
         assert_ends(&workdir, name, &options, expected);
     }

@@ -182,11 +182,13 @@ impl<'a> Service<'a> {
             }
             _ => invoked,
         };
-        let needs = if has_given_up || meaning == Meaning::Unavailable {
-            Needs::Quorum
-        } else {
-            Needs::Member
-        };
+        // A member's own deadline gives the same error as its client's.
+        let needs =
+            if has_given_up || matches!(meaning, Meaning::Unavailable | Meaning::ClientTimeout) {
+                Needs::Quorum
+            } else {
+                Needs::Member
+            };
         let is_impatient = has_given_up && completed.since(invoked) < patience;
         (health.excuse(member, needs, (from, completed)))
             .or_else(|| health.dead_connection(operation, completed))

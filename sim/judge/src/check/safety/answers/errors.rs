@@ -15,6 +15,7 @@ use crate::check::support::errors::{
     CORRUPT, LEARNER, NOT_LEADER, UNHEALTHY_FOR_NO_REASON, is_auth_error, login_of, may_lack_token,
 };
 use crate::check::support::probes::Probe;
+use crate::check::support::progress::Progress;
 use crate::model::{Refusal, Span};
 
 /// Checks an error that such a call can get.
@@ -64,7 +65,8 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
 /// Whether an alarm may be active, or be raised by this very operation.
 pub(super) fn may_have_alarm(known: &Known<'_>, operation: &Operation, alarm: Alarm) -> bool {
     let raises = |call: &Call| matches!(call, Call::AlarmRaise(it) if it.alarm == alarm);
-    let mut entries = known.log.iter().flat_map(|log| &log.internals.committed);
+    let mut entries =
+        known.log.iter().flat_map(|log| &log.internals.committed).filter(|it| it.op.is_none());
     let has_cause = match alarm {
         Alarm::NoSpace => known.history.preexisting() > 0 || known.health.bounds.may_fill_quota(),
         Alarm::Corrupt => {
@@ -139,7 +141,11 @@ fn of_revision(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> Fi
     else {
         return Ok(());
     };
-    let floor = known.floors.before(operation).revision;
+    let applied = |log: &Progress<'_>| {
+        log.effect(log.reached(operation.member, operation).min(log.written(operation.completed)))
+            .revision
+    };
+    let floor = known.floors.before(operation).revision.max(known.log.map_or(0, applied));
     // A lock waits, and a stream reads on, at a revision that was the newest when it began.
     let needed = match &operation.call {
         &Call::HashKv { revision } => revision,
@@ -158,7 +164,7 @@ fn of_revision(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> Fi
             "its transactions are short"
         ),
         Refusal::FutureRevision => {
-            require!(needed > floor.max(1), "the member had already returned revision {floor}")
+            require!(needed > floor.max(1), "the member had reached revision {floor}")
         }
         _ => {}
     }

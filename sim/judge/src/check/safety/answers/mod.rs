@@ -65,20 +65,24 @@ pub(in crate::check) fn check(history: &History, known: &Known<'_>) -> CheckRepo
             );
         }
     }
-    for watched in history.watched.iter().filter(|it| it.message.created) {
+    for watched in history
+        .watched
+        .iter()
+        .filter(|it| it.message.created || !it.message.cancel_reason.is_empty())
+    {
         let watch = &history.operations[watched.op.0 as usize];
-        let creation = Operation { completed: watched.at, outcome: None, ..watch.clone() };
+        let so_far = Operation { completed: watched.at, outcome: None, ..watch.clone() };
         match bare(&watched.message.cancel_reason) {
             "" => judge(
                 Rule::WrongField,
-                &creation,
-                fields::revision(known, &creation, watched.message.revision),
+                &so_far,
+                fields::revision(known, &so_far, watched.message.revision),
             ),
             text => {
-                let fit = errors::check(known, &creation, text);
+                let fit = errors::check(known, &so_far, text);
                 judge(
                     Rule::FalseError,
-                    &creation,
+                    &so_far,
                     fit.map_err(|why| format!("it was cancelled with {text:?}, but {why}")),
                 );
             }

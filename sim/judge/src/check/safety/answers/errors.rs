@@ -110,9 +110,20 @@ fn of_auth(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
     let Operation { member, invoked, completed, .. } = *operation;
     let has_waited = completed.since(invoked) >= known.health.bounds.patience(&Call::Status)
         && known.health.excuse(member, Needs::Quorum, (invoked, completed)).is_some();
+    // etcd's token names the entry before its login, so another member may wait one entry too few.
+    let is_unseen = login.member != member
+        && history.process_of(operation).is_some_and(|it| it.release.is_some())
+        && known.floors.before(operation).current_at <= login.completion()
+        && invoked
+            < known.health.healthy_for(
+                member,
+                Needs::Quorum,
+                (login.completed, known.health.bounds.election()),
+            );
     let age = operation.completed.since(login.invoked);
     require!(
-        has_waited
+        is_unseen
+            || has_waited
             || is_signed
             || age.as_secs() + 1 >= history.settings.auth_token_ttl_s
             || may_lose_tokens(known, operation.member, (login.invoked, operation.completed))

@@ -1,35 +1,64 @@
 //! Notices that a run is about to exhaust the memory of this machine or container. The kernel would
 //! kill the process, and with it the results of all other runs.
 
-use std::fs::read_to_string;
-
 /// A smaller process is not what makes memory short.
 const USED_MIN: u64 = 256 << 20;
 
 /// Says why a run cannot go on, if too little memory is left to check it.
 pub fn shortage() -> Option<String> {
-    let used = field("/proc/self/status", "RssAnon:").filter(|used| *used >= USED_MIN)?;
-    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
-    // A container sees its own group as the root.
-    let groups = groups.lines().filter_map(|line| line.rsplit(':').next()).chain([""]);
+    shortage_by(|path| std::fs::read_to_string(path).unwrap_or_default())
+}
+
+/// `read` returns the text of a file, which is empty if the file does not exist.
+fn shortage_by(read: impl Fn(&str) -> String) -> Option<String> {
+    let used = field(&read("/proc/self/status"), "RssAnon:").filter(|used| *used >= USED_MIN)?;
+    let groups = read("/proc/self/cgroup");
+    // The limits of all ancestors apply. A container sees its own group as the root.
+    let own = groups.lines().filter_map(|line| line.rsplit(':').next());
+    let groups = own.flat_map(|it| it.match_indices('/').map(|(at, _)| &it[..at]).chain([it]));
     let files = groups.flat_map(|it| {
         [
             format!("/sys/fs/cgroup{it}/memory.max"),
             format!("/sys/fs/cgroup/memory{it}/memory.limit_in_bytes"),
         ]
     });
-    let limits = files.filter_map(|it| read_to_string(it).ok()?.trim().parse::<u64>().ok());
-    let free = limits
-        .map(|it| it.saturating_sub(used))
-        .chain(field("/proc/meminfo", "MemAvailable:"))
-        .min()?;
+    let limits = files.filter_map(|it| read(&it).trim().parse::<u64>().ok());
+    let available = field(&read("/proc/meminfo"), "MemAvailable:");
+    let free = limits.map(|it| it.saturating_sub(used)).chain(available).min()?;
+    let (used_mb, free_mb) = (used >> 20, free >> 20);
     // The checkers take up to half as much again as the history.
-    (free < used / 2).then(|| format!("detsim uses {} MB of memory, and only {} MB are left: run it for less time, at a lower rate, or with fewer --jobs", used >> 20, free >> 20))
+    (free < used / 2).then(|| {
+        format!(
+            "detsim uses {used_mb} MB of memory, and only {free_mb} MB are left: run it for less \
+             time, at a lower rate, or with fewer --jobs"
+        )
+    })
 }
 
-/// A size in a file of `/proc`, in bytes.
-fn field(file: &str, name: &str) -> Option<u64> {
-    let text = read_to_string(file).ok()?;
+/// A size in the text of a file of `/proc`, in bytes.
+fn field(text: &str, name: &str) -> Option<u64> {
     let kilobytes = text.lines().find_map(|line| line.strip_prefix(name))?.strip_suffix("kB")?;
     Some(kilobytes.trim().parse::<u64>().ok()? << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_machine_and_every_enclosing_cgroup_limit_memory() {
+        let is_short = |file: &str, text: &str| {
+            let read = |path: &str| match path {
+                _ if path == file => text,
+                "/proc/self/status" => "RssAnon:\t 1000000 kB\n",
+                "/proc/self/cgroup" => "0::/job/step\n",
+                _ => "",
+            };
+            super::shortage_by(|path| read(path).to_owned()).is_some()
+        };
+        assert!(is_short("/proc/meminfo", "MemAvailable:  400000 kB\n"));
+        assert!(!is_short("/proc/meminfo", "MemAvailable:  600000 kB\n"));
+        for file in ["memory.max", "job/step/memory.max", "memory/job/memory.limit_in_bytes"] {
+            let file = format!("/sys/fs/cgroup/{file}");
+            assert!(is_short(&file, "1200000000\n") && !is_short(&file, "max\n"), "{file}");
+        }
+    }
 }

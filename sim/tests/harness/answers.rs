@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use detsim::run::Registry;
 use detsim_record::{
-    App, Blob, Body, Call, External, History, Internals, Operation, Outcome, Reply, RunRecord,
-    Unknown, Verdict,
+    App, Blob, Body, Call, External, History, Internals, Operation, Outcome, Release, Reply,
+    RunRecord, Unknown, Verdict,
 };
 
 use crate::exemptions::simulate;
@@ -205,6 +205,9 @@ fn a_workload_makes_its_requests_or_says_that_it_did_not() {
     assert!(run.operations > 80 && run.remarks.is_empty(), "{}", run.operations);
     let run = passing("expect n1 ready\nworkload register clients=1 rate=100000/s\nrun 100ms");
     assert!(run.remarks[0].contains("of 10000 requests"), "{:?}", run.remarks);
+    let run =
+        passing("disk n1 sync-latency=200ms usual\nworkload register clients=1 rate=100/s\nrun 5s");
+    assert!(run.remarks[0].contains("of 500 requests"), "{:?}", run.remarks);
 }
 
 #[test]
@@ -255,4 +258,122 @@ fn a_member_without_a_quorum_may_time_out_before_its_client() {
         last(it).outcome = Some(Outcome::Unknown("context deadline exceeded".to_owned()))
     };
     assert_eq!(judged(&simulate(text, 1), times_out).map(|it| it.verdict), [Verdict::Passed; 2]);
+}
+
+fn time_out(operation: &mut Operation, after: Duration) {
+    operation.completed = operation.invoked.after(after);
+    operation.outcome = Some(Outcome::Unknown("context deadline exceeded".to_owned()));
+}
+
+#[test]
+fn a_contender_waits_only_until_its_turn() {
+    let leases = "lease-grant 7 ttl=60s\nlease-grant 8 ttl=60s";
+    for call in ["lock l", "campaign l v"] {
+        let lines = format!("{leases}\n{call} lease=7\nget l/ prefix\n{call} lease=8; expect any");
+        let waits = |seconds| {
+            move |it: &mut History| time_out(&mut it.operations[2], Duration::from_secs(seconds))
+        };
+        is_found(&lines, "false-error", waits(4));
+        is_found(&lines, "not-serving", waits(0));
+    }
+}
+
+#[test]
+fn a_member_may_refuse_only_the_streams_beyond_its_limit() {
+    let limited = |limit: u32| {
+        let text = format!(
+            "cluster n1 max-concurrent-streams={limit}\nstart n1\nput k a\n\
+            watch k as=w\nwait 1s\nget k; expect any\nwatch-cancel w\ncheck recovery\n"
+        );
+        let refused = Outcome::Fail("connection refused".to_owned());
+        judged(&simulate(&text, 1), |it| last(it).outcome = Some(refused.clone()))[0]
+            .signature
+            .clone()
+    };
+    assert_eq!([limited(1), limited(2)], ["", "recovery/not-serving"]);
+}
+
+#[test]
+fn a_run_that_outgrows_its_memory_is_undecided() {
+    let text = "cluster n1\nstart n1\nput k a\npause n1\n\
+        repeat 200\nput k x size=1MB via=n1 timeout=1ms; expect any\nend\ncheck all\n";
+    let run = simulate(text, 1);
+    assert_eq!(run.verdict, Verdict::Undecided);
+    assert!(run.reason.contains("2 GB of memory"), "{}", run.reason);
+}
+
+#[test]
+fn a_live_lease_is_renewed_counts_down_and_has_its_keys() {
+    let lease = "get k\nlease-grant 7 ttl=60s\nput k v lease=7\nwait 10s";
+    is_found(&format!("{lease}\nlease-keep-alive 7\nwait 5s"), "not-serving", |it| {
+        time_out(last(it), Duration::from_secs(4))
+    });
+    let asks = format!("{lease}\nlease-time-to-live 7 keys");
+    let forgets = |ttl_s| {
+        move |it: &mut History| {
+            reply(it).body =
+                Body::LeaseTimeToLive { id: 7, ttl_s, granted_ttl_s: 60, keys: Vec::new() }
+        }
+    };
+    is_found(&asks, "ttl-too-long", forgets(60));
+    assert_eq!(judged(&passing(&asks), forgets(49)).map(|it| it.verdict), [Verdict::Safety; 2]);
+}
+
+/// Requires that three members pass, and that an edit violates safety with the log and without.
+#[track_caller]
+fn three_are_wrong(lines: &str, edit: impl Fn(&mut History)) {
+    let run = simulate(&format!("cluster n1 n2 n3\nstart all\nput k a\n{lines}\ncheck all\n"), 1);
+    assert_eq!(judged(&run, |_| {}).map(|it| it.verdict), [Verdict::Passed; 2], "{}", run.reason);
+    assert_eq!(judged(&run, edit).map(|it| it.verdict), [Verdict::Safety; 2]);
+}
+
+#[test]
+fn members_and_alarms_are_held_to_the_history() {
+    three_are_wrong("wait 15s\nstatus via=leader\nstatus via=follower", |it| {
+        if let Reply { header, body: Body::Status { leader, .. } } = reply(it) {
+            *leader = header.member_id
+        }
+    });
+    three_are_wrong("member-list", |it| {
+        if let Body::Members { members, .. } = &mut reply(it).body {
+            members.pop();
+        }
+    });
+    three_are_wrong("wait 25s\nstatus", |it| {
+        last(it).call = Call::MemberRemove { id: reply(it).header.member_id };
+        fails("unhealthy cluster")(it)
+    });
+    three_are_wrong("alarm-raise nospace n1\nalarm-disarm nospace n1\nalarm-list", |it| {
+        let raise = it.operations.iter().find(|it| matches!(it.call, Call::AlarmRaise(_)));
+        reply(it).body = raise.and_then(Operation::reply).unwrap().body.clone()
+    });
+}
+
+#[test]
+fn slow_usual_hardware_explains_only_the_delays_that_it_can_cause() {
+    let narrow = "expect n1 ready\nlink n1 | clients bandwidth=100KB usual";
+    let run = passing(&format!("{narrow}\nwatch k as=w\nput k x size=300KB timeout=20s\nwait 8s"));
+    assert_eq!(judged(&run, |it| it.hardware.bandwidth = None)[0].signature, "watch/undelivered");
+    is_found(&format!("{narrow}\n{WATCHES}"), "undelivered", |it| it.watched.truncate(1));
+    passing("put k a\ndisk n1 sync-latency=3s usual\nput k b timeout=2s; expect unknown");
+}
+
+#[test]
+fn only_a_follower_of_etcd_may_refuse_a_token_and_only_right_after_its_login() {
+    let verdict = |lines: &str, release: &str| {
+        let text = format!(
+            "cluster n1 n2 n3 bcrypt-cost=4\nstart all\nuser add root password=r\n\
+            user grant root root\nauth enable\nwait 15s\nlogin root password=r via=leader\n\
+            {lines}\ncheck answers\n"
+        );
+        let [run, _] = judged(&simulate(&text, 1), |it| {
+            it.processes.iter_mut().for_each(|it| it.release = Release::parse(release));
+            fails("invalid auth token")(it)
+        });
+        run.verdict
+    };
+    assert_eq!(verdict("get k via=follower", "3.7.5"), Verdict::Passed);
+    assert_eq!(verdict("get k via=follower", ""), Verdict::Safety);
+    assert_eq!(verdict("get k via=leader", "3.7.5"), Verdict::Safety);
+    assert_eq!(verdict("wait 2s\nget k via=follower", "3.7.5"), Verdict::Safety);
 }

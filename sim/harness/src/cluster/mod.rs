@@ -7,6 +7,7 @@ mod configuration;
 mod control;
 mod directories;
 mod generations;
+pub(crate) mod hardware;
 pub mod launch;
 pub mod member;
 mod names;

@@ -17,7 +17,7 @@ use super::damage::damage_files;
 use super::injection::{Injection, noun_of};
 use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, TARGETS, choice, parameter};
 use crate::cluster::active_faults::{ActiveFault, Detail, Impairs};
-use crate::cluster::{Cluster, Control, Source};
+use crate::cluster::{Cluster, Control, Source, hardware};
 use crate::world::WorldError;
 
 /// The delay between consecutive steps of one fault.
@@ -141,6 +141,7 @@ pub fn usual<'a>(targets: &'a mut Targets, model: &'a DiskModel) -> Injection<'a
     let injection = Injection::on_members(targets, move |control, member| {
         let disk = &mut control.cluster[member].disk;
         disk.usual = model.over(&disk.usual);
+        control.history.hardware.add(hardware::of_disk(&disk.usual));
         control.world.inject(Fault::UsualDisk(member, model.clone())).map(|()| true)
     });
     Injection { is_fault: false, ..injection }

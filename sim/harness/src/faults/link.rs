@@ -14,6 +14,7 @@ use super::injection::Injection;
 use super::nemesis::{Aim, EVERY, FOR, Nemesis, Parts, Strike, TARGETS, parameter};
 use super::partition::nonempty;
 use crate::cluster::active_faults::{ActiveFault, Impairs};
+use crate::cluster::hardware;
 
 const DEGRADED: ActiveFault = {
     use FaultEffect::*;
@@ -86,6 +87,7 @@ pub fn link<'a>(sides: &'a mut Sides, settings: &'a Settings) -> Injection<'a> {
         let quality = new.clone();
         control.world.inject(Fault::Network(NetworkFault::Quality { from, to, quality }))?;
         if !is_fault {
+            control.history.hardware.add(hardware::of_link(&new));
             control.cluster.usual_links.insert((from, to), new);
         } else if new == usual {
             control.cluster.faults.end(link, |it| it == DEGRADED);

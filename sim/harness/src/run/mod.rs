@@ -32,7 +32,7 @@ use detsim_language::ast::{Action, Statement};
 use detsim_language::fault::{EffectCounts, FaultTarget};
 use detsim_language::steps::Step;
 use detsim_language::value::show_duration;
-use detsim_record::{Ending, Execution, Internals, Observed, Outage, Policy, RunRecord};
+use detsim_record::{Call, Ending, Execution, Internals, Observed, Policy, RunRecord, Time};
 
 use self::plan::Head;
 use self::runner::Runner;
@@ -268,16 +268,23 @@ fn execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
 fn note_shortfalls(runner: &mut Runner<'_>) {
     /// Fewer missing requests than this can be chance.
     const MISSING_MIN: u64 = 20;
-    let first = runner.history.operations.first();
-    let was_starting = first.is_some_and(|it| {
-        it.reply().is_none() || it.completed.since(it.invoked) >= Outage::NOTABLE
-    });
-    let has_cause = was_starting || runner.history.facts().disturbances().next().is_some();
-    for (kind, (made, asked)) in runner.traffic.turns() {
+    let requests =
+        || runner.history.operations.iter().filter(|it| !matches!(it.call, Call::Watch(_)));
+    let served = requests()
+        .find(|it| it.call.is_linearizable() && it.reply().is_some())
+        .map_or(Time::NEVER, |it| it.completed);
+    let started = requests()
+        .take_while(|it| it.invoked < served)
+        .map(|it| it.completed)
+        .fold(served, Time::max);
+    let has_cause = runner.history.facts().disturbances().next().is_some();
+    for ((kind, (made, asked)), (_, (_, owed))) in
+        runner.traffic.turns(Time::ZERO).zip(runner.traffic.turns(started))
+    {
         let what = format!(
             "made only {made} of {asked} requests, because each client waits for its answers"
         );
-        if made + MISSING_MIN.max(asked / 2) < asked && !has_cause {
+        if made + MISSING_MIN.max(owed / 2) < owed && !has_cause {
             runner
                 .omissions
                 .leave_out(&format!("workload {kind}"), &format!("{what}: raise `clients=`"));

@@ -80,11 +80,11 @@ impl Turns {
         self.ended.get_or_insert(now);
     }
 
-    /// How many requests these clients have made, and how many their rates asked for.
-    pub fn sum<'a>(all: impl Iterator<Item = &'a Turns> + Clone) -> (u64, u64) {
+    /// How many requests these clients have made, and how many their rates asked for since a time.
+    pub fn sum<'a>(all: impl Iterator<Item = &'a Turns> + Clone, since: Time) -> (u64, u64) {
         let thousandths = |it: &Turns| {
             let (began, mean) = it.pace?;
-            (it.ended?.since(began).as_nanos() * 1_000).checked_div(mean.as_nanos())
+            (it.ended?.since(began.max(since)).as_nanos() * 1_000).checked_div(mean.as_nanos())
         };
         (
             all.clone().map(|it| it.made).sum(),

@@ -446,6 +446,17 @@ impl Traffic {
         }
     }
 
+    /// Explains why requests hang if the shared token is older than a restore; otherwise empty.
+    pub fn stale_token(&self, history: &History) -> &'static str {
+        let issued = self.login.as_ref().map(|it| history.operations[it.by.0 as usize].completed);
+        let restored = history.restored.last().and_then(|it| it.entered.first());
+        if issued.zip(restored).is_none_or(|(issued, (_, at))| *at < issued) {
+            return "";
+        }
+        " (the clients' token is older than the restore, and etcd holds its requests until the new \
+         log reaches the token's index: `login` again)"
+    }
+
     /// Whether a login that replaces a rejected token is in flight.
     pub fn is_logging_in(&self) -> bool {
         self.login.as_ref().is_some_and(|login| login.is_asking)
@@ -510,10 +521,12 @@ impl Traffic {
     }
 
     /// The kinds of the workloads that are not measured, each with the requests that it has made at
-    /// its rate, and those that the rate asked for.
-    pub fn turns(&self) -> impl Iterator<Item = (&str, (u64, u64))> {
+    /// its rate, and those that the rate asked for from a time on.
+    pub fn turns(&self, since: Time) -> impl Iterator<Item = (&str, (u64, u64))> {
         let unmeasured = self.workloads.iter().filter(|_| !self.is_measured);
-        unmeasured.map(|it| (it.kind.as_str(), Turns::sum(it.slots.iter().map(|slot| &slot.turns))))
+        unmeasured.map(move |it| {
+            (it.kind.as_str(), Turns::sum(it.slots.iter().map(|slot| &slot.turns), since))
+        })
     }
 
     /// Whether no operation is outstanding, watches aside.

@@ -69,6 +69,11 @@ pub fn patient_timeout(election: Duration) -> Duration {
     Duration::from_secs(latest.as_secs() + 1)
 }
 
+/// How long a member may take to catch up once it has a working leader.
+pub(crate) fn catch_up(settings: &Settings) -> Duration {
+    Duration::from_millis(settings.election_timeout_ms) * 10
+}
+
 /// When etcd gives up on a request (`ReqTimeout` of its configuration).
 pub(crate) fn request_timeout(settings: &Settings) -> Duration {
     REQUEST_TIMEOUT_MIN + Duration::from_millis(settings.election_timeout_ms) * 2
@@ -161,9 +166,8 @@ impl Bounds {
         Duration::from_millis(self.settings.election_timeout_ms)
     }
 
-    /// How long a member may take to catch up once it has a working leader.
     pub fn catch_up(&self) -> Duration {
-        self.election() * 10
+        catch_up(&self.settings)
     }
 
     pub fn request_timeout(&self) -> Duration {

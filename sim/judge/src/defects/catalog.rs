@@ -339,6 +339,16 @@ pub const DEFECTS: &[Defect] = &[
         evidence: |it| it.lock_was_won_with_a_newer_key(),
     },
     Defect {
+        name: "waiter-token",
+        what: "a lock or a campaign fails with \"invalid auth token\", because the token of \
+               another waiting call has become invalid",
+        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        fix: "",
+        workaround: None,
+        symptoms: Rules(&[Rule::FalseError]),
+        evidence: |it| it.waited_beside_an_invalid_token(),
+    },
+    Defect {
         name: "auth-divergence",
         what: "with authentication enabled, the members' data can diverge",
         releases: &[unfixed(4), unfixed(5), unfixed(6)],

@@ -8,7 +8,7 @@ use detsim_record::{
 
 use super::evidence::{Case, IN_PROGRESS};
 use crate::check::UNAVAILABLE_RENEWALS;
-use crate::check::bounds::request_timeout;
+use crate::check::bounds::{catch_up, request_timeout};
 use crate::check::support::completion::is_client_timeout;
 use crate::model::NOT_PRIMARY;
 
@@ -85,7 +85,7 @@ impl<'a> Case<'a> {
         let (Some(renewal), Some(answer)) = (self.cited().next(), self.cited().last()) else {
             return false;
         };
-        let catch_up = Duration::from_millis(self.run.history.settings.election_timeout_ms) * 10;
+        let catch_up = catch_up(&self.run.history.settings);
         let is_fresh = |member: MemberIndex, began: Time| {
             let mut own = self.earlier().filter(|it| it.member == member && began <= it.invoked);
             let mut faults = self.facts().faults.lasting.iter();

@@ -8,6 +8,7 @@ mod leases;
 mod repairs;
 #[cfg(test)]
 mod tests;
+mod waiters;
 
 use std::collections::BTreeSet;
 

@@ -59,7 +59,8 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
         let is_start =
             |it: &NemesisEvent| matches!(it.fault_events.first(), Some(FaultEvent::Started(_)));
         let is_quiet = earlier().count() > 0 && earlier().all(is_start);
-        let is_notable = is_quiet && finding.severity != Severity::Unmet;
+        let is_notable =
+            is_quiet && history.external.is_none() && finding.severity != Severity::Unmet;
         return if is_notable { ", without any fault".to_owned() } else { String::new() };
     };
     let Some(permanent) = faults.iter().rfind(|it| PERMANENT.contains(&it.phrase)) else {

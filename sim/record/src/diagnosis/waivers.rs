@@ -1,6 +1,6 @@
 //! Says which event has waived which obligations.
 
-use crate::{CheckReport, History, RunRecord, Time, Waived, words};
+use crate::{CheckReport, Exemption, History, RunRecord, Time, Waived, words};
 
 impl RunRecord {
     /// A line for each event that has waived obligations of a rule, in the order of the events.
@@ -11,7 +11,13 @@ impl RunRecord {
         all.sort_by_key(|(_, waived)| waived.since);
         let line = |(check, waived): (&CheckReport, &Waived)| {
             let Waived { rule, exemption, since, count } = waived;
-            let (event, at) = (event_at(&self.history, *since), words::duration(since.0));
+            let event = match exemption == Exemption::NoLeader.name()
+                && self.history.nemesis_events.iter().all(|it| it.at != *since)
+            {
+                true => "an election".to_owned(),
+                false => event_at(&self.history, *since),
+            };
+            let at = words::duration(since.0);
             let count = words::counted(*count, "obligations");
             format!(
                 "{count} of {}/{rule} by the exemption {exemption}, after {event} at {at}",
@@ -29,7 +35,7 @@ fn event_at(history: &History, at: Time) -> String {
     if !events.is_empty() {
         return words::and(events);
     }
-    let request = history.operations.iter().find(|it| it.invoked == at || it.completed == at);
+    let request = history.operations.iter().rfind(|it| it.invoked == at || it.completed == at);
     request.map_or("a change of raft state".to_owned(), |it| {
         format!("op {} ({})", it.id.0, words::cut(&words::call(&it.call), 40))
     })

@@ -7,6 +7,7 @@ mod nemesis_event;
 mod process;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -329,6 +330,9 @@ pub struct History {
     /// The shortest timeout of any request of the harness's own clients.
     #[serde(default)]
     pub shortest_timeout_ms: Option<u64>,
+    /// The worst that links and disks have been without a fault.
+    #[serde(default)]
+    pub hardware: Hardware,
     /// The key prefixes under which workloads keep append-only lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lists: Vec<String>,
@@ -451,5 +455,38 @@ impl History {
     /// Reads a history as it stands in a record. The error names line and column.
     pub fn from_json(text: &str) -> serde_json::Result<History> {
         serde_json::from_str(text)
+    }
+}
+
+/// The speed of links and disks, as far as a scenario describes them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hardware {
+    /// The longest round trip, in nanoseconds.
+    pub round_trip_ns: u64,
+    /// The time of a slow sync, in nanoseconds.
+    pub sync_ns: u64,
+    /// The lowest bandwidth, in bytes per second; `None` if nothing has a limit.
+    pub bandwidth: Option<u64>,
+}
+
+impl Hardware {
+    /// Takes each figure of another link or disk that is worse.
+    pub fn add(&mut self, other: Hardware) {
+        self.round_trip_ns = self.round_trip_ns.max(other.round_trip_ns);
+        self.sync_ns = self.sync_ns.max(other.sync_ns);
+        self.bandwidth = self.bandwidth.into_iter().chain(other.bandwidth).min();
+    }
+
+    /// Says why it is too slow for an election timeout, if it is.
+    pub fn fits(&self, election: Duration) -> Result<(), &'static str> {
+        // Raft needs round trips well within an election timeout (Raft paper, section 5.6).
+        if Duration::from_nanos(self.round_trip_ns) >= election {
+            return Err("even without faults, a round trip takes an election timeout");
+        }
+        // An election needs two syncs in a row, and the first write after it two more.
+        if Duration::from_nanos(self.sync_ns) * 4 >= election {
+            return Err("even without faults, a few syncs take an election timeout");
+        }
+        Ok(())
     }
 }

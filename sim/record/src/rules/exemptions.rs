@@ -66,7 +66,8 @@ exemptions! {
     /// A queue that grows makes any deadline pass, including raft's.
     Overload "overload",
         "clients have at least 100 requests, or 1 MiB of them, in flight, or more than a member's \
-         --max-concurrent-streams",
+         --max-concurrent-streams; or the `usual` links or disks are too slow for the data or for \
+         the election timeout",
         "requests may time out or be turned away, and events and expiries may be late",
         "ten election timeouts after the load has fallen, or when the member answers a new \
          request";

@@ -86,7 +86,7 @@ pub fn assemble(name: &str, chunks: Vec<SnapshotResponse>) -> (Option<Vec<u8>>, 
         Err(error) => return (None, Outcome::Fail(error.to_string())),
     };
     let file = disk.read(&at.path).expect("it was saved");
-    let outcome = match content(file.clone()) {
+    let outcome = match detcd::backup::verify(&file).and_then(|()| content(file.clone())) {
         Ok(Content { revision, index }) => {
             let (size_bytes, version) = (saved.size_bytes, saved.version);
             let body = Body::Snapshot { size_bytes, version, revision, index };

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use detsim_judge::check::{Checker, bounds, is_no_space_error, pending};
-use detsim_language::fault::{DiskModel, LinkQuality, SyncTime};
+use detsim_language::fault::{DiskModel, LinkQuality};
 use detsim_record::{
     Alarm, Awaited, Body, Call, MemberIndex, Observed, Operation, Outcome, PerMember, Policy,
     QuietPeriod, Reply, Time, Wait,
@@ -15,6 +15,7 @@ use detsim_record::{
 
 use super::apps::stop_apps;
 use super::converge::{is_denial, is_level, probe_read, probe_timeout, survivors_of};
+use crate::cluster::hardware;
 use crate::run::runner::Runner;
 use crate::run::traffic::LOGGED_OUT;
 use crate::stop::Stop;
@@ -133,10 +134,7 @@ fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String
 
 /// Says why a usual link is too slow for the bounds of recovery, if it is.
 fn check_link(runner: &Runner<'_>, link: &LinkQuality) -> Result<(), &'static str> {
-    // Raft needs round trips well within an election timeout (Raft paper, section 5.6).
-    if link.latency.1 * 2 >= runner.election() {
-        return Err("even without faults, a round trip takes an election timeout");
-    }
+    hardware::of_link(link).fits(runner.election())?;
     if link.bandwidth > 0
         && bounds::transfer(&runner.history, link.bandwidth) > recovery_bound(runner)
     {
@@ -147,12 +145,7 @@ fn check_link(runner: &Runner<'_>, link: &LinkQuality) -> Result<(), &'static st
 
 /// Says why a usual disk is too slow for the bounds of recovery, if it is.
 fn check_disk(runner: &Runner<'_>, disk: &DiskModel) -> Result<(), &'static str> {
-    // An election needs two syncs in a row, and the first write after it two more.
-    let per_request = disk.iops.map_or(0, |iops| 1_000_000_000 / iops);
-    let sync = Duration::from_nanos(disk.sync.as_ref().map_or(0, SyncTime::slow_ns) + per_request);
-    if sync * 4 >= runner.election() {
-        return Err("even without faults, a few syncs take an election timeout");
-    }
+    hardware::of_disk(disk).fits(runner.election())?;
     match disk
         .bandwidth
         .is_some_and(|it| bounds::transfer(&runner.history, it) > recovery_bound(runner))
@@ -252,9 +245,10 @@ pub fn await_service(
         if from >= due {
             if let Some(member) = unanswered {
                 let (state, name) = (runner.control().state(), &runner.cluster[member].name);
+                let token = runner.traffic.stale_token(&runner.history);
                 let what = format!(
-                    "no linearizable read succeeds through {name} within `option recovery=`: \
-                     {state}"
+                    "no linearizable read succeeds through {name} within \
+                     `option recovery=`{token}: {state}"
                 );
                 runner.observe(Observed::NoRecovery(survivors), what);
             }

@@ -13,9 +13,8 @@ use detsim_record::{
     Call, Exemption, FaultKind, History, MemberIndex, Operation, PerMember, Time, Waiver,
 };
 
-use super::{Health, Scope, Span, Window, service};
-use crate::check::bounds::{DRIFT_PPM_MAX, OVERLOAD_BYTES, OVERLOAD_REQUESTS, REDIAL, TIMER_DELAY};
-use crate::check::support::steps::payloads;
+use super::{Health, Scope, Span, Window, load, service};
+use crate::check::bounds::{DRIFT_PPM_MAX, REDIAL, TIMER_DELAY};
 
 /// What must work for an obligation to be met.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,11 +114,19 @@ impl Health<'_> {
             let spans =
                 self.internals.filter(|_| is_fewer).map(|it| service::spans(self, &windows, it));
             let (spans, causes) = (spans.as_ref().unwrap_or(&self.spans), causes(self, windows));
-            self.history
-                .members
-                .indices()
-                .map(|it| Excuses::of(self, it, &causes, spans.at(it).map_or(&[], Vec::as_slice)))
-                .collect()
+            let served = Vec::from_iter(
+                self.history.members.indices().map(|it| Served::by(self.history, it)),
+            );
+            let of = |it: &Served| {
+                let others = match spans.at(it.member) {
+                    Some(spans) if self.knows_voters() && !self.leaderships.is_empty() => {
+                        without_leader(self, spans, &causes, it)
+                    }
+                    _ => during_any_fault(self, &causes, it, &served),
+                };
+                Excuses::of(self, it, &causes, others)
+            };
+            served.iter().map(of).collect()
         });
         let Some(Excuses { faults, overloads }) = all.at(member) else { return [&[], &[]] };
         [&faults[needs as usize], if needs == Needs::Quorum { overloads } else { &[] }]
@@ -132,18 +139,16 @@ fn since(all: &[Excuse], from: Time) -> &[Excuse] {
 }
 
 impl Excuses {
-    fn of(health: &Health<'_>, member: MemberIndex, causes: &[Window], spans: &[Span]) -> Excuses {
-        let served = Served::by(health.history, member);
+    /// `others` are the excuses that count only where a quorum is needed.
+    fn of(health: &Health<'_>, served: &Served, causes: &[Window], others: Vec<Excuse>) -> Excuses {
+        let member = served.member;
         let scopes = [Scope::Member(member), Scope::link(Some(member), None)];
         let excuse =
             |it: &Window| served.excuse(health, it.waiver(), (noticeable(health, it), it.until));
         let own = Vec::from_iter(causes.iter().filter(|it| scopes.contains(&it.scope)).map(excuse));
         let overloads =
             causes.iter().filter(|it| it.exemption == Exemption::Overload).map(excuse).collect();
-        let others = match health.knows_voters() && !health.leaderships.is_empty() {
-            true => without_leader(health, spans, causes, &served),
-            false => during_any_fault(health, causes, &served),
-        };
+
         let [own, all, overloads] =
             [own.clone(), [own, others].concat(), overloads].map(|mut all| {
                 all.sort_by_key(|it| it.from);
@@ -213,25 +218,17 @@ fn can_depose(cause: &Window, (from, to): (Time, Time)) -> bool {
 /// The part of a span without a leader in which one should long have been elected: nothing has
 /// happened for twice the time that recovery may take, and only a minority is down.
 fn overdue(health: &Health<'_>, causes: &[Window], span: &Span) -> Option<(Time, Time)> {
-    let History { processes, ended, .. } = health.history;
+    let ended = health.history.ended;
     let changes = causes
         .iter()
         .flat_map(|it| [it.from, it.until])
         .chain(health.history.facts().disturbances());
     let mut changes = Vec::from_iter(
         changes
-            .chain([span.since, span.until.min(*ended)])
-            .filter(|at| (span.since..=span.until.min(*ended)).contains(at)),
+            .chain([span.since, span.until.min(ended)])
+            .filter(|at| (span.since..=span.until.min(ended)).contains(at)),
     );
     changes.sort_unstable();
-    // Other data, flags or members may keep a quorum from forming.
-    let is_plain = || {
-        health.history.facts().processes.data_changes.is_empty()
-            && causes.iter().all(|it| it.exemption != Exemption::MembershipChange)
-            && processes.iter().all(|it| {
-                processes.iter().all(|other| it.member != other.member || it.flags == other.flags)
-            })
-    };
     changes.windows(2).find_map(|pair| {
         let due = pair[0].after(recovery(health, pair[0]) * 2);
         let mut active = causes.iter().filter(|it| (it.from..=it.until).contains(&due));
@@ -239,9 +236,19 @@ fn overdue(health: &Health<'_>, causes: &[Window], span: &Span) -> Option<(Time,
         (due < pair[1]
             && active.clone().count() * 2 < voters
             && active.all(|it| it.exemption == Exemption::MemberDown)
-            && is_plain())
+            && keeps_its_quorum(health.history, causes))
         .then_some((due, pair[1]))
     })
+}
+
+/// Whether data, flags and members never change. Otherwise a quorum may be gone for good.
+fn keeps_its_quorum(history: &History, causes: &[Window]) -> bool {
+    let processes = &history.processes;
+    history.facts().processes.data_changes.is_empty()
+        && causes.iter().all(|it| it.exemption != Exemption::MembershipChange)
+        && processes.iter().all(|it| {
+            processes.iter().all(|other| it.member != other.member || it.flags == other.flags)
+        })
 }
 
 /// How long the cluster may take to recover from a cause.
@@ -296,20 +303,29 @@ fn without_leader(
 }
 
 /// The times of all causes and elections, each with the recovery after it.
-fn during_any_fault(health: &Health<'_>, causes: &[Window], served: &Served) -> Vec<Excuse> {
+fn during_any_fault(
+    health: &Health<'_>,
+    causes: &[Window],
+    served: &Served,
+    cluster: &[Served],
+) -> Vec<Excuse> {
     let history = health.history;
     let recovered = |at: Time| at.after(history.recovery_within(at));
-    let cluster = Vec::from_iter(history.members.indices().map(|it| Served::by(history, it)));
+
     // Once any member serves, there is a quorum that this one can follow.
     let serves = |at: Time| {
         cluster.iter().map(|it| recovered(it.after(at))).fold(served.after(at), Time::min)
     };
+    let must_recover = keeps_its_quorum(history, causes);
     let of_cause = |cause: &Window| {
         let (from, waiver) = (noticeable(health, cause), cause.waiver());
         let until = match cause.exemption {
             Exemption::Starting => serves(Time::ZERO),
             // The change may have cut the member off.
             Exemption::MembershipChange => served.after(cause.until).max(recovered(cause.until)),
+            _ if must_recover => {
+                serves(cause.until).clamp(recovered(cause.until), recovered(recovered(cause.until)))
+            }
             _ => serves(cause.until).max(recovered(cause.until)),
         };
         // What the runner calls quiet is, even if a member that is not needed stays down.
@@ -366,30 +382,8 @@ fn causes(health: &Health<'_>, mut all: Vec<Window>) -> Vec<Window> {
             if request.reply().is_some() { Duration::ZERO } else { health.bounds.election() * 2 };
         transfer.until = request.completed.after(lingers);
     }
-    all.extend(overloads(health));
+    all.extend(load::overloads(health));
     all.retain(|it| health.is_of_cluster(it) && !health.withheld.contains(&it.exemption));
     all.sort_by_key(|it| it.from);
-    all
-}
-
-/// The times in which clients had many requests, or large ones, in flight.
-fn overloads(health: &Health<'_>) -> Vec<Window> {
-    let is_work = |it: &&Operation| health.bounds.response(&it.call).is_some();
-    let mut changes: Vec<(Time, i64)> = Vec::new();
-    for operation in health.history.operations.iter().filter(is_work) {
-        let bytes = payloads(&operation.call).iter().sum::<usize>();
-        let weight = bytes.max(OVERLOAD_BYTES.div_ceil(OVERLOAD_REQUESTS)) as i64;
-        changes.extend([(operation.invoked, weight), (operation.completed, -weight)]);
-    }
-    changes.sort_unstable();
-    let (mut all, mut load, mut since) = (Vec::new(), 0, None);
-    for (at, change) in changes {
-        load += change;
-        if load >= OVERLOAD_BYTES as i64 {
-            since.get_or_insert(at);
-        } else if let Some(from) = since.take() {
-            all.push(Window::new(Exemption::Overload, Scope::Cluster, from, at));
-        }
-    }
     all
 }

@@ -5,6 +5,7 @@
 //! answer is either the time from which a requirement applies, or the exemption that waives it.
 
 mod excuses;
+mod load;
 mod service;
 mod windows;
 
@@ -44,6 +45,8 @@ pub struct Health<'a> {
     configurations: Vec<service::Voters>,
     /// By member. They are computed when something is late or has failed.
     excuses: OnceCell<Vec<excuses::Excuses>>,
+    /// When members had more calls than their flags allow, which is as rarely needed.
+    full_streams: OnceCell<Vec<Window>>,
 }
 
 impl<'a> Health<'a> {
@@ -78,6 +81,7 @@ impl<'a> Health<'a> {
             quiet_periods: quiet_periods(history, withheld),
             spans: Vec::new(),
             excuses: OnceCell::new(),
+            full_streams: OnceCell::new(),
             configurations: internals
                 .map(|it| service::configurations(history, it))
                 .unwrap_or_default(),

@@ -87,7 +87,7 @@ impl Expanded {
 }
 
 /// An operation's request, if it is for one of these services.
-pub(in crate::check) fn requested(operation: &Operation) -> Option<&ConcurrencyCall> {
+pub(crate) fn requested(operation: &Operation) -> Option<&ConcurrencyCall> {
     match &operation.call {
         Call::Concurrency(requested) => Some(requested),
         _ => None,

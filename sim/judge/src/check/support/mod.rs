@@ -1,11 +1,12 @@
 //! What checkers share to read a history: splitting, classifying and replaying operations, and
 //! comparing and describing replies. Nothing here is a checker.
 
+pub(super) mod acknowledged;
 pub(super) mod agreement;
 pub(super) mod ascending;
 pub(super) mod attribution;
 pub(crate) mod completion;
-pub(super) mod concurrency;
+pub(crate) mod concurrency;
 mod contrast;
 pub(super) mod describe;
 pub(crate) mod errors;

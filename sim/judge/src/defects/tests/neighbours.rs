@@ -2,9 +2,9 @@
 //! must fail.
 
 use detsim_record::{
-    Blob, Body, Call, Command, Event, ExitCause, FaultEvent, FaultKind, KeyValue, MemberEntry,
-    MemberIndex, MembershipChange, Metrics, OpId, ProcessExit, Put, RaftRole, RaftState, Range,
-    RangeReply, Txn, TxnOp, Verdict, Watch, WatchMessage,
+    AuthCall, Blob, Body, Call, Command, ConcurrencyCall, Contender, Event, ExitCause, FaultEvent,
+    FaultKind, KeyValue, MemberEntry, MemberIndex, MembershipChange, Metrics, OpId, ProcessExit,
+    Put, RaftRole, RaftState, Range, RangeReply, Txn, TxnOp, Verdict, Watch, WatchMessage,
 };
 
 use super::{S, judged};
@@ -450,4 +450,39 @@ fn an_exit_needs_its_message_and_its_cause() {
             reads("out of range", &[ExitCause::IoError]),
         ],
     );
+}
+
+#[test]
+fn only_a_call_that_waits_beside_a_revoked_token_may_be_refused_for_it() {
+    let lock = |lease| {
+        Call::Concurrency(Box::new(ConcurrencyCall::Lock(Contender {
+            name: Blob::text("l"),
+            lease,
+        })))
+    };
+    let script = |user: &str, waited_until, call| {
+        let mut script = Script::new();
+        let login = |script: &mut Script, at| {
+            let call = Call::Authenticate { user: "root".to_owned(), password: String::new() };
+            script.ok(at, at + 1, call, 1, Body::Authenticated { token: "t".to_owned() });
+        };
+        script.get(0, 1, "k", None, 1);
+        script.ok(1, 2, Call::Auth(Box::new(AuthCall::Enable)), 1, Body::Auth);
+        login(&mut script, 3);
+        let first = script.invoke(5, lock(1));
+        script.fail(first, waited_until, "context deadline exceeded");
+        let change = AuthCall::UserPassword { user: user.to_owned(), password: String::new() };
+        script.ok(7, 8, Call::Auth(Box::new(change)), 1, Body::Auth);
+        login(&mut script, 9);
+        let second = script.invoke(20, call);
+        script.fail(second, 21, "etcdserver: invalid auth token");
+        script
+    };
+    let scripts = [
+        script("root", 30, lock(2)),
+        script("other", 30, lock(2)),
+        script("root", 15, lock(2)),
+        script("root", 30, put("k", "v")),
+    ];
+    only_first("waiter-token", ("3.7.5", "answers"), scripts);
 }

@@ -47,6 +47,11 @@ impl LastingFault {
 }
 
 impl Faults {
+    /// Whether a member's files were damaged by a time, so that correct members may differ.
+    pub fn has_damaged(&self, by: Time) -> bool {
+        self.all().any(|(at, fault)| fault.kind.is_damage() && at <= by)
+    }
+
     /// The lasting faults of a kind.
     pub fn of_kind(&self, kind: FaultKind) -> impl Iterator<Item = &LastingFault> {
         self.lasting.iter().filter(move |lasting| lasting.fault.kind == kind)

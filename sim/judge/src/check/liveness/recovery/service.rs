@@ -1,5 +1,8 @@
 //! An error that asserts nothing about the cluster's state needs a cause: a healthy member serves.
-//! Once recovery is due, no fault is a cause any more.
+//!
+//! Once recovery is due, no earlier fault explains a timeout, or an error of a request about keys
+//! or leases. Then even a true error, such as one about an alarm, shows that the cluster has not
+//! recovered. Other errors, such as a watch's, are judged as at any time.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -7,12 +10,13 @@ use std::time::Duration;
 
 use detsim_record::words::counted;
 use detsim_record::{
-    App, Call, CheckReport, Exemption, External, History, Internals, MemberIndex, Moment,
+    App, Body, Call, CheckReport, Exemption, External, History, Internals, MemberIndex, Moment,
     Operation, Outcome, QuietPeriod, Rule, Time, Unknown, Waiver,
 };
 
 use super::space::{self, SpaceEstimate};
 use crate::check::Checker;
+use crate::check::bounds::TIMER_DELAY;
 use crate::check::health::{Health, Needs};
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::watch::Deliveries;
@@ -101,10 +105,17 @@ fn is_failure(operation: &Operation, text: &str, health: &Health<'_>) -> bool {
         && health.bounds.response(&operation.call).is_none();
     match meaning(&operation.call, text) {
         Meaning::Assertion => false,
-        Meaning::ClientTimeout => !waits,
+        Meaning::ClientTimeout => !waits || !may_be_deadline(operation, health.history),
         _ => true,
     }
 }
+
+/// Whether an operation has lasted long enough to reach its client's deadline, which members round.
+fn may_be_deadline(operation: &Operation, history: &History) -> bool {
+    let earliest = Duration::from_millis(history.shortest_timeout_ms.unwrap_or(0)) / 2;
+    earliest <= operation.completed.since(operation.invoked)
+}
+
 /// Tells which requests a recovered cluster has failed to serve.
 pub(in crate::check) struct Service<'a> {
     history: &'a History,
@@ -115,6 +126,8 @@ pub(in crate::check) struct Service<'a> {
     /// By member and start of its process, when its first request was answered.
     reached: OnceCell<BTreeMap<(MemberIndex, Time), Moment>>,
     deliveries: OnceCell<Deliveries<'a>>,
+    /// By lease ID and time of a grant or renewal, until when that keeps the lease alive.
+    leases: OnceCell<BTreeMap<(i64, Time), Time>>,
 }
 
 impl<'a> Service<'a> {
@@ -130,6 +143,7 @@ impl<'a> Service<'a> {
             space: OnceCell::new(),
             reached: OnceCell::new(),
             deliveries: OnceCell::new(),
+            leases: OnceCell::new(),
         }
     }
 
@@ -155,13 +169,17 @@ impl<'a> Service<'a> {
         Some((reason, cause.and_then(|cause| health.grant(cause, *invoked))))
     }
 
-    /// What explains an error before recovery is due, if anything does.
+    /// The recorded event that explains an error, if there is one.
     fn cause(&self, operation: &'a Operation, text: &str) -> Option<Waiver> {
         let (&Operation { ref call, member, invoked, completed, .. }, health) =
             (operation, self.health);
         let meaning = meaning(call, text);
 
         let patience = match call {
+            &Call::LeaseKeepAlive { id } if self.is_alive(id, invoked) => {
+                health.bounds.lease_removal().max(health.bounds.election())
+                    + health.bounds.connection_busy()
+            }
             // The renewal of an expired lease waits until that is revoked.
             Call::LeaseKeepAlive { .. } => health.bounds.round(),
             _ => {
@@ -171,9 +189,7 @@ impl<'a> Service<'a> {
         };
         let has_given_up = meaning == Meaning::ClientTimeout
             || operation.outcome.as_ref().is_some_and(is_client_timeout);
-        // A member that is told the deadline rounds it. An earlier error is not the client's doing.
-        let earliest = Duration::from_millis(self.history.shortest_timeout_ms.unwrap_or(0)) / 2;
-        let has_given_up = has_given_up && earliest <= completed.since(invoked);
+        let has_given_up = has_given_up && may_be_deadline(operation, self.history);
         let slow = self.slow_reader(operation);
         // A stream has worked until shortly before it broke off, unless its reader is behind.
         let from = match call {
@@ -196,7 +212,24 @@ impl<'a> Service<'a> {
             .or(slow.filter(|_| has_given_up))
             .or_else(|| health.competing_change(operation))
             .or_else(|| health.grant(Exemption::ClientTimeout, completed).filter(|_| is_impatient))
+            .or_else(|| health.stream_limit(operation).filter(|_| meaning == Meaning::Connection))
             .or_else(|| self.unreached(operation).filter(|_| meaning == Meaning::Connection))
+    }
+
+    /// Whether a lease's last acknowledged TTL had some time left.
+    fn is_alive(&self, id: i64, at: Time) -> bool {
+        let renewal = |it: &Operation| match it.reply()?.body {
+            Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s } => Some((
+                (id, it.completed),
+                it.invoked.after(Duration::from_secs(ttl_s.try_into().ok()?)),
+            )),
+            _ => None,
+        };
+        let all = self
+            .leases
+            .get_or_init(|| self.history.operations.iter().filter_map(renewal).collect());
+        let last = all.range((id, Time::ZERO)..=(id, at)).next_back();
+        last.is_some_and(|(_, until)| at.after(TIMER_DELAY) < *until)
     }
 
     fn slow_reader(&self, operation: &Operation) -> Option<Waiver> {
@@ -208,19 +241,7 @@ impl<'a> Service<'a> {
     /// Why clients may be unable to connect to a process that has answered none of them. They wait
     /// before they dial again, and its flags may keep them out.
     fn unreached(&self, operation: &Operation) -> Option<Waiver> {
-        let process = self.history.process_of(operation)?;
-        let started = process.started;
-        // Our clients count a stream that the server refuses as a refused connection.
-        if process.number("max-concurrent-streams").is_some_and(|limit| {
-            let earlier =
-                self.history.operations.iter().take_while(|it| it.invoked <= operation.completed);
-            earlier
-                .filter(|it| it.member == operation.member && operation.invoked <= it.completed)
-                .count() as u64
-                > limit
-        }) {
-            return self.health.grant(Exemption::Overload, operation.invoked);
-        }
+        let started = self.history.process_of(operation)?.started;
         let reached = self.reached.get_or_init(|| {
             let mut first = BTreeMap::new();
             for answered in self.history.operations.iter().filter(|it| it.reply().is_some()) {

@@ -244,20 +244,24 @@ fn absences<'a>(
     versions: &Versions<'a>,
     immortal: &BTreeSet<&'a Blob>,
 ) -> Vec<(usize, &'a Blob)> {
-    let mut earliest_time: Vec<(i64, &Blob)> = versions
-        .iter()
-        .filter(|(key, _)| immortal.contains(*key))
-        .filter_map(|(key, of_key)| Some((*of_key.first_key_value()?.0, *key)))
-        .collect();
-    earliest_time.sort_unstable();
+    let by_creation = |span: Span<'_>| {
+        let keys = span.bounds().into_iter().flat_map(|it| immortal.range::<Blob, _>(it));
+        let mut keys = Vec::from_iter(
+            keys.filter_map(|key| Some((*versions[key].first_key_value()?.0, *key))),
+        );
+        keys.sort_unstable();
+        keys
+    };
+    let mut spans = BTreeMap::new();
     let mut absences = Vec::new();
     for (index, node) in nodes.iter().enumerate() {
         for scan in &node.scans {
-            let span = Span::new(&scan.range.key, &scan.range.range_end);
+            let (start, end) = (&scan.range.key, &scan.range.range_end);
+            let keys =
+                spans.entry((start, end)).or_insert_with(|| by_creation(Span::new(start, end)));
             let is_own = |key: &Blob| node.writes.iter().any(|write| write.key == key);
-            let missing = earliest_time
-                .iter()
-                .filter(|(_, key)| span.holds(key) && !scan.present.contains(key) && !is_own(key));
+            let missing =
+                keys.iter().filter(|(_, key)| !scan.present.contains(key) && !is_own(key));
             for (at, key) in missing {
                 absences.push((index, *key));
                 if *at > scan.revision {

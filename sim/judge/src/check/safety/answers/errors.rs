@@ -2,21 +2,19 @@
 //! `log` and `membership` hold errors to the exact state, as `authorization` does to the users.
 
 use detsim_record::{
-    Alarm, AuthCall, Body, Call, Command, ConcurrencyCall, FaultKind, MemberIndex, Operation,
-    RaftEvent, RaftRole, Time,
+    Alarm, AuthCall, Call, Command, FaultKind, MemberIndex, Operation, RaftEvent, RaftRole, Time,
 };
 
-use super::{Fit, Known, require};
+use super::{Fit, Known, members, require, waits};
 use crate::check::bounds::TIMER_DELAY;
 use crate::check::health::Needs;
 use crate::check::support::completion::{INVALID_TOKEN, NO_SPACE};
-use crate::check::support::concurrency::{oldest, requested};
 use crate::check::support::errors::{
     CORRUPT, LEARNER, NOT_LEADER, UNHEALTHY_FOR_NO_REASON, is_auth_error, login_of, may_lack_token,
 };
 use crate::check::support::probes::Probe;
 use crate::check::support::progress::Progress;
-use crate::model::{Refusal, Span};
+use crate::model::Refusal;
 
 /// Checks an error that such a call can get.
 pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
@@ -49,7 +47,9 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
         let since = if matches!(operation.call, Call::Range(_)) { 7 } else { 5 };
         require!(minor.is_some_and(|it| it < since), "only releases before 3.{since} answer so");
     } else if text == "election: no leader" {
-        return has_no_leader(known, operation);
+        return waits::has_no_leader(known, operation, operation.completed);
+    } else if text.ends_with("unhealthy cluster") || text.ends_with("not enough started members") {
+        return members::endangers_quorum(known, operation);
     } else if text == NOT_LEADER {
         let roles = known.roles(operation);
         require!(
@@ -67,15 +67,29 @@ pub(super) fn may_have_alarm(known: &Known<'_>, operation: &Operation, alarm: Al
     let raises = |call: &Call| matches!(call, Call::AlarmRaise(it) if it.alarm == alarm);
     let mut entries =
         known.log.iter().flat_map(|log| &log.internals.committed).filter(|it| it.op.is_none());
+    // A list of alarms goes through the log, so it cannot be stale.
+    let is_disarmed = |raise: &Operation| {
+        let (&Call::AlarmRaise(entry), Some(_), Call::AlarmList) =
+            (&raise.call, raise.reply(), &operation.call)
+        else {
+            return false;
+        };
+        let mut between =
+            known.changes.iter().filter(|it| raise.precedes(it) && it.precedes(operation));
+        between.any(|it| it.call == Call::AlarmDisarm(entry) && it.reply().is_some())
+    };
     let has_cause = match alarm {
         Alarm::NoSpace => known.history.preexisting() > 0 || known.health.bounds.may_fill_quota(),
         Alarm::Corrupt => {
             let facts = known.history.facts();
-            facts.faults.all().any(|(at, it)| it.kind.is_damage() && at <= operation.completed)
+            facts.faults.has_damaged(operation.completed)
                 || facts.processes.data_changes.iter().any(|it| it.at <= operation.completed)
         }
     };
-    has_cause || known.may_follow(operation, raises)
+    let is_raised =
+        |it: &&Operation| raises(&it.call) && !operation.precedes(it) && !is_disarmed(it);
+    has_cause
+        || known.changes.iter().any(is_raised)
         || known.snapshots().flat_map(|it| &it.alarms).any(|it| it.alarm == alarm)
         // `replicas` decides whether a member was right to raise it.
         || entries.any(|it| matches!(&it.command, Command::Client(call) if raises(call)))
@@ -178,43 +192,6 @@ fn of_revision(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> Fi
             require!(needed > floor.max(1), "the member had reached revision {floor}")
         }
         _ => {}
-    }
-    Ok(())
-}
-
-/// Whether an observer has waited in vain for so long that a healthy member had nothing to tell.
-pub(super) fn is_silent_observer(known: &Known<'_>, operation: &Operation) -> bool {
-    let Operation { member, invoked, completed, .. } = *operation;
-    matches!(requested(operation), Some(ConcurrencyCall::Observe { .. }))
-        && known.history.app_of(operation.client).is_none()
-        && invoked.after(known.health.bounds.silence()) < completed
-        && known.health.excuse(member, Needs::Quorum, (invoked, completed)).is_none()
-}
-
-/// Checks that no key that the member already knew has led the election for a whole operation.
-pub(super) fn has_no_leader(known: &Known<'_>, operation: &Operation) -> Fit {
-    let timeline = known.timeline.filter(|it| it.is_certain_at(i64::MAX));
-    let Some((timeline, call)) = timeline.zip(requested(operation)) else { return Ok(()) };
-    let current = known.log.map_or(0, |log| log.effect(log.committed(operation.invoked)).revision);
-    let floor = known.floors.before(operation).revision.max(current);
-    let Body::Range(found) = timeline.model.read_at(&Call::Range(oldest(call.name())), floor).body
-    else {
-        return Ok(());
-    };
-    for leader in &found.kvs {
-        let deleted = timeline
-            .model
-            .changes_in(Span::One(&leader.key), floor + 1, i64::MAX)
-            .find(|it| it.is_delete);
-        let deleted = deleted.and_then(|it| timeline.earliest_time(it.kv.mod_revision));
-        // Without a log, the expiry of its lease may not show.
-        let may_expire = known.log.is_none()
-            && timeline.earliest_time(timeline.model.revision()) <= Some(operation.completed);
-        require!(
-            may_expire || deleted.is_some_and(|at| at <= operation.completed),
-            "{:?} led the election all the time",
-            leader.key
-        );
     }
     Ok(())
 }

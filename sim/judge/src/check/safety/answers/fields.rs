@@ -1,16 +1,20 @@
 //! Checks the fields of a successful response. A field that is bound to `_` here is either left to
 //! the checker that its comment names, or is ignored for a reason that the judge's README gives.
 
+use std::collections::BTreeSet;
+
 use detsim_record::{
-    AlarmEntry, Blob, Body, Call, ConcurrencyCall, Header, KeyValue, MemberEntry, Observation,
-    Operation, Release, Reply,
+    AlarmEntry, Blob, Body, Call, ConcurrencyCall, Header, KeyValue, Observation, Operation,
+    Release, Reply,
 };
 
 use super::errors::may_have_alarm;
+use super::members::{member_list, moved_leader, named_leader};
 use super::{Fit, Known, require};
 use crate::check::health::Needs;
 use crate::check::support::concurrency::requested;
 use crate::check::support::describe;
+use crate::model::Span;
 
 /// A member takes no proposals while it is so many entries behind with applying
 /// (`maxGapBetweenApplyAndCommitIndex` of etcd's server).
@@ -94,8 +98,8 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, reply: &Reply) -> 
     }
 }
 
-fn are_distinct<T: Ord>(items: impl IntoIterator<Item = T>) -> bool {
-    let mut seen = std::collections::BTreeSet::new();
+pub(super) fn are_distinct<T: Ord>(items: impl IntoIterator<Item = T>) -> bool {
+    let mut seen = BTreeSet::new();
     items.into_iter().all(|it| seen.insert(it))
 }
 
@@ -214,55 +218,6 @@ fn leases(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fit {
     Ok(())
 }
 
-/// `membership` compares the list with the log. Without one, it can only be compared with the
-/// first.
-fn member_list(
-    known: &Known<'_>,
-    operation: &Operation,
-    added: Option<u64>,
-    members: &[MemberEntry],
-) -> Fit {
-    let find = |id| members.iter().find(|it| it.id == id);
-    let has_effect = match (&operation.call, added) {
-        (Call::MemberAdd { is_learner, .. }, Some(id)) => {
-            find(id).is_some_and(|it| it.is_learner == *is_learner)
-        }
-        (Call::MemberAdd { .. }, None) | (_, Some(_)) => false,
-        (&Call::MemberRemove { id }, _) => find(id).is_none(),
-        (&Call::MemberPromote { id }, _) => find(id).is_some_and(|it| !it.is_learner),
-        _ => true,
-    };
-    require!(has_effect, "its members do not show the change that was asked for");
-    require!(
-        !members.is_empty() && are_distinct(members.iter().map(|it| it.id)),
-        "it lists no member, or one twice"
-    );
-    for MemberEntry { id, name, peer_urls, client_urls: _, is_learner } in members {
-        require!(name.is_empty() || known.may_be_named(name), "no server has the name {name:?}");
-        require!(!peer_urls.is_empty(), "member {id:x} has no peer URL");
-        require!(
-            !is_learner || known.may_have_learner(operation),
-            "it lists a learner, but none was added"
-        );
-    }
-    if let Some(Body::Members { members: first, .. }) =
-        known.first_list.and_then(|it| Some(&it.reply()?.body))
-        && known.has_fixed_members
-    {
-        let is_kept =
-            |it: &MemberEntry| find(it.id).is_some_and(|own| own.peer_urls == it.peer_urls);
-        require!(
-            first.len() == members.len() && first.iter().all(is_kept),
-            "its members differ from those of the first list, but nobody has changed them"
-        );
-        require!(
-            known.identities.iter().flatten().all(|id| find(*id).is_some()),
-            "it lacks a member that has answered"
-        );
-    }
-    Ok(())
-}
-
 fn indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) -> Fit {
     let floor = known.floors.before(operation);
     let (least, most) = known.log.map_or((0, u64::MAX), |log| log.own_indexes(operation));
@@ -284,21 +239,6 @@ fn indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) 
     Ok(())
 }
 
-fn named_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
-    let Operation { member, invoked, completed, .. } = *operation;
-    let is_healthy = || known.health.excuse(member, Needs::Quorum, (invoked, completed)).is_none();
-    let roles = known.roles(operation);
-    let fits = match roles.first() {
-        Some(_) if roles.iter().any(|it| it.leader == leader) => true,
-        // A real server's log does not show each time that it forgets its leader.
-        _ if leader == 0 => !is_healthy(),
-        Some(_) => false,
-        None => known.identities.as_ref().is_none_or(|all| all.contains(&leader)),
-    };
-    require!(fits, "it names {leader:x} as the leader, which the member did not follow then");
-    Ok(())
-}
-
 fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64) -> Fit {
     let Call::HashKv { revision: asked } = operation.call else { return Ok(()) };
     let minor = known.history.process_of(operation).and_then(|it| it.minor());
@@ -307,6 +247,14 @@ fn hashed(known: &Known<'_>, operation: &Operation, compacted: i64, hashed: i64)
         0 => revision(known, operation, hashed)?,
         _ => require!(hashed == asked, "it has hashed revision {hashed}"),
     }
+    // A compaction keeps the hash of its own revision, with the compact revision before it.
+    let is_fresh =
+        known.timeline.is_some_and(|it| it.compact_revision_by(operation.completed) < asked);
+    let floor = known.floors.before(operation).compact_revision;
+    require!(
+        !is_fresh || floor <= compacted.max(0),
+        "its compact revision is {compacted}, but the member had compacted {floor}"
+    );
     let has_happened = known.timeline.is_none_or(|it| {
         compacted <= it.compact_revision_by(operation.completed)
             && (compacted < 0 || known.log.is_none() || it.compacted(compacted).is_some())
@@ -332,7 +280,7 @@ fn alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry]) -> Fi
     for AlarmEntry { member: _, alarm } in listed {
         require!(
             may_have_alarm(known, operation, *alarm),
-            "nothing can have raised the alarm {}",
+            "the alarm {} was never raised, or has been disarmed",
             alarm.name()
         );
     }
@@ -392,17 +340,6 @@ fn acquired(
     Ok(())
 }
 
-fn moved_leader(known: &Known<'_>, operation: &Operation) -> Fit {
-    let Call::MoveLeader { target } = operation.call else { return Ok(()) };
-    let all = &known.health.leaderships;
-    require!(
-        all.is_empty()
-            || all.iter().any(|it| it.identity == target && it.from <= operation.completed),
-        "member {target:x} has not become the leader"
-    );
-    Ok(())
-}
-
 fn time_to_live(
     known: &Known<'_>,
     operation: &Operation,
@@ -419,5 +356,28 @@ fn time_to_live(
         granted_ttl_s != 0 || ttl_s == -1,
         "it gives a TTL of {ttl_s} s to a lease that is gone"
     );
+    if lists && ttl_s > 0 && known.log.is_none() {
+        attached(known, operation, id, keys)?;
+    }
     lease(known, operation, id, granted_ttl_s)
+}
+
+/// Without a log, checks that a lease has the keys which a healthy leader must have applied.
+fn attached(known: &Known<'_>, operation: &Operation, id: i64, keys: &[Blob]) -> Fit {
+    let Some(timeline) = known.timeline.filter(|it| it.is_certain_at(i64::MAX)) else {
+        return Ok(());
+    };
+    let during = (operation.invoked.before(known.health.bounds.election()), operation.completed);
+    let (applied, listed) = (known.revision_by(during.0), BTreeSet::from_iter(keys));
+    for key in known.keys_of(id).filter(|it| !listed.contains(it)) {
+        let next = timeline.model.changes_in(Span::One(key), applied + 1, i64::MAX).next();
+        require!(
+            timeline.get_at(key, applied).is_none_or(|it| it.lease != id)
+                || next
+                    .is_some_and(|it| timeline.earliest_time(it.kv.mod_revision) <= Some(during.1))
+                || known.health.excuse(operation.member, Needs::Quorum, during).is_some(),
+            "it lacks the key {key:?}"
+        );
+    }
+    Ok(())
 }

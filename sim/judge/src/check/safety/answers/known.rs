@@ -1,14 +1,17 @@
 //! What a record shows of the states that a member can have had during an operation.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Body, Call, Command, History, Imported, MemberIndex, Operation, RaftState, ServerProcess, Time,
+    Blob, Body, Call, Command, History, Imported, MemberIndex, Operation, RaftState, ServerProcess,
+    Time,
 };
 
 use crate::check::health::Health;
 use crate::check::safety::linearizability::Timeline;
 use crate::check::safety::monitoring::roles;
+use crate::check::support::acknowledged::Acknowledged;
 use crate::check::support::floors::Floors;
 use crate::check::support::limits::may_have_ttl;
 use crate::check::support::progress::Progress;
@@ -36,6 +39,11 @@ pub(in crate::check) struct Known<'a> {
     hosts: BTreeMap<MemberIndex, BTreeSet<(u64, u64)>>,
     /// Whether the cluster has had the same members for the whole run.
     pub(super) has_fixed_members: bool,
+    acknowledged: OnceCell<Acknowledged>,
+    /// Each lease ID with each key that was ever attached to it.
+    attached: OnceCell<BTreeMap<i64, BTreeSet<Blob>>>,
+    /// The answered requests for a status, in order.
+    pub(super) statuses: Vec<&'a Operation>,
 }
 
 impl<'a> Known<'a> {
@@ -47,6 +55,7 @@ impl<'a> Known<'a> {
     ) -> Known<'a> {
         let (mut changes, mut leases, mut first_list) =
             (Vec::new(), BTreeMap::<_, Vec<_>>::new(), None);
+        let mut statuses = Vec::new();
         for operation in &history.operations {
             match (&operation.call, operation.reply().map(|it| &it.body)) {
                 (
@@ -62,6 +71,7 @@ impl<'a> Known<'a> {
                 | (Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id }, _) => {
                     leases.entry(*id).or_default().push(operation)
                 }
+                (Call::Status, Some(_)) => statuses.push(operation),
                 (Call::MemberList { .. }, Some(_)) => first_list = first_list.or(Some(operation)),
                 (call, _) => changes.extend((!call.is_read()).then_some(operation)),
             }
@@ -88,6 +98,9 @@ impl<'a> Known<'a> {
             terms,
             hosts,
             has_fixed_members,
+            acknowledged: OnceCell::new(),
+            attached: OnceCell::new(),
+            statuses,
         }
     }
 
@@ -98,6 +111,33 @@ impl<'a> Known<'a> {
         known
             .map(|(internals, began)| roles(self.history, internals, (began, operation)))
             .unwrap_or_default()
+    }
+
+    /// A revision that the cluster had certainly reached by a time.
+    pub(super) fn revision_by(&self, at: Time) -> i64 {
+        match self.log {
+            Some(log) => log.effect(log.committed(at)).revision,
+            None => self.acknowledged.get_or_init(|| Acknowledged::of(self.history)).by(at),
+        }
+    }
+
+    /// The keys that were ever attached to a lease.
+    pub(super) fn keys_of(&self, id: i64) -> impl Iterator<Item = &Blob> {
+        let all = self.attached.get_or_init(|| {
+            let mut all = BTreeMap::<_, BTreeSet<_>>::new();
+            for change in self.timeline.iter().flat_map(|it| it.model.changes()) {
+                all.entry(change.kv.lease).or_default().insert(change.kv.key.clone());
+            }
+            all
+        });
+        all.get(&id).into_iter().flatten()
+    }
+
+    /// The names in `--initial-cluster`, if those were the members for the whole run.
+    pub(super) fn founders(&self) -> Option<BTreeSet<&'a str>> {
+        let flag = self.history.processes.first()?.flag("initial-cluster")?;
+        let names = flag.split(',').map(|it| Some(it.split_once('=')?.0));
+        self.has_fixed_members.then(|| names.collect())?
     }
 
     /// The highest term that had begun by a time, if that is recorded.

@@ -8,10 +8,13 @@
 mod errors;
 mod fields;
 mod known;
+mod members;
+mod waits;
 
 use detsim_record::{CheckReport, History, Operation, Rule};
 
 pub(in crate::check) use self::known::Known;
+use self::waits::Waits;
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
@@ -40,6 +43,7 @@ pub(in crate::check) fn check(history: &History, known: &Known<'_>) -> CheckRepo
             report.find(rule, Evidence::of(&[operation]), text);
         }
     };
+    let mut waits = Waits::new(known);
     for operation in &history.operations {
         if let Some(reply) = operation.reply() {
             judge(Rule::WrongField, operation, fields::check(known, operation, reply));
@@ -56,12 +60,13 @@ pub(in crate::check) fn check(history: &History, known: &Known<'_>) -> CheckRepo
                 operation,
                 fit.map_err(|why| format!("it failed with {text:?}, but {why}")),
             );
-        } else if error_of(operation).is_some() && errors::is_silent_observer(known, operation) {
-            let fit = errors::has_no_leader(known, operation);
+        } else if error_of(operation).is_some()
+            && let Some(fit) = waits.check(operation)
+        {
             judge(
                 Rule::FalseError,
                 operation,
-                fit.map_err(|why| format!("it was told of no leader, but {why}")),
+                fit.map_err(|why| format!("it waited in vain, but {why}")),
             );
         }
     }

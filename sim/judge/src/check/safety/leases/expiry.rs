@@ -102,3 +102,22 @@ fn check_sign(
         report.find(Rule::ExpiredLate, evidence, text);
     }
 }
+
+/// The most that a healthy leader can report to be left of a lease; `None` if it is not known when
+/// its TTL began.
+pub(super) fn longest_remaining(
+    life: &Life<'_>,
+    answer: &Operation,
+    health: &Health<'_>,
+) -> Option<Duration> {
+    let at_end = Operation {
+        invoked: answer.completed,
+        call: answer.call.clone(),
+        outcome: None,
+        ..*answer
+    };
+    let renewed =
+        Some(life.last_renewal_before(&at_end, health)).filter(|it| *it < answer.invoked)?;
+    let excuse = health.excuse(answer.member, Needs::Quorum, (renewed, answer.completed));
+    excuse.is_none().then(|| renewed.after(lasts(life, &health.bounds)).since(answer.invoked))
+}

@@ -292,6 +292,9 @@ fn remaining(
     ttl_s: i64,
 ) -> Option<(Rule, String)> {
     let most = life.ttl + health.bounds.lease_extension();
+    // A lease with no time left is `expired-late`.
+    let left = expiry::longest_remaining(life, operation, health).filter(|it| !it.is_zero());
+    let most = left.map_or(most, |it| it.min(most));
     if ttl_s > most.as_secs() as i64 {
         return Some((
             Rule::TtlTooLong,

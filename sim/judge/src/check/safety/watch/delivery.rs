@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Awaited, Exemption, History, MemberIndex, Operation, Outcome, QuietPeriod, Time, Waiver, Watch,
+    Awaited, Exemption, History, MemberIndex, Operation, QuietPeriod, Time, Waiver, Watch,
 };
 
 use super::watches;
 use crate::check::health::Health;
+use crate::check::support::acknowledged::Acknowledged;
 
 /// One deadline of a watch.
 #[derive(Clone, Copy, Debug)]
@@ -104,8 +105,7 @@ impl<'a> Deliveries<'a> {
 
     /// When a client was first told of a revision or a later one; `Time::NEVER` if none was.
     pub fn acknowledged(&self, revision: i64) -> Time {
-        let all = &self.acknowledged.0;
-        all.get(all.partition_point(|it| it.1 < revision)).map_or(Time::NEVER, |it| it.0)
+        self.acknowledged.first(revision)
     }
 
     /// `FutureRevision`, if a watch of this one's stream waits for a revision at that time.
@@ -154,33 +154,5 @@ impl<'a> Deliveries<'a> {
         let stream = self.streams.get(&(operation.member, watch.stream));
         let is_slow = watch.drain_bytes_per_s > 0 || stream.is_some_and(|stream| stream.is_slow);
         self.health.grant(Exemption::SlowReader, operation.invoked).filter(|_| is_slow)
-    }
-}
-
-/// The newest revision that any operation had reported, by time.
-struct Acknowledged(Vec<(Time, i64)>);
-
-impl Acknowledged {
-    /// Collects the revisions of all replies.
-    fn of(history: &History) -> Acknowledged {
-        let revision = |operation: &Operation| match &operation.outcome {
-            Some(Outcome::Ok(reply)) => Some((operation.completed, reply.header.revision)),
-            _ => None,
-        };
-        let mut reported: Vec<(Time, i64)> =
-            history.operations.iter().filter_map(revision).collect();
-        reported.sort_unstable();
-        let mut newest = 1;
-        for (_, revision) in &mut reported {
-            newest = newest.max(*revision);
-            *revision = newest;
-        }
-        Acknowledged(reported)
-    }
-
-    /// The newest revision reported by then.
-    fn by(&self, at: Time) -> i64 {
-        let before = self.0.partition_point(|&(reported, _)| reported <= at);
-        before.checked_sub(1).map_or(1, |last| self.0[last].1)
     }
 }

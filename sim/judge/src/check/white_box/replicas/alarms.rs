@@ -1,7 +1,7 @@
 //! The alarms that members raise by themselves. CORRUPT needs members that differ; `space` checks
 //! NOSPACE.
 
-use detsim_record::{Alarm, Call, Command, Committed, History, Internals, Rule};
+use detsim_record::{Alarm, Call, Command, Committed, Internals, Rule};
 
 use crate::check::report::{Evidence, Report};
 
@@ -11,11 +11,6 @@ pub(super) fn raised(log: &[Committed], alarm: Alarm) -> impl Iterator<Item = (&
         Command::Client(Call::AlarmRaise(it)) if it.alarm == alarm => Some((entry, it.member)),
         _ => None,
     })
-}
-
-/// Whether a fault can have made correct members differ.
-pub(super) fn may_differ(history: &History) -> bool {
-    history.facts().faults.all().any(|(_, fault)| fault.kind.is_damage())
 }
 
 pub(super) fn corrupt(internals: &Internals, may_differ: bool, report: &mut Report) {

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Applied, Body, Call, CheckReport, Committed, History, Internals, MemberIndex, OpId, Outcome,
-    Rule, Sample,
+    Rule, Sample, Time,
 };
 
 use crate::check::Checker;
@@ -51,7 +51,11 @@ pub(in crate::check) fn check(
             report
                 .not_checked("state at every applied index: this world records no internal state");
             if let Some(log) = log {
-                alarms::corrupt(log.internals, alarms::may_differ(history), &mut report);
+                alarms::corrupt(
+                    log.internals,
+                    history.facts().faults.has_damaged(Time::NEVER),
+                    &mut report,
+                );
                 expiries::check_inferred(log, health, &mut report);
             }
         }

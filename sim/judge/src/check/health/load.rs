@@ -1,0 +1,104 @@
+//! Finds the times in which clients asked for more than a healthy member must serve.
+
+use std::time::Duration;
+
+use detsim_record::{Body, Exemption, History, KeyValue, Operation, Time, Waiver};
+
+use super::{Health, Scope, Window};
+use crate::check::bounds::{OVERLOAD_BYTES, OVERLOAD_REQUESTS};
+use crate::check::support::steps::payloads;
+
+/// The times in which clients had many requests, or large ones, in flight, or in which the usual
+/// links and disks were too slow.
+pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
+    let least = OVERLOAD_BYTES.div_ceil(OVERLOAD_REQUESTS);
+    let work =
+        health.history.operations.iter().filter(|it| health.bounds.response(&it.call).is_some());
+    let weighted = work.map(|it| (it, payloads(&it.call).iter().sum::<usize>().max(least)));
+    let mut all = in_flight(weighted, OVERLOAD_BYTES, Scope::Cluster);
+    let hardware = health.history.hardware;
+    let slow = match hardware.fits(health.bounds.election()) {
+        Ok(()) => hardware.bandwidth.map(|it| backlogs(health, it)).unwrap_or_default(),
+        Err(_) => vec![(Time::ZERO, Time::NEVER)],
+    };
+    all.extend(
+        slow.into_iter().map(|it| Window::new(Exemption::Overload, Scope::Cluster, it.0, it.1)),
+    );
+    all
+}
+
+/// The times in which a queue of this bandwidth would be busy with the run's values for so long
+/// that it delays heartbeats. A written value is counted once for each member.
+fn backlogs(health: &Health<'_>, bytes_per_s: u64) -> Vec<(Time, Time)> {
+    let History { operations, watched, members, .. } = health.history;
+    let takes = |bytes: usize| Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s.max(1));
+    let size = |kv: &KeyValue| kv.key.0.len() + kv.value.0.len();
+    let requests = operations.iter().map(|it| {
+        let read = match it.reply().map(|it| &it.body) {
+            Some(Body::Range(range)) => range.kvs.iter().map(size).sum(),
+            Some(Body::Snapshot { size_bytes, .. }) => *size_bytes as usize,
+            _ => 0,
+        };
+        (it.invoked, takes(payloads(&it.call).iter().sum::<usize>() * members.len() + read))
+    });
+    let events = watched.iter().map(|it| {
+        let took = takes(it.message.events.iter().map(|it| size(&it.kv)).sum());
+        (it.at.before(took), took)
+    });
+    let mut busy = Vec::from_iter(requests.chain(events).map(|(at, took)| (at, at.after(took))));
+    busy.sort_unstable();
+    busy.dedup_by(|next, last| {
+        let waits = next.0 <= last.1;
+        if waits {
+            last.1 = last.1.after(next.1.since(next.0));
+        }
+        waits
+    });
+    busy.retain(|(from, until)| until.since(*from) >= health.bounds.election() / 2);
+    busy
+}
+
+impl Health<'_> {
+    /// `Overload`, if a member had as many calls open as its `--max-concurrent-streams` allows, so
+    /// that it may have refused this one. Our clients count that as a refused connection.
+    pub(in crate::check) fn stream_limit(&self, operation: &Operation) -> Option<Waiver> {
+        let history = self.history;
+        let all = self.full_streams.get_or_init(|| {
+            let limited = history.processes.iter().filter_map(|process| {
+                let limit = process.number("max-concurrent-streams")? as usize;
+                let own =
+                    history.operations.iter().filter(|it| history.process_of(it) == Some(process));
+                Some(in_flight(own.map(|it| (it, 1)), limit + 1, Scope::Member(process.member)))
+            });
+            limited.flatten().collect()
+        });
+        let mut own = all.iter().filter(|it| it.scope == Scope::Member(operation.member));
+        let full =
+            own.find(|it| it.from <= operation.completed && operation.invoked <= it.until)?;
+        self.grant(Exemption::Overload, full.from)
+    }
+}
+
+/// The times in which the weights of the operations in flight add up to at least a limit.
+fn in_flight<'a>(
+    operations: impl Iterator<Item = (&'a Operation, usize)>,
+    limit: usize,
+    scope: Scope,
+) -> Vec<Window> {
+    let mut changes: Vec<(Time, i64)> = Vec::new();
+    for (operation, weight) in operations {
+        changes
+            .extend([(operation.invoked, weight as i64), (operation.completed, -(weight as i64))]);
+    }
+    changes.sort_unstable();
+    let (mut all, mut load, mut since) = (Vec::new(), 0, None);
+    for (at, change) in changes {
+        load += change;
+        if load >= limit as i64 {
+            since.get_or_insert(at);
+        } else if let Some(from) = since.take() {
+            all.push(Window::new(Exemption::Overload, scope, from, at));
+        }
+    }
+    all
+}

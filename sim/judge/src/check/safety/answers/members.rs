@@ -1,0 +1,142 @@
+//! Checks what answers say about the members and their leader.
+
+use detsim_record::{Body, Call, MemberEntry, Operation};
+
+use super::fields::are_distinct;
+use super::{Fit, Known, require};
+use crate::check::bounds::CLOCK_RESOLUTION;
+use crate::check::health::Needs;
+
+/// `membership` compares the list with the log. Without one, it can only be compared with the
+/// first.
+pub(super) fn member_list(
+    known: &Known<'_>,
+    operation: &Operation,
+    added: Option<u64>,
+    members: &[MemberEntry],
+) -> Fit {
+    let find = |id| members.iter().find(|it| it.id == id);
+    let has_effect = match (&operation.call, added) {
+        (Call::MemberAdd { is_learner, .. }, Some(id)) => {
+            find(id).is_some_and(|it| it.is_learner == *is_learner)
+        }
+        (Call::MemberAdd { .. }, None) | (_, Some(_)) => false,
+        (&Call::MemberRemove { id }, _) => find(id).is_none(),
+        (&Call::MemberPromote { id }, _) => find(id).is_some_and(|it| !it.is_learner),
+        _ => true,
+    };
+    require!(has_effect, "its members do not show the change that was asked for");
+    require!(
+        !members.is_empty() && are_distinct(members.iter().map(|it| it.id)),
+        "it lists no member, or one twice"
+    );
+    for MemberEntry { id, name, peer_urls, client_urls: _, is_learner } in members {
+        require!(name.is_empty() || known.may_be_named(name), "no server has the name {name:?}");
+        require!(!peer_urls.is_empty(), "member {id:x} has no peer URL");
+        require!(
+            !is_learner || known.may_have_learner(operation),
+            "it lists a learner, but none was added"
+        );
+    }
+    require!(
+        known.founders().is_none_or(|it| it.len() == members.len()),
+        "it lists more or fewer members than have founded the cluster"
+    );
+    if let Some(Body::Members { members: first, .. }) =
+        known.first_list.and_then(|it| Some(&it.reply()?.body))
+        && known.has_fixed_members
+    {
+        let is_kept =
+            |it: &MemberEntry| find(it.id).is_some_and(|own| own.peer_urls == it.peer_urls);
+        require!(
+            first.len() == members.len() && first.iter().all(is_kept),
+            "its members differ from those of the first list, but nobody has changed them"
+        );
+        require!(
+            known.identities.iter().flatten().all(|id| find(*id).is_some()),
+            "it lacks a member that has answered"
+        );
+    }
+    Ok(())
+}
+
+pub(super) fn named_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
+    let Operation { member, invoked, completed, .. } = *operation;
+    let is_healthy = || known.health.excuse(member, Needs::Quorum, (invoked, completed)).is_none();
+    let roles = known.roles(operation);
+    let fits = match roles.first() {
+        Some(_) if roles.iter().any(|it| it.leader == leader) => true,
+        // A real server's log does not show each time that it forgets its leader.
+        _ if leader == 0 => !is_healthy(),
+        Some(_) => false,
+        None => known.identities.as_ref().is_none_or(|all| all.contains(&leader)),
+    };
+    require!(fits, "it names {leader:x} as the leader, which the member did not follow then");
+    if roles.is_empty() && leader != 0 { same_leader(known, operation, leader) } else { Ok(()) }
+}
+
+pub(super) fn moved_leader(known: &Known<'_>, operation: &Operation) -> Fit {
+    let Call::MoveLeader { target } = operation.call else { return Ok(()) };
+    let all = &known.health.leaderships;
+    require!(
+        all.is_empty()
+            || all.iter().any(|it| it.identity == target && it.from <= operation.completed),
+        "member {target:x} has not become the leader"
+    );
+    Ok(())
+}
+
+/// Without recorded roles, compares the leader in a status with earlier answers of the same term.
+fn same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
+    let term = |it: &Operation| it.reply().map(|it| (it.header.cluster_id, it.header.raft_term));
+    let earlier = &known.statuses[..known.statuses.partition_point(|it| it.id < operation.id)];
+    if let Some(last) = earlier.last().filter(|it| term(it) == term(operation))
+        && let Some(&Body::Status { leader: named @ 1.., .. }) = last.reply().map(|it| &it.body)
+    {
+        // During an election, a header's term lags behind the leader.
+        let during = (last.invoked, last.completed.max(operation.completed));
+        let is_excused =
+            |it: &Operation| known.health.excuse(it.member, Needs::Quorum, during).is_some();
+        require!(
+            named == leader || is_excused(last) || is_excused(operation),
+            "it names {leader:x} as the leader, but op {} names {named:x} in the same term",
+            last.id.0
+        );
+    }
+    let settled = operation.invoked.before(known.health.bounds.election());
+    for transfer in known.changes.iter().filter(|it| it.reply().is_some() && it.completed < settled)
+    {
+        let Call::MoveLeader { target } = transfer.call else { continue };
+        let mut before = known.history.operations.iter().take_while(|it| it.id < transfer.id);
+        require!(
+            target == leader
+                || known.history.facts().disturbances().any(|at| at <= operation.completed)
+                || !before.any(|it| it.precedes(transfer) && term(it) == term(operation)),
+            "it has the leader and the term from before the transfer of op {}",
+            transfer.id.0
+        );
+    }
+    Ok(())
+}
+
+/// Checks a change of members that was refused because it would endanger the quorum. That is false
+/// if all of several founders have been running undisturbed for long enough.
+pub(super) fn endangers_quorum(known: &Known<'_>, operation: &Operation) -> Fit {
+    let (health, processes) = (known.health, &known.history.processes);
+    let during = (operation.invoked.before(health.bounds.healthy_interval()), operation.completed);
+    let is_whole = known.founders().is_some_and(|it| it.len() > 1 && it.len() == processes.len())
+        && (health.knows_voters() || known.identities.is_some())
+        && known.history.facts().disturbances().all(|at| operation.completed < at)
+        && processes.iter().all(|it| {
+            it.started < during.0
+                && health
+                    .excuse(
+                        it.member,
+                        Needs::Quorum,
+                        (during.0, operation.invoked.before(CLOCK_RESOLUTION)),
+                    )
+                    .is_none()
+        });
+    require!(!is_whole, "all members had been healthy for long enough");
+    Ok(())
+}

@@ -1,0 +1,122 @@
+//! `Lock`, `Campaign` and `Observe` wait by design. If a healthy member lets one time out, it
+//! asserts that the caller's turn had not come, or that the election had no leader.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::{Blob, Body, Call, ConcurrencyCall, Contender, Operation, Time};
+
+use super::{Fit, Known, require};
+use crate::check::health::Needs;
+use crate::check::support::concurrency::{Entrants, oldest, requested};
+use crate::model::{Model, Span};
+
+/// By contender's key and create revision, the revision from which no older contender was left.
+type Turns<'a> = BTreeMap<(&'a Blob, i64), i64>;
+
+/// Checks the calls that have waited in vain.
+pub(super) struct Waits<'a> {
+    known: &'a Known<'a>,
+    entrants: OnceCell<Entrants>,
+    /// By the name of a lock or an election.
+    turns: BTreeMap<Blob, Turns<'a>>,
+}
+
+impl<'a> Waits<'a> {
+    pub fn new(known: &'a Known<'a>) -> Waits<'a> {
+        Waits { known, entrants: OnceCell::new(), turns: BTreeMap::new() }
+    }
+
+    /// Checks a call that has failed. `None` unless it has waited for long on a healthy member.
+    pub fn check(&mut self, operation: &Operation) -> Option<Fit> {
+        let (call, health) = (requested(operation)?, self.known.health);
+        let Operation { member, invoked, completed, .. } = *operation;
+        let due = completed.before(health.bounds.silence());
+        if due <= invoked
+            || self.known.history.app_of(operation.client).is_some()
+            || health.excuse(member, Needs::Quorum, (invoked, completed)).is_some()
+        {
+            return None;
+        }
+        match call {
+            ConcurrencyCall::Observe { .. } => Some(has_no_leader(self.known, operation, due)),
+            ConcurrencyCall::Lock(contender) | ConcurrencyCall::Campaign { contender, .. } => {
+                Some(self.is_queued(operation, contender, due))
+            }
+            _ => None,
+        }
+    }
+
+    /// Checks that a contender has got its key, and that this was not the oldest by `due`.
+    fn is_queued(&mut self, operation: &Operation, contender: &Contender, due: Time) -> Fit {
+        let Some(timeline) = self.known.timeline else { return Ok(()) };
+        let (model, key) = (&timeline.model, contender.key());
+        let (first, last) =
+            (self.known.revision_by(operation.invoked), self.known.revision_by(due));
+        require!(
+            self.known.log.is_none()
+                || model.get_at(&key, first).is_some()
+                || model.changes_in(Span::One(&key), first, i64::MAX).next().is_some(),
+            "its key {key:?} was never created"
+        );
+        let entrants = self.entrants.get_or_init(|| Entrants::of(self.known.history));
+        let name = &contender.name;
+        let turns = self.turns.entry(name.clone()).or_insert_with(|| turns(model, name));
+        for (&(_, created), &turn) in turns.range((&key, first)..(&key, i64::MAX)) {
+            let is_own = timeline.earliest_time(created) >= Some(operation.invoked)
+                || entrants.is_first(operation, &key);
+            require!(
+                !is_own || last < turn || !timeline.is_certain_at(turn),
+                "its key {key:?} had been the oldest since revision {turn}"
+            );
+        }
+        Ok(())
+    }
+}
+
+fn turns<'a>(model: &'a Model, name: &Blob) -> Turns<'a> {
+    let range = oldest(name);
+    let (mut created, mut queue, mut turns) = (BTreeMap::new(), BTreeSet::new(), Turns::new());
+    for change in model.changes_in(Span::new(&range.key, &range.range_end), 0, i64::MAX) {
+        let key = &change.kv.key;
+        if !change.is_delete {
+            created.insert(key, change.kv.create_revision);
+            queue.insert((change.kv.create_revision, key));
+        } else if let Some(revision) = created.remove(key) {
+            queue.remove(&(revision, key));
+        }
+        if let Some(&(revision, key)) = queue.first() {
+            turns.entry((key, revision)).or_insert(change.kv.mod_revision);
+        }
+    }
+    turns
+}
+
+/// Checks that no key that the member already knew has led the election from an invocation until a
+/// time.
+pub(super) fn has_no_leader(known: &Known<'_>, operation: &Operation, until: Time) -> Fit {
+    let timeline = known.timeline.filter(|it| it.is_certain_at(i64::MAX));
+    let Some((timeline, call)) = timeline.zip(requested(operation)) else { return Ok(()) };
+    let current = known.log.map_or(0, |log| log.effect(log.committed(operation.invoked)).revision);
+    let floor = known.floors.before(operation).revision.max(current);
+    let Body::Range(found) = timeline.model.read_at(&Call::Range(oldest(call.name())), floor).body
+    else {
+        return Ok(());
+    };
+    for leader in &found.kvs {
+        let deleted = timeline
+            .model
+            .changes_in(Span::One(&leader.key), floor + 1, i64::MAX)
+            .find(|it| it.is_delete);
+        let deleted = deleted.and_then(|it| timeline.earliest_time(it.kv.mod_revision));
+        // Without a log, the expiry of its lease may not show.
+        let may_expire =
+            known.log.is_none() && timeline.earliest_time(timeline.model.revision()) <= Some(until);
+        require!(
+            may_expire || deleted.is_some_and(|at| at <= until),
+            "{:?} led the election all the time",
+            leader.key
+        );
+    }
+    Ok(())
+}

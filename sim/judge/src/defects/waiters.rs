@@ -1,0 +1,44 @@
+//! Recognizes the defect of the one watch stream on which a member's locks and elections wait. That
+//! stream keeps the token of the call that opened it, for as long as any call waits.
+
+use std::cmp::Reverse;
+
+use detsim_record::{ConcurrencyCall, Operation};
+
+use super::evidence::Case;
+use crate::check::support::completion::INVALID_TOKEN;
+use crate::check::support::concurrency::requested;
+use crate::check::support::errors::{bare, error_of, login_of, may_lack_token};
+
+fn waits(operation: &Operation) -> bool {
+    use ConcurrencyCall::{Campaign, Lock, Observe};
+    matches!(requested(operation), Some(Lock(_) | Campaign { .. } | Observe { .. }))
+}
+
+impl Case<'_> {
+    /// Whether a waiting call's token was refused, and calls had waited on its member without a
+    /// break since one whose token was revoked or had expired.
+    pub fn waited_beside_an_invalid_token(&self) -> bool {
+        let history = &self.run.history;
+        let is_refused =
+            |it: &&Operation| waits(it) && error_of(it).map(bare) == Some(INVALID_TOKEN);
+        let Some(refused) = self.cited().find(is_refused) else { return false };
+        let mut others =
+            Vec::from_iter(self.earlier().filter(|it| it.member == refused.member && waits(it)));
+        others.sort_by_key(|it| Reverse(it.completed));
+        let mut since = refused.invoked;
+        let mut unbroken = others.into_iter().take_while(|it| {
+            let overlaps = since < it.completed;
+            since = since.min(it.invoked);
+            overlaps
+        });
+        self.is_affected(refused.member, refused.completed)
+            && unbroken.any(|it| {
+                let borrowed =
+                    Operation { login: login_of(history, it).map(|it| it.id), ..refused.clone() };
+                may_lack_token(history, &borrowed)
+                    || refused.completed.since(it.invoked).as_secs()
+                        >= history.settings.auth_token_ttl_s
+            })
+    }
+}

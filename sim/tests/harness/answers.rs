@@ -6,7 +6,7 @@ use std::time::Duration;
 use detsim::run::Registry;
 use detsim_record::{
     App, Blob, Body, Call, External, History, Internals, Operation, Outcome, Release, Reply,
-    RunRecord, Unknown, Verdict,
+    RunRecord, Time, Unknown, Verdict,
 };
 
 use crate::exemptions::simulate;
@@ -376,4 +376,19 @@ fn only_a_follower_of_etcd_may_refuse_a_token_and_only_right_after_its_login() {
     assert_eq!(verdict("get k via=follower", ""), Verdict::Safety);
     assert_eq!(verdict("get k via=leader", "3.7.5"), Verdict::Safety);
     assert_eq!(verdict("wait 2s\nget k via=follower", "3.7.5"), Verdict::Safety);
+}
+
+#[test]
+fn a_busy_harness_explains_a_late_event_only_while_it_is_busy() {
+    let run = passing(WATCHES);
+    let verdict = |busy_ms| {
+        let [run, _] = judged(&run, |it| {
+            let sent = it.watched[1].at;
+            it.watched[1].at = sent.after(Duration::from_millis(2_500));
+            it.harness_busy =
+                vec![(Time::ZERO, last(it).invoked.after(Duration::from_millis(busy_ms)))];
+        });
+        run.verdict
+    };
+    assert_eq!([verdict(0), verdict(1_000)], [Verdict::Liveness, Verdict::Passed]);
 }

@@ -35,6 +35,9 @@ fn event_at(history: &History, at: Time) -> String {
     if !events.is_empty() {
         return words::and(events);
     }
+    if history.harness_busy.iter().any(|it| it.0 == at) {
+        return "detsim became short of processor time".to_owned();
+    }
     let request = history.operations.iter().rfind(|it| it.invoked == at || it.completed == at);
     request.map_or("a change of raft state".to_owned(), |it| {
         format!("op {} ({})", it.id.0, words::cut(&words::call(&it.call), 40))

@@ -333,6 +333,9 @@ pub struct History {
     /// The worst that links and disks have been without a fault.
     #[serde(default)]
     pub hardware: Hardware,
+    /// In real time, the periods in which detsim's own clients were short of processor time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub harness_busy: Vec<(Time, Time)>,
     /// The key prefixes under which workloads keep append-only lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lists: Vec<String>,

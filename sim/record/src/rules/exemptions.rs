@@ -67,7 +67,7 @@ exemptions! {
     Overload "overload",
         "clients have at least 100 requests, or 1 MiB of them, in flight, or more than a member's \
          --max-concurrent-streams; or the `usual` links or disks are too slow for the data or for \
-         the election timeout",
+         the election timeout; or, in real time, detsim's clients are short of processor time",
         "requests may time out or be turned away, and events and expiries may be late",
         "ten election timeouts after the load has fallen, or when the member answers a new \
          request";

@@ -15,6 +15,7 @@
 mod address;
 mod apps;
 mod backups;
+mod busy;
 mod clients;
 mod confine;
 mod damage;
@@ -43,7 +44,7 @@ use detsim_harness::world::{
 };
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_record::{
-    Call, Evidence, MemberIndex, MemberName, NemesisEvent, OpId, PerMember, Release, Time,
+    Call, Evidence, History, MemberIndex, MemberName, NemesisEvent, OpId, PerMember, Release, Time,
     file_stem,
 };
 use detsim_servers::tls::{NO_HTTP, Tls};
@@ -111,6 +112,7 @@ pub struct ProcessWorld {
     /// The ID of the harness's last own request. They count down from the largest.
     last_probe: OpId,
     reaped: Instant,
+    busy: busy::Busy,
     waiting: VecDeque<WorldEvent>,
 }
 
@@ -248,6 +250,7 @@ impl ProcessWorld {
             sockets,
             last_probe: OpId(u32::MAX),
             reaped: began,
+            busy: busy::Busy::default(),
             waiting: VecDeque::new(),
         })
     }
@@ -365,6 +368,7 @@ impl World for ProcessWorld {
 
     fn advance(&mut self, until: Time) -> WorldEvent {
         loop {
+            self.busy.sample(self.now(), busy::runnable);
             if self.reaped.elapsed() >= REAP_EVERY {
                 self.reap();
             }
@@ -383,6 +387,10 @@ impl World for ProcessWorld {
                 return WorldEvent::Reached;
             }
         }
+    }
+
+    fn conclude(&mut self, history: &mut History) {
+        history.harness_busy = std::mem::take(&mut self.busy.periods);
     }
 
     fn announce(&mut self, event: &NemesisEvent) {

@@ -98,11 +98,7 @@ impl<'a> Writer<'a> {
     fn begin(&mut self) {
         let patience = show_duration(self.patience);
         // A script is judged by what becomes of the cluster, so it may use TLS.
-        let scripts = if self.subject.runbook.apps(self.deployment).is_empty() {
-            ""
-        } else {
-            ",undecoded-calls"
-        };
+        let scripts = if self.step == Step::Runbook { ",undecoded-calls" } else { "" };
         lines!(self:
             "option exact-flags all-endpoints accept=unfixed{scripts} recovery={patience} linger=1s");
         self.lines.extend(self.deployment.configuration());

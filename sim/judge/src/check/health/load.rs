@@ -9,7 +9,7 @@ use crate::check::bounds::{OVERLOAD_BYTES, OVERLOAD_REQUESTS};
 use crate::check::support::steps::payloads;
 
 /// The times in which clients had many requests, or large ones, in flight, or in which the usual
-/// links and disks were too slow.
+/// links and disks, or the clients themselves, were too slow.
 pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
     let least = OVERLOAD_BYTES.div_ceil(OVERLOAD_REQUESTS);
     let work =
@@ -22,7 +22,9 @@ pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
         Err(_) => vec![(Time::ZERO, Time::NEVER)],
     };
     all.extend(
-        slow.into_iter().map(|it| Window::new(Exemption::Overload, Scope::Cluster, it.0, it.1)),
+        slow.iter()
+            .chain(&health.history.harness_busy)
+            .map(|it| Window::new(Exemption::Overload, Scope::Cluster, it.0, it.1)),
     );
     all
 }

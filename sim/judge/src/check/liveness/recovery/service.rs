@@ -162,6 +162,11 @@ impl<'a> Service<'a> {
             Some(Exemption::LeaderTransfer)
         } else if let Some(waiver) = health.competing_change(operation) {
             return Some((reason, Some(waiver)));
+        } else if is_client_timeout(outcome)
+            && let Some(busy) =
+                self.history.harness_busy.iter().find(|it| it.0 <= *completed && *invoked <= it.1)
+        {
+            return Some((reason, health.grant(Exemption::Overload, busy.0)));
         } else {
             let is_impatient = completed.since(*invoked) < health.bounds.patience(call);
             (is_client_timeout(outcome) && is_impatient).then_some(Exemption::ClientTimeout)

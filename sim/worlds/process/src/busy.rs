@@ -1,0 +1,53 @@
+//! Notes when detsim itself was short of processor time. Its clients then read their responses
+//! late, which is no fault of the members.
+
+use std::time::Duration;
+
+use detsim_record::Time;
+
+/// The time between two samples.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// The times in which the clients' thread mostly ran or waited for a processor.
+#[derive(Debug, Default)]
+pub(crate) struct Busy {
+    /// The time and value of the last sample.
+    last: Option<(Time, Duration)>,
+    pub periods: Vec<(Time, Time)>,
+}
+
+impl Busy {
+    /// Takes a sample if one is due.
+    pub fn sample(&mut self, now: Time, runnable: impl FnOnce() -> Duration) {
+        if self.last.is_some_and(|(at, _)| now < at.after(INTERVAL)) {
+            return;
+        }
+        let total = runnable();
+        if let Some((since, before)) = self.last.replace((now, total))
+            && total.saturating_sub(before) >= now.since(since) * 2 / 3
+        {
+            let joined = self.periods.pop_if(|it| it.1 == since);
+            self.periods.push((joined.map_or(since, |it| it.0), now));
+        }
+    }
+}
+
+/// How long this thread has been on a processor or a run queue; zero if Linux does not tell.
+pub(crate) fn runnable() -> Duration {
+    let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    text.split(' ').take(2).filter_map(|it| it.parse().ok()).map(Duration::from_nanos).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_busy_intervals_count_and_adjacent_ones_are_joined() {
+        let (mut busy, at) = (Busy::default(), |s| Time::ZERO.after(Duration::from_secs(s)));
+        for (second, ms) in (0..).zip([5_000, 5_100, 6_000, 7_000, 7_500, 8_500]) {
+            busy.sample(at(second), || Duration::from_millis(ms));
+        }
+        assert_eq!(busy.periods, [(at(1), at(3)), (at(4), at(5))]);
+    }
+}

@@ -466,9 +466,11 @@ fn only_a_call_that_waits_beside_a_revoked_token_may_be_refused_for_it() {
             let call = Call::Authenticate { user: "root".to_owned(), password: String::new() };
             script.ok(at, at + 1, call, 1, Body::Authenticated { token: "t".to_owned() });
         };
+        script.nemesis_event(0, 0, &[FaultEvent::Started(MemberIndex(0))]);
         script.get(0, 1, "k", None, 1);
         script.ok(1, 2, Call::Auth(Box::new(AuthCall::Enable)), 1, Body::Auth);
         login(&mut script, 3);
+
         let first = script.invoke(5, lock(1));
         script.fail(first, waited_until, "context deadline exceeded");
         let change = AuthCall::UserPassword { user: user.to_owned(), password: String::new() };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use detsim_measure::WHOLE;
-use detsim_measure::benchmark::{COMPARED, Change, Figure, Subject, Unit, compare};
+use detsim_measure::benchmark::{COMPARED, Change, Figure, SATURATION, Subject, Unit, compare};
 use detsim_measure::statistics::{Difference, Estimate};
 use detsim_record::words::{and, counted, measured};
 use detsim_record::{BudgetResult, Verdict};
@@ -11,7 +11,7 @@ use detsim_results::tally::Tally;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{interval, lines, notes, show};
+use super::{causes, interval, lines, notes, show};
 use crate::cells;
 use crate::render::table::{Cell, Column, Table};
 
@@ -147,13 +147,14 @@ fn result(change: &Change) -> &'static str {
 fn estimate_cells(figure: &Figure, estimate: &Estimate) -> [String; 2] {
     let show = |value: f64| match value {
         0.0 if figure.unit == Unit::Time => "none".to_owned(),
+        0.0 if figure.key == SATURATION => "below the ramp".to_owned(),
         _ => show(figure.unit, value),
     };
     let reach = interval(estimate, &show);
     [show(estimate.median), if estimate.is_confident { reach } else { format!("({reach})") }]
 }
 
-/// In how many runs each budget held, and what was measured in the first run that broke it.
+/// In how many runs each budget held, and what was measured in the worst run.
 pub(super) fn budgets(subject: &Subject) -> Table {
     let mut table =
         Table::new([Column::text("budget"), Column::text("result"), Column::text("measured")]);
@@ -163,14 +164,18 @@ pub(super) fn budgets(subject: &Subject) -> Table {
     all().for_each(|(_, it)| names.extend((!names.contains(&&*it.budget)).then_some(&*it.budget)));
     for name in names {
         let own: Vec<(u64, &BudgetResult)> = all().filter(|it| it.1.budget == name).collect();
-        let (seed, shown) =
-            own.iter().min_by_key(|it| it.1.holds).expect("it has its name from one");
+        let (seed, shown) = own
+            .iter()
+            .min_by_key(|it| (it.1.holds, -it.1.badness))
+            .expect("it has its name from one");
         let result = match own.iter().filter(|it| !it.1.holds).count() {
             0 => Cell::from("held").class("verdict passed"),
             broken => {
                 Cell::from(format!("broken {broken} of {} times", own.len())).class("verdict unmet")
             }
         };
+        // That is how a script forbids all errors.
+        let name = name.replace(" < 0%", " = 0");
         table.row(cells![name, result, format!("seed {seed}: {}", shown.measured)]);
     }
     table
@@ -178,7 +183,7 @@ pub(super) fn budgets(subject: &Subject) -> Table {
 
 /// The requests of all runs together.
 pub(super) fn requests(subject: &Subject) -> Table {
-    let numbers = ["count", "offered", "achieved", "p50", "p99", "p99.9", "max", "errors"]
+    let numbers = ["count", "offered", "achieved", "mean", "p50", "p99", "p99.9", "max", "errors"]
         .map(Column::number);
     let mut table = Table::new([Column::text("request")].into_iter().chain(numbers));
     let mut outages = Vec::new();
@@ -188,13 +193,15 @@ pub(super) fn requests(subject: &Subject) -> Table {
             continue;
         }
         // Only the writers are offered a rate, not the watchers.
-        let offered = requests.offered().filter(|_| *kind != "watch");
+        let offered = requests.offered().filter(|_| *kind != "watch" && !subject.is_closed_loop);
         let [offered, achieved] = [offered, requests.achieved()]
             .map(|it| it.map_or("-".to_owned(), |it| show(Unit::Rate, it)));
         let [p50, p99, p999, max] = [5_000, 9_900, 9_990, WHOLE]
             .map(|it| requests.latencies.at(it).map(measured).unwrap_or_default());
         let errors = show(Unit::Share, f64::from(requests.errors().unwrap_or(0)) / 100.0);
-        table.row(cells![*kind, requests.count(), offered, achieved, p50, p99, p999, max, errors]);
+        let mean = requests.latencies.mean().map_or("-".to_owned(), measured);
+        let count = requests.count();
+        table.row(cells![*kind, count, offered, achieved, mean, p50, p99, p999, max, errors]);
         outages.push((*kind, subject.samples(&format!("{kind}.outage_ns"))));
     }
     outages.retain(|(_, runs)| !runs.is_empty());
@@ -234,26 +241,17 @@ pub(super) fn medians(subject: &Subject) -> Table {
         Column::number(reach),
     ]);
     for figure in &COMPARED {
-        if let Some(estimate) = subject.estimate(figure.key).filter(|it| it.interval != (0.0, 0.0))
+        if let Some(estimate) = subject
+            .estimate(figure.key)
+            .filter(|it| it.interval != (0.0, 0.0) || figure.key == SATURATION)
         {
             let [median, reach] = estimate_cells(figure, &estimate);
             table.row(cells![figure.name, median, reach]);
         }
     }
-    let ramps = subject
-        .runs
-        .iter()
-        .filter(|it| it.ramp.first().map(|it| it.offered) < it.ramp.last().map(|it| it.offered));
-    let missed = ramps.count().saturating_sub(subject.samples("saturation_per_s").len());
     let open = subject.runs.iter().filter(|it| it.is_outage_open).count();
     if open > 0 {
         table.note(format!("In {}, an outage was not over at the end.", counted(open, "runs")));
-    }
-    if missed > 0 {
-        table.note(format!(
-            "In {}, the saturation point is outside the ramp.",
-            counted(missed, "runs")
-        ));
     }
     table
 }
@@ -303,7 +301,8 @@ pub(super) fn alerts(subject: &Subject) -> Vec<String> {
 /// A row for each figure of each run. A request that was not served has the value `inf`.
 pub fn csv(subjects: &[Subject]) -> String {
     let mut table = Table::new(
-        ["scenario", "variant", "server", "world", "seed", "figure", "value"].map(Column::text),
+        ["scenario", "variant", "server", "world", "leader", "seed", "figure", "value"]
+            .map(Column::text),
     );
     for Subject { scenario, variant, server, world, runs, .. } in subjects {
         for run in runs {
@@ -313,6 +312,7 @@ pub fn csv(subjects: &[Subject]) -> String {
                     variant,
                     server,
                     world,
+                    run.leader_zone.as_deref().unwrap_or(""),
                     run.seed,
                     figure,
                     value.unwrap_or(f64::INFINITY).to_string()
@@ -351,9 +351,13 @@ impl Report {
         let of_subject = |subject: &Subject| {
             // A comparison has the medians already.
             let medians = self.comparisons.is_empty().then(|| medians(subject));
-            let tables = [budgets(subject), requests(subject)].into_iter().chain(medians);
+            let tables = [budgets(subject), requests(subject)]
+                .into_iter()
+                .chain(medians)
+                .chain([causes::zones(subject), causes::parts(subject)]);
             let tables = Vec::from_iter(tables.filter(|it| !it.is_empty()).map(|it| it.text()));
-            format!("{}\n\n{}{}", subject.title(), tables.join("\n"), lines(alerts(subject)))
+            let sentences = lines([causes::saturation(subject), alerts(subject)].concat());
+            format!("{}\n\n{}{sentences}", subject.title(), tables.join("\n"))
         };
         let of_comparison = |it: &Comparison| {
             format!(

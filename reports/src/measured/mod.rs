@@ -1,6 +1,7 @@
 //! The reports of the commands that measure: `bench`, `bench process` and `size`.
 
 pub mod bench;
+mod causes;
 mod page;
 mod plots;
 mod recovery;
@@ -18,6 +19,7 @@ const STYLE: &str =
 fn show(unit: Unit, value: f64) -> String {
     match unit {
         Unit::Time => measured(value as u64),
+        Unit::Rate if value.is_infinite() => "above the ramp".to_owned(),
         Unit::Rate => format!("{value:.0}/s"),
         Unit::Share => format!("{}%", (value * 100.0).round() / 100.0),
     }

@@ -4,15 +4,22 @@ use detsim_measure::benchmark::Subject;
 use maud::{Markup, html};
 
 use super::bench::{Report, alerts, budgets, medians, requests};
-use super::{STYLE, notes, plots};
+use super::{STYLE, causes, notes, plots};
 use crate::render::html::{address, document};
 
 fn summary(subject: &Subject) -> Markup {
-    let tables = [budgets(subject), requests(subject), medians(subject)];
+    let tables = [
+        budgets(subject),
+        requests(subject),
+        medians(subject),
+        causes::zones(subject),
+        causes::parts(subject),
+    ];
     html! {
         section.summary {
             h2 { (subject.title()) }
             @for table in tables.iter().filter(|it| !it.is_empty()) { (table) }
+            @for sentence in causes::saturation(subject) { p.advice { (sentence) } }
             @for sentence in alerts(subject) { p { (sentence) } }
         }
     }
@@ -47,7 +54,7 @@ impl Report {
                     @if runs().next().is_some() { "The alerts are those of etcd's monitoring mixin. " (evaluator) }
                 }
                 section { h2 { "Percentiles, all seeds together" } (plots::of_requests(&self.subjects, Subject::title)) }
-                section { h2 { "Latency against throughput" } (plots::against_throughput(&self.subjects)) }
+                (plots::against_throughput(&self.subjects))
                 section {
                     h2 { "Latency over time" }
                     p.rest { "Each line is the p99 latency of one seed, by when requests were due. Dashed lines are faults." }

@@ -25,7 +25,8 @@ fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
     let Some((least, most)) = answered().min().zip(answered().max()) else {
         return Markup::default();
     };
-    let (scale, never) = (Scale::new(least, most), all().any(|it| it == NEVER).then_some(NEVER));
+    let (scale, never) =
+        (Scale::up_to_mark(least, most), all().any(|it| it == NEVER).then_some(NEVER));
     let height = |it: u64| if it == NEVER { 0.88 } else { 0.76 * scale.position(it) };
     let y_labels = never
         .into_iter()
@@ -119,10 +120,13 @@ fn steps(subject: &Subject) -> Vec<Interval> {
     (0..count).map(step).chain(whole).collect()
 }
 
-/// The p50 and p99 latency of all requests against the offered rate.
+/// The p50 and p99 latency of all requests against the offered rate, unless there is only one rate.
 pub fn against_throughput(subjects: &[Subject]) -> Markup {
     let all = Vec::from_iter(subjects.iter().map(steps));
     let most = 1.05 * all.iter().flatten().map(|it| it.offered).fold(1.0, f64::max);
+    if all.iter().flatten().all(|step| 1.2 * step.offered > most) {
+        return Markup::default();
+    }
     let plot = |latency: fn(&Interval) -> u64| {
         let point = |it: &Interval| {
             let [offered, achieved] = [it.offered, it.achieved].map(|rate| show(Unit::Rate, rate));
@@ -143,11 +147,11 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
         )
     };
     html! {
-        @if all.iter().all(|it| it.len() < 2) {
-            p.rest { "A constant rate gives one point. A ramp, such as " code { "--load 1000/s..20000/s" } ", gives the curve." }
-        }
-        @for (heading, plot) in [("p50", plot(|it| it.p50)), ("p99", plot(|it| it.p99))] {
-            @if !plot.0.is_empty() { h3 { (heading) ", by the offered rate" } (plot) }
+        section {
+            h2 { "Latency against throughput" }
+            @for (heading, plot) in [("p50", plot(|it| it.p50)), ("p99", plot(|it| it.p99))] {
+                @if !plot.0.is_empty() { h3 { (heading) ", by the offered rate" } (plot) }
+            }
         }
     }
 }

@@ -159,6 +159,19 @@ impl Scale {
 
     /// Round values for tick marks.
     pub fn marks(&self) -> impl Iterator<Item = u64> {
+        self.round_values()
+            .filter(|value| *value > 0 && (0.0..=1.0).contains(&self.position(*value)))
+    }
+
+    /// Like `new`, with a tick mark at or above `most`.
+    pub fn up_to_mark(least: u64, most: u64) -> Scale {
+        let scale = Scale::new(least, most);
+        let mark = scale.round_values().find(|value| *value >= most);
+        // A wider scale may have fewer marks.
+        mark.filter(|mark| *mark > most).map_or(scale, |mark| Scale::up_to_mark(least, mark))
+    }
+
+    fn round_values(&self) -> impl Iterator<Item = u64> {
         let decades = (0..18).map(|power| 10_u64.pow(power));
         let steps: &[u64] = match self.to - self.from {
             ..0.4 => {
@@ -168,8 +181,7 @@ impl Scale {
             ..4.0 => &[10, 20, 50],
             _ => &[10],
         };
-        let marks = decades.flat_map(move |decade| steps.iter().map(move |it| it * decade / 10));
-        marks.filter(|value| *value > 0 && (0.0..=1.0).contains(&self.position(*value)))
+        decades.flat_map(move |decade| steps.iter().map(move |it| it * decade / 10))
     }
 }
 

@@ -236,9 +236,15 @@ impl Clients {
     /// Follows a run's options in a world of real servers.
     pub fn follow(&mut self, options: &Options, seed: u64) {
         self.use_gateway = options.gateway();
+        self.use_connections(options.connections());
         if options.dialects() {
             self.use_dialects(Dialect::new(Streams::new(seed).stream("dialects"), false));
         }
+    }
+
+    /// Spreads gRPC calls over so many connections to each endpoint, in turn.
+    pub fn use_connections(&mut self, count: usize) {
+        self.pool.width = count;
     }
 
     /// Has each new connection speak a dialect of its own, which is drawn from this one.

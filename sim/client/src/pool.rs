@@ -55,6 +55,8 @@ struct Connection {
 #[derive(Debug)]
 pub(super) struct Pool {
     calls_max: usize,
+    /// So many connections to an endpoint take turns, if calls share connections.
+    pub width: usize,
     pub dialects: Option<Dialect>,
     connections: Vec<Connection>,
     free: Vec<ConnectionId>,
@@ -65,7 +67,7 @@ pub(super) struct Pool {
 impl Pool {
     pub fn new(calls_max: usize) -> Pool {
         let (dialects, connections, free, available) = Default::default();
-        Pool { calls_max, dialects, connections, free, available }
+        Pool { calls_max, width: 1, dialects, connections, free, available }
     }
 
     /// Finds or opens a connection for a call.
@@ -75,6 +77,12 @@ impl Pool {
         route: Route,
         call: OpId,
     ) -> ConnectionId {
+        if self.width > 1 && self.calls_max > 1 && route.1 == Protocol::Grpc {
+            match self.available(route).len() < self.width {
+                true => _ = self.connect(sockets, route),
+                false => self.available(route).rotate_left(1),
+            }
+        }
         let id = loop {
             match self.available(route).last().copied() {
                 Some(id) if sockets.is_healthy(id) => break id,

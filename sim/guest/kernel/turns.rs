@@ -14,7 +14,7 @@ use crate::random::Entropy;
 
 impl Kernel {
     pub fn end_turn(&mut self, next_turn: NextTurn) {
-        self.world.end_turn(self.scheduler.now(), next_turn);
+        self.world.end_turn(self.scheduler.now(), next_turn, self.cores.computed());
         self.await_turn();
     }
 
@@ -40,7 +40,8 @@ impl Kernel {
                     // There is no address space before the first turn.
                     let space = self.spaces.get(self.spaces.current_index());
                     let hash = space.map_or(0, |space| space.memory().hash(is_emulated));
-                    self.world.tell(now, &Call::Yield { ready: NEVER, deadline: NEVER, hash });
+                    let answer = Call::Yield { ready: NEVER, deadline: NEVER, hash, computed: 0 };
+                    self.world.tell(now, &answer);
                     self.world.flush();
                 }
                 Some(Event::Collect {}) => {

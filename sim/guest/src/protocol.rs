@@ -430,8 +430,8 @@ messages! {
         /// A thread is delayed. `stack` has its code addresses, the innermost first.
         Stalled { thread: u32, span: u64, stack: Vec<u64> } = 9,
         /// Ends a turn. A thread can run at `ready`, or when `CLOCK_MONOTONIC` reads `deadline`.
-        /// `hash` covers all entries of the kernel so far.
-        Yield { ready: u64, deadline: u64, hash: u64 } = 10,
+        /// `hash` covers all entries of the kernel so far, and `computed` is their CPU time.
+        Yield { ready: u64, deadline: u64, hash: u64, computed: u64 } = 10,
         /// The program has ended: by this signal, or with this code if that is 0.
         Exit { code: i32, signal: u32 } = 11,
         /// The program cannot go on here. `what` follows "cannot".
@@ -442,8 +442,9 @@ messages! {
         Bind { thread: u32, address: Address } = 14,
         /// Sends a UDP datagram.
         Datagram { from: Address, to: Address, bytes: Vec<u8> } = 15,
-        /// Probes a connection every so many seconds.
-        KeepAlive { socket: u32, seconds: u32 } = 16,
+        /// Replaces a connection's `TCP_KEEPIDLE` and `TCP_KEEPINTVL` in seconds, `TCP_KEEPCNT`,
+        /// and `TCP_USER_TIMEOUT` in milliseconds. An `idle` or a `user` of 0 turns that off.
+        Timeouts { socket: u32, idle: u32, interval: u32, count: u32, user: u32 } = 16,
         /// The program has stored these bytes through a shared mapping. The first call for a file
         /// has none, and announces the mapping.
         WriteBack { inode: u64, offset: u64, bytes: Vec<u8> } = 17,

@@ -24,8 +24,8 @@ use detsim_language::fault::{
 };
 use detsim_language::flags;
 use detsim_record::{
-    Call, Claim, Evidence, History, Imported, Internals, MemberIndex, MemberName, NemesisEvent,
-    OpId, Outcome, Release, Time,
+    Call, Claim, Evidence, History, HostUsage, Imported, Internals, MemberIndex, MemberName,
+    NemesisEvent, OpId, Outcome, Release, Time,
 };
 use thiserror::Error;
 
@@ -533,6 +533,8 @@ pub trait Simulation {
     fn guest_cpu_time(&self) -> Duration {
         Duration::ZERO
     }
+    /// How much the hardware of each host was used so far, and last that of the clients' host.
+    fn usage(&self) -> Vec<HostUsage>;
     /// Starts recording the hashed events as human-readable lines.
     fn keep_trace(&mut self);
     /// The lines kept, one for each event.

@@ -40,7 +40,6 @@ mod storage;
 pub mod trace;
 
 use std::hash::Hasher;
-use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -67,14 +66,15 @@ pub struct Settings {
     pub seed: u64,
     /// How long disk operations take.
     pub disk: DiskTimes,
-    /// TCP's receive window: a socket is writable while fewer of its bytes are in flight or unread.
-    pub window_bytes: u64,
+    /// A fixed TCP window, in place of Linux's growing ones. A socket is then writable while fewer
+    /// of its bytes are in flight or unread.
+    pub window_bytes: Option<u64>,
 }
 
 impl Settings {
-    /// Good disks, and a window of 64 KiB.
+    /// Good disks, and Linux's windows.
     pub const fn new(seed: u64) -> Settings {
-        Settings { seed, disk: DiskTimes::SSD, window_bytes: 64 << 10 }
+        Settings { seed, disk: DiskTimes::SSD, window_bytes: None }
     }
 }
 
@@ -112,8 +112,10 @@ enum Scheduled<M, T> {
     Carried(SocketId, Segment<M>),
     /// A socket sends or repeats its SYN; the first was sent at this time.
     Syn(SocketId, u64),
-    /// A socket sends a keepalive probe, at this interval.
-    Probe(SocketId, Duration),
+    /// An acknowledgement makes room in a socket's congestion window.
+    Flush(SocketId),
+    /// A socket may have to probe its connection, or to give it up.
+    Timeout(SocketId),
     Deadline(HostId),
     /// A task of this incarnation of a process.
     Task(HostId, u32, T),
@@ -224,8 +226,12 @@ impl<M, T> Kernel<M, T> {
             }
             Scheduled::Carried(socket, segment) => self.arrive(socket, segment)?,
             Scheduled::Syn(socket, since) => self.try_connect(socket, since)?,
-            Scheduled::Probe(socket, interval) => {
-                self.probe(socket, interval);
+            Scheduled::Flush(socket) => {
+                self.flush(socket);
+                return None;
+            }
+            Scheduled::Timeout(socket) => {
+                self.time_out(socket);
                 return None;
             }
             Scheduled::Deadline(host) => (host, self.deadline(host)?),

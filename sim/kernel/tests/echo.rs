@@ -174,8 +174,8 @@ fn a_cut_delays_until_a_retransmission_and_loses_nothing() {
     world.say("b", 500);
     assert!(!world.kernel.is_healthy(world.socket));
     world.kernel.heal(CLIENT, SERVER);
-    // The timeouts end after 200, 600 and 1,400 ms.
-    world.say("c", 399);
+    // The timeouts end after about 200, 400, 800 and 1,600 ms.
+    world.say("c", 605);
     assert_eq!(world.echoed, b"");
     world.run(20);
     assert_eq!((&world.echoed[..], world.on_link(FaultEffect::MessageHeld)), (&b"abc"[..], 2));
@@ -190,8 +190,8 @@ fn a_cut_of_the_way_back_stops_answers_and_handshakes_only() {
     assert_eq!((world.file(), world.echoed.len()), (b"a".to_vec(), 0));
     world.reconnect(ADDRESS, 1_500);
     world.kernel.heal(SERVER, CLIENT);
-    // The SYN is repeated after 1 and 3 s.
-    world.run(1_499);
+    // The SYN is repeated after 1 and 2 s.
+    world.run(499);
     assert!(!world.kernel.is_writable(world.socket));
     world.run(2);
     assert!(world.kernel.is_writable(world.socket));
@@ -279,7 +279,7 @@ fn a_paused_process_fills_its_window_and_catches_up_in_order() {
         world.kernel.write(world.socket, chunk.into());
         world.run(10);
     }
-    assert_eq!((sent.len(), world.echoed.len()), (64 << 10, 0));
+    assert_eq!((sent.len(), world.echoed.len()), (300 << 10, 0));
     assert!(world.on_host(FaultEffect::EventHeld) >= 64);
     world.kernel.resume(SERVER);
     world.run(1_000);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 pub use detsim_kernel::Side;
 pub use detsim_kernel::clock::ClockFault;
-pub use detsim_kernel::disk::{DiskModel, OperationTime, SyncTime};
+pub use detsim_kernel::disk::{DiskModel, OperationTime, SyncTime, Throttling};
 pub use detsim_kernel::effects::{EffectCounts, FaultEffect};
 pub use detsim_kernel::net::LinkQuality;
 use detsim_record::MemberIndex;

@@ -6,6 +6,8 @@ use detsim_record::{BudgetResult, Outage};
 use serde::{Deserialize, Serialize};
 
 use crate::alerts::Fired;
+use crate::resources::{PARTS, Utilization};
+use crate::saturation::Saturation;
 use crate::statistics::{self, Difference, Estimate};
 use crate::{Interval, Measurement, NEVER, Requests, WHOLE};
 
@@ -31,6 +33,9 @@ pub struct Figure {
     pub unit: Unit,
 }
 
+/// The key of the saturation point.
+pub const SATURATION: &str = "saturation_per_s";
+
 /// The figures that get intervals, and that are compared. Each further one makes all tests weaker.
 pub const COMPARED: [Figure; 10] = {
     const fn figure(key: &'static str, name: &'static str, unit: Unit) -> Figure {
@@ -46,7 +51,7 @@ pub const COMPARED: [Figure; 10] = {
         figure("all.achieved_per_s", "achieved", Unit::Rate),
         figure("all.errors_percent", "errors", Unit::Share),
         figure("outage_ns", "longest outage", Unit::Time),
-        figure("saturation_per_s", "saturation", Unit::Rate),
+        figure(SATURATION, "saturation", Unit::Rate),
     ]
 };
 
@@ -65,8 +70,16 @@ pub struct Run {
     /// The seed.
     pub seed: u64,
     /// By names such as `put.p99_ns`. `None` stands for a request that was not served, or an outage
-    /// that never ended.
+    /// that never ended. A saturation point is `None` above the ramp, and 0 below it.
     pub figures: BTreeMap<String, Option<f64>>,
+    /// The zone in which its leader was placed, if it was.
+    pub leader_zone: Option<String>,
+    /// What constant loads have shown after its ramp.
+    #[serde(skip)]
+    pub saturation: Option<Saturation>,
+    /// How busy the simulated hardware was; with a saturation point, at that rate.
+    #[serde(skip)]
+    pub utilizations: Option<Vec<Utilization>>,
     /// The budgets of its scenario.
     pub budgets: Vec<BudgetResult>,
     /// The error that its clients got most often, unless errors were rare.
@@ -112,6 +125,7 @@ impl Run {
             }
             let plain = [
                 ("count", Some(requests.count() as f64)),
+                ("mean_ns", requests.latencies.mean().map(|mean| mean as f64)),
                 ("offered_per_s", requests.offered()),
                 ("achieved_per_s", requests.achieved()),
                 ("errors_percent", requests.errors().map(|it| f64::from(it) / 100.0)),
@@ -127,20 +141,32 @@ impl Run {
                 (!summary.has_open).then(|| nanos(summary.longest)),
             );
         }
-        let others = [("outage_ns", longest.map(nanos)), ("saturation_per_s", measurement.knee())];
-        figures.extend(
-            others.into_iter().filter(|it| it.1.is_some()).map(|it| (it.0.to_owned(), it.1)),
-        );
+        figures.extend(longest.map(|outage| ("outage_ns".to_owned(), Some(nanos(outage)))));
+        for (name, nanos) in PARTS.iter().zip(measurement.parts.into_iter().flatten()) {
+            figures.insert(format!("write.{name}_ns"), Some(nanos as f64));
+        }
         Run {
             seed,
             figures,
             outage: longest.filter(is_notable),
             is_outage_open: measurement.outage.is_some_and(|summary| summary.has_open),
+            utilizations: measurement.utilizations.clone(),
             begins: measurement.begins,
             timeline: measurement.timeline.clone(),
             ramp: measurement.ramp.clone(),
             ..Run::default()
         }
+    }
+
+    /// Adds its saturation point.
+    pub fn saturates(&mut self, found: Saturation) {
+        let figure = match found {
+            Saturation::Below(_) => Some(0.0),
+            Saturation::Between(_, grows) => Some(grows as f64),
+            Saturation::Above(_) => None,
+        };
+        self.figures.insert(SATURATION.to_owned(), figure);
+        self.saturation = Some(found);
     }
 
     /// Whether it had an outage that was over before any alert would have fired.
@@ -163,6 +189,9 @@ pub struct Subject {
     pub server: String,
     /// The world's name.
     pub world: String,
+    /// Whether its load is a closed loop, which offers no rate.
+    #[serde(skip)]
+    pub is_closed_loop: bool,
     /// In the order of their seeds.
     pub runs: Vec<Run>,
     /// The requests of all runs together, by the name of their kind.
@@ -206,7 +235,7 @@ impl Subject {
 
     /// The offered and the achieved rate, if the cluster has not kept up.
     pub fn shortfall(&self) -> Option<(f64, f64)> {
-        let all = self.requests_of("all").filter(|it| it.falls_short())?;
+        let all = self.requests_of("all").filter(|it| it.falls_short() && !self.is_closed_loop)?;
         all.offered().zip(all.achieved())
     }
 

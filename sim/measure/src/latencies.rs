@@ -76,6 +76,11 @@ impl Latencies {
         self.at(WHOLE / 100 * 99)
     }
 
+    /// The mean of the requests that were served, as etcd's `benchmark` has it.
+    pub fn mean(&self) -> Option<u64> {
+        (!self.served.is_empty()).then(|| self.served.mean() as u64)
+    }
+
     /// The standard deviation; [`NEVER`] if a request was not served.
     pub fn deviation(&self) -> Option<u64> {
         let deviation = if self.unserved > 0 { NEVER } else { self.served.stdev() as u64 };

@@ -5,15 +5,12 @@ use std::time::Duration;
 use detsim_record::OutageSummary;
 
 use crate::latencies::{Latencies, WHOLE};
+use crate::resources::Utilization;
 
 /// Load falls short if less than this percentage of it is served, as in `etcdctl check perf`.
 pub const SERVED_PERCENT_MIN: u64 = 90;
 /// So many requests may be in flight at the end of even the shortest period.
 const IN_FLIGHT: u64 = 5;
-/// A ramp has passed its knee once a step of it serves less than this share of its load.
-const KNEE_SHARE: f64 = 0.95;
-/// So it has if its median latency is this much above twice the lowest.
-const QUEUED_NS: u64 = 100_000_000;
 
 /// The requests of one kind that were due in a period.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -114,22 +111,10 @@ pub struct Measurement {
     pub timeline: Vec<Interval>,
     /// The same for the time in which a rate ramps, if one does.
     pub ramp: Vec<Interval>,
-}
-
-impl Measurement {
-    /// The highest rate of a rising ramp that the cluster kept up with, in requests per second.
-    /// `None` if it kept up to the end, or never did.
-    pub fn knee(&self) -> Option<f64> {
-        // Beyond the knee, answers come in bursts. Those do not empty the queue.
-        let usual =
-            self.ramp.iter().map(|it| it.p50).min()?.saturating_mul(2).saturating_add(QUEUED_NS);
-        let last = self
-            .ramp
-            .iter()
-            .rposition(|it| it.achieved >= KNEE_SHARE * it.offered && it.p50 <= usual)?;
-        let (kept, next) = (self.ramp[last], self.ramp.get(last + 1)?);
-        (next.offered > kept.offered).then_some(kept.offered.min(kept.achieved))
-    }
+    /// How busy the hardware was, if it is simulated.
+    pub utilizations: Option<Vec<Utilization>>,
+    /// See [`crate::resources::split`].
+    pub parts: Option<[u64; 4]>,
 }
 
 #[cfg(test)]
@@ -149,21 +134,5 @@ mod tests {
             [of(400, 360), of(400, 359), of(8, 4)].map(|it| it.falls_short()),
             [false, true, false]
         );
-    }
-
-    #[test]
-    fn the_knee_is_the_last_rate_that_was_kept_up_with() {
-        let knee = |achieved: [f64; 4]| {
-            let step = |(at, achieved): (u32, f64)| Interval {
-                offered: f64::from(at * 100),
-                achieved,
-                ..Interval::default()
-            };
-            Measurement { ramp: (1..).zip(achieved).map(step).collect(), ..Default::default() }
-                .knee()
-        };
-        assert_eq!(knee([100.0, 120.0, 310.0, 305.0]), Some(300.0), "a stall is no knee");
-        assert_eq!(knee([100.0, 200.0, 300.0, 399.0]), None);
-        assert_eq!(knee([10.0; 4]), None);
     }
 }

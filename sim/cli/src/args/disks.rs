@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use detsim::fault::{DiskModel, OperationTime, SyncTime};
+use detsim::fault::{DiskModel, OperationTime, SyncTime, Throttling};
 use detsim::language::ast::{Action, Statement, Target};
-use detsim::language::value::{Value, ValueType};
+use detsim::language::value::{Value, ValueType, meant};
 use detsim::measure::disk::{self, Syncs};
 use detsim_campaign::Usage;
 use detsim_campaign::paths::shown;
@@ -31,6 +31,17 @@ pub struct DiskArgs {
     /// Limit each disk to so many bytes per second: `125MB`.
     #[arg(long, value_name = "SIZE", value_parser = value(ValueType::Size))]
     bandwidth: Option<Value>,
+    /// How disks enforce these limits: `smooth` like a cloud volume, or in slices of 100 ms like
+    /// Linux's `blk-throttle`. Default: smooth.
+    #[arg(long, value_name = "KIND", value_parser = throttling)]
+    throttle: Option<Throttling>,
+    /// How many of the IOPS the sync of a small write takes. Default: 2, or 3 with `blk-throttle`.
+    #[arg(long, value_name = "N", requires = "iops", value_parser = clap::value_parser!(u64).range(1..=100))]
+    requests_per_sync: Option<u64>,
+}
+
+fn throttling(text: &str) -> Result<Throttling, &'static str> {
+    meant(&Throttling::WORDS, text).ok_or("expected `smooth` or `blk-throttle`")
 }
 
 impl DiskArgs {
@@ -56,7 +67,8 @@ impl DiskArgs {
         };
         let bandwidth =
             if let Some(Value::Size(bytes)) = self.bandwidth { Some(bytes) } else { None };
-        Ok(DiskModel { sync, bandwidth, iops: self.iops })
+        let DiskArgs { iops, throttle, requests_per_sync, .. } = *self;
+        Ok(DiskModel { sync, bandwidth, iops, throttle, requests_per_sync })
     }
 }
 

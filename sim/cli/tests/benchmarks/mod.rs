@@ -1,5 +1,6 @@
 //! Tests of the commands that measure. Figures are checked only in virtual time.
 
+mod causes;
 mod endpoints;
 
 use std::path::Path;
@@ -168,7 +169,7 @@ fn a_ramp_finds_the_knee_of_etcd_and_more_cores_move_it() {
     let knees = [scenario, &scenario.replace("cores=1", "cores=2")].map(|scenario| {
         let measured = Measured::of(&workdir, &command, scenario);
         measured
-            .says(0, "in the sandbox world")
+            .says(0, "saturates the CPU of n1")
             .has("saturation_per_s", 100.0..1_100.0)
             .all("saturation_per_s")[0]
     });

@@ -189,7 +189,8 @@ impl Patches {
         self.emit(&code[..comparison]);
         self.emit_jump(&[0x0f, 0x86], end.wrapping_add_signed(distance.into()));
         emit(self, end);
-        divert(at, stub);
+        // The loader has mapped the executable writable, and Go leaves it so.
+        user::bytes(at, 5).copy_from_slice(&jump(&[0xe9], at, stub));
         true
     }
 }

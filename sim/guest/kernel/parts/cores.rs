@@ -26,6 +26,7 @@ pub struct Cores {
     costs: Processor,
     /// When each is free. There are none unless computing takes time.
     free_at: Vec<u64>,
+    computed: u64,
 }
 
 impl Cores {
@@ -35,7 +36,12 @@ impl Cores {
             patches.count(function);
         }
         GATE.calls_left.store(CALLS_MAX, Relaxed);
-        Cores { free_at: alloc::vec![0; costs.cores as usize], costs }
+        Cores { free_at: alloc::vec![0; costs.cores as usize], costs, computed: 0 }
+    }
+
+    /// The nanoseconds of all work so far.
+    pub fn computed(&self) -> u64 {
+        self.computed
     }
 
     /// How many processors the program sees.
@@ -62,6 +68,7 @@ impl Cores {
         let work = calls * self.costs.per_thousand_calls / 1_000
             + u64::from(is_system_call) * self.costs.per_system_call
             + core::mem::take(&mut scheduler.current().owed);
+        self.computed += work;
         *core = (*core).max(scheduler.now()) + work;
         scheduler.delay_to_at_least(*core);
     }

@@ -93,8 +93,8 @@ impl World {
         self.hash = mix(self.hash, word);
     }
 
-    pub fn end_turn(&mut self, now: u64, NextTurn { ready, deadline }: NextTurn) {
-        self.tell(now, &Call::Yield { ready, deadline, hash: self.hash });
+    pub fn end_turn(&mut self, now: u64, NextTurn { ready, deadline }: NextTurn, computed: u64) {
+        self.tell(now, &Call::Yield { ready, deadline, hash: self.hash, computed });
         self.flush();
     }
 

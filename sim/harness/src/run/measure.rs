@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use detsim_judge::model::Refusal;
-use detsim_measure::{Interval, Measurement, NEVER, Requests};
+use detsim_measure::{Interval, Latencies, Measurement, NEVER, Requests, resources, saturation};
 use detsim_record::{
-    Awaited, Call, History, Operation, Outage, OutageSummary, Outcome, RequestClass, Time,
+    Awaited, Call, History, Operation, Outage, OutageSummary, Outcome, RequestClass, Time, Usage,
     event_latencies, outages,
 };
 
@@ -119,12 +119,21 @@ pub fn requests(
 /// All figures of a run that has ended.
 pub fn measurement(history: &History) -> Measurement {
     let (period, samples) = (period(history, history.ended), samples(history, history.ended));
-    let of = |class, period: &Range<Time>| requests(history, &samples, class, period);
     let steps = |(from, to): (Time, Time), count: u32| {
         let step = to.since(from) / count;
+        // A request counts only in the steps in which it was due, and in which it ended.
+        let mut by_step = vec![Vec::new(); count as usize];
+        for sample in &samples {
+            let number = |at: Time| at.since(from).as_nanos() / step.as_nanos().max(1);
+            let (due, ended) = (number(sample.due), number(sample.operation.completed));
+            for number in [due].into_iter().chain((ended != due).then_some(ended)) {
+                by_step.get_mut(number as usize).into_iter().for_each(|own| own.push(*sample));
+            }
+        }
         let interval = |number: u32| {
             let begins = from.after(step * number);
-            let of = |class| of(class, &(begins..begins.after(step)));
+            let own = &by_step[number as usize];
+            let of = |class| requests(history, own, class, &(begins..begins.after(step)));
             let all = Interval::of(begins.after(step / 2).0, &of(RequestClass::All))?;
             // Quick reads must not hide writes that queue up.
             Some(Interval {
@@ -135,12 +144,16 @@ pub fn measurement(history: &History) -> Measurement {
         (0..count).filter_map(interval).collect()
     };
     let whole = |(name, class)| {
-        let requests = of(class, &period);
+        let requests = requests(history, &samples, class, &period);
         // Those that were due before the period can make it serve more than it was offered.
         (name, Requests { served: requests.served.min(requests.count()), ..requests })
     };
     let (outage, outages) = outage_summaries(history);
+    let usage = history.load.usage.first_chunk::<2>();
+    let usage = usage.filter(|[first, last]| first.hosts.len() == last.hosts.len());
     Measurement {
+        utilizations: usage.map(|usage| resources::utilizations(usage, &history.members)),
+        parts: usage.and_then(|usage| parts(usage, &samples, &period)),
         requests: RequestClass::WORDS
             .map(whole)
             .into_iter()
@@ -156,6 +169,55 @@ pub fn measurement(history: &History) -> Measurement {
             steps((from, to), count.clamp(8, RAMP_STEPS))
         }),
     }
+}
+
+/// What the median latency of writes consists of.
+fn parts(usage: &[Usage; 2], samples: &[Sample<'_>], period: &Range<Time>) -> Option<[u64; 4]> {
+    let of = |class| samples.iter().filter(move |sample| sample.is_in(class, period));
+    let mut writes = Vec::from_iter(
+        of(RequestClass::Write).map(|write| (write.latency, write.operation.member)),
+    );
+    writes.sort_unstable();
+    let (middle, reach) = (writes.len().checked_sub(1)? / 2, writes.len() / 20);
+    let vias = Vec::from_iter(writes[middle - reach..=middle + reach].iter().map(|write| write.1));
+    let median = Some(writes[middle].0).filter(|median| *median != NEVER)?;
+    resources::split(usage, median, &vias, of(RequestClass::All).count() as u64)
+}
+
+/// The requests of a load that has ended, from `warm_up` before its measured period.
+fn with_warm_up(history: &History, warm_up: Duration) -> (Vec<Sample<'_>>, Range<Time>) {
+    let Range { start, end } = period(history, history.ended);
+    let period = start.before(warm_up)..end;
+    let mut samples = samples(history, history.ended);
+    samples.retain(|sample| period.contains(&sample.due));
+    (samples, period)
+}
+
+/// Whether the backlog of a constant load kept growing, from the beginning of its warm-up.
+pub fn backlog_grows(history: &History, warm_up: Duration) -> bool {
+    let (samples, period) = with_warm_up(history, warm_up);
+    let times = |sample: &Sample<'_>| {
+        (
+            sample.due.0,
+            sample.outcome.map_or(NEVER, |_| sample.due.0.saturating_add(sample.latency)),
+        )
+    };
+    saturation::backlog_grows(
+        &Vec::from_iter(samples.iter().map(times)),
+        period.start.0..period.end.0,
+    )
+}
+
+/// How long the first requests of a load took, before any backlog: the median of nine writes, or
+/// else of nine reads.
+pub fn idle_latency(history: &History, warm_up: Duration) -> Duration {
+    let (samples, period) = with_warm_up(history, warm_up);
+    let of = |class| {
+        let served =
+            samples.iter().filter(|sample| sample.is_in(class, &period) && sample.latency != NEVER);
+        Latencies::from_iter(served.take(9).map(|sample| sample.latency)).median()
+    };
+    Duration::from_nanos(of(RequestClass::Write).or_else(|| of(RequestClass::All)).unwrap_or(0))
 }
 
 /// The outages of some requests that reach into a period. Each counts from its true beginning, or

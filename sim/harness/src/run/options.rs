@@ -1,5 +1,7 @@
 //! Options of a run: what a script may set with `option`, and their defaults, which plans write
 //! out.
+//!
+//! Long because it has an entry and an accessor for each option.
 
 use std::time::Duration;
 
@@ -113,6 +115,20 @@ pub const OPTIONS: &[Parameter] = &[
         default: "64KB",
         meaning: "flow-control window of a client's stream: a larger one puts more revisions into \
                   each response to a watcher that is catching up",
+    },
+    Parameter {
+        name: "tcp-window",
+        kind: ValueType::Size,
+        default: "",
+        meaning: "a fixed window of at least 32KB for simulated TCP, which fills up sooner. If \
+                  unset, windows start small and grow to 4MB, as in Linux",
+    },
+    Parameter {
+        name: "connections",
+        kind: ValueType::Count,
+        default: "",
+        meaning: "clients spread their calls over so many connections to each member, instead of \
+                  sharing one",
     },
     Parameter {
         name: "wire",
@@ -502,6 +518,17 @@ impl Options {
     /// The flow-control window of a client's stream, in bytes.
     pub fn client_window(&self) -> u64 {
         self.settings.number("client-window").expect("it has a default")
+    }
+
+    /// The fixed window of simulated TCP in bytes, if it has one.
+    pub fn tcp_window(&self) -> Option<u64> {
+        // A sandboxed program reports what it has read only in steps of 16 KB.
+        self.settings.number("tcp-window").map(|bytes| bytes.max(32 << 10))
+    }
+
+    /// How many connections clients have to each member.
+    pub fn connections(&self) -> usize {
+        self.settings.number("connections").unwrap_or(1) as usize
     }
 
     /// Whether peer and client links carry typed messages or bytes.

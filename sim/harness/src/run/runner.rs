@@ -9,6 +9,7 @@ use detsim_language::ast::{Branch, Flag, Target};
 use detsim_language::capability::Capability;
 use detsim_record::{
     Call, Deviation, Execution, History, MemberIndex, Observed, OpId, Outcome, PerMember, Time,
+    Usage,
 };
 
 use super::app_calls::{AppCalls, app_event};
@@ -19,6 +20,7 @@ use super::schedule::{Schedule, do_asked, do_scheduled};
 use super::systemctl::{self, Jobs};
 use super::traffic::{ClientContext, Traffic};
 use super::watches::{Watches, close_due};
+use crate::cluster::member::Member;
 use crate::cluster::{Cluster, Control, Source};
 use crate::faults::crash_point::{crashed, tool_crashed};
 use crate::faults::damage::serves_damaged_log;
@@ -315,8 +317,27 @@ impl<'w> Runner<'w> {
         (self.advance_world)(self.world, until)
     }
 
+    /// Takes a reading for `Load::usage`, after so many of the earlier ones.
+    pub fn read_usage(&mut self, kept: usize) {
+        let Some(simulation) = self.world.simulation().filter(|_| self.options.is_benchmark())
+        else {
+            return;
+        };
+        let usage = Usage {
+            at: self.world.now(),
+            hosts: simulation.usage(),
+            voters: self.cluster.select(Member::is_voter),
+            leader: self.control().leader(),
+        };
+        self.history.load.usage.truncate(kept);
+        self.history.load.usage.push(usage);
+    }
+
     /// Stops workloads from invoking new operations.
     pub fn begin_settling(&mut self) {
+        if !self.traffic.is_settling() {
+            self.read_usage(1);
+        }
         let (traffic, mut context) = self.traffic();
         traffic.settle(&mut context);
     }

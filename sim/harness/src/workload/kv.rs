@@ -1,18 +1,20 @@
-//! `kv`: plain puts and gets at a given rate, as etcd's own `benchmark` sends them. It is meant for
-//! measurements, and is always an open loop.
+//! `kv`: plain puts and gets, for measurements. With a rate, it is an open loop. With a number of
+//! clients, it is the closed loop of etcd's own `benchmark`.
+
+use std::time::Duration;
 
 use detsim_kernel::seed::Draw;
 use detsim_language::value::{Entry, Settings, ValueType};
-use detsim_record::{Blob, Call, Operation, Outcome, Put, Range};
+use detsim_record::{Blob, Call, MemberIndex, Operation, Outcome, Put, Range};
 
 use super::generator::ValueGenerator;
-use super::{Clients, ROUND, Workload, parameter};
+use super::{Clients, ROUND, VIA_INDEX, Workload, parameter};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
     name: "kv",
     needs: &[],
-    meaning: "puts and gets of random keys, for benchmarks; there are as many clients as the rate needs",
+    meaning: "puts and gets of random keys, for benchmarks: at a rate, or from a number of clients",
     parameters: &[
         parameter(
             "rate",
@@ -20,16 +22,41 @@ pub const ENTRY: Entry = Entry {
             "200/s",
             "requests per second, or a ramp that lasts for the next `run`",
         ),
-        parameter("reads", ValueType::Percent, "50%", "share of linearizable gets"),
+        parameter("reads", ValueType::Percent, "50%", "share of gets"),
+        parameter(
+            "serializable",
+            ValueType::Switch,
+            "",
+            "gets are serializable, and not linearizable",
+        ),
+        parameter(
+            "clients",
+            ValueType::Count,
+            "",
+            "instead of a rate, a closed loop: so many clients each send again when they are answered",
+        ),
+        parameter(
+            "via",
+            ValueType::Text,
+            "",
+            "the member that gets all requests: a name, `leader` or `follower`; otherwise all in turn",
+        ),
         parameter("keys", ValueType::Count, "1000", "number of keys"),
         parameter("key-size", ValueType::Size, "16", "bytes of a key"),
         parameter("size", ValueType::Size, "256", "bytes of a value"),
     ],
 };
 
+/// A client of a closed loop pauses after an error, which may take no time at all.
+const BACKOFF: Duration = Duration::from_millis(25);
+
 /// The workload.
 pub struct Kv {
-    rates: (u64, u64),
+    /// `None` for a closed loop.
+    rates: Option<(u64, u64)>,
+    clients: usize,
+    via: Option<MemberIndex>,
+    serializable: bool,
     reads_per_10k: u32,
     keys: u64,
     key_bytes: usize,
@@ -44,7 +71,10 @@ impl Kv {
     pub fn new(settings: &Settings) -> Kv {
         let number = |name| settings.number(name).expect("every parameter is set");
         Kv {
-            rates: settings.ramp("rate").expect("every parameter is set"),
+            rates: settings.ramp("rate"),
+            clients: settings.number("clients").unwrap_or(1) as usize,
+            via: settings.number(VIA_INDEX).map(|index| MemberIndex(index as usize)),
+            serializable: settings.has("serializable"),
             reads_per_10k: number("reads") as u32,
             keys: number("keys").max(1),
             key_bytes: number("key-size") as usize,
@@ -57,14 +87,18 @@ impl Kv {
 
 impl Workload for Kv {
     fn slots(&self) -> usize {
-        1
+        self.clients
     }
 
     fn rates(&self) -> Option<(u64, u64)> {
-        Some(self.rates)
+        self.rates
     }
 
-    fn begin(&mut self, _: &mut dyn Clients) {}
+    fn begin(&mut self, clients: &mut dyn Clients) {
+        if self.rates.is_none() {
+            (0..self.clients).for_each(|slot| self.woken(slot, clients));
+        }
+    }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
         let stream = clients.stream(slot);
@@ -72,14 +106,25 @@ impl Workload for Kv {
         key.resize(key.len().max(self.key_bytes), b'.');
         let key = Blob(key.into());
         let call = match stream.chance_per_10k(self.reads_per_10k) {
-            true => Call::Range(Range { key, ..Range::default() }),
+            true => Call::Range(Range { key, serializable: self.serializable, ..Range::default() }),
             false => {
                 Call::Put(Put { key, value: self.values.value(self.value_bytes), ..Put::default() })
             }
         };
         self.sent += 1;
-        clients.invoke(slot, clients.member(self.sent), call);
+        clients.invoke(slot, self.via.unwrap_or(clients.member(self.sent)), call);
     }
 
-    fn completed(&mut self, _: usize, _: &Operation, _: &Outcome, _: &mut dyn Clients) {}
+    fn completed(
+        &mut self,
+        slot: usize,
+        _: &Operation,
+        outcome: &Outcome,
+        clients: &mut dyn Clients,
+    ) {
+        if self.rates.is_none() {
+            let pause = if matches!(outcome, Outcome::Ok(_)) { Duration::ZERO } else { BACKOFF };
+            clients.wake(slot, clients.now().after(pause));
+        }
+    }
 }

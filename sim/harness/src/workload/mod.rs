@@ -108,6 +108,9 @@ pub trait Clients {
 /// A setting that the runner adds: how many workloads of the same kind have begun before.
 pub const ROUND: &str = "round";
 
+/// Another: the index of the member that the `via=` of `kv` selects.
+pub const VIA_INDEX: &str = "via-index";
+
 /// A workload.
 pub trait Workload {
     /// How many slots it has.

@@ -31,7 +31,7 @@ use bytes::Bytes;
 pub use attributes::Attributes;
 pub use file::File;
 pub use inode::SECTOR;
-pub use model::{DiskModel, SyncTime, WHOLE};
+pub use model::{DiskModel, DiskUsage, SyncTime, Throttling, WHOLE};
 pub use pages::Pages;
 pub use timing::{DiskTimes, Kind as OperationKind, LANES, OperationTime};
 
@@ -242,6 +242,11 @@ impl Disk {
     pub fn set_model(&self, model: &DiskModel) {
         let own = &mut lock(&self.state).queue.model;
         *own = Some(model.over(&own.take().unwrap_or_default()));
+    }
+
+    /// How much it was used since its last process ended, or its last fault of IOPS.
+    pub fn usage(&self) -> DiskUsage {
+        lock(&self.state).queue.usage()
     }
 
     /// Simulates process death: undoes the operations that end after `at` and keeps all others.

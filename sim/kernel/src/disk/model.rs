@@ -10,8 +10,7 @@ use crate::seed::{Draw, Stream};
 const PAGE_BYTES: u64 = 4_096;
 /// Adjacent pages are written in requests of up to this size, as on Amazon's EBS.
 const REQUEST_BYTES_MAX: u64 = 256 << 10;
-/// Limits hold for each slice of time, as in Linux's `blk-throttle`. Once a slice's allowance is
-/// used up, writes wait for the next slice.
+/// A disk that was idle may use the allowance of this much time at once.
 const SLICE_NS: u64 = 100_000_000;
 
 /// The whole of a distribution, in the unit of `SyncTime::Percentiles`.
@@ -30,19 +29,17 @@ pub enum SyncTime {
 impl SyncTime {
     /// Draws the nanoseconds of one sync.
     pub fn draw(&self, rng: &mut Stream) -> u64 {
-        let points = match self {
-            SyncTime::Between(time) => return time.draw(0, rng),
-            SyncTime::Percentiles(points) => points,
-        };
-        let share = rng.below(WHOLE.into()) as u32;
-        let after = points.partition_point(|(at, _)| *at <= share);
-        match (after.checked_sub(1).map(|at| points[at]), points.get(after)) {
-            (Some((from, low)), Some(&(to, high))) => {
-                let part = u128::from(high - low) * u128::from(share - from);
-                low + (part / u128::from(to - from)) as u64
-            }
-            (Some((_, only)), None) | (None, Some(&(_, only))) => only,
-            (None, None) => unreachable!("a distribution has a point"),
+        match self {
+            SyncTime::Between(time) => time.draw(0, rng),
+            SyncTime::Percentiles(points) => interpolate(points, rng.below(WHOLE.into()) as u32),
+        }
+    }
+
+    /// The median in nanoseconds, without a tail.
+    pub fn median_ns(&self) -> u64 {
+        match self {
+            SyncTime::Between(time) => time.min_ns.midpoint(time.max_ns),
+            SyncTime::Percentiles(points) => interpolate(points, WHOLE / 2),
         }
     }
 
@@ -59,6 +56,46 @@ impl SyncTime {
     }
 }
 
+fn interpolate(points: &[(u32, u64)], share: u32) -> u64 {
+    let after = points.partition_point(|(at, _)| *at <= share);
+    match (after.checked_sub(1).map(|at| points[at]), points.get(after)) {
+        (Some((from, low)), Some(&(to, high))) => {
+            let part = u128::from(high - low) * u128::from(share - from);
+            low + (part / u128::from(to - from)) as u64
+        }
+        (Some((_, only)), None) | (None, Some(&(_, only))) => only,
+        (None, None) => unreachable!("a distribution has a point"),
+    }
+}
+
+/// How a disk enforces its limits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Throttling {
+    /// As a cloud volume does, with a token bucket: beyond the limit, each request waits a little.
+    #[default]
+    Smooth,
+    /// As Linux's `blk-throttle` does for a cgroup: once the allowance of a slice of 100 ms is used
+    /// up, all requests wait for the next slice.
+    BlkThrottle,
+}
+
+impl Throttling {
+    /// Their names in scenarios and on the command line.
+    pub const WORDS: [(&str, Throttling); 2] =
+        [("smooth", Throttling::Smooth), ("blk-throttle", Throttling::BlkThrottle)];
+}
+
+/// The speed of a disk, and how much it was used.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskUsage {
+    /// The median time of a sync that no limit holds up.
+    pub sync_ns: u64,
+    /// The time in which its limit on IOPS allows the requests so far.
+    pub iops_ns: u64,
+    /// The time in which its bandwidth allows the bytes so far.
+    pub bandwidth_ns: u64,
+}
+
 /// A disk without faults. What is `None` is as on a good solid-state disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskModel {
@@ -68,6 +105,10 @@ pub struct DiskModel {
     pub bandwidth: Option<u64>,
     /// The most write requests that it serves in a second; more than 0.
     pub iops: Option<u64>,
+    /// How it enforces these limits.
+    pub throttle: Option<Throttling>,
+    /// How many requests the sync of one small write takes; more than 0.
+    pub requests_per_sync: Option<u64>,
 }
 
 impl DiskModel {
@@ -78,21 +119,32 @@ impl DiskModel {
             sync: self.sync.clone().or_else(|| earlier.sync.clone()),
             bandwidth: self.bandwidth.or(earlier.bandwidth),
             iops: self.iops.or(earlier.iops),
+            throttle: self.throttle.or(earlier.throttle),
+            requests_per_sync: self.requests_per_sync.or(earlier.requests_per_sync),
         }
+    }
+
+    /// `requests_per_sync`, or its default. A volume gets the data and a block of the file system's
+    /// journal. `blk-throttle` also counts the flush.
+    pub fn sync_requests(&self) -> u64 {
+        self.requests_per_sync.unwrap_or(match self.throttle.unwrap_or_default() {
+            Throttling::Smooth => 2,
+            Throttling::BlkThrottle => 3,
+        })
     }
 }
 
 /// What a sync sends to the device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Writeback {
+    /// Those for a file's pages.
     requests: u64,
     bytes: u64,
 }
 
 impl Writeback {
-    /// What every sync sends besides a file's pages: a block of metadata, and a flush. This is what
-    /// `blkio.throttle.io_serviced` counts on ext4.
-    pub(super) const LEAST: Writeback = Writeback { requests: 2, bytes: PAGE_BYTES };
+    /// A sync without pages of a file still sends a block of metadata.
+    pub(super) const LEAST: Writeback = Writeback { requests: 0, bytes: PAGE_BYTES };
 
     /// That of writes, each an offset and a length.
     pub(super) fn of(writes: impl Iterator<Item = (u64, u64)>) -> Writeback {
@@ -106,8 +158,7 @@ impl Writeback {
         });
         let runs = || pages.iter().map(|(first, end)| (end - first) * PAGE_BYTES);
         let requests: u64 = runs().map(|bytes| bytes.div_ceil(REQUEST_BYTES_MAX)).sum();
-        let Writeback { requests: own, bytes } = Writeback::LEAST;
-        Writeback { requests: requests + own, bytes: runs().sum::<u64>() + bytes }
+        Writeback { requests, bytes: runs().sum::<u64>() + Writeback::LEAST.bytes }
     }
 }
 
@@ -116,6 +167,9 @@ impl Writeback {
 pub(super) struct Throttle {
     /// When the device has earned what it has spent so far.
     paid_at: u64,
+    /// See `DiskUsage`.
+    pub iops_ns: u64,
+    pub bandwidth_ns: u64,
 }
 
 impl Throttle {
@@ -124,9 +178,21 @@ impl Throttle {
         let takes = |amount: u64, per_second: Option<u64>| {
             per_second.map_or(0, |it| (u128::from(amount) * 1_000_000_000 / u128::from(it)) as u64)
         };
-        let cost = takes(sent.requests, limits.iops).max(takes(sent.bytes, limits.bandwidth));
-        self.paid_at = self.paid_at.max(now - now % SLICE_NS) + cost;
-        now.max(self.paid_at.saturating_sub(1) / SLICE_NS * SLICE_NS)
+        let iops_ns = takes(sent.requests + limits.sync_requests() - 1, limits.iops);
+        let bandwidth_ns = takes(sent.bytes, limits.bandwidth);
+        self.iops_ns += iops_ns;
+        self.bandwidth_ns += bandwidth_ns;
+        let cost = iops_ns.max(bandwidth_ns);
+        match limits.throttle.unwrap_or_default() {
+            Throttling::Smooth => {
+                self.paid_at = self.paid_at.max(now.saturating_sub(SLICE_NS)) + cost;
+                now.max(self.paid_at)
+            }
+            Throttling::BlkThrottle => {
+                self.paid_at = self.paid_at.max(now - now % SLICE_NS) + cost;
+                now.max(self.paid_at.saturating_sub(1) / SLICE_NS * SLICE_NS)
+            }
+        }
     }
 }
 
@@ -141,19 +207,26 @@ mod tests {
         assert_eq!(of(&[]), Writeback::LEAST);
         assert_eq!(
             of(&[(4_090, 10), (0, 1), (8_192, 1)]),
-            Writeback { requests: 3, bytes: 16_384 }
+            Writeback { requests: 1, bytes: 16_384 }
         );
-        assert_eq!(of(&[(0, 1), (8_192, 1)]), Writeback { requests: 4, bytes: 12_288 });
-        assert_eq!(of(&[(0, 1 << 20)]), Writeback { requests: 6, bytes: 1_052_672 });
+        assert_eq!(of(&[(0, 1), (8_192, 1)]), Writeback { requests: 2, bytes: 12_288 });
+        assert_eq!(of(&[(0, 1 << 20)]), Writeback { requests: 4, bytes: 1_052_672 });
     }
 
     #[test]
-    fn a_throttle_allows_a_burst_in_each_slice() {
-        let (mut throttle, now) = (Throttle::default(), 5_000_000_000);
-        let limits = DiskModel { iops: Some(200), ..DiskModel::default() };
-        let waits = (0..110).map(|_| throttle.admit(now, Writeback::LEAST, &limits) - now);
-        let waits: Vec<u64> = waits.collect();
-        assert_eq!([waits[9], waits[10], waits[109]], [0, 100_000_000, 1_000_000_000]);
+    fn after_a_burst_a_volume_delays_each_sync_and_blk_throttle_each_slice() {
+        let waits_ms = |throttle, requests_per_sync| {
+            let limits =
+                DiskModel { iops: Some(200), throttle, requests_per_sync, ..DiskModel::default() };
+            let (mut throttle, now) = (Throttle::default(), 5_000_000_000);
+            let sent = Writeback::of([(0, 100)].into_iter());
+            let waits = Vec::from_iter((0..110).map(|_| throttle.admit(now, sent, &limits) - now));
+            [9, 10, 11, 109].map(|sync| waits[sync] / 1_000_000)
+        };
+        assert_eq!(waits_ms(None, None), [0, 10, 20, 1_000]);
+        assert_eq!(waits_ms(None, Some(1)), [0, 0, 0, 450]);
+        assert_eq!(waits_ms(Some(Throttling::BlkThrottle), Some(2)), [0, 100, 100, 1_000]);
+        assert_eq!(waits_ms(Some(Throttling::BlkThrottle), None), [100, 100, 100, 1_600]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Disk latencies and the device queue.
 
-use super::model::{DiskModel, Throttle, Writeback};
+use super::model::{DiskModel, DiskUsage, SyncTime, Throttle, Throttling, Writeback};
 use crate::seed::{Draw, Stream};
 
 /// The duration of one kind of operation: uniform within bounds, with an optional tail, plus a
@@ -216,14 +216,31 @@ impl Queue {
 
     /// How long a sync that is issued now waits for the limits on IOPS and bandwidth.
     pub(super) fn throttle(&mut self, writeback: impl FnOnce() -> Writeback) -> u64 {
-        let (bandwidth, iops) =
-            self.model.as_ref().map_or((None, None), |it| (it.bandwidth, it.iops));
-        let limits = DiskModel { sync: None, bandwidth, iops: self.iops_fault.or(iops) };
-        if limits == DiskModel::default() {
+        let mut limits = self
+            .model
+            .as_ref()
+            .map_or_else(DiskModel::default, |model| DiskModel { sync: None, ..*model });
+        if self.iops_fault.is_some() {
+            limits.iops = self.iops_fault;
+            // That is how the fault is injected into real processes.
+            limits.throttle.get_or_insert(Throttling::BlkThrottle);
+        }
+        if limits.iops.or(limits.bandwidth).is_none() {
             return 0;
         }
         let issued = self.lanes[self.lane].busy_until;
         self.throttle.admit(issued, writeback(), &limits) - issued
+    }
+
+    pub(super) fn usage(&self) -> DiskUsage {
+        let usual = self.model.as_ref().and_then(|model| model.sync.clone());
+        let sync = self
+            .sync_fault
+            .map(SyncTime::Between)
+            .or(usual)
+            .unwrap_or(SyncTime::Between(self.times.sync));
+        let Throttle { iops_ns, bandwidth_ns, .. } = self.throttle;
+        DiskUsage { sync_ns: sync.median_ns(), iops_ns, bandwidth_ns }
     }
 
     /// Queues an operation after the one that each other lane has in flight when it is issued. It

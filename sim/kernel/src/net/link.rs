@@ -1,7 +1,7 @@
 //! Directed links between hosts: how long a segment takes.
 //!
 //! A link behaves as it appears through TCP: a lost segment is delayed by a retransmission timeout.
-//! Acknowledgements are not modelled, so a link that is cut in one direction still carries the
+//! Acknowledgements are never lost, so a link that is cut in one direction still carries the
 //! reverse traffic of established connections.
 
 use std::time::Duration;
@@ -10,9 +10,11 @@ use crate::HostId;
 use crate::effects::{EffectCounts, FaultEffect};
 use crate::seed::{Draw, Stream, Streams};
 
-/// The first retransmission timeout, as in Linux; each further one is twice as long.
+/// The least retransmission timeout, as in Linux.
 pub(super) const RETRANSMISSION_NS: u64 = 200_000_000;
-const RETRANSMISSION_MAX_NS: u64 = 120_000_000_000;
+
+/// Congestion control lets one connection fill the queue of a narrow link for about this long.
+const QUEUE_NS: u64 = 50_000_000;
 
 /// This many consecutive losses of one segment reset its connection.
 const LOSSES_MAX: u32 = 6;
@@ -64,6 +66,9 @@ pub(super) struct Link {
     draws: Stream,
     /// When the last byte of what was sent is on the wire.
     busy_until: u64,
+    /// See `LinkUsage`.
+    sending_ns: u64,
+    pub window_full_ns: u64,
 }
 
 impl Link {
@@ -77,6 +82,8 @@ impl Link {
             quality,
             draws,
             busy_until: 0,
+            sending_ns: 0,
+            window_full_ns: 0,
         }
     }
 
@@ -93,6 +100,15 @@ impl Link {
         Some(self.latency_ns.1)
     }
 
+    fn mean_latency_ns(&self) -> u64 {
+        self.latency_ns.0.midpoint(self.latency_ns.1)
+    }
+
+    pub fn usage(&self) -> LinkUsage {
+        let Link { sending_ns, window_full_ns, .. } = *self;
+        LinkUsage { latency_ns: self.mean_latency_ns(), sending_ns, window_full_ns }
+    }
+
     /// Draws a latency.
     pub fn latency(&mut self) -> u64 {
         let latency = self.draws.within(self.latency_ns.0..=self.latency_ns.1);
@@ -105,6 +121,7 @@ impl Link {
         if self.quality.bandwidth > 0 {
             let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(self.quality.bandwidth);
             self.busy_until = self.busy_until.max(now) + nanos as u64;
+            self.sending_ns += nanos as u64;
             at = self.busy_until;
         }
         at += self.latency();
@@ -153,14 +170,25 @@ impl Link {
     }
 }
 
-/// The first retransmission, at or after `now`, of an unacknowledged segment sent at `sent`.
-pub(super) fn retransmission(sent: u64, now: u64) -> u64 {
-    let (mut at, mut timeout) = (sent, RETRANSMISSION_NS);
-    while at < now {
-        at = at.saturating_add(timeout);
-        timeout = (timeout * 2).min(RETRANSMISSION_MAX_NS);
-    }
-    at
+/// The speed of one direction between two hosts, and how much it was used.
+#[derive(Clone, Copy, Debug)]
+pub struct LinkUsage {
+    /// Its mean latency now, without the tail.
+    pub latency_ns: u64,
+    /// For how long its bandwidth was in use, if that has a limit.
+    pub sending_ns: u64,
+    /// For how long its connections have waited with the largest window that TCP allows.
+    pub window_full_ns: u64,
+}
+
+/// What a sender's TCP learns about the way to a host and back.
+pub(super) struct Path {
+    /// How long an acknowledgement takes.
+    pub back_ns: u64,
+    /// The retransmission timeout.
+    pub timeout_ns: u64,
+    /// How much can be in flight without congestion.
+    pub bytes: u64,
 }
 
 /// All links, by sender and receiver.
@@ -182,6 +210,17 @@ impl Links {
         };
         self.0.iter_mut().enumerate().for_each(|(from, row)| row.push(link(from, new)));
         self.0.push((0..=new).map(|to| link(new, to)).collect());
+    }
+
+    pub(super) fn path(&self, from: HostId, to: HostId) -> Path {
+        let there = self.get(from, to);
+        let back_ns = self.get(to, from).mean_latency_ns();
+        let round_trip_ns = there.mean_latency_ns() + back_ns;
+        let bytes = match there.quality.bandwidth {
+            0 => u64::MAX,
+            bandwidth => bandwidth.saturating_mul(round_trip_ns + QUEUE_NS) / 1_000_000_000,
+        };
+        Path { back_ns, timeout_ns: RETRANSMISSION_NS + round_trip_ns, bytes }
     }
 
     pub(super) fn get(&self, from: HostId, to: HostId) -> &Link {

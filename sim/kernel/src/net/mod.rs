@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 pub use self::carrier::{Cargo, Parcel};
-pub use self::link::LinkQuality;
 use self::link::Links;
+pub use self::link::{LinkQuality, LinkUsage};
 use self::tcp::Connections;
 pub(crate) use self::tcp::Segment;
-pub use self::tcp::{CloseReason, SocketId};
+pub use self::tcp::{CloseReason, KeepAlive, SocketId, Timeouts};
 use crate::effects::{EffectCounts, FaultEffect};
 use crate::seed::{Stream, Streams};
 use crate::{HostId, Kernel, Scheduled};
@@ -152,12 +152,17 @@ impl<M, T> Kernel<M, T> {
     pub fn set_quality(&mut self, from: HostId, to: HostId, quality: Option<&LinkQuality>) {
         let Some(latency_ns) = self.network.links.get_mut(from, to).set(quality) else { return };
         // What has queued up behind a bandwidth limit is not left to trickle in.
-        let (by, connections) = (self.now + latency_ns, &mut self.network.connections);
+        let (by, connections) = (self.now + latency_ns, &self.network.connections);
         self.queue.expedite(by, |scheduled| match scheduled {
             Scheduled::Segment(socket, _) => connections.link_to(*socket) == Some((from, to)),
             _ => false,
         });
-        connections.expedite((from, to), by);
+        self.expedite((from, to), by);
+    }
+
+    /// How much a link was used so far.
+    pub fn link_usage(&self, from: HostId, to: HostId) -> LinkUsage {
+        self.network.links.get(from, to).usage()
     }
 
     /// The effects of faults on a link so far.

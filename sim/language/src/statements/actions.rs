@@ -76,6 +76,8 @@ syntax! {
     Action::CopyDisk(copy, of) = ["disk" {copy: TARGET} "copy-of" {of: TARGET}], members [copy, of];
 
     "disk all sync-latency=2ms iops=500 usual": "describes disks without a fault; `heal` keeps this"
+    "disk all iops=500 throttle=blk-throttle requests-per-sync=3 usual":
+        "limits them as a cgroup does, and not as a cloud volume (`smooth`, with 2 requests)"
     Action::UsualDisk(targets, model) = ["disk" {targets: TARGETS} {model: USUAL_DISK}],
         needs needs_of_model(model), members targets;
 

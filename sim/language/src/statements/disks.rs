@@ -2,7 +2,7 @@
 
 use super::actions::{SPAN_NS, USUAL};
 use crate::capability::Capability;
-use crate::fault::{DiskModel, OperationTime, SyncTime};
+use crate::fault::{DiskModel, OperationTime, SyncTime, Throttling};
 use crate::lexer::TokenKind;
 use crate::syntax::*;
 use crate::value::{decimal, duration, show_duration, undecimal};
@@ -30,9 +30,12 @@ const NOT_ZERO: &str = "a limit must be more than 0; to block a disk, use `hang`
 
 syntax! {
     const MODEL: DiskModel;
-    DiskModel { sync, bandwidth, iops } = [{sync: Opt(SYNC_TIME)}
+    DiskModel { sync, bandwidth, iops, throttle, requests_per_sync } = [{sync: Opt(SYNC_TIME)}
         {bandwidth: Opt(Check(Set("bandwidth", SIZE), |it| *it > 0, NOT_ZERO))}
-        {iops: Opt(Check(Set("iops", NUMBER), |it| *it > 0, NOT_ZERO))}];
+        {iops: Opt(Check(Set("iops", NUMBER), |it| *it > 0, NOT_ZERO))}
+        {throttle: Opt(Set("throttle", OneOf("a kind of throttle", &Throttling::WORDS)))}
+        {requests_per_sync: Opt(Check(Set("requests-per-sync", NUMBER),
+            |count| (1..=100).contains(count), "a sync takes 1 to 100 requests"))}];
 }
 
 syntax! {
@@ -70,5 +73,10 @@ const PERCENTILES: Word<Vec<(u32, u64)>> = Word(
 pub fn needs_of_model(model: &DiskModel) -> impl Iterator<Item = Capability> + use<> {
     let is_limited = model.bandwidth.or(model.iops).is_some();
     let slow = model.sync.as_ref().map(|_| Capability::SlowDisks);
-    slow.into_iter().chain(is_limited.then_some(Capability::ThrottledDisks))
+    // Real processes have only `blk-throttle`.
+    let is_simulated =
+        model.throttle == Some(Throttling::Smooth) || model.requests_per_sync.is_some();
+    slow.into_iter()
+        .chain(is_limited.then_some(Capability::ThrottledDisks))
+        .chain(is_simulated.then_some(Capability::VirtualTime))
 }

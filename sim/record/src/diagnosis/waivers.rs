@@ -17,12 +17,12 @@ impl RunRecord {
                 true => "an election".to_owned(),
                 false => event_at(&self.history, *since),
             };
-            let at = words::duration(since.0);
+            let cause = match exemption == Exemption::Starting.name() {
+                true => "while members first started".to_owned(),
+                false => format!("after {event} at {}", words::duration(since.0)),
+            };
             let count = words::counted(*count, "obligations");
-            format!(
-                "{count} of {}/{rule} by the exemption {exemption}, after {event} at {at}",
-                check.checker
-            )
+            format!("{count} of {}/{rule} by the exemption {exemption}, {cause}", check.checker)
         };
         all.into_iter().map(line).collect()
     }
@@ -34,6 +34,9 @@ fn event_at(history: &History, at: Time) -> String {
     let events = Vec::from_iter(events.map(|it| format!("`{}`", it.what)));
     if !events.is_empty() {
         return words::and(events);
+    }
+    if at == Time::ZERO {
+        return "the beginning of the run".to_owned();
     }
     if history.harness_busy.iter().any(|it| it.0 == at) {
         return "detsim became short of processor time".to_owned();

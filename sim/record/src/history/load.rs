@@ -1,10 +1,10 @@
-//! Records when requests were meant to be sent, which only measurements need.
+//! Records when requests were meant to be sent, and what they cost. Only measurements need this.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{OpId, Operation, Time};
+use super::{MemberIndex, OpId, Operation, Time};
 
 /// The schedule of a run's measured load.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +25,8 @@ pub struct Load {
     pub retried: BTreeSet<OpId>,
     /// When requests were due that no client was free to send, each with its client's last one.
     pub unsent: Vec<(Time, OpId)>,
+    /// In a simulated benchmark, a reading at `begins`, and one at `ends`.
+    pub usage: Vec<Usage>,
 }
 
 impl Load {
@@ -36,4 +38,45 @@ impl Load {
     pub(super) fn is_unmeasured(&self) -> bool {
         *self == Load::default()
     }
+}
+
+/// The speed of the simulated hardware at one time, and how much it was used until then.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Usage {
+    /// The time.
+    pub at: Time,
+    /// Who led.
+    pub leader: Option<MemberIndex>,
+    /// The voters.
+    pub voters: Vec<MemberIndex>,
+    /// By member, and then that of the clients.
+    pub hosts: Vec<HostUsage>,
+}
+
+/// One host's part of a [`Usage`]. The counters of its processor and disk restart with its process.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostUsage {
+    /// Its cores; 0 if computing takes no time.
+    pub cores: u32,
+    /// The virtual CPU time of all cores together.
+    pub cpu_ns: u64,
+    /// The median time of a sync that no limit holds up.
+    pub sync_ns: u64,
+    /// The time in which the disk's limit on IOPS allows the requests so far.
+    pub iops_ns: u64,
+    /// The time in which the disk's bandwidth allows the bytes so far.
+    pub bandwidth_ns: u64,
+    /// Its link to each of [`Usage::hosts`].
+    pub links: Vec<LinkUsage>,
+}
+
+/// One direction between two hosts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkUsage {
+    /// Its mean latency.
+    pub latency_ns: u64,
+    /// For how long its bandwidth was in use, if that has a limit.
+    pub sending_ns: u64,
+    /// For how long its connections have waited with the largest window that TCP allows.
+    pub window_full_ns: u64,
 }

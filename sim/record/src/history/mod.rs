@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::app::*;
 pub use self::facts::*;
-pub use self::load::Load;
+pub use self::load::{HostUsage, LinkUsage, Load, Usage};
 pub use self::nemesis_event::*;
 pub use self::process::{Release, ServerProcess};
 use super::{Call, MemberIndex, OpId, Outcome, Reply, Time, WatchMessage};

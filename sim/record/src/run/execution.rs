@@ -74,6 +74,9 @@ pub struct BudgetResult {
     pub holds: bool,
     /// What was measured, as a clause.
     pub measured: String,
+    /// The measure as a number in a unit of its own, which is larger the worse it is.
+    #[serde(default)]
+    pub badness: i64,
 }
 
 /// Whether a scenario ran to its end, and if not, why.

@@ -45,6 +45,8 @@ pub struct Connections {
     encoding: Encoding,
     window_bytes: u64,
     open: Vec<Option<Connection>>,
+    /// With [`Encoding::BatchedBytes`], those that may have something to write.
+    unflushed: Vec<ConnectionId>,
 }
 
 #[derive(Debug)]
@@ -88,6 +90,7 @@ impl Connections {
             encoding,
             window_bytes,
             open,
+            unflushed: Vec::new(),
         }
     }
 
@@ -105,8 +108,8 @@ impl Connections {
     /// Lends the sockets to a call on the clients, and sends what that has written.
     pub fn lend(&mut self, kernel: &mut Kernel, call: impl FnOnce(&mut KernelSockets<'_>)) {
         call(&mut KernelSockets { kernel, connections: self });
-        if self.encoding == Encoding::BatchedBytes {
-            self.open.iter_mut().flatten().for_each(|it| it.flush(kernel));
+        for id in self.unflushed.drain(..) {
+            self.open[id].iter_mut().for_each(|it| it.flush(kernel));
         }
     }
 
@@ -164,8 +167,11 @@ impl KernelSockets<'_> {
     }
 
     fn flush_unless_batched(&mut self, id: ConnectionId) {
-        if self.connections.encoding == Encoding::Bytes {
-            self.connections.open[id].iter_mut().for_each(|it| it.flush(self.kernel));
+        let Connections { encoding, open, unflushed, .. } = self.connections;
+        match encoding {
+            Encoding::Bytes => open[id].iter_mut().for_each(|it| it.flush(self.kernel)),
+            Encoding::BatchedBytes => unflushed.push(id),
+            Encoding::Typed => {}
         }
     }
 

@@ -63,6 +63,10 @@ pub trait OnKernel: World {
     fn check_stall_sites(&self, _stall: &Stall) -> Result<(), WorldError> {
         Ok(())
     }
+    /// A host's cores and the virtual CPU time of its process in nanoseconds, if it has them.
+    fn computed(&self, _host: MemberIndex) -> Option<(u32, u64)> {
+        None
+    }
     /// See `Simulation::guest_cpu_time`.
     fn cpu_time(&self) -> Duration {
         Duration::ZERO

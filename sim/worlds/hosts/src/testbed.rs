@@ -8,12 +8,15 @@ use std::time::Duration;
 
 use detsim_client::{Clients, Unreadable};
 use detsim_harness::world::{DiskFile, DiskState, Exit, WorldError, WorldEvent, with_urls};
+use detsim_kernel::disk::DiskUsage;
 use detsim_kernel::seed::Stream;
-use detsim_kernel::{HostId, Monotonic, Settings};
+use detsim_kernel::{HostId, Monotonic, Settings, net};
 use detsim_language::ast::Origin;
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{CrashPoint, DiskFault, EffectCounts, FaultTarget, LinkQuality};
-use detsim_record::{Call, Imported, MemberIndex, MemberName, OpId, PerMember, Time};
+use detsim_record::{
+    Call, HostUsage, Imported, LinkUsage, MemberIndex, MemberName, OpId, PerMember, Time,
+};
 
 use crate::backup::{self, Snapshot, Snapshots};
 use crate::clients::Connections;
@@ -108,6 +111,24 @@ impl Testbed {
         self.connections.endpoints.push(client_address(member));
         self.trace_disk(member);
         Ok(member)
+    }
+
+    /// See `Simulation::usage` and `OnKernel::computed`.
+    pub fn usage(&self, computed: impl Fn(MemberIndex) -> Option<(u32, u64)>) -> Vec<HostUsage> {
+        let ends = || self.names.indices().map(Some).chain([None]);
+        let host = |end: Option<MemberIndex>| end.map_or(CLIENTS, host_of);
+        let of_host = |from| {
+            let link = |to| {
+                let net::LinkUsage { latency_ns, sending_ns, window_full_ns } =
+                    self.kernel.link_usage(host(from), host(to));
+                LinkUsage { latency_ns, sending_ns, window_full_ns }
+            };
+            let links = ends().map(link).collect();
+            let (cores, cpu_ns) = from.and_then(&computed).unwrap_or_default();
+            let DiskUsage { sync_ns, iops_ns, bandwidth_ns } = self.kernel.disk(host(from)).usage();
+            HostUsage { cores, cpu_ns, sync_ns, iops_ns, bandwidth_ns, links }
+        };
+        ends().map(of_host).collect()
     }
 
     /// The random stream of the process with this number on a host.

@@ -11,7 +11,7 @@ macro_rules! implement_world {
         use detsim_harness::world::*;
         use detsim_kernel::seed::RandomSource;
         use detsim_language::{capability::Capabilities, fault::*};
-        use detsim_record::{Call, Internals, MemberIndex, OpId, Time};
+        use detsim_record::{Call, HostUsage, Internals, MemberIndex, OpId, Time};
 
         impl$(<$inner: $crate::OnKernel>)? World for $world$(<$inner>)? {
             fn name(&self) -> &'static str { self.testbed().world }
@@ -64,6 +64,7 @@ macro_rules! implement_world {
             fn trace_hash(&self) -> u64 { self.testbed().kernel.hash() }
             fn hash_memory(&mut self) { self.testbed_mut().hashes_memory = true; }
             fn guest_cpu_time(&self) -> Duration { self.cpu_time() }
+            fn usage(&self) -> Vec<HostUsage> { self.testbed().usage(|host| self.computed(host)) }
             fn keep_trace(&mut self) { self.testbed_mut().keep_trace(); }
             fn trace(&self) -> Vec<String> {
                 self.testbed().kernel.trace.lines().map(|lines| lines.all()).unwrap_or_default()

@@ -63,6 +63,10 @@ pub struct Options {
     pub clients: LinkQuality,
     /// The flow control window of a client stream.
     pub client_window_bytes: u64,
+    /// A fixed TCP window, in place of Linux's growing ones.
+    pub tcp_window_bytes: Option<u64>,
+    /// Over how many connections to each member clients spread their calls.
+    pub connections: usize,
     /// See `Config::direct_follower_reads`.
     pub direct_follower_reads: bool,
     /// See `Config::thrifty_reads`.
@@ -101,6 +105,8 @@ impl Options {
             peers: LinkQuality::LAN,
             clients: LinkQuality::LAN,
             client_window_bytes: 64 * 1024,
+            tcp_window_bytes: None,
+            connections: 1,
             direct_follower_reads: false,
             thrifty_reads: false,
             wire: Wire::Messages,
@@ -210,6 +216,8 @@ fn with_wire(options: &detsim_harness::run::Options, seed: u64, wire: Wire) -> L
     settings.peers.latency = options.latency();
     settings.clients.latency = options.latency();
     settings.client_window_bytes = options.client_window();
+    settings.tcp_window_bytes = options.tcp_window();
+    settings.connections = options.connections();
     settings.wire = wire;
     settings.gateway = options.gateway();
     settings.dialects = options.dialects();
@@ -257,18 +265,18 @@ fn capabilities() -> Capabilities {
 impl LoopWorld {
     /// A world without members, at time zero.
     pub fn new(options: Options) -> LoopWorld {
-        let (window_bytes, encoding) = match options.wire {
-            // Linux's largest TCP window.
-            Wire::Messages => (4 << 20, Encoding::Typed),
-            // A window that fills up.
-            Wire::Bytes => (64 << 10, Encoding::Bytes),
+        let encoding = match options.wire {
+            Wire::Messages => Encoding::Typed,
+            Wire::Bytes => Encoding::Bytes,
         };
         let (seed, disk, link) = (options.seed, options.disk, options.peers.clone());
-        let settings = detsim_kernel::Settings { seed, disk, window_bytes };
+        let settings =
+            detsim_kernel::Settings { seed, disk, window_bytes: options.tcp_window_bytes };
         let connections = Connections::new(CLIENTS, encoding, options.client_window_bytes);
         let mut testbed = Testbed::new("loop", capabilities(), settings, link, connections);
         let Testbed { kernel, clients, .. } = &mut testbed;
         clients.use_gateway = options.gateway;
+        clients.use_connections(options.connections);
         let mut dialects = kernel.streams().stream("dialects");
         let is_secure = options.dialects && dialects.below(2) == 0;
         if options.dialects {

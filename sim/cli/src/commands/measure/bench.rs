@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use detsim::capability::Capability;
 use detsim::fault::{DiskModel, SyncTime};
 use detsim::language::Script;
 use detsim::language::flags::SERVER;
@@ -27,13 +27,14 @@ use detsim_reports::summary;
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
-use super::load::LoadArgs;
+use super::load::{BenchLoadArgs, Placed};
+use super::ramp::Ramp;
 use super::{
-    ExportArgs, Rendered, bench_process, note_interrupt, promtool, subject, summary_of, variant,
-    workers,
+    ExportArgs, Rendered, bench_process, cost, note_assumptions, note_interrupt, promtool, subject,
+    summary_of, variant, workers,
 };
 use crate::args::disks::{read_syncs, usual_disks};
-use crate::args::{DemandArgs, EndpointArgs, WorkerArgs, WorldArgs, own_command, time, value};
+use crate::args::{DemandArgs, EndpointArgs, WorkerArgs, WorldArgs, own_command, value};
 use crate::output::{own_case, replay_command};
 
 /// A run with more operations gets no page of its own, because no browser would show that.
@@ -51,8 +52,8 @@ pub struct Bench {
     /// Names, groups or files of scenarios. Default: the group `benchmarks`, unless options
     /// describe a load or a cluster.
     scenarios: Vec<String>,
-    /// The seeds to run. Each gives one sample of each figure. Default: 1..3, or 1..10 with a
-    /// comparison or `--json`.
+    /// The seeds to run. Each gives one sample of each figure. Default: 1..3, or one for a
+    /// ramp, or 1..10 with a comparison or `--json`; rounded up to try the leader in each zone.
     #[arg(long, value_name = "A..B", value_parser = seeds::ending)]
     seeds: Option<Seeds>,
     #[command(flatten)]
@@ -63,13 +64,10 @@ pub struct Bench {
     demands: DemandArgs,
     #[command(flatten)]
     export: ExportArgs,
-    /// For how long the load is measured, after a warm-up. Default: 10s.
-    #[arg(long, value_parser = time, help_heading = "The load")]
-    time: Option<Duration>,
     #[command(flatten)]
     against: ComparisonArgs,
     #[command(flatten)]
-    load: LoadArgs,
+    load: BenchLoadArgs,
     #[command(flatten)]
     cluster: EndpointArgs,
 }
@@ -143,25 +141,39 @@ pub(crate) fn bench(command: &Bench) -> Result<u8, Usage> {
 
 /// What is run for one subject.
 struct Case {
-    scenario: Loaded,
+    /// Seeds take these in turn.
+    placed: Vec<Placed>,
     choice: Choice,
     /// The index of the subject that it is compared with, which may be its own.
     first: usize,
 }
 
+impl Case {
+    /// The index of a seed's scenario.
+    fn turn(&self, seed: u64) -> usize {
+        (seed.wrapping_sub(1) % self.placed.len() as u64) as usize
+    }
+
+    fn script(&self) -> &Script {
+        &self.placed[0].scenario.script
+    }
+}
+
 impl Bench {
-    fn selected(&self) -> Result<Vec<Loaded>, Usage> {
+    fn selected(&self) -> Result<Vec<Vec<Placed>>, Usage> {
         let endpoints = self.cluster.endpoints.len();
-        let is_described = self.load != LoadArgs::default() || self.time.is_some();
-        let time = self.time.unwrap_or(Duration::from_secs(10));
-        match &self.scenarios[..] {
-            [] if is_described || endpoints > 0 => Ok(vec![self.load.scenario(endpoints, time)?]),
+        let is_described = self.load != BenchLoadArgs::default();
+        let files = match &self.scenarios[..] {
+            [] if is_described || endpoints > 0 => {
+                return Ok(vec![self.load.scenarios(endpoints)?]);
+            }
             [] => Library::find().select(&["benchmarks".to_owned()]),
             _ if is_described => Err(Usage(
                 "a scenario describes its own cluster and load: change it, or use --variant".into(),
             )),
             named => Library::find().select(named),
-        }
+        };
+        Ok(files?.into_iter().map(|scenario| vec![Placed { zone: None, scenario }]).collect())
     }
 
     /// The worlds in which a scenario is measured: one for each server, unless it mixes them.
@@ -177,19 +189,25 @@ impl Bench {
         world.server.iter().map(|server| with(server).choose(scenario)).collect()
     }
 
-    fn cases(&self, scenarios: &[Loaded]) -> Result<(Vec<Case>, Vec<Subject>), Usage> {
+    fn cases(&self, scenarios: &[Vec<Placed>]) -> Result<(Vec<Case>, Vec<Subject>), Usage> {
         let (mut cases, mut subjects) = (Vec::new(), Vec::<Subject>::new());
         for plain in scenarios {
             let first = if self.against.compare { 0 } else { cases.len() };
             for text in [""].into_iter().chain(self.against.variant.iter().map(String::as_str)) {
-                let scenario = variant::of(plain, text)?;
-                for (number, choice) in (1..).zip(self.choices(&scenario)?) {
+                let mut placed = plain.clone();
+                for Placed { scenario, .. } in &mut placed {
+                    *scenario = variant::of(scenario, text)?;
+                }
+                let scenario = &placed[0].scenario;
+                for (number, choice) in (1..).zip(self.choices(scenario)?) {
                     let mut subject = subject(&scenario.name, text, &choice);
+                    note_assumptions(&mut subject, &scenario.script, &choice);
+                    subject.notes.extend(self.load.note());
                     if subjects.iter().any(|it| it.title() == subject.title()) {
                         subject.server += &format!(" ({number})");
                     }
                     subjects.push(subject);
-                    cases.push(Case { scenario: scenario.clone(), choice, first });
+                    cases.push(Case { placed: placed.clone(), choice, first });
                 }
             }
         }
@@ -198,13 +216,15 @@ impl Bench {
 
     fn seeds(&self, cases: &[Case]) -> Seeds {
         let compares = cases.iter().enumerate().any(|(index, case)| case.first != index);
-        let last =
+        let has_ramp = cases.iter().any(|case| Ramp::of(case.script()).is_some());
+        let zones = cases.iter().map(|case| case.placed.len() as u64).max().unwrap_or(1);
+        let last: u64 =
             match compares || self.against.baseline.is_some() || self.export.report.format.json {
                 true => 10,
-                false if self.cluster.endpoints.is_empty() => 3,
+                false if self.cluster.endpoints.is_empty() && !has_ramp => 3,
                 false => 1,
             };
-        self.seeds.unwrap_or(Seeds { first: 1, last: Some(last) })
+        self.seeds.unwrap_or(Seeds { first: 1, last: Some(last.next_multiple_of(zones)) })
     }
 }
 
@@ -240,16 +260,20 @@ struct Done {
     record: RunRecord,
     run: Run,
     requests: Vec<(&'static str, Requests)>,
+    /// Why its ramp has no saturation point.
+    unconfirmed: Option<(Verdict, String)>,
 }
 
 fn run_case(case: &Case, seed: u64) -> Done {
-    let record = run_in(&case.choice, &case.scenario, seed);
+    let Placed { zone, scenario } = &case.placed[case.turn(seed)];
+    let record = run_in(&case.choice, scenario, seed);
     let history = &record.history;
     let measured = measurement(history);
     let period = measured.begins..=measured.ends;
     let events = history.nemesis_events.iter().filter(|event| period.contains(&event.at.0));
     let fired = alerts::Series::of(history).map(|series| promtool::fired(&series));
-    let run = Run {
+    let mut run = Run {
+        leader_zone: zone.clone(),
         budgets: record.execution.budgets.clone(),
         is_by_promtool: fired.as_ref().is_some_and(|it| it.1),
         usual_error: usual_error(history).map(str::to_owned),
@@ -257,12 +281,23 @@ fn run_case(case: &Case, seed: u64) -> Done {
         marks: events.map(|it| Mark { at: it.at.0, what: it.what.clone() }).collect(),
         ..Run::of(seed, &measured)
     };
-    Done { record, run, requests: measured.requests }
+    let unconfirmed = history.load.ramp.and_then(|_| {
+        match Ramp::of(&case.choice.draw(scenario, seed).expect("it was run").script) {
+            Some(ramp) => ramp.confirm(&case.choice, &record, &mut run).err(),
+            None => Some((
+                Verdict::Undecided,
+                "A ramp in a `repeat` has no saturation point.".to_owned(),
+            )),
+        }
+    });
+    Done { record, run, requests: measured.requests, unconfirmed }
 }
 
 /// What the files of a scenario are named after: `load-200` for `load 200/s`.
 fn stem(scenario: &str) -> String {
-    let load = scenario.strip_prefix("load ").map(|it| format!("load-{}", it.replace("/s", "")));
+    let load = scenario
+        .strip_prefix("load ")
+        .map(|it| format!("load-{}", it.replace("/s", "").replace(' ', "-")));
     load.unwrap_or_else(|| {
         Path::new(scenario).file_stem().unwrap_or_default().display().to_string()
     })
@@ -300,8 +335,9 @@ fn save(
 }
 
 /// Writes a scenario as it is run, and returns it under that file's name, for replays.
-fn saved(folder: &Folder, scenario: &Loaded) -> Result<Loaded, Usage> {
-    let file = folder.free(stem(&scenario.name)) + ".scenario";
+fn saved(folder: &Folder, Placed { zone, scenario }: &Placed) -> Result<Loaded, Usage> {
+    let place = zone.as_ref().map(|zone| format!("-leader-in-{}", zone.replace('/', "-")));
+    let file = folder.free(stem(&scenario.name) + &place.unwrap_or_default()) + ".scenario";
     let path =
         folder.put(&file, scenario.text()).map_err(|error| Usage(format!("{file}: {error}")))?;
     Ok(Loaded { name: shown(&path), ..scenario.clone() })
@@ -331,13 +367,16 @@ fn comparisons(
 fn scenarios(command: &Bench) -> Result<u8, Usage> {
     let scenarios = command.selected()?;
     let (cases, mut subjects) = command.cases(&scenarios)?;
+    let scenarios = Vec::from_iter(scenarios.iter().map(|placed| placed[0].scenario.clone()));
     let demands = command.demands.on_selected(&scenarios, &command.scenarios)?;
     let gate = demands.less(command.world.defects.file.path())?;
     let stored =
         command.against.baseline.as_ref().map(|file| baselines(file, &subjects)).transpose()?;
     let workers = workers(command.workers, cases.iter().map(|case| &case.choice));
     let campaign = Campaign::new(workers, command.export.report.folder("bench")?, gate);
-    let mut runs = measure(&campaign, &cases, command.seeds(&cases), &mut subjects)?;
+    let seeds = command.seeds(&cases);
+    warn_of_cost(&cases, seeds);
+    let (mut runs, unconfirmed) = measure(&campaign, &cases, seeds, &mut subjects)?;
     note_interrupt(&mut subjects);
     let comparisons = comparisons(command, &cases, &subjects, &stored.unwrap_or_default());
     let report = Report { subjects, comparisons, tally: Tally::of(&runs) };
@@ -346,6 +385,7 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
     if !failures.is_empty() {
         text = format!("{text}\n{failures}");
     }
+    runs.extend(unconfirmed);
     for subject in &report.subjects {
         if subject.requests_of("all").is_some_and(|requests| requests.served == 0) {
             runs.push(own_case(&subject.title(), Verdict::Unmet, "No request was served.".into()));
@@ -360,23 +400,37 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
     Ok(command.export.publish(&campaign, figures, &runs))
 }
 
-/// Runs each case with each seed, and adds the figures to its subject. Returns the judged runs.
+fn warn_of_cost(cases: &[Case], seeds: Seeds) {
+    let simulated = cases.iter().filter(|case| case.choice.is_deterministic());
+    let each = simulated
+        .map(|case| cost::seconds(case.script(), case.choice.kind().has(Capability::Cores)));
+    let count = seeds.last.map_or(0, |last| last - seeds.first) as f64 + 1.0;
+    if let Some(warning) = cost::warning(count * each.sum::<f64>()) {
+        eprintln!("{warning}");
+    }
+}
+
+/// Runs each case with each seed, and adds the figures to its subject. Returns the judged runs, and
+/// a test case for each saturation point that stays unknown.
 fn measure(
     campaign: &Campaign,
     cases: &[Case],
     seeds: Seeds,
     subjects: &mut [Subject],
-) -> Result<Vec<RunSummary>, Usage> {
+) -> Result<(Vec<RunSummary>, Vec<RunSummary>), Usage> {
     let folder = &campaign.folder;
-    let files: Vec<Loaded> =
-        cases.iter().map(|case| saved(folder, &case.scenario)).collect::<Result<_, _>>()?;
+    let save_all = |case: &Case| case.placed.iter().map(|placed| saved(folder, placed)).collect();
+    let files: Vec<Vec<Loaded>> = cases.iter().map(save_all).collect::<Result<_, _>>()?;
+    let mut unknown = Vec::new();
     let mut summaries = vec![Vec::new(); cases.len()];
     let series = Vec::from_iter((0..cases.len()).map(|case| Series { case, seeds }));
     let work = |index: &usize, seed| run_case(&cases[*index], seed);
-    campaign.run(&series, None, work, |&index, Done { record, run, requests }| {
-        let Case { scenario, choice, .. } = &cases[index];
+    campaign.run(&series, None, work, |&index, Done { record, run, requests, unconfirmed }| {
+        let Case { placed, choice, .. } = &cases[index];
+        let turn = cases[index].turn(record.seed);
+        let scenario = &placed[turn].scenario;
         let subject = &mut subjects[index];
-        let command = replay_command(&files[index], &record, choice);
+        let command = replay_command(&files[index][turn], &record, choice);
         let mut summary = RunSummary { command, ..summary_of(scenario, choice, &record) };
         if matches!(record.verdict, Verdict::Skipped | Verdict::Harness) {
             subject.note(format!("A run measured nothing: {}", summary.explanation));
@@ -386,6 +440,10 @@ fn measure(
                 subject.note(BUSY.to_owned());
             }
         }
+        if let Some((verdict, why)) = unconfirmed {
+            subject.note(why.clone());
+            unknown.push(own_case("saturation", verdict, why));
+        }
         let is_shown = record.seed == seeds.first && record.verdict != Verdict::Skipped;
         let page = folder.note(save(folder, &record, &mut summary, is_shown));
         if is_shown {
@@ -394,8 +452,14 @@ fn measure(
         summaries[index].push(summary);
         record.verdict
     });
-    for (case, runs) in cases.iter().zip(&mut summaries) {
+    for ((case, runs), subject) in cases.iter().zip(&mut summaries).zip(subjects) {
         campaign.gate.judge(runs, &case.choice);
+        if (1..case.placed.len()).contains(&runs.len()) {
+            let zones = case.placed.len();
+            subject.note(format!(
+                "The leader's zone matters here. Use {zones} seeds to try each, or --leader."
+            ));
+        }
     }
-    Ok(summaries.concat())
+    Ok((summaries.concat(), unknown))
 }

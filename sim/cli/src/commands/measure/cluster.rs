@@ -25,6 +25,10 @@ pub struct ClusterArgs {
     /// The round-trip time within a zone, and between clients and members. Default: 0.4 to 2 ms.
     #[arg(long, value_name = "TIME", value_parser = time)]
     local_rtt: Option<Duration>,
+    /// The zone of the clients, which needs no members if `--rtt` names it. By default, clients are
+    /// next to every member.
+    #[arg(long, value_name = "ZONE", requires = "rtt")]
+    client_zone: Option<String>,
     #[command(flatten)]
     disks: DiskArgs,
     /// Add tail latency. The latency of each message or disk sync doubles with this probability,
@@ -62,6 +66,9 @@ fn distance(text: &str) -> Result<(String, Duration), String> {
 pub(super) struct Cluster {
     /// Each zone's name and members.
     pub zones: Vec<(String, Vec<String>)>,
+    /// Whether its zones are apart, and whether the leader is then better off in some of them.
+    pub is_spread: bool,
+    pub is_unequal: bool,
     /// The first lines of its scenarios, up to the `cluster` statement.
     declaration: String,
     /// The statements that then describe its hardware and data.
@@ -95,16 +102,35 @@ impl Cluster {
         if options.tail.is_some() && names.len() > 1 {
             setup.push(format!("link all | all{tail} usual"));
         }
-        for distance in distances(&zones, &options.rtt)? {
-            setup.push(format!("link {distance}{tail} usual"));
+        let places = with_clients(&zones, options.client_zone.as_ref());
+        let distances = distances(&places, &options.rtt)?;
+        for &(pair, rtt) in &distances {
+            let [one, other] = pair.map(|place| places[place].1.join(" "));
+            setup.push(format!(
+                "link {one} | {other} latency={}{tail} usual",
+                show_duration(rtt / 2)
+            ));
         }
+        if let Some((zone, _)) = places.get(zones.len())
+            && distances.iter().filter(|(pair, _)| pair.contains(&zones.len())).count()
+                < zones.len()
+        {
+            return Err(Usage(format!(
+                "--client-zone: `{zone}` has no members, so --rtt must give its distance to each zone"
+            )));
+        }
+        let is_spread = !distances.is_empty() && zones.len() > 1;
+        let is_symmetric = options.client_zone.is_none()
+            && distances.len() == zones.len() * (zones.len() - 1) / 2
+            && distances.iter().all(|(_, rtt)| *rtt == distances[0].1)
+            && zones.iter().all(|(_, members)| members.len() == zones[0].1.len());
         setup.extend(usual_disks(options.disks.model(options.tail.as_ref())?));
         setup.extend(options.cores.map(|cores| format!("processor all cores={cores}")));
         setup.extend(options.preload.iter().map(|size| format!("preload {size}")));
         if let Some(file) = &options.snapshot {
             setup.push(format!("preload file={}", Value::Text(file.display().to_string())));
         }
-        Ok(Cluster { zones, declaration, setup })
+        Ok(Cluster { zones, is_spread, is_unequal: is_spread && !is_symmetric, declaration, setup })
     }
 
     /// The number of members.
@@ -121,12 +147,25 @@ impl Cluster {
     }
 }
 
-/// For each round trip, its two sides and its latency.
+/// The zones, with `clients` among the hosts of theirs.
+fn with_clients(
+    zones: &[(String, Vec<String>)],
+    own: Option<&String>,
+) -> Vec<(String, Vec<String>)> {
+    let mut places = zones.to_vec();
+    match places.iter_mut().find(|(zone, _)| Some(zone) == own) {
+        Some((_, hosts)) => hosts.push("clients".to_owned()),
+        None => places.extend(own.map(|zone| (zone.clone(), vec!["clients".to_owned()]))),
+    }
+    places
+}
+
+/// For each round trip, the indices of its two zones and its time.
 fn distances(
     zones: &[(String, Vec<String>)],
     rtt: &[(String, Duration)],
-) -> Result<Vec<String>, Usage> {
-    let find = |name: &str| zones.iter().find(|it| it.0 == name).map(|it| it.1.join(" "));
+) -> Result<Vec<([usize; 2], Duration)>, Usage> {
+    let find = |name: &str| zones.iter().position(|it| it.0 == name);
     let distance = |(pair, takes): &(String, Duration)| {
         // Zone names may contain hyphens.
         let pairs = pair.match_indices('-').map(|(at, _)| (&pair[..at], &pair[at + 1..]));
@@ -137,7 +176,7 @@ fn distances(
         }
         let side =
             |zone| find(zone).ok_or_else(|| Usage(format!("--rtt: there is no zone `{zone}`")));
-        Ok(format!("{} | {} latency={}", side(one)?, side(other)?, show_duration(*takes / 2)))
+        Ok(([side(one)?, side(other)?], *takes))
     };
     rtt.iter().map(distance).collect()
 }

@@ -3,8 +3,10 @@
 pub(crate) mod bench;
 mod bench_process;
 mod cluster;
+mod cost;
 mod load;
 mod promtool;
+mod ramp;
 pub(crate) mod size;
 mod variant;
 
@@ -12,6 +14,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use detsim::capability::Capability;
+use detsim::fault::{DiskModel, Throttling};
+use detsim::language::Script;
+use detsim::language::ast::{Action, Statement};
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::benchmark::Subject;
 use detsim_campaign::folder::write;
@@ -21,6 +26,7 @@ use detsim_campaign::paths::shown;
 use detsim_campaign::workers::Workers;
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Campaign, Usage, interrupt};
+use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
 use detsim_results::run_summary::RunSummary;
 
@@ -126,6 +132,37 @@ fn subject(scenario: &str, variant: &str, choice: &Choice) -> Subject {
         notes: notes.iter().filter(|it| it.0).map(|it| it.1.to_owned()).collect(),
         ..Subject::default()
     }
+}
+
+/// Says what a script's figures rest on: how its disks throttle, and whether it is a closed loop.
+fn note_assumptions(subject: &mut Subject, script: &Script, choice: &Choice) {
+    let mut disk = DiskModel::default();
+    for (_, statement) in script.statements() {
+        match statement {
+            Statement::Do(Action::UsualDisk(_, model)) => disk = model.over(&disk),
+            Statement::Workload(named) if named.kind == "kv" && named.settings.has("clients") => {
+                subject.is_closed_loop = true;
+                let note = "A closed loop hides stalls: its clients send nothing while they wait, \
+                            so its percentiles are too low. To see stalls, give a rate with --load.";
+                subject.note(note.to_owned());
+            }
+            _ => {}
+        }
+    }
+    let how = match disk.throttle.unwrap_or_default() {
+        _ if disk.iops.or(disk.bandwidth).is_none() => return,
+        _ if !choice.is_deterministic() => {
+            return subject.note("Linux's blk-throttle has limited the disks.".to_owned());
+        }
+        Throttling::Smooth => "smoothly, like cloud volumes",
+        Throttling::BlkThrottle => "in slices of 100 ms, like Linux's blk-throttle",
+    };
+    let requests = counted(disk.sync_requests() as usize, "requests");
+    let cost = disk.iops.map(|_| format!(", and a sync to take {requests} (--requests-per-sync)"));
+    subject.note(format!(
+        "Disks are assumed to throttle {how} (--throttle){}.",
+        cost.unwrap_or_default()
+    ));
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use detsim_results::tally::Tally;
 
 use super::cluster::Cluster;
 use super::load::LoadArgs;
-use super::{ExportArgs, Rendered, note_interrupt, subject, summary_of, workers};
+use super::{ExportArgs, Rendered, note_assumptions, note_interrupt, subject, summary_of, workers};
 use crate::args::{StrictArgs, WorkerArgs, WorldArgs, own_command, time};
 use crate::output::own_case;
 
@@ -268,7 +268,9 @@ pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
     };
     let cases = Vec::from_iter((0..settings.len()).flat_map(of_setting));
     let tolerated = command.tolerate.or((settings.len() > 1).then_some(Duration::from_secs(3_600)));
-    let subjects = settings.iter().map(|it| subject("size", &it.describe(), &choice)).collect();
+    let mut subjects =
+        Vec::from_iter(settings.iter().map(|it| subject("size", &it.describe(), &choice)));
+    note_assumptions(&mut subjects[0], &plan.scenario(settings[0], &[], 0)?.script, &choice);
     let report = Report { settings, subjects, faults, tolerated, tally: Tally::default() };
     let mut experiment =
         Experiment { plan, choice, campaign, scripts, report, summaries: Vec::new() };

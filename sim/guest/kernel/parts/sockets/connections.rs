@@ -64,7 +64,7 @@ impl SocketCalls<'_> {
         let id = self.enqueue(listener, Peer::Remote(socket), local, remote);
         self.socket_mut(id).number = Some(socket);
         self.sockets.known.insert(socket, id);
-        self.keep_alive(id);
+        self.tell_timeouts(id);
     }
 
     /// The caller owns the reference to the connection.
@@ -160,7 +160,7 @@ impl SocketCalls<'_> {
         if socket.is_connected {
             self.changed(id);
         }
-        done(self.keep_alive(id))
+        done(self.tell_timeouts(id))
     }
 
     pub fn shutdown(&mut self, descriptor: u64, how: u32) -> Outcome {

@@ -30,17 +30,17 @@ const fn settable(key: Key) -> Option<(u64, u128)> {
         }
         (SOL_IP, IP_PKTINFO) => (4, 0),
         (SOL_TCP, TCP_KEEPIDLE) => (4, 7_200),
-        // The rest is only remembered. Buffers have fixed sizes, and segments leave at once.
+        (SOL_TCP, TCP_KEEPINTVL) => (4, 75),
+        (SOL_TCP, TCP_KEEPCNT) => (4, 9),
+        (SOL_TCP, TCP_USER_TIMEOUT) => (4, 0),
+        // The rest is only remembered. Buffers tune themselves, and segments leave at once.
         (SOL_SOCKET, SO_SNDBUF | SO_RCVBUF) => (4, 256 << 10),
         (SOL_SOCKET, SO_RCVLOWAT) | (SOL_TCP, TCP_QUICKACK) => (4, 1),
         (SOL_TCP, TCP_MAXSEG) => (4, 1_460),
         (SOL_TCP, TCP_NODELAY | TCP_CORK | TCP_DEFER_ACCEPT | TCP_FASTOPEN | TCP_NOTSENT_LOWAT) => {
             (4, 0)
         }
-        // The simulated TCP never gives up on a peer that is silent.
-        (SOL_TCP, TCP_KEEPINTVL) => (4, 75),
-        (SOL_TCP, TCP_KEEPCNT) => (4, 9),
-        (SOL_TCP, TCP_USER_TIMEOUT | TCP_SYNCNT) => (4, 0),
+        (SOL_TCP, TCP_SYNCNT) => (4, 6),
         // The network has no routers, priorities, fragments, broadcasts or urgent data.
         (SOL_IP, IP_TTL) | (SOL_IPV6, IPV6_UNICAST_HOPS) => (4, 64),
         (SOL_SOCKET, SO_BROADCAST | SO_DONTROUTE | SO_OOBINLINE | SO_PRIORITY)
@@ -100,15 +100,16 @@ impl Options {
 }
 
 impl SocketCalls<'_> {
-    /// Has the world probe a connection, if its options ask for that.
-    pub(super) fn keep_alive(&mut self, id: DescriptionId) {
+    /// Tells the world when to probe a connection, and when to give it up.
+    pub(super) fn tell_timeouts(&mut self, id: DescriptionId) {
         let super::Socket { peer: Peer::Remote(socket), ref options, .. } = *self.socket(id) else {
             return;
         };
-        if options.get((SOL_SOCKET, SO_KEEPALIVE)) != 0 {
-            let seconds = options.get((SOL_TCP, TCP_KEEPIDLE)).max(1) as u32;
-            self.tell(&Call::KeepAlive { socket, seconds });
-        }
+        let [idle, interval, count] = [TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT]
+            .map(|option| options.get((SOL_TCP, option)).max(1) as u32);
+        let idle = if options.get((SOL_SOCKET, SO_KEEPALIVE)) == 0 { 0 } else { idle };
+        let user = options.get((SOL_TCP, TCP_USER_TIMEOUT)) as u32;
+        self.tell(&Call::Timeouts { socket, idle, interval, count, user });
     }
 
     /// The size of an option that a socket can have.
@@ -147,8 +148,10 @@ impl SocketCalls<'_> {
         // Linux doubles these, to allow for its bookkeeping.
         let factor = if let (SOL_SOCKET, SO_SNDBUF | SO_RCVBUF) = key { 2 } else { 1 };
         self.socket_mut(id).options.0.insert(key, u128::from_le_bytes(value) * factor);
-        if let (SOL_SOCKET, SO_KEEPALIVE) | (SOL_TCP, TCP_KEEPIDLE) = key {
-            self.keep_alive(id);
+        if let (SOL_SOCKET, SO_KEEPALIVE)
+        | (SOL_TCP, TCP_KEEPIDLE | TCP_KEEPINTVL | TCP_KEEPCNT | TCP_USER_TIMEOUT) = key
+        {
+            self.tell_timeouts(id);
         }
         Ok(0)
     }

@@ -23,6 +23,8 @@ struct Measured {
     broken: Option<&'static str>,
     /// The measure, as a clause.
     text: String,
+    /// See `BudgetResult::badness`.
+    badness: i64,
     /// The request that shows it, and when it exceeded the limit.
     evidence: Option<(OpId, Time)>,
     /// Whether an outage still goes on, and so may yet exceed the limit.
@@ -30,8 +32,20 @@ struct Measured {
 }
 
 impl Measured {
-    fn new(rule: &'static str, is_within: bool, text: String) -> Measured {
-        Measured { broken: (!is_within).then_some(rule), text, evidence: None, is_open: false }
+    fn new(
+        rule: &'static str,
+        is_within: bool,
+        badness: impl TryInto<i64>,
+        text: String,
+    ) -> Measured {
+        let badness = badness.try_into().unwrap_or(i64::MAX);
+        Measured {
+            broken: (!is_within).then_some(rule),
+            text,
+            badness,
+            evidence: None,
+            is_open: false,
+        }
     }
 
     /// Adds the rates. A latency says little about a load that was not served, so that fails too.
@@ -68,7 +82,7 @@ fn latency(
     }
     let nearest = slow.min_by_key(|it| it.latency.abs_diff(latency));
     let evidence = nearest.map(|it| (it.operation.id, it.due.after(below)));
-    Some(Measured { evidence, ..Measured::new("latency", latency < limit, text) })
+    Some(Measured { evidence, ..Measured::new("latency", latency < limit, latency, text) })
 }
 
 /// Measures what a limit is about; `None` if there was no such request.
@@ -93,7 +107,7 @@ fn measure(limit: Limit, history: &History, period: &Range<Time>, now: Time) -> 
                 NEVER => "a request got no answer".to_owned(),
                 _ => format!("the standard deviation was {}", show(deviation)),
             };
-            Measured::new("latency", u128::from(deviation) < below.as_nanos(), text)
+            Measured::new("latency", u128::from(deviation) < below.as_nanos(), deviation, text)
                 .under(&load(of, measured)?)
         }
         Limit::Outage { below } => {
@@ -105,7 +119,11 @@ fn measure(limit: Limit, history: &History, period: &Range<Time>, now: Time) -> 
             let open = if outage.is_open() { ", and none has since" } else { "" };
             let text = format!("no {what} succeeded for {long}, from {} on{open}", show(from.0));
             let evidence = Some((first, from.after(below)));
-            Measured { evidence, is_open, ..Measured::new("outage", lasts < below, text) }
+            Measured {
+                evidence,
+                is_open,
+                ..Measured::new("outage", lasts < below, lasts.as_nanos(), text)
+            }
         }
         Limit::Errors { of, below } => {
             let requests = requests(of)?;
@@ -116,9 +134,10 @@ fn measure(limit: Limit, history: &History, period: &Range<Time>, now: Time) -> 
                 true => Measured::new(
                     "shortfall",
                     false,
+                    NEVER,
                     format!("{text}; {} more had no answer yet", requests.count() - ended),
                 ),
-                false => Measured::new("errors", share < below || failed == 0, text),
+                false => Measured::new("errors", share < below || failed == 0, share, text),
             }
         }
         Limit::Throughput { of, above } => {
@@ -126,7 +145,7 @@ fn measure(limit: Limit, history: &History, period: &Range<Time>, now: Time) -> 
             let (achieved, offered) = (requests.achieved()?, requests.offered()?);
             let text =
                 format!("{:.0}/s of the offered {offered:.0}/s were served", achieved.min(offered));
-            Measured::new("throughput", achieved > above as f64, text)
+            Measured::new("throughput", achieved > above as f64, -achieved as i64, text)
         }
     })
 }
@@ -135,6 +154,7 @@ fn measure(limit: Limit, history: &History, period: &Range<Time>, now: Time) -> 
 pub fn warm_up(runner: &mut Runner<'_>, time: Duration) -> Result<(), Stop> {
     runner.pass(time)?;
     runner.history.load.begins = Some(runner.world.now());
+    runner.read_usage(0);
     Ok(())
 }
 
@@ -149,10 +169,10 @@ pub fn expect_budget(runner: &mut Runner<'_>, budget: &Budget) -> Result<(), Sto
     runner.history.load.unsent.extend(runner.traffic.unsent(now));
     let measured = measure(budget.limit, &runner.history, &period, now);
     runner.history.load.unsent.truncate(recorded);
-    let Measured { broken, text, evidence, is_open } = measured.unwrap_or_else(|| {
+    let Measured { broken, text, badness, evidence, is_open } = measured.unwrap_or_else(|| {
         let why = "no such request was answered in the measured time: that needs a `workload`, a \
                    `run`, and a cluster that serves";
-        Measured::new("unmeasured", false, why.to_owned())
+        Measured::new("unmeasured", false, NEVER, why.to_owned())
     });
     if matches!(budget.limit, Limit::Latency { percentile: ..WHOLE, .. } | Limit::Deviation { .. })
     {
@@ -166,6 +186,7 @@ pub fn expect_budget(runner: &mut Runner<'_>, budget: &Budget) -> Result<(), Sto
         budget: budget.to_string(),
         holds: broken.is_none(),
         measured: text.clone(),
+        badness,
     };
     execution.budgets.push(result);
     let Some(rule) = broken else {

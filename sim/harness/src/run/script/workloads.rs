@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_judge::defects::{NEWEST_MINOR, Workaround};
-use detsim_language::ast::Named;
+use detsim_language::ast::{Named, Target};
 use detsim_language::capability::Capability;
 use detsim_language::value::{Entry, Settings, Value, ValueType};
 
@@ -12,7 +12,7 @@ use crate::run::options::Options;
 use crate::run::registry::Registry;
 use crate::run::runner::Runner;
 use crate::stop::Stop;
-use crate::workload::Scraper;
+use crate::workload::{KV, Scraper};
 
 const AVOID: &str = "avoid";
 
@@ -39,22 +39,29 @@ impl Workloads {
             return Err(Stop::Harness(format!("there is no workload `{}`", named.kind)));
         };
         let settings = self.avoiding(runner, named, entry).with_defaults(entry.parameters);
-        let settings = self.with_fresh_keys(&named.kind, settings);
+        let mut settings = self.with_fresh_keys(&named.kind, settings);
+        let resolved =
+            if named.kind == KV { resolve_kv(runner, named, &mut settings)? } else { None };
         let earlier = self.rounds.entry(named.kind.clone()).or_default();
         let round = (crate::workload::ROUND.to_owned(), Value::Count(*earlier));
         *earlier += 1;
-        let workload = build(&Settings([&settings.0[..], &[round]].concat()));
+        let workload = build(&Settings([&settings.0[..], &[round], resolved.as_slice()].concat()));
         // What was expected before the first workload only prepared the test.
         runner.execution.has_expectations &= runner.execution.has_workloads;
         let is_first = !runner.execution.has_workloads || runner.traffic.is_settling();
         runner.execution.has_workloads = true;
         let scrapes =
             runner.options.is_benchmark() && runner.world.capabilities().has(Capability::Http);
-        if !settings.has("rate") && named.kind != "monitor" {
+        // `detsim bench` explains a closed loop that was asked for beside its figures.
+        let is_explained = named.kind == KV && runner.options.is_benchmark();
+        if !settings.has("rate") && named.kind != "monitor" && !is_explained {
             runner.omissions.unpaced.push(named.kind.clone());
         }
         if runner.options.is_benchmark() {
             runner.omissions.reports_percentiles();
+        }
+        if !runner.history.load.is_paced {
+            runner.read_usage(0);
         }
         let streams = runner.streams.clone();
         let (traffic, mut context) = runner.traffic();
@@ -131,4 +138,27 @@ impl Workloads {
         });
         inherited.chain(done).chain(runner.cluster.workarounds.iter().cloned()).collect()
     }
+}
+
+/// Drops the default rate of a closed loop. Returns the setting for the member that `via=` selects.
+fn resolve_kv(
+    runner: &mut Runner<'_>,
+    given: &Named,
+    settings: &mut Settings,
+) -> Result<Option<(String, Value)>, Stop> {
+    if settings.has("clients") {
+        if given.settings.has("rate") {
+            let why =
+                "`workload kv` takes `rate=` for an open loop, or `clients=` for a closed one";
+            return Err(Stop::Impossible(why.to_owned()));
+        }
+        settings.0.retain(|(name, _)| name != "rate");
+    }
+    let member = runner.one(&match settings.text("via") {
+        None | Some("all") => return Ok(None),
+        Some("leader") => Target::Leader,
+        Some("follower") => Target::Follower,
+        Some(name) => Target::Name(name.to_owned()),
+    })?;
+    Ok(Some((crate::workload::VIA_INDEX.to_owned(), Value::Count(member.0 as u64))))
 }

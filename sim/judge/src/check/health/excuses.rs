@@ -271,6 +271,12 @@ fn without_leader(
         let (waiver, until) = match span.term {
             // One leader may follow another without a gap.
             Ok(_) => (cause.filter(|_| !is_excused), span.since),
+            // No fault explains that a member has not started yet.
+            Err(Waiver { exemption: Exemption::Starting, .. })
+                if health.withheld.contains(&Exemption::Starting) =>
+            {
+                (None, span.until)
+            }
             Err(Waiver { exemption: Exemption::Starting, .. }) if cause.is_some() => {
                 (cause, span.until)
             }

@@ -8,7 +8,7 @@ use detsim_record::{
     MemberIndex, OpId, Outcome, PerMember, Time, Waiver,
 };
 
-use crate::check::bounds::{IN_FLIGHT, REDIAL, RETRANSMISSION, stop};
+use crate::check::bounds::{IN_FLIGHT, KEEPALIVE_PROBES, REDIAL, RETRANSMISSION, stop};
 
 /// What a window covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -124,6 +124,19 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
                 let since = overlapping.map(|(since, _)| *since).fold(from, Time::min);
                 cuts.push((since, to));
                 let retransmitted = to.after(to.since(since)).after(RETRANSMISSION);
+                // A client that only listens does not learn that the server has timed out.
+                let is_long = to.since(since) >= KEEPALIVE_PROBES;
+                for &(one, other) in
+                    fault.links.iter().filter(|link| is_long && link.0.and(link.1).is_none())
+                {
+                    let dies = since.after(KEEPALIVE_PROBES);
+                    windows.push(Window::new(
+                        Exemption::DeadConnection,
+                        Scope::link(one, other),
+                        dies,
+                        to,
+                    ));
+                }
                 (Exemption::Partition, retransmitted.max(felt_until))
             }
             FaultKind::Link => (Exemption::DegradedLink, to.after(IN_FLIGHT)),

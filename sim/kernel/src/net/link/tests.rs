@@ -66,12 +66,3 @@ fn bandwidth_makes_a_queue_until_the_limit_is_lifted() {
     assert_eq!(link.arrival(0, 1_000), Some(4 * MS));
     assert_eq!(link.set(None), Some(3 * MS));
 }
-
-#[test]
-fn held_segments_are_sent_at_the_next_retransmission() {
-    assert_eq!(retransmission(0, 0), 0);
-    assert_eq!(retransmission(0, 1), 200 * MS);
-    assert_eq!(retransmission(0, 200 * MS), 200 * MS);
-    assert_eq!(retransmission(0, 201 * MS), 600 * MS);
-    assert_eq!(retransmission(50 * MS, 1_000 * MS), 1_450 * MS);
-}

@@ -11,7 +11,7 @@ use detcd_wire::node::PEER_KEEP_ALIVE;
 use detcd_wire::node::{EOF, Node, Port};
 use detsim_hosts::{Event, Kernel};
 use detsim_kernel::HostId;
-use detsim_kernel::net::{CloseReason, SocketId};
+use detsim_kernel::net::{CloseReason, SocketId, Timeouts};
 
 use super::super::{Shared, Wire};
 use super::typed::TypedClients;
@@ -65,7 +65,7 @@ impl Sockets {
             (name, port) => [name, ":", port].concat(),
         };
         let id = kernel.connect(host, address, number);
-        kernel.keep_alive(id, PEER_KEEP_ALIVE);
+        kernel.set_timeouts(id, Timeouts::probing(PEER_KEEP_ALIVE));
         self.open.insert(
             number,
             Socket { id, input: BytesMut::new(), is_starved: false, is_ended: false },
@@ -115,6 +115,9 @@ impl Sockets {
             }
             (Event::Closed(_, CloseReason::Reset), number) => {
                 self.lose(kernel, node, number, "connection reset by peer", now);
+            }
+            (Event::Closed(_, CloseReason::TimedOut), number) => {
+                self.lose(kernel, node, number, "connection timed out", now);
             }
             (event, number) => {
                 let socket = self.open.get_mut(&number).expect("the kernel drops late events");

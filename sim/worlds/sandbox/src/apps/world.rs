@@ -112,6 +112,10 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
         self.inner.check_stall_sites(stall)
     }
 
+    fn computed(&self, host: MemberIndex) -> Option<(u32, u64)> {
+        self.inner.computed(host)
+    }
+
     fn cpu_time(&self) -> Duration {
         let running = self.apps.values().filter_map(|app| app.process.as_ref());
         self.inner.cpu_time() + self.cpu_time + running.map(Process::cpu_time).sum::<Duration>()

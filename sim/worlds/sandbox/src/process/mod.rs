@@ -184,6 +184,8 @@ pub enum Report {
 #[derive(Debug)]
 pub struct Process {
     pub program: PathBuf,
+    /// Its virtual CPU time, if computing takes time.
+    pub computed_ns: u64,
     host: HostId,
     /// The host whose loopback it uses.
     machine: HostId,
@@ -230,6 +232,7 @@ impl Process {
         kernel.spawn(host);
         let mut process = Process {
             program,
+            computed_ns: 0,
             host,
             machine: kernel.machine(host),
             guest,
@@ -422,7 +425,8 @@ impl Process {
 
     fn perform(&mut self, kernel: &mut Kernel, call: Call, reports: &mut Vec<Report>) {
         match call {
-            Call::Yield { ready, deadline, .. } => {
+            Call::Yield { ready, deadline, computed, .. } => {
+                self.computed_ns = computed;
                 self.ready = self.ready.min(Time(ready));
                 kernel.set_deadline(self.host, (deadline != NEVER).then_some(Monotonic(deadline)));
             }
@@ -460,9 +464,9 @@ impl Process {
                 self.listen(kernel, socket, address, is_udp)
             }
             Call::Datagram { from, to, bytes } => self.send_datagram(kernel, from, to, &bytes),
-            Call::KeepAlive { socket, seconds } => {
-                let interval = Duration::from_secs(seconds.into());
-                self.sockets.on_connection(socket, |it| kernel.keep_alive(it, interval));
+            Call::Timeouts { socket, idle, interval, count, user } => {
+                let timeouts = sockets::timeouts([idle, interval], count, user);
+                self.sockets.on_connection(socket, |id| kernel.set_timeouts(id, timeouts));
             }
             Call::Connect { socket, address } => self.connect(kernel, socket, address),
             Call::Send { socket, bytes } => self.send(kernel, socket, bytes, reports),

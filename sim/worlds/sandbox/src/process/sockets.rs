@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
 
 use bytes::Bytes;
-use detsim_guest::abi::{EADDRINUSE, ECONNREFUSED, ECONNRESET};
+use detsim_guest::abi::{EADDRINUSE, ECONNREFUSED, ECONNRESET, ETIMEDOUT};
 use detsim_guest::protocol::{self, Address, NAME_SERVER, Reply};
 use detsim_hosts::{Event, Kernel, Task};
 use detsim_kernel::HostId;
-use detsim_kernel::net::{CloseReason, SocketId};
+use detsim_kernel::net::{CloseReason, KeepAlive, SocketId, Timeouts};
 
 use super::{Process, Report, Traffic, dns};
 
@@ -67,6 +68,15 @@ fn standard(address: Address) -> SocketAddrV4 {
 /// The kernel's name for a loopback address of a host, which no other host's guest can dial.
 pub fn on_loopback(address: SocketAddrV4, HostId(host): HostId) -> String {
     format!("{address}%{host}")
+}
+
+/// What `Call::Timeouts` asks for.
+pub fn timeouts(seconds: [u32; 2], count: u32, user_ms: u32) -> Timeouts {
+    let [idle, interval] = seconds.map(|time| Duration::from_secs(time.into()));
+    Timeouts {
+        keep_alive: (!idle.is_zero()).then_some(KeepAlive { idle, interval, count }),
+        user: (user_ms > 0).then(|| Duration::from_millis(user_ms.into())),
+    }
 }
 
 impl Process {
@@ -200,6 +210,7 @@ impl Process {
             Event::Closed(id, reason) => {
                 let errno = match reason {
                     CloseReason::Eof => 0,
+                    CloseReason::TimedOut => ETIMEDOUT.0,
                     CloseReason::Reset => ECONNRESET.0,
                     CloseReason::Refused => ECONNREFUSED.0,
                 };

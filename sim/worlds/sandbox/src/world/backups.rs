@@ -56,7 +56,12 @@ impl Backups for SandboxWorld {
 
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
         let command = self.tool(tool::status_arguments(Path::new(&path(name))), Some(name))?;
-        let mut aside = SandboxWorld::empty(&self.servers, 0, self.testbed.link.clone(), 0);
+        let mut aside = SandboxWorld::empty(
+            &self.servers,
+            detsim_kernel::Settings::new(0),
+            self.testbed.link.clone(),
+            0,
+        );
         aside.inputs = self.inputs.clone();
         let member = aside.add_member(&MemberName("snapshot status".to_owned()))?;
         aside.spawn(member, command, false, None)?;

@@ -27,7 +27,7 @@ use crate::{NAME, cannot, symbols};
 const READY: &str = "ready to serve client requests";
 
 /// The cores of a host unless the script says otherwise: the fewest in etcd's hardware guide.
-const CORES: u32 = 2;
+pub(super) const CORES: u32 = 2;
 
 /// What the world knows of a member's host, beyond the testbed.
 #[derive(Debug, Default)]

@@ -45,9 +45,6 @@ pub const CAPABILITIES: &[Capability] = with_kernel_capabilities![
     Stalls
 ];
 
-/// TCP's receive window. Linux starts at half of this, and lets it grow.
-const WINDOW_BYTES: u64 = 256 << 10;
-
 /// The latency from a host to itself.
 const LOOPBACK: (Duration, Duration) = (Duration::from_micros(5), Duration::from_micros(20));
 
@@ -98,7 +95,8 @@ impl SandboxWorld {
         probe().map_err(|unavailable| cannot(unavailable.0))?;
         let options = Options::of(script, seed);
         let link = LinkQuality { latency: options.latency(), ..LinkQuality::LAN };
-        let mut world = SandboxWorld::empty(servers, seed, link, options.client_window());
+        let settings = Settings { window_bytes: options.tcp_window(), ..Settings::new(seed) };
+        let mut world = SandboxWorld::empty(servers, settings, link, options.client_window());
         world.testbed.clients.follow(&options, seed);
         world.starts_at_once = options.simultaneous_starts();
         world.cpu_costs = options.cpu_costs();
@@ -117,8 +115,12 @@ impl SandboxWorld {
         Ok(world)
     }
 
-    fn empty(servers: &[Server], seed: u64, link: LinkQuality, window_bytes: u64) -> SandboxWorld {
-        let settings = Settings { window_bytes: WINDOW_BYTES, ..Settings::new(seed) };
+    fn empty(
+        servers: &[Server],
+        settings: Settings,
+        link: LinkQuality,
+        window_bytes: u64,
+    ) -> SandboxWorld {
         let connections = Connections::new(CLIENTS, Encoding::BatchedBytes, window_bytes);
         SandboxWorld {
             testbed: Testbed::new(NAME, capabilities(servers), settings, link, connections),
@@ -256,6 +258,11 @@ impl OnKernel for SandboxWorld {
 
     fn check_stall_sites(&self, stall: &Stall) -> Result<(), WorldError> {
         stalls::check(stall, &self.servers)
+    }
+
+    fn computed(&self, host: MemberIndex) -> Option<(u32, u64)> {
+        let member = self.members.at(host)?;
+        Some((member.cores.unwrap_or(members::CORES), member.running.as_ref()?.process.computed_ns))
     }
 
     fn cpu_time(&self) -> Duration {

@@ -2,20 +2,24 @@
 //! can be closed, reset or left half-open.
 //!
 //! If a link is cut or the receiving host has no power, segments wait at the sender. They are
-//! retransmitted with exponential back-off (RFC 6298). Unlike real TCP, neither retransmissions nor
-//! keepalive probes ever time out.
+//! retransmitted with exponential back-off, until the connection times out.
+//! `sim/kernel/tests/linux.rs` holds the windows and the timers against measurements of Linux.
 
-use std::time::Duration;
+mod sending;
+mod timeouts;
+mod window;
+
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::link::{RETRANSMISSION_NS, retransmission};
+use self::timeouts::Silence;
+pub use self::timeouts::{KeepAlive, Timeouts};
+use self::window::Window;
+use super::link::RETRANSMISSION_NS;
 use crate::effects::FaultEffect;
 use crate::seed::Draw;
-use crate::{Event, HostId, Kernel, Scheduled};
-
-/// The delay before a SYN is first repeated; it doubles each time.
-const SYN_RETRY_NS: u64 = 1_000_000_000;
+use crate::{Event, HostId, Kernel, Scheduled, Settings};
 
 /// One in this many writes arrives in two parts.
 const SPLIT_ONE_IN: u64 = 4;
@@ -44,6 +48,8 @@ pub enum CloseReason {
     Reset,
     /// `ECONNREFUSED`: there never was a connection.
     Refused,
+    /// `ETIMEDOUT`: the other end has not answered for too long, and is not told.
+    TimedOut,
 }
 
 #[derive(Debug)]
@@ -101,9 +107,19 @@ struct Socket<M> {
     unconsumed: u64,
     /// Its process waits for a window update.
     is_blocked: bool,
-    /// What it cannot send now, and since when.
-    held: Vec<Segment<M>>,
-    held_since: u64,
+    /// What it cannot send now, each with the bytes that are left of it.
+    unsent: VecDeque<(Segment<M>, u64)>,
+    window: Window,
+    /// When its last `Scheduled::Flush` is due.
+    flushes: u64,
+    /// When it sent a segment that cannot arrive.
+    stalled_since: Option<u64>,
+    /// When the retransmission that ends its last stall is sent.
+    resumes: u64,
+    timeouts: Timeouts,
+    silence: Silence,
+    /// When a `Scheduled::Timeout` is due.
+    armed_at: u64,
 }
 
 impl<M> Socket<M> {
@@ -120,16 +136,27 @@ impl<M> Socket<M> {
             last_arrival: 0,
             unconsumed: 0,
             is_blocked: false,
-            held: Vec::new(),
-            held_since: 0,
+            unsent: VecDeque::new(),
+            window: Window::new(),
+            flushes: 0,
+            stalled_since: None,
+            resumes: 0,
+            timeouts: Timeouts::default(),
+            silence: Silence::default(),
+            armed_at: u64::MAX,
         }
     }
 
-    fn hold(&mut self, segment: Segment<M>, now: u64) {
-        if self.held.is_empty() {
-            self.held_since = now;
-        }
-        self.held.push(segment);
+    /// Drops what it has not sent.
+    fn discard(&mut self) {
+        self.unsent = VecDeque::new();
+        self.stalled_since = None;
+        self.resumes = 0;
+    }
+
+    /// Whether its process must wait before it writes more.
+    fn is_full(&self, settings: &Settings) -> bool {
+        self.unconsumed >= settings.window_bytes.unwrap_or(self.window.buffers())
     }
 }
 
@@ -176,18 +203,20 @@ impl<M> Connections<M> {
         socket.state = TcpState::Closed;
         if peer.state == TcpState::Closed {
             for socket in [socket, peer] {
-                (socket.generation, socket.held) = (id.generation + 1, Vec::new());
+                socket.generation = id.generation + 1;
+                socket.discard();
             }
             self.free.push(id.index & !1);
         }
     }
 
     /// Drops a socket's connection. Returns what its process must be told.
-    fn reset<T>(&mut self, id: SocketId) -> Option<Event<M, T>> {
+    fn reset<T>(&mut self, id: SocketId, reason: CloseReason) -> Option<Event<M, T>> {
         let [socket, _] = self.owned(id);
-        (socket.state, socket.held) = (TcpState::Reset, Vec::new());
+        socket.state = TcpState::Reset;
+        socket.discard();
         if socket.is_known {
-            return Some(Event::Closed(id, CloseReason::Reset));
+            return Some(Event::Closed(id, reason));
         }
         self.close(id);
         None
@@ -206,7 +235,7 @@ impl<M> Connections<M> {
 
     pub fn forget(&mut self, host: HostId) {
         self.of(host).into_iter().for_each(|id| self.close(id));
-        self.sockets.iter_mut().filter(|it| it.process == host).for_each(|it| it.held.clear());
+        self.sockets.iter_mut().filter(|it| it.process == host).for_each(Socket::discard);
     }
 
     /// The link over which segments reach a socket.
@@ -220,21 +249,12 @@ impl<M> Connections<M> {
         let dialer = &self.sockets[id.index as usize & !1];
         self.link_to(id).filter(|(from, to)| from != to && !dialer.bypasses_carrier)
     }
-
-    /// Notes that all segments on a link arrive `by` a time.
-    pub fn expedite(&mut self, link: (HostId, HostId), by: u64) {
-        for id in self.select(|socket, peer| (socket.host, peer.host) == link) {
-            let socket = &mut self.sockets[id.index as usize];
-            socket.last_arrival = socket.last_arrival.min(by);
-        }
-    }
 }
 
 /// The calls of a process on its sockets. They panic on a socket that it has closed. What is sent
 /// on a connection that was reset is dropped.
 impl<M, T> Kernel<M, T> {
-    /// Connects to `address`, which is `host:port`. `Event::Writable` or `Event::Closed` follows,
-    /// unless nobody answers: the process has to time out.
+    /// Connects to `address`, which is `host:port`. `Event::Writable` or `Event::Closed` follows.
     pub fn connect(&mut self, host: HostId, address: String, token: u32) -> SocketId {
         assert!(self.has_process(host), "only processes connect");
         let id = self.network.connections.open(self.machine(host));
@@ -243,12 +263,6 @@ impl<M, T> Kernel<M, T> {
         let since = self.departure(host);
         self.queue.push(since, Scheduled::Syn(id, since));
         id
-    }
-
-    /// Probes a connection at this interval, as `SO_KEEPALIVE` does. The connection is reset if the
-    /// remote socket is gone and its host is reachable.
-    pub fn keep_alive(&mut self, id: SocketId, interval: Duration) {
-        self.queue.push(self.now + interval.as_nanos() as u64, Scheduled::Probe(id, interval));
     }
 
     /// Keeps a newly dialed connection off the external network (see `use_carrier`).
@@ -261,11 +275,11 @@ impl<M, T> Kernel<M, T> {
         &mut self.network.connections.owned(id)[0].token
     }
 
-    /// Whether a connection is established and has room in its window. If not, `Event::Writable`
+    /// Whether a connection is established and has room in its buffers. If not, `Event::Writable`
     /// follows once it does. Sending anyway is allowed: the send buffer is unlimited.
     pub fn is_writable(&mut self, id: SocketId) -> bool {
         let [socket, _] = self.network.connections.owned(id);
-        socket.is_blocked = socket.unconsumed >= self.settings.window_bytes;
+        socket.is_blocked = socket.is_full(&self.settings);
         socket.state == TcpState::Established && !socket.is_blocked
     }
 
@@ -275,7 +289,7 @@ impl<M, T> Kernel<M, T> {
         let [socket, peer] = self.network.connections.owned(id);
         let flows = |it: &Socket<M>| {
             it.state == TcpState::Established
-                && it.held.is_empty()
+                && it.stalled_since.is_none()
                 && it.last_arrival < self.now + RETRANSMISSION_NS
         };
         socket.state == TcpState::SynSent || flows(socket) && flows(peer)
@@ -309,7 +323,7 @@ impl<M, T> Kernel<M, T> {
         let [socket, peer] = self.network.connections.owned(id);
         let (from, to) = (socket.host, peer.host);
         let link = self.network.links.get_mut(from, to);
-        if socket.state != TcpState::Established || link.is_cut || !socket.held.is_empty() {
+        if socket.state != TcpState::Established || link.is_cut || !socket.unsent.is_empty() {
             return self.send(id, wrap(content), bytes);
         }
         let (detour, duplicate) = (link.detour(), link.duplicate());
@@ -327,9 +341,8 @@ impl<M, T> Kernel<M, T> {
     pub fn consume(&mut self, id: SocketId, bytes: u64) {
         let [socket, peer] = self.network.connections.owned(id);
         peer.unconsumed = peer.unconsumed.checked_sub(bytes).expect("only sent bytes are read");
-        if peer.is_blocked
-            && peer.unconsumed < self.settings.window_bytes
-            && socket.state == TcpState::Established
+        peer.window.grow_buffers();
+        if peer.is_blocked && !peer.is_full(&self.settings) && socket.state == TcpState::Established
         {
             peer.is_blocked = false;
             self.transmit(id, Segment::WindowUpdate);
@@ -377,16 +390,16 @@ impl<M, T> Kernel<M, T> {
         let all = self.network.connections.select(|socket, peer| {
             (socket.host, peer.host, socket.state) == (host, other, TcpState::Established)
         });
-        all.iter().for_each(|id| self.abort(*id));
+        all.iter().for_each(|id| self.abort(*id, CloseReason::Reset));
         all.len()
     }
 
     /// Drops one end of a connection, and tells its process.
-    fn abort(&mut self, id: SocketId) {
+    fn abort(&mut self, id: SocketId, reason: CloseReason) {
         let Some([socket, _]) = self.network.connections.pair(id) else { return };
         if socket.state == TcpState::Established {
             let host = socket.process;
-            if let Some(event) = self.network.connections.reset(id) {
+            if let Some(event) = self.network.connections.reset(id, reason) {
                 self.post(host, event);
             }
         }
@@ -418,64 +431,6 @@ impl<M, T> Kernel<M, T> {
         self.queue.push(at.max(earliest) + delay, segment);
     }
 
-    /// Sends a segment from a socket, in order.
-    fn transmit(&mut self, id: SocketId, segment: Segment<M>) {
-        let leaves = self.departure(self.network.connections.sockets[id.index as usize].process);
-        let [socket, peer] = self.network.connections.pair(id).expect("one end is open");
-        let link = self.network.links.get_mut(socket.host, peer.host);
-        if link.is_cut || !socket.held.is_empty() {
-            link.effects.add_many(FaultEffect::MessageHeld, i64::from(link.is_cut));
-            return socket.hold(segment, leaves);
-        }
-        match link.arrival(leaves, segment.bytes()) {
-            Some(at) => {
-                socket.last_arrival = socket.last_arrival.max(at);
-                self.queue.push(socket.last_arrival, Scheduled::Segment(id.peer(), segment));
-            }
-            None => {
-                // Nothing may follow a lost segment, and the sender may be in the middle of a call.
-                socket.hold(segment, leaves);
-                for end in [id, id.peer()] {
-                    self.queue.push(self.now, Scheduled::Segment(end, Segment::Rst));
-                }
-            }
-        }
-    }
-
-    /// Sends what is held on the links that satisfy `test` and are not cut.
-    pub(crate) fn retransmit(&mut self, test: impl Fn(HostId, HostId) -> bool) {
-        let connections = &mut self.network.connections;
-        for id in connections.select(|it, peer| !it.held.is_empty() && test(it.host, peer.host)) {
-            let [socket, peer] = connections.pair(id).expect("free slots hold nothing");
-            let link = self.network.links.get_mut(socket.host, peer.host);
-            if link.is_cut {
-                continue;
-            }
-            let again = retransmission(socket.held_since, self.now);
-            for segment in socket.held.drain(..) {
-                socket.last_arrival = socket.last_arrival.max(again + link.latency());
-                self.queue.push(socket.last_arrival, Scheduled::Segment(id.peer(), segment));
-            }
-        }
-    }
-
-    /// Sends a keepalive probe. One that is acknowledged has no effect, so it takes no time.
-    pub(crate) fn probe(&mut self, id: SocketId, interval: Duration) {
-        let Some([socket, peer]) = self.network.connections.pair(id) else { return };
-        let is_gone = |it: &Socket<M>| matches!(it.state, TcpState::Reset | TcpState::Closed);
-        if is_gone(socket) {
-            return;
-        }
-        let is_answered = socket.state == TcpState::Established
-            && self.hosts[peer.host.0].is_powered
-            && !self.network.links.get_mut(socket.host, peer.host).is_cut;
-        if is_answered && is_gone(peer) {
-            self.transmit(id.peer(), Segment::Rst);
-        } else {
-            self.keep_alive(id, interval);
-        }
-    }
-
     /// Sends a SYN, and decides its answer at once. Data cannot arrive before a round trip is over.
     pub(crate) fn try_connect(
         &mut self,
@@ -489,6 +444,10 @@ impl<M, T> Kernel<M, T> {
         let binding = network.resolve(&network.connections.sockets[id.index as usize].address);
         let there = binding.map_or(here, |it| self.hosts[it.host.0].machine);
         let [socket, peer] = network.connections.owned(id);
+        let Some(next_syn) = socket.timeouts.next_syn(self.now - since) else {
+            socket.state = TcpState::Reset;
+            return Some((dialer, Event::Closed(id, CloseReason::TimedOut)));
+        };
         let mut is_dropped = !self.hosts[there.0].is_powered;
         for (from, to) in [(here, there), (there, here)] {
             let link = network.links.get_mut(from, to);
@@ -497,7 +456,7 @@ impl<M, T> Kernel<M, T> {
         }
         if is_dropped {
             socket.state = TcpState::SynRepeated;
-            self.queue.push(2 * self.now - since + SYN_RETRY_NS, Scheduled::Syn(id, since));
+            self.queue.push(since + next_syn, Scheduled::Syn(id, since));
             return None;
         }
         let mut latency = |from, to| network.links.get_mut(from, to).latency();
@@ -511,7 +470,9 @@ impl<M, T> Kernel<M, T> {
         (peer.host, peer.process, peer.token) = (there, listener, token);
         for end in [socket, peer] {
             (end.state, end.last_arrival) = (TcpState::Established, answered);
+            end.silence.begin(answered);
         }
+        self.arm_timeout(id);
         self.queue.push(answered, Scheduled::Segment(id.peer(), Segment::Ack));
         Some((dialer, Event::Writable(id)))
     }
@@ -523,6 +484,11 @@ impl<M, T> Kernel<M, T> {
         segment: Segment<M>,
     ) -> Option<(HostId, Event<M, T>)> {
         let [socket, peer] = self.network.connections.pair(id)?;
+        if socket.state == TcpState::Established {
+            // The sender hears the acknowledgement.
+            socket.silence.begin(self.now);
+            peer.silence.begin(self.now);
+        }
         let event = match (socket.state, segment) {
             (TcpState::Established, Segment::Ack) => {
                 socket.is_known = true;
@@ -537,7 +503,10 @@ impl<M, T> Kernel<M, T> {
             (TcpState::Established, Segment::WindowUpdate) => Event::Writable(id),
             (TcpState::Established, Segment::Fin) => Event::Closed(id, CloseReason::Eof),
             (TcpState::Established, Segment::Rst) => {
-                return Some((socket.process, self.network.connections.reset(id)?));
+                return Some((
+                    socket.process,
+                    self.network.connections.reset(id, CloseReason::Reset)?,
+                ));
             }
             (TcpState::SynRepeated, Segment::Rst) => {
                 socket.state = TcpState::Reset;
@@ -547,9 +516,11 @@ impl<M, T> Kernel<M, T> {
                 if peer.state == TcpState::Established =>
             {
                 if self.hosts[socket.host.0].is_powered {
-                    self.transmit(id, Segment::Rst);
+                    self.refuse(id);
                 } else {
-                    peer.hold(data, self.now);
+                    let bytes = data.bytes();
+                    peer.unsent.push_back((data, bytes));
+                    self.stall(id.peer(), self.now);
                 }
                 return None;
             }

@@ -1,0 +1,110 @@
+//! Moves segments from a socket onto its link, as its window allows and unless the link is cut.
+
+use super::timeouts::retransmission;
+use super::{Segment, SocketId};
+use crate::effects::FaultEffect;
+use crate::{HostId, Kernel, Scheduled};
+
+impl<M, T> Kernel<M, T> {
+    /// Sends a segment from a socket, in order.
+    pub(super) fn transmit(&mut self, id: SocketId, segment: Segment<M>) {
+        let [socket, peer] = self.network.connections.pair(id).expect("one end is open");
+        let link = self.network.links.get_mut(socket.host, peer.host);
+        link.effects.add_many(FaultEffect::MessageHeld, i64::from(link.is_cut));
+        match segment {
+            // It rides on an acknowledgement, which no congestion window holds up.
+            Segment::WindowUpdate => socket.unsent.push_front((segment, 0)),
+            _ => {
+                let bytes = segment.bytes();
+                socket.unsent.push_back((segment, bytes));
+            }
+        }
+        self.flush(id);
+    }
+
+    /// Sends as much of what waits at a socket as it may.
+    pub(crate) fn flush(&mut self, id: SocketId) {
+        let leaves = self.departure(self.network.connections.sockets[id.index as usize].process);
+        let Some([socket, peer]) = self.network.connections.pair(id) else { return };
+        if socket.stalled_since.is_some() || socket.unsent.is_empty() {
+            return;
+        }
+        let path = self.network.links.path(socket.host, peer.host);
+        let link = self.network.links.get_mut(socket.host, peer.host);
+        if link.is_cut {
+            return self.stall(id, leaves);
+        }
+        let leaves = leaves.max(socket.resumes);
+        let room = socket.window.room(leaves, path.timeout_ns, path.bytes);
+        let mut room = if self.settings.window_bytes.is_some() { u64::MAX } else { room };
+        while let Some((segment, left)) = socket.unsent.front_mut() {
+            let bytes = room.min(*left);
+            if bytes == 0 && *left > 0 {
+                let opens = socket.window.opens().expect("a full window has segments in flight");
+                if std::mem::replace(&mut socket.flushes, opens) != opens {
+                    link.window_full_ns +=
+                        u64::from(socket.window.is_at_maximum()) * (opens - leaves);
+                    self.queue.push(opens, Scheduled::Flush(id));
+                }
+                return;
+            }
+            let Some(at) = link.arrival(leaves, bytes) else {
+                // Nothing may follow a lost segment, and the sender may be in the middle of a call.
+                socket.stalled_since = Some(leaves);
+                for end in [id, id.peer()] {
+                    self.queue.push(self.now, Scheduled::Segment(end, Segment::Rst));
+                }
+                return;
+            };
+            socket.last_arrival = socket.last_arrival.max(at);
+            socket.window.sent(bytes, socket.last_arrival + path.back_ns);
+            room -= bytes;
+            *left -= bytes;
+            let sent = match segment {
+                _ if *left == 0 => socket.unsent.pop_front().expect("it is the first").0,
+                Segment::Bytes(all) => Segment::Bytes(all.split_to(bytes as usize)),
+                // A message arrives with its last byte.
+                _ => continue,
+            };
+            self.queue.push(socket.last_arrival, Scheduled::Segment(id.peer(), sent));
+        }
+    }
+
+    /// Notes that what a socket has sent at a time is not acknowledged.
+    pub(super) fn stall(&mut self, id: SocketId, since: u64) {
+        let [socket, _] = self.network.connections.pair(id).expect("one end is open");
+        socket.stalled_since.get_or_insert(since);
+        self.arm_timeout(id);
+    }
+
+    /// Lets the stalled sockets on the links that satisfy `test`, and are not cut, go on at their
+    /// next retransmission. Some give up before that.
+    pub(crate) fn retransmit(&mut self, test: impl Fn(HostId, HostId) -> bool) {
+        for id in self.network.connections.select(|socket, peer| test(socket.host, peer.host)) {
+            let [socket, peer] = self.network.connections.pair(id).expect("it was just found");
+            let Some(since) = socket.stalled_since else { continue };
+            let timeout_ns = self.network.links.path(socket.host, peer.host).timeout_ns;
+            let again = retransmission(since, self.now, timeout_ns);
+            if again < socket.timeouts.gives_up(since, timeout_ns)
+                && !self.network.links.get(socket.host, peer.host).is_cut
+            {
+                socket.stalled_since = None;
+                socket.resumes = again;
+                socket.silence.begin(again);
+                socket.window.restart();
+                self.flush(id);
+                self.arm_timeout(id);
+            }
+        }
+    }
+
+    /// Notes that all segments on a link arrive `by` a time.
+    pub(in crate::net) fn expedite(&mut self, link: (HostId, HostId), by: u64) {
+        for id in self.network.connections.select(|socket, peer| (socket.host, peer.host) == link) {
+            let socket = &mut self.network.connections.sockets[id.index as usize];
+            socket.last_arrival = socket.last_arrival.min(by);
+            socket.window.expedite(by);
+            self.flush(id);
+        }
+    }
+}

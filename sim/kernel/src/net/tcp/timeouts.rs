@@ -1,0 +1,178 @@
+//! When TCP tries again, and when it gives a connection up. The times are Linux's defaults, as in
+//! `tcp(7)`.
+
+use std::time::Duration;
+
+use super::{CloseReason, Segment, SocketId, TcpState};
+use crate::{Kernel, Scheduled};
+
+const SECOND: u64 = 1_000_000_000;
+const RETRANSMISSION_MAX_NS: u64 = 120 * SECOND;
+/// What `tcp_retries2 = 15` amounts to.
+const RETRIES_NS: u64 = 924_600_000_000;
+/// The seconds after which a SYN is repeated, with the `tcp_syn_linear_timeouts` of Linux 6.5. At
+/// the last, the attempt fails.
+const SYN_RETRIES: [u64; 11] = [1, 2, 3, 4, 5, 7, 11, 19, 35, 67, 131];
+
+/// The socket options that end a connection whose peer is silent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Timeouts {
+    /// `SO_KEEPALIVE`.
+    pub keep_alive: Option<KeepAlive>,
+    /// `TCP_USER_TIMEOUT`: how long a SYN, data or keepalive probes may go unanswered.
+    pub user: Option<Duration>,
+}
+
+/// How an idle connection is probed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeepAlive {
+    /// `TCP_KEEPIDLE`: the silence before the first probe; more than zero.
+    pub idle: Duration,
+    /// `TCP_KEEPINTVL`: the time between probes; more than zero.
+    pub interval: Duration,
+    /// `TCP_KEEPCNT`: so many unanswered probes end the connection, unless it has a user timeout.
+    pub count: u32,
+}
+
+impl Timeouts {
+    /// Keepalive with one time for idleness and between probes, and Linux's nine probes.
+    pub const fn probing(interval: Duration) -> Timeouts {
+        Timeouts { keep_alive: Some(KeepAlive { idle: interval, interval, count: 9 }), user: None }
+    }
+
+    fn user_ns(&self) -> Option<u64> {
+        self.user.map(|timeout| timeout.as_nanos() as u64)
+    }
+
+    /// When a connection ends unless a segment that was `sent` at a time is acknowledged.
+    pub(super) fn gives_up(&self, sent: u64, timeout_ns: u64) -> u64 {
+        // Linux counts from the first retransmission after the tail loss probe.
+        let first = sent + 2 * timeout_ns;
+        match self.user_ns() {
+            Some(user_ns) => first + user_ns,
+            None => retransmission(sent, first + RETRIES_NS, timeout_ns),
+        }
+    }
+
+    /// How long after its first SYN an attempt to connect next acts; `None` if it has failed.
+    pub(super) fn next_syn(&self, elapsed_ns: u64) -> Option<u64> {
+        let limit = self.user_ns().unwrap_or(u64::MAX);
+        SYN_RETRIES.into_iter().map(|at| limit.min(at * SECOND)).find(|at| *at > elapsed_ns)
+    }
+}
+
+/// The first retransmission, at or after `now`, of a segment that was `sent` at a time. A tail loss
+/// probe comes first (RFC 8985), and then the timeout doubles (RFC 6298).
+pub(super) fn retransmission(sent: u64, now: u64, timeout_ns: u64) -> u64 {
+    let mut at = sent;
+    while at < now {
+        at += (at - sent).max(timeout_ns).min(RETRANSMISSION_MAX_NS);
+    }
+    at
+}
+
+/// For how long a socket has not heard from its peer.
+#[derive(Debug, Default)]
+pub(super) struct Silence {
+    since: u64,
+    /// How many probes were not answered, and when the last was sent.
+    probes: u32,
+    probed: u64,
+}
+
+impl Silence {
+    pub fn begin(&mut self, now: u64) {
+        self.since = now;
+        self.probes = 0;
+    }
+
+    fn next_probe(&self, KeepAlive { idle, interval, .. }: KeepAlive) -> u64 {
+        match self.probes {
+            0 => self.since + idle.as_nanos() as u64,
+            _ => self.probed + interval.as_nanos() as u64,
+        }
+    }
+
+    fn is_too_long(&self, timeouts: &Timeouts, now: u64) -> bool {
+        match timeouts.user_ns() {
+            Some(user_ns) => self.probes > 0 && self.since + user_ns <= now,
+            None => timeouts.keep_alive.is_some_and(|probing| self.probes >= probing.count),
+        }
+    }
+}
+
+impl<M, T> Kernel<M, T> {
+    /// Replaces a socket's timeouts. When one expires, its process gets `CloseReason::TimedOut`.
+    pub fn set_timeouts(&mut self, id: SocketId, timeouts: Timeouts) {
+        self.network.connections.owned(id)[0].timeouts = timeouts;
+        self.arm_timeout(id);
+    }
+
+    /// When a connection is next probed or given up.
+    fn timeout(&mut self, id: SocketId) -> Option<u64> {
+        let [socket, peer] = self.network.connections.pair(id)?;
+        if socket.state != TcpState::Established {
+            return None;
+        }
+        let timeout_ns = self.network.links.path(socket.host, peer.host).timeout_ns;
+        Some(match socket.stalled_since {
+            Some(since) => socket.timeouts.gives_up(since, timeout_ns),
+            None => socket.silence.next_probe(socket.timeouts.keep_alive?),
+        })
+    }
+
+    /// A timeout that moves away leaves its entry in the queue, which then arms the next.
+    pub(super) fn arm_timeout(&mut self, id: SocketId) {
+        let Some(at) = self.timeout(id).map(|at| at.max(self.now)) else { return };
+        let [socket, _] = self.network.connections.owned(id);
+        if at < socket.armed_at {
+            socket.armed_at = at;
+            self.queue.push(at, Scheduled::Timeout(id));
+        }
+    }
+
+    pub(crate) fn time_out(&mut self, id: SocketId) {
+        match self.network.connections.pair(id) {
+            Some([socket, _]) if socket.armed_at == self.now => socket.armed_at = u64::MAX,
+            _ => return,
+        }
+        if self.timeout(id).is_some_and(|at| at <= self.now) {
+            let [socket, _] = self.network.connections.owned(id);
+            if socket.stalled_since.is_some()
+                || socket.silence.is_too_long(&socket.timeouts, self.now)
+            {
+                return self.abort(id, CloseReason::TimedOut);
+            }
+            self.probe(id);
+        }
+        self.arm_timeout(id);
+    }
+
+    /// Sends a keepalive probe. One that is acknowledged takes no time.
+    fn probe(&mut self, id: SocketId) {
+        let [socket, peer] = self.network.connections.owned(id);
+        let is_cut = |from, to| self.network.links.get(from, to).is_cut;
+        if is_cut(socket.host, peer.host)
+            || is_cut(peer.host, socket.host)
+            || !self.hosts[peer.host.0].is_powered
+        {
+            socket.silence.probes += 1;
+            socket.silence.probed = self.now;
+            return;
+        }
+        socket.silence.begin(self.now);
+        if peer.state != TcpState::Established {
+            self.refuse(id.peer());
+        }
+    }
+
+    /// Answers with a reset for a socket that is gone, whatever that has failed to send.
+    pub(super) fn refuse(&mut self, id: SocketId) {
+        let [socket, peer] = self.network.connections.pair(id).expect("one end is open");
+        if socket.stalled_since.is_some() && !self.network.links.get(socket.host, peer.host).is_cut
+        {
+            socket.discard();
+        }
+        self.transmit(id, Segment::Rst);
+    }
+}

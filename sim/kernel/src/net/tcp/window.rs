@@ -1,0 +1,91 @@
+//! How much a sender may have in flight, and how much its process may write ahead of the reader.
+//!
+//! The congestion window is that of Linux's CUBIC on a path without loss. It doubles in each round
+//! trip that uses it, and halves in each retransmission timeout in which nothing is sent (RFC 5681).
+
+use std::collections::VecDeque;
+
+/// Ten segments of Ethernet (RFC 6928).
+const INITIAL_BYTES: u64 = 10 * 1_448;
+/// The largest send buffer, as in `net.ipv4.tcp_wmem`. It holds all that is in flight.
+const FLIGHT_BYTES_MAX: u64 = 4 << 20;
+/// What the buffers of both ends take together while nothing is read, and after they have grown.
+const BUFFER_BYTES: (u64, u64) = (300 << 10, 2 * FLIGHT_BYTES_MAX);
+
+/// The windows of one direction of a connection.
+#[derive(Debug)]
+pub(super) struct Window {
+    congestion: u64,
+    buffers: u64,
+    /// When each segment in flight is acknowledged, and its bytes.
+    flight: VecDeque<(u64, u64)>,
+    flight_bytes: u64,
+    /// The window grows no further than what was in flight justifies.
+    ceiling: u64,
+    last_sent: u64,
+}
+
+impl Window {
+    pub const fn new() -> Window {
+        Window {
+            congestion: INITIAL_BYTES,
+            buffers: BUFFER_BYTES.0,
+            flight: VecDeque::new(),
+            flight_bytes: 0,
+            ceiling: 0,
+            last_sent: 0,
+        }
+    }
+
+    /// How many bytes may be sent now, over a path that holds `path_bytes`.
+    pub fn room(&mut self, now: u64, timeout_ns: u64, path_bytes: u64) -> u64 {
+        while let Some((_, bytes)) = self.flight.pop_front_if(|(at, _)| *at <= now) {
+            self.flight_bytes -= bytes;
+            self.congestion = self.ceiling.clamp(self.congestion, self.congestion + bytes);
+        }
+        let idle_ns = now.saturating_sub(std::mem::replace(&mut self.last_sent, now));
+        if idle_ns > timeout_ns && self.flight.is_empty() {
+            self.congestion >>= (idle_ns / timeout_ns).min(32);
+            self.ceiling = 0;
+        }
+        self.congestion = self.congestion.min(path_bytes).clamp(INITIAL_BYTES, FLIGHT_BYTES_MAX);
+        self.congestion.saturating_sub(self.flight_bytes)
+    }
+
+    pub fn sent(&mut self, bytes: u64, acknowledged: u64) {
+        self.flight.push_back((acknowledged, bytes));
+        self.flight_bytes += bytes;
+        // Linux remembers for another round trip that the window was full.
+        let factor = if self.flight_bytes < self.congestion { 2 } else { 4 };
+        self.ceiling = self.ceiling.max(factor * self.flight_bytes);
+    }
+
+    /// When the next acknowledgement arrives, if anything is in flight.
+    pub fn opens(&self) -> Option<u64> {
+        self.flight.front().map(|(at, _)| *at)
+    }
+
+    pub fn is_at_maximum(&self) -> bool {
+        self.congestion == FLIGHT_BYTES_MAX
+    }
+
+    /// Has all that is in flight acknowledged by a time.
+    pub fn expedite(&mut self, by: u64) {
+        self.flight.iter_mut().for_each(|(at, _)| *at = by.min(*at));
+    }
+
+    /// Begins slow start anew, as after a retransmission timeout.
+    pub fn restart(&mut self) {
+        *self = Window { buffers: self.buffers, ..Window::new() };
+    }
+
+    /// How many bytes may be written that the other process has not read.
+    pub fn buffers(&self) -> u64 {
+        self.buffers
+    }
+
+    /// Linux keeps the buffers ahead of the congestion window, as long as the receiver reads.
+    pub fn grow_buffers(&mut self) {
+        self.buffers = (4 * self.congestion).clamp(self.buffers, BUFFER_BYTES.1);
+    }
+}

@@ -1,0 +1,103 @@
+//! Says where the time of a simulated load went: how busy each resource was, and what a write's
+//! latency consists of.
+
+use std::collections::BTreeMap;
+
+use detsim_record::{HostUsage, MemberIndex, MemberName, Usage, words};
+
+/// A resource is saturated if it is busy for this share of the time.
+const SATURATED: f64 = 0.85;
+
+/// For what share of a period one resource was busy.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Utilization {
+    /// Its kind: `CPU`.
+    pub resource: &'static str,
+    /// Its host or link: `of n1`, or `from n1 to n2`.
+    pub place: String,
+    /// From 0 to 1.
+    pub share: f64,
+}
+
+/// The busiest resource of each kind between two readings, the busiest first.
+pub fn utilizations([first, last]: &[Usage; 2], members: &[MemberName]) -> Vec<Utilization> {
+    let name = |host: usize| members.get(host).map_or("the clients", |name| &name.0);
+    let period_ns = last.at.since(first.at).as_nanos().max(1) as f64;
+    let mut busiest: BTreeMap<&str, (u64, String)> = BTreeMap::new();
+    let mut add = |resource, place: &str, before: u64, after: u64| {
+        let most = busiest.entry(resource).or_default();
+        if after > before + most.0 {
+            *most = (after - before, place.to_owned());
+        }
+    };
+    for (host, (before, after)) in first.hosts.iter().zip(&last.hosts).enumerate() {
+        let place = format!("of {}", name(host));
+        let per_core = |host: &HostUsage| host.cpu_ns / u64::from(host.cores.max(1));
+        add("CPU", &place, per_core(before), per_core(after));
+        add("disk IOPS", &place, before.iops_ns, after.iops_ns);
+        add("disk bandwidth", &place, before.bandwidth_ns, after.bandwidth_ns);
+        for (other, (before, after)) in before.links.iter().zip(&after.links).enumerate() {
+            let place = format!("from {} to {}", name(host), name(other));
+            add("network bandwidth", &place, before.sending_ns, after.sending_ns);
+            add("TCP window", &place, before.window_full_ns, after.window_full_ns);
+        }
+    }
+    busiest.retain(|_, (busy_ns, _)| *busy_ns > 0);
+    let mut all = Vec::from_iter(busiest.into_iter().map(|(resource, (busy_ns, place))| {
+        Utilization { resource, place, share: (busy_ns as f64 / period_ns).min(1.0) }
+    }));
+    all.sort_by(|one, other| other.share.total_cmp(&one.share));
+    all
+}
+
+/// Names the saturated ones of [`utilizations`], in a sentence. `None` if none is.
+pub fn saturated(all: &[Utilization]) -> Option<String> {
+    let count = all.partition_point(|one| one.share >= SATURATED);
+    (count > 0).then(|| format!("The load saturates {}.", listed(&all[..count])))
+}
+
+/// `the CPU of n1 (97% busy) and the disk IOPS of n2 (20% busy)`.
+pub fn listed(all: &[Utilization]) -> String {
+    words::and(Vec::from_iter(all.iter().map(|Utilization { resource, place, share }| {
+        format!("the {resource} {place} ({:.0}% busy)", 100.0 * share)
+    })))
+}
+
+/// The names of the parts of a write's latency.
+pub const PARTS: [&str; 4] = ["network", "disk", "computing", "waiting"];
+
+/// Splits the median latency of writes into [`PARTS`], in nanoseconds that add up to it. `vias` has
+/// the member of each write near the median, and `served` counts all requests of the period.
+///
+/// The network's part is the round trips from the client to its member, from there to the leader,
+/// and from there to the last voter of the quickest quorum. The disk's part is one sync of that
+/// voter. Computing is the CPU time that these members spent for each request. Waiting is the rest.
+///
+/// `None` unless both readings have the same leader.
+pub fn split(
+    [first, last]: &[Usage; 2],
+    median_ns: u64,
+    vias: &[MemberIndex],
+    served: u64,
+) -> Option<[u64; 4]> {
+    let MemberIndex(leader) = last.leader.filter(|_| first.leader == last.leader)?;
+    let hosts = &last.hosts;
+    let one_way =
+        |from: usize, to: usize| if from == to { 0 } else { hosts[from].links[to].latency_ns };
+    let round_trip = |one, other| one_way(one, other) + one_way(other, one);
+    let mut voters = Vec::from_iter(last.voters.iter().map(|voter| voter.0));
+    voters.sort_by_key(|voter| round_trip(leader, *voter) + hosts[*voter].sync_ns);
+    let decides = *voters.get(voters.len() / 2)?;
+    let to_leader =
+        vias.iter().map(|via| round_trip(hosts.len() - 1, via.0) + round_trip(via.0, leader));
+    let network =
+        to_leader.sum::<u64>().checked_div(vias.len() as u64)? + round_trip(leader, decides);
+    let cpu_ns = |host: usize| hosts[host].cpu_ns.saturating_sub(first.hosts[host].cpu_ns);
+    let computing = cpu_ns(leader) + if decides == leader { 0 } else { cpu_ns(decides) };
+    let mut left = median_ns;
+    Some([network, hosts[decides].sync_ns, computing.checked_div(served)?, median_ns].map(|part| {
+        let part = part.min(left);
+        left -= part;
+        part
+    }))
+}

@@ -1,0 +1,178 @@
+//! Finds the saturation point: a rate at which the backlog of a constant load keeps growing, while
+//! a somewhat lower one holds. A ramp only suggests where to look.
+
+use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
+
+use crate::Interval;
+
+/// The rate that holds and the one that does not are at most this factor apart.
+const PRECISION: f64 = 1.15;
+/// A load is divided into so many parts. In the first, any backlog grows from nothing.
+const PARTS: usize = 5;
+/// How often the backlog is counted in each part.
+const COUNTS: usize = 50;
+
+/// For how long a constant load must run, if a request takes this long on an idle cluster. In less
+/// time, the batches of a healthy cluster would look like growth.
+pub fn trial_time(latency: Duration) -> Duration {
+    latency.saturating_mul(60).clamp(Duration::from_secs(3), Duration::from_secs(300))
+}
+
+/// Whether the backlog of a constant load keeps growing during its period. `requests` has the times
+/// at which each was due and served, in nanoseconds. One that failed is never served.
+pub fn backlog_grows(requests: &[(u64, u64)], period: Range<u64>) -> bool {
+    let step = ((period.end - period.start) / (PARTS * COUNTS) as u64).max(1);
+    let mut backlog = [0.0; PARTS * COUNTS];
+    for (at, change) in requests.iter().flat_map(|&(due, served)| [(due, 1.0), (served, -1.0)]) {
+        if let Some(count) = backlog.get_mut((at.saturating_sub(period.start) / step) as usize) {
+            *count += change;
+        }
+    }
+    for index in 1..backlog.len() {
+        backlog[index] += backlog[index - 1];
+    }
+    let parts = &backlog.as_chunks::<COUNTS>().0[1..];
+    let means = Vec::from_iter(parts.iter().map(|part| part.iter().sum::<f64>() / COUNTS as f64));
+    let least_at_end = parts[parts.len() - 1].into_iter().fold(f64::INFINITY, f64::min);
+    let per_part = requests.len() as f64 / PARTS as f64;
+    let is_steady_rise = means.is_sorted_by(|one, next| one + (per_part / 100.0).max(0.5) < *next);
+    // Far beyond saturation, answers come in a few large batches, and the rise is not steady.
+    least_at_end > means[0] && (is_steady_rise || least_at_end > per_part)
+}
+
+/// The rate near which a ramp stopped keeping up, or else its highest.
+pub fn guess(ramp: &[Interval]) -> u64 {
+    const QUEUED_NS: u64 = 100_000_000;
+    let least = ramp.iter().map(|step| step.p50).min().unwrap_or(0);
+    let usual = least.saturating_mul(2).saturating_add(QUEUED_NS);
+    let kept = ramp.iter().filter(|step| step.achieved >= 0.9 * step.offered && step.p50 <= usual);
+    kept.map(|step| step.offered as u64).max().unwrap_or(0)
+}
+
+/// What constant loads have shown, in requests per second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Saturation {
+    /// The backlog grows even at the lowest rate, which is this.
+    Below(u64),
+    /// The first rate holds, and at the second the backlog grows.
+    Between(u64, u64),
+    /// Even the highest rate holds, which is this.
+    Above(u64),
+}
+
+/// Tries constant loads among these rates, first near `guess`, and fails if a trial does.
+///
+/// # Errors
+///
+/// Those of `grows`.
+pub fn search<E>(
+    rates: RangeInclusive<u64>,
+    guess: u64,
+    mut grows: impl FnMut(u64) -> Result<bool, E>,
+) -> Result<Saturation, E> {
+    let (least, most) = rates.into_inner();
+    let up = |rate: u64, factor: f64| ((rate as f64 * factor) as u64).max(rate + 1);
+    let down = |rate: u64, factor: f64| ((rate as f64 / factor).ceil() as u64).min(rate - 1);
+    let (mut holds, mut fails) = (None, None);
+    let mut rate = if up(guess, PRECISION) >= most { most } else { guess.max(least) };
+    let mut stride = PRECISION;
+    loop {
+        *if grows(rate)? { &mut fails } else { &mut holds } = Some(rate);
+        rate = match (holds, fails) {
+            (Some(low), Some(high)) if high <= up(low, PRECISION) => {
+                return Ok(Saturation::Between(low, high));
+            }
+            (Some(low), Some(high)) => (low * high).isqrt().max(low + 1),
+            (Some(_), None) if rate == most => return Ok(Saturation::Above(most)),
+            (Some(_), None) => up(rate, stride).min(most),
+            (None, _) if rate == least => return Ok(Saturation::Below(least)),
+            (None, _) => down(rate, stride).max(least),
+        };
+        stride *= stride * 0.99;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::Time;
+
+    use super::*;
+    use crate::Arrivals;
+
+    const MS: u64 = 1_000_000;
+
+    /// A server that takes up to `batch` waiting requests at once. That takes a sync, whose time
+    /// varies by half and now and then is tenfold, and some work for each request.
+    #[derive(Clone, Copy, Debug)]
+    struct Queue {
+        sync_ns: u64,
+        work_ns: u64,
+        batch: usize,
+        travel_ns: u64,
+    }
+
+    impl Queue {
+        fn grows(self, rate: u64, mut seed: u64) -> bool {
+            let mut below = |bound: u64| {
+                seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                (seed >> 24) % bound.max(1)
+            };
+            let idle = Duration::from_nanos(self.sync_ns + self.work_ns + self.travel_ns);
+            let ends = (Duration::from_secs(2) + trial_time(idle)).as_nanos() as u64;
+            let mut arrivals = Arrivals::new((rate, rate), Time::ZERO);
+            let due = std::iter::repeat_with(|| arrivals.next(&mut below).0);
+            let due = Vec::from_iter(due.take_while(|at| *at < ends));
+            let (mut requests, mut free) = (Vec::new(), 0);
+            while let waiting @ [first, ..] = &due[requests.len()..] {
+                free = free.max(*first);
+                let count = waiting.partition_point(|at| *at <= free).min(self.batch);
+                let tail = if below(200) == 0 { 10 } else { 1 };
+                free +=
+                    tail * (self.sync_ns / 2 + below(self.sync_ns)) + count as u64 * self.work_ns;
+                requests.extend(waiting[..count].iter().map(|at| (*at, free + self.travel_ns)));
+            }
+            backlog_grows(&requests, 0..ends)
+        }
+
+        fn search(self, rates: RangeInclusive<u64>, guess: u64) -> Saturation {
+            search(rates, guess, |rate| Ok::<_, ()>(self.grows(rate, guess))).unwrap()
+        }
+    }
+
+    #[test]
+    fn the_capacity_of_a_queue_is_found_from_any_guess() {
+        let single = Queue { sync_ns: 0, work_ns: MS, batch: 1, travel_ns: 0 };
+        for (queue, capacity) in [
+            (single, 1_000),
+            (Queue { travel_ns: 200 * MS, ..single }, 1_000),
+            (Queue { work_ns: 25 * MS, ..single }, 40),
+            (Queue { sync_ns: 5 * MS, work_ns: 0, batch: 10, ..single }, 1_914),
+            (Queue { sync_ns: 5 * MS, batch: usize::MAX, ..single }, 1_000),
+        ] {
+            for guess in [0, 30, 700, 1_000, 2_500, 5_000] {
+                let found = queue.search(10..=5_000, guess);
+                let Saturation::Between(holds, grows) = found else {
+                    panic!("{queue:?}: {found:?}")
+                };
+                assert!(
+                    holds * 100 <= capacity * 105 && capacity * 97 <= grows * 100,
+                    "{queue:?}: {found:?}"
+                );
+                assert!(grows * 100 <= holds * 115, "{found:?}");
+            }
+            assert_eq!(queue.search(2 * capacity..=5_000, 5_000), Saturation::Below(2 * capacity));
+        }
+    }
+
+    #[test]
+    fn queues_without_a_limit_never_saturate() {
+        for number in 0..400 {
+            let sync_ns = [1, 20, 100, 400][number % 4] * MS;
+            let travel_ns = [0, 2, 60, 300, 900][number % 5] * MS;
+            let most = [5, 50, 200][number % 3];
+            let queue = Queue { sync_ns, work_ns: 0, batch: usize::MAX, travel_ns };
+            assert_eq!(queue.search(1..=most, number as u64), Saturation::Above(most), "{queue:?}");
+        }
+    }
+}

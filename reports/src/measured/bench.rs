@@ -150,6 +150,9 @@ fn estimate_cells(figure: &Figure, estimate: &Estimate) -> [String; 2] {
         0.0 if figure.key == SATURATION => "below the ramp".to_owned(),
         _ => show(figure.unit, value),
     };
+    if estimate.interval.0 == estimate.interval.1 && !estimate.is_confident {
+        return [show(estimate.median), String::new()];
+    }
     let reach = interval(estimate, &show);
     [show(estimate.median), if estimate.is_confident { reach } else { format!("({reach})") }]
 }

@@ -120,7 +120,7 @@ pub(super) fn saturation(subject: &Subject) -> Vec<String> {
         };
         let zone = run.leader_zone.iter().map(|zone| format!("the leader in zone {zone}"));
         let which = and(Vec::from_iter([format!("Seed {}", run.seed)].into_iter().chain(zone)));
-        Some(format!("{which}: {found}. {}", bottleneck(run)))
+        Some(format!("{which}: {found}.\n  {}", bottleneck(run)))
     };
     let mut sentences = Vec::from_iter(subject.runs.iter().filter_map(of_ramp));
     if sentences.is_empty() {
@@ -134,12 +134,14 @@ fn bottleneck(run: &Run) -> String {
         return "Which resource saturates is known only in a simulation.".to_owned();
     };
     saturated(all).unwrap_or_else(|| {
-        let busiest = all.get(..1).map(|first| format!(" The busiest is {}.", listed(first)));
+        let busiest =
+            all.get(..1).map(|first| format!(" The busiest resource is {}.", listed(first)));
         let limit = match &run.usual_error {
-            Some(error) => format!("requests fail with `{error}`"),
-            None => "the limit is within the server, which syncs and applies one batch at a time"
-                .to_owned(),
+            Some(error) => format!("Requests fail with `{error}`."),
+            None => {
+                "The limit is the server's pipeline, whose stages wait for each other.".to_owned()
+            }
         };
-        format!("No hardware is saturated: {limit}.{}", busiest.unwrap_or_default())
+        limit + &busiest.unwrap_or_default()
     })
 }

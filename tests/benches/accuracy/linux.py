@@ -9,6 +9,7 @@ machine with two cores that does nothing else.
 """
 
 import csv
+import itertools
 import json
 import math
 import re
@@ -70,11 +71,10 @@ def simulate(config, path, seed):
     hosts = [*config.names(), "clients"]
     hardware = [output(DETSIM, "bench", "disk", FOLDER / "disk.json")]
     hardware += [f"processor all cores={config.cores}"]
-    hardware += [
-        f"link {hosts[one]} | {hosts[other]} latency={500 * config.rtt(one, other)}us usual"
-        for other in range(len(hosts))
-        for one in range(other)
-    ]
+    relay_us = int((FOLDER / "relay-us").read_text())
+    for one, other in itertools.combinations(range(len(hosts)), 2):
+        latency_us = 500 * config.rtt(one, other) + relay_us
+        hardware.append(f"link {hosts[one]} | {hosts[other]} latency={latency_us}us usual")
     leader = ["expect all ready within=1m", "move-leader n1; expect any", "expect leader in n1"]
     statements = {"cut": "cut {} | rest", "heal": "heal", "kill": "kill {}", "start": "start {}"}
     faults = [f"at {at}s " + statements[what].format(who) for at, what, who in config.faults]
@@ -210,6 +210,9 @@ def main():
     if not (FOLDER / "disk.json").exists():
         job = "--name=wal --rw=write --bs=2300 --size=22m --fdatasync=1 --output-format=json"
         (FOLDER / "disk.json").write_text(output("fio", f"--directory={FOLDER}", *job.split()))
+        # The relay wakes a little late. The sandbox is told the round trip that `ping` shows.
+        with Network([[0.002] * 2] * 2) as network:
+            (FOLDER / "relay-us").write_text(f"{1e6 * (network.ping(0, 1) / 2 - 0.002):.0f}")
     print("| configuration | figure | Linux (range) | sandbox (range) | ratio |")
     print("|---|---|--:|--:|--:|")
     names = sys.argv[5:]

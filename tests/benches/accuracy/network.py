@@ -12,6 +12,8 @@ import itertools
 import multiprocessing
 import os
 import select
+import socket
+import statistics
 import struct
 import subprocess
 import time
@@ -75,6 +77,16 @@ class Network:
     def set_cut(self, one, other, is_cut):
         """Begins or ceases to drop the packets between two hosts."""
         self.is_cut[one][other] = self.is_cut[other][one] = is_cut
+
+    def ping(self, one, other):
+        """The median round trip in seconds, until the other kernel refuses a connection."""
+        times = []
+        for _ in range(200):
+            with self.on(one), socket.socket() as probe:
+                begun = time.monotonic()
+                probe.connect_ex((address(other), 1))
+                times.append(time.monotonic() - begun)
+        return statistics.median(times)
 
     def _add(self, host, congestion_control):
         checked(LIBC.unshare(CLONE_NEWNET))

@@ -294,23 +294,34 @@ impl Caller {
 
     /// Sends as much as flow control allows, oldest request first.
     fn flush(&mut self) {
-        self.sending.retain(|id| {
-            let Some(request) = self.requests.get_mut(id) else { return false };
-            while !request.unsent.is_empty() || request.is_ending {
-                let window = request.window.min(self.window).max(0) as usize;
-                let length = request.unsent.len().min(window).min(PAYLOAD_MAX);
-                if length == 0 && !request.unsent.is_empty() {
-                    return true;
-                }
-                let part = request.unsent.split_to(length);
-                let ends = request.unsent.is_empty() && std::mem::take(&mut request.is_ending);
-                let spare = window - length;
-                let padding = self.framer.data(&mut self.output, *id, (&part, ends), spare);
-                assert!(padding <= spare, "data fits both windows");
-                request.window -= (length + padding) as i64;
-                self.window -= (length + padding) as i64;
+        let mut next = 0;
+        while let Some(&id) = self.sending.range(next..).next() {
+            if self.flush_request(id) {
+                self.sending.remove(&id);
+            } else if self.window <= 0 {
+                return;
             }
-            false
-        });
+            next = id + 1;
+        }
+    }
+
+    /// Returns whether the request has nothing left to send.
+    fn flush_request(&mut self, id: u32) -> bool {
+        let Some(request) = self.requests.get_mut(&id) else { return true };
+        while !request.unsent.is_empty() || request.is_ending {
+            let window = request.window.min(self.window).max(0) as usize;
+            let length = request.unsent.len().min(window).min(PAYLOAD_MAX);
+            if length == 0 && !request.unsent.is_empty() {
+                return false;
+            }
+            let part = request.unsent.split_to(length);
+            let ends = request.unsent.is_empty() && std::mem::take(&mut request.is_ending);
+            let spare = window - length;
+            let padding = self.framer.data(&mut self.output, id, (&part, ends), spare);
+            assert!(padding <= spare, "data fits both windows");
+            request.window -= (length + padding) as i64;
+            self.window -= (length + padding) as i64;
+        }
+        true
     }
 }

@@ -9,7 +9,8 @@ fn bench(workdir: &Workdir, options: &str) -> Measured {
 #[test]
 fn a_closed_loop_is_as_fast_as_its_round_trips_and_syncs_allow() {
     let workdir = Workdir::new("closed-loop");
-    let cluster = "--zones a=3 --local-rtt 2ms --rtt a-z=20ms --client-zone z --sync 3ms --seeds 1..1";
+    let cluster =
+        "--zones a=3 --local-rtt 2ms --rtt a-z=20ms --client-zone z --sync 3ms --seeds 1..1";
     bench(&workdir, &format!("{cluster} --clients 1 --via leader"))
         .says(0, "A closed loop hides stalls")
         .has("put.mean_ns", 24.5e6..26e6)
@@ -30,7 +31,8 @@ fn each_connection_has_a_window_of_its_own() {
     // Five values fit into five initial windows, but need three round trips of one.
     let load = "bench --zones a=1 --rtt a-z=100ms --client-zone z --clients 5 --value-size 12KB \
                 --reads 0% --warm-up 0s --time 600ms --seeds 1..1 --connections";
-    let served = [1, 5].map(|count| Measured::of(&workdir, &format!("{load} {count}"), "").all("put.count")[0]);
+    let served = [1, 5]
+        .map(|count| Measured::of(&workdir, &format!("{load} {count}"), "").all("put.count")[0]);
     assert!(served[0] < served[1], "{served:?}");
 }
 
@@ -55,7 +57,9 @@ fn a_ramp_finds_the_capacity_of_a_link_and_names_it() {
         );
         Measured::of(&workdir, "bench it", &scenario)
     };
-    ramp("40/s..200/s").says(0, "saturates the network bandwidth from n").has("saturation_per_s", 98.0..120.0);
+    ramp("40/s..200/s")
+        .says(0, "saturates the network bandwidth from n")
+        .has("saturation_per_s", 98.0..120.0);
     ramp("40/s..80/s").says(0, "above the ramp");
     ramp("130/s..140/s").says(0, "below the ramp");
 }
@@ -80,6 +84,11 @@ fn a_hundred_ramps_that_cannot_saturate_have_no_saturation_point() {
 fn only_blk_throttle_stalls_a_disk_that_is_at_its_limit() {
     let workdir = Workdir::new("throttle");
     let load = "--zones a=1 --sync 1ms --iops 600 --load 500/s --seeds 1..1";
-    bench(&workdir, load).says(0, "like cloud volumes").says(0, "disk IOPS of n1").has("put.p50_ns", 4e6..12e6);
-    bench(&workdir, &format!("{load} --throttle blk-throttle")).says(0, "3 requests").has("put.p50_ns", 15e6..90e6);
+    bench(&workdir, load)
+        .says(0, "like cloud volumes")
+        .says(0, "disk IOPS of n1")
+        .has("put.p50_ns", 4e6..12e6);
+    bench(&workdir, &format!("{load} --throttle blk-throttle"))
+        .says(0, "3 requests")
+        .has("put.p50_ns", 15e6..90e6);
 }

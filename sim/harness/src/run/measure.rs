@@ -181,7 +181,8 @@ fn parts(usage: &[Usage; 2], samples: &[Sample<'_>], period: &Range<Time>) -> Op
     let (middle, reach) = (writes.len().checked_sub(1)? / 2, writes.len() / 20);
     let vias = Vec::from_iter(writes[middle - reach..=middle + reach].iter().map(|write| write.1));
     let median = Some(writes[middle].0).filter(|median| *median != NEVER)?;
-    resources::split(usage, median, &vias, of(RequestClass::All).count() as u64)
+    let served = samples.iter().filter(|sample| period.contains(&sample.operation.completed));
+    resources::split(usage, median, &vias, served.count() as u64)
 }
 
 /// The requests of a load that has ended, from `warm_up` before its measured period.

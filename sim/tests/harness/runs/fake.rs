@@ -324,6 +324,10 @@ impl Clients for FakeWorld {
 }
 
 impl Simulation for FakeWorld {
+    fn usage(&self) -> Vec<detsim_record::HostUsage> {
+        Vec::new()
+    }
+
     fn trace_hash(&self) -> u64 {
         self.trace.join("\n").bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    AuthCall, Call, Command, Committed, History, Internals, OpId, Operation, Release, Restored,
-    ServerProcess,
+    AuthCall, Blob, Call, Command, Committed, History, Internals, OpId, Operation, Release,
+    Restored, ServerProcess,
 };
 
 use super::agreement::disagreement;
@@ -43,7 +43,7 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
             replay: Replay::new(history, internals),
             model: Model::new(&history.settings),
             is_guarded: uses_authentication(history),
-            free: Vec::new(),
+            free: BTreeMap::new(),
         };
         matching.inherit(history, &owners, &internals.committed, generation);
         let is_candidate = |it: &&Operation| {
@@ -55,9 +55,9 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
         };
         let mut coming = history.operations.iter().filter(is_candidate).peekable();
         for entry in &mut log {
-            matching
-                .free
-                .extend(std::iter::from_fn(|| coming.next_if(|it| it.invoked <= entry.at)));
+            while let Some(invoked) = coming.next_if(|it| it.invoked <= entry.at) {
+                matching.free.entry(bucket(&invoked.call)).or_default().push(invoked);
+            }
             entry.op = matching.apply(entry).or(entry.op);
         }
         log.iter_mut().filter(|it| it.op.is_none()).for_each(|it| matching.settle(it));
@@ -127,14 +127,19 @@ fn is_logged(call: &Call) -> bool {
         || matches!(call, Call::Auth(it) if !it.is_read())
 }
 
+/// What equal requests have in common. A saturated cluster has thousands of puts in flight.
+fn bucket(call: &Call) -> Option<Blob> {
+    if let Call::Put(put) = call { Some(put.value.clone()) } else { None }
+}
+
 /// One cluster's log, partly applied.
 struct Matching<'a> {
     replay: Replay<'a>,
     model: Model,
     /// Entries may be denied permission.
     is_guarded: bool,
-    /// The operations that have been invoked and have no entry yet, by invocation.
-    free: Vec<&'a Operation>,
+    /// The operations that have been invoked and have no entry yet, by `bucket` and invocation.
+    free: BTreeMap<Option<Blob>, Vec<&'a Operation>>,
 }
 
 impl Matching<'_> {
@@ -169,7 +174,13 @@ impl Matching<'_> {
         };
         let result = self.replay.apply(&mut self.model, entry);
         let (Command::Client(call), None) = (&entry.command, entry.op) else { return None };
-        let equal = self.free.iter().enumerate().filter(|(_, it)| is_same_request(call, &it.call));
+        let bucket = bucket(call);
+        let equal = self
+            .free
+            .get(&bucket)?
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| is_same_request(call, &it.call));
         let rank = |(at, it): (usize, &&Operation)| {
             // A grant that leaves the ID to the server can still take an entry with any ID.
             let is_open = it.call != *call && !matches!(call, Call::Auth(_));
@@ -181,7 +192,11 @@ impl Matching<'_> {
             ))
         };
         let (.., at) = equal.filter_map(rank).min()?;
-        let operation = self.free.remove(at);
+        let free = self.free.get_mut(&bucket)?;
+        let operation = free.remove(at);
+        if free.is_empty() {
+            self.free.remove(&bucket);
+        }
         if completion(operation) == Completion::Failed {
             self.model.undo(mark);
         }
@@ -227,7 +242,8 @@ impl Matching<'_> {
                 && is_same_request(call, &it.call)
                 && (is_of_clients || matches!(completion(it), Completion::Answered(_)))
         };
-        entry.op = self.free.iter().rposition(may_own).map(|at| self.free.remove(at).id);
+        let free = self.free.entry(bucket(call)).or_default();
+        entry.op = free.iter().rposition(may_own).map(|at| free.remove(at).id);
         if let (&Call::LeaseRevoke { id }, None) = (call, entry.op) {
             entry.command = Command::LeaseExpired { id };
         }

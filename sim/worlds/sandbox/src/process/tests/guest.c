@@ -7,6 +7,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <netdb.h>
+#include <netinet/tcp.h>
 #include <poll.h>
 #include <pthread.h>
 #include <setjmp.h>
@@ -206,6 +207,21 @@ static void client(const char *name) {
     printf("%s, %s\n", buffer, waited > 900 ? "held back" : "at once");
 }
 
+// Waits for a peer that falls silent, with keepalive probes and this TCP_USER_TIMEOUT.
+static void probing(int user_timeout) {
+    int connection = socket(AF_INET, SOCK_STREAM, 0);
+    setsockopt(connection, SOL_SOCKET, SO_KEEPALIVE, &(int){1}, 4);
+    setsockopt(connection, SOL_TCP, TCP_KEEPIDLE, &(int){3}, 4);
+    struct sockaddr_in to = {AF_INET, htons(80), {htonl(0x0a000001)}};
+    connect(connection, (void *)&to, sizeof to);
+    setsockopt(connection, SOL_TCP, TCP_KEEPINTVL, &(int){2}, 4);
+    setsockopt(connection, SOL_TCP, TCP_KEEPCNT, &(int){2}, 4);
+    setsockopt(connection, SOL_TCP, TCP_USER_TIMEOUT, &user_timeout, 4);
+    long began = millis(CLOCK_MONOTONIC);
+    while (read(connection, &to, 1) > 0) continue;
+    printf("%s after %ld s\n", strerror(errno), (millis(CLOCK_MONOTONIC) - began) / 1000);
+}
+
 static void features(void) {
     unsigned a, b, c, d;
     __cpuid(1, a, b, c, d);
@@ -237,6 +253,7 @@ int main(int count, char **arguments) {
     CASE("outside", outside());
     CASE("server", server());
     CASE("client", client(arguments[2]));
+    CASE("probing", probing(atoi(arguments[2])));
     CASE("features", features());
     CASE("core", core());
     CASE("library", ((void (*)(void))dlsym(dlopen("/guest.so", RTLD_NOW), "core"))());

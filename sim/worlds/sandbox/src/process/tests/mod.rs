@@ -208,6 +208,20 @@ fn etcds_own_tools_save_and_restore_a_backup_from_a_seed() {
 }
 
 #[test]
+fn keepalive_and_the_user_timeout_end_a_connection_to_a_silent_peer() {
+    need_sandbox!();
+    for (user_timeout_ms, seconds) in [(0, 7), (10_000, 11)] {
+        let mut hosts = Hosts::new(1);
+        let server = hosts.start("server");
+        hosts.pass(SECOND / 10);
+        let client = hosts.start(&format!("probing {user_timeout_ms}"));
+        hosts.pass(SECOND / 10);
+        hosts.kernel.power_off(server);
+        assert_eq!(hosts.output(client), format!("Connection timed out after {seconds} s\n"));
+    }
+}
+
+#[test]
 fn patching_calls_does_not_change_a_run() {
     need_sandbox!();
     assert_eq!(race(3, &DYNAMIC, true), race(3, &DYNAMIC, false));

@@ -115,7 +115,7 @@ impl Comparison {
             let [[a, a_reach], [b, b_reach]] =
                 change.estimates.map(|it| estimate_cells(&change.figure, &it));
             let ratio =
-                Some(change.ratio()).filter(|it| it.is_finite() && change.is_worse().is_some());
+                Some(change.ratio()).filter(|it| it.is_normal() && change.is_worse().is_some());
             let ratio = ratio.map_or_else(String::new, |it| format!("{it:.2}"));
             let class = change
                 .is_worse()
@@ -218,7 +218,9 @@ pub(super) fn requests(subject: &Subject) -> Table {
     if let Some(error) = subject.runs.iter().find_map(|it| it.usual_error.as_ref()) {
         table.note(format!("The most frequent error: {error}"));
     }
-    if let Some((offered, achieved)) = subject.shortfall() {
+    if let Some((offered, achieved)) = subject.shortfall()
+        && subject.runs.iter().all(|run| run.ramp.is_empty())
+    {
         table.note(format!("The cluster did not keep up: it served {achieved:.0} of {offered:.0} requests per second."));
     }
     table
@@ -237,7 +239,11 @@ fn longest_outage(runs: &[f64]) -> String {
 /// The medians of the runs.
 pub(super) fn medians(subject: &Subject) -> Table {
     let runs = counted(subject.runs.len(), "runs");
-    let reach = if subject.runs.len() < 6 { "(range)" } else { "95% interval" };
+    let reach = match subject.runs.len() {
+        ..2 => "",
+        2..6 => "(range)",
+        _ => "95% interval",
+    };
     let mut table = Table::new([
         Column::text(format!("of {runs}")),
         Column::number("median"),
@@ -359,7 +365,7 @@ impl Report {
                 .chain(medians)
                 .chain([causes::zones(subject), causes::parts(subject)]);
             let tables = Vec::from_iter(tables.filter(|it| !it.is_empty()).map(|it| it.text()));
-            let sentences = lines([causes::saturation(subject), alerts(subject)].concat());
+            let sentences = lines([causes::conclusions(subject), alerts(subject)].concat());
             format!("{}\n\n{}{sentences}", subject.title(), tables.join("\n"))
         };
         let of_comparison = |it: &Comparison| {

@@ -11,17 +11,8 @@ use detsim_record::words::and;
 use super::show;
 use crate::render::table::{Cell, Column, Table};
 
-/// Zones whose medians differ by less than this factor are equally good.
+/// Zones whose means differ by less than this factor are equally good.
 const ALIKE: f64 = 1.1;
-
-/// The runs of a subject by the zone of their leader, which is empty if that was not placed.
-fn by_zone(subject: &Subject) -> BTreeMap<&str, Subject> {
-    let mut zones = BTreeMap::<&str, Subject>::new();
-    for run in &subject.runs {
-        zones.entry(run.leader_zone.as_deref().unwrap_or("")).or_default().runs.push(run.clone());
-    }
-    zones
-}
 
 /// The medians for each zone of the leader, if there are several.
 pub(super) fn zones(subject: &Subject) -> Table {
@@ -37,7 +28,7 @@ pub(super) fn zones(subject: &Subject) -> Table {
     let columns = figures.iter().map(|(_, name, _)| Column::number(*name));
     let mut table =
         Table::new([Column::text("leader in"), Column::number("runs")].into_iter().chain(columns));
-    let zones = by_zone(subject);
+    let zones = subject.by_zone();
     if zones.len() < 2 {
         return table;
     }
@@ -48,32 +39,8 @@ pub(super) fn zones(subject: &Subject) -> Table {
         let cells = [format!("zone {zone}"), own.runs.len().to_string()].into_iter().chain(medians);
         table.row(Vec::from_iter(cells.map(Cell::from)));
     }
-    if let Some(advice) = advice(&zones, "write").or_else(|| advice(&zones, "get")) {
-        table.note(advice);
-    }
-    table
-}
 
-/// Where the leader should be for a kind of request; `None` if there was no such request.
-fn advice(zones: &BTreeMap<&str, Subject>, kind: &str) -> Option<String> {
-    let medians = zones
-        .iter()
-        .map(|(zone, own)| Some((own.estimate(&format!("{kind}.p50_ns"))?.median, *zone)));
-    let medians: Vec<(f64, &str)> = medians.collect::<Option<_>>()?;
-    let best = medians.iter().map(|(median, _)| *median).reduce(f64::min)?;
-    let &(worst, avoided) = medians.iter().max_by(|one, other| one.0.total_cmp(&other.0))?;
-    let good = Vec::from_iter(
-        medians.iter().filter(|(median, _)| *median <= ALIKE * best).map(|zone| zone.1),
-    );
-    if good.len() == medians.len() {
-        return Some(format!("The leader's zone changes the median {kind} by less than a tenth."));
-    }
-    let [best, worst] = [best, worst].map(|median| show(Unit::Time, median));
-    Some(format!(
-        "Keep the leader in zone {}, with `etcdctl move-leader`: the median {kind} takes {best} \
-         there, and {worst} in zone {avoided}.",
-        good.join(" or ")
-    ))
+    table
 }
 
 /// The parts of the median write, from the median run of each zone of the leader.
@@ -86,7 +53,7 @@ pub(super) fn parts(subject: &Subject) -> Table {
             .map(|part| *run.figures.get(&format!("write.{part}_ns"))?)
             .collect::<Option<Vec<f64>>>()
     };
-    for (zone, own) in by_zone(subject) {
+    for (zone, own) in subject.by_zone() {
         let steady = own.runs.iter().filter(|run| run.ramp.is_empty() && run.marks.is_empty());
         let mut runs = Vec::from_iter(steady.filter_map(of_run));
         runs.sort_by_key(|parts| parts.iter().sum::<f64>() as u64);
@@ -101,8 +68,15 @@ pub(super) fn parts(subject: &Subject) -> Table {
     table
 }
 
+/// What the figures come to: where the leader should be, and what saturates.
+pub(super) fn conclusions(subject: &Subject) -> Vec<String> {
+    let zones = subject.by_zone();
+    let advice = advice(&zones, "write").or_else(|| advice(&zones, "get"));
+    advice.filter(|_| zones.len() > 1).into_iter().chain(saturation(subject)).collect()
+}
+
 /// Sentences on the saturation point of each run, or else on a resource that the load saturates.
-pub(super) fn saturation(subject: &Subject) -> Vec<String> {
+fn saturation(subject: &Subject) -> Vec<String> {
     let of_ramp = |run: &Run| {
         let found = match run.saturation? {
             Saturation::Above(rate) => {
@@ -144,4 +118,26 @@ fn bottleneck(run: &Run) -> String {
         };
         limit + &busiest.unwrap_or_default()
     })
+}
+
+/// Where the leader should be for a kind of request; `None` if there was no such request.
+/// Latencies have a peak for each zone, between which a median would jump.
+fn advice(zones: &BTreeMap<&str, Subject>, kind: &str) -> Option<String> {
+    let means = zones
+        .iter()
+        .map(|(zone, own)| Some((own.estimate(&format!("{kind}.mean_ns"))?.median, *zone)));
+    let means: Vec<(f64, &str)> = means.collect::<Option<_>>()?;
+    let best = means.iter().map(|(mean, _)| *mean).reduce(f64::min)?;
+    let &(worst, avoided) = means.iter().max_by(|one, other| one.0.total_cmp(&other.0))?;
+    let good =
+        Vec::from_iter(means.iter().filter(|(mean, _)| *mean <= ALIKE * best).map(|zone| zone.1));
+    if good.len() == means.len() {
+        return Some(format!("The mean {kind} differs by less than a tenth among these zones."));
+    }
+    let [best, worst] = [best, worst].map(|mean| show(Unit::Time, mean));
+    Some(format!(
+        "Keep the leader in zone {}, with `etcdctl move-leader`: the mean {kind} takes {best} \
+         there, and {worst} in zone {avoided}.",
+        good.join(" or ")
+    ))
 }

@@ -19,7 +19,7 @@ fn summary(subject: &Subject) -> Markup {
         section.summary {
             h2 { (subject.title()) }
             @for table in tables.iter().filter(|it| !it.is_empty()) { (table) }
-            @for sentence in causes::saturation(subject) { p.advice { (sentence) } }
+            @for sentence in causes::conclusions(subject) { p.advice { (sentence) } }
             @for sentence in alerts(subject) { p { (sentence) } }
         }
     }

@@ -250,6 +250,19 @@ impl Subject {
         self.runs.insert(self.runs.partition_point(|it| it.seed < run.seed), run);
     }
 
+    /// Its runs by the zone of their leader, which is empty if that was not placed.
+    pub fn by_zone(&self) -> BTreeMap<&str, Subject> {
+        let mut zones = BTreeMap::<&str, Subject>::new();
+        for run in &self.runs {
+            zones
+                .entry(run.leader_zone.as_deref().unwrap_or(""))
+                .or_default()
+                .runs
+                .push(run.clone());
+        }
+        zones
+    }
+
     /// A figure of each run that has it.
     pub fn samples(&self, key: &str) -> Vec<f64> {
         let samples = self.runs.iter().filter_map(|run| run.figures.get(key));
@@ -304,11 +317,31 @@ pub fn compare(a: &Subject, b: &Subject) -> Vec<Change> {
         !a.is_empty() && !b.is_empty() && a.iter().chain(b).any(|it| *it != 0.0)
     };
     let samples: Vec<_> = samples.filter(is_telling).collect();
+    let aligned = Vec::from_iter(samples.iter().map(|(figure, ..)| aligned([a, b], figure.key)));
     let differences =
-        statistics::compare(&Vec::from_iter(samples.iter().map(|it| (&*it.1, &*it.2))));
+        statistics::compare(&Vec::from_iter(aligned.iter().map(|[a, b]| (&a[..], &b[..]))));
     let change = |((figure, a, b), difference): (&(Figure, Vec<f64>, Vec<f64>), Difference)| {
         let estimates = [a, b].map(|it| Estimate::of(it).expect("there are samples"));
         Change { figure: *figure, estimates, difference }
     };
     samples.iter().zip(differences).map(change).collect()
+}
+
+/// The samples of a figure, each divided by the median of both subjects for its leader's zone. The
+/// zones would otherwise hide a difference (Hodges and Lehmann, 1962: aligned ranks).
+fn aligned(subjects: [&Subject; 2], key: &str) -> [Vec<f64>; 2] {
+    let [a, b] = subjects.map(Subject::by_zone);
+    if !a.keys().eq(b.keys()) {
+        return subjects.map(|subject| subject.samples(key));
+    }
+    let mut all = [Vec::new(), Vec::new()];
+    for (a, b) in a.values().zip(b.values()) {
+        let own = [a.samples(key), b.samples(key)];
+        let median = Estimate::of(&own.concat()).map(|both| both.median);
+        let unit = median.filter(|median| median.is_normal()).unwrap_or(1.0);
+        for (all, own) in all.iter_mut().zip(own) {
+            all.extend(own.iter().map(|sample| sample / unit));
+        }
+    }
+    all
 }

@@ -71,7 +71,8 @@ pub const PARTS: [&str; 4] = ["network", "disk", "computing", "waiting"];
 ///
 /// The network's part is the round trips from the client to its member, from there to the leader,
 /// and from there to the last voter of the quickest quorum. The disk's part is one sync of that
-/// voter. Computing is the CPU time that these members spent for each request. Waiting is the rest.
+/// voter or the leader, whichever is slower. Computing is the CPU time that these two spent for
+/// each request. Waiting is the rest.
 ///
 /// `None` unless both readings have the same leader.
 pub fn split(
@@ -94,8 +95,9 @@ pub fn split(
         to_leader.sum::<u64>().checked_div(vias.len() as u64)? + round_trip(leader, decides);
     let cpu_ns = |host: usize| hosts[host].cpu_ns.saturating_sub(first.hosts[host].cpu_ns);
     let computing = cpu_ns(leader) + if decides == leader { 0 } else { cpu_ns(decides) };
+    let disk = hosts[decides].sync_ns.max(hosts[leader].sync_ns);
     let mut left = median_ns;
-    Some([network, hosts[decides].sync_ns, computing.checked_div(served)?, median_ns].map(|part| {
+    Some([network, disk, computing.checked_div(served)?, median_ns].map(|part| {
         let part = part.min(left);
         left -= part;
         part

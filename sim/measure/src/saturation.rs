@@ -19,9 +19,36 @@ pub fn trial_time(latency: Duration) -> Duration {
     latency.saturating_mul(60).clamp(Duration::from_secs(3), Duration::from_secs(300))
 }
 
-/// Whether the backlog of a constant load keeps growing during its period. `requests` has the times
-/// at which each was due and served, in nanoseconds. One that failed is never served.
-pub fn backlog_grows(requests: &[(u64, u64)], period: Range<u64>) -> bool {
+/// What the backlog of a constant load did.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Backlog {
+    /// It did not keep growing.
+    Steady,
+    /// It kept growing, but so slowly that it may yet level off.
+    Rising,
+    /// It grew to a fifth of all requests.
+    Runaway,
+}
+
+/// Whether the backlog of a constant load keeps growing. `trial` runs the load for a time.
+///
+/// # Errors
+///
+/// Those of `trial`.
+pub fn keeps_growing<E>(
+    time: Duration,
+    mut trial: impl FnMut(Duration) -> Result<Backlog, E>,
+) -> Result<bool, E> {
+    // Near its capacity, a server that batches takes long to settle.
+    Ok(match trial(time)? {
+        Backlog::Rising => trial(4 * time)?,
+        clear => clear,
+    } != Backlog::Steady)
+}
+
+/// The backlog of a constant load during its period. `requests` has the times at which each was due
+/// and served, in nanoseconds. One that failed is never served.
+pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
     let step = ((period.end - period.start) / (PARTS * COUNTS) as u64).max(1);
     let mut backlog = [0.0; PARTS * COUNTS];
     for (at, change) in requests.iter().flat_map(|&(due, served)| [(due, 1.0), (served, -1.0)]) {
@@ -38,7 +65,11 @@ pub fn backlog_grows(requests: &[(u64, u64)], period: Range<u64>) -> bool {
     let per_part = requests.len() as f64 / PARTS as f64;
     let is_steady_rise = means.is_sorted_by(|one, next| one + (per_part / 100.0).max(0.5) < *next);
     // Far beyond saturation, answers come in a few large batches, and the rise is not steady.
-    least_at_end > means[0] && (is_steady_rise || least_at_end > per_part)
+    match least_at_end > means[0] {
+        true if least_at_end > per_part => Backlog::Runaway,
+        true if is_steady_rise => Backlog::Rising,
+        _ => Backlog::Steady,
+    }
 }
 
 /// The rate near which a ramp stopped keeping up, or else its highest.
@@ -89,7 +120,8 @@ pub fn search<E>(
             (None, _) if rate == least => return Ok(Saturation::Below(least)),
             (None, _) => down(rate, stride).max(least),
         };
-        stride *= stride * 0.99;
+        // Just less than the square, so that bisection ends within the precision despite rounding.
+        stride = 0.99 * stride.powi(2);
     }
 }
 
@@ -113,13 +145,12 @@ mod tests {
     }
 
     impl Queue {
-        fn grows(self, rate: u64, mut seed: u64) -> bool {
+        fn trial(self, rate: u64, time: Duration, mut seed: u64) -> Backlog {
             let mut below = |bound: u64| {
                 seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 (seed >> 24) % bound.max(1)
             };
-            let idle = Duration::from_nanos(self.sync_ns + self.work_ns + self.travel_ns);
-            let ends = (Duration::from_secs(2) + trial_time(idle)).as_nanos() as u64;
+            let ends = (Duration::from_secs(2) + time).as_nanos() as u64;
             let mut arrivals = Arrivals::new((rate, rate), Time::ZERO);
             let due = std::iter::repeat_with(|| arrivals.next(&mut below).0);
             let due = Vec::from_iter(due.take_while(|at| *at < ends));
@@ -132,11 +163,15 @@ mod tests {
                     tail * (self.sync_ns / 2 + below(self.sync_ns)) + count as u64 * self.work_ns;
                 requests.extend(waiting[..count].iter().map(|at| (*at, free + self.travel_ns)));
             }
-            backlog_grows(&requests, 0..ends)
+            backlog(&requests, 0..ends)
         }
 
         fn search(self, rates: RangeInclusive<u64>, guess: u64) -> Saturation {
-            search(rates, guess, |rate| Ok::<_, ()>(self.grows(rate, guess))).unwrap()
+            let idle = Duration::from_nanos(self.sync_ns + self.work_ns + self.travel_ns);
+            let grows = |rate| {
+                keeps_growing(trial_time(idle), |time| Ok::<_, ()>(self.trial(rate, time, guess)))
+            };
+            search(rates, guess, grows).unwrap()
         }
     }
 

@@ -265,5 +265,5 @@ fn seeds_draw_what_they_drew() {
     };
     let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);
     let short = digest(&SHORT, [Capability::Internals, Capability::MessageClasses]);
-    assert_eq!([long, short], [2_262_705_351, 4_186_450_490]);
+    assert_eq!([long, short], [761_475_080, 3_468_209_829]);
 }

@@ -39,8 +39,88 @@ class Configuration:
         return self.faults[-1][0] - self.faults[0][0]
 
 
+def apart(rtt):
+    return {"ab": rtt, "ac": rtt, "bc": rtt}
+
+
 CONFIGURATIONS = [
-    Configuration("t1", "aaa", ["rate=100/s"], BOTH, seconds=3),
-    Configuration("t2", "a", ["clients=1 reads=0% keys=1 size=8"], CLOSED_LOOP, seconds=2, benchmark=(1, "put --total=500")),
-    Configuration("t3", "aaa", ["rate=50/s via=n3"], ("get.outage_ns",), seconds=7, options="no-failover", faults=((1,"cut","n3"),(4,"heal","n3"))),
+    Configuration("one-region", "abc", ["rate=400/s"], BOTH, apart(4)),
+    Configuration("far-leader", "cab", ["rate=300/s"], BOTH, {"ab": 3, "ac": 24, "bc": 24}),
+    Configuration("five-members", "aabbc", ["rate=150/s"], BOTH, {"ab": 16, "ac": 70, "bc": 56}),
+    Configuration(
+        "far-clients",
+        "aaa",
+        ["rate=60/s size=48KB keys=20 via=n1"],
+        BOTH,
+        {"az": 40},
+        client_zone="z",
+    ),
+    Configuration("many-bytes", "abc", ["rate=50/s reads=0% size=128KB via=n1"], WRITES, apart(80)),
+    Configuration(
+        "rare-megabytes",
+        "abc",
+        ["rate=1/s reads=0% size=1MB via=n1"],
+        WRITES,
+        apart(50),
+        seconds=12,
+    ),
+    Configuration(
+        "leader-cut-off",
+        "abc",
+        ["rate=100/s"],
+        ("write.outage_ns",),
+        apart(20),
+        seconds=6,
+        options="client-timeout=1s",
+        faults=((1, "cut", "n1"),),
+    ),
+    Configuration(
+        "long-partition",
+        "abc",
+        ["rate=100/s reads=0% size=2KB via=n1", "rate=40/s reads=100% via=n3"],
+        ("get.outage_ns",),
+        apart(30),
+        seconds=37,
+        options="no-failover",
+        faults=((1, "cut", "n3"), (31, "heal", "n3")),
+    ),
+    Configuration(
+        "snapshot-catch-up",
+        "abc",
+        ["rate=60/s reads=0% size=64KB via=n1", "rate=40/s reads=100% key-size=20 via=n3"],
+        ("get.outage_ns",),
+        {"ab": 10, "ac": 100, "bc": 100},
+        seconds=22,
+        options="no-failover",
+        flags=("snapshot-count=100", "snapshot-catchup-entries=400"),
+        faults=((1, "kill", "n3"), (13, "start", "n3")),
+    ),
+    Configuration(
+        "benchmark-1-client",
+        "abc",
+        ["clients=1 reads=0% keys=1 key-size=8 size=256 via=n1"],
+        CLOSED_LOOP,
+        apart(6),
+        benchmark=(1, "put --val-size=256 --total=600"),
+    ),
+    Configuration(
+        "benchmark-100-clients",
+        "abc",
+        ["clients=100 reads=0% keys=10000 key-size=8 size=256"],
+        CLOSED_LOOP,
+        apart(20),
+        options="connections=10",
+        benchmark=(
+            3,
+            "--clients=100 --conns=10 put --val-size=256 --key-space-size=10000 --total=10000",
+        ),
+    ),
+    Configuration(
+        "saturation",
+        "a",
+        ["rate=1000/s..12000/s reads=0% size=4KB"],
+        ("saturation_per_s",),
+        seconds=3,
+        cores=1,
+    ),
 ]

@@ -36,7 +36,8 @@ pub struct DiskArgs {
     #[arg(long, value_name = "KIND", value_parser = throttling)]
     throttle: Option<Throttling>,
     /// How many of the IOPS the sync of a small write takes. Default: 2, or 3 with `blk-throttle`.
-    #[arg(long, value_name = "N", requires = "iops", value_parser = clap::value_parser!(u64).range(1..=100))]
+    #[arg(long, value_name = "N", requires = "iops",
+          value_parser = clap::value_parser!(u64).range(1..=100))]
     requests_per_sync: Option<u64>,
 }
 
@@ -68,6 +69,11 @@ impl DiskArgs {
         let bandwidth =
             if let Some(Value::Size(bytes)) = self.bandwidth { Some(bytes) } else { None };
         let DiskArgs { iops, throttle, requests_per_sync, .. } = *self;
+        if bandwidth == Some(0) {
+            return Err(Usage("--bandwidth: it must be more than 0".to_owned()));
+        } else if throttle.is_some() && iops.or(bandwidth).is_none() {
+            return Err(Usage("--throttle: it needs --iops or --bandwidth".to_owned()));
+        }
         Ok(DiskModel { sync, bandwidth, iops, throttle, requests_per_sync })
     }
 }

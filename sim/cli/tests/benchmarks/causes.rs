@@ -21,6 +21,9 @@ fn a_closed_loop_is_as_fast_as_its_round_trips_and_syncs_allow() {
     bench(&workdir, &format!("{cluster} --clients 4 --via follower"))
         .has("put.achieved_per_s", 110.0..152.0)
         .has("write.network_ns", 23.9e6..24.1e6);
+    bench(&workdir, "--zones a=1 --rtt a-z=400ms --client-zone z --clients 9 --seeds 1..1")
+        .says(0, "held")
+        .has("put.p50_ns", 400e6..410e6);
     bench(&workdir, "--via n4").says(2, "n1 to n3");
     bench(&workdir, "--rtt a-b=9ms --client-zone z").says(2, "`z` has no members");
 }
@@ -91,4 +94,41 @@ fn only_blk_throttle_stalls_a_disk_that_is_at_its_limit() {
     bench(&workdir, &format!("{load} --throttle blk-throttle"))
         .says(0, "3 requests")
         .has("put.p50_ns", 15e6..90e6);
+}
+
+#[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
+fn neither_reads_nor_faults_nor_earlier_loads_nor_a_quota_mislead_a_ramp() {
+    let workdir = Workdir::new("misled");
+    let of = |lines: &str| {
+        Measured::of(
+            &workdir,
+            "bench it",
+            &format!(
+                "cluster n1 n2 n3 / disk all bandwidth=1MB usual / start all / put a b / {lines} / run 3s"
+            ),
+        )
+    };
+    let heavy = "workload kv rate=10/s..100/s reads=0% size=10KB";
+    of(&format!("workload kv rate=1/s / run 30s / {heavy}"))
+        .says(0, "disk bandwidth")
+        .has("saturation_per_s", 36.0..55.0);
+    of("workload kv rate=1000/s..4000/s reads=98% serializable keys=1000000 size=10KB")
+        .has("saturation_per_s", 1_700.0..2_900.0);
+    let light = "workload kv rate=50/s..200/s";
+    of(&format!("at 500ms kill leader / {light}")).says(0, "above the ramp");
+    of(&format!("{light} / warm-up 1s / kill leader")).says(0, "above the ramp");
+    bench(&workdir, "--flag quota-backend-bytes=2000000 --value-size 2KB --load 50/s..1000/s")
+        .says(6, "unknown");
+}
+
+#[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
+fn the_zones_of_the_leader_hide_no_regression() {
+    let workdir = Workdir::new("aligned");
+    let zones = "--rtt a-b=2ms,a-c=40ms,b-c=40ms --load 50/s";
+    bench(&workdir, &format!("{zones} --sync 2ms --json --out then"));
+    let again = format!("{zones} --baseline then/figures.json --seeds 13..24");
+    bench(&workdir, &format!("{again} --sync 2ms")).says(0, "No difference shown.");
+    bench(&workdir, &format!("{again} --sync 3ms")).says(7, "regression");
 }

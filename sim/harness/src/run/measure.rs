@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use detsim_judge::model::Refusal;
+use detsim_measure::saturation::Backlog;
 use detsim_measure::{Interval, Latencies, Measurement, NEVER, Requests, resources, saturation};
 use detsim_record::{
     Awaited, Call, History, Operation, Outage, OutageSummary, Outcome, RequestClass, Time, Usage,
@@ -178,24 +179,25 @@ fn parts(usage: &[Usage; 2], samples: &[Sample<'_>], period: &Range<Time>) -> Op
         of(RequestClass::Write).map(|write| (write.latency, write.operation.member)),
     );
     writes.sort_unstable();
-    let (middle, reach) = (writes.len().checked_sub(1)? / 2, writes.len() / 20);
-    let vias = Vec::from_iter(writes[middle - reach..=middle + reach].iter().map(|write| write.1));
-    let median = Some(writes[middle].0).filter(|median| *median != NEVER)?;
+    let median =
+        Some(writes[writes.len().checked_sub(1)? / 2].0).filter(|median| *median != NEVER)?;
+    let near = writes.iter().filter(|write| write.0.abs_diff(median) <= median / 20);
+    let vias = Vec::from_iter(near.map(|write| write.1));
     let served = samples.iter().filter(|sample| period.contains(&sample.operation.completed));
     resources::split(usage, median, &vias, served.count() as u64)
 }
 
-/// The requests of a load that has ended, from `warm_up` before its measured period.
+/// The requests of a load that has ended, from `warm_up` before its ramp or its measured period.
 fn with_warm_up(history: &History, warm_up: Duration) -> (Vec<Sample<'_>>, Range<Time>) {
     let Range { start, end } = period(history, history.ended);
-    let period = start.before(warm_up)..end;
+    let period = history.load.ramp.map_or(start, |ramp| ramp.0).before(warm_up)..end;
     let mut samples = samples(history, history.ended);
     samples.retain(|sample| period.contains(&sample.due));
     (samples, period)
 }
 
-/// Whether the backlog of a constant load kept growing, from the beginning of its warm-up.
-pub fn backlog_grows(history: &History, warm_up: Duration) -> bool {
+/// The backlog of a constant load, from the beginning of its warm-up.
+pub fn backlog(history: &History, warm_up: Duration) -> Backlog {
     let (samples, period) = with_warm_up(history, warm_up);
     let times = |sample: &Sample<'_>| {
         (
@@ -203,10 +205,12 @@ pub fn backlog_grows(history: &History, warm_up: Duration) -> bool {
             sample.outcome.map_or(NEVER, |_| sample.due.0.saturating_add(sample.latency)),
         )
     };
-    saturation::backlog_grows(
-        &Vec::from_iter(samples.iter().map(times)),
-        period.start.0..period.end.0,
-    )
+    let of = |class| {
+        let own = samples.iter().filter(|sample| sample.is_in(class, &period));
+        saturation::backlog(&Vec::from_iter(own.map(times)), period.start.0..period.end.0)
+    };
+    // Many quick reads must not hide writes that queue up.
+    of(RequestClass::All).max(of(RequestClass::Write))
 }
 
 /// How long the first requests of a load took, before any backlog: the median of nine writes, or

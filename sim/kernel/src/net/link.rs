@@ -11,7 +11,7 @@ use crate::effects::{EffectCounts, FaultEffect};
 use crate::seed::{Draw, Stream, Streams};
 
 /// The least retransmission timeout, as in Linux.
-pub(super) const RETRANSMISSION_NS: u64 = 200_000_000;
+const RETRANSMISSION_NS: u64 = 200_000_000;
 
 /// Congestion control lets one connection fill the queue of a narrow link for about this long.
 const QUEUE_NS: u64 = 50_000_000;
@@ -177,7 +177,7 @@ pub struct LinkUsage {
     pub latency_ns: u64,
     /// For how long its bandwidth was in use, if that has a limit.
     pub sending_ns: u64,
-    /// For how long its connections have waited with the largest window that TCP allows.
+    /// The longest that one of its connections has waited in all with TCP's largest window.
     pub window_full_ns: u64,
 }
 

@@ -77,6 +77,6 @@ pub struct LinkUsage {
     pub latency_ns: u64,
     /// For how long its bandwidth was in use, if that has a limit.
     pub sending_ns: u64,
-    /// For how long its connections have waited with the largest window that TCP allows.
+    /// The longest that one of its connections has waited in all with TCP's largest window.
     pub window_full_ns: u64,
 }

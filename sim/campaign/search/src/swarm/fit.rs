@@ -7,7 +7,7 @@ use std::time::Duration;
 use detsim_harness::run::{Options, VOCABULARY, nemesis};
 use detsim_harness::workload::mixed::avoid::{ANCHOR, EMPTY_STORE};
 use detsim_judge::defects::{Defect, Workaround};
-use detsim_kernel::seed::Streams;
+use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::ast::{Action, Flag, Named, Operation, Request, Statement};
 use detsim_language::capability::Capability;
 use detsim_language::value::{Entry, Settings, Value, meant};
@@ -59,6 +59,13 @@ impl Swarm {
     pub(super) fn has_flag(&self, flag: &Flag) -> bool {
         let compacts = flag.name == "auto-compaction-retention" && flag.choices != ["0"];
         (self.takes)(flag) && (!compacts || self.shows_log())
+    }
+
+    /// Half of the seeds that send bytes over simulated TCP have a window that fills up.
+    pub(super) fn small_tcp_window(&self, streams: &Streams, has_bytes: bool) -> Option<Statement> {
+        let can_fill = self.has(Capability::VirtualTime) && (has_bytes || !self.has_option("wire"));
+        let is_drawn = can_fill && streams.stream("swarm/tcp-window").below(2) == 0;
+        is_drawn.then(|| super::option("tcp-window", Value::Size(64 << 10)))
     }
 
     /// All simulated worlds do.

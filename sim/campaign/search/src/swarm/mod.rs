@@ -53,8 +53,6 @@ const SPARE: usize = 2;
 /// The share of 10,000 seeds with `option production`, among those whose profile allows it. That
 /// makes a quarter of all seeds.
 const PRODUCTION_PER_10K: u32 = 2_700;
-/// Half of the seeds that send bytes have a TCP window that fills up.
-const SMALL_TCP_WINDOW: u64 = 64 << 10;
 /// Clients' stream flow-control windows in bytes, by weight.
 const WINDOWS: [(u64, u64); 3] = [(4, 64 << 10), (1, 1 << 20), (1, 4 << 20)];
 /// Options of clients whose links carry bytes, each with its share of 10,000 such seeds.
@@ -233,11 +231,7 @@ impl Swarm {
         let mut statements = vec![Statement::Seed(seed)];
         statements.extend(self.fit(Statement::Option(options(streams, &timing, self.scale))));
         statements.extend(self.fit(Statement::Option(build)));
-        let fills_windows = self.capabilities.has(Capability::VirtualTime)
-            && (has_bytes || !self.has_option("wire"));
-        if fills_windows && streams.stream("swarm/tcp-window").below(2) == 0 {
-            statements.push(option("tcp-window", Value::Size(SMALL_TCP_WINDOW)));
-        }
+        statements.extend(self.small_tcp_window(streams, has_bytes));
         let servers = self.server_options(streams, profile, &given);
         statements.extend(given.options.into_iter().chain(habits).chain(servers));
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();

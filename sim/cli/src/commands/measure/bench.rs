@@ -1,7 +1,6 @@
 //! `detsim bench`: runs scenarios or a load, and prints the latency, throughput and outages that
 //! their clients saw. Its subcommands benchmark real servers and the simulator itself.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -20,7 +19,7 @@ use detsim_campaign::paths::shown;
 use detsim_campaign::seeds::{self, Seeds};
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Campaign, Series, Usage};
-use detsim_record::{Call, History, Outcome, RunRecord, Verdict};
+use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench as report;
 use detsim_reports::measured::bench::{Comparison, Report};
 use detsim_reports::summary;
@@ -31,7 +30,7 @@ use super::load::{BenchLoadArgs, Placed};
 use super::ramp::Ramp;
 use super::{
     ExportArgs, Rendered, bench_process, cost, note_assumptions, note_interrupt, promtool, subject,
-    summary_of, variant, workers,
+    summary_of, usual_error, variant, workers,
 };
 use crate::args::disks::{read_syncs, usual_disks};
 use crate::args::{DemandArgs, EndpointArgs, WorkerArgs, WorldArgs, own_command, value};
@@ -301,19 +300,6 @@ fn stem(scenario: &str) -> String {
     load.unwrap_or_else(|| {
         Path::new(scenario).file_stem().unwrap_or_default().display().to_string()
     })
-}
-
-/// The error that clients got most often, if more than one in a hundred requests got it.
-fn usual_error(history: &History) -> Option<&str> {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for operation in history.operations.iter().filter(|it| !history.load.retried.contains(&it.id)) {
-        if let Some(Outcome::Fail(error) | Outcome::Unknown(error)) = &operation.outcome {
-            *counts.entry(error).or_default() +=
-                usize::from(!matches!(operation.call, Call::Http { .. }));
-        }
-    }
-    let usual = counts.into_iter().max_by_key(|it| it.1);
-    usual.filter(|it| 100 * it.1 > history.operations.len()).map(|it| it.0)
 }
 
 /// Saves a run that has failed, or the page of one that is to be shown. Returns that page.

@@ -73,7 +73,7 @@ pub struct LoadArgs {
     /// The size of a value. Default: 256, or 1KB for `check-perf-*`.
     #[arg(long, value_name = "SIZE", value_parser = value_size)]
     value_size: Option<Value>,
-    /// The size of a key. Default: 16, or 256 for `check-perf-*`.
+    /// The least size of a key. Default: 16, or 256 for `check-perf-*`.
     #[arg(long, value_name = "SIZE", value_parser = value_size)]
     key_size: Option<Value>,
     /// The number of keys. Default: 1000, or a new one for each put of `check-perf-*`.
@@ -89,13 +89,15 @@ pub struct LoadArgs {
 pub struct BenchLoadArgs {
     /// Instead of a rate, run a closed loop as etcd's `benchmark` does: so many clients each send
     /// their next request when the last is answered.
-    #[arg(long, value_name = "N", conflicts_with = "load", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(long, value_name = "N", conflicts_with = "load",
+          value_parser = clap::value_parser!(u32).range(1..=100_000))]
     clients: Option<u32>,
     /// The number of connections to each member. Default: 1.
-    #[arg(long, alias = "conns", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    #[arg(long, alias = "conns", value_name = "N",
+          value_parser = clap::value_parser!(u32).range(1..=1_000))]
     connections: Option<u32>,
-    /// Who gets the requests: `all` members in turn, the `leader`, a `follower`, or a member such as
-    /// `n2`. Members are numbered in the order of `--zones`. Default: all.
+    /// Who gets the requests: `all` members in turn, the `leader`, a `follower`, or a member such
+    /// as `n2`. Members are numbered in the order of `--zones`. Default: all.
     #[arg(long, value_name = "MEMBER")]
     via: Option<String>,
     /// Make the gets serializable, and not linearizable.
@@ -105,8 +107,8 @@ pub struct BenchLoadArgs {
     #[arg(long, value_parser = time)]
     time: Option<Duration>,
     /// For how long it runs before that. Default: 2s.
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    warm_up: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = value(ValueType::Duration))]
+    warm_up: Option<Value>,
     /// The zone of the leader. If zones are unequal, seeds by default try each in turn.
     #[arg(long, value_name = "ZONE", help_heading = "The cluster", conflicts_with = "endpoints")]
     leader: Option<String>,
@@ -192,6 +194,10 @@ impl BenchLoadArgs {
                 "--via: expected all, leader, follower, or n1 to n{last}; found `{via}`"
             )));
         }
+        if via == "follower" && (cluster.size() == 1 || cluster.is_unequal) {
+            let why = "`follower` needs followers that are all alike: name a member, such as n1";
+            return Err(Usage(format!("--via: {why}")));
+        }
         let zones = match &self.leader {
             Some(name) => {
                 let zone = cluster.zones.iter().find(|zone| zone.0 == *name);
@@ -231,9 +237,9 @@ impl BenchLoadArgs {
         };
         workload.extend(self.via.iter().map(|member| format!(" via={member}")));
         workload.extend(self.serializable.then_some(" serializable"));
-        let [warm_up, time] = [(self.warm_up, 2), (self.time, 10)]
-            .map(|(given, usual)| show_duration(given.unwrap_or(Duration::from_secs(usual))));
-        let mut lines = vec![workload, format!("warm-up {warm_up}"), format!("run {time}")];
+        let warm_up = self.warm_up.clone().unwrap_or(Value::Duration(Duration::from_secs(2)));
+        let time = show_duration(self.time.unwrap_or(Duration::from_secs(10)));
+        let mut lines = vec![workload, format!("warm-up {warm_up}"), format!("run {time}\nsettle")];
         let Value::Rate(rate) = rate else { return lines };
         if self.clients.is_none() {
             lines.push(format!("expect throughput all > {}", Value::Rate(rate * 9 / 10)));

@@ -10,6 +10,7 @@ mod ramp;
 pub(crate) mod size;
 mod variant;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -27,7 +28,7 @@ use detsim_campaign::workers::Workers;
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Campaign, Usage, interrupt};
 use detsim_record::words::counted;
-use detsim_record::{RunRecord, Verdict};
+use detsim_record::{Call, History, Outcome, RunRecord, Verdict};
 use detsim_results::run_summary::RunSummary;
 
 use crate::args::{ReportArgs, WorkerArgs, value};
@@ -163,6 +164,19 @@ fn note_assumptions(subject: &mut Subject, script: &Script, choice: &Choice) {
         "Disks are assumed to throttle {how} (--throttle){}.",
         cost.unwrap_or_default()
     ));
+}
+
+/// The error that clients got most often, if more than one in a hundred requests got it.
+fn usual_error(history: &History) -> Option<&str> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for operation in history.operations.iter().filter(|it| !history.load.retried.contains(&it.id)) {
+        if let Some(Outcome::Fail(error) | Outcome::Unknown(error)) = &operation.outcome {
+            *counts.entry(error).or_default() +=
+                usize::from(!matches!(operation.call, Call::Http { .. }));
+        }
+    }
+    let usual = counts.into_iter().max_by_key(|it| it.1);
+    usual.filter(|it| 100 * it.1 > history.operations.len()).map(|it| it.0)
 }
 
 #[cfg(test)]

@@ -4,70 +4,112 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use detsim::language::Script;
-use detsim::language::ast::Statement;
+use detsim::language::ast::{Action, Line, Named, Statement};
 use detsim::language::value::Value;
 use detsim::measure::benchmark::Run;
-use detsim::measure::saturation::{self, trial_time};
-use detsim::run::measure::{backlog_grows, idle_latency, measurement};
+use detsim::measure::saturation::{self, Backlog, keeps_growing, trial_time};
+use detsim::run::measure::{backlog, idle_latency, measurement};
 use detsim_campaign::job::run_in;
-use detsim_campaign::library::Loaded;
+use detsim_campaign::library::{Loaded, read};
 use detsim_campaign::worlds::Choice;
 use detsim_record::{RunRecord, Verdict};
 use detsim_results::run_summary::RunSummary;
 
+use super::usual_error;
+
+/// A constant load begins this long after the faults that precede it, so that elections are over.
+const RECOVERY: Duration = Duration::from_secs(10);
+/// Parts of the errors that too high a rate can cause.
+const OF_OVERLOAD: [&str; 4] = ["deadline exceeded", "timed out", "too many requests", "leader"];
+
 /// The first ramp of a script.
 pub(super) struct Ramp {
-    /// The script up to the ramp's `run`, without the faults of that `run`.
-    script: Script,
-    /// The index of the workload's line.
-    workload: usize,
+    /// What precedes the ramp's `run`, without its workload, its warm-up and its scheduled faults.
+    setup: Script,
+    workload: Named,
     rates: RangeInclusive<u64>,
     warm_up: Duration,
     time: Duration,
 }
 
+fn line(statement: Statement) -> Line {
+    Line { statement: Some(statement), ..Line::default() }
+}
+
 impl Ramp {
     /// `None` if the script has no ramp, or only in a `repeat`.
     pub fn of(script: &Script) -> Option<Ramp> {
-        let (workload, rates) = script.lines.iter().enumerate().find_map(|(index, line)| {
-            let Statement::Workload(named) = line.statement.as_ref()? else { return None };
-            let &Value::Ramp(from, to) = named.settings.get("rate")? else { return None };
-            Some((index, from.min(to).max(1)..=from.max(to).max(1)))
-        })?;
-        let mut lines = script.lines[..workload].to_vec();
-        let mut warm_up = Duration::ZERO;
-        for line in &script.lines[workload..] {
-            match line.statement {
-                Some(Statement::At(..) | Statement::Nemesis(_)) => continue,
-                Some(Statement::WarmUp(time)) => warm_up += time,
-                _ => {}
-            }
-            lines.push(line.clone());
-            if let Some(Statement::Run(time)) = line.statement {
-                let script = Script { lines };
-                let is_whole = detsim_campaign::library::read("", &script.to_string()).is_ok();
-                return is_whole.then_some(Ramp { script, workload, rates, warm_up, time });
+        let (mut lines, mut scheduled) = (Vec::new(), Vec::new());
+        let (mut ramp, mut warm_up) = (None, Duration::ZERO);
+        for next in &script.lines {
+            match (&next.statement, &ramp) {
+                (Some(Statement::Workload(named)), None) => match named.settings.get("rate") {
+                    Some(&Value::Ramp(from, to)) => ramp = Some((named, from.max(1), to.max(1))),
+                    _ => lines.push(next.clone()),
+                },
+                (Some(Statement::WarmUp(time)), Some(_)) => warm_up += *time,
+                (Some(Statement::At(..) | Statement::Nemesis(_)), _) => {
+                    scheduled.push(lines.len());
+                    lines.push(next.clone());
+                }
+                (Some(Statement::Run(_)), None) => {
+                    scheduled.clear();
+                    lines.push(next.clone());
+                }
+                (&Some(Statement::Run(time)), &Some((workload, from, to))) => {
+                    scheduled.iter().for_each(|index| lines[*index] = Line::default());
+                    let ramp = Ramp {
+                        setup: Script { lines },
+                        workload: workload.clone(),
+                        rates: from.min(to)..=from.max(to),
+                        warm_up,
+                        time,
+                    };
+                    return read("", &ramp.constant(from, time).to_string())
+                        .is_ok()
+                        .then_some(ramp);
+                }
+                _ => lines.push(next.clone()),
             }
         }
         None
     }
 
     fn constant(&self, rate: u64, time: Duration) -> Script {
-        let mut script = self.script.clone();
-        let Some(Statement::Workload(named)) = &mut script.lines[self.workload].statement else {
-            unreachable!("it was found there")
-        };
-        named.settings.0.retain(|(name, _)| name != "rate");
-        named.settings.0.push(("rate".to_owned(), Value::Rate(rate)));
-        script.lines.last_mut().expect("it has a `run`").statement = Some(Statement::Run(time));
+        let mut script = self.setup.clone();
+        let statements = self.setup.statements().map(|(_, statement)| statement);
+        let started = statements
+            .skip_while(|statement| !matches!(statement, Statement::Do(Action::Start(_))));
+        if started.skip(1).any(|statement| matches!(statement, Statement::Do(_))) {
+            script.lines.push(line(Statement::Wait(RECOVERY)));
+        }
+        let mut workload = self.workload.clone();
+        workload.settings.0.retain(|(name, _)| name != "rate");
+        workload.settings.0.push(("rate".to_owned(), Value::Rate(rate)));
+        script.lines.extend(
+            [Statement::Workload(workload), Statement::WarmUp(self.warm_up), Statement::Run(time)]
+                .map(line),
+        );
         script
+    }
+
+    fn backlog(&self, record: &RunRecord) -> Result<Backlog, (Verdict, String)> {
+        match usual_error(&record.history) {
+            _ if !record.verdict.is_green() => {
+                Err((record.verdict, RunSummary::of(record).explanation))
+            }
+            Some(error) if !OF_OVERLOAD.iter().any(|part| error.contains(part)) => {
+                Err((Verdict::Undecided, format!("requests fail with `{error}`.")))
+            }
+            _ => Ok(backlog(&record.history, self.warm_up)),
+        }
     }
 
     /// Adds the saturation point to the figures of the ramp's run.
     ///
     /// # Errors
     ///
-    /// The verdict of a constant load that has not passed, and a sentence on it.
+    /// The verdict of a constant load that has failed for another reason, and a sentence on it.
     pub fn confirm(
         &self,
         choice: &Choice,
@@ -75,19 +117,23 @@ impl Ramp {
         run: &mut Run,
     ) -> Result<(), (Verdict, String)> {
         let time = self.time.max(trial_time(idle_latency(&ramp.history, self.warm_up)));
-        let found = saturation::search(self.rates.clone(), saturation::guess(&run.ramp), |rate| {
-            let record =
-                run_in(choice, &Loaded::new(&ramp.scenario, self.constant(rate, time)), ramp.seed);
-            if !record.verdict.is_green() {
-                let why = RunSummary::of(&record).explanation;
-                return Err((
-                    record.verdict,
-                    format!("The saturation point is unknown. At a constant {rate}/s: {why}"),
+        let guess = saturation::guess(&run.ramp);
+        let found = saturation::search(self.rates.clone(), guess, |rate| {
+            let unknown =
+                |why| format!("The saturation point is unknown. At a constant {rate}/s: {why}");
+            let mut last = None;
+            let grows = keeps_growing(time, |time| {
+                last = None;
+                let record = last.insert(run_in(
+                    choice,
+                    &Loaded::new(&ramp.scenario, self.constant(rate, time)),
+                    ramp.seed,
                 ));
-            }
-            let grows = backlog_grows(&record.history, self.warm_up);
-            if grows || rate == *self.rates.end() {
-                run.utilizations = measurement(&record.history).utilizations;
+                self.backlog(record).map_err(|(verdict, why)| (verdict, unknown(why)))
+            })?;
+            if grows {
+                run.utilizations =
+                    last.and_then(|record| measurement(&record.history).utilizations);
             }
             Ok(grows)
         })?;

@@ -16,7 +16,6 @@ use bytes::Bytes;
 use self::timeouts::Silence;
 pub use self::timeouts::{KeepAlive, Timeouts};
 use self::window::Window;
-use super::link::RETRANSMISSION_NS;
 use crate::effects::FaultEffect;
 use crate::seed::Draw;
 use crate::{Event, HostId, Kernel, Scheduled, Settings};
@@ -112,6 +111,8 @@ struct Socket<M> {
     window: Window,
     /// When its last `Scheduled::Flush` is due.
     flushes: u64,
+    /// For how long it has waited with the largest window.
+    window_full_ns: u64,
     /// When it sent a segment that cannot arrive.
     stalled_since: Option<u64>,
     /// When the retransmission that ends its last stall is sent.
@@ -139,6 +140,7 @@ impl<M> Socket<M> {
             unsent: VecDeque::new(),
             window: Window::new(),
             flushes: 0,
+            window_full_ns: 0,
             stalled_since: None,
             resumes: 0,
             timeouts: Timeouts::default(),
@@ -287,10 +289,11 @@ impl<M, T> Kernel<M, T> {
     /// awaiting retransmission. A real process could not know this immediately.
     pub fn is_healthy(&mut self, id: SocketId) -> bool {
         let [socket, peer] = self.network.connections.owned(id);
+        let timeout_ns = self.network.links.path(socket.host, peer.host).timeout_ns;
         let flows = |it: &Socket<M>| {
             it.state == TcpState::Established
                 && it.stalled_since.is_none()
-                && it.last_arrival < self.now + RETRANSMISSION_NS
+                && it.last_arrival < self.now + timeout_ns
         };
         socket.state == TcpState::SynSent || flows(socket) && flows(peer)
     }

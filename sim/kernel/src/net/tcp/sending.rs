@@ -42,8 +42,9 @@ impl<M, T> Kernel<M, T> {
             if bytes == 0 && *left > 0 {
                 let opens = socket.window.opens().expect("a full window has segments in flight");
                 if std::mem::replace(&mut socket.flushes, opens) != opens {
-                    link.window_full_ns +=
+                    socket.window_full_ns +=
                         u64::from(socket.window.is_at_maximum()) * (opens - leaves);
+                    link.window_full_ns = link.window_full_ns.max(socket.window_full_ns);
                     self.queue.push(opens, Scheduled::Flush(id));
                 }
                 return;

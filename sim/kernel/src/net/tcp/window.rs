@@ -1,7 +1,8 @@
 //! How much a sender may have in flight, and how much its process may write ahead of the reader.
 //!
 //! The congestion window is that of Linux's CUBIC on a path without loss. It doubles in each round
-//! trip that uses it, and halves in each retransmission timeout in which nothing is sent (RFC 5681).
+//! trip that uses it, and halves in each retransmission timeout in which nothing is sent
+//! (RFC 5681).
 
 use std::collections::VecDeque;
 

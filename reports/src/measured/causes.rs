@@ -81,8 +81,7 @@ fn saturation(subject: &Subject) -> Vec<String> {
         let found = match run.saturation? {
             Saturation::Above(rate) => {
                 return Some(format!(
-                    "Seed {}: a constant {rate}/s holds, so saturation is above the ramp.",
-                    run.seed
+                    "A constant {rate}/s holds, so saturation is above the ramp."
                 ));
             }
             Saturation::Below(rate) => {
@@ -97,6 +96,7 @@ fn saturation(subject: &Subject) -> Vec<String> {
         Some(format!("{which}: {found}.\n  {}", bottleneck(run)))
     };
     let mut sentences = Vec::from_iter(subject.runs.iter().filter_map(of_ramp));
+    sentences.dedup();
     if sentences.is_empty() {
         sentences.extend(subject.runs.iter().find_map(|run| saturated(run.utilizations.as_ref()?)));
     }

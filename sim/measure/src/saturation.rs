@@ -24,9 +24,9 @@ pub fn trial_time(latency: Duration) -> Duration {
 pub enum Backlog {
     /// It did not keep growing.
     Steady,
-    /// It kept growing, but so slowly that it may yet level off.
+    /// It grew, but it may yet level off, or be that of one stall.
     Rising,
-    /// It grew to a fifth of all requests.
+    /// It grew from the beginning, to a fifth of all requests.
     Runaway,
 }
 
@@ -64,10 +64,14 @@ pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
     let least_at_end = parts[parts.len() - 1].into_iter().fold(f64::INFINITY, f64::min);
     let per_part = requests.len() as f64 / PARTS as f64;
     let is_steady_rise = means.is_sorted_by(|one, next| one + (per_part / 100.0).max(0.5) < *next);
+    // Overload from the beginning gives a factor of 1.8. A backlog that levels off gives less.
+    let goes_on = means[3] > 1.35 * means[1];
     // Far beyond saturation, answers come in a few large batches, and the rise is not steady.
+    let is_large = least_at_end > per_part;
+    let began_early = means[0] > per_part / 5.0;
     match least_at_end > means[0] {
-        true if least_at_end > per_part => Backlog::Runaway,
-        true if is_steady_rise => Backlog::Rising,
+        true if is_large && is_steady_rise && goes_on && began_early => Backlog::Runaway,
+        true if is_large || is_steady_rise && goes_on => Backlog::Rising,
         _ => Backlog::Steady,
     }
 }
@@ -197,6 +201,21 @@ mod tests {
                 assert!(grows * 100 <= holds * 115, "{found:?}");
             }
             assert_eq!(queue.search(2 * capacity..=5_000, 5_000), Saturation::Below(2 * capacity));
+        }
+    }
+
+    #[test]
+    fn the_requests_that_one_stall_loses_are_no_saturation() {
+        for begins in (0..3_000).step_by(100) {
+            let trial = |time: Duration| {
+                let served = |ms| {
+                    if (begins..begins + 1_200).contains(&ms) { u64::MAX } else { (ms + 5) * MS }
+                };
+                let requests =
+                    Vec::from_iter((0..time.as_millis() as u64).map(|ms| (ms * MS, served(ms))));
+                Ok::<_, ()>(backlog(&requests, 0..time.as_nanos() as u64))
+            };
+            assert_eq!(keeps_growing(trial_time(Duration::ZERO), trial), Ok(false), "{begins}");
         }
     }
 

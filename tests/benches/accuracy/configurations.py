@@ -68,7 +68,7 @@ CONFIGURATIONS = [
         "leader-cut-off",
         "abc",
         ["rate=100/s"],
-        ("write.outage_ns",),
+        ("outage_ns",),
         apart(20),
         seconds=6,
         options="client-timeout=1s",

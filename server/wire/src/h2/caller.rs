@@ -127,6 +127,16 @@ impl Caller {
         let mut settings = vec![0, 2, 0, 0, 0, 0, 0, 4];
         settings.extend_from_slice(&window_bytes.to_be_bytes());
         write(&mut output, Kind::Settings, 0, 0, &settings);
+        // Otherwise the connection's window would hold wide streams back.
+        if i64::from(window_bytes) > 2 * WINDOW {
+            write(
+                &mut output,
+                Kind::WindowUpdate,
+                0,
+                0,
+                &(window_bytes - WINDOW as u32).to_be_bytes(),
+            );
+        }
         Caller {
             frames: Frames::default(),
             framer,

@@ -139,12 +139,14 @@ static EXTERNAL: WorldKind = WorldKind {
     name: external::NAME,
     capabilities: external::CAPABILITIES,
     probe: |_| Ok(None),
-    make: |choice, scenario, _, _| {
+    make: |choice, scenario, _, seed| {
         external::refusal(&scenario.script).map_or(Ok(()), |why| Err(WorldError::Harness(why)))?;
         let checks =
             scenario.script.statements().any(|(_, it)| matches!(it, Statement::Check { .. }));
         let cluster = choice.external.as_ref().expect("it was chosen with a cluster");
-        Ok(Box::new(ExternalWorld::connect(cluster, checks)?))
+        let mut world = ExternalWorld::connect(cluster, checks)?;
+        world.use_options(&detsim::run::Options::of(&scenario.script, seed));
+        Ok(Box::new(world))
     },
 };
 

@@ -129,6 +129,6 @@ fn the_zones_of_the_leader_hide_no_regression() {
     let zones = "--rtt a-b=2ms,a-c=40ms,b-c=40ms --load 50/s";
     bench(&workdir, &format!("{zones} --sync 2ms --json --out then"));
     let again = format!("{zones} --baseline then/figures.json --seeds 13..24");
-    bench(&workdir, &format!("{again} --sync 2ms")).says(0, "No difference shown.");
+    bench(&workdir, &format!("{again} --sync 2ms")).says(0, "no difference shown");
     bench(&workdir, &format!("{again} --sync 3ms")).says(7, "regression");
 }

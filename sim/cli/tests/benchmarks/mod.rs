@@ -163,14 +163,14 @@ fn a_ramp_finds_the_knee_of_etcd_and_more_cores_move_it() {
     let etcd = scripts::peers::etcd();
     // A slow processor saturates after few requests.
     let scenario = "option cpu-per-1000-calls=700us / cluster n1 / processor n1 cores=1 / start all / \
-                    expect all ready within=1m / workload kv rate=20/s..1200/s / warm-up 1s / run 4s";
+                    expect all ready within=1m / workload kv rate=20/s..1600/s / warm-up 1s / run 4s";
     let (workdir, command) =
         (Workdir::new("knee"), format!("bench it --seeds 1..1 --server etcd={}", etcd.display()));
     let knees = [scenario, &scenario.replace("cores=1", "cores=2")].map(|scenario| {
         let measured = Measured::of(&workdir, &command, scenario);
         measured
             .says(0, "saturates the CPU of n1")
-            .has("saturation_per_s", 100.0..1_100.0)
+            .has("saturation_per_s", 100.0..1_600.0)
             .all("saturation_per_s")[0]
     });
     assert!(knees[1] > 1.3 * knees[0], "{knees:?}");

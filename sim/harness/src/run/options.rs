@@ -54,7 +54,7 @@ pub const OPTIONS: &[Parameter] = &[
         kind: ValueType::Switch,
         default: "",
         meaning: "as `measure`. Also, members' metrics are scraped each second, and the script goes \
-                  on after a budget has failed. `detsim bench` sets this",
+                  on after a budget has failed. `client-window` is 16MB. `detsim bench` sets this",
     },
     Parameter {
         name: "no-failover",
@@ -382,6 +382,10 @@ impl Options {
             || needs(script, VOCABULARY).any(|it| has_no_typed_form.contains(&it.capability))
         {
             given.0.insert(0, ("wire".to_owned(), Value::Words(vec!["bytes".to_owned()])));
+        }
+        if given.has("benchmark") {
+            // The windows of etcd's Go client grow to this, so they do not limit a long link.
+            given.0.push(("client-window".to_owned(), Value::Size(16 << 20)));
         }
         if given.has("production") {
             // Last, so that they are only defaults.

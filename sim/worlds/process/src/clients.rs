@@ -49,6 +49,7 @@ pub struct ClientHost {
     pub hosts: Vec<String>,
     /// Why the last connection has failed.
     pub failure: Option<io::Error>,
+    window_bytes: u32,
     began: Instant,
     poll: Poll,
     events: Events,
@@ -99,12 +100,18 @@ impl Connection {
 }
 
 impl ClientHost {
+    /// Gives the streams of new connections this flow-control window.
+    pub fn set_window(&mut self, bytes: u64) {
+        self.window_bytes = bytes.min(u64::from(u32::MAX >> 1)) as u32;
+    }
+
     /// Sockets whose clock counts from `began`.
     pub(crate) fn new(began: Instant) -> io::Result<ClientHost> {
         let (endpoints, tls, hosts, failure, open, touched) = Default::default();
         let (poll, events) = (Poll::new()?, Events::with_capacity(64));
         let buffer = vec![0; READ_BYTES];
         Ok(ClientHost {
+            window_bytes: WINDOW_BYTES,
             endpoints,
             tls,
             hosts,
@@ -209,7 +216,7 @@ impl Sockets for ClientHost {
             tls: self.tls.map(|tls| {
                 self.hosts.get(endpoint).map_or_else(|| tls.session(), |it| tls.session_with(it))
             }),
-            codec: Codec::new(speech, WINDOW_BYTES),
+            codec: Codec::new(speech, self.window_bytes),
             unsent: Vec::new(),
         });
         self.touched.push(id);

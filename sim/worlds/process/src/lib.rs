@@ -272,9 +272,10 @@ impl ProcessWorld {
         Ok(())
     }
 
-    /// Has the clients do what `option gateway` and `option dialects` ask for.
+    /// Has the clients do what a run's options ask for.
     pub fn use_options(&mut self, options: &detsim_harness::run::Options, seed: u64) {
         self.clients.follow(options, seed);
+        self.sockets.set_window(options.client_window());
     }
 
     /// A member's process ID, while it runs.

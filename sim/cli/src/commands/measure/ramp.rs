@@ -116,13 +116,15 @@ impl Ramp {
         ramp: &RunRecord,
         run: &mut Run,
     ) -> Result<(), (Verdict, String)> {
-        let time = self.time.max(trial_time(idle_latency(&ramp.history, self.warm_up)));
+        let least = trial_time(idle_latency(&ramp.history, self.warm_up));
         let guess = saturation::guess(&run.ramp);
         let found = saturation::search(self.rates.clone(), guess, |rate| {
             let unknown =
                 |why| format!("The saturation point is unknown. At a constant {rate}/s: {why}");
             let mut last = None;
-            let grows = keeps_growing(time, |time| {
+            let grows = keeps_growing(least, |time| {
+                // Each trial is longer by what the user has asked for beyond the least time.
+                let time = time + self.time.saturating_sub(least);
                 last = None;
                 let record = last.insert(run_in(
                     choice,

@@ -99,6 +99,14 @@ fn nonce() -> u64 {
 }
 
 impl ExternalWorld {
+    /// Gives the clients the connections and the windows that a run's options ask for.
+    pub fn use_options(&mut self, options: &detsim_harness::run::Options) {
+        self.clients.use_connections(options.connections());
+        self.sockets.set_window(options.client_window());
+        // The connections that have examined the cluster have the default window.
+        self.sockets.endpoints.iter_mut().for_each(|endpoint| endpoint.generation += 1);
+    }
+
     /// Connects, logs in, and chooses a prefix without keys. If the history is to be `checked`, the
     /// world watches that prefix. It writes nothing.
     ///

@@ -4,7 +4,8 @@
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
-use crate::Interval;
+use crate::statistics::Estimate;
+use crate::{Interval, NEVER};
 
 /// The rate that holds and the one that does not are at most this factor apart.
 const PRECISION: f64 = 1.15;
@@ -49,6 +50,27 @@ pub fn keeps_growing<E>(
 /// The backlog of a constant load during its period. `requests` has the times at which each was due
 /// and served, in nanoseconds. One that failed is never served.
 pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
+    let backlog = counts(requests, &period);
+    let parts = &backlog.as_chunks::<COUNTS>().0[1..];
+    let means = Vec::from_iter(parts.iter().map(|part| part.iter().sum::<f64>() / COUNTS as f64));
+    let least_at_end = parts[parts.len() - 1].into_iter().fold(f64::INFINITY, f64::min);
+    let per_part = requests.len() as f64 / PARTS as f64;
+    let is_steady_rise = means.is_sorted_by(|one, next| one + (per_part / 100.0).max(0.5) < *next);
+    // Overload from the beginning gives a factor of 1.8. A backlog that levels off gives less.
+    let goes_on = means[3] > 1.35 * means[1];
+    // Far beyond saturation, answers come in a few large batches, and the rise is not steady.
+    let is_large = least_at_end > per_part;
+    let is_throughout = means[0] > per_part / 5.0 && means[3] > 1.15 * means[2];
+    match least_at_end > means[0] {
+        true if is_large && is_steady_rise && goes_on && is_throughout => Backlog::Runaway,
+        true if is_large || is_steady_rise && goes_on => Backlog::Rising,
+        _ if swells(requests, &period) => Backlog::Rising,
+        _ => Backlog::Steady,
+    }
+}
+
+/// How many requests wait at evenly spaced times.
+fn counts(requests: &[(u64, u64)], period: &Range<u64>) -> [f64; PARTS * COUNTS] {
     let step = ((period.end - period.start) / (PARTS * COUNTS) as u64).max(1);
     let mut backlog = [0.0; PARTS * COUNTS];
     for (at, change) in requests.iter().flat_map(|&(due, served)| [(due, 1.0), (served, -1.0)]) {
@@ -59,21 +81,17 @@ pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
     for index in 1..backlog.len() {
         backlog[index] += backlog[index - 1];
     }
-    let parts = &backlog.as_chunks::<COUNTS>().0[1..];
-    let means = Vec::from_iter(parts.iter().map(|part| part.iter().sum::<f64>() / COUNTS as f64));
-    let least_at_end = parts[parts.len() - 1].into_iter().fold(f64::INFINITY, f64::min);
-    let per_part = requests.len() as f64 / PARTS as f64;
-    let is_steady_rise = means.is_sorted_by(|one, next| one + (per_part / 100.0).max(0.5) < *next);
-    // Overload from the beginning gives a factor of 1.8. A backlog that levels off gives less.
-    let goes_on = means[3] > 1.35 * means[1];
-    // Far beyond saturation, answers come in a few large batches, and the rise is not steady.
-    let is_large = least_at_end > per_part;
-    let began_early = means[0] > per_part / 5.0;
-    match least_at_end > means[0] {
-        true if is_large && is_steady_rise && goes_on && began_early => Backlog::Runaway,
-        true if is_large || is_steady_rise && goes_on => Backlog::Rising,
-        _ => Backlog::Steady,
-    }
+    backlog
+}
+
+/// Whether the backlog is mostly large in the second half, and was less early on. Where each commit
+/// of the database takes longer than the last, it swings ever wider, and is gone between two.
+fn swells(requests: &[(u64, u64)], period: &Range<u64>) -> bool {
+    let served = Vec::from_iter(requests.iter().copied().filter(|(_, served)| *served != NEVER));
+    let backlog = counts(&served, period);
+    let median = |part: Range<usize>| Estimate::of(&backlog[part]).expect("it has counts").median;
+    let all = backlog.len();
+    median(all / 2..all) > (2.0 * median(all / 8..all / 4)).max(requests.len() as f64 / 20.0 + 1.0)
 }
 
 /// The rate near which a ramp stopped keeping up, or else its highest.
@@ -217,6 +235,18 @@ mod tests {
             };
             assert_eq!(keeps_growing(trial_time(Duration::ZERO), trial), Ok(false), "{begins}");
         }
+    }
+
+    #[test]
+    fn ever_longer_commits_are_saturation_although_each_empties_the_queue() {
+        let trial = |time: Duration| {
+            let requests = Vec::from_iter(
+                (1..time.as_millis() as u64)
+                    .map(|ms| (ms * MS, ms.div_ceil(11).next_power_of_two() * 11 * MS)),
+            );
+            Ok::<_, ()>(backlog(&requests, 0..time.as_nanos() as u64))
+        };
+        assert_eq!(keeps_growing(trial_time(Duration::ZERO), trial), Ok(true));
     }
 
     #[test]

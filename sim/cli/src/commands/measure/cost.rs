@@ -14,7 +14,7 @@ const BYTE: f64 = 2e-8;
 /// detcd in the loop world takes this share of that.
 const LOOP_SHARE: f64 = 0.15;
 /// A client of a closed loop sends about so many requests a second, and all at most so many.
-const CLOSED_LOOP: (u64, u64) = (200, 30_000);
+const CLOSED_LOOP: (u64, u64) = (60, 30_000);
 /// A ramp and the constant loads after it cost about so many times as much as the ramp alone.
 const RAMP: f64 = 5.0;
 

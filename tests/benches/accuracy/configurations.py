@@ -55,6 +55,16 @@ CONFIGURATIONS = [
         {"az": 40},
         client_zone="z",
     ),
+    # Chosen last, to count in place of `far-clients`: see the README.
+    Configuration(
+        "far-benchmark",
+        "aaa",
+        ["clients=6 reads=0% keys=100 key-size=8 size=32KB via=n1"],
+        CLOSED_LOOP,
+        {"az": 50},
+        client_zone="z",
+        benchmark=(1, "--clients=6 put --val-size=32768 --key-space-size=100 --total=1200"),
+    ),
     Configuration("many-bytes", "abc", ["rate=50/s reads=0% size=128KB via=n1"], WRITES, apart(80)),
     Configuration(
         "rare-megabytes",

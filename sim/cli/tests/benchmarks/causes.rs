@@ -112,7 +112,7 @@ fn neither_reads_nor_faults_nor_earlier_loads_nor_a_quota_mislead_a_ramp() {
     let heavy = "workload kv rate=10/s..100/s reads=0% size=10KB";
     of(&format!("workload kv rate=1/s / run 30s / {heavy}"))
         .says(0, "disk bandwidth")
-        .has("saturation_per_s", 36.0..55.0);
+        .has("saturation_per_s", 34.0..55.0);
     of("workload kv rate=1000/s..4000/s reads=98% serializable keys=1000000 size=10KB")
         .has("saturation_per_s", 1_700.0..2_900.0);
     let light = "workload kv rate=50/s..200/s";

@@ -66,8 +66,9 @@ fn distance(text: &str) -> Result<(String, Duration), String> {
 pub(super) struct Cluster {
     /// Each zone's name and members.
     pub zones: Vec<(String, Vec<String>)>,
-    /// Whether its zones are apart, and whether the leader is then better off in some of them.
+    /// Whether its zones are apart.
     pub is_spread: bool,
+    /// Whether the leader may be better off in some of them.
     pub is_unequal: bool,
     /// The first lines of its scenarios, up to the `cluster` statement.
     declaration: String,

@@ -15,6 +15,8 @@ const BYTE: f64 = 2e-8;
 const LOOP_SHARE: f64 = 0.15;
 /// A client of a closed loop sends about so many requests a second, and all at most so many.
 const CLOSED_LOOP: (u64, u64) = (60, 30_000);
+/// Nor do they send more bytes than this.
+const CLOSED_LOOP_BYTES: u64 = 200 << 20;
 /// A ramp and the constant loads after it cost about so many times as much as the ramp alone.
 const RAMP: f64 = 5.0;
 
@@ -24,7 +26,8 @@ fn rate(settings: &Settings) -> f64 {
         (Some((from, to)), _) if from != to => RAMP * from.midpoint(to) as f64,
         (Some((rate, _)), _) => rate as f64,
         (None, clients) => {
-            clients.unwrap_or(1).saturating_mul(CLOSED_LOOP.0).min(CLOSED_LOOP.1) as f64
+            let most = CLOSED_LOOP_BYTES / settings.number("size").unwrap_or(1).max(1);
+            clients.unwrap_or(1).saturating_mul(CLOSED_LOOP.0).min(CLOSED_LOOP.1).min(most) as f64
         }
     }
 }

@@ -217,6 +217,8 @@ impl BenchLoadArgs {
         let placed = |zone: Option<&(String, Vec<String>)>| {
             let mut lines =
                 Vec::from_iter(self.connections.map(|count| format!("option connections={count}")));
+            // The clients of etcd's `benchmark` do not give up.
+            lines.extend(self.clients.map(|_| "option client-timeout=1m".to_owned()));
             lines.extend(cluster.statements(""));
             lines.extend(zone.map(|(_, members)| {
                 format!("move-leader {0}; expect any\nexpect leader in {0}", members[0])

@@ -8,11 +8,11 @@ use detsim::language::ast::{Action, Line, Named, Statement};
 use detsim::language::value::Value;
 use detsim::measure::benchmark::Run;
 use detsim::measure::saturation::{self, Backlog, keeps_growing, trial_time};
-use detsim::run::measure::{backlog, idle_latency, measurement};
+use detsim::run::measure::{backlog, idle_latency, measurement, period};
 use detsim_campaign::job::run_in;
 use detsim_campaign::library::{Loaded, read};
 use detsim_campaign::worlds::Choice;
-use detsim_record::{RunRecord, Verdict};
+use detsim_record::{Ending, RunRecord, Verdict};
 use detsim_results::run_summary::RunSummary;
 
 use super::usual_error;
@@ -93,9 +93,14 @@ impl Ramp {
         script
     }
 
-    fn backlog(&self, record: &RunRecord) -> Result<Backlog, (Verdict, String)> {
+    /// A load that was cut short for its memory still counts if it has run for the `least` time.
+    fn backlog(&self, record: &RunRecord, least: Duration) -> Result<Backlog, (Verdict, String)> {
+        let measured = period(&record.history, record.history.ended);
+        let is_long_enough = record.verdict == Verdict::Undecided
+            && matches!(record.execution.ending, Ending::CutShort(_))
+            && measured.end.since(measured.start) >= least;
         match usual_error(&record.history) {
-            _ if !record.verdict.is_green() => {
+            _ if !record.verdict.is_green() && !is_long_enough => {
                 Err((record.verdict, RunSummary::of(record).explanation))
             }
             Some(error) if !OF_OVERLOAD.iter().any(|part| error.contains(part)) => {
@@ -131,7 +136,7 @@ impl Ramp {
                     &Loaded::new(&ramp.scenario, self.constant(rate, time)),
                     ramp.seed,
                 ));
-                self.backlog(record).map_err(|(verdict, why)| (verdict, unknown(why)))
+                self.backlog(record, least).map_err(|(verdict, why)| (verdict, unknown(why)))
             })?;
             if grows {
                 run.utilizations =

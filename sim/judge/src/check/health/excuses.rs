@@ -265,16 +265,15 @@ fn without_leader(
 ) -> Vec<Excuse> {
     let cause_at =
         |at: Time| causes.iter().rfind(|it| can_depose(it, (at.before(recovery(health, at)), at)));
+    let started = health.history.facts().processes.starts(served.member).next();
     let (mut all, mut is_excused) = (Vec::new(), false);
     for span in spans.iter().filter(|it| it.until > Time::ZERO) {
         let cause = cause_at(span.since).map(Window::waiver);
         let (waiver, until) = match span.term {
             // One leader may follow another without a gap.
             Ok(_) => (cause.filter(|_| !is_excused), span.since),
-            // No fault explains that a member has not started yet.
-            Err(Waiver { exemption: Exemption::Starting, .. })
-                if health.withheld.contains(&Exemption::Starting) =>
-            {
+            // No fault explains that a member has no leader before its first start.
+            Err(Waiver { exemption: Exemption::NoLeader, .. }) if Some(span.since) < started => {
                 (None, span.until)
             }
             Err(Waiver { exemption: Exemption::Starting, .. }) if cause.is_some() => {

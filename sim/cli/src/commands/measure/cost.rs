@@ -1,5 +1,5 @@
-//! Estimates what a simulated benchmark will cost, from its script alone. The constants were
-//! measured on a Xeon at 2 GHz, and the estimate may be off by a factor of three.
+//! Estimates what a simulated benchmark will cost, from its script alone. The constants are rough,
+//! and were compared with only a few runs. The rate of a closed loop is a guess.
 
 use detsim::language::Script;
 use detsim::language::ast::{Origin, Statement};

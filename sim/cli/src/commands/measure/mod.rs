@@ -20,6 +20,7 @@ use detsim::language::Script;
 use detsim::language::ast::{Action, Statement};
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::benchmark::Subject;
+use detsim::workload::KV;
 use detsim_campaign::folder::write;
 use detsim_campaign::job::remarks_on_setup;
 use detsim_campaign::library::Loaded;
@@ -141,7 +142,7 @@ fn note_assumptions(subject: &mut Subject, script: &Script, choice: &Choice) {
     for (_, statement) in script.statements() {
         match statement {
             Statement::Do(Action::UsualDisk(_, model)) => disk = model.over(&disk),
-            Statement::Workload(named) if named.kind == "kv" && named.settings.has("clients") => {
+            Statement::Workload(named) if named.kind == KV && named.settings.has("clients") => {
                 subject.is_closed_loop = true;
                 let note = "A closed loop hides stalls: its clients send nothing while they wait, \
                             so its percentiles are too low. To see stalls, give a rate with --load.";

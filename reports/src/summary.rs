@@ -209,7 +209,7 @@ pub fn failures(runs: &[RunSummary], folder: &str) -> String {
         let name = format!("{} {}", group.verdict.name(), first.signature);
         let _ = writeln!(text, "{} in {count} of {of}", name.trim_end());
         if !first.explanation.is_empty() {
-            let _ = writeln!(text, "  {}", first.explanation);
+            let _ = writeln!(text, "  {}", first.headline());
         }
         // Each scenario falls short for a reason of its own.
         let mut told = BTreeSet::from([&first.scenario]);
@@ -228,7 +228,7 @@ pub fn failures(runs: &[RunSummary], folder: &str) -> String {
                 let _ = writeln!(text, "  also {other}, in {scenario} with seed {seed}");
             }
         }
-        if let Some(page) = &first.page {
+        if let Some(page) = first.small.as_ref().map(|it| &it.page).or(first.page.as_ref()) {
             let _ = writeln!(text, "  {folder}/{page}");
         }
         text.extend(evidence(first, folder).map(|line| format!("  {line}\n")));

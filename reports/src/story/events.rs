@@ -24,6 +24,8 @@ pub enum Topic {
     Fault,
     /// The membership changed.
     Membership,
+    /// An operator's request, such as a compaction.
+    Maintenance,
     /// A leader was elected.
     Election,
     /// A member began or ceased to serve clients.
@@ -50,6 +52,7 @@ impl Topic {
             Topic::Disk => "disk",
             Topic::Process => "process",
             Topic::Fault => "fault",
+            Topic::Maintenance => "maintenance",
             Topic::Membership => "membership",
             Topic::Election => "election",
             Topic::Service => "service",
@@ -281,4 +284,18 @@ pub fn changes(run: &RunRecord, known: &Names) -> Vec<Event> {
         })
     };
     run.history.operations.iter().filter_map(change).collect()
+}
+
+/// Events for the maintenance requests that shrinking has left, except those that `changes` has.
+pub fn maintenance(run: &RunRecord) -> impl Iterator<Item = Event> {
+    let sent = run.history.operations.iter().filter(|it| {
+        let is_told =
+            it.call.is_membership_change() && !matches!(it.call, Call::MemberUpdate { .. });
+        run.is_shrunk && !is_told && !matches!(it.outcome, Some(Outcome::Fail(_)))
+    });
+    sent.filter_map(|request| {
+        let (from, members) = (request.invoked.0, vec![request.member]);
+        let text = format!("{} is asked for {}", names(run, &members), request.call.maintenance()?);
+        Some(Event { from, to: Some(from), topic: Topic::Maintenance, text, members })
+    })
 }

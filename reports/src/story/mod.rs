@@ -69,6 +69,7 @@ impl Story {
         events.extend(events::elections(run, &lives));
         events.extend(events::services(run, &services));
         events.extend(events::changes(run, &names));
+        events.extend(events::maintenance(run));
         let first = run.primary().or(run.expected.first());
         let capacity = LINES_MAX - usize::from(first.is_some());
         events.sort_by_key(|event| (event.from, event.topic.rank()));
@@ -156,7 +157,7 @@ impl<'a> Focus<'a> {
             Topic::Finding => 100,
             Topic::Disk => 60,
             Topic::Process => 40,
-            Topic::Membership => 40,
+            Topic::Membership | Topic::Maintenance => 40,
             Topic::Fault => 35,
             Topic::Election => 30,
             Topic::Service if self.is_liveness => 45,

@@ -126,7 +126,7 @@ fn failure(group: &Group<'_>) -> Markup {
                 span class={ "verdict " (verdict) } { (verdict) } " " (group.name) " "
                 span.count { (count) @if count == 1 { " run" } @else { " runs" } }
             }
-            @if !shortest.explanation.is_empty() { p.explanation { (shortest.explanation) } }
+            @if !shortest.explanation.is_empty() { p.explanation { (shortest.headline()) } }
             @if let Some(small) = &shortest.small {
                 p.explanation {
                     "needs " a href=(address(&small.page)) { (small.needs) } ": "

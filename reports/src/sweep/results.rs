@@ -21,9 +21,9 @@ pub struct SeedResult {
     pub features: Vec<String>,
     /// The names of the goals that it reached.
     pub goals: Vec<String>,
-    /// The name of its profile, and whether it reached what that exists for.
+    /// The names of its profiles, each with whether it reached what that exists for.
     #[serde(default)]
-    pub subject: Option<(String, bool)>,
+    pub subjects: Vec<(String, bool)>,
     /// How its requests ended, `put lease: is refused`.
     #[serde(default)]
     pub requests: Vec<String>,
@@ -39,9 +39,9 @@ pub struct SeedResult {
 impl SeedResult {
     /// A result with nothing but its summary.
     pub fn of(summary: RunSummary) -> SeedResult {
-        let (features, goals, subject, requests, obligations, repeated, script) =
+        let (features, goals, subjects, requests, obligations, repeated, script) =
             Default::default();
-        SeedResult { summary, features, goals, subject, requests, obligations, repeated, script }
+        SeedResult { summary, features, goals, subjects, requests, obligations, repeated, script }
     }
 }
 
@@ -79,12 +79,12 @@ impl Results {
     pub fn add(&mut self, run: SeedResult) {
         self.traits.add(&run);
         self.repeated += u64::from(run.repeated);
-        let SeedResult { mut summary, features, goals, subject, requests, obligations, .. } = run;
+        let SeedResult { mut summary, features, goals, subjects, requests, obligations, .. } = run;
         if summary.branch == 0 {
             self.goals.add(&summary, &goals);
             self.requests.add(&summary, &requests);
             self.obligations.add(&obligations);
-            if let Some((profile, is_reached)) = subject {
+            for (profile, is_reached) in subjects {
                 let (reached, seeds) = self.subjects.entry(profile).or_default();
                 (*reached, *seeds) = (*reached + u64::from(is_reached), *seeds + 1);
             }

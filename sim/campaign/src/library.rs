@@ -281,14 +281,14 @@ impl Library {
         Ok(selected)
     }
 
-    /// Loads the built-in profiles.
+    /// Loads a group of the built-in files, such as `profiles`.
     ///
     /// # Errors
     ///
     /// If one of them has errors.
-    pub fn profiles() -> Result<Vec<Loaded>, Usage> {
+    pub fn built_in(group: &str) -> Result<Vec<Loaded>, Usage> {
         let entries = Library::embedded().entries;
-        entries.iter().filter(|it| it.is_selected_by("profiles")).map(Entry::load).collect()
+        entries.iter().filter(|it| it.is_selected_by(group)).map(Entry::load).collect()
     }
 
     /// Loads exactly one scenario or plan.

@@ -231,6 +231,11 @@ pub enum WorldEvent {
         /// The member's index.
         member: MemberIndex,
     },
+    /// A thread of a member stalls for long enough that another request may overtake it.
+    Stalled {
+        /// The member's index.
+        member: MemberIndex,
+    },
     /// A restore or an offline defragmentation finished.
     Restored {
         /// The member's index.
@@ -545,6 +550,10 @@ pub trait Simulation {
     fn branch(&mut self, number: u64, kinds: &[RandomSource]);
     /// The state of a member's disk.
     fn disk(&self, member: MemberIndex) -> DiskState;
+    /// The commit index in a member's WAL, if it has one. Reading it does not affect the run.
+    fn commit_in_wal(&self, _member: MemberIndex) -> Option<u64> {
+        None
+    }
     /// The files on a host's disk. Reading them does not affect the run.
     fn files(&self, _host: MemberIndex) -> Vec<DiskFile> {
         Vec::new()

@@ -9,6 +9,7 @@
 //!
 //! Errors and drawn scripts have the line numbers of the file.
 
+mod pairs;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -16,8 +17,9 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
-use detsim_kernel::seed::{Draw, Stream, Streams};
+use detsim_kernel::seed::{Draw, Streams};
 
+pub use self::pairs::Pairs;
 use self::source::{EACH, Group, MEMBERS, Mark, Piece, Source, SourceLine};
 use crate::capability::Capability;
 use crate::{Script, SyntaxError, Vocabulary, needs, parse, refuse_idle};
@@ -97,17 +99,63 @@ impl Template {
     /// The script of a seed.
     pub fn of_seed(&self, seed: u64) -> Script {
         let streams = Streams::new(seed);
-        self.draw(streams.stream("choices"), streams.stream("choices/size"))
-    }
-
-    /// Draws a script, with the cluster's size from a stream of its own. Alternatives that are
-    /// valid alone may be invalid together. Such a combination is drawn again.
-    pub fn draw(&self, mut choices: Stream, mut sizes: Stream) -> Script {
-        let mut pick = |decision, count| {
+        let (mut choices, mut sizes) = (streams.stream("choices"), streams.stream("choices/size"));
+        self.draw(&mut |decision, count| {
             let stream = if decision == Decision::Size { &mut sizes } else { &mut choices };
             stream.below(count as u64) as usize
+        })
+    }
+
+    /// The sizes of its cluster, as `size=` lists them.
+    pub fn sizes(&self) -> Vec<usize> {
+        let (mut sizes, mut listed) = (Vec::new(), 1);
+        while sizes.len() < listed {
+            let lines = self.expand(&mut |decision, count| match decision {
+                Decision::Size => {
+                    listed = count;
+                    sizes.len()
+                }
+                _ => 0,
+            });
+            let words = lines
+                .iter()
+                .filter(|it| is_cluster(&it.text))
+                .flat_map(|it| it.text.split_whitespace());
+            sizes.push(words.skip(1).take_while(|it| !it.contains(['=', '#'])).count());
+        }
+        sizes
+    }
+
+    /// The script with the number `nth` in a series that covers the choices in [`Pairs`]. The first has
+    /// all optional lines. `size` is an index into [`Template::sizes`].
+    pub fn of_series(&self, series: &Streams, nth: u32, size: usize) -> Script {
+        let (mut pairs, mut random) =
+            (Pairs::new(series.stream("pairs")), series.stream("repeats"));
+        let (mut numbers, mut made) = (BTreeMap::new(), BTreeSet::new());
+        let mut pick = |row: u32, decision, count: usize| match decision {
+            Decision::Size => size % count,
+            // In a group that is repeated, only the first round counts.
+            Decision::At(line, column) if made.insert((row, decision)) => {
+                if made.range((row, Decision::At(0, 0))..).count() == 1 {
+                    pairs.next_row();
+                }
+                let is_optional =
+                    column == 0 && self.source.lines[line as usize - 1].mark == Mark::Optional;
+                let all = Vec::from_iter((0..count).map(|index| {
+                    let next = numbers.len();
+                    (*numbers.entry((decision, index)).or_insert(next), 1)
+                }));
+                pairs.choose(if is_optional && row == 0 { &all[..1] } else { &all }) - all[0].0
+            }
+            _ => random.below(count as u64) as usize,
         };
-        let mut drawn = (0..DRAWS_MAX).filter_map(|_| self.script(&mut pick).ok());
+        (0..nth).for_each(|row| _ = self.expand(&mut |decision, count| pick(row, decision, count)));
+        self.draw(&mut |decision, count| pick(nth, decision, count))
+    }
+
+    /// Alternatives that are valid alone may be invalid together. Such a combination is drawn again.
+    fn draw(&self, pick: Pick<'_>) -> Script {
+        let mut drawn = (0..DRAWS_MAX).filter_map(|_| self.script(pick).ok());
         let drawn = drawn.find(|script| self.admits(script));
         drawn.unwrap_or_else(|| self.script(&mut |_, _| 0).expect("it is the first sample"))
     }

@@ -135,13 +135,8 @@ pub enum StallSites {
     /// All places of those two kinds in etcd's functions whose full name ends with this. With a
     /// final dot, it names a package or a type.
     Within(String),
-}
-
-impl StallSites {
-    /// Whether they are lines within functions. Such a site rests for a while after each stall.
-    pub fn are_lines(&self) -> bool {
-        matches!(self, Self::Lines { .. } | Self::Unlocks { .. } | Self::Within(_))
-    }
+    /// All places of those two kinds on some lines of source: `mvcc/kvstore.go:212,wal/wal.go:840`.
+    Places(String),
 }
 
 /// An endpoint of a link.

@@ -25,6 +25,9 @@ pub struct Evidence {
     /// The roles that real servers logged, in the order of time. Logs do not tell the vote, the
     /// cluster or any index: those are 0.
     pub roles: Vec<RaftState>,
+    /// The stalls of threads in etcd's own code, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stalls: Vec<ThreadStall>,
     /// The goroutines of sandboxed programs at the time of the primary finding, if that is a
     /// violation of liveness. They are ordered by host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -36,6 +39,17 @@ pub struct Evidence {
     /// The real servers' whole logs and data directories, and the snapshots that were saved.
     #[serde(skip)]
     pub directory: Option<Directory>,
+}
+
+/// A stall of one thread of a sandboxed server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ThreadStall {
+    /// When it began.
+    pub at: Time,
+    /// The server's member.
+    pub member: crate::MemberIndex,
+    /// The nearest line of etcd's source: `mvcc/kvstore.go:212`.
+    pub place: String,
 }
 
 /// The goroutines of one process that have the same state and the same stack.

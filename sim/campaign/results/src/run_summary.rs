@@ -147,6 +147,9 @@ pub fn defect_lines(run: &RunRecord) -> Vec<String> {
 pub struct ShrunkRun {
     /// What the failure requires: `3 members, one network fault for 1.2 s, 4 operations`.
     pub needs: String,
+    /// Its failure in one sentence.
+    #[serde(default)]
+    pub explanation: String,
     /// Relative path of its scenario.
     pub scenario: String,
     /// Relative path of its page.
@@ -221,6 +224,11 @@ impl RunSummary {
             }
         }
         serde_json::from_value(all).ok()
+    }
+
+    /// Its failure in one sentence: that of the shrunk run if there is one, which names the causes.
+    pub fn headline(&self) -> &str {
+        self.small.as_ref().map_or(&self.explanation, |small| &small.explanation)
     }
 
     /// Its servers, real or simulated.

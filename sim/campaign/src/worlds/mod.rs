@@ -509,6 +509,18 @@ impl Choice {
         Choice { environment, own, ..self.clone() }
     }
 
+    /// The same world with another first server: `etcd=PATH`.
+    ///
+    /// # Errors
+    ///
+    /// If there is no such server.
+    pub fn with_server(&self, given: &str) -> Result<Choice, Usage> {
+        let first =
+            Server::identify(&named(given)?.1).map_err(|it| Usage(format!("--server: {it}")))?;
+        let servers = [first].into_iter().chain(self.servers.iter().skip(1).cloned()).collect();
+        Ok(Choice { servers, own: BTreeMap::new(), ..self.clone() })
+    }
+
     /// The same world, for many runs that begin alike. Real servers then do not repeat the work
     /// that they have done in an earlier one.
     #[must_use]

@@ -68,7 +68,7 @@ pub(crate) fn list(command: &List) -> Result<u8, Usage> {
     let is_json = command.json;
     match command.what {
         ListTopic::Scenarios => list_scenarios(Library::find().select(&[])?, world, is_json)?,
-        ListTopic::Profiles => list_scenarios(Library::profiles()?, world, is_json)?,
+        ListTopic::Profiles => list_scenarios(Library::built_in("profiles")?, world, is_json)?,
         ListTopic::Statements => {
             let rows = examples().map(|it| (it.keyword(), it.text.to_owned(), it.meaning));
             list_examples(rows, is_json);

@@ -119,6 +119,7 @@ impl AutoShrinkArgs {
         let unfinished = if shrunk.is_unfinished { " or less (shrinking timed out)" } else { "" };
         let small = ShrunkRun {
             needs: shrink::needs(&shrunk.record, registry().vocabulary()) + unfinished,
+            explanation: RunSummary::of(&shrunk.record).explanation,
             scenario: format!("{name}-small.scenario"),
             page: format!("{name}-small.html"),
         };

@@ -66,6 +66,8 @@ pub struct Cluster {
     pub translates_flags: bool,
     /// The connections of simulated members carry encoded bytes.
     pub has_bytes: bool,
+    /// See `Options::allows_forced_loss`.
+    pub allows_forced_loss: bool,
     pub certificates: Certificates,
 }
 

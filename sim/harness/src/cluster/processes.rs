@@ -40,6 +40,11 @@ impl Control<'_> {
             errors.extend(is_active.then(|| lasting.clone()));
         }
         self.cluster[index].disk.errors = errors;
+        let is_forced = launch.flag("force-new-cluster") == Some("true");
+        if is_forced && self.cluster.allows_forced_loss && self.history.forced_commit.is_none() {
+            let commit = self.world.simulation().and_then(|it| it.commit_in_wal(index));
+            self.history.forced_commit = commit.map(|it| (self.world.now(), it));
+        }
         let is_translated = self.cluster.translates_flags;
         self.world.start(index, &Launch { is_translated, ..launch.clone() })?;
         self.note_flags(index, &launch);
@@ -73,6 +78,7 @@ impl Control<'_> {
         }
         if launch.flag("force-new-cluster") == Some("true") {
             self.cluster.faults.record(FaultEvent::Forced(index));
+
             let generation = self.cluster[index].membership.generation;
             for (other, member) in MemberIndex::enumerate(&mut self.cluster.members) {
                 if other != index

@@ -26,7 +26,15 @@ pub const KIND: Kind = Kind {
     nemeses: &[STALL],
     heal,
     // With a smaller number there would be more stalls, or other ones.
-    unshrinkable: &["one-in=", "call-sites=", "functions=", "lines=", "unlocks=", "salt="],
+    unshrinkable: &[
+        "one-in=",
+        "call-sites=",
+        "functions=",
+        "lines=",
+        "unlocks=",
+        "salt=",
+        "places=",
+    ],
     ..Kind::DEFAULT
 };
 
@@ -106,8 +114,9 @@ pub fn stall<'a>(targets: &'a mut Targets, stall: Option<&'a Stall>) -> Injectio
     let injection = Injection::on_members(targets, move |control, member| {
         control.world.inject(Fault::Stall(member, stall.cloned()))?;
         // The member may never call a function that the script names.
-        let is_named =
-            |it: &Stall| matches!(it.sites, StallSites::Named(_) | StallSites::Within(_));
+        let is_named = |it: &Stall| {
+            matches!(it.sites, StallSites::Named(_) | StallSites::Within(_) | StallSites::Places(_))
+        };
         if stall.is_some_and(is_named) {
             control.omissions.uncertain.push((member, FaultEffect::ThreadStalled, given.clone()));
         }

@@ -7,14 +7,15 @@
 mod actions;
 mod answers;
 mod app_calls;
+mod audit;
 mod calls;
 mod detached;
-mod failover;
+
 pub mod measure;
 mod memory;
 mod obstacles;
 mod options;
-mod pacing;
+
 mod plan;
 mod policy;
 mod registry;

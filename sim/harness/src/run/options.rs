@@ -247,8 +247,16 @@ pub const OPTIONS: &[Parameter] = &[
         name: "audit",
         kind: ValueType::Switch,
         default: "",
-        meaning: "`converge` also reads the keys, leases, members, alarms, users and roles of every \
-                  member, and revokes some leases",
+        meaning: "after each restart and in `converge`, members are asked for their present and past \
+                  keys, hashes, events, leases, members, alarms, users and roles. `converge` also \
+                  revokes some leases",
+    },
+    Parameter {
+        name: "forced-loss",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "the first `force-new-cluster` may lose the writes that its member's WAL does not \
+                  record as committed. Only simulated worlds can tell which those are",
     },
     Parameter {
         name: "tls",
@@ -474,7 +482,12 @@ impl Options {
         self.settings.duration("linger")
     }
 
-    /// Whether `converge` reads all kinds of state.
+    /// Whether a forced new cluster may lose what its WAL does not record as committed.
+    pub fn allows_forced_loss(&self) -> bool {
+        self.settings.has("forced-loss")
+    }
+
+    /// Whether members are asked for all kinds of state, after restarts and in `converge`.
     pub fn audits(&self) -> bool {
         self.settings.has("audit")
     }

@@ -13,6 +13,7 @@ use detsim_record::{
 };
 
 use super::app_calls::{AppCalls, app_event};
+use super::audit::{self, Audits};
 use super::detached::{PendingRequest, answered};
 use super::memory::{KEPT_MAX_GB, MEASURED_MAX_GB, MemoryUsage};
 use super::options::{Options, Wire};
@@ -75,6 +76,8 @@ pub struct Runner<'w> {
     /// The requests of `at` lines and nemeses that are in flight.
     pub requested: BTreeMap<OpId, PendingRequest>,
     pub watches: Watches,
+    /// `None` without `option audit`.
+    pub audits: Option<Audits>,
     /// The host on which an offline tool runs, and the tool's result.
     pub tool: Option<(MemberIndex, Option<ToolExit>)>,
     pub history: History,
@@ -114,6 +117,7 @@ impl<'w> Runner<'w> {
                 avoided,
                 translates_flags: options.translates_flags(),
                 has_bytes: options.wire() == Wire::Bytes,
+                allows_forced_loss: options.allows_forced_loss(),
                 ..Cluster::default()
             },
             schedule: Schedule::default(),
@@ -122,6 +126,7 @@ impl<'w> Runner<'w> {
             supervisors: Supervisors::default(),
             requested: BTreeMap::new(),
             watches: Watches::default(),
+            audits: options.audits().then(Audits::default),
             tool: None,
             history,
             omissions: Omissions::default(),
@@ -226,9 +231,33 @@ impl<'w> Runner<'w> {
         }
         let expiry = self.cluster.certificates.next_expiry();
         let next = next.min(self.ends_at).min(self.watches.next_end()).min(expiry);
-        let next = next.min(self.supervisors.next_at());
+        let audit = self.audits.as_mut().map_or(Time::NEVER, |it| it.next_at(&self.history));
+        let next = next.min(self.supervisors.next_at()).min(audit);
+        let event = self.advance(next);
+        self.handle(event)?;
+        self.kept.requested(&self.history.operations);
+        if self.kept.exceeds(KEPT_MAX_GB) && !self.traffic.is_settling() {
+            self.limit_memory()?;
+        }
+        if expiry <= self.world.now() {
+            let mut control = self.control();
+            control.note_certificates();
+            control.nemesis_event(Vec::new(), "a certificate expires".to_owned());
+            control.note_healed();
+        }
+        self.control().restart_due_members()?;
+        supervisor::poll(self)?;
+        close_due(self);
+        audit::poll(self);
+        do_scheduled(self)?;
+        let (traffic, mut context) = self.traffic();
+        traffic.fire_timers(&mut context);
+        Ok(())
+    }
+
+    fn handle(&mut self, event: WorldEvent) -> Result<(), Stop> {
         let tool_host = self.tool.as_ref().map(|(host, _)| *host);
-        match self.advance(next) {
+        match event {
             WorldEvent::Completed { op, outcome } => {
                 self.kept.answered(&outcome);
                 let requested =
@@ -238,11 +267,16 @@ impl<'w> Runner<'w> {
                 if let Some((requested, outcome)) = requested {
                     answered(self, requested, op, outcome);
                 }
+                audit::answered(self, op);
             }
             WorldEvent::Watched { op, message } => {
                 self.kept.watched(&message);
                 let (traffic, mut context) = self.traffic();
                 traffic.watched(op, message, &mut context);
+            }
+            WorldEvent::Stalled { member } => {
+                let (traffic, mut context) = self.traffic();
+                traffic.stalled(member, &mut context);
             }
             WorldEvent::App { host, event } => app_event(self, host, event)?,
             WorldEvent::Exited { member, exit } => self.control().exited(member, &exit)?,
@@ -262,22 +296,6 @@ impl<'w> Runner<'w> {
             WorldEvent::Interrupted => return Err(Stop::Ended),
             WorldEvent::Restored { .. } | WorldEvent::Reached => {}
         }
-        self.kept.requested(&self.history.operations);
-        if self.kept.exceeds(KEPT_MAX_GB) && !self.traffic.is_settling() {
-            self.limit_memory()?;
-        }
-        if expiry <= self.world.now() {
-            let mut control = self.control();
-            control.note_certificates();
-            control.nemesis_event(Vec::new(), "a certificate expires".to_owned());
-            control.note_healed();
-        }
-        self.control().restart_due_members()?;
-        supervisor::poll(self)?;
-        close_due(self);
-        do_scheduled(self)?;
-        let (traffic, mut context) = self.traffic();
-        traffic.fire_timers(&mut context);
         Ok(())
     }
 

@@ -28,6 +28,10 @@ use crate::faults::nemesis::view::{View, timing};
 use crate::faults::nemesis::{DrawFault, draw_fault};
 use crate::stop::Stop;
 
+/// How soon a nemesis tries again that has never found a target. Other faults may leave only short
+/// gaps, which its own pauses would miss.
+const FIRST_RETRY: Duration = Duration::from_millis(20);
+
 /// The schedule of faults during a `run`.
 #[derive(Default)]
 pub struct Schedule {
@@ -212,6 +216,9 @@ fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize) {
         || actions().flat_map(hosts_of).any(|it| sidecars.contains(it))
     {
         parts.clear();
+    }
+    if parts.is_empty() && !runner.schedule.nemeses[index].has_struck {
+        return runner.schedule.push(at.after(FIRST_RETRY), Pending::Begin(index));
     }
     let mut last = at;
     for (after, action) in parts {

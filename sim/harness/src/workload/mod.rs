@@ -141,6 +141,8 @@ pub trait Workload {
     );
     /// A message arrived on a slot's watch.
     fn watched(&mut self, _slot: usize, _message: &WatchMessage, _clients: &mut dyn Clients) {}
+    /// A thread of a member has begun to stall, so that a request sent now may overtake it.
+    fn stalled(&mut self, _member: MemberIndex, _clients: &mut dyn Clients) {}
     /// The workload is stopping: after this call, invocations are ignored and timers no longer
     /// fire. The runner closes open watches once all other operations have completed and the
     /// watches have had time to deliver.

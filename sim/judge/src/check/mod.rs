@@ -41,7 +41,7 @@ use self::support::floors::Floors;
 use self::support::generations::Generation;
 use self::support::progress::Progress;
 use self::support::undecoded::Undecoded;
-use self::support::{generations, limits};
+use self::support::{forced, generations, limits};
 use self::white_box::{flags, log, membership, raft, replicas, resources};
 
 pub use detsim_record::Exemption;
@@ -77,10 +77,22 @@ pub(crate) fn unabridged(
     selection: &Selection,
 ) -> Vec<CheckReport> {
     let exemption = Exemption::ForcedNewCluster;
-    if let Some(since) = internals.and_then(|it| it.discarded)
+    let at_risk = internals.and_then(|it| forced::period_at_risk(history, it));
+    if let Some(since) =
+        at_risk.as_ref().map(|it| *it.start()).or(internals.and_then(|it| it.discarded))
         && !selection.withheld().contains(&exemption)
     {
-        let mut reports = unabridged(history, None, selection);
+        let kept = at_risk.map(|period| forced::without_responses(history, &period));
+        // That a request was answered in time stays true, whatever became of its effect.
+        let is_of_time =
+            |it| matches!(it, Checker::Recovery | Checker::Responsiveness | Checker::Monitoring);
+        let mut reports = unabridged(history, None, &selection.only(is_of_time));
+        reports.extend(unabridged(
+            kept.as_ref().unwrap_or(history),
+            None,
+            &selection.only(|it| !is_of_time(it)),
+        ));
+        sort(&mut reports);
         let mut raft = Report::new(Checker::Raft);
         exemption.rules().for_each(|rule| raft.exempt(rule, exemption.since(since)));
         if let Some(report) = reports.iter_mut().find(|it| it.checker == Checker::Raft.name()) {

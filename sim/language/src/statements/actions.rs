@@ -320,6 +320,13 @@ syntax! {
     StallSites::Unlocks { one_in, salt } = [{one_in: Set("unlocks", POSITIVE)} {salt: SALT}];
     StallSites::Within(name) = [{name: Check(Set("within", QUOTED), |it| !it.is_empty(),
         "`within=` takes the end of a function's name, and cannot be empty")}];
+    StallSites::Places(list) = [{list: Check(Set("places", QUOTED), |it| it.split(',').all(is_place),
+        "`places=` takes lines of source, like `mvcc/kvstore.go:212,wal/wal.go:840`")}];
+}
+
+fn is_place(text: &str) -> bool {
+    text.rsplit_once(':')
+        .is_some_and(|(file, line)| !file.is_empty() && line.parse::<u32>().is_ok())
 }
 
 const SALT: OrShown<Set<Word<u64>>> = OrShown(Set("salt", NUMBER), 0);

@@ -21,8 +21,12 @@ const FORCED: Phrase =
     ["# was started with --force-new-cluster", "# were started with --force-new-cluster"];
 const DAMAGED: Phrase = ["the disk of # was damaged", "the disks of # were damaged"];
 const FORGOT: Phrase = ["# lost synced data in a power loss"; 2];
+const STALLED: Phrase = ["threads of # were stalled"; 2];
 /// Faults that healing does not undo, so that they matter however long ago they were.
 const PERMANENT: [Phrase; 7] = [WIPED, RESTORED, FORCED, COPIED, MOVED, DAMAGED, FORGOT];
+
+/// How many causes the sentence of a shrunk run lists.
+const CAUSES_MAX: usize = 4;
 
 /// A fault of one kind, on all the members that one nemesis event concerns.
 struct Struck<'a> {
@@ -53,6 +57,9 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
             || it.at == finding.at && answered.is_some_and(|op| op.completed == it.at)
     };
     let earlier = || history.nemesis_events.iter().filter(|it| !is_later(it) && !is_own(it));
+    if let Some(causes) = run.is_shrunk.then(|| causes(run, finding, earlier())).flatten() {
+        return format!(" after {causes}");
+    }
     let faults: Vec<Struck<'_>> =
         earlier().filter_map(|it| struck(history, it, finding.at)).collect();
     let Some(latest) = faults.last() else {
@@ -76,6 +83,36 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
         return format!(" after {text}");
     }
     format!(" after {text} and {}", latest.describe(history))
+}
+
+/// All faults and maintenance requests before a finding, in order: `a compaction was requested and
+/// n1 restarted`. `None` if there are none, or too many for a sentence.
+fn causes<'a>(
+    run: &RunRecord,
+    finding: &Finding,
+    events: impl Iterator<Item = &'a NemesisEvent>,
+) -> Option<String> {
+    let history = &run.history;
+    let stalls = run.evidence.stalls.iter().filter(|it| it.at <= finding.at);
+    let places = BTreeSet::from_iter(stalls.map(|it| it.place.clone()));
+    let faults = events.filter_map(|event| {
+        let fault = struck(history, event, finding.at)?;
+        let mut text = fault.describe(history);
+        if fault.phrase == STALLED && (1..=CAUSES_MAX).contains(&places.len()) {
+            text += &format!(" at {}", words::and(places.iter().cloned().collect()));
+        }
+        Some((event.at, text))
+    });
+    let sent = history
+        .operations
+        .iter()
+        .filter(|it| it.invoked < finding.at && !matches!(it.outcome, Some(Outcome::Fail(_))));
+    let requests = sent
+        .filter_map(|it| Some((it.invoked, format!("{} was requested", it.call.maintenance()?))));
+    let (mut all, mut seen) = (Vec::from_iter(faults.chain(requests)), BTreeSet::new());
+    all.sort_by_key(|(at, _)| *at);
+    let all = Vec::from_iter(all.into_iter().map(|it| it.1).filter(|it| seen.insert(it.clone())));
+    (1..=CAUSES_MAX).contains(&all.len()).then(|| words::and(all))
 }
 
 /// Members by name: `n1, n2 and n3`.
@@ -139,7 +176,7 @@ fn of_fault(fault: &Fault) -> Option<Struck<'_>> {
         FaultKind::Certificate => ["certificates on the links of # were invalid"; 2],
         FaultKind::Pause => ["# was paused", "# were paused"],
         FaultKind::Processor => ["# was slowed down", "# were slowed down"],
-        FaultKind::Stall => ["threads of # were stalled"; 2],
+        FaultKind::Stall => STALLED,
         FaultKind::Hang => ["the disk of # hung", "the disks of # hung"],
         FaultKind::Disk => ["the disk of # was impaired", "the disks of # were impaired"],
         FaultKind::DiskError => ["the disk of # became faulty", "the disks of # became faulty"],

@@ -204,11 +204,13 @@ exemptions! {
         "the corrupted member may differ from the others in its hashes and in one bit of one value",
         "when its disk is wiped or restored";
     /// `--force-new-cluster` keeps only the entries that its member's disk knows to be committed.
-    /// A client's write that is lost in this way is still a finding.
+    /// A client's write that is lost in this way is still a finding, unless the scenario has
+    /// `option forced-loss`.
     ForcedNewCluster "forced-new-cluster",
         "a forced new cluster has discarded committed entries",
         "checks of the members' internal state are skipped, because they assume a single raft log; \
-         the run is checked like a run of real processes",
+         the run is checked like a run of real processes. With `option forced-loss`, writes that \
+         the WAL did not record as committed may be lost",
         "when the run ends";
     /// etcd exits when it cannot write or read its files.
     DiskError "disk-error",

@@ -123,6 +123,9 @@ pub struct RunRecord {
     /// The script ran, but no expectation was evaluated and no checker had anything to check.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_vacuous: bool,
+    /// It is the result of shrinking, so its faults and maintenance requests are likely causes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shrunk: bool,
     /// Why the run was skipped or is undecided; empty otherwise.
     pub reason: String,
     /// Parts of a passing scenario that had no effect, such as a `nemesis kill` that never fired.
@@ -256,6 +259,7 @@ impl RunRecord {
             labels: Vec::new(),
             avoided: Vec::new(),
             is_vacuous: false,
+            is_shrunk: false,
             reason: String::new(),
             remarks: Vec::new(),
             trace_hash: None,

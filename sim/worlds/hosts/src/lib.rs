@@ -11,6 +11,7 @@ pub mod disk;
 pub mod faults;
 mod on_kernel;
 mod testbed;
+pub mod wal;
 mod world;
 
 use std::net::SocketAddrV4;

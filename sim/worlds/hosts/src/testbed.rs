@@ -84,8 +84,13 @@ impl Testbed {
         }
     }
 
-    /// The virtual time.
-    #[inline]
+    /// See `Simulation::commit_in_wal`.
+    pub fn commit_in_wal(&self, member: MemberIndex) -> Option<u64> {
+        let mut wal = crate::wal::WalReader::default();
+        wal.read(self.kernel.disk(host_of(member)), &self.hosts[member].dirs.0);
+        (wal.commit > 0).then_some(wal.commit)
+    }
+
     /// See `History::tcp_timeouts`.
     pub fn tcp_timeouts(&self) -> Vec<(Time, MemberIndex)> {
         let of_clients = self.kernel.timed_out().iter().filter(|(.., peer)| *peer == CLIENTS);
@@ -93,6 +98,8 @@ impl Testbed {
         of_clients.filter_map(|(at, host, _)| Some((Time(*at), member(*host)?))).collect()
     }
 
+    /// The virtual time.
+    #[inline]
     pub fn now(&self) -> Time {
         Time(self.kernel.now().0)
     }

@@ -79,6 +79,9 @@ macro_rules! implement_world {
                 }
             }
             fn disk(&self, member: MemberIndex) -> DiskState { self.testbed().disk_state(member) }
+            fn commit_in_wal(&self, member: MemberIndex) -> Option<u64> {
+                self.testbed().commit_in_wal(member)
+            }
             fn files(&self, host: MemberIndex) -> Vec<DiskFile> { self.testbed().files(host) }
             fn process(&self, host: MemberIndex) -> Option<GuestProcess> { self.guest(host) }
             fn quit(&mut self, host: MemberIndex) -> Option<String> { self.quit_guest(host) }

@@ -29,6 +29,9 @@ const KEPT: [&str; 10] = [
     "mark-compacted",
 ];
 
+/// Settings whose values are lists of independent items.
+const LISTS: [&str; 2] = ["go-variables=", "feature-gates="];
+
 /// The last word of a line that its author has pinned.
 const PINNED: &str = "# pin";
 /// The last word of a line on which an unmet expectation depends. It is pinned without a comment.
@@ -209,6 +212,46 @@ impl Lines {
             (line.len() == 1 || left.len() > 1).then_some(left)
         });
         Lines { lines: lines.collect(), ..*self }
+    }
+
+    /// The different items of the `LISTS`.
+    pub fn items(&self) -> Vec<String> {
+        let all = self.words().into_iter().flat_map(|position| items(self.word(position)));
+        BTreeSet::from_iter(all).into_iter().map(str::to_owned).collect()
+    }
+
+    /// A copy without these items, and without the lists that become empty.
+    pub fn without_items(&self, gone: &[String]) -> Lines {
+        let (mut lines, mut empty) = (self.clone(), Vec::new());
+        for position in self.words() {
+            let (word, all) = (self.word(position), items(self.word(position)));
+            let left =
+                Vec::from_iter(all.iter().copied().filter(|it| gone.iter().all(|gone| gone != it)));
+            if left.len() < all.len() {
+                empty.extend(left.is_empty().then_some(position));
+                lines =
+                    lines.with_word(position, format!("{}\"{}\"", parts(word).0, left.join(",")));
+            }
+        }
+        lines.without_words(&empty)
+    }
+
+    /// A copy in which all stalls are at these lines of source, and nowhere else.
+    pub fn stalling_at(&self, places: &[String]) -> Lines {
+        let sorted = Vec::from_iter(BTreeSet::from_iter(places).into_iter().cloned());
+        let setting = format!("places=\"{}\"", sorted.join(","));
+        let mut lines = self.clone();
+        for at in self.free() {
+            let line = &mut lines.lines[at];
+            let keyword = if line[0] == "at" { 2 } else { 0 };
+            if line.get(keyword).is_some_and(|it| it == "stall")
+                && line.iter().all(|it| it != "never")
+            {
+                line.retain(|word| !word.contains('=') || word.starts_with("longest="));
+                line.push(setting.clone());
+            }
+        }
+        lines
     }
 
     /// The members that may be removed.
@@ -400,6 +443,12 @@ fn words(statement: &str) -> Vec<String> {
 fn parts(word: &str) -> (&str, &str) {
     let at = word.find('=').map_or(0, |sign| sign + 1);
     word.split_at(at)
+}
+
+/// The items of a word that is one of the `LISTS`.
+fn items(word: &str) -> Vec<&str> {
+    let (name, list) = parts(word);
+    list.trim_matches('"').split(',').filter(|_| LISTS.contains(&name)).collect()
 }
 
 fn value(text: &str) -> Option<Value> {

@@ -126,12 +126,13 @@ pub fn shrink(
     shrinker.drop_the_rest();
     shrinker.reduce();
     shrinker.write_out();
+    shrinker.leave_out_flags();
     shrinker.round();
     let is_unfinished = !shrinker.judge.has_time();
     let often = shrinker.failing_seeds();
     let Shrinker { lines, seed, record, .. } = shrinker;
     let script = lines.script(seed).unwrap_or_else(|| script.clone());
-    Shrunk { script, record, often, is_unfinished }
+    Shrunk { script, record: RunRecord { is_shrunk: true, ..record }, often, is_unfinished }
 }
 
 /// How many seeds a candidate gets.
@@ -177,9 +178,11 @@ impl Shrinker<'_> {
         loop {
             let before = self.lines.clone();
             self.leave_out_lines();
+            self.narrow_stalls();
             self.leave_out_members();
             self.end_sooner(Effort::Some);
             self.leave_out_words();
+            self.leave_out_items();
             self.lessen();
             self.shorten_pauses();
             if self.lines == before && sampled.is_some() || !self.judge.has_time() {
@@ -325,6 +328,49 @@ impl Shrinker<'_> {
         self.leave_out(|lines| lines.words().len(), without, limits);
     }
 
+    fn leave_out_items(&mut self) {
+        let without =
+            |lines: &Lines, group: Range<usize>| lines.without_items(&lines.items()[group]);
+        self.leave_out(|lines| lines.items().len(), without, (Effort::Full, u64::MAX));
+    }
+
+    /// A flag that stays looks like a part of the cause, so at the end each gets all seeds.
+    fn leave_out_flags(&mut self) {
+        let clusters = self.lines.beginning("cluster");
+        for flag in self.lines.words().into_iter().rev().filter(|it| clusters.contains(&it.0)) {
+            self.attempt(
+                [self.lines.without_words(&[flag])],
+                Effort::Full,
+                2 * self.record.operations,
+            );
+        }
+    }
+
+    /// Replaces samples of sites with the lines of source that matter. Those stalled shortly before the
+    /// finding, so ever more of the latest are tried, and then ever smaller groups of them are left out.
+    fn narrow_stalls(&mut self) {
+        let mut places = latest_places(&self.record);
+        let lines = self.lines.clone();
+        let mut counts = Vec::from_iter([1, 4, 16, usize::MAX].map(|it| places.len().min(it)));
+        counts.dedup();
+        let candidates = counts.iter().map(|count| lines.stalling_at(&places[..*count]));
+        let Some(found) = self.attempt(candidates, Effort::Full, u64::MAX) else { return };
+        places.truncate(counts[found]);
+        let mut size = places.len() / 2;
+        while size > 0 {
+            let without = |group: &[String]| {
+                Vec::from_iter(places.iter().filter(|it| !group.contains(it)).cloned())
+            };
+            let rests = Vec::from_iter(places.chunks(size).map(without));
+            match self.attempt(rests.iter().map(|it| lines.stalling_at(it)), Effort::Full, u64::MAX)
+            {
+                Some(found) => places.clone_from(&rests[found]),
+                None => size /= 2,
+            }
+            size = size.min(places.len() / 2);
+        }
+    }
+
     /// Ends each `run` sooner.
     fn end_sooner(&mut self, effort: Effort) {
         for index in 0..self.lines.phases().len() {
@@ -385,6 +431,16 @@ impl Shrinker<'_> {
             self.attempt(self.lines.with_rounder(position), Effort::Some, u64::MAX);
         }
     }
+}
+
+/// The lines of source at which threads stalled before a run's finding, the latest first.
+fn latest_places(record: &RunRecord) -> Vec<String> {
+    let (found, mut seen) = (record.primary().map_or(Time::NEVER, |it| it.at), BTreeSet::new());
+    let stalls = record.evidence.stalls.iter().rev();
+    stalls
+        .filter(|it| it.at <= found && seen.insert(&it.place))
+        .map(|it| it.place.clone())
+        .collect()
 }
 
 /// One attempt per seed; none if the lines are not a valid script.

@@ -88,7 +88,7 @@ impl Origin {
             .with(Statement::At(at, crash), is_run);
         let name = self.transition.name.clone();
         let features = [&self.drawn.features[..], &[format!("branch at {name}")]].concat();
-        let drawn = Drawn { script, features, ..self.drawn };
+        let drawn = Drawn { script, features, profiles: Vec::new() };
         Trial { seed: self.seed, drawn, branch: number, transition: Some(name) }
     }
 }

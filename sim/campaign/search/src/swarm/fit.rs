@@ -14,7 +14,8 @@ use detsim_language::value::{Entry, Settings, Value, meant};
 use detsim_language::{CRASH_TRIGGERS, flags, statement_needs};
 use detsim_record::words::and;
 
-use super::profiles::{ProfileLines, SwarmProfile};
+use super::lineup::Turn;
+use super::profiles::{ProfileLines, SwarmProfile, built_in};
 use super::{LIMITS, SPARE, Swarm};
 
 /// The options that say how simulated members are built.
@@ -54,6 +55,12 @@ impl Swarm {
         self.has(Capability::Internals) || !OF_MEMBERS.contains(&name)
     }
 
+    /// Whether an option lowers one of the `LIMITS` that the servers do not have.
+    fn lacks_limit(&self, option: &str, value: &Value) -> bool {
+        let mut lacking = LIMITS.iter().filter(|it| !self.limits.contains(&it.0));
+        option == "go-variables" && lacking.any(|it| value.to_string().contains(it.0))
+    }
+
     /// Whether the servers take a flag, and the checkers can allow for it. They learn of a
     /// compaction that no client asked for only from the Raft log.
     pub(super) fn has_flag(&self, flag: &Flag) -> bool {
@@ -73,33 +80,18 @@ impl Swarm {
         self.has(Capability::VirtualTime)
     }
 
-    /// A profile's lines for a seed. One that was borrowed gets rates that suit the scale.
-    pub(super) fn expand(&self, profile: &SwarmProfile, streams: &Streams) -> ProfileLines {
-        let mut given = profile.expand(streams);
-        if let Some((_, most)) = self.scale.lender.filter(|_| self.scale.borrows(profile)) {
-            let later = given.acts.iter_mut().filter_map(|it| match it {
-                Statement::Workload(workload) => Some(workload),
-                _ => None,
-            });
-            for (_, value) in later.chain(&mut given.workloads).flat_map(|it| &mut it.settings.0) {
-                if let Value::Rate(rate) = value {
-                    *rate = most.min(*rate);
-                }
-            }
-        }
-        given
-    }
-
     /// What sweeps of other worlds or servers draw and this one does not, with the reasons.
     pub fn left_out(&self) -> Vec<String> {
         let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for profile in self.scale.profiles().chain(self.scale.borrowed()) {
+        let is_drawn =
+            |profile: &SwarmProfile| self.scale.profiles().any(|it| it.name == profile.name);
+        let long = built_in(|text| text.contains(" scale=long"));
+        for profile in self.scale.profiles().chain(long.iter().filter(|it| !is_drawn(it))) {
             // Some choices of a profile may fit where others do not.
-            let fit = |seed| self.fit_profile(profile.expand(&Streams::new(seed))).err();
-            let why = match profile.is_costly && self.scale.lender.is_some() {
-                true => Some("real servers would take too much CPU time".to_owned()),
-                false => Option::<Vec<_>>::from_iter((0..8).map(fit)).and_then(|mut it| it.pop()),
-            };
+            let fit = |seed| self.fit_profile(Turn::alone(profile, seed).expand()).err();
+            let why = Option::<Vec<_>>::from_iter((1..=8).map(fit)).and_then(|mut it| it.pop());
+            let why = why.or((!is_drawn(profile))
+                .then(|| "real servers would take too much CPU time".to_owned()));
             let name = format!("profile {}", profile.name.replace(' ', "-"));
             if why.is_none() && self.lacks_code_of(profile) {
                 let why = "the server has no such Go function".to_owned();
@@ -124,10 +116,11 @@ impl Swarm {
     /// Whether a profile may stall within code that the servers do not have.
     fn lacks_code_of(&self, profile: &SwarmProfile) -> bool {
         let lacks = |it: &Statement| matches!(it, Statement::Nemesis(it) if self.lacks_code(it));
-        let mut samples = (0..8).map(|seed| profile.expand(&Streams::new(seed)));
+        let mut samples = (1..=16).map(|seed| Turn::alone(profile, seed).expand());
         self.has_sandboxed_etcd()
+            && profile.template.needs().contains(&Capability::Stalls)
             && samples.any(|it| {
-                it.nemeses.iter().any(|it| self.lacks_code(it)) || it.acts.iter().any(lacks)
+                it.nemeses.iter().any(|it| self.lacks_code(it)) || it.scripted().any(lacks)
             })
     }
 
@@ -152,11 +145,15 @@ impl Swarm {
     /// on its flags, so they must all be possible.
     pub(super) fn fit_profile(&self, mut given: ProfileLines) -> Result<ProfileLines, String> {
         given.flags.retain(|it| self.has(Capability::RealProcesses) || it.name != VERIFY);
-        let later = given.acts.iter().flat_map(|it| match it {
+        let later = given.procedure.iter().chain(&given.acts).flat_map(|it| match it {
             Statement::Do(Action::Start(start) | Action::Restart(start)) => &start.flags[..],
             _ => &[],
         });
-        let mut flags = given.flags.iter().chain(later).filter(|_| !given.acts.is_empty());
+        let mut flags = given
+            .flags
+            .iter()
+            .chain(later)
+            .filter(|_| given.acts.len() + given.procedure.len() > 0);
         if let Some(flag) = flags.find(|flag| !self.has_flag(flag)) {
             return Err(format!("the servers cannot be tested with{flag}"));
         }
@@ -170,9 +167,9 @@ impl Swarm {
         given.workloads = given.workloads.into_iter().map(|it| self.fit_workload(it)).collect();
         given.nemeses = given.nemeses.into_iter().filter_map(|it| self.fit_nemesis(it)).collect();
         given.options = given.options.into_iter().filter_map(|it| self.fit(it)).collect();
+        given.procedure = given.procedure.into_iter().filter_map(|it| self.fit(it)).collect();
         given.acts = given.acts.into_iter().filter_map(|it| self.fit(it)).collect();
-        let all =
-            given.options.iter().chain(&given.preload).chain(&given.requests).chain(&given.acts);
+        let all = given.options.iter().chain(&given.preload).chain(given.scripted());
         self.require(
             all.flat_map(|it| statement_needs(it, VOCABULARY)).chain(given.needs.clone()),
         )?;
@@ -183,7 +180,9 @@ impl Swarm {
     pub(super) fn fit(&self, statement: Statement) -> Option<Statement> {
         match statement {
             Statement::Option(Settings(mut options)) => {
-                options.retain(|(name, _)| self.has_option(name));
+                options.retain(|(name, value)| {
+                    self.has_option(name) && !self.lacks_limit(name, value)
+                });
                 (!options.is_empty()).then_some(Statement::Option(Settings(options)))
             }
             Statement::Workload(workload) => Some(Statement::Workload(self.fit_workload(workload))),
@@ -201,24 +200,26 @@ impl Swarm {
         &self,
         flags: &[Flag],
         nemeses: &[Named],
-        acts: &[Statement],
+        given: &ProfileLines,
+        streams: &Streams,
     ) -> Option<Flag> {
         let has = |name: &str| flags.iter().any(|it| it.name == name);
         if !self.has_sandboxed_etcd() || has(VERIFY) {
             return None;
         }
-        let all = nemeses.iter().cloned().map(Statement::Nemesis).chain(acts.iter().cloned());
+        let all = nemeses.iter().cloned().map(Statement::Nemesis).chain(given.scripted().cloned());
         let mut needs = all.flat_map(|it| statement_needs(&it, VOCABULARY));
         let breaks_disks =
             needs.any(|it| matches!(it, Capability::DiskFaults | Capability::FullDisks));
         let adds = |it: &Statement| {
             matches!(it, Statement::Operation(Operation { request: Request::MemberAdd { .. }, .. }))
         };
-        let grows = acts.iter().any(adds) || nemeses.iter().any(|it| it.kind == "membership");
+        let grows = given.scripted().any(adds) || nemeses.iter().any(|it| it.kind == "membership");
         let checks_wal = !breaks_disks && !grows && !has("wal-dir");
         let asserts = !flags.contains(&Flag::new("snapshot-catchup-entries", "1"));
         let checks = match (asserts, checks_wal) {
-            (true, true) => "all",
+            // All checks together take a quarter of the time.
+            (true, true) => streams.stream("swarm/verify").pick(&["all", "assert", "storage_wal"]),
             (true, false) => "assert",
             (false, true) => "storage_wal",
             (false, false) => return None,
@@ -262,7 +263,7 @@ impl Swarm {
             nemesis::feasible(self.fit_nemesis(nemesis)?, stage.members, SPARE, stage.flags)?;
         let entry = VOCABULARY.nemeses.iter().find(|it| it.name == nemesis.kind)?;
         let (low, high) = nemesis.settings.with_defaults(entry.parameters).span("every")?;
-        if high > stage.phase {
+        if high > stage.phase / 2 {
             let share = |time: Duration| {
                 Duration::from_millis(
                     (time.as_millis() * stage.phase.as_millis() / high.as_millis() / 2) as u64,

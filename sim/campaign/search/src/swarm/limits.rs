@@ -33,3 +33,11 @@ pub(super) fn draw(streams: &Streams, present: &[&str]) -> Option<String> {
     let drawn = Vec::from_iter(drawn).join(",");
     (streams.stream("swarm/limits").below(3) > 0 && !drawn.is_empty()).then_some(drawn)
 }
+
+/// Several values of `option go-variables` as one. The first to set a variable wins.
+pub(super) fn joined<'a>(lists: impl Iterator<Item = &'a String>) -> Option<String> {
+    let mut all = Vec::from_iter(lists.flat_map(|it| it.split(',')));
+    all.sort_by_key(|it| it.split('=').next());
+    all.dedup_by_key(|it| it.split('=').next());
+    (!all.is_empty()).then(|| all.join(","))
+}

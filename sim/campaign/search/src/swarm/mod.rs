@@ -6,10 +6,12 @@
 //! fit the timeouts. This module runs nothing.
 
 pub mod aim;
+mod compose;
 pub mod explorer;
 mod fit;
 pub mod goals;
 mod limits;
+mod lineup;
 pub mod profiles;
 mod ranges;
 mod scale;
@@ -35,7 +37,9 @@ use detsim_language::value::{Entry, Settings, Value, show_duration};
 
 use self::fit::{OF_MEMBERS, Stage, without_power_loss};
 pub use self::limits::LIMITS;
-use self::profiles::{ProfileLines, SwarmProfile};
+pub use self::lineup::ROTATION;
+use self::lineup::{Lineup, Turn};
+use self::profiles::{ProfileLines, Subject, SwarmProfile, add_flag};
 pub use self::scale::{LONG, SHORT, Scale};
 use self::timing::Timing;
 
@@ -98,8 +102,8 @@ pub struct Drawn {
     pub script: Script,
     /// Its features, for sweep statistics: `3 members`, `workload mixed`, `nemesis kill`.
     pub features: Vec<String>,
-    /// Whether it was drawn around a profile. A seed loses one that its world cannot run.
-    pub has_profile: bool,
+    /// The names of its profiles, each with its subject. It loses those that its world cannot run.
+    pub profiles: Vec<(String, Subject)>,
 }
 
 /// What scenarios are drawn for.
@@ -145,54 +149,52 @@ impl Swarm {
         }
     }
 
-    /// Generates the scenario of a seed, around the built-in profile whose turn it is. If the world
-    /// cannot run that profile, only its cluster size is used.
+    /// Generates the scenario of a seed, out of the built-in profiles whose turn it is, as far as the
+    /// world can run them.
     pub fn draw(&self, seed: u64) -> Drawn {
         self.draw_variant(seed, &Streams::new(seed))
     }
 
-    /// A scenario with the profile of a seed, and with choices from any streams.
+    /// A scenario with the profiles of a seed, and with other choices from any streams.
     fn draw_variant(&self, seed: u64, streams: &Streams) -> Drawn {
-        let profile = profiles::of(seed, self.scale);
-        let given = profile.map(|profile| self.expand(profile, streams));
-        let any = || names(1..=*streams.stream("swarm/size").weigh(self.scale.sizes));
-        let members = given.as_ref().map_or_else(any, |given| given.members.clone());
-        match given.and_then(|given| self.fit_profile(given).ok()) {
-            Some(given) => self.complete(seed, streams, profile, given),
-            None => self.complete(
-                seed,
-                streams,
-                None,
-                ProfileLines { members, ..ProfileLines::default() },
-            ),
+        let Lineup { turns, members } = lineup::of(seed, self.scale);
+        let mut given = ProfileLines { members: names(1..=members), ..ProfileLines::default() };
+        let mut profiles = Vec::new();
+        for turn in turns {
+            if let Ok(lines) =
+                self.fit_profile(ProfileLines { members: given.members.clone(), ..turn.expand() })
+            {
+                given.combine(lines);
+                profiles.push(turn.profile);
+            }
         }
+        self.complete(seed, streams, &profiles, given)
     }
 
     /// Generates a scenario around this profile. If the world cannot run the profile, its lines are
     /// kept, so that the run is skipped with a reason and does not pass without them.
     pub fn draw_around(&self, profile: &SwarmProfile, seed: u64) -> Drawn {
         let streams = &Streams::new(seed);
-        let mut given = self.expand(profile, streams);
+        let mut given = Turn::alone(profile, seed).expand();
         let fitted = self.fit_profile(given.clone()).ok();
-        let fitted = fitted.filter(|it| it.nemeses.len() == given.nemeses.len());
+        let fitted =
+            fitted.filter(|it| profile.part.is_some() || it.nemeses.len() == given.nemeses.len());
         if given.flags.iter().any(|flag| (self.takes)(flag) && !self.has_flag(flag)) {
             given.needs.push(Capability::VirtualTime);
         }
         given.options.extend(given.needs.iter().map(|need| Statement::Needs(vec![*need])));
-        self.complete(seed, streams, Some(profile), fitted.unwrap_or(given))
+        self.complete(seed, streams, &[profile], fitted.unwrap_or(given))
     }
 
     /// The options for real servers.
-    fn server_options(
-        &self,
-        streams: &Streams,
-        profile: Option<&SwarmProfile>,
-        given: &ProfileLines,
-    ) -> Vec<Statement> {
+    fn server_options(&self, streams: &Streams, given: &ProfileLines) -> Vec<Statement> {
         let has_servers = self.capabilities.has(Capability::RealProcesses);
-        let keeps_limits = profile.is_some_and(|it| it.keeps_limits)
-            || given.settings().any(|it| it.0 == "go-variables");
-        let limits = limits::draw(streams, &self.limits).filter(|_| !keeps_limits);
+        let drawn = limits::draw(streams, &self.limits).filter(|_| !given.keeps_limits);
+        let own = given.settings().filter_map(|it| match it {
+            (name, Value::Text(list)) if name == "go-variables" => Some(list),
+            _ => None,
+        });
+        let limits = limits::joined(own.chain(&drawn));
         let all = [
             ("translate-flags", has_servers.then_some(Value::Switch)),
             ("go-variables", limits.map(Value::Text)),
@@ -207,32 +209,35 @@ impl Swarm {
         &self,
         seed: u64,
         streams: &Streams,
-        profile: Option<&SwarmProfile>,
-        given: ProfileLines,
+        profiles: &[&SwarmProfile],
+        mut given: ProfileLines,
     ) -> Drawn {
-        // A borrowed profile waits a lot, which only few heartbeats and few clients make cheap.
-        let is_borrowed = profile.is_some_and(|it| self.scale.borrows(it));
-        let timing = Timing::draw(streams, self.scale, is_borrowed);
-        let (size, without) = (given.members.len(), profile.map_or(&[][..], |it| &it.without));
-        let drawn = *streams.stream("swarm/spells").weigh(&[(3, 1), (1, 2)]);
-        let (faults, phases) = given.faults.map_or((self.faults, drawn), |faults| (faults, 1));
+        let (timing, size) = (Timing::draw(streams, self.scale, &given.flags), given.members.len());
+        let has_parts = profiles.iter().any(|it| it.part.is_some());
+        let (faults, phases) = match given.faults {
+            _ if has_parts => (self.faults.max(given.faults.unwrap_or_default()), 1),
+            Some(faults) => (faults, 1),
+            None => (self.faults, *streams.stream("swarm/spells").weigh(&[(3, 1), (1, 2)])),
+        };
         let mut flags = self.flags(streams, &timing, &given);
         let stage = Stage { members: size, flags: &flags, phase: faults / phases };
-        let (mut workloads, nemeses) = self.company(streams, &given, without, &stage);
-        flags.extend(self.verification(&flags, &nemeses, &given.acts));
-        if is_borrowed && !given.workloads.is_empty() {
-            workloads.clone_from(&given.workloads);
+        if has_parts {
+            self.adapt(&mut given, &stage, timing.election_ms);
         }
+        let (mut workloads, nemeses) = self.company(streams, &given, &stage);
+        let phases = if given.has_fault_phase() { phases } else { 0 };
+        flags.extend(self.verification(&flags, &nemeses, &given, streams));
         let build = self.build(streams, &given);
         let has_bytes = self.has_bytes(streams, &build, &given);
         let (habits, monitor) = if has_bytes { self.over_bytes(streams) } else { (None, None) };
-        workloads.extend(monitor);
+        workloads.extend(monitor.filter(|_| phases > 0));
 
+        let is_prepared = given.requests.len() + given.procedure.len() > 0;
         let mut statements = vec![Statement::Seed(seed)];
         statements.extend(self.fit(Statement::Option(options(streams, &timing, self.scale))));
         statements.extend(self.fit(Statement::Option(build)));
         statements.extend(self.small_tcp_window(streams, has_bytes));
-        let servers = self.server_options(streams, profile, &given);
+        let servers = self.server_options(streams, &given);
         statements.extend(given.options.into_iter().chain(habits).chain(servers));
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
         let spares = if nemeses.iter().any(|it| it.kind == "membership") { SPARE } else { 0 };
@@ -250,24 +255,30 @@ impl Swarm {
         statements.push(Statement::Cluster { members: given.members, sizes: Vec::new(), flags });
         statements.extend(hosts.into_iter().chain(given.preload));
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
-        if self.scale.saves_requests || !given.requests.is_empty() || faults < *BUSY.start() {
-            let within = Some(Duration::from_secs(60));
+        let within = Some(Duration::from_secs(60));
+        // Only a seed that has nothing to prepare can have faults while the cluster forms.
+        if self.scale.saves_requests
+            || is_prepared
+            || faults < *BUSY.start()
+            || streams.stream("swarm/early").below(2) == 0
+        {
             statements
                 .push(Statement::Expect(Expect::Ready { targets: vec![Target::All], within }));
         }
         statements.extend(self.anchor(&flag_features, &nemeses));
-        statements.extend(given.requests);
+        statements.extend(given.procedure.into_iter().chain(given.requests));
         statements.extend(workloads.iter().cloned().map(Statement::Workload));
         statements.extend(broken(&nemeses, faults, phases, self.scale.between));
         statements.extend(given.acts);
-        statements.extend(self.ending(streams, without));
+        statements.extend(self.ending(streams, &given.without));
 
-        let script = script(story(seed, size, &workloads, &nemeses, faults), statements);
+        let script = script(story(seed, size, profiles, &workloads, &nemeses, faults), statements);
         let mut features = features(size, &workloads, &nemeses, &timing, phases);
         features.extend(flag_features);
-        features.extend(profile.map(|profile| format!("about {}", profile.name)));
+        features.extend(profiles.iter().map(|profile| format!("about {}", profile.name)));
         features.extend(self.features_of(&Options::of(&script, seed).settings));
-        Drawn { script, features, has_profile: profile.is_some() }
+        let profiles = profiles.iter().map(|it| (it.name.clone(), it.subject.clone())).collect();
+        Drawn { script, features, profiles }
     }
 
     /// The features among a run's options.
@@ -290,7 +301,7 @@ impl Swarm {
     fn ending(&self, streams: &Streams, without: &[&str]) -> Vec<Statement> {
         let mut statements = vec![Statement::Do(Action::Heal(None))];
         if self.scale.saves_requests {
-            statements.extend([Statement::Wait(Duration::from_secs(1)), Statement::Settle]);
+            statements.extend([Statement::Wait(Duration::from_millis(500)), Statement::Settle]);
             if streams.stream("swarm/quiet-clients").below(QUIET_CLIENTS_ONE_IN) == 0 {
                 let settings = Settings(vec![("rate".to_owned(), Value::Rate(4))]);
                 statements.push(Statement::Workload(Named { kind: "wr".to_owned(), settings }));
@@ -310,10 +321,11 @@ impl Swarm {
         &self,
         streams: &Streams,
         given: &ProfileLines,
-        without: &[&str],
         stage: &Stage,
     ) -> (Vec<Named>, Vec<Named>) {
-        let is_quiet = given.faults.is_some_and(|faults| !BUSY.contains(&faults));
+        let without = &given.without;
+        let is_quiet =
+            !given.has_fault_phase() || given.faults.is_some_and(|faults| !BUSY.contains(&faults));
         let beside = |named: &[Named], alone: &[(u64, usize)], of: &str| {
             let weights: &[(u64, usize)] = match (is_quiet, named.is_empty()) {
                 (true, _) => &[(1, 0)],
@@ -349,12 +361,16 @@ impl Swarm {
         let mut nemeses = first(drawn.filter_map(fit), count);
         nemeses.extend(self.named(all.filter(is_on), streams, path).filter_map(fit));
         let aimed = self.aimed.iter().filter(|it| !without.contains(&it.kind.as_str())).cloned();
-        let mut aimed =
-            Vec::from_iter(aimed.filter(|_| stage.phase >= *BUSY.start()).filter_map(fit));
+        let aimed = Vec::from_iter(
+            aimed
+                .filter(|_| given.has_fault_phase() && stage.phase >= *BUSY.start())
+                .filter_map(fit),
+        );
+        let mut nemeses = join(join(nemeses, &given.nemeses), &aimed);
         if without.contains(&"power-loss") {
-            nemeses.iter_mut().chain(&mut aimed).for_each(without_power_loss);
+            nemeses.iter_mut().for_each(without_power_loss);
         }
-        (join(workloads, &given.workloads), join(join(nemeses, &given.nemeses), &aimed))
+        (join(workloads, &given.workloads), nemeses)
     }
 
     /// The options that say how simulated members are built. Either they are built as in
@@ -442,27 +458,17 @@ impl Swarm {
                 fixed.map(|it| it.1).or_else(|| (stream.below(2) == 0).then_some(values))?;
             Some(Flag::new(name, stream.pick::<&str>(values)))
         });
-        let is_free = |flag: &Flag| given.iter().all(|given| given.name != flag.name);
-        let drawn = timing.flags().into_iter().chain(drawn).filter(is_free);
-        let mut flags = Vec::from_iter(drawn.filter(|flag| self.has_flag(flag)));
-        if self.has_sandboxed_etcd() && given.iter().all(|it| it.name != "feature-gates") {
-            self.add_gates(streams, &mut flags);
+        let is_on = |gate: &&str| {
+            self.has_sandboxed_etcd() && streams.stream(&format!("swarm/gate/{gate}")).below(4) == 0
+        };
+        let gates = GATES.into_iter().filter(is_on).map(|gate| Flag::new("feature-gates", gate));
+        let mut flags = given.clone();
+        for flag in
+            timing.flags().into_iter().chain(drawn).chain(gates).filter(|it| self.has_flag(it))
+        {
+            add_flag(&mut flags, flag);
         }
-        flags.extend_from_slice(given);
         flags
-    }
-
-    /// Adds more feature gates.
-    fn add_gates(&self, streams: &Streams, flags: &mut Vec<Flag>) {
-        for gate in GATES {
-            let flag = Flag::new("feature-gates", gate);
-            if streams.stream(&format!("swarm/gate/{gate}")).below(4) == 0 && self.has_flag(&flag) {
-                match flags.iter_mut().find(|it| it.name == flag.name) {
-                    Some(gates) => gates.choices[0] += &format!(",{gate}"),
-                    None => flags.push(flag),
-                }
-            }
-        }
     }
 }
 
@@ -563,13 +569,19 @@ fn members(size: usize) -> String {
 fn story(
     seed: u64,
     size: usize,
+    profiles: &[&SwarmProfile],
     workloads: &[Named],
     nemeses: &[Named],
     faults: Duration,
 ) -> String {
     let (load, under, size) = (listed(workloads), listed(nemeses), members(size));
     let lasts = show_duration(faults);
-    format!("Drawn with seed {seed}: {size}, {load} under {under} for {lasts}.")
+    let names = Vec::from_iter(profiles.iter().map(|it| it.name.replace(' ', "-"))).join(", ");
+    let from = if names.is_empty() { names } else { format!(" Profiles: {names}.") };
+    match workloads.is_empty() && nemeses.is_empty() {
+        true => format!("Drawn with seed {seed}: {size}.{from}"),
+        false => format!("Drawn with seed {seed}: {size}, {load} under {under} for {lasts}.{from}"),
+    }
 }
 
 fn features(

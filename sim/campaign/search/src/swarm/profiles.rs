@@ -1,25 +1,27 @@
 //! Profiles: scenario files that fix a part of a generated scenario. Independent random draws
 //! rarely hit a bug that needs four features at once, so a profile asks for such a combination.
 //!
-//! This module validates a profile, and sorts its statements by where they go in the generated
+//! Most built-in profiles are parts, of which a seed combines several. This module validates a profile, and sorts its statements by where they go in the generated
 //! scenario. `scenarios/profiles/README.md` describes the files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 use detsim_harness::run::VOCABULARY;
+use detsim_kernel::disk::digest;
 use detsim_kernel::seed::Streams;
 use detsim_language::ast::{
     Action, Flag, Line, Named, Operation, Request, StartAction, Statement, Target,
 };
 use detsim_language::capability::Capability;
 use detsim_language::choices::Template;
-use detsim_language::value::Value;
+use detsim_language::value::{Value, meant};
 use detsim_language::{Problem, Script, SyntaxError, Vocabulary, did_you_mean, refuse_idle};
 
 use super::goals::GOALS;
-use super::{Scale, names};
+use super::lineup::Turn;
+use super::names;
 
 /// The files below `scenarios/profiles`: each one's path without the extension, and its text.
 const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
@@ -40,27 +42,62 @@ const LOSSES: [&str; 8] = [
     "sync-error",
 ];
 
+/// What a profile contributes to a scenario that several make up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// The state in which the procedure begins.
+    Start,
+    /// An operator's steps or a scripted incident, before the fault phase.
+    Procedure,
+    /// A feature of etcd, with the settings that make it act within a short run.
+    Feature,
+    /// The nemeses of the fault phase.
+    Faults,
+    /// The requests of the fault phase.
+    Workload,
+}
+
+const PARTS: [(&str, Part); 5] = [
+    ("start", Part::Start),
+    ("procedure", Part::Procedure),
+    ("feature", Part::Feature),
+    ("faults", Part::Faults),
+    ("workload", Part::Workload),
+];
+
+/// What a profile is meant to reach.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Subject {
+    /// A coverage goal.
+    pub goal: Option<&'static str>,
+    /// The end of the name of a Go function that a real etcd is meant to enter.
+    pub enters: Option<String>,
+}
+
 /// A combination of features for a seed to focus on.
 #[derive(Debug)]
 pub struct SwarmProfile {
     /// Its file's stem, with spaces for hyphens. Its random stream is derived from this name.
     pub name: String,
-    /// The coverage goal that it is meant to reach.
-    pub goal: Option<&'static str>,
-    /// The end of the name of a Go function that a real etcd is meant to enter.
-    pub enters: Option<String>,
+    /// What it is meant to reach.
+    pub subject: Subject,
+    /// `None` if it is combined with no other profile.
+    pub part: Option<Part>,
     /// Its text.
     pub template: Template,
-    /// The nemeses that must not be added to it.
+    /// The nemeses, the kinds of parts and the built-in profiles that must not be added to it.
     pub(super) without: Vec<&'static str>,
-    /// It would take too much CPU time with real servers in the sandbox.
-    pub(super) is_costly: bool,
+
     /// No seed lowers etcd's limits for it.
     pub(super) keeps_limits: bool,
-    /// How many seeds it gets in each rotation of the built-in profiles.
-    turns: usize,
-    /// Its place among those with as many turns.
-    order: usize,
+    /// Its share of the seeds, among the parts of its kind.
+    pub(super) turns: u32,
+    /// The sizes of its cluster. Other parts than procedures have one, which is the least.
+    pub(super) sizes: Vec<usize>,
+    /// The values that it may give each flag and feature gate.
+    flags: BTreeMap<String, BTreeSet<String>>,
+    /// The nemeses that it may have.
+    nemeses: BTreeSet<String>,
 }
 
 /// A profile's statements for one seed.
@@ -75,6 +112,8 @@ pub(super) struct ProfileLines {
     pub flags: Vec<Flag>,
     /// The database that members start with.
     pub preload: Option<Statement>,
+    /// The statements of a start and a procedure.
+    pub procedure: Vec<Statement>,
     /// Requests that are made before any workload or fault.
     pub requests: Vec<Statement>,
     pub workloads: Vec<Named>,
@@ -83,41 +122,12 @@ pub(super) struct ProfileLines {
     pub faults: Option<Duration>,
     /// Statements that run after the fault phase.
     pub acts: Vec<Statement>,
+    /// See `SwarmProfile::without`.
+    pub without: Vec<&'static str>,
+    pub keeps_limits: bool,
 }
 
-/// One seed in this many borrows a profile from another scale, if there is one.
-const BORROWS_ONE_IN: u64 = 5;
-
-/// A seed's built-in profile, if any. About a hundred consecutive seeds cover a scale's own.
-pub fn of(mut seed: u64, scale: &Scale) -> Option<&SwarmProfile> {
-    let borrowed = Vec::from_iter(scale.borrowed().filter(|it| !it.is_costly));
-    if !borrowed.is_empty() {
-        let round = seed / BORROWS_ONE_IN;
-        if seed.is_multiple_of(BORROWS_ONE_IN) {
-            return Some(borrowed[(round % borrowed.len() as u64) as usize]);
-        }
-        seed -= round;
-    }
-    let rotation = rotation(scale);
-    rotation[(seed % rotation.len() as u64) as usize]
-}
-
-/// The turns of a scale's profiles and of its seeds without one. Each has its turns at equal
-/// distances, so a sweep of a minute gets the same mixture from whichever seed it starts.
-fn rotation(scale: &Scale) -> Vec<Option<&SwarmProfile>> {
-    let mut by_turns = BTreeMap::from([(scale.free, vec![None])]);
-    scale.profiles().for_each(|it| by_turns.entry(it.turns).or_default().push(Some(it)));
-    let mut placed = Vec::new();
-    for (turns, profiles) in by_turns {
-        let count = turns * profiles.len();
-        let places = (0..count).map(|index| (2 * index + 1) * 500_000 / count);
-        placed.extend(places.zip(profiles.repeat(turns)));
-    }
-    placed.sort_by_key(|(per_million, _)| *per_million);
-    placed.into_iter().map(|(_, profile)| profile).collect()
-}
-
-/// The built-in profiles with these paths, in the order of their rotation.
+/// The built-in profiles whose texts pass a test. Parsing takes much longer than that test.
 pub(super) fn built_in(is_wanted: fn(&str) -> bool) -> Vec<SwarmProfile> {
     let read = |(path, text): &(&str, &str)| {
         let file = format!("scenarios/profiles/{path}.scenario");
@@ -125,9 +135,10 @@ pub(super) fn built_in(is_wanted: fn(&str) -> bool) -> Vec<SwarmProfile> {
             .ok_or_else(|| invalid(&file, 1, NO_PROFILE))?;
         SwarmProfile::new(&file, template, &samples, VOCABULARY)
     };
-    let all: Result<Vec<_>, _> = FILES.iter().filter(|it| is_wanted(it.0)).map(read).collect();
+    let all: Result<Vec<_>, _> = FILES.iter().filter(|it| is_wanted(it.1)).map(read).collect();
     let mut all = all.unwrap_or_else(|errors| panic!("invalid built-in profile: {}", errors[0]));
-    all.sort_by_key(|profile| profile.order);
+    // The order of folders would put procedures of one kind into consecutive seeds.
+    all.sort_by_key(|profile| digest(profile.name.as_bytes()));
     all
 }
 
@@ -146,23 +157,47 @@ impl SwarmProfile {
         let (line, settings) = template.profile().ok_or_else(|| invalid(file, 1, NO_PROFILE))?;
         let (settings, without) = (settings.to_owned(), Vec::new());
         let name = Path::new(file).file_stem().unwrap_or_default().to_string_lossy();
-        let (name, order) = (name.replace('-', " "), usize::MAX);
         let mut profile = SwarmProfile {
-            name,
-            goal: None,
-            enters: None,
-            is_costly: false,
+            name: name.replace('-', " "),
+            subject: Subject::default(),
+            part: None,
             keeps_limits: false,
+            sizes: template.sizes(),
             template,
             without,
             turns: 1,
-            order,
+            flags: BTreeMap::new(),
+            nemeses: BTreeSet::new(),
         };
         for setting in settings.split_whitespace() {
             profile.set(setting).map_err(|what| invalid(file, line, &what))?;
         }
-        samples.iter().try_for_each(|sample| validate(file, sample, vocabulary))?;
+        for sample in samples {
+            let given = validate(file, sample, profile.part, vocabulary)?;
+            for (name, value) in given.flags.iter().flat_map(values) {
+                profile.flags.entry(name.to_owned()).or_default().insert(value.to_owned());
+            }
+            profile.nemeses.extend(given.nemeses.into_iter().map(|it| it.kind));
+        }
         Ok(profile)
+    }
+
+    /// Whether it allows another part beside it.
+    pub(super) fn admits(&self, other: &SwarmProfile) -> bool {
+        let excludes = |word: &&str| match meant(&PARTS, word) {
+            // Without faults there is no fault phase, to which the workloads belong.
+            Some(Part::Faults) => {
+                matches!(other.part, Some(Part::Faults | Part::Workload | Part::Feature))
+            }
+            Some(part) => other.part == Some(part),
+            None => other.nemeses.contains(*word) || word.replace('-', " ") == other.name,
+        };
+        let conflicts =
+            |(flag, values)| other.flags.get(flag).is_some_and(|it| it.is_disjoint(values));
+        self.part.is_some()
+            && self.part != other.part
+            && !self.without.iter().any(excludes)
+            && !self.flags.iter().any(conflicts)
     }
 
     fn set(&mut self, setting: &str) -> Result<(), String> {
@@ -172,10 +207,16 @@ impl SwarmProfile {
         };
         match setting.split_once('=') {
             Some(("goal", goal)) => {
-                self.goal = Some(known("coverage goal", goal, GOALS.iter().map(|it| it.name))?);
+                self.subject.goal =
+                    Some(known("coverage goal", goal, GOALS.iter().map(|it| it.name))?);
             }
             Some(("without", list)) => {
-                let nemeses = VOCABULARY.nemeses.iter().map(|it| it.name).chain([MEMBER_LOSS]);
+                let parts = FILES
+                    .iter()
+                    .filter_map(|it| it.0.rsplit('/').next())
+                    .chain(PARTS.map(|it| it.0));
+                let nemeses =
+                    VOCABULARY.nemeses.iter().map(|it| it.name).chain([MEMBER_LOSS]).chain(parts);
                 for name in list.split(',') {
                     match known("nemesis", name, nemeses.clone())? {
                         MEMBER_LOSS => self.without.extend(LOSSES),
@@ -183,30 +224,97 @@ impl SwarmProfile {
                     }
                 }
             }
-            Some(("enters", end)) if !end.is_empty() => self.enters = Some(end.to_owned()),
+            Some(("enters", end)) if !end.is_empty() => self.subject.enters = Some(end.to_owned()),
             None if setting == "real-limits" => self.keeps_limits = true,
-            None if setting == "costly" => self.is_costly = true,
+            // `built_in` has read it.
+            Some(("scale", "long" | "short")) => {}
             Some(("turns", turns)) => self.turns = number(turns)?,
-            Some(("order", order)) => self.order = number(order)?,
+            Some(("part", part)) => {
+                self.part = meant(&PARTS, known("part", part, PARTS.iter().map(|it| it.0))?)
+            }
             _ => Err(format!(
-                "expected goal=, enters=, without=, turns=, order=, real-limits or costly, \
+                "expected goal=, enters=, without=, part=, turns=, scale= or real-limits, \
                  found `{setting}`"
             ))?,
         }
         Ok(())
     }
+}
 
-    /// Makes the profile's choices for a seed.
-    pub(super) fn expand(&self, streams: &Streams) -> ProfileLines {
-        let choices = streams.stream(&format!("swarm/subject/{}", self.name));
-        let mut given = ProfileLines::default();
-        let script = self.template.draw(choices, streams.stream("swarm/size"));
-        script.statements().for_each(|(_, statement)| given.add(statement.clone()));
+impl Turn<'_> {
+    /// Makes the profile's choices.
+    pub(super) fn expand(&self) -> ProfileLines {
+        let SwarmProfile { name, template, part, without, keeps_limits, .. } = self.profile;
+        let series = Streams::new(self.series ^ digest(name.as_bytes()));
+        let mut given = ProfileLines {
+            without: without.clone(),
+            keeps_limits: *keeps_limits,
+            ..ProfileLines::default()
+        };
+        let script = template.of_series(&series, self.nth, self.size);
+        script.statements().for_each(|(_, statement)| given.add(statement.clone(), *part));
         given
     }
 }
 
+/// A flag's name and value, or those of each of its feature gates.
+fn values(flag: &Flag) -> Vec<(&str, &str)> {
+    match flag.name.as_str() {
+        "feature-gates" => flag.choices[0].split(',').filter_map(|it| it.split_once('=')).collect(),
+        name => vec![(name, &flag.choices[0])],
+    }
+}
+
+/// Adds a flag, or its feature gates, unless they are set already.
+pub(super) fn add_flag(flags: &mut Vec<Flag>, flag: Flag) {
+    let Some(own) = flags.iter_mut().find(|it| it.name == flag.name) else {
+        return flags.push(flag);
+    };
+    for (gate, value) in values(&flag) {
+        if values(own).iter().all(|it| it.0 != gate) {
+            own.choices[0] += &format!(",{gate}={value}");
+        }
+    }
+}
+
 impl ProfileLines {
+    /// Adds the lines of a part with less precedence. Its procedure comes first.
+    pub(super) fn combine(&mut self, mut other: ProfileLines) {
+        // A member has one set of sites, and a workload knows best where its races are.
+        self.nemeses.retain(|it| {
+            it.kind != "stall"
+                || it.settings.has("within")
+                || other.nemeses.iter().all(|it| it.kind != "stall")
+        });
+        other
+            .nemeses
+            .retain(|new| new.kind == "calls" || self.nemeses.iter().all(|it| it.kind != new.kind));
+        self.workloads.retain(|it| {
+            it.settings.has("prefix") || other.workloads.iter().all(|new| new.kind != it.kind)
+        });
+        other.flags.into_iter().for_each(|flag| add_flag(&mut self.flags, flag));
+        self.options.splice(..0, other.options);
+        self.procedure.splice(..0, other.procedure);
+        self.preload = self.preload.take().or(other.preload);
+        self.requests.extend(other.requests);
+        self.workloads.extend(other.workloads);
+        self.nemeses.extend(other.nemeses);
+        self.faults = self.faults.max(other.faults);
+        self.acts.extend(other.acts);
+        self.without.extend(other.without);
+        self.keeps_limits |= other.keeps_limits;
+    }
+
+    /// A procedure that leaves the cluster unfit for faults ends its scenario.
+    pub(super) fn has_fault_phase(&self) -> bool {
+        !self.without.contains(&"faults")
+    }
+
+    /// The statements before and after the fault phase.
+    pub(super) fn scripted(&self) -> impl Iterator<Item = &Statement> + Clone {
+        self.procedure.iter().chain(&self.requests).chain(&self.acts)
+    }
+
     /// The settings of its `option` statements, the latest first.
     pub(super) fn settings(&self) -> impl Iterator<Item = &(String, Value)> {
         self.options.iter().rev().flat_map(|statement| match statement {
@@ -219,7 +327,7 @@ impl ProfileLines {
     pub(super) fn has_restricted_workload(&self) -> bool {
         let mut workloads = Vec::from_iter(&self.workloads);
         let mut has_user = false;
-        for statement in self.requests.iter().chain(&self.acts) {
+        for statement in self.scripted() {
             match statement {
                 Statement::Workload(workload) => workloads.push(workload),
                 Statement::Operation(Operation {
@@ -238,7 +346,7 @@ impl ProfileLines {
         self.faults.is_some() || !self.acts.is_empty()
     }
 
-    fn add(&mut self, statement: Statement) {
+    fn add(&mut self, statement: Statement, part: Option<Part>) {
         match statement {
             _ if self.is_set_up() => self.acts.push(statement),
             Statement::Needs(needs) => self.needs.extend(needs),
@@ -247,6 +355,9 @@ impl ProfileLines {
                 (self.members, self.flags) = (members, flags);
             }
             Statement::Preload(_) => self.preload = Some(statement),
+            _ if matches!(part, Some(Part::Start | Part::Procedure)) => {
+                self.procedure.push(statement)
+            }
             Statement::Operation(_) if self.workloads.is_empty() && self.nemeses.is_empty() => {
                 self.requests.push(statement);
             }
@@ -259,7 +370,12 @@ impl ProfileLines {
 }
 
 /// Rejects statements that conflict with generated ones, or that can never take effect.
-fn validate(file: &str, sample: &Script, vocabulary: Vocabulary) -> Result<(), Vec<SyntaxError>> {
+fn validate(
+    file: &str,
+    sample: &Script,
+    part: Option<Part>,
+    vocabulary: Vocabulary,
+) -> Result<ProfileLines, Vec<SyntaxError>> {
     let (mut given, mut first_act) = (ProfileLines::default(), None);
     for (line, statement) in sample.statements() {
         let what = match statement {
@@ -272,12 +388,12 @@ fn validate(file: &str, sample: &Script, vocabulary: Vocabulary) -> Result<(), V
             Statement::Member { name, .. } if names(1..=99).contains(name) => {
                 "the sweep uses names like this for its spare hosts: choose another name"
             }
-            Statement::Do(Action::Start(_)) if !given.is_set_up() => {
+            Statement::Do(Action::Start(_)) if !given.is_set_up() && given.procedure.is_empty() => {
                 "the sweep starts the cluster of a profile: remove this line"
             }
             Statement::Run(Duration::ZERO) => "a `run` of a profile must be longer than 0s",
             _ => {
-                given.add(statement.clone());
+                given.add(statement.clone(), part);
                 first_act = first_act.or(given.acts.first().map(|_| line));
                 continue;
             }
@@ -292,7 +408,7 @@ fn validate(file: &str, sample: &Script, vocabulary: Vocabulary) -> Result<(), V
     let is_act = |line: &Line| Some(line.number) == first_act;
     let run = Statement::Run(Duration::from_secs(3_600));
     let whole = sample.before_cluster(start).with(run, is_act);
-    refuse_idle(file, &whole, vocabulary)
+    refuse_idle(file, &whole, vocabulary).map(|()| given)
 }
 
 fn known(

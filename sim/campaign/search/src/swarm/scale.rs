@@ -4,6 +4,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use super::lineup::Catalog;
 use super::profiles::{SwarmProfile, built_in};
 
 /// The tables from which scenarios are drawn.
@@ -20,16 +21,14 @@ pub struct Scale {
     pub(super) saves_requests: bool,
     /// How all members are stopped for the final restart after convergence, by weight.
     pub(super) last_stops: &'static [(u64, &'static str)],
-    /// The scale whose other profiles some seeds use, and the highest rate that those then have.
-    pub(super) lender: Option<(&'static Scale, u64)>,
+    /// How many requests the parts of a seed may ask for in its fault phase, times its members.
+    pub(super) requests: u64,
     /// The share of 10,000 seeds in which real servers are scraped, and get varied HTTP.
     pub(super) http_per_10k: u32,
     /// The built-in profiles.
-    profiles: LazyLock<Vec<SwarmProfile>>,
-    /// The number of seeds without a profile in each rotation.
-    pub(super) free: usize,
-    /// How many members, by weight.
-    pub(super) sizes: &'static [(u64, usize)],
+    pub(super) catalog: LazyLock<Catalog>,
+    /// How many members a seed without a procedure has, by weight.
+    pub(super) sizes: &'static [(u32, usize)],
     /// How many workloads, by weight.
     pub(super) workloads: &'static [(u64, usize)],
     /// Heartbeat intervals and election timeouts in heartbeats; etcd refuses fewer than 5.
@@ -54,33 +53,22 @@ pub struct Scale {
 impl Scale {
     /// The profiles that seeds rotate through.
     pub fn profiles(&self) -> impl Iterator<Item = &SwarmProfile> {
-        self.profiles.iter()
-    }
-
-    pub(super) fn borrows(&self, profile: &SwarmProfile) -> bool {
-        self.borrowed().any(|it| it.name == profile.name)
-    }
-
-    /// The profiles of its lender of which it has no version of its own.
-    pub(super) fn borrowed(&self) -> impl Iterator<Item = &SwarmProfile> {
-        let all = self.lender.iter().flat_map(|(lender, _)| lender.profiles());
-        all.filter(|it| self.profiles().all(|own| own.name != it.name))
+        self.catalog.profiles.iter()
     }
 }
 
-/// A quarter of a minute of faults, at up to thousands of requests a second. A defect that a
+/// Some seconds of faults, at up to hundreds of requests a second. A defect that a
 /// configuration can show mostly shows in its first faults, so more seeds beat longer ones.
 pub static LONG: Scale = Scale {
-    faults: Duration::from_secs(16),
+    faults: Duration::from_secs(8),
     between: Duration::from_secs(2),
     lingers: &[(1, None), (4, Some(Duration::from_secs(1)))],
     saves_requests: false,
     last_stops: &[(2, "power-loss"), (1, "kill")],
-    lender: None,
+    requests: 2_400,
     http_per_10k: 0,
-    profiles: LazyLock::new(|| built_in(|path| !path.starts_with("short/"))),
-    free: 19,
-    sizes: &[(2, 1), (1, 2), (8, 3), (1, 4), (5, 5), (1, 6), (2, 7)],
+    catalog: LazyLock::new(|| Catalog::new(built_in(|it| !it.contains(" scale=short")))),
+    sizes: &[(3, 1), (1, 2), (2, 3), (1, 4), (3, 5), (1, 6), (1, 7)],
     workloads: &[(5, 1), (3, 2), (2, 3)],
     heartbeats_ms: &[10, 20, 50, 100, 200],
     elections: &[5, 10, 20],
@@ -101,17 +89,16 @@ pub static LONG: Scale = Scale {
 /// A few seconds of dense faults, for a world in which a request costs milliseconds. Short election
 /// timeouts and frequent snapshots make the most of them.
 pub static SHORT: Scale = Scale {
-    faults: Duration::from_secs(8),
+    faults: Duration::from_secs(4),
     between: Duration::from_secs(1),
     lingers: &[(1, None)],
     saves_requests: true,
     // `ETCD_VERIFY` compares the WAL with the database only at a graceful stop.
     last_stops: &[(3, "power-loss"), (1, "kill"), (2, "restart")],
-    lender: Some((&LONG, 40)),
+    requests: 1_600,
     http_per_10k: 2_000,
-    profiles: LazyLock::new(|| built_in(|it| it.starts_with("short/") || it.starts_with("state/"))),
-    free: 6,
-    sizes: &[(3, 1), (1, 2), (10, 3), (1, 4), (2, 5)],
+    catalog: LazyLock::new(|| Catalog::new(built_in(|it| !it.contains(" scale=long")))),
+    sizes: &[(7, 1), (1, 2), (3, 3)],
     workloads: &[(2, 1), (1, 2)],
     heartbeats_ms: &[30, 50],
     elections: &[5, 10],

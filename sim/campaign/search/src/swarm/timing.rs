@@ -29,8 +29,8 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// With `keeps_usual`, members have etcd's default timeouts.
-    pub fn draw(streams: &Streams, scale: &Scale, keeps_usual: bool) -> Timing {
+    /// Draws what a profile's flags leave open.
+    pub fn draw(streams: &Streams, scale: &Scale, given: &[Flag]) -> Timing {
         let latency_us = *streams.stream("swarm/latency").weigh(&LATENCIES_US);
         let fits = |heartbeat: u64, election: u64| {
             let round_us = 2 * latency_us.1;
@@ -42,11 +42,14 @@ impl Timing {
         let pairs: Vec<(u64, u64)> =
             pairs.filter(|(beat, election)| fits(*beat, *election)).collect();
         let mut stream = streams.stream("swarm/timeouts");
-        let is_usual = stream.below(scale.usual_one_in) == 0 || keeps_usual;
+        let is_usual = stream.below(scale.usual_one_in) == 0;
         let (heartbeat_ms, election_ms) = match (is_usual, *stream.pick(&pairs)) {
             (true, _) => (100, 1_000),
             (false, drawn) => drawn,
         };
+        let set = |name: &str| given.iter().find(|it| it.name == name)?.choices[0].parse().ok();
+        let heartbeat_ms = set("heartbeat-interval").unwrap_or(heartbeat_ms);
+        let election_ms = set("election-timeout").unwrap_or(election_ms);
         let timeout_ms = *streams.stream("swarm/client-timeout").pick(scale.timeouts_ms);
         Timing { latency_us, heartbeat_ms, election_ms, is_usual, timeout_ms }
     }

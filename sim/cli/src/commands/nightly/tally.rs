@@ -105,7 +105,7 @@ pub fn failure(run: &RunSummary, test: &str, runs: u64, folder: &Folder) -> Fail
         verdict: run.verdict,
         runs,
         seed: run.seed,
-        explanation: run.explanation.clone(),
+        explanation: run.headline().to_owned(),
         needs: run.small.as_ref().map(|small| small.needs.clone()).unwrap_or_default(),
         command: run.command.clone(),
         page: run.page.clone(),

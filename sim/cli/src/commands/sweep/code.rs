@@ -24,9 +24,10 @@ pub struct CodeArgs {
     /// must be built with the patch. Scenarios that you name run unchanged.
     #[arg(long, value_name = "FILE")]
     pub diff: Option<PathBuf>,
-    /// Aim at the functions in which the server differs from this one: `etcd=PATH`. Both must be
-    /// built with the same Go and the same settings.
-    #[arg(long, value_name = "NAME=PATH", conflicts_with = "diff")]
+    /// The server without the patch: `etcd=PATH`. The sweep begins with the built-in scenarios that it
+    /// passes, and a known defect fails a run if only the patched server shows it. Without `--diff`,
+    /// the functions that differ count as changed, so build both with the same Go and settings.
+    #[arg(long, value_name = "NAME=PATH")]
     pub base: Option<String>,
     /// Do not measure which lines of a sandboxed etcd are executed. That changes no run.
     #[arg(long, conflicts_with_all = ["diff", "base"])]
@@ -60,6 +61,8 @@ impl Meter {
             (_, Some(base)) => Some(changed_since(base, &code)?),
             _ => None,
         };
+        // A changed condition may run all the time, and matter only with its rarer outcome.
+        let changed = changed.map(|lines| code.with_outcomes(&lines));
         let coverage = Arc::new(Coverage::new(program, changed.as_deref().unwrap_or_default()));
         Ok(Some(Meter { coverage, changed, unmatched, runs: AtomicU64::new(0) }))
     }

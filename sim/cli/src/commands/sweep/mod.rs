@@ -2,6 +2,7 @@
 //! it finishes. Failed runs are saved with record, page, plan and generated scenario. A sweep stops
 //! when its seeds or budget run out or it is interrupted, and can be resumed.
 
+mod base;
 mod code;
 mod recorder;
 mod state;
@@ -16,13 +17,15 @@ use std::time::Duration;
 use clap::Args;
 use detsim::capability::Capability;
 use detsim::check::Checker;
+use detsim::language::ast::Statement;
 use detsim::language::value::{show_duration, show_percent};
 use detsim::requests;
 use detsim::seed::{Draw, Streams};
 use detsim::swarm::explorer::{Explorer, Trial};
-use detsim::swarm::{goals, profiles};
-use detsim_campaign::job::{Job, run_in};
-use detsim_campaign::library::{Form, Loaded};
+use detsim::swarm::goals;
+use detsim::swarm::profiles::Subject;
+use detsim_campaign::job::{Job, run_in, run_within};
+use detsim_campaign::library::Loaded;
 use detsim_campaign::paths::shown;
 use detsim_campaign::progress::{Goal, rough_duration};
 use detsim_campaign::seeds::Seeds;
@@ -52,6 +55,9 @@ pub const OWN_FILES: [&str; 6] =
     [Campaign::UNFINISHED, state::NAME, code::NAME, PROFILE, "sweep.json", "index.html"];
 /// The default budget for an unbounded seed range.
 const BUDGET: Duration = Duration::from_secs(60);
+
+/// The built-in scenarios get one part in so many of the budget for a patched server.
+const BUILT_IN_ONE_IN: u32 = 3;
 
 /// How to sweep.
 #[derive(Args, Clone, Debug)]
@@ -207,6 +213,8 @@ pub fn execute(command: &Sweep, suite: &Suite) -> Result<(SweepRecorder, Campaig
 enum Task<'a> {
     Generated(Trial),
     Given(Job<'a>),
+    /// A built-in scenario, on a patched server.
+    BuiltIn(Job<'a>),
 }
 
 /// Does the runs that `recorder` does not have yet.
@@ -224,35 +232,31 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, campaign: &
     let per_seed = (suite.with_seed(0).len() + usize::from(suite.generates)) as u64;
     let all =
         shard.count(seeds).map(|it| it.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
-    // The number of branches is not known in advance.
-    let runs = all.filter(|_| suite.branches == 0).map(|it| it.saturating_sub(done.len() as u64));
+    // The numbers of branches and of built-in scenarios are not known in advance.
+    let runs = all
+        .filter(|_| suite.branches == 0 && suite.base.is_none())
+        .map(|it| it.saturating_sub(done.len() as u64));
     // Each scenario runs once, whatever the budget.
     let goal = Goal { runs, time: command.budget(), least: per_seed + fixed.len() as u64 };
     let given = own_seeds().map(|seed| suite.with_seed(seed)).take_while(|jobs| !jobs.is_empty());
     let left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
     let tasks =
         in_turns(given.flatten().filter(left), std::iter::from_fn(|| lock(&explorer).next()));
-    let tasks = fixed.into_iter().filter(left).map(Task::Given).chain(tasks);
+    let base = suite.base.as_ref().filter(|_| suite.generates && shard.is_first());
+    let share = command
+        .budget()
+        .map_or(Duration::MAX, |it| it * campaign.workers.threads as u32 / BUILT_IN_ONE_IN);
+    let built_in =
+        base.into_iter().flat_map(|it| it.jobs(seeds.first, share)).filter(left).map(Task::BuiltIn);
+    let tasks = fixed.into_iter().filter(left).map(Task::Given).chain(built_in).chain(tasks);
     let work = |task| {
         let (swept, record, lines) = sweep_one(&task, suite, command.check_determinism);
-        match &task {
-            Task::Generated(trial) => {
-                let mut explorer = lock(&explorer);
-                explorer.observe(trial, &record);
-                let may_vary = trial.branch == 0 && record.verdict == Verdict::Passed;
-                for meter in suite.meter.iter().filter(|_| suite.branches > 0) {
-                    for &line in lines.iter().filter(|line| meter.is_target(**line)) {
-                        let seed = may_vary.then_some(trial.seed);
-                        explorer.targets.reached(line, meter.function(line), seed);
-                    }
-                }
-            }
-            Task::Given(job) => suite.observe(job.scenario, record.verdict),
-        }
+        let counts = observe(&task, &record, &lines, suite, &explorer);
         let selected = swept.summary.has_failed() || is_json;
-        (swept, selected.then(|| Box::new(record)))
+        counts.then(|| (swept, selected.then(|| Box::new(record))))
     };
-    campaign.run_each(tasks, goal, work, |(swept, record)| {
+    campaign.run_each(tasks, goal, work, |done| {
+        let Some((swept, record)) = done else { return Verdict::Skipped };
         let verdict = swept.summary.verdict;
         if command.print {
             console::suspend(|| println!("{}", swept.script));
@@ -264,7 +268,37 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, campaign: &
         }
         verdict
     });
+    recorder.head.left_out.extend(base.and_then(|it| it.left_out(&recorder.results.runs)));
     recorder.results.sort();
+}
+
+/// Takes note of a run for the choice of later ones. Returns whether it belongs in the results.
+fn observe(
+    task: &Task<'_>,
+    record: &RunRecord,
+    lines: &[usize],
+    suite: &Suite,
+    explorer: &Mutex<Explorer<impl Iterator<Item = u64>>>,
+) -> bool {
+    match task {
+        Task::Generated(trial) => {
+            let mut explorer = lock(explorer);
+            explorer.observe(trial, record);
+            let may_vary = trial.branch == 0 && record.verdict == Verdict::Passed;
+            for meter in suite.meter.iter().filter(|_| suite.branches > 0) {
+                for &line in lines.iter().filter(|line| meter.is_target(**line)) {
+                    explorer.targets.reached(
+                        line,
+                        meter.function(line),
+                        may_vary.then_some(trial.seed),
+                    );
+                }
+            }
+        }
+        Task::Given(job) => suite.observe(job.scenario, record.verdict),
+        Task::BuiltIn(job) => return suite.base.iter().all(|it| it.counts(job.scenario, record)),
+    }
+    true
 }
 
 /// Both kinds of runs, in the order of their seeds.
@@ -291,17 +325,28 @@ fn sweep_one(
     check_per_10k: u32,
 ) -> (SeedResult, RunRecord, Vec<usize>) {
     let generated;
-    let (job, branch, features, script) = match task {
+    let (job, branch, (features, profiles), mut script) = match task {
         Task::Given(job) if job.scenario.is_profile() => {
             let drawn = suite.draw(job.scenario, job.seed);
             generated = job.scenario.drawn(drawn.script);
-            (Job { scenario: &generated, ..*job }, 0, drawn.features, generated.text())
+            (
+                Job { scenario: &generated, ..*job },
+                0,
+                (drawn.features, drawn.profiles),
+                generated.text(),
+            )
         }
-        Task::Given(job) => (*job, 0, Vec::new(), String::new()),
+        Task::Given(job) => (*job, 0, Default::default(), String::new()),
+        Task::BuiltIn(job) => (
+            *job,
+            0,
+            Default::default(),
+            job.scenario.script.before_cluster(Statement::Seed(job.seed)).to_string(),
+        ),
         Task::Generated(Trial { seed, drawn, branch, .. }) => {
             generated = Loaded::generated(drawn.script.clone());
             let (job, script) = (Job { scenario: &generated, seed: *seed }, &generated.script);
-            (job, *branch, drawn.features.clone(), script.to_string())
+            (job, *branch, (drawn.features.clone(), drawn.profiles.clone()), script.to_string())
         }
     };
     let choice = suite.choice.of(&job.scenario.name);
@@ -310,7 +355,17 @@ fn sweep_one(
     let choice = if repeated { &choice.hashing_memory() } else { choice };
     let covered = suite.meter.as_ref().map(code::Meter::begin_run);
     let covering = covered.clone().map(|it| choice.covering(it));
-    let mut record = run_in(covering.as_ref().unwrap_or(choice), job.scenario, job.seed);
+    let measured = covering.as_ref().unwrap_or(choice);
+    let mut record = match task {
+        Task::BuiltIn(_) => run_within(&job, measured, None, base::CPU_TIME_MAX),
+        _ => run_in(measured, job.scenario, job.seed),
+    };
+    let regression =
+        suite.base.as_ref().and_then(|it| it.regression(choice, job.scenario, &record));
+    if let Some((why, strict)) = &regression {
+        (record, script) = (run_in(choice, strict, job.seed), strict.text());
+        record.remarks.push(why.clone());
+    }
     let lines = covered.map(|it| it.lines()).unwrap_or_default();
     let repeated = repeated && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
     if repeated && !interrupt::is_requested() {
@@ -318,6 +373,7 @@ fn sweep_one(
     }
     detsim_campaign::inside::explain_hang(&job, choice, &mut record);
     let mut summary = RunSummary { branch, ..RunSummary::of(&record) };
+    summary.explanation.extend(regression.map(|(why, _)| format!(" {why}")));
     summary.command = match branch {
         0 => replay_command(job.scenario, &record, choice),
         // A branch replays from its scenario's file, which is written if it fails.
@@ -329,33 +385,28 @@ fn sweep_one(
         swept.goals = goals::reached(&record).iter().map(|(name, _)| name.to_string()).collect();
         swept.requests = requests::reached(&record).iter().map(ToString::to_string).collect();
         swept.obligations = Counts::of(&record);
-        swept.subject = subject(task, suite, &swept, &lines);
+        let reached = |(name, it): (String, Subject)| {
+            Some((name.replace(' ', "-"), has_reached(&it, suite, &swept.goals, &lines)?))
+        };
+        swept.subjects = profiles.into_iter().filter_map(reached).collect();
     }
     (swept, record, lines)
 }
 
-/// The name of a run's profile, and whether the run has reached what that exists for. `None` if
-/// there is no profile, or the world does not show that.
-fn subject(
-    task: &Task<'_>,
+/// Whether a run has reached what a profile exists for. `None` if the world does not show that.
+fn has_reached(
+    subject: &Subject,
     suite: &Suite,
-    run: &SeedResult,
+    goals: &[String],
     lines: &[usize],
-) -> Option<(String, bool)> {
-    let profile = match task {
-        Task::Generated(trial) if trial.drawn.has_profile => {
-            profiles::of(trial.seed, suite.swarm.scale)?
-        }
-        Task::Given(Job { scenario: Loaded { form: Form::Profile(profile), .. }, .. }) => profile,
-        _ => return None,
-    };
-    let by_function = || suite.meter.as_ref()?.has_entered(lines, profile.enters.as_ref()?);
+) -> Option<bool> {
+    let by_function = || suite.meter.as_ref()?.has_entered(lines, subject.enters.as_ref()?);
     let by_goal = || {
-        let goal = goals::GOALS.iter().find(|it| Some(it.name) == profile.goal)?;
+        let goal = goals::GOALS.iter().find(|it| Some(it.name) == subject.goal)?;
         let is_visible = goal.needs.iter().all(|need| suite.swarm.capabilities.has(*need));
-        is_visible.then(|| run.goals.iter().any(|it| it == goal.name))
+        is_visible.then(|| goals.iter().any(|it| it == goal.name))
     };
-    Some((profile.name.replace(' ', "-"), by_function().or_else(by_goal)?))
+    by_function().or_else(by_goal)
 }
 
 /// All that runs could reach in a world.

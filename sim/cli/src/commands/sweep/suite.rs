@@ -18,6 +18,7 @@ use detsim_campaign::workers::lock;
 use detsim_campaign::worlds::Choice;
 use detsim_record::Verdict;
 
+use super::base::Base;
 use super::code::{CodeArgs, Meter};
 use super::{NAME, branch_share};
 use crate::args::{DemandArgs, WorldArgs, time};
@@ -46,8 +47,8 @@ pub struct SuiteArgs {
     /// the results.
     #[arg(long, value_name = "I/N")]
     pub shard: Option<Shard>,
-    /// How long faults are injected in a generated scenario, unless its profile sets a time.
-    /// Default: 16s, or 8s for real servers in simulated time.
+    /// How long faults are injected in a generated scenario, unless a profile needs more.
+    /// Default: 8s, or 4s for real servers in simulated time.
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub faults: Option<Duration>,
     /// Let generated scenarios trigger these known defects of etcd, which they otherwise avoid:
@@ -80,6 +81,8 @@ pub struct Suite {
     pub demands: Demands,
     /// The line coverage of the server, if that is measured.
     pub(super) meter: Option<Meter>,
+    /// The server without its patch, if that is given.
+    pub(super) base: Option<Base>,
     /// The share of the CPU time for branches, of 10,000.
     pub(super) branches: u32,
     /// What generates scenarios around each of the named profiles, in that profile's world.
@@ -122,6 +125,12 @@ impl Suite {
             require_known(names, &choice, generates || !swarms.is_empty())?;
         }
         let meter = Meter::new(&options.code, &choice)?;
+        let base = options
+            .code
+            .base
+            .as_ref()
+            .map(|it| Base::new(it, &choice, swarm.accept.as_deref()))
+            .transpose()?;
         let is_aimed = generates && meter.as_ref().is_some_and(Meter::has_patch);
         let branches = options.branches.unwrap_or(if is_aimed { AIMED_PER_10K } else { 0 });
         let can_branch = swarm.capabilities.has(Capability::Internals) || is_aimed;
@@ -130,7 +139,18 @@ impl Suite {
             return Err(Usage(format!("--branches needs the scenario `swarm` {worlds}")));
         }
         let skips = Mutex::default();
-        Ok(Suite { generates, scenarios, choice, swarm, demands, meter, branches, swarms, skips })
+        Ok(Suite {
+            generates,
+            scenarios,
+            choice,
+            swarm,
+            demands,
+            meter,
+            base,
+            branches,
+            swarms,
+            skips,
+        })
     }
 
     /// The script that a seed runs for one of the scenarios, with its features if it is a profile.
@@ -140,7 +160,7 @@ impl Suite {
             Form::Choices(template) => template.of_seed(seed),
             Form::Fixed | Form::Drawn => scenario.script.clone(),
         };
-        Drawn { script, features: Vec::new(), has_profile: false }
+        Drawn { script, features: Vec::new(), profiles: Vec::new() }
     }
 
     /// The runs of the scenarios that name their seed.

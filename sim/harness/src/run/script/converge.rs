@@ -14,11 +14,11 @@ use detsim_record::{
     Range, Reply, Time,
 };
 
-use super::audit::audit;
 use super::quiesce::{await_service, recovery_bound, settle};
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::member::{Member, Restart};
 use crate::run::actions::await_stopped;
+use crate::run::audit;
 use crate::run::runner::{Ended, Runner};
 use crate::run::traffic::LOGGED_OUT;
 use crate::stop::Stop;
@@ -33,6 +33,8 @@ const JOIN_AGAIN: Duration = Duration::from_secs(1);
 const PROBE: &str = "detsim-probe";
 /// A second of probes: longer than a login or a change of permissions is under way.
 const DENIALS_MAX: u32 = 20;
+/// How many leases an audit revokes.
+const REVOKED_MAX: usize = 4;
 
 /// The linearizable read with which a member is probed.
 pub fn probe_read() -> Call {
@@ -91,12 +93,34 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
         if runner.options.audits() {
             let mut survivors = runner.history.survivors.clone();
             survivors.retain(|it| cluster.contains(it));
-            audit(runner, &survivors)?;
+            audit_all(runner, &survivors)?;
             runner.pass_until(until, &mut |runner| is_level(runner, cluster))?;
         }
     }
     note_quiet_period(runner);
     runner.execution.met.push(format!("recovery within {}", show_duration(within)));
+    Ok(())
+}
+
+/// Audits members that have applied the same entries. Then it revokes some leases, and reads again:
+/// only that shows which keys a follower has attached to a lease.
+fn audit_all(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Stop> {
+    members.iter().for_each(|member| audit::begin(runner, *member));
+    runner.pass_until(Time::NEVER, &mut |it| it.audits.iter().all(audit::Audits::is_idle))?;
+    let (timeout, Some(&first)) = (probe_timeout(runner), members.first()) else { return Ok(()) };
+    let leases = match runner.ask(first, Call::LeaseLeases, timeout)?.outcome {
+        Outcome::Ok(Reply { body: Body::LeaseLeases { ids }, .. }) => BTreeSet::from_iter(ids),
+        _ => BTreeSet::new(),
+    };
+    for &id in leases.iter().skip(1).step_by(2).take(REVOKED_MAX) {
+        runner.ask(first, Call::LeaseRevoke { id }, timeout)?;
+    }
+    for &member in members {
+        runner.ask(member, Call::AlarmList, timeout)?;
+        if leases.len() > 1 {
+            runner.ask(member, audit::all_keys(0), timeout)?;
+        }
+    }
     Ok(())
 }
 

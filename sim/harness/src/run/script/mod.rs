@@ -2,7 +2,7 @@
 //! resolved. The modules below implement the statements as functions of a [`Runner`].
 
 pub mod apps;
-mod audit;
+
 mod budgets;
 pub mod converge;
 mod expectations;

@@ -5,6 +5,7 @@
 //! unknown outcome, the slot reads all keys to reveal whether it took effect.
 
 pub mod avoid;
+mod conflicts;
 mod draft;
 mod invalid;
 mod observed;
@@ -17,7 +18,9 @@ mod writes;
 use detsim_judge::model::Refusal;
 use detsim_kernel::seed::Draw;
 use detsim_language::value::{Entry, Parameter, Settings, ValueType};
-use detsim_record::{Blob, Body, Call, Operation, Outcome, Put, Range, SortOrder, SortTarget};
+use detsim_record::{
+    Blob, Body, Call, MemberIndex, Operation, Outcome, Put, Range, SortOrder, SortTarget,
+};
 
 use self::avoid::Avoid;
 use self::draft::{Draft, Next, Shares};
@@ -153,6 +156,11 @@ struct Slot {
     /// The call to retry.
     again: Option<Call>,
     repeats: u32,
+    is_busy: bool,
+    /// Its request in flight and the member that has it, until a conflicting request is sent.
+    unopposed: Option<(MemberIndex, Call)>,
+    /// It compacts as soon as its write is answered, to overtake a stalled read of that member.
+    compacts_at: Option<MemberIndex>,
 }
 
 impl Mixed {
@@ -170,6 +178,9 @@ impl Mixed {
             has_doubts: false,
             again: None,
             repeats: 0,
+            is_busy: false,
+            unopposed: None,
+            compacts_at: None,
         };
         Mixed {
             pool: Pool::new(prefix, number("keys")).chosen(settings),
@@ -206,7 +217,8 @@ impl Mixed {
             value_bytes: self.value_bytes,
         };
         if let Some(key) = swap.take() {
-            return Call::Txn(Box::new(draft.swap(key)));
+            let txn = if draft.stream.below(4) == 0 { draft.confirm(key) } else { draft.swap(key) };
+            return Call::Txn(Box::new(txn));
         }
         if std::mem::take(has_doubts) {
             return Call::Range(draft.overview());
@@ -236,6 +248,12 @@ impl Mixed {
             return Call::Put(draft.plain_put());
         }
         call
+    }
+
+    fn send(&mut self, slot: usize, member: MemberIndex, call: Call, clients: &mut dyn Clients) {
+        self.anonymous_writes += usize::from(is_faceless(&call));
+        self.slots[slot].is_busy = true;
+        clients.invoke(slot, member, call);
     }
 
     /// Keeps track of the leases that can be used.
@@ -276,10 +294,39 @@ impl Workload for Mixed {
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
+        // It has sent a conflicting request while it rested.
+        if self.slots[slot].is_busy {
+            return;
+        }
         let call = self.next(slot, clients);
-        self.anonymous_writes += usize::from(is_faceless(&call));
         let member = targets(slot, clients);
-        clients.invoke(slot, member, call);
+        self.slots[slot].unopposed = Some((member, call.clone()));
+        self.send(slot, member, call, clients);
+    }
+
+    fn stalled(&mut self, member: MemberIndex, clients: &mut dyn Clients) {
+        for slow in 0..self.slots.len() {
+            let is_free = |it: &Slot| !it.is_busy && !it.has_doubts && it.again.is_none();
+            let Some(free) = self.slots.iter().position(is_free) else { return };
+            let Some((_, held)) = self.slots[slow].unopposed.take_if(|it| it.0 == member) else {
+                continue;
+            };
+            let Slot { generator, observed, compacts_at, .. } = &mut self.slots[free];
+            let mut draft = Draft {
+                stream: clients.stream(free),
+                pool: &self.pool,
+                observed,
+                generator,
+                leases: &self.leases,
+                value_bytes: self.value_bytes,
+            };
+            let call = self.avoid.sanitize(draft.conflicting(&held));
+            if !is_faceless(&call) || self.anonymous_writes < FACELESS_MAX {
+                let may_compact = self.shares.compactions > 0 && call.is_write();
+                *compacts_at = (may_compact && draft.stream.below(3) == 0).then_some(member);
+                self.send(free, member, call, clients);
+            }
+        }
     }
 
     fn completed(
@@ -293,6 +340,7 @@ impl Workload for Mixed {
         self.anonymous_writes -= usize::from(is_faceless(call));
         self.note_leases(call, outcome);
         let state = &mut self.slots[slot];
+        (state.is_busy, state.unopposed) = (false, None);
         state.observed.learn(call, outcome);
         let is_ok = matches!(outcome, Outcome::Ok(_));
         if !is_ok {
@@ -306,7 +354,13 @@ impl Workload for Mixed {
             state.repeats = 0;
             state.has_doubts = matches!(outcome, Outcome::Unknown(_));
         }
-        self.pace.rest(slot, clients);
+        match state.compacts_at.take().filter(|_| is_ok) {
+            Some(member) => {
+                let call = Call::Compact { revision: state.observed.newest(), physical: false };
+                self.send(slot, member, self.avoid.sanitize(call), clients);
+            }
+            None => self.pace.rest(slot, clients),
+        }
     }
 }
 

@@ -64,6 +64,14 @@ impl Draft<'_> {
         }
     }
 
+    /// Compares a key with what was seen, and reads it twice in either branch. Unless all that is
+    /// atomic, a write in between makes the parts contradict each other.
+    pub(super) fn confirm(&mut self, key: Blob) -> Txn {
+        let compare = vec![self.as_seen(key.clone())];
+        let reads = vec![TxnOp::Range(Range { key, ..Range::default() }); 2];
+        Txn { compare, success: reads.clone(), failure: reads }
+    }
+
     /// Several operations, half of the time under conditions.
     pub(super) fn several(&mut self) -> Txn {
         self.txn(0, &mut Claims::default())

@@ -11,6 +11,7 @@ mod contrast;
 pub(super) mod describe;
 pub(crate) mod errors;
 pub(super) mod floors;
+pub(super) mod forced;
 pub(super) mod generations;
 pub(super) mod limits;
 pub(crate) mod lock_queue;

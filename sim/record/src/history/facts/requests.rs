@@ -63,6 +63,21 @@ impl Call {
         matches!(self, Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)) && !self.is_read()
     }
 
+    /// What it is called if it is an operator's request that changes a member: `a compaction`.
+    pub fn maintenance(&self) -> Option<&'static str> {
+        Some(match self {
+            Call::Compact { .. } => "a compaction",
+            Call::Defragment => "a defragmentation",
+            Call::MoveLeader { .. } => "a leadership transfer",
+            Call::MemberAdd { .. } => "the addition of a member",
+            Call::MemberRemove { .. } => "the removal of a member",
+            Call::MemberPromote { .. } => "the promotion of a learner",
+            Call::MemberUpdate { .. } => "a change of peer URLs",
+            Call::AlarmRaise(_) | Call::AlarmDisarm(_) => "a change of alarms",
+            _ => return None,
+        })
+    }
+
     /// Whether it is a put, or a transaction that has one on some path.
     pub fn may_put(&self) -> bool {
         match self {

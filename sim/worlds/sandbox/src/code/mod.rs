@@ -31,6 +31,10 @@ pub struct Code {
     /// The address of each basic block, once with the index of each of its lines. A call ends a
     /// block too, because it may never return.
     blocks: Vec<(u64, usize)>,
+    /// The addresses at which threads can stall, ascending, each with the index of its line.
+    sites: Vec<(u64, usize)>,
+    /// The index of the line of each conditional jump, with that of a line to which it can lead.
+    outcomes: Vec<(usize, usize)>,
 }
 
 /// A Go function.
@@ -69,6 +73,14 @@ pub struct Line {
     pub number: u32,
 }
 
+impl Line {
+    /// Its folder, file and number, as `stall places=` takes them: `mvcc/kvstore.go:212`.
+    pub(crate) fn place(&self) -> String {
+        let folder = self.file.rmatch_indices('/').nth(1).map_or(0, |(at, _)| at + 1);
+        format!("{}:{}", &self.file[folder..], self.number)
+    }
+}
+
 impl Code {
     /// That of a program, which is read once.
     pub fn of(program: &Path) -> Arc<Code> {
@@ -96,6 +108,7 @@ impl Code {
         }
         code.blocks.sort_unstable();
         code.blocks.dedup();
+        code.sites.sort_unstable();
         Some(code)
     }
 
@@ -115,6 +128,8 @@ impl Code {
             ..Function::default()
         };
         let (mut lines, mut hasher) = (BTreeMap::new(), DefaultHasher::new());
+        // Code that was inlined from a library belongs to the last line of etcd before it.
+        let (mut last_line, mut line_at) = (None, Vec::new());
         let (mut block, mut is_step, mut is_unlocked, mut skip) = (None, true, false, None);
         for it in body.iter().filter(|it| it.mnemonic() != Mnemonic::Int3) {
             let begins = block.filter(|_| !targets.contains(&it.ip())).unwrap_or(it.ip());
@@ -125,7 +140,9 @@ impl Code {
                     self.lines.len() - 1
                 });
                 self.blocks.push((begins, *line));
+                last_line = Some(*line);
             }
+            line_at.extend(last_line.map(|line| (it.ip(), line)));
             function.steps.extend(is_step.then_some(it.ip()));
             function.unlocks.extend(is_unlocked.then_some(it.ip()));
             is_step = it.mnemonic() == Mnemonic::Call;
@@ -144,13 +161,36 @@ impl Code {
                     || ["chan", "select", "map", "newproc"].iter().any(|it| callee.contains(it)));
             hash(it, callee, &mut hasher);
         }
+        self.outcomes.extend(outcomes(body, &line_at));
+        let sites = BTreeSet::from_iter(function.steps.iter().chain(&function.unlocks));
+        self.sites.extend(line_at.into_iter().filter(|(at, _)| sites.contains(at)));
         function.fingerprint = hasher.finish();
         self.functions.extend((!lines.is_empty()).then_some(function));
     }
 
-    /// The first line of the basic block at an address.
-    pub(crate) fn line_at(&self, address: u64) -> Option<&Line> {
-        self.lines_at(address).next().map(|it| &self.lines[it])
+    /// Some lines, and the first line of each branch that their conditions can take. Ascending.
+    pub fn with_outcomes(&self, lines: &[usize]) -> Vec<usize> {
+        let given = BTreeSet::from_iter(lines.iter().copied());
+        let guarded = self.outcomes.iter().filter(|it| given.contains(&it.0)).map(|it| it.1);
+        (&given | &guarded.collect()).into_iter().collect()
+    }
+
+    /// The line of the site in a function that is nearest to an address.
+    pub(crate) fn site_near(&self, address: u64, function: &str) -> Option<&Line> {
+        let next = self.sites.partition_point(|it| it.0 < address);
+        let around = self.sites[next.saturating_sub(1)..].iter().take(2);
+        let own = around.filter(|it| self.functions[self.lines[it.1].function].name == function);
+        own.min_by_key(|it| it.0.abs_diff(address)).map(|it| &self.lines[it.1])
+    }
+
+    /// The addresses at which threads can stall on a line: `kvstore.go:212`, with or without folders.
+    pub(crate) fn sites_on(&self, place: &str) -> Vec<u64> {
+        let (file, number) = place.rsplit_once(':').unwrap_or_default();
+        let (end, number) = (format!("/{file}"), number.parse());
+        let is_meant = |line: &Line| {
+            Ok(line.number) == number && (line.file.ends_with(&end) || *line.file == *file)
+        };
+        self.sites.iter().filter(|it| is_meant(&self.lines[it.1])).map(|it| it.0).collect()
     }
 
     fn lines_at(&self, address: u64) -> impl Iterator<Item = usize> {
@@ -161,6 +201,20 @@ impl Code {
 
 fn target(it: &Instruction) -> Option<u64> {
     (it.op0_kind() == OpKind::NearBranch64).then(|| it.near_branch64())
+}
+
+/// See `Code::outcomes`. `line_at` has the address of each instruction with its line, ascending.
+fn outcomes(body: &[Instruction], line_at: &[(u64, usize)]) -> Vec<(usize, usize)> {
+    let from =
+        |address| line_at[line_at.partition_point(|it| it.0 < address)..].iter().map(|it| it.1);
+    let mut all = Vec::new();
+    for jump in body.iter().filter(|it| !matches!(it.mnemonic(), Mnemonic::Jmp | Mnemonic::Call)) {
+        let Some(taken) = target(jump) else { continue };
+        let Some(own) = from(jump.ip()).next() else { continue };
+        let next = [taken, jump.next_ip()].map(|it| from(it).next().filter(|line| *line != own));
+        all.extend(next.into_iter().flatten().map(|line| (own, line)));
+    }
+    all
 }
 
 /// How many instructions at a function's entry check its stack. They get no breakpoint, because

@@ -37,6 +37,7 @@ use crate::checkpoints::{Checkpoints, Guest};
 use crate::child::{Unavailable, probe};
 use crate::code::coverage::RunCoverage;
 use crate::inputs::Inputs;
+use crate::instructions::in_file;
 use crate::symbols::Symbols;
 
 /// The signal that asks a process to stop.
@@ -94,6 +95,16 @@ impl Command {
         tls.iter().flat_map(|tls| tls.files()).map(file).collect()
     }
 
+    /// To trap `CPUID` and `RDTSC`, Linux reprograms the processor at each context switch, which is
+    /// slow in a virtual machine. A static Go program lists all its code, so patches find them all.
+    fn instructions_to_patch(&self) -> Result<u32, Unavailable> {
+        let needed = self.patched | probe()?.untrapped;
+        let more = needed | protocol::CPUID | protocol::RDTSC;
+        let server =
+            self.userland.is_none().then(|| in_file(&self.program, protocol::LOAD_BIAS, more));
+        Ok(if server.is_some_and(|it| it.is_go && it.linker.is_none()) { more } else { needed })
+    }
+
     /// The file system of its guest on a host, and what the guest kernel is to load.
     fn for_guest(&self, kernel: &Kernel, host: HostId) -> Result<(Files, Program), Unavailable> {
         let (ip, hostname) = (kernel.addresses(host)[0], self.hostname.clone().unwrap_or_default());
@@ -105,8 +116,7 @@ impl Command {
             tree.put(path.to_owned(), text.into());
         }
         self.files.iter().for_each(|(path, content)| tree.put(path.clone(), content.clone()));
-        let (patched, path) =
-            (self.patched | probe()?.untrapped, self.program.display().to_string());
+        let (patched, path) = (self.instructions_to_patch()?, self.program.display().to_string());
         let mut files = Files::new(tree, self.synced_renames.clone(), patched);
         let (executable, name, directory) = match self.userland {
             // So that a run does not depend on where the binary is.

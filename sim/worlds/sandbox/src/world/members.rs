@@ -183,8 +183,11 @@ impl Hosts for SandboxWorld {
 
     fn evidence(&mut self) -> Evidence {
         self.free_members();
-        let mut evidence =
-            Evidence { roles: std::mem::take(&mut self.roles), ..Evidence::default() };
+        let mut evidence = Evidence {
+            roles: std::mem::take(&mut self.roles),
+            stalls: std::mem::take(&mut self.stalls),
+            ..Evidence::default()
+        };
         for Member { log, servers, .. } in self.members.iter_mut().map(std::mem::take) {
             let new = servers.iter().filter(|it| !evidence.servers.contains(it));
             evidence.servers.extend(new.cloned().collect::<Vec<_>>());

@@ -23,13 +23,13 @@ use detsim_kernel::{HostId, Settings};
 use detsim_language::Script;
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{DiskFault, Fault, FaultEffect, LinkQuality, Stall};
-use detsim_record::{Internals, MemberIndex, PerMember, RaftState};
+use detsim_record::{Internals, MemberIndex, PerMember, RaftState, ThreadStall};
 use detsim_servers::Server;
 use detsim_servers::tls::{NO_HTTP, Tls};
 
 use self::members::Member;
 use self::observer::Observer;
-pub(crate) use self::observer::WalReader;
+
 use crate::affinity::Pinned;
 use crate::{Checkpoints, Inputs, NAME, RunCoverage, cannot, has_variable, probe};
 
@@ -63,6 +63,7 @@ pub struct SandboxWorld {
     members: Vec<Member>,
     /// The roles that servers have logged.
     roles: Vec<RaftState>,
+    stalls: Vec<ThreadStall>,
     observer: Observer,
     /// How known defects are worked around: see `Workaround::SyncRename`.
     synced_renames: Vec<&'static str>,
@@ -130,6 +131,7 @@ impl SandboxWorld {
             coverage: None,
             members: Vec::new(),
             roles: Vec::new(),
+            stalls: Vec::new(),
             observer: Observer::default(),
             synced_renames: Vec::new(),
             variables: Vec::new(),

@@ -7,17 +7,20 @@ use std::path::Path;
 use std::time::Duration;
 
 use detsim_guest::protocol::{Event, Stalls};
-use detsim_harness::world::{World, WorldError};
+use detsim_harness::world::{World, WorldError, WorldEvent};
 use detsim_hosts::{Task, host_of};
 use detsim_kernel::trace::TraceHasher;
 use detsim_language::fault::{CrashPoint, CrashTrigger, FaultEffect, Side, Stall, StallSites};
-use detsim_record::MemberIndex;
+use detsim_record::{MemberIndex, ThreadStall};
 use detsim_servers::Server;
 
 use super::SandboxWorld;
 use crate::cannot;
 use crate::code::{Code, Function, Line};
 use crate::symbols::{Symbols, is_etcds, short};
+
+/// No request can overtake a shorter stall.
+const OVERTAKEN_MIN: Duration = Duration::from_millis(1);
 
 /// Whether a place is in a sample. Places are named, so a salt means much the same in another
 /// release.
@@ -76,6 +79,18 @@ fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
         StallSites::Unlocks { one_in, salt } => {
             Stalls { instructions: sample(program, |it| &it.unlocks, one_in, salt), ..stalls }
         }
+        StallSites::Places(ref list) => {
+            let (code, mut all) = (Code::of(program), BTreeSet::new());
+            for place in list.split(',') {
+                let sites = code.sites_on(place);
+                if sites.is_empty() {
+                    let why = "no function of the server begins there, and no call returns there";
+                    return Err(cannot(format!("stall at `{place}`: {why}")));
+                }
+                all.extend(sites);
+            }
+            Stalls { instructions: all.into_iter().collect(), ..stalls }
+        }
         StallSites::Within(ref end) => {
             let code = Code::of(program);
             let named = code.functions.iter().filter(|it| it.is_within(end));
@@ -122,11 +137,14 @@ impl SandboxWorld {
         let names: Vec<&str> = names.into_iter().take(3).map(short).collect();
         let mut place =
             if names.is_empty() { String::new() } else { format!(" in {}", names.join(" < ")) };
-        if host.stall.as_ref().is_some_and(|it| it.sites.are_lines())
-            && let Some(address) = stack.first()
-            && let Some(Line { file, number, .. }) = Code::of(program).line_at(address - 1)
-        {
-            place = format!(" near {}:{number}{place}", short(file));
+        let code = Code::of(program);
+        let line = stack.iter().find_map(|at| code.site_near(at - 1, symbols.name(*at)?));
+        if let Some(line) = line.map(Line::place) {
+            place = format!(" near {line}{place}");
+            self.stalls.push(ThreadStall { at: now, member, place: line });
+        }
+        if span >= OVERTAKEN_MIN {
+            self.testbed.happened.push_back(WorldEvent::Stalled { member });
         }
         host.log.push_stall(now, format!("detsim: thread {thread} stalls for {span:.1?}{place}"));
         if let Some(CrashPoint {

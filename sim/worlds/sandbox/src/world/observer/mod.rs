@@ -4,15 +4,14 @@
 mod raft_log;
 #[cfg(test)]
 mod tests;
-mod wal;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detsim_hosts::wal::WalReader;
 use detsim_kernel::disk::Disk;
 use detsim_record::{Internals, MemberIndex, RaftState, Ready, StatusSample, Time, WalSync};
 
 use self::raft_log::RaftLog;
-pub use self::wal::WalReader;
 
 /// With these flags a WAL is no witness: the first rewrites it, the second never syncs it.
 const WITHOUT_WITNESS: [&str; 2] = ["force-new-cluster", "unsafe-no-fsync"];

@@ -10,9 +10,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use detcd::proto::raftpb::EntryType;
 use detsim_client::convert::{Decoded, decode_conf_change, decode_normal};
+use detsim_hosts::wal::Appended;
 use detsim_record::{Committed, Time};
-
-use super::wal::Appended;
 
 #[derive(Debug)]
 struct Entry {

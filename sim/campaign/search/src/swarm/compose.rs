@@ -1,0 +1,61 @@
+//! Adapts parts, which know nothing of each other, to the scenario that they make up.
+
+use std::time::Duration;
+
+use detsim_language::ast::{Answer, Flag, Named, Statement};
+use detsim_language::value::Value;
+
+use super::Swarm;
+use super::fit::Stage;
+use super::profiles::{ProfileLines, add_flag};
+
+/// The durations of a part's faults are meant for this election timeout, or a shorter one.
+const ELECTION_MS: u64 = 500;
+/// How long a procedure waits for an answer that it depends on, whatever the clients' timeout is.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+impl Swarm {
+    /// Fits combined parts to their cluster, and to what a seed may cost.
+    pub(super) fn adapt(&self, given: &mut ProfileLines, stage: &Stage, election_ms: u64) {
+        for nemesis in given.nemeses.iter_mut().filter(|_| election_ms > ELECTION_MS) {
+            for (_, value) in nemesis.settings.0.iter_mut().filter(|it| it.0 == "for") {
+                if let Value::Span(low, high) = *value {
+                    *value = Value::Span(low * 2, high * 2);
+                }
+            }
+        }
+        given.nemeses =
+            given.nemeses.drain(..).filter_map(|it| self.fit_stage(it, stage)).collect();
+        let work = stage.members as u64 * stage.phase.as_millis() as u64;
+        limit_rates(&mut given.workloads, self.scale.requests * 1_000 / work.max(1));
+        given.procedure.iter_mut().for_each(|it| complete(it, stage.flags));
+        if !given.procedure.is_empty() && given.has_fault_phase() {
+            // The faults would otherwise excuse, or even mend, what the procedure has broken.
+            given.procedure.extend([Statement::Settle, Statement::Converge { within: None }]);
+        }
+    }
+}
+
+/// Lowers all rates in proportion, until they add up to no more than so many requests a second.
+fn limit_rates(workloads: &mut [Named], most: u64) {
+    let values = workloads.iter_mut().flat_map(|it| &mut it.settings.0);
+    let rates = Vec::from_iter(values.filter_map(|(_, value)| match value {
+        Value::Rate(rate) => Some(rate),
+        _ => None,
+    }));
+    let sum = rates.iter().map(|it| **it).sum::<u64>().max(most).max(1);
+    rates.into_iter().for_each(|rate| *rate = (*rate * most / sum).max(1));
+}
+
+/// Gives a procedure's requests their time, and its new members the flags of the cluster.
+fn complete(statement: &mut Statement, cluster: &[Flag]) {
+    match statement {
+        Statement::Operation(it) if it.expect != [Answer::Any] => {
+            _ = it.timeout.get_or_insert(PATIENCE)
+        }
+        Statement::Member { flags, .. } => {
+            cluster.iter().for_each(|it| add_flag(flags, it.clone()))
+        }
+        _ => {}
+    }
+}

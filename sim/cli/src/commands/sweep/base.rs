@@ -1,0 +1,159 @@
+//! Judges a patched etcd against its base, the same build without the patch.
+//!
+//! Two binaries schedule their threads differently, so one seed gives two different runs. A failure
+//! is therefore put down to the patch only if the base has it with none of several seeds.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use detsim::capability::Capability;
+use detsim::defects::Defect;
+use detsim::language::Script;
+use detsim::language::ast::Statement;
+use detsim::language::value::{Settings, Value};
+use detsim_campaign::job::{Job, run_in};
+use detsim_campaign::library::{Library, Loaded};
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Usage, interrupt};
+use detsim_record::{RunRecord, Verdict};
+use detsim_results::run_summary::RunSummary;
+
+/// The groups of built-in scenarios with which a sweep begins, in this order. The others measure,
+/// need other servers or programs, or simulate hours.
+const GROUPS: [&str; 10] = [
+    "etcd",
+    "lease",
+    "snapshot",
+    "membership",
+    "disaster",
+    "auth",
+    "near-miss",
+    "crash",
+    "partition",
+    "bootstrap",
+];
+/// A built-in scenario is left out when it has used this much CPU time.
+pub const CPU_TIME_MAX: Duration = Duration::from_secs(4);
+/// A known defect must show again with the first number of so many other seeds on the patched build.
+const REPEATS: (usize, u64) = (2, 5);
+/// The base gets so many seeds to show a failure. A known defect that is equally likely on both
+/// builds is then blamed on the patch in at most one of 100 comparisons.
+const SEEDS: u64 = 20;
+/// The same for a built-in scenario, which is written to end alike with all seeds.
+const BUILT_IN_SEEDS: u64 = 8;
+
+/// The build without the patch.
+pub struct Base {
+    choice: Choice,
+    /// The built-in scenarios that the world can run.
+    scenarios: Vec<Loaded>,
+    /// The CPU time that they have used on the patched build, in nanoseconds.
+    spent_ns: AtomicU64,
+}
+
+impl Base {
+    /// `server` is the value of `--base`.
+    pub fn new(server: &str, patched: &Choice, accept: Option<&str>) -> Result<Base, Usage> {
+        let choice = patched
+            .with_server(server)
+            .map_err(|it| Usage(it.0.replacen("--server", "--base", 1)))?;
+        let mut scenarios = Vec::new();
+        for group in GROUPS {
+            scenarios.extend(Library::built_in(group)?);
+        }
+        let can = |need: Capability| {
+            choice.kind().has(need) && !matches!(need, Capability::Apps | Capability::Sidecars)
+        };
+        scenarios.retain(|it| it.template().is_none() && it.needs().into_iter().all(can));
+        let accepting = |it: &Loaded| it.drawn(accepting(&it.script, accept.into_iter().collect()));
+        Ok(Base {
+            scenarios: scenarios.iter().map(accepting).collect(),
+            choice,
+            spent_ns: AtomicU64::new(0),
+        })
+    }
+
+    /// The runs of the built-in scenarios, until they have used this much CPU time.
+    pub fn jobs(&self, seed: u64, cpu_time: Duration) -> impl Iterator<Item = Job<'_>> + Send {
+        let has_time = move |_: &_| Duration::from_nanos(self.spent_ns.load(Relaxed)) < cpu_time;
+        self.scenarios.iter().take_while(has_time).map(move |scenario| Job { scenario, seed })
+    }
+
+    /// Whether a run of a built-in scenario says anything about the patch: it has passed, or it has
+    /// failed and the base passes.
+    pub fn counts(&self, scenario: &Loaded, run: &RunRecord) -> bool {
+        self.spent_ns.fetch_add(run.cpu_ns, Relaxed);
+        match run.verdict {
+            Verdict::Passed | Verdict::Accepted => true,
+            Verdict::Skipped | Verdict::Undecided => false,
+            _ => others(&self.choice, scenario, run.seed, BUILT_IN_SEEDS)
+                .all(|it| it.verdict.is_green()),
+        }
+    }
+
+    /// Says how many of the built-in scenarios are not among a sweep's results.
+    pub fn left_out(&self, runs: &[RunSummary]) -> Option<String> {
+        let lacking =
+            self.scenarios.iter().filter(|it| runs.iter().all(|run| run.scenario != it.name));
+        let (count, all) = (lacking.count(), self.scenarios.len());
+        (count > 0).then(|| format!(
+"{count} of {all} built-in scenarios, because the base does not pass them, or there \
+                 was no time for them"))
+    }
+
+    /// If only the patched build shows a known defect that a run has accepted: a sentence that says
+    /// so, and the scenario that does not accept it.
+    pub fn regression(
+        &self,
+        patched: &Choice,
+        scenario: &Loaded,
+        run: &RunRecord,
+    ) -> Option<(String, Loaded)> {
+        let mut accepted =
+            Vec::from_iter(run.labels.iter().filter(|it| it.is_accepted).map(|it| &it.defect));
+        accepted.sort_unstable();
+        accepted.dedup();
+        let name =
+            accepted.into_iter().filter(|_| run.verdict == Verdict::Accepted).find(|name| {
+                let shows = |it: &RunRecord| it.labels.iter().any(|label| label.defect == **name);
+                others(patched, scenario, run.seed, REPEATS.1)
+                    .filter(shows)
+                    .nth(REPEATS.0 - 1)
+                    .is_some()
+                    && !others(&self.choice, scenario, run.seed, SEEDS).any(|it| shows(&it))
+                    && !interrupt::is_requested()
+            })?;
+        let still = |it: &&Defect| {
+            it.name != name && run.labels.iter().any(|label| label.defect == it.name)
+        };
+        let still = detsim::defects::DEFECTS.iter().filter(still).map(|it| it.name);
+        let why = format!(
+            "The known defect {name} is not accepted here: this scenario shows it with several \
+             seeds on the patched build, and with none of {SEEDS} on the base."
+        );
+        Some((why, scenario.drawn(accepting(&scenario.script, still.collect()))))
+    }
+}
+
+/// The runs of a scenario with the seeds that follow one.
+fn others(
+    choice: &Choice,
+    scenario: &Loaded,
+    seed: u64,
+    count: u64,
+) -> impl Iterator<Item = RunRecord> {
+    (1..=count).map(move |nth| run_in(choice, scenario, seed.wrapping_add(nth)))
+}
+
+/// A script that accepts only these defects.
+fn accepting(script: &Script, names: Vec<&str>) -> Script {
+    let mut script = script.clone();
+    script.lines.retain_mut(|line| {
+        let Some(Statement::Option(Settings(options))) = &mut line.statement else { return true };
+        options.retain(|(name, _)| name != "accept");
+        !options.is_empty()
+    });
+    let option = Settings(vec![("accept".to_owned(), Value::Text(names.join(",")))]);
+    if names.is_empty() { script } else { script.before_cluster(Statement::Option(option)) }
+}

@@ -1,0 +1,195 @@
+//! `option audit`: reads every kind of stored state from a member, after each restart and after a
+//! recovery. A member that has failed to save or to rebuild something shows that only when it is
+//! asked, and only until a later write or compaction covers it up.
+//!
+//! An audit runs beside the script, and each response leads to the next requests. It writes nothing.
+//! The checkers judge the responses, like those of any client.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use detsim_language::ast::WatchEnd;
+use detsim_record::{
+    AuthCall, Blob, Body, Call, History, MemberIndex, OpId, Outcome, Range, Reply, Time, Watch,
+};
+
+use super::runner::Runner;
+use super::watches;
+
+/// How many leases, users and roles are looked at.
+const ITEMS_MAX: usize = 4;
+/// How many keys a read returns. It counts them all, and hashes cover the rest.
+const KEYS_MAX: i64 = 32;
+/// How many revisions a watch may have to deliver.
+const REVISIONS_MAX: i64 = 100;
+/// How long it stays open. etcd serves watches of the past every 100 ms.
+const WATCH: Duration = Duration::from_millis(250);
+/// How often a restarted member is looked at until it serves. A plan advances time in other steps
+/// than its scenario, so this needs a timer of its own.
+const POLL: Duration = Duration::from_millis(50);
+
+/// The audits that are due or under way.
+#[derive(Debug, Default)]
+pub struct Audits {
+    /// How many of the history's processes were seen.
+    seen: usize,
+    /// When to look at each restarted process, by its index in the history.
+    due: BTreeSet<(Time, usize)>,
+    pending: BTreeSet<OpId>,
+}
+
+impl Audits {
+    /// Notes the restarts since the last call, and returns when `poll` has work.
+    pub fn next_at(&mut self, history: &History) -> Time {
+        for (index, process) in history.processes.iter().enumerate().skip(self.seen) {
+            if history.processes[..index].iter().any(|it| it.member == process.member) {
+                self.due.insert((process.started.after(POLL), index));
+            }
+        }
+        self.seen = history.processes.len();
+        self.due.first().map_or(Time::NEVER, |(at, _)| *at)
+    }
+
+    /// Whether no request of an audit is open.
+    pub fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
+}
+
+/// Begins the audits of the restarted voters that serve by now.
+pub fn poll(runner: &mut Runner<'_>) {
+    let now = runner.world.now();
+    while let Some(&(at, index)) = runner.audits.as_ref().and_then(|it| it.due.first())
+        && at <= now
+    {
+        state(runner).due.pop_first();
+        let member = runner.history.processes[index].member;
+        let is_replaced =
+            runner.history.processes[index + 1..].iter().any(|it| it.member == member);
+        if is_replaced || !runner.cluster[member].is_up() {
+            continue;
+        }
+        match runner.world.status(member).ready {
+            true => begin(runner, member),
+            false => _ = state(runner).due.insert((now.after(POLL), index)),
+        }
+    }
+}
+
+/// Begins the audit of a member. A linearizable read comes first, so that the local ones are up to
+/// date too.
+pub fn begin(runner: &mut Runner<'_>, member: MemberIndex) {
+    ask(runner, member, all_keys(0));
+}
+
+/// Goes on with the audit to which a completed operation belongs, if any.
+pub fn answered(runner: &mut Runner<'_>, op: OpId) {
+    if !runner.audits.as_mut().is_some_and(|it| it.pending.remove(&op)) {
+        return;
+    }
+    let operation = &runner.history.operations[op.0 as usize];
+    let (member, Some(reply)) = (operation.member, operation.reply()) else { return };
+    for call in follow_ups(&operation.call, reply, &runner.history) {
+        // A hash says nothing until it is compared with another member's.
+        let is_hash = matches!(call, Call::HashKv { .. });
+        let generation = runner.cluster[member].membership.generation;
+        let peers =
+            runner.cluster.select(|it| it.is_voter() && it.membership.generation == generation);
+        let peer = peers.into_iter().find(|it| *it != member && runner.cluster.is_healthy(*it));
+        for asked in [member].into_iter().chain(peer.filter(|_| is_hash)) {
+            ask(runner, asked, call.clone());
+        }
+    }
+}
+
+/// What is asked after a response.
+fn follow_ups(call: &Call, reply: &Reply, history: &History) -> Vec<Call> {
+    let auth = |call| Call::Auth(Box::new(call));
+    match (call, &reply.body) {
+        (Call::Range(Range { revision: 0, .. }), _) => {
+            let mut calls = of_the_past(last_compaction(history), reply.header.revision);
+            // Status has the alarms too, and unlike their list it adds no entry to the log.
+            calls.extend([
+                Call::LeaseLeases,
+                Call::MemberList { linearizable: true },
+                Call::Status,
+            ]);
+            if history.operations.iter().any(|it| matches!(it.call, Call::Auth(_))) {
+                calls.extend([AuthCall::Status, AuthCall::UserList, AuthCall::RoleList].map(auth));
+            }
+            calls
+        }
+        // A revision without keys has two hashes in etcd: the known defect `empty-hash`.
+        (&Call::Range(Range { revision, .. }), Body::Range(found)) if found.count > 0 => {
+            vec![Call::HashKv { revision }]
+        }
+        (_, Body::LeaseLeases { ids }) => {
+            let ids = BTreeSet::from_iter(ids).into_iter().take(ITEMS_MAX);
+            ids.map(|&id| Call::LeaseTimeToLive { id, keys: true }).collect()
+        }
+        (Call::Auth(list), Body::Names(names)) => {
+            let get = |name| match **list {
+                AuthCall::UserList => Some(AuthCall::UserGet { user: name }),
+                AuthCall::RoleList => Some(AuthCall::RoleGet { role: name }),
+                _ => None,
+            };
+            names.iter().take(ITEMS_MAX).cloned().filter_map(get).map(auth).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Reads on both sides of a compaction and halfway to the newest revision, and a watch from there.
+fn of_the_past(compacted: i64, newest: i64) -> Vec<Call> {
+    let mut revisions = BTreeSet::from([compacted - 1, compacted, compacted.midpoint(newest + 1)]);
+    revisions.retain(|it| (2..=newest).contains(it));
+    let (key, range_end) = (Blob::text("\0"), Blob::text("\0"));
+    let watch = Watch { key, range_end, start_revision: compacted, ..Watch::default() };
+    let is_near = compacted > 1 && (0..=REVISIONS_MAX).contains(&(newest - compacted));
+    revisions.into_iter().map(all_keys).chain(is_near.then_some(Call::Watch(watch))).collect()
+}
+
+fn ask(runner: &mut Runner<'_>, member: MemberIndex, call: Call) {
+    let host = &runner.cluster[member];
+    // A script that damages a disk decides by itself whether a client is to see that.
+    if !host.is_voter() || !host.is_up() || !host.disk.is_intact() {
+        return;
+    }
+    let timeout = Some(runner.time_limit(runner.traffic.timeout().max(runner.election() * 2)));
+    let op = if let Call::Watch(_) = call {
+        watches::open(runner, member, call, &WatchEnd::After(WATCH), timeout)
+    } else {
+        let (traffic, mut context) = runner.traffic();
+        traffic.invoke_detached(member, call, timeout, &mut context)
+    };
+    state(runner).pending.insert(op);
+}
+
+fn state<'a>(runner: &'a mut Runner<'_>) -> &'a mut Audits {
+    runner.audits.as_mut().expect("the run has `option audit`")
+}
+
+/// A read of all keys. One of the past needs no quorum.
+pub fn all_keys(revision: i64) -> Call {
+    let (key, range_end, serializable) = (Blob::text("\0"), Blob::text("\0"), revision > 0);
+    Call::Range(Range {
+        key,
+        range_end,
+        revision,
+        serializable,
+        limit: KEYS_MAX,
+        ..Range::default()
+    })
+}
+
+/// The revision of the last compaction that may have happened, or 1. A crash within a compaction
+/// leaves its client without an answer.
+fn last_compaction(history: &History) -> i64 {
+    let mut all = history.operations.iter().rev();
+    let last = all.find_map(|it| match (&it.call, &it.outcome) {
+        (_, Some(Outcome::Fail(_))) => None,
+        (Call::Compact { revision: revision @ 2.., .. }, _) => Some(*revision),
+        _ => None,
+    });
+    last.unwrap_or(1)
+}

@@ -1,0 +1,766 @@
+//! Connects clients to the world: numbers and records operations, keeps timers, retires logical
+//! clients after an unknown outcome, and notifies workloads.
+//!
+//! Each attempt is an operation, and is recorded as the client saw it. Only measured runs retry.
+//!
+//! Long because a request's whole life is here, from its timer to its workload's reaction.
+
+mod failover;
+mod pacing;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+
+use detsim_kernel::seed::{Draw, Stream, Streams};
+use detsim_measure::Arrivals;
+use detsim_record::{
+    Body, Call, ClientId, Header, History, MemberIndex, OpId, Operation, Outcome, Reply, Time,
+    WatchMessage, Watched,
+};
+
+use self::failover::{Failover, RETRY};
+use self::pacing::{Schedule, Turns};
+use super::options::Options;
+use crate::interner::Interner;
+use crate::workload::{Clients, Workload};
+use crate::world::{LoginScope, World};
+
+/// The issuer of an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Owner {
+    /// The script itself.
+    Script,
+    /// A fault, which does not wait.
+    Fault,
+    /// A watch of the script, which does not wait either.
+    Watch,
+    /// The clients, which try a member that was down.
+    Reconnect,
+    /// A workload's slot.
+    Slot { workload: usize, slot: usize },
+}
+
+/// The clients of a run.
+pub struct Traffic {
+    timeout: Duration,
+    /// The timeout of the patient slots, if there are to be any.
+    patient_timeout: Option<Duration>,
+    workloads: Vec<Active>,
+    client_table: ClientTable,
+    script: ClientId,
+    /// The cluster to which the script sent its last request.
+    generation: usize,
+    /// When a request of the script last failed as the script expected.
+    pub last_expected_error: Time,
+    is_settling: bool,
+    is_measured: bool,
+    login: Option<Login>,
+    /// A client decodes a new copy of a value whenever it reads it, and the history keeps them all.
+    values: Interner,
+}
+
+/// The credentials that clients use after a scripted `login`, unless they log in by themselves.
+struct Login {
+    user: String,
+    password: String,
+    /// A re-authentication is in flight.
+    is_asking: bool,
+    /// The operation that logged in: a late answer to an earlier one changes nothing.
+    by: OpId,
+}
+
+/// The error for an invalid token. Clients then log in again, as etcd's own clients do.
+pub const LOGGED_OUT: &str = "invalid auth token";
+
+/// One slot in so many is patient.
+const PATIENT_ONE_IN: u64 = 4;
+
+struct Active {
+    kind: String,
+    /// One of its operations succeeded, or one of its watches received a message.
+    is_answered: bool,
+    workload: Box<dyn Workload>,
+    slots: Vec<Slot>,
+    open_loop: Option<OpenLoop>,
+}
+
+/// A measured workload that gets another client whenever a request is due and all are busy.
+struct OpenLoop {
+    arrivals: Arrivals,
+    /// Draws when requests are due.
+    stream: Stream,
+    streams: Streams,
+    /// The slots that are not busy, those first that have been idle longest.
+    idle: VecDeque<usize>,
+}
+
+/// In a timer, stands for the next request of an open loop.
+const ARRIVAL: usize = usize::MAX;
+
+struct Slot {
+    stream: Stream,
+    client: ClientId,
+    timer: Option<Time>,
+    /// Whether an operation is in flight. A slot has at most one.
+    is_busy: bool,
+    watch: Option<OpId>,
+    timeout: Duration,
+    /// Its own last login that succeeded, and the token.
+    login: Option<(OpId, String)>,
+    schedule: Schedule,
+    turns: Turns,
+    /// When its request was due, and when its client gives it up.
+    request: (Time, Time),
+    /// The failed attempt that it repeats when its timer fires.
+    retry: Option<OpId>,
+}
+
+impl Slot {
+    fn new(stream: Stream, client: ClientId, timeout: Duration) -> Slot {
+        let (timer, watch, login, schedule, request, retry) = Default::default();
+        Slot {
+            stream,
+            client,
+            timer,
+            is_busy: false,
+            watch,
+            timeout,
+            login,
+            schedule,
+            turns: Turns::default(),
+            request,
+            retry,
+        }
+    }
+}
+
+/// What all clients share.
+#[derive(Default)]
+struct ClientTable {
+    clients: u32,
+    pending: BTreeMap<OpId, Owner>,
+    timers: BTreeSet<(Time, usize, usize)>,
+    /// `None` if clients do not fail over.
+    failover: Option<Failover>,
+}
+
+impl ClientTable {
+    fn new_client(&mut self) -> ClientId {
+        self.clients += 1;
+        ClientId(self.clients - 1)
+    }
+}
+
+/// The context needed to invoke and record operations.
+pub struct ClientContext<'a> {
+    /// The world that executes them.
+    pub world: &'a mut dyn World,
+    /// The history that records them.
+    pub history: &'a mut History,
+    /// The number of members that workloads may send requests to.
+    pub members: usize,
+}
+
+impl Traffic {
+    /// No clients but the script's.
+    pub fn new(options: &Options) -> Traffic {
+        let failover = options.fails_over().then(Failover::default);
+        let mut client_table = ClientTable { failover, ..ClientTable::default() };
+        let script = client_table.new_client();
+        Traffic {
+            timeout: options.client_timeout(),
+            patient_timeout: options.patient_timeout(),
+            workloads: Vec::new(),
+            client_table,
+            script,
+            generation: 0,
+            last_expected_error: Time::ZERO,
+            is_settling: false,
+            is_measured: options.is_measured(),
+            login: None,
+            values: Interner::default(),
+        }
+    }
+
+    /// Adds a workload, which begins at once. `name` names its streams.
+    pub fn add(
+        &mut self,
+        name: &str,
+        workload: Box<dyn Workload>,
+        streams: &Streams,
+        context: &mut ClientContext<'_>,
+    ) {
+        let index = self.workloads.len();
+        let mut patience = streams.stream(&format!("workload/{index}/{name}/patient"));
+        let slots = (0..workload.slots()).map(|slot| {
+            let patient = self.patient_timeout.filter(|_| patience.below(PATIENT_ONE_IN) == 0);
+            let stream = streams.stream(&format!("workload/{index}/{name}/{slot}"));
+            Slot::new(stream, self.client_table.new_client(), patient.unwrap_or(self.timeout))
+        });
+        let (slots, now): (Vec<Slot>, _) = (slots.collect(), context.world.now());
+        let open_loop = workload.rates().filter(|_| self.is_measured).map(|rates| OpenLoop {
+            arrivals: Arrivals::new(rates, now),
+            stream: streams.stream(&format!("workload/{index}/{name}/arrivals")),
+            streams: streams.clone(),
+            idle: (0..slots.len()).collect(),
+        });
+        if self.is_measured {
+            let load = &mut context.history.load;
+            // An earlier `warm-up` has ended by now, and an earlier workload goes on being
+            // measured.
+            load.begins = if load.is_paced { load.begins } else { Some(now) };
+            (load.ends, load.is_paced) = (None, true);
+        }
+        context.history.lists.extend(workload.lists().map(str::to_owned));
+        let kind = name.to_owned();
+        self.workloads.push(Active { kind, is_answered: false, workload, slots, open_loop });
+        self.is_settling = false;
+        self.plan_arrival(index);
+        self.with_workload(index, context, |workload, clients| workload.begin(clients));
+    }
+
+    /// Sets the timer for a workload's next request, if it is an open loop.
+    fn plan_arrival(&mut self, workload: usize) {
+        if let Some(OpenLoop { arrivals, stream, .. }) = &mut self.workloads[workload].open_loop {
+            let due = arrivals.next(|interval| stream.below(interval));
+            self.client_table.timers.insert((due, workload, ARRIVAL));
+        }
+    }
+
+    /// The slot that sends an open loop's next request.
+    fn free_slot(&mut self, workload: usize) -> usize {
+        let Active { kind, slots, open_loop, .. } = &mut self.workloads[workload];
+        let OpenLoop { idle, streams, .. } = open_loop.as_mut().expect("it has arrivals");
+        idle.pop_front().unwrap_or_else(|| {
+            let stream = streams.stream(&format!("workload/{workload}/{kind}/{}", slots.len()));
+            slots.push(Slot::new(stream, self.client_table.new_client(), self.timeout));
+            slots.len() - 1
+        })
+    }
+
+    /// Lets the rates that are ramps, and have not changed yet, change during this time.
+    pub fn ramp(&mut self, during: Range<Time>, history: &mut History) {
+        for open_loop in self.workloads.iter_mut().filter_map(|it| it.open_loop.as_mut()) {
+            if open_loop.arrivals.ramp(during.start, during.end) {
+                history.load.ramp = Some((during.start, during.end));
+            }
+        }
+    }
+
+    /// When each request was due that clients have not sent yet, with its client's last one.
+    pub fn unsent(&self, now: Time) -> impl Iterator<Item = (Time, OpId)> {
+        let slots = self.workloads.iter().flat_map(|active| &active.slots);
+        // In real time, the runner itself may be late.
+        let late = self.workloads.iter().filter(|_| !self.is_settling).filter_map(move |active| {
+            let mut arrivals = active.open_loop.as_ref()?.arrivals.clone();
+            let last = active.slots.iter().find_map(|slot| slot.schedule.last)?;
+            Some(
+                std::iter::repeat_with(move || (arrivals.next(|_| 0), last))
+                    .take_while(move |it| it.0 < now),
+            )
+        });
+        slots.flat_map(move |slot| slot.schedule.unsent(now)).chain(late.flatten())
+    }
+
+    /// Invokes a call as the script's client.
+    pub fn invoke(
+        &mut self,
+        member: MemberIndex,
+        call: Call,
+        timeout: Option<Duration>,
+        context: &mut ClientContext<'_>,
+    ) -> OpId {
+        let timeout = timeout.unwrap_or(self.timeout);
+        invoke(&mut self.client_table, context, Owner::Script, self.script, member, call, timeout)
+    }
+
+    /// Invokes a call as a new, single-use client.
+    pub fn invoke_detached(
+        &mut self,
+        member: MemberIndex,
+        call: Call,
+        timeout: Option<Duration>,
+        context: &mut ClientContext<'_>,
+    ) -> OpId {
+        let (client, timeout) = (self.client_table.new_client(), timeout.unwrap_or(self.timeout));
+        let owner = if matches!(call, Call::Watch(_)) { Owner::Watch } else { Owner::Fault };
+        invoke(&mut self.client_table, context, owner, client, member, call, timeout)
+    }
+
+    /// A client that no operation has had.
+    pub fn new_client(&mut self) -> ClientId {
+        self.client_table.new_client()
+    }
+
+    /// Gives the script a new client ID if its next request goes to another of the run's clusters.
+    pub fn enter(&mut self, generation: usize) {
+        if std::mem::replace(&mut self.generation, generation) != generation {
+            self.script = self.client_table.new_client();
+        }
+    }
+
+    /// The default client timeout.
+    pub fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// The longest timeout of any workload's client.
+    pub fn longest_timeout(&self) -> Duration {
+        self.timeout.max(self.patient_timeout.unwrap_or_default())
+    }
+
+    /// When the next timer fires.
+    pub fn next_timer(&self) -> Time {
+        self.client_table.timers.first().map_or(Time::NEVER, |(at, ..)| *at)
+    }
+
+    /// Fires the timers that are due.
+    pub fn fire_timers(&mut self, context: &mut ClientContext<'_>) {
+        let now = context.world.now();
+        while let Some(&(at, workload, slot)) = self.client_table.timers.first() {
+            if at > now {
+                return;
+            }
+            self.client_table.timers.pop_first();
+            let is_arrival = slot == ARRIVAL;
+            let slot = if is_arrival { self.free_slot(workload) } else { slot };
+            let woken = &mut self.workloads[workload].slots[slot];
+            woken.timer = None;
+            if let Some(failed) = woken.retry.take() {
+                self.with_session(workload, context, |_, session| session.retry(slot, failed));
+                continue;
+            }
+            if is_arrival {
+                woken.schedule.due = Some(at);
+                self.plan_arrival(workload);
+            }
+            self.with_workload(workload, context, |workload, clients| {
+                workload.woken(slot, clients)
+            });
+            // A workload that has sent nothing may wait for something else.
+            self.workloads[workload].slots[slot].schedule.due.take_if(|due| *due <= now);
+        }
+    }
+
+    /// Records an operation's outcome and notifies its workload.
+    pub fn completed(&mut self, op: OpId, mut outcome: Outcome, context: &mut ClientContext<'_>) {
+        self.values.intern_range(&mut outcome);
+        let record = context.history.complete(op, outcome, context.world.now());
+        // Workloads extend the history while they read the operation, so it is taken out meanwhile.
+        let call = std::mem::replace(&mut record.call, Call::LeaseLeases);
+        let ended = Operation { call, outcome: record.outcome.take(), ..*record };
+        self.notify(&ended, context);
+        context.history.operations[op.0 as usize] = ended;
+    }
+
+    fn notify(&mut self, record: &Operation, context: &mut ClientContext<'_>) {
+        let outcome = record.outcome.as_ref().expect("it has ended");
+        let owner = self.client_table.pending.remove(&record.id);
+        let owner = owner.expect("an operation that ends was invoked");
+        if record.login.is_none() {
+            self.note_login(record, outcome, context);
+        }
+        let is_unknown = matches!(outcome, Outcome::Unknown(_));
+        match owner {
+            Owner::Script if is_unknown => self.script = self.client_table.new_client(),
+            Owner::Script | Owner::Fault | Owner::Watch => {}
+            Owner::Reconnect => {
+                let failover = self.client_table.failover.as_mut().expect("it has asked for this");
+                failover.reconnected(record.member, outcome, record.completed);
+            }
+            Owner::Slot { workload, slot }
+                if self.plan_retry((workload, slot), record, context.members) => {}
+            Owner::Slot { workload, slot } => {
+                let open_loop = self.workloads[workload].open_loop.as_mut();
+                open_loop.into_iter().for_each(|it| it.idle.push_back(slot));
+                self.workloads[workload].is_answered |= matches!(outcome, Outcome::Ok(_));
+                let ended = &mut self.workloads[workload].slots[slot];
+                (ended.is_busy, ended.watch) = (false, None);
+                ended.schedule.answered(record.completed);
+                if let Outcome::Ok(Reply { body: Body::Authenticated { token }, .. }) = outcome {
+                    ended.login = Some((record.id, token.clone()));
+                }
+                if is_unknown {
+                    ended.client = self.client_table.new_client();
+                }
+                self.with_workload(workload, context, |workload, clients| {
+                    workload.completed(slot, record, outcome, clients);
+                });
+            }
+        }
+    }
+
+    /// Sets a slot's timer for another attempt, if its client would make one. Returns whether it
+    /// did.
+    fn plan_retry(
+        &mut self,
+        (workload, slot): (usize, usize),
+        ended: &Operation,
+        members: usize,
+    ) -> bool {
+        let Some(failover) = &mut self.client_table.failover else { return false };
+        let (outcome, now) = (ended.outcome.as_ref().expect("it has ended"), ended.completed);
+        if !failover.ended(ended.member, &ended.call, outcome, now) {
+            return false;
+        }
+        let own = &mut self.workloads[workload].slots[slot];
+        let at =
+            if failover.route(ended.member, members).is_some() { now } else { now.after(RETRY) };
+        // A slot has only one timer.
+        let retries = at < own.request.1 && own.timer.is_none();
+        if retries {
+            (own.retry, own.timer) = (Some(ended.id), Some(at));
+            self.client_table.timers.insert((at, workload, slot));
+        }
+        retries
+    }
+
+    /// Tracks the shared credentials, and logs in again when their token is rejected.
+    fn note_login(
+        &mut self,
+        ended: &Operation,
+        outcome: &Outcome,
+        context: &mut ClientContext<'_>,
+    ) {
+        if let Call::Authenticate { user, password } = &ended.call {
+            let is_newest = self.login.as_ref().is_none_or(|login| login.by < ended.id);
+            if let Outcome::Ok(Reply { body: Body::Authenticated { token }, .. }) = outcome
+                && is_newest
+            {
+                context.world.log_in(token, LoginScope::All);
+                let (user, password) = (user.clone(), password.clone());
+                self.login = Some(Login { user, password, is_asking: false, by: ended.id });
+            } else if let Some(login) = &mut self.login {
+                login.is_asking = false;
+            }
+            return;
+        }
+        let Some(login) = self.login.as_mut().filter(|login| !login.is_asking) else { return };
+        if matches!(outcome, Outcome::Fail(text) if text.contains(LOGGED_OUT)) {
+            login.is_asking = true;
+            let (user, password) = (login.user.clone(), login.password.clone());
+            self.invoke_detached(
+                ended.member,
+                Call::Authenticate { user, password },
+                None,
+                context,
+            );
+        }
+    }
+
+    /// Explains why requests hang if the shared token is older than a restore; otherwise empty.
+    pub fn stale_token(&self, history: &History) -> &'static str {
+        let issued = self.login.as_ref().map(|it| history.operations[it.by.0 as usize].completed);
+        let restored = history.restored.last().and_then(|it| it.entered.first());
+        if issued.zip(restored).is_none_or(|(issued, (_, at))| *at < issued) {
+            return "";
+        }
+        " (the clients' token is older than the restore, and etcd holds its requests until the new \
+         log reaches the token's index: `login` again)"
+    }
+
+    /// Whether a login that replaces a rejected token is in flight.
+    pub fn is_logging_in(&self) -> bool {
+        self.login.as_ref().is_some_and(|login| login.is_asking)
+    }
+
+    /// A message arrived on a watch.
+    pub fn watched(
+        &mut self,
+        op: OpId,
+        mut message: WatchMessage,
+        context: &mut ClientContext<'_>,
+    ) {
+        self.values.intern_events(&mut message);
+        if let Some(&Owner::Slot { workload, slot }) = self.client_table.pending.get(&op) {
+            self.workloads[workload].is_answered = true;
+            self.with_workload(workload, context, |workload, clients| {
+                workload.watched(slot, &message, clients);
+            });
+        }
+        context.history.watched.push(Watched { op, at: context.world.now(), message });
+    }
+
+    /// Tells the workloads that a thread of a member has begun to stall.
+    pub fn stalled(&mut self, member: MemberIndex, context: &mut ClientContext<'_>) {
+        for index in 0..self.workloads.len() {
+            self.with_workload(index, context, |workload, clients| {
+                workload.stalled(member, clients)
+            });
+        }
+    }
+
+    /// Records a synthetic successful operation of the script's client.
+    pub fn note(&mut self, call: Call, at: Time, body: Body, context: ClientContext<'_>) {
+        let op = context.history.invoke(self.script, MemberIndex(0), call, at);
+        context.history.complete(op, Outcome::Ok(Reply { header: Header::default(), body }), at);
+    }
+
+    /// Stops workloads from invoking new operations.
+    pub fn settle(&mut self, context: &mut ClientContext<'_>) {
+        if self.is_settling {
+            return;
+        }
+        for index in 0..self.workloads.len() {
+            self.with_workload(index, context, |workload, clients| workload.settle(clients));
+        }
+        let now = context.world.now();
+        context.history.load.unsent.extend(self.unsent(now));
+        self.is_settling = true;
+        context.history.load.ends = context.history.load.is_paced.then_some(now);
+        let slots = self.workloads.iter_mut().flat_map(|active| &mut active.slots);
+        for slot in slots {
+            slot.schedule = Schedule::default();
+            slot.turns.end(now);
+        }
+        // A request that is between two attempts is still under way.
+        let is_retry = |workload: usize, slot: usize| {
+            self.workloads[workload].slots.get(slot).is_some_and(|it| it.retry.is_some())
+        };
+        self.client_table.timers.retain(|(_, workload, slot)| is_retry(*workload, *slot));
+    }
+
+    /// Whether workloads have ended.
+    pub fn is_settling(&self) -> bool {
+        self.is_settling
+    }
+
+    /// Kinds of workloads of which no operation ever succeeded.
+    pub fn unanswered(&self) -> Vec<&str> {
+        let silent = self.workloads.iter().filter(|active| !active.is_answered);
+        silent.map(|active| active.kind.as_str()).collect()
+    }
+
+    /// The kinds of the workloads that are not measured, each with the requests that it has made at
+    /// its rate, and those that the rate asked for from a time on.
+    pub fn turns(&self, since: Time) -> impl Iterator<Item = (&str, (u64, u64))> {
+        let unmeasured = self.workloads.iter().filter(|_| !self.is_measured);
+        unmeasured.map(move |it| {
+            (it.kind.as_str(), Turns::sum(it.slots.iter().map(|slot| &slot.turns), since))
+        })
+    }
+
+    /// Whether no operation is outstanding, watches aside.
+    pub fn is_quiet(&self) -> bool {
+        let mut timers = self.client_table.timers.iter().filter(|_| self.is_settling);
+        timers.next().is_none()
+            && self.client_table.pending.iter().all(|(op, owner)| match *owner {
+                Owner::Slot { workload, slot } => {
+                    self.workloads[workload].slots[slot].watch == Some(*op)
+                }
+                Owner::Watch => true,
+                Owner::Script | Owner::Fault | Owner::Reconnect => false,
+            })
+    }
+
+    /// Whether a watch is open.
+    pub fn has_watches(&self) -> bool {
+        self.watches().next().is_some()
+    }
+
+    /// Closes all watches.
+    pub fn close_watches(&self, world: &mut dyn World) {
+        for op in self.watches() {
+            world.close(op);
+        }
+    }
+
+    fn watches(&self) -> impl Iterator<Item = OpId> {
+        let slots = self.workloads.iter().flat_map(|active| &active.slots);
+        let own = self.client_table.pending.iter().filter(|(_, owner)| **owner == Owner::Watch);
+        slots.filter_map(|slot| slot.watch).chain(own.map(|(op, _)| *op))
+    }
+
+    fn with_workload(
+        &mut self,
+        index: usize,
+        context: &mut ClientContext<'_>,
+        what: impl FnOnce(&mut dyn Workload, &mut dyn Clients),
+    ) {
+        self.with_session(index, context, |workload, session| what(workload, session));
+    }
+
+    fn with_session(
+        &mut self,
+        index: usize,
+        context: &mut ClientContext<'_>,
+        what: impl FnOnce(&mut dyn Workload, &mut Session<'_, '_>),
+    ) {
+        let Active { workload, slots, open_loop, .. } = &mut self.workloads[index];
+        let mut session = Session {
+            index,
+            slots,
+            client_table: &mut self.client_table,
+            context,
+            is_settling: self.is_settling,
+            pacing: match (open_loop, self.is_measured) {
+                (Some(_), _) => Pacing::Arrivals,
+                (None, true) => Pacing::Schedule,
+                (None, false) => Pacing::Pauses,
+            },
+        };
+        what(workload.as_mut(), &mut session);
+    }
+}
+
+fn invoke(
+    client_table: &mut ClientTable,
+    context: &mut ClientContext<'_>,
+    owner: Owner,
+    client: ClientId,
+    member: MemberIndex,
+    call: Call,
+    timeout: Duration,
+) -> OpId {
+    let id = context.history.next_op();
+    let earlier = client_table.pending.insert(id, owner);
+    assert!(earlier.is_none(), "each operation has its own ID");
+    let shortest = context.history.shortest_timeout_ms.get_or_insert(u64::MAX);
+    *shortest = (timeout.as_millis() as u64).min(*shortest);
+    let invoked = context.world.now();
+    context.world.invoke(id, member, &call, timeout);
+    context.history.invoke(client, member, call, invoked)
+}
+
+/// What a workload sees.
+struct Session<'a, 'w> {
+    index: usize,
+    slots: &'a mut Vec<Slot>,
+    client_table: &'a mut ClientTable,
+    context: &'a mut ClientContext<'w>,
+    is_settling: bool,
+    pacing: Pacing,
+}
+
+/// What decides when a workload's clients send.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pacing {
+    /// Each pauses after an answer. This finds bugs cheaply, but hides stalls from a measurement.
+    Pauses,
+    /// Each keeps a schedule of its own.
+    Schedule,
+    /// The workload is an open loop.
+    Arrivals,
+}
+
+impl Session<'_, '_> {
+    /// Makes another attempt at a slot's request.
+    fn retry(&mut self, slot: usize, failed: OpId) {
+        let Operation { member, ref call, .. } = self.context.history.operations[failed.0 as usize];
+        let call = call.clone();
+        self.context.history.load.retried.insert(failed);
+        self.attempt(slot, member, call);
+    }
+
+    /// The member that gets a request for `wanted`. Reconnects to those that were down, if it is
+    /// time.
+    fn route(&mut self, wanted: MemberIndex) -> MemberIndex {
+        let Some(failover) = &mut self.client_table.failover else { return wanted };
+        let routed = failover.route(wanted, self.context.members).unwrap_or(wanted);
+        for member in failover.reconnects(self.context.world.now()) {
+            let (client, timeout) = (self.client_table.new_client(), Duration::from_secs(1));
+            invoke(
+                self.client_table,
+                self.context,
+                Owner::Reconnect,
+                client,
+                member,
+                Call::Status,
+                timeout,
+            );
+        }
+        routed
+    }
+
+    fn attempt(&mut self, slot: usize, member: MemberIndex, call: Call) {
+        // A scrape is about its member.
+        let member = if matches!(call, Call::Http { .. }) { member } else { self.route(member) };
+        let (owner, now) = (Owner::Slot { workload: self.index, slot }, self.now());
+        let is_watch = matches!(call, Call::Watch(_));
+        let Slot { client, request: (due, deadline), ref login, .. } = self.slots[slot];
+        let login = match (&call, login) {
+            (Call::Authenticate { .. }, _) => Some(self.context.history.next_op()),
+            (_, Some((login, token))) => {
+                self.context.world.log_in(token, LoginScope::NextOperation);
+                Some(*login)
+            }
+            (_, None) => None,
+        };
+        let op = invoke(
+            self.client_table,
+            self.context,
+            owner,
+            client,
+            member,
+            call,
+            deadline.since(now),
+        );
+        self.context.history.operations[op.0 as usize].login = login;
+        if due < now && self.pacing != Pacing::Pauses {
+            self.context.history.load.late.insert(op, due);
+        }
+        match is_watch {
+            true => self.slots[slot].watch = Some(op),
+            false => self.slots[slot].schedule.sent(op, now),
+        }
+    }
+}
+
+impl Clients for Session<'_, '_> {
+    fn now(&self) -> Time {
+        self.context.world.now()
+    }
+
+    fn members(&self) -> usize {
+        self.context.members
+    }
+
+    fn stream(&mut self, slot: usize) -> &mut Stream {
+        &mut self.slots[slot].stream
+    }
+
+    fn invoke(&mut self, slot: usize, member: MemberIndex, call: Call) {
+        if self.is_settling {
+            return;
+        }
+        let (now, own) = (self.now(), &mut self.slots[slot]);
+        assert!(!std::mem::replace(&mut own.is_busy, true), "a slot does one operation at a time");
+        own.request = (own.schedule.due.take().unwrap_or(now).min(now), now.after(own.timeout));
+        self.attempt(slot, member, call);
+    }
+
+    fn rest(&mut self, slot: usize, mean: Duration) {
+        if self.pacing == Pacing::Arrivals {
+            return;
+        }
+        let (now, own) = (self.now(), &mut self.slots[slot]);
+        let drawn = own.stream.duration(mean / 2, mean * 3 / 2);
+        let drawn = own.turns.rest(now, mean, drawn);
+        let at = match self.pacing == Pacing::Schedule && !self.is_settling {
+            true => own.schedule.rest(now, mean, drawn),
+            false => now.after(drawn),
+        };
+        self.wake(slot, at);
+    }
+
+    fn close(&mut self, slot: usize) {
+        if let Some(op) = self.slots[slot].watch {
+            self.context.world.close(op);
+        }
+    }
+
+    fn wake(&mut self, slot: usize, at: Time) {
+        if self.is_settling {
+            return;
+        }
+        // A slot that is between two attempts needs its timer for the next.
+        if self.slots[slot].retry.is_some() {
+            return;
+        }
+        if let Some(old) = self.slots[slot].timer.replace(at) {
+            self.client_table.timers.remove(&(old, self.index, slot));
+        }
+        self.client_table.timers.insert((at, self.index, slot));
+    }
+}

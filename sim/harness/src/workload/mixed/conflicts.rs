@@ -1,0 +1,52 @@
+//! Requests that conflict with one in flight. They are sent while a thread of its member stalls: a
+//! race shows only if something happens within its window that changes the answer.
+
+use detsim_judge::model::Span;
+use detsim_kernel::seed::Draw;
+use detsim_record::{Blob, Call, DeleteRange, Put, Range, TxnOp};
+
+use super::draft::Draft;
+
+/// How many keys are drawn to find one within a range.
+const TRIES: usize = 8;
+
+impl Draft<'_> {
+    /// A write that changes what a read returns, or a read that shows a write half done.
+    pub(super) fn conflicting(&mut self, call: &Call) -> Call {
+        match call {
+            Call::Range(range) => self.change(&range.key, &range.range_end),
+            Call::Txn(txn) if call.is_read() => match (txn.compare.first(), txn.success.first()) {
+                (Some(it), _) => self.change(&it.key, &it.range_end),
+                (_, Some(TxnOp::Range(it))) => self.change(&it.key, &it.range_end),
+                _ => Call::Put(self.plain_put()),
+            },
+            &Call::LeaseKeepAlive { id } | &Call::LeaseTimeToLive { id, .. } => {
+                Call::LeaseRevoke { id }
+            }
+            &Call::LeaseRevoke { id } | &Call::LeaseGrant { id, .. } => {
+                match self.stream.below(2) {
+                    0 => Call::LeaseKeepAlive { id },
+                    _ => Call::LeaseTimeToLive { id, keys: true },
+                }
+            }
+            Call::Compact { revision, .. } => {
+                let revision = (revision - self.stream.below(2) as i64).max(0);
+                Call::Range(Range { revision, serializable: true, ..self.overview() })
+            }
+            // A linearizable read would wait for the write.
+            _ => Call::Range(Range { serializable: true, ..self.overview() }),
+        }
+    }
+
+    /// Puts or deletes one of the workload's keys, within a range if possible.
+    fn change(&mut self, start: &Blob, end: &Blob) -> Call {
+        let own = self.observed.get(start).filter(|_| end.is_empty()).map(|_| start.clone());
+        let mut drawn = (0..TRIES).map(|_| self.pool.key(self.stream));
+        let key = own.or_else(|| drawn.find(|key| Span::new(start, end).holds(key)));
+        match (key, self.stream.below(4)) {
+            (Some(key), 0) => Call::DeleteRange(DeleteRange { key, ..self.delete() }),
+            (Some(key), _) => Call::Put(Put { key, ..self.plain_put() }),
+            (None, _) => Call::Put(self.plain_put()),
+        }
+    }
+}

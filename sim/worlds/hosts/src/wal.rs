@@ -1,0 +1,121 @@
+//! Follows a member's write-ahead log as it grows. It only peeks at the disk, which changes no run.
+
+use std::collections::BTreeMap;
+
+use detcd::proto::{raftpb, v2pb, walpb};
+use detsim_kernel::disk::Disk;
+use prost::Message as _;
+
+/// The types of records.
+const METADATA: i64 = 1;
+const ENTRY: i64 = 2;
+const STATE: i64 = 3;
+const CRC: i64 = 4;
+const SNAPSHOT: i64 = 5;
+
+/// An entry that a member has written.
+#[derive(Debug)]
+pub struct Appended {
+    pub cluster: u64,
+    pub entry: raftpb::Entry,
+    /// The term of the entry before it, if this WAL shows that.
+    pub previous_term: Option<u64>,
+}
+
+/// A reader for the life of one process: the next one may find its WAL repaired or replaced.
+#[derive(Debug, Default)]
+pub struct WalReader {
+    /// The ID of the cluster, once a segment has told it.
+    pub cluster: u64,
+    /// The index of the last snapshot that it has recorded.
+    pub snapshot: u64,
+    /// The commit index of its last hard state.
+    pub commit: u64,
+    /// As in `WalSync`.
+    pub vote: (u64, u64),
+    pub last: (u64, u64),
+    /// The name of the segment that it reads, and where the next record begins.
+    segment: String,
+    offset: u64,
+    /// The inodes of that segment and of its directory.
+    inodes: Option<(u64, u64)>,
+    /// The checksum of the last record.
+    chain: u32,
+    /// The terms of the member's entries, by index.
+    terms: BTreeMap<u64, u64>,
+}
+
+impl WalReader {
+    /// The entries that the segments in `dir` have gained since the last call.
+    pub fn read(&mut self, disk: &Disk, dir: &str) -> Vec<Appended> {
+        let mut appended = Vec::new();
+        let directory = disk.metadata(dir).map_or(0, |it| it.inode);
+        if let Some((segment, _)) = self.inodes.filter(|(_, it)| *it != directory) {
+            // A script has moved or removed the directory, and the server writes on.
+            self.read_segment(disk, segment, &mut appended);
+            return appended;
+        }
+        let mut names = disk.names(dir);
+        names.retain(|name| name.ends_with(".wal") && *name >= self.segment);
+        names.sort();
+        // A segment is complete before the next one gets its name.
+        for name in names {
+            let Ok(segment) = disk.metadata(&format!("{dir}/{name}")) else { continue };
+            if name != self.segment {
+                (self.segment, self.offset) = (name, 0);
+            }
+            self.inodes = Some((segment.inode, directory));
+            self.read_segment(disk, segment.inode, &mut appended);
+        }
+        appended
+    }
+
+    fn read_segment(&mut self, disk: &Disk, inode: u64, appended: &mut Vec<Appended>) {
+        while let Some(record) = self.next_record(disk, inode) {
+            appended.extend(self.note(&record));
+        }
+    }
+
+    /// The next record, unless it is missing, damaged, or only partly written so far.
+    fn next_record(&mut self, disk: &Disk, inode: u64) -> Option<walpb::Record> {
+        let frame = disk.peek_inode(inode, self.offset, 8)?.try_into().ok()?;
+        // The top byte tells the padding, which follows from the length too.
+        let length = u64::from_le_bytes(frame) & u64::MAX >> 8;
+        let begins = self.offset + 8;
+        let bytes = disk.peek_inode(inode, begins, length).filter(|it| !it.is_empty())?;
+        let record = walpb::Record::decode(&*bytes).ok()?;
+        if record.r#type() != CRC
+            && record.crc() != crc32c::crc32c_append(self.chain, record.data())
+        {
+            return None;
+        }
+        (self.chain, self.offset) = (record.crc(), begins + length.next_multiple_of(8));
+        Some(record)
+    }
+
+    fn note(&mut self, record: &walpb::Record) -> Option<Appended> {
+        match record.r#type() {
+            METADATA => self.cluster = v2pb::Metadata::decode(record.data()).ok()?.cluster_id(),
+            STATE => {
+                let state = raftpb::HardState::decode(record.data()).ok()?;
+                (self.vote, self.commit) = ((state.term(), state.vote()), state.commit());
+            }
+            SNAPSHOT => {
+                let snapshot = walpb::Snapshot::decode(record.data()).ok()?;
+                self.snapshot = snapshot.index();
+                self.terms.insert(snapshot.index(), snapshot.term());
+            }
+            ENTRY => {
+                let entry = raftpb::Entry::decode(record.data()).ok()?;
+                // No checksum covers the type: a hard state can rot into an entry.
+                raftpb::EntryType::try_from(entry.r#type.unwrap_or(0)).ok()?;
+                let previous_term = self.terms.get(&entry.index().checked_sub(1)?).copied();
+                self.terms.insert(entry.index(), entry.term());
+                self.last = (entry.term(), entry.index());
+                return Some(Appended { cluster: self.cluster, entry, previous_term });
+            }
+            _ => {}
+        }
+        None
+    }
+}

@@ -91,6 +91,7 @@ impl Cluster {
             | WorldEvent::Restored { .. }
             | WorldEvent::Crashed { .. }
             | WorldEvent::Interrupted
+            | WorldEvent::Stalled { .. }
             | WorldEvent::Reached => {}
         }
         None

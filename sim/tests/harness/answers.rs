@@ -403,3 +403,39 @@ fn only_a_recorded_tcp_timeout_explains_a_watch_that_stays_silent_after_a_cut() 
     let [run, _] = judged(&run, |history| history.tcp_timeouts.clear());
     assert_eq!(run.verdict, Verdict::Liveness);
 }
+
+#[test]
+fn a_stream_is_refused_as_compacted_only_if_a_compaction_may_have_overtaken_it() {
+    is_found("put k v\nput k w\ncompact\nget k prefix", "answers/false-error", |history| {
+        let Call::Range(range) = &mut last(history).call else { panic!("it is no read") };
+        range.streamed = true;
+        fails("mvcc: required revision has been compacted")(history);
+    });
+}
+
+#[test]
+fn a_forced_cluster_may_lose_only_what_its_wal_does_not_record_as_committed() {
+    let lines = "cluster n1 n2 n3\nstart all\nput a 1\nput b 1\nput b 2\nmove-leader n1\nwait 1s\n\
+                 kill n3\nput a 2 via=n1\nkill n1 n2\nstart n3 force-new-cluster=true\n\
+                 get a timeout=20s\ncheck all\n";
+    assert_eq!(simulate(lines, 1).verdict, Verdict::Safety);
+    let run = simulate(&format!("option forced-loss\n{lines}"), 1);
+    assert_eq!(run.verdict, Verdict::Passed, "{}{:?}", run.reason, run.findings);
+    let [run, _] = judged(&run, |history| reply(history).body = Body::Range(Default::default()));
+    assert_eq!(run.verdict, Verdict::Safety);
+}
+
+#[test]
+fn a_restart_is_followed_by_an_audit_of_the_past() {
+    let lines = "option audit\ncluster n1\nstart all\nput a 1\nput b 1\ndelete b\ncompact\n\
+                 put c 1\nrestart n1\nwait 5s\ncheck all\n";
+    let run = simulate(lines, 1);
+    assert_eq!(run.verdict, Verdict::Passed, "{}{:?}", run.reason, run.findings);
+    assert!(run.history.operations.iter().any(|it| it.call == Call::HashKv { revision: 4 }));
+    let [run, _] = judged(&run, |history| {
+        for message in history.watched.iter_mut().map(|it| &mut it.message) {
+            message.events = message.events.iter().filter(|it| !it.is_delete).cloned().collect();
+        }
+    });
+    assert_eq!(run.verdict, Verdict::Safety);
+}

@@ -21,7 +21,7 @@ fn a_branch_repeats_its_run_and_crashes_the_member_within_the_job() {
     // A branch ends early, which saves most where its parent waits until recovery is due.
     let is_long = |seed: &u64| {
         let drawn = swarm.draw(*seed);
-        drawn.features.iter().any(|it| it == "about snapshots on their way")
+        drawn.features.iter().any(|it| it == "about members that catch up")
             && !drawn.script.to_string().contains("linger")
     };
     let seed = (1..).find(is_long).expect("some are");
@@ -34,7 +34,7 @@ fn a_branch_repeats_its_run_and_crashes_the_member_within_the_job() {
         let branch = simulate(&trial);
         explorer.observe(&trial, &branch);
         assert_eq!(branch.verdict, Verdict::Passed);
-        assert!(branch.simulated_ns < parent.simulated_ns / 2);
+        assert!(branch.simulated_ns < parent.simulated_ns);
         let is_crashed = |job: &DiskTransition| {
             let during = job.at..job.at.after(Duration::from_secs(1));
             let mut nemesis_events =

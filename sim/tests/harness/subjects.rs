@@ -1,11 +1,9 @@
 //! Tests that each sweep profile reaches its coverage goal, and that correct members pass it.
 
-use std::time::Duration;
-
 use detsim::capability::Capabilities;
 use detsim::loop_world;
 use detsim::run::{Setup, run};
-use detsim::swarm::profiles::{self, SwarmProfile};
+use detsim::swarm::profiles::SwarmProfile;
 use detsim::swarm::{LONG, SHORT, Scale, Swarm, goals};
 use detsim_record::Verdict;
 
@@ -13,12 +11,11 @@ use detsim_record::Verdict;
 const SEEDS_MAX: usize = 8;
 
 fn each_reaches_its_goal(scale: &'static Scale) {
-    let mut swarm = Swarm::new(scale, Capabilities::of(loop_world::CAPABILITIES));
-    swarm.faults = swarm.faults.min(Duration::from_secs(20));
+    let swarm = Swarm::new(scale, Capabilities::of(loop_world::CAPABILITIES));
+    let owners = Vec::from_iter((1..=1_000).map(|seed| swarm.draw(seed).profiles));
     let misses = |profile: &&SwarmProfile| {
-        let is_own =
-            |seed: &u64| profiles::of(*seed, scale).is_some_and(|it| it.name == profile.name);
-        !(1..).filter(is_own).take(SEEDS_MAX).any(|seed| {
+        let is_own = |seed: &u64| owners[*seed as usize - 1].iter().any(|it| it.0 == profile.name);
+        !(1..=1_000).filter(is_own).take(SEEDS_MAX).any(|seed| {
             let script = &swarm.draw(seed).script;
             let record =
                 run(&Setup { scenario: "swarm", script, seed }, &mut loop_world(script, seed));
@@ -29,13 +26,17 @@ fn each_reaches_its_goal(scale: &'static Scale) {
                 record.reason,
                 record.findings
             );
-            goals::reached(&record).iter().any(|(goal, _)| Some(*goal) == profile.goal)
+            goals::reached(&record).iter().any(|(goal, _)| Some(*goal) == profile.subject.goal)
         })
     };
     // Some need real servers. A sweep of those counts how often each profile reaches its subject.
     let left_out = swarm.left_out().join("\n");
     let possible = scale.profiles().filter(|it| !left_out.contains(&it.name.replace(' ', "-")));
-    let missing: Vec<_> = possible.filter(misses).map(|it| (&it.name, it.goal)).collect();
+    let missing: Vec<_> = possible
+        .filter(|it| it.subject.goal.is_some())
+        .filter(misses)
+        .map(|it| (&it.name, it.subject.goal))
+        .collect();
     assert_eq!(missing, []);
 }
 

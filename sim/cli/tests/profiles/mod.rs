@@ -39,8 +39,11 @@ fn sweeps_of_different_profiles_do_not_mix() {
 fn profiles_run_only_when_they_are_named() {
     let workdir = Workdir::new("named-profile");
     assert!(!workdir.check("list", 0, &[]).contains("profiles/"));
-    let in_rotation = workdir.check("sweep --show 9", 0, &[]);
-    assert_eq!(workdir.check("sweep profiles/power --show 9", 0, &[]), in_rotation);
+    workdir.check(
+        "sweep profiles/torn-writes --show 9",
+        0,
+        &["Profiles: torn-writes.", "within=sync"],
+    );
 }
 
 #[test]

@@ -36,6 +36,8 @@ pub struct Audits {
     /// When to look at each restarted process, by its index in the history.
     due: BTreeSet<(Time, usize)>,
     pending: BTreeSet<OpId>,
+    /// The processes whose first read has failed once, as it does with a token that they forgot.
+    retried: BTreeSet<usize>,
 }
 
 impl Audits {
@@ -88,7 +90,21 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
         return;
     }
     let operation = &runner.history.operations[op.0 as usize];
-    let (member, Some(reply)) = (operation.member, operation.reply()) else { return };
+    let member = operation.member;
+    let Some(reply) = operation.reply() else {
+        let process = runner
+            .history
+            .processes
+            .iter()
+            .rposition(|it| it.member == member && it.started <= operation.invoked);
+        let at = operation.completed.after(POLL);
+        if let Some(index) = process.filter(|_| operation.call == all_keys(0))
+            && state(runner).retried.insert(index)
+        {
+            state(runner).due.insert((at, index));
+        }
+        return;
+    };
     for call in follow_ups(&operation.call, reply, &runner.history) {
         // A hash says nothing until it is compared with another member's.
         let is_hash = matches!(call, Call::HashKv { .. });

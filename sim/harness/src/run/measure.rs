@@ -338,6 +338,8 @@ mod tests {
         assert_eq!(outage(&others_succeed), Some((2_000, 2_500)));
         assert_eq!(outage(&[(0, 5, '+'), (100, 0, ' ')]), Some((100, 8_900)), "it goes on");
         assert_eq!(outage(&[(0, 5, '+'), (100, 600, '?')]), Some((100, 500)), "clients left");
+        let overtaken = [(0, 5, '+'), (100, 5_000, '?'), (200, 205, '+')];
+        assert_eq!(outage(&overtaken), Some((100, 105)), "one request was lost");
     }
 
     #[test]

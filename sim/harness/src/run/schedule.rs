@@ -101,6 +101,7 @@ pub fn run_for(
     assert!(runner.schedule.pending.is_empty(), "no fault outlives its `run`");
     let Schedule { earlier, is_heal_next, .. } = runner.schedule;
     let began = runner.world.now();
+    runner.execution.runs.push(began);
     let mut schedule =
         Schedule { began, ends: began.after(time), is_heal_next, ..Schedule::default() };
     for given in faults {

@@ -72,8 +72,16 @@ impl<'a> Case<'a> {
         else {
             return false;
         };
+        // While the disk hangs, the raft timer does not tick, whatever else delays the member.
+        let is_stuck = self.facts().faults.of_kind(FaultKind::Hang).any(|hang| {
+            hang.fault.members.contains(&member)
+                && hang.from <= fault.felt_until
+                && fault.from <= hang.to
+                && self.was_replaced(member, hang)
+        });
         match fault.fault.kind {
-            FaultKind::Pause | FaultKind::Stall | FaultKind::Processor | FaultKind::Disk => true,
+            FaultKind::Pause => true,
+            FaultKind::Stall | FaultKind::Processor | FaultKind::Disk => !is_stuck,
             FaultKind::Hang => !guards_revocations(release),
             _ => false,
         }

@@ -58,3 +58,22 @@ fn printing_keeps_the_choices() {
     let canonical = "\nrepeat {2|3}\n  ? wait 1s # why\n    and kill {n1|n2}\n  heal\nend\n";
     assert_eq!(template.unwrap().unwrap().to_string(), format!("{HEAD}{canonical}"));
 }
+
+#[test]
+fn a_series_begins_with_all_optional_lines_and_soon_has_all_pairs() {
+    let text = "cluster n1\nstart all\n? get a\n? get b\nput {c|d|e} {f|g|h}\nput {i|j} {k|l}\n";
+    let (template, _) = Template::read("", text, VOCABULARY).unwrap().unwrap();
+    for series in 0..10 {
+        let draw = |nth| template.of_series(&Streams::new(series), nth, 0).to_string();
+        let all = Vec::from_iter((0..15).map(draw));
+        assert!(all[0].contains("get a\nget b") && !all[1].contains("get"));
+        for key in ["c", "d", "e"] {
+            assert!(all[..3].iter().any(|it| it.contains(&format!("put {key} "))));
+            assert!(
+                ["f", "g", "h"]
+                    .iter()
+                    .all(|value| all.concat().contains(&format!("put {key} {value}")))
+            );
+        }
+    }
+}

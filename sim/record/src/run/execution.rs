@@ -46,6 +46,9 @@ impl Policy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Execution {
+    /// When each `run` statement began.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub runs: Vec<Time>,
     /// Whether the scenario ran to its end.
     pub ending: Ending,
     /// What did not happen as a statement required, in order.

@@ -1,10 +1,11 @@
 //! Tests of shrinking, with a fake judge that looks for required words, and of what keeps a cause.
 
 use detsim_harness::run::VOCABULARY;
+use detsim_record::{Evidence, MemberIndex, ThreadStall};
 
 use super::*;
 
-/// A script fails if it contains all `needed` words.
+/// A script fails if it contains all `needed` words, or one of their alternatives: `a|b`.
 struct Words {
     needed: &'static [&'static str],
     runs: u64,
@@ -14,7 +15,7 @@ impl Words {
     fn fails(&mut self, attempt: &Attempt) -> bool {
         self.runs += 1;
         let text = attempt.script.to_string();
-        self.needed.iter().all(|word| text.contains(word))
+        self.needed.iter().all(|word| word.split('|').any(|it| text.contains(it)))
     }
 }
 
@@ -40,7 +41,13 @@ impl Judge for Words {
 }
 
 fn record() -> RunRecord {
+    let stall = |line| ThreadStall {
+        at: Time::ZERO,
+        member: MemberIndex(0),
+        place: format!("wal/wal.go:{line}"),
+    };
     RunRecord {
+        evidence: Evidence { stalls: (10..20).map(stall).collect(), ..Evidence::default() },
         verdict: Verdict::Safety,
         signature: "linearizability/no-order".to_owned(),
         ..RunRecord::of("it", 7)
@@ -98,4 +105,16 @@ fn pinned_lines_stay_word_for_word() {
         shrunk.starts_with("seed 7\ncluster n2\nstart all\nat 2s kill n2 # pin\nrun "),
         "{shrunk}"
     );
+}
+
+#[test]
+fn lists_keep_only_the_items_and_stalls_only_the_places_that_matter() {
+    let text = "option go-variables=a.b=1,a.c=2,a.d=3\ncluster n1 feature-gates=A=true,B=true\n\
+                start all\nstall n1 unlocks=2 salt=7 longest=1ns\nwait 1s\n";
+    let script = parse("it", text, VOCABULARY).expect("it is legal");
+    let needed = &["start all", "a.c=2", "stall n1", "salt=7|wal/wal.go:13"];
+    let shrunk = shrink(&script, VOCABULARY, record(), &mut Words { needed, runs: 0 });
+    let text = shrunk.script.to_string().replace('"', "");
+    assert!(text.contains("go-variables=a.c=2\ncluster n1\n"), "{text}");
+    assert!(text.contains("stall n1 places=wal/wal.go:13 longest"), "{text}");
 }

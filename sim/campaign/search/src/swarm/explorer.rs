@@ -10,10 +10,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
+use std::ops::Range;
 use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Streams};
-use detsim_language::Script;
+
 use detsim_language::ast::{Action, Branch, Line, Statement, Target};
 use detsim_language::fault::{CrashPoint, CrashTrigger, Side};
 use detsim_language::value::{Settings, Value};
@@ -53,6 +54,8 @@ impl Trial {
 struct Origin {
     seed: u64,
     drawn: Drawn,
+    /// The index of the line that is its fault phase, and when that began.
+    phase: (usize, Time),
     transition: DiskTransition,
     /// The name of the member that makes the transition.
     member: String,
@@ -82,13 +85,14 @@ impl Origin {
         let at = self.transition.at.since(Time(1));
         let crash = Action::KillAt(vec![Target::Name(self.member.clone())], Some(crash_point));
         let until = Settings(vec![("until".to_owned(), Value::Duration(at + HORIZON))]);
-        let is_run = |line: &Line| matches!(line.statement, Some(Statement::Run(_)));
-        let script = (self.drawn.script.before_cluster(Statement::Option(until)))
-            .before_cluster(Statement::From(Branch { at, number, of: Vec::new() }))
-            .with(Statement::At(at, crash), is_run);
+        let (mut script, (line, began)) = (self.drawn.script.clone(), self.phase);
+        let statement = Some(Statement::At(at - began.since(Time::ZERO), crash));
+        script.lines.insert(line, Line { statement, ..Line::default() });
+        let script = (script.before_cluster(Statement::Option(until)))
+            .before_cluster(Statement::From(Branch { at, number, of: Vec::new() }));
         let name = self.transition.name.clone();
         let features = [&self.drawn.features[..], &[format!("branch at {name}")]].concat();
-        let drawn = Drawn { script, features, profiles: Vec::new() };
+        let drawn = Drawn { script, features, profiles: Vec::new(), ..self.drawn };
         Trial { seed: self.seed, drawn, branch: number, transition: Some(name) }
     }
 }
@@ -191,11 +195,12 @@ impl<S: Iterator<Item = u64>> Iterator for Explorer<S> {
     }
 }
 
-/// A run's first transition of each kind, between the cluster's first start, which crash
-/// enumeration covers, and the end of the faults.
+/// A run's first transition of each kind, within its fault phase and after the cluster's first start,
+/// which crash enumeration covers. Other statements may rely on members being up.
 fn origins(trial: &Trial, run: &RunRecord) -> Vec<Origin> {
     let ready = run.internals.ready.first().map_or(Time::NEVER, |ready| ready.at);
-    let during = ready..end_of_faults(&trial.drawn.script);
+    let Some((line, phase)) = fault_phase(&trial.drawn, run) else { return Vec::new() };
+    let during = ready.max(Time(phase.start.0 + 1))..phase.end;
     let mut names = BTreeSet::new();
     let transitions = run.internals.transitions.iter();
     let firsts = transitions.filter(|it| during.contains(&it.at) && names.insert(&it.name));
@@ -204,6 +209,7 @@ fn origins(trial: &Trial, run: &RunRecord) -> Vec<Origin> {
         Origin {
             seed: trial.seed,
             drawn: trial.drawn.clone(),
+            phase: (line, phase.start),
             transition: transition.clone(),
             member: run.history.members[transition.member].0.clone(),
             cpu_ns: (u128::from(run.cpu_ns) * lasts_ns / u128::from(run.simulated_ns)) as u64,
@@ -213,18 +219,20 @@ fn origins(trial: &Trial, run: &RunRecord) -> Vec<Origin> {
     firsts.map(origin).collect()
 }
 
-/// When a drawn script's first `run` ends, which begins at time zero. The statements after it may
-/// rely on members being up.
-fn end_of_faults(script: &Script) -> Time {
-    let length = script.statements().find_map(|(_, statement)| match statement {
-        Statement::Run(length) => Some(*length),
-        _ => None,
-    });
-    Time::ZERO.after(length.unwrap_or_default())
+/// The index of the line that is a scenario's fault phase, and its time in a run.
+fn fault_phase(drawn: &Drawn, run: &RunRecord) -> Option<(usize, Range<Time>)> {
+    let runs =
+        drawn.script.lines.iter().enumerate().filter_map(|(index, line)| match line.statement {
+            Some(Statement::Run(length)) => Some((index, length)),
+            _ => None,
+        });
+    let ((line, length), began) = runs.zip(&run.execution.runs).nth(drawn.fault_phase?)?;
+    Some((line, *began..began.after(length)))
 }
 
 #[cfg(test)]
 mod tests {
+    use detsim_harness::run::Registry;
     use detsim_record::{MemberIndex, MemberName, Ready};
 
     use super::*;
@@ -234,6 +242,7 @@ mod tests {
     fn made_up(seed: u64, cpu_ns: u64, names: &[&str]) -> RunRecord {
         let mut run = RunRecord { cpu_ns, simulated_ns: 2_000_000_000, ..RunRecord::of("", seed) };
         run.verdict = Verdict::Passed;
+        run.execution.runs = vec![Time::ZERO; 20];
         run.history.members.push(MemberName("n1".to_owned()));
         run.internals.ready.push(Ready { at: Time(1), member: MemberIndex(0) });
         for (nth, name) in (1..).zip(names) {
@@ -252,7 +261,9 @@ mod tests {
     fn branches(share: u32, run: fn(&Trial) -> RunRecord) -> Vec<Trial> {
         let mut explorer = Explorer::new(1..=61, simulated(), share);
         let mut branches = Vec::new();
-        while let Some(trial) = explorer.next() {
+        let script = Registry::BUILT_IN.parse("", "cluster n1\nstart all\nrun 2s").unwrap();
+        while let Some(mut trial) = explorer.next() {
+            trial.drawn = Drawn { script: script.clone(), fault_phase: Some(0), ..trial.drawn };
             explorer.observe(&trial, &run(&trial));
             branches.extend((trial.branch > 0).then_some(trial));
         }

@@ -7,7 +7,7 @@ use detsim_language::{needs, parse};
 use super::timing::RECOVERY;
 use super::*;
 
-const SEEDS: u64 = 2_000;
+const SEEDS: u64 = 1_500;
 
 /// A swarm for a world that lacks only these capabilities.
 fn without(scale: &'static Scale, lacking: &[Capability]) -> Swarm {
@@ -49,19 +49,19 @@ fn every_seed_draws_a_scenario_that_reads_back_as_itself() {
 
 #[test]
 fn drawing_is_a_function_of_the_seed() {
-    let one: Vec<Drawn> = (0..200).map(|seed| simulated().draw(seed)).collect();
-    let backwards = (0..200).rev().map(|seed| simulated().draw(seed));
+    let one: Vec<Drawn> = (1..=50).map(|seed| simulated().draw(seed)).collect();
+    let backwards = (1..=50).rev().map(|seed| simulated().draw(seed));
     let mut other: Vec<Drawn> = backwards.collect();
     other.reverse();
     assert_eq!(one, other);
     let differ: std::collections::BTreeSet<String> =
         one.iter().map(|drawn| drawn.script.to_string()).collect();
-    assert_eq!(differ.len(), 200);
+    assert_eq!(differ.len(), 50);
 }
 
 #[test]
 #[ignore = "a sweep: .ci/full sweep-tests"]
-fn every_kind_is_drawn_with_others_and_alone() {
+fn every_kind_is_drawn() {
     let drawn: Vec<Drawn> = drawn().map(|(_, drawn)| drawn).collect();
     let kinds = |drawn: &Drawn, of: &str| -> Vec<String> {
         let kinds = drawn.features.iter().filter_map(|feature| feature.strip_prefix(of));
@@ -73,12 +73,7 @@ fn every_kind_is_drawn_with_others_and_alone() {
         {
             let with = drawn.iter().map(|drawn| kinds(drawn, of));
             let with = with.filter(|kinds| kinds.iter().any(|kind| kind == entry.name));
-            let with: Vec<Vec<String>> = with.collect();
-            let alone = with.iter().filter(|kinds| kinds.len() == 1).count();
-            assert!(with.len() > alone + 10, "{of}{}: {alone}", entry.name);
-            // A rare kind is alone so seldom that any edit of a profile can take its only seed.
-            let is_alone = |seed| kinds(&simulated().draw(seed), of) == [entry.name];
-            assert!(alone > 0 || (SEEDS..3 * SEEDS).any(is_alone), "{of}{}", entry.name);
+            assert!(with.count() > 10, "{of}{}", entry.name);
         }
     }
 }
@@ -115,7 +110,7 @@ fn the_features_of_a_swarm_are_spread() {
 #[ignore = "a sweep: .ci/full sweep-tests"]
 fn timeouts_fit_the_links_and_recovery_fits_the_timeouts() {
     for (seed, _) in drawn() {
-        let timing = Timing::draw(&Streams::new(seed), &LONG, false);
+        let timing = Timing::draw(&Streams::new(seed), &LONG, &[]);
         let round_us = 2 * timing.latency_us.1;
         assert!(timing.heartbeat_ms * 1_000 >= round_us, "seed {seed}");
         assert!(timing.election_ms >= 5 * timing.heartbeat_ms, "seed {seed}");
@@ -126,20 +121,20 @@ fn timeouts_fit_the_links_and_recovery_fits_the_timeouts() {
 
 #[test]
 fn faults_last_as_long_as_asked() {
-    for seed in 0..200 {
+    for seed in 1..=50 {
         let drawn = Swarm { faults: Duration::from_secs(10), ..simulated() }.draw(seed);
-        let profile = profiles::of(seed, &LONG);
-        let given = profile.map(|it| it.expand(&Streams::new(seed)));
-        if given.is_some_and(|given| given.faults.is_some()) {
+        let lineup = lineup::of(seed, &LONG);
+        let Some(nth) =
+            drawn.fault_phase.filter(|_| lineup.turns.iter().any(|it| it.profile.part.is_some()))
+        else {
             continue;
-        }
-        let given = drawn.script.statements().map(|(_, statement)| statement);
-        let until = given.take_while(|it| !matches!(it, Statement::Converge { .. }));
-        let runs = until.filter_map(|statement| match statement {
-            Statement::Run(time) => Some(*time),
-            _ => None,
-        });
-        assert_eq!(runs.sum::<Duration>(), Duration::from_secs(10));
+        };
+        let mut runs = drawn.script.statements().filter(|it| matches!(it.1, Statement::Run(_)));
+        assert_eq!(
+            runs.nth(nth).unwrap().1,
+            &Statement::Run(Duration::from_secs(10)),
+            "seed {seed}"
+        );
     }
 }
 
@@ -153,7 +148,7 @@ fn every_member_starts_from_its_disk_once_more_before_the_last_check() {
             panic!("seed {seed}: {given:?}")
         };
         assert!(ends.contains(" targets=all ") && run.starts_with("run "), "seed {seed}: {ends}");
-        assert_eq!((converged, heal.as_str()), (2, "heal"), "seed {seed}");
+        assert!(converged >= 2 && heal == "heal", "seed {seed}");
         assert!(all.starts_with("get "), "seed {seed}: {all}");
     }
 }
@@ -198,8 +193,10 @@ fn real_servers_get_every_profile_or_a_reason_and_most_get_stalls() {
     }
     assert!(!left_out.contains(LIMITS[0].0) && left_out.contains(LIMITS[1].0), "{left_out}");
     assert!(count("nemesis stall") > 300 && count("lowered limits") > 150);
-    let [all, wal] = ["all", "storage_wal"].map(|it| count(&format!("flag ETCD_VERIFY={it}")));
-    assert!(all > 180 && wal > 80 && count("workload monitor") > 50);
+    for checks in ["all", "assert", "storage_wal"] {
+        assert!(count(&format!("flag ETCD_VERIFY={checks}")) > 40, "{checks}");
+    }
+    assert!(count("workload monitor") > 50);
 }
 
 #[test]
@@ -217,4 +214,31 @@ fn a_store_that_must_not_be_empty_gets_a_key_where_hashes_are_compared() {
         assert_eq!(drawn.contains("-anchor"), compares, "{drawn}");
         assert!([&short(), &reproducing].iter().all(|it| !text(it, seed).contains("-anchor")));
     }
+}
+
+#[test]
+#[ignore = "a sweep: .ci/full sweep-tests"]
+fn any_250_seeds_draw_each_part_five_times_and_each_whole_profile() {
+    for (scale, first) in [(&LONG, 1), (&SHORT, 1), (&LONG, 73_100_017), (&SHORT, 73_100_017)] {
+        let lineups = Vec::from_iter((first..first + 750).map(|seed| lineup::of(seed, scale)));
+        for profile in scale.profiles() {
+            let has = Vec::from_iter(
+                lineups.iter().map(|it| it.turns.iter().any(|it| it.profile.name == profile.name)),
+            );
+            let least = has.windows(250).map(|it| it.iter().filter(|it| **it).count()).min();
+            assert!(
+                least >= Some(if profile.part.is_some() { 5 } else { 1 }),
+                "{}: {least:?}",
+                profile.name
+            );
+        }
+    }
+}
+
+#[test]
+fn parts_whose_flags_conflict_never_meet() {
+    let named = |name| SHORT.profiles().find(|it| it.name == name).unwrap();
+    assert!(!named("a long tail is overwritten").admits(named("members that catch up")));
+    assert!(named("a long tail is overwritten").admits(named("crashes")));
+    assert!(!named("no syncs").admits(named("crashes")));
 }

@@ -8,12 +8,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use detsim::capability::Capability;
-use detsim::defects::Defect;
 use detsim::language::Script;
 use detsim::language::ast::Statement;
 use detsim::language::value::{Settings, Value};
+use detsim::run::Options;
 use detsim_campaign::job::{Job, run_in};
-use detsim_campaign::library::{Library, Loaded};
+use detsim_campaign::library::{Library, Loaded, read};
 use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Usage, interrupt};
 use detsim_record::{RunRecord, Verdict};
@@ -66,7 +66,12 @@ impl Base {
             choice.kind().has(need) && !matches!(need, Capability::Apps | Capability::Sidecars)
         };
         scenarios.retain(|it| it.template().is_none() && it.needs().into_iter().all(can));
-        let accepting = |it: &Loaded| it.drawn(accepting(&it.script, accept.into_iter().collect()));
+        let accepting = |it: &Loaded| {
+            it.drawn(accept.map_or_else(
+                || it.script.clone(),
+                |names| with_option(&it.script, "accept", names),
+            ))
+        };
         Ok(Base {
             scenarios: scenarios.iter().map(accepting).collect(),
             choice,
@@ -124,15 +129,15 @@ impl Base {
                     && !others(&self.choice, scenario, run.seed, SEEDS).any(|it| shows(&it))
                     && !interrupt::is_requested()
             })?;
-        let still = |it: &&Defect| {
-            it.name != name && run.labels.iter().any(|label| label.defect == it.name)
-        };
-        let still = detsim::defects::DEFECTS.iter().filter(still).map(|it| it.name);
+        // The plan says what the workloads avoid, so that this changes only the verdict.
+        let plan = read(&scenario.name, &run.plan).ok()?;
+        let options = Options::of(&plan, run.seed);
+        let names = Vec::from_iter(options.reproduced().chain([name.as_str()])).join(",");
         let why = format!(
             "The known defect {name} is not accepted here: this scenario shows it with several \
              seeds on the patched build, and with none of {SEEDS} on the base."
         );
-        Some((why, scenario.drawn(accepting(&scenario.script, still.collect()))))
+        Some((why, scenario.drawn(with_option(&plan, "reproduce", &names))))
     }
 }
 
@@ -146,14 +151,7 @@ fn others(
     (1..=count).map(move |nth| run_in(choice, scenario, seed.wrapping_add(nth)))
 }
 
-/// A script that accepts only these defects.
-fn accepting(script: &Script, names: Vec<&str>) -> Script {
-    let mut script = script.clone();
-    script.lines.retain_mut(|line| {
-        let Some(Statement::Option(Settings(options))) = &mut line.statement else { return true };
-        options.retain(|(name, _)| name != "accept");
-        !options.is_empty()
-    });
-    let option = Settings(vec![("accept".to_owned(), Value::Text(names.join(",")))]);
-    if names.is_empty() { script } else { script.before_cluster(Statement::Option(option)) }
+fn with_option(script: &Script, name: &str, value: &str) -> Script {
+    let option = Settings(vec![(name.to_owned(), Value::Text(value.to_owned()))]);
+    script.before_cluster(Statement::Option(option))
 }

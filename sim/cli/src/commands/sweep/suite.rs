@@ -160,7 +160,7 @@ impl Suite {
             Form::Choices(template) => template.of_seed(seed),
             Form::Fixed | Form::Drawn => scenario.script.clone(),
         };
-        Drawn { script, features: Vec::new(), profiles: Vec::new() }
+        Drawn { script, features: Vec::new(), profiles: Vec::new(), fault_phase: None }
     }
 
     /// The runs of the scenarios that name their seed.

@@ -437,7 +437,17 @@ impl Traffic {
             return;
         }
         let Some(login) = self.login.as_mut().filter(|login| !login.is_asking) else { return };
-        if matches!(outcome, Outcome::Fail(text) if text.contains(LOGGED_OUT)) {
+        // A login of the script may be that of another user, which this one must not undo.
+        let is_scripted_login = |(op, owner): (&OpId, &Owner)| {
+            *owner == Owner::Script
+                && matches!(
+                    context.history.operations[op.0 as usize].call,
+                    Call::Authenticate { .. }
+                )
+        };
+        if matches!(outcome, Outcome::Fail(text) if text.contains(LOGGED_OUT))
+            && !self.client_table.pending.iter().any(is_scripted_login)
+        {
             login.is_asking = true;
             let (user, password) = (login.user.clone(), login.password.clone());
             self.invoke_detached(

@@ -55,6 +55,11 @@ pub(crate) fn completion(operation: &Operation) -> Completion<'_> {
     match &operation.outcome {
         Some(Outcome::Ok(reply)) => Completion::Answered(reply),
         Some(Outcome::Fail(text)) => match Refusal::from_text(text) {
+            // A compaction has overtaken the stream, so no single state explains the error. The checker
+            // `answers` requires that compaction.
+            Some(Refusal::Compacted) if matches!(&operation.call, Call::Range(it) if it.streamed && it.revision <= 0) => {
+                Completion::Failed
+            }
             Some(refusal) => Completion::Refused(refusal),
             None if text == NO_SPACE => Completion::Unknown,
             None => Completion::Failed,

@@ -138,7 +138,8 @@ impl SandboxWorld {
         let mut place =
             if names.is_empty() { String::new() } else { format!(" in {}", names.join(" < ")) };
         let code = Code::of(program);
-        let line = stack.iter().find_map(|at| code.site_near(at - 1, symbols.name(*at)?));
+        let line =
+            stack.iter().find_map(|at| code.site_near(at.checked_sub(1)?, symbols.name(*at)?));
         if let Some(line) = line.map(Line::place) {
             place = format!(" near {line}{place}");
             self.stalls.push(ThreadStall { at: now, member, place: line });

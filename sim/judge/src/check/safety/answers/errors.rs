@@ -175,7 +175,8 @@ fn of_revision(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> Fi
     let needed = match &operation.call {
         &Call::HashKv { revision } => revision,
         Call::Range(range) if range.streamed && range.revision > 0 => range.revision,
-        Call::Range(range) if range.streamed => floor,
+        // A read at the compacted revision itself is possible.
+        Call::Range(range) if range.streamed => floor + i64::from(refusal == Refusal::Compacted),
         Call::Concurrency(_) => floor,
         _ => return Ok(()),
     };

@@ -25,7 +25,7 @@ pub struct CodeCoverage {
 pub struct FunctionCoverage {
     /// The import path of its package.
     pub package: String,
-    /// How many runs have entered it.
+    /// How many runs have entered it at least. Counting stops at five.
     pub runs: u64,
     /// Whether each line was executed, by file and number.
     pub lines: BTreeMap<String, BTreeMap<u32, bool>>,

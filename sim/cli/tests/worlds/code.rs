@@ -1,5 +1,6 @@
 //! Tests of what follows a real etcd's code: line coverage, patches, and faults at lines.
 
+use detsim_record::{Operation, RunRecord};
 use serde_json::Value;
 
 use super::{Workdir, assert_prints, failed_in_the_sandbox, printed, read, write};
@@ -117,4 +118,34 @@ converge
 ";
     write(&workdir, "it", script);
     workdir.check(&format!("run it --seed 1 --shrink 0s {world}"), 0, &["Recovery had 30s more"]);
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
+fn a_stalled_read_is_overtaken_by_a_write_and_its_place_can_be_named() {
+    let (workdir, world) = failed_in_the_sandbox("overtaken-read");
+    let record = |sites: &str| {
+        let load = "workload mixed rate=20/s reads=100% leases=0% invalid=0% compactions=0%";
+        write(
+            &workdir,
+            "it",
+            &format!(
+                "{START}stall n1 {sites} longest=50ms\n{load}\nrun 2s\nget x; expect value=1\n"
+            ),
+        );
+        workdir.check(&format!("run it --seed 1 --shrink 0s --out out {world}"), 7, &[]);
+        RunRecord::from_json(&read(&workdir, "out/it-1.json")).unwrap()
+    };
+    let run = record("within=\"(*kvServer).Range\"");
+    let all = &run.history.operations;
+    let overtakes = |write: &Operation| {
+        all.iter().any(|it| it.invoked < write.invoked && write.completed < it.completed)
+    };
+    assert!(all.iter().filter(|it| it.call.is_write()).any(overtakes));
+    let place = &run.evidence.stalls[0].place;
+    assert!(place.starts_with("v3rpc/key.go:"), "{place}");
+    let again = record(&format!("places={place}")).evidence.stalls;
+    assert!(!again.is_empty() && again.iter().all(|it| it.place == *place));
+    write(&workdir, "it", &format!("{START}stall n1 places=key.go:1 longest=1ms\n"));
+    assert_prints(&workdir, &format!("run it --seed 1 {world}"), "cannot stall at `key.go:1`");
 }

@@ -258,6 +258,13 @@ fn check_ending(aside: &Aside, ending: &Ending) -> Result<(), String> {
         Ending::Unprocessed => Ok(()),
         Ending::Done if aside.codes.contains(&Code::Ok) => Ok(()),
         Ending::Failed(code, _) if aside.codes.contains(code) => Ok(()),
+        // A learner refuses health checks like most other calls.
+        Ending::Failed(_, why)
+            if [CHECK, LIST].contains(&aside.path)
+                && why.ends_with("not supported for learner") =>
+        {
+            Ok(())
+        }
         _ => Err(format!("{aside:?} ends as {ending:?}")),
     }
 }

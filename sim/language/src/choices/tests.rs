@@ -62,7 +62,7 @@ fn printing_keeps_the_choices() {
 #[test]
 fn a_series_begins_with_all_optional_lines_and_soon_has_all_pairs() {
     let text = "cluster n1\nstart all\n? get a\n? get b\nput {c|d|e} {f|g|h}\nput {i|j} {k|l}\n";
-    let (template, _) = Template::read("", text, VOCABULARY).unwrap().unwrap();
+    let (template, _) = Template::read("", text, WORDS).unwrap().unwrap();
     for series in 0..10 {
         let draw = |nth| template.of_series(&Streams::new(series), nth, 0).to_string();
         let all = Vec::from_iter((0..15).map(draw));

@@ -184,6 +184,17 @@ fn only_earlier_faults_are_named() {
             " after the disk of n1 was wiped and the disk of n2 hung"
         ]
     );
+    history.run.is_shrunk = true;
+    history.run.history.invoke(
+        crate::ClientId(0),
+        MemberIndex(0),
+        crate::Call::Defragment,
+        ms(1_200),
+    );
+    assert_eq!(
+        faults::before(&history.run, &finding("watch/reliable", 2_500, &[])),
+        " after n2 was paused, a defragmentation was requested and n1 and n3 went down"
+    );
 }
 
 #[test]

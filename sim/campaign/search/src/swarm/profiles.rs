@@ -94,7 +94,7 @@ pub struct SwarmProfile {
     pub(super) turns: u32,
     /// The sizes of its cluster. Other parts than procedures have one, which is the least.
     pub(super) sizes: Vec<usize>,
-    /// The values that it may give each flag and feature gate.
+    /// The values that it may give each flag, each feature gate and the clients' timeout.
     flags: BTreeMap<String, BTreeSet<String>>,
     /// The nemeses that it may have.
     nemeses: BTreeSet<String>,
@@ -176,6 +176,9 @@ impl SwarmProfile {
             let given = validate(file, sample, profile.part, vocabulary)?;
             for (name, value) in given.flags.iter().flat_map(values) {
                 profile.flags.entry(name.to_owned()).or_default().insert(value.to_owned());
+            }
+            for (name, value) in given.settings().filter(|it| it.0 == "client-timeout") {
+                profile.flags.entry(name.clone()).or_default().insert(value.to_string());
             }
             profile.nemeses.extend(given.nemeses.into_iter().map(|it| it.kind));
         }

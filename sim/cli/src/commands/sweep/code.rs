@@ -45,8 +45,13 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// `None` unless the server is an etcd in the sandbox. It is an error to aim at another.
-    pub(super) fn new(options: &CodeArgs, choice: &Choice) -> Result<Option<Meter>, Usage> {
+    /// `None` unless the server is an etcd in the sandbox. It is an error to aim at another. `entered` has the
+    /// texts for which `has_entered` will be asked.
+    pub(super) fn new(
+        options: &CodeArgs,
+        choice: &Choice,
+        entered: &[&str],
+    ) -> Result<Option<Meter>, Usage> {
         let is_wanted = choice.kind().has(Capability::Stalls) && !options.no_coverage;
         let program = choice.servers().first().map(|it| &it.program);
         let Some(program) = program.filter(|it| is_wanted && !Code::of(it).lines.is_empty()) else {
@@ -63,7 +68,14 @@ impl Meter {
         };
         // A changed condition may run all the time, and matter only with its rarer outcome.
         let changed = changed.map(|lines| code.with_outcomes(&lines));
-        let coverage = Arc::new(Coverage::new(program, changed.as_deref().unwrap_or_default()));
+        let is_asked = |at: &usize| {
+            let function = code.lines[*at].function;
+            at.checked_sub(1).is_none_or(|before| code.lines[before].function != function)
+                && entered.iter().any(|end| code.functions[function].name.ends_with(end))
+        };
+        let counted =
+            (0..code.lines.len()).filter(is_asked).chain(changed.iter().flatten().copied());
+        let coverage = Arc::new(Coverage::new(program, &Vec::from_iter(counted)));
         Ok(Some(Meter { coverage, changed, unmatched, runs: AtomicU64::new(0) }))
     }
 

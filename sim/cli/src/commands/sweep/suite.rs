@@ -124,7 +124,13 @@ impl Suite {
         if let Some(names) = &options.reproduce {
             require_known(names, &choice, generates || !swarms.is_empty())?;
         }
-        let meter = Meter::new(&options.code, &choice)?;
+        let own = scenarios.iter().filter_map(|it| match &it.form {
+            Form::Profile(profile) => Some(&**profile),
+            _ => None,
+        });
+        let profiles = own.chain(generates.then(|| swarm.scale.profiles()).into_iter().flatten());
+        let entered = Vec::from_iter(profiles.filter_map(|it| it.subject.enters.as_deref()));
+        let meter = Meter::new(&options.code, &choice, &entered)?;
         let base = options
             .code
             .base

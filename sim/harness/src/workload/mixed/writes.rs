@@ -64,8 +64,9 @@ impl Draft<'_> {
     pub(super) fn compact(&mut self) -> Call {
         let newest = self.observed.newest();
         let revision = match self.stream.below(100) {
-            0..80 => newest - 10 - self.stream.below(90) as i64,
-            80..86 => newest,
+            0..60 => newest - 10 - self.stream.below(90) as i64,
+            60..76 => newest - self.stream.below(10) as i64,
+            76..86 => newest,
             86..94 => self.observed.compacted(),
             _ => newest + 3 + self.stream.below(10) as i64,
         };

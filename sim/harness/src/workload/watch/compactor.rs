@@ -38,6 +38,8 @@ impl Compactor {
         };
         let revision = match stream.below(4) {
             0 => self.compacted + stream.below((newest + 5 - self.compacted).max(1) as u64) as i64,
+            // Only these overtake the watchers of a short run.
+            1 => newest - stream.below(4) as i64,
             _ => newest - 20 - stream.below(180) as i64,
         };
         // Revision 0 is left to `mixed`, which can avoid what it does to etcd.

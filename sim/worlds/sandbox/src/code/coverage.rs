@@ -1,15 +1,18 @@
 //! Line coverage of an unmodified binary, by breakpoints that remove themselves.
 //!
-//! A hit costs a signal, so runs share what they have seen. A new process gets breakpoints on the
-//! lines that no run has executed, and on the *counted* lines that its own run has not. Those are
-//! the first line of each function, and any others that are asked for. No breakpoint changes a run.
+//! A hit costs a signal, so runs share what they have seen. A new process gets a breakpoint on a
+//! line only if its own run has not executed it, and too few other runs have. One is enough for most
+//! lines, and no number for the *counted* ones. No breakpoint changes a run.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Code;
+
+/// A function that so many runs have entered is not rare, and is no longer watched.
+const ENTRIES_MAX: u32 = 5;
 
 /// What many runs of one binary have executed. Lines are given by their indices in `code.lines`.
 #[derive(Debug)]
@@ -17,7 +20,10 @@ pub struct Coverage {
     /// The binary's code.
     pub code: Arc<Code>,
     program: PathBuf,
-    is_counted: Vec<bool>,
+    /// After how many runs each line needs no more breakpoints.
+    enough: Vec<u32>,
+    /// Those of `Code::blocks` whose lines may still need them.
+    open: Mutex<Vec<(u64, usize)>>,
     runs: Vec<AtomicU32>,
 }
 
@@ -26,13 +32,16 @@ impl Coverage {
     pub fn new(program: &Path, counted: &[usize]) -> Coverage {
         let code = Code::of(program);
         let functions = code.lines.chunk_by(|one, other| one.function == other.function);
-        let mut is_counted = Vec::from_iter(functions.flat_map(|it| 0..it.len()).map(|it| it == 0));
-        counted.iter().for_each(|line| is_counted[*line] = true);
+        let mut enough = Vec::from_iter(
+            functions.flat_map(|it| 0..it.len()).map(|it| if it == 0 { ENTRIES_MAX } else { 1 }),
+        );
+        counted.iter().for_each(|line| enough[*line] = u32::MAX);
+        let open = Mutex::new(code.blocks.clone());
         let runs = code.lines.iter().map(|_| AtomicU32::new(0)).collect();
-        Coverage { code, program: program.to_owned(), is_counted, runs }
+        Coverage { code, program: program.to_owned(), enough, open, runs }
     }
 
-    /// How many runs have executed a counted line. For another line, it only tells zero from more.
+    /// How many runs have executed a counted line. For another line, it is a lower bound.
     pub fn runs(&self, line: usize) -> u32 {
         self.runs[line].load(Relaxed)
     }
@@ -54,7 +63,7 @@ impl RunCoverage {
     /// The counted lines that it has executed, ascending.
     pub fn lines(&self) -> Vec<usize> {
         let is_meant =
-            |line: &usize| self.all.is_counted[*line] && self.is_hit[*line].load(Relaxed);
+            |line: &usize| self.all.enough[*line] == u32::MAX && self.is_hit[*line].load(Relaxed);
         (0..self.is_hit.len()).filter(is_meant).collect()
     }
 
@@ -64,11 +73,9 @@ impl RunCoverage {
 
     /// Where a new process needs breakpoints, ascending.
     pub(crate) fn breakpoints(&self) -> Vec<u64> {
-        let is_open = |line: usize| match self.all.is_counted[line] {
-            true => !self.is_hit[line].load(Relaxed),
-            false => self.all.runs(line) == 0,
-        };
-        let open = self.all.code.blocks.iter().filter(|it| is_open(it.1));
+        let mut open = self.all.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.retain(|(_, line)| self.all.runs(*line) < self.all.enough[*line]);
+        let open = open.iter().filter(|(_, line)| !self.is_hit[*line].load(Relaxed));
         let mut addresses = Vec::from_iter(open.map(|it| it.0));
         addresses.dedup();
         addresses

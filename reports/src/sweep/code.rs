@@ -97,7 +97,7 @@ pub fn profile(code: &CodeCoverage) -> String {
 /// The section of a page: each package, and in it each function, the least covered first.
 pub fn section(code: &CodeCoverage) -> Markup {
     let functions = |package: &str| {
-        let numbers = ["runs", "lines", "never executed"].map(Column::number);
+        let numbers = ["runs at least", "lines", "never executed"].map(Column::number);
         let mut table = Table::new([Column::text("function")].into_iter().chain(numbers));
         let own = code.functions.iter().filter(|it| it.1.package == package).map(|(name, it)| {
             let all: Share = it.lines.values().flat_map(BTreeMap::values).copied().collect();

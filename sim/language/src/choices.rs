@@ -126,8 +126,8 @@ impl Template {
         sizes
     }
 
-    /// The script with the number `nth` in a series that covers the choices in [`Pairs`]. The first has
-    /// all optional lines. `size` is an index into [`Template::sizes`].
+    /// The script with the number `nth` in a series that covers the choices in [`Pairs`]. The first
+    /// has all optional lines. `size` is an index into [`Template::sizes`].
     pub fn of_series(&self, series: &Streams, nth: u32, size: usize) -> Script {
         let (mut pairs, mut random) =
             (Pairs::new(series.stream("pairs")), series.stream("repeats"));
@@ -139,13 +139,13 @@ impl Template {
                 if made.range((row, Decision::At(0, 0))..).count() == 1 {
                     pairs.next_row();
                 }
-                let is_optional =
-                    column == 0 && self.source.lines[line as usize - 1].mark == Mark::Optional;
+                let mark = self.source.lines[line as usize - 1].mark;
+                let is_forced = row == 0 && column == 0 && mark == Mark::Optional;
                 let all = Vec::from_iter((0..count).map(|index| {
                     let next = numbers.len();
                     (*numbers.entry((decision, index)).or_insert(next), 1)
                 }));
-                pairs.choose(if is_optional && row == 0 { &all[..1] } else { &all }) - all[0].0
+                pairs.choose(if is_forced { &all[..1] } else { &all }) - all[0].0
             }
             _ => random.below(count as u64) as usize,
         };
@@ -153,7 +153,8 @@ impl Template {
         self.draw(&mut |decision, count| pick(nth, decision, count))
     }
 
-    /// Alternatives that are valid alone may be invalid together. Such a combination is drawn again.
+    /// Alternatives that are valid alone may be invalid together. Such a combination is drawn
+    /// again.
     fn draw(&self, pick: Pick<'_>) -> Script {
         let mut drawn = (0..DRAWS_MAX).filter_map(|_| self.script(pick).ok());
         let drawn = drawn.find(|script| self.admits(script));

@@ -33,7 +33,7 @@ fn a_branch_repeats_its_run_and_crashes_the_member_within_the_job() {
         let trial = explorer.next().filter(|it| it.branch > 0).expect("a branch");
         let branch = simulate(&trial);
         explorer.observe(&trial, &branch);
-        assert_eq!(branch.verdict, Verdict::Passed);
+        assert_eq!(branch.verdict, Verdict::Passed, "{}{:?}", trial.drawn.script, branch.findings);
         assert!(branch.simulated_ns < parent.simulated_ns);
         let is_crashed = |job: &DiskTransition| {
             let during = job.at..job.at.after(Duration::from_secs(1));

@@ -149,3 +149,28 @@ fn a_stalled_read_is_overtaken_by_a_write_and_its_place_can_be_named() {
     write(&workdir, "it", &format!("{START}stall n1 places=key.go:1 longest=1ms\n"));
     assert_prints(&workdir, &format!("run it --seed 1 {world}"), "cannot stall at `key.go:1`");
 }
+
+#[test]
+#[ignore = "needs etcd 3.5.0: .ci/full old-releases"]
+fn a_patch_is_blamed_only_for_what_its_base_does_not_show() {
+    let workdir = Workdir::new("patch-and-base");
+    write(
+        &workdir,
+        "it",
+        &format!(
+            "{START}put a 1\nput b 1\ndelete b\ncompact physical\nput c 1\nwatch a to=z rev=4 for=1s\ncheck all\n"
+        ),
+    );
+    let sweep = "sweep --seeds 1..1 --shrink 0s --branches 0% --server etcd=3.5.0";
+    let own = format!("{sweep} it --accept 18089,19179");
+    workdir.check(&format!("{own} --base etcd=3.5.0"), 0, &["accepted known defect 18089"]);
+    workdir.check(&format!("{own} --base etcd=3.5"), 1, &["with none of 20 on the base"]);
+    let built_in = format!("{sweep} --budget 15s");
+    workdir.check(
+        &format!("{built_in} --base etcd=3.5"),
+        1,
+        &["etcd/compaction-drops-deletion", "built-in scenarios"],
+    );
+    let same = printed(&workdir, &format!("{built_in} --base etcd=3.5.0"));
+    assert!(!same.contains("etcd/compaction-drops-deletion"), "{same}");
+}

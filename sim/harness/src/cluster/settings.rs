@@ -13,6 +13,10 @@ pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, lau
     let mut process = ServerProcess { member, started, flags, ..ServerProcess::default() };
     let server = process.number(SERVER).unwrap_or(1) as usize;
     process.release = world.releases().get(server - 1).copied().flatten();
+    // Beside an etcd, detcd is told to behave as that one.
+    let beside =
+        world.releases().into_iter().flatten().next().filter(|_| process.minor().is_none());
+    process.flags.extend(beside.map(|it| ("compat-version".to_owned(), format!("3.{}", it.minor))));
     process.settings = settings(&process, &history.settings);
     history.settings = match history.processes.is_empty() {
         true => process.settings.clone(),

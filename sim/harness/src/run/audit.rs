@@ -2,8 +2,8 @@
 //! recovery. A member that has failed to save or to rebuild something shows that only when it is
 //! asked, and only until a later write or compaction covers it up.
 //!
-//! An audit runs beside the script, and each response leads to the next requests. It writes nothing.
-//! The checkers judge the responses, like those of any client.
+//! An audit runs beside the script, and each response leads to the next requests. It writes
+//! nothing. The checkers judge the responses, like those of any client.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -38,13 +38,15 @@ impl Pairs {
     pub fn choose(&mut self, alternatives: &[(usize, u32)]) -> usize {
         let mut shuffled = alternatives.to_vec();
         self.stream.shuffle(&mut shuffled);
+        let level = |count: u32, turns: u32| count * 1_000 / turns;
+        let least = alternatives.iter().map(|&(it, turns)| level(self.count(it), turns)).min();
         let rank = |&(it, turns): &(usize, u32)| {
-            let known = self.row.iter().map(|other| self.both(it, *other));
-            (
-                self.count(it) / turns,
-                known.clone().filter(|it| *it > 0).count(),
-                known.sum::<u32>() / turns,
-            )
+            let (count, known) =
+                (self.count(it), self.row.iter().map(|other| self.both(it, *other)));
+            // For the sake of a new pair, an alternative may get one draw ahead of its share.
+            let is_ahead = Some(level(count.saturating_sub(1), turns)) > least;
+            let old_pairs = known.clone().filter(|it| *it > 0).count();
+            (count > 0, is_ahead, old_pairs, level(known.sum::<u32>() + count, turns))
         };
         let (chosen, _) = shuffled.into_iter().min_by_key(rank).expect("there is an alternative");
         self.row.push(chosen);

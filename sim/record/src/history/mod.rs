@@ -339,8 +339,8 @@ pub struct History {
     /// When a member's TCP gave up a connection of a client. Only simulated worlds record it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tcp_timeouts: Vec<(Time, MemberIndex)>,
-    /// With `option forced-loss`: when a new cluster was first forced, and the commit index that its
-    /// member's WAL had then. Later entries may be lost.
+    /// With `option forced-loss`: when a new cluster was first forced, and the commit index that
+    /// its member's WAL had then. Later entries may be lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forced_commit: Option<(Time, u64)>,
     /// The key prefixes under which workloads keep append-only lists.

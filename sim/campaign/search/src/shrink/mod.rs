@@ -346,8 +346,9 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Replaces samples of sites with the lines of source that matter. Those stalled shortly before the
-    /// finding, so ever more of the latest are tried, and then ever smaller groups of them are left out.
+    /// Replaces samples of sites with the lines of source that matter. Those stalled shortly before
+    /// the finding, so ever more of the latest are tried, and then ever smaller groups of them are
+    /// left out.
     fn narrow_stalls(&mut self) {
         let mut places = latest_places(&self.record);
         let lines = self.lines.clone();

@@ -27,6 +27,8 @@ use super::{Drawn, Swarm};
 const HORIZON: Duration = Duration::from_secs(1);
 /// How long the crashed member stays down.
 const DOWN: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(300));
+/// The feature of a scenario whose members cannot survive a power loss.
+const NO_SYNCS: &str = "flag unsafe-no-fsync=true";
 /// How many moments are kept for each kind of transition.
 const ORIGINS_MAX: usize = 32;
 
@@ -78,7 +80,7 @@ impl Origin {
             side: *stream.pick(&[Side::Before, Side::Within, Side::After]),
             occasion: CrashTrigger::Disk,
             count: stream.within(1..=self.transition.operations) as u32,
-            power: stream.below(2) == 0,
+            power: stream.below(2) == 0 && !self.drawn.features.iter().any(|it| it == NO_SYNCS),
             back: Some(stream.duration(DOWN.0, DOWN.1)),
         };
         // A nanosecond early, because a script acts after the world's events of the same instant.
@@ -195,8 +197,8 @@ impl<S: Iterator<Item = u64>> Iterator for Explorer<S> {
     }
 }
 
-/// A run's first transition of each kind, within its fault phase and after the cluster's first start,
-/// which crash enumeration covers. Other statements may rely on members being up.
+/// A run's first transition of each kind, within its fault phase and after the cluster's first
+/// start, which crash enumeration covers. Other statements may rely on members being up.
 fn origins(trial: &Trial, run: &RunRecord) -> Vec<Origin> {
     let ready = run.internals.ready.first().map_or(Time::NEVER, |ready| ready.at);
     let Some((line, phase)) = fault_phase(&trial.drawn, run) else { return Vec::new() };

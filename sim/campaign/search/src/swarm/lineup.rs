@@ -12,7 +12,7 @@ use super::Scale;
 use super::profiles::{Part, SwarmProfile};
 
 /// So many consecutive seeds draw every procedure.
-pub const ROTATION: usize = 50;
+const ROTATION: usize = 50;
 /// How many of them run a whole profile. Those are dear, and take these turns one after another.
 const WHOLE: usize = 3;
 /// Pairs are covered within so many seeds, and then anew.
@@ -22,7 +22,7 @@ const OWN_SERIES: u64 = 32;
 /// The parts that are chosen after the procedure, each with the turns of a seed that has none. Such
 /// a seed draws from all workloads or nemeses.
 const LATER: [(Part, u32); 4] =
-    [(Part::Start, 0), (Part::Feature, 10), (Part::Faults, 4), (Part::Workload, 3)];
+    [(Part::Start, 0), (Part::Feature, 14), (Part::Faults, 5), (Part::Workload, 3)];
 
 /// A profile, and which of its scripts a seed gets: see `Template::of_series`.
 #[derive(Clone, Copy, Debug)]

@@ -7,6 +7,7 @@
 
 pub mod aim;
 mod compose;
+mod describe;
 pub mod explorer;
 mod fit;
 pub mod goals;
@@ -33,11 +34,11 @@ use detsim_language::ast::{
     Target,
 };
 use detsim_language::capability::{Capabilities, Capability};
-use detsim_language::value::{Entry, Settings, Value, show_duration};
+use detsim_language::value::{Entry, Settings, Value};
 
+use self::describe::{features, story};
 use self::fit::{OF_MEMBERS, Stage, without_power_loss};
 pub use self::limits::LIMITS;
-pub use self::lineup::ROTATION;
 use self::lineup::{Lineup, Turn};
 use self::profiles::{ProfileLines, Subject, SwarmProfile, add_flag};
 pub use self::scale::{LONG, SHORT, Scale};
@@ -151,8 +152,8 @@ impl Swarm {
         }
     }
 
-    /// Generates the scenario of a seed, out of the built-in profiles whose turn it is, as far as the
-    /// world can run them.
+    /// Generates the scenario of a seed, out of the built-in profiles whose turn it is, as far as
+    /// the world can run them.
     pub fn draw(&self, seed: u64) -> Drawn {
         self.draw_variant(seed, &Streams::new(seed))
     }
@@ -555,54 +556,6 @@ fn read_all() -> [Statement; 2] {
         let request = Request::Get { key, extent, how: Settings(how) };
         Statement::Operation(Operation { request, via, timeout: None, expect: vec![Answer::Any] })
     })
-}
-
-fn listed(named: &[Named]) -> String {
-    let kinds: Vec<&str> = named.iter().map(|named| named.kind.as_str()).collect();
-    match kinds.split_last() {
-        Some((last, [])) => (*last).to_owned(),
-        Some((last, rest)) => format!("{} and {last}", rest.join(", ")),
-        None => "nothing".to_owned(),
-    }
-}
-
-fn members(size: usize) -> String {
-    if size == 1 { "1 member".to_owned() } else { format!("{size} members") }
-}
-
-fn story(
-    seed: u64,
-    size: usize,
-    profiles: &[&SwarmProfile],
-    workloads: &[Named],
-    nemeses: &[Named],
-    faults: Duration,
-) -> String {
-    let (load, under, size) = (listed(workloads), listed(nemeses), members(size));
-    let lasts = show_duration(faults);
-    let names = Vec::from_iter(profiles.iter().map(|it| it.name.replace(' ', "-"))).join(", ");
-    let from = if names.is_empty() { names } else { format!(" Profiles: {names}.") };
-    match workloads.is_empty() && nemeses.is_empty() {
-        true => format!("Drawn with seed {seed}: {size}.{from}"),
-        false => format!("Drawn with seed {seed}: {size}, {load} under {under} for {lasts}.{from}"),
-    }
-}
-
-fn features(
-    size: usize,
-    workloads: &[Named],
-    nemeses: &[Named],
-    timing: &Timing,
-    phases: u32,
-) -> Vec<String> {
-    let mut features = vec![members(size)];
-    features.extend(workloads.iter().map(|named| format!("workload {}", named.kind)));
-    features.extend(nemeses.iter().map(|named| format!("nemesis {}", named.kind)));
-    let (election, timeout) = (timing.election_ms, timing.timeout_ms);
-    features.push(format!("election-timeout {election}ms"));
-    features.push(format!("client-timeout {timeout}ms"));
-    features.extend((phases > 1).then(|| "two spells of faults".to_owned()));
-    features
 }
 
 fn script(story: String, statements: Vec<Statement>) -> Script {

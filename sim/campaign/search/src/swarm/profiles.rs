@@ -1,8 +1,9 @@
 //! Profiles: scenario files that fix a part of a generated scenario. Independent random draws
 //! rarely hit a bug that needs four features at once, so a profile asks for such a combination.
 //!
-//! Most built-in profiles are parts, of which a seed combines several. This module validates a profile, and sorts its statements by where they go in the generated
-//! scenario. `scenarios/profiles/README.md` describes the files.
+//! Most built-in profiles are parts, of which a seed combines several. This module validates a
+//! profile, and sorts its statements by where they go in the generated scenario.
+//! `scenarios/profiles/README.md` describes the files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -87,7 +87,7 @@ fn the_features_of_a_swarm_are_spread() {
         with.count() as u64 * 1_000 / SEEDS
     };
     for size in 1..=7 {
-        assert!(share(&members(size)) > 8, "{size}");
+        assert!(share(&describe::members(size)) > 8, "{size}");
     }
     let production = share("production configuration");
     assert!((230..280).contains(&production), "{production} of 1000 run as in production");

@@ -35,7 +35,8 @@ const GROUPS: [&str; 10] = [
 ];
 /// A built-in scenario is left out when it has used this much CPU time.
 pub const CPU_TIME_MAX: Duration = Duration::from_secs(4);
-/// A known defect must show again with the first number of so many other seeds on the patched build.
+/// A known defect must show again with the first number of so many other seeds on the patched
+/// build.
 const REPEATS: (usize, u64) = (2, 5);
 /// The base gets so many seeds to show a failure. A known defect that is equally likely on both
 /// builds is then blamed on the patch in at most one of 100 comparisons.

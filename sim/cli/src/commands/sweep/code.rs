@@ -24,9 +24,10 @@ pub struct CodeArgs {
     /// must be built with the patch. Scenarios that you name run unchanged.
     #[arg(long, value_name = "FILE")]
     pub diff: Option<PathBuf>,
-    /// The server without the patch: `etcd=PATH`. The sweep begins with the built-in scenarios that it
-    /// passes, and a known defect fails a run if only the patched server shows it. Without `--diff`,
-    /// the functions that differ count as changed, so build both with the same Go and settings.
+    /// The server without the patch: `etcd=PATH`. The sweep begins with the built-in scenarios that
+    /// it passes, and a known defect fails a run if only the patched server shows it. Without
+    /// `--diff`, the functions that differ count as changed, so build both with the same Go and
+    /// settings.
     #[arg(long, value_name = "NAME=PATH")]
     pub base: Option<String>,
     /// Do not measure which lines of a sandboxed etcd are executed. That changes no run.
@@ -45,8 +46,8 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// `None` unless the server is an etcd in the sandbox. It is an error to aim at another. `entered` has the
-    /// texts for which `has_entered` will be asked.
+    /// `None` unless the server is an etcd in the sandbox. It is an error to aim at another.
+    /// `entered` has the texts for which `has_entered` will be asked.
     pub(super) fn new(
         options: &CodeArgs,
         choice: &Choice,

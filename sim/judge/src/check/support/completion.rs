@@ -52,14 +52,14 @@ pub(crate) enum Completion<'a> {
 
 /// How the operation ended.
 pub(crate) fn completion(operation: &Operation) -> Completion<'_> {
+    let is_stream_of_the_present =
+        matches!(&operation.call, Call::Range(it) if it.streamed && it.revision <= 0);
     match &operation.outcome {
         Some(Outcome::Ok(reply)) => Completion::Answered(reply),
         Some(Outcome::Fail(text)) => match Refusal::from_text(text) {
-            // A compaction has overtaken the stream, so no single state explains the error. The checker
-            // `answers` requires that compaction.
-            Some(Refusal::Compacted) if matches!(&operation.call, Call::Range(it) if it.streamed && it.revision <= 0) => {
-                Completion::Failed
-            }
+            // A compaction has overtaken the stream, so no single state explains the error. The
+            // checker `answers` requires that compaction.
+            Some(Refusal::Compacted) if is_stream_of_the_present => Completion::Failed,
             Some(refusal) => Completion::Refused(refusal),
             None if text == NO_SPACE => Completion::Unknown,
             None => Completion::Failed,

@@ -1,8 +1,8 @@
 //! Line coverage of an unmodified binary, by breakpoints that remove themselves.
 //!
 //! A hit costs a signal, so runs share what they have seen. A new process gets a breakpoint on a
-//! line only if its own run has not executed it, and too few other runs have. One is enough for most
-//! lines, and no number for the *counted* ones. No breakpoint changes a run.
+//! line only if its own run has not executed it, and too few other runs have. One is enough for
+//! most lines, and no number for the *counted* ones. No breakpoint changes a run.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;

@@ -183,7 +183,8 @@ impl Code {
         own.min_by_key(|it| it.0.abs_diff(address)).map(|it| &self.lines[it.1])
     }
 
-    /// The addresses at which threads can stall on a line: `kvstore.go:212`, with or without folders.
+    /// The addresses at which threads can stall on a line: `kvstore.go:212`, with or without
+    /// folders.
     pub(crate) fn sites_on(&self, place: &str) -> Vec<u64> {
         let (file, number) = place.rsplit_once(':').unwrap_or_default();
         let (end, number) = (format!("/{file}"), number.parse());

@@ -19,10 +19,6 @@ use super::setup::Endpoint;
 /// The time from a sync to the next Status call: etcd commits its database this often.
 const DELAY: Duration = Duration::from_millis(100);
 
-/// How often a call is put off because the server has synced again. Its answer would be out of date
-/// at once, and costs as much as a client's request.
-const DEFERRALS_MAX: u32 = 3;
-
 /// After this long, an unanswered call is made again.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -55,10 +51,6 @@ pub struct Monitor {
     /// The last call has no answer yet; and the log has told of no other leader since it was made.
     awaited: Option<bool>,
     has_timer: bool,
-    /// It has changed again since the timer was set.
-    is_busy: bool,
-    /// How often the call that is due was put off.
-    deferrals: u32,
     /// The last call has failed. One without a token is tried after one with it, and vice versa.
     has_failed: bool,
     uses_token: bool,
@@ -80,8 +72,6 @@ impl Monitor {
             is_due,
             awaited,
             has_timer,
-            is_busy: false,
-            deferrals: 0,
             has_failed,
             uses_token,
         }
@@ -117,7 +107,6 @@ impl Monitor {
     /// Notes that the server has changed.
     pub fn changed(&mut self, kernel: &mut Kernel) {
         self.is_due = true;
-        self.is_busy |= self.has_timer;
         self.arm(kernel);
     }
 
@@ -139,14 +128,7 @@ impl Monitor {
             has_told |= matches!(outcome, Outcome::Ok(_));
         }
         self.is_due &= !self.seen.is_removed;
-        if is_timer
-            && std::mem::take(&mut self.is_busy)
-            && self.calls > 0
-            && self.deferrals < DEFERRALS_MAX
-        {
-            self.deferrals += 1;
-        } else if is_timer && self.awaited.is_none() && std::mem::take(&mut self.is_due) {
-            self.deferrals = 0;
+        if is_timer && self.awaited.is_none() && std::mem::take(&mut self.is_due) {
             (self.calls, self.awaited) = (self.calls + 1, Some(true));
             let op = OpId(self.calls);
             self.client.credentials =
